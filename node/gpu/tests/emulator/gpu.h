@@ -60,6 +60,7 @@ struct Block {
     Fiber *now = nullptr;
     void *outside = nullptr;
     unsigned alive = 0, polls = 0;
+    unsigned idle = 0; // looks at its bell since its last fence
     uint3 at, grid, threads;
     std::vector<Fiber *> barriers[BARRIERS];
     std::vector<Group> groups; // GROUPS for each warp
@@ -321,8 +322,9 @@ inline uint4 __ldcv(const uint4 *at) {
     emulator::polled();
     return __ldcg(at);
 }
+// One thread sleeps for its block: the first of the second warp, which is the one that pauses in the router.
 inline void __nanosleep(unsigned ns) {
-    const timespec pause = {0, 20000};
-    if (ns >= 200) nanosleep(&pause, nullptr);
+    const timespec pause = {0, 500000};
+    if (ns >= 200 && emulator::block->now->at.x == emulator::LANES) nanosleep(&pause, nullptr);
     emulator::yield();
 }

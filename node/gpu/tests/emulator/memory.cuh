@@ -18,13 +18,21 @@ RF_FN void store_system(u32 *p, u32 v) { emulated_store(p, v); }
 RF_FN void store_system(u64 *p, u64 v) { emulated_store(p, v); }
 RF_FN u32 load_acquire(const u32 *p) { return emulated_load(p); }
 RF_FN u32 load_acquire_system(const u32 *p) { return emulated_load(p); }
-RF_FN void fence_gpu() { __atomic_thread_fence(__ATOMIC_SEQ_CST); }
-RF_FN void fence_system() { __atomic_thread_fence(__ATOMIC_SEQ_CST); }
+RF_FN void fence_gpu() {
+    emulator::block->idle = 0;
+    __atomic_thread_fence(__ATOMIC_SEQ_CST);
+}
+RF_FN void fence_system() { fence_gpu(); }
 RF_FN u32 load_peer(const u32 *p) { return emulated_load(p); }
 RF_FN u32 load_peer_acquire(const u32 *p) { return emulated_load(p); }
 RF_FN void store_peer(u32 *p, u32 v) { emulated_store(p, v); }
 RF_FN void fence_peer() { fence_gpu(); }
-RF_FN uint4 load_peer_16(const void *p) { return __ldcv((const uint4 *)p); }
+// Of a worker that waits at its bell. It leaves the processor to those with work, compilers among them.
+RF_FN uint4 load_peer_16(const void *p) {
+    const timespec pause = {0, 500000};
+    if (threadIdx.x == 0 && ++emulator::block->idle > 8) nanosleep(&pause, nullptr);
+    return __ldcv((const uint4 *)p);
+}
 RF_FN void store_system_16(void *p, uint4 v) {
     u64 both[2];
     std::memcpy(both, &v, sizeof(both));
