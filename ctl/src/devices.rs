@@ -25,7 +25,7 @@ enum Part {
     Cpu(Option<u16>),
     /// Threads in a process of their own.
     ProcessCpu(Option<u16>),
-    /// GPUs by ordinal, each in a process of its own, together one device.
+    /// GPUs by ordinal, each in a process of its own, together a group.
     Gpu(Vec<u32>),
 }
 
@@ -33,7 +33,7 @@ enum Part {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fabric {
-    /// Each maps what the others hand over: those that are named together are one device.
+    /// Each maps what the others hand over, and goes on when one of them is lost.
     #[default]
     Vmm,
     /// They do not: each is a device of its own, and what they send to each other goes through the agent.
@@ -202,7 +202,7 @@ fn named(name: String, (launch, wanted): (Launch, Wanted)) -> DeviceConfig {
     DeviceConfig::Process { name, launch, wanted }
 }
 
-/// GPUs that are named together: one device, or as many as there are when they do not send to each other. More than can send to each other
+/// GPUs that are named together: a group, or each by itself when they do not send to each other. More than can send to each other
 /// are several groups.
 fn gpus_of(defaults: &Defaults, ordinals: &[u32]) -> Vec<DeviceConfig> {
     let size = if defaults.fabric == Fabric::None { 1 } else { GROUP_MAX };
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn gpus_that_are_named_together_are_one_device_unless_there_is_no_fabric() {
+    fn gpus_that_are_named_together_are_a_group_unless_there_is_no_fabric() {
         assert_eq!(configs("gpu:1,0+cpu", &[]), ["group of gpu-1 as 1, gpu-0 as 0", "cpu 3"]);
         assert_eq!(configs("auto", &[0, 3]), ["group of gpu-0 as 0, gpu-3 as 3"]);
         let nine = configs("auto", &[0, 1, 2, 3, 4, 5, 6, 7, 8]);

@@ -13,10 +13,11 @@ RF_SLOW void take_control(const Params &p, Shared &s, u32 me, u32 j) {
     stage_load(s, j, m);
     const bool ingress = is_ingress(s, j);
     count(s, ingress ? RF_COUNTER(ingress_in) : RF_COUNTER(ring_in), ~0u);
-    if (ingress || !(flags_of(m) & RINGFLEET_FLAG_MARKER)) return;
-    // A marker of a faster worker may come before this worker has adopted the table that it announces.
-    if (m.to_set == RINGFLEET_SET_NONE && atomicAdd(&s.markers[m.to_key & 1], 1) + 1 == PEERS) {
-        s.markers[m.to_key & 1] = 0;
+    if (ingress || !(flags_of(m) & RINGFLEET_FLAG_MARKER) || m.to_set != RINGFLEET_SET_NONE) return;
+    if (DEVICES > 1) atomicSub(&s.markers_of[peer_of((u32)m.from_key % PEERS).device], 1);
+    // One change of routes is under way at a time. A marker of a faster worker may come before this one has sent its own: then the
+    // count is below 0.
+    if (atomicSub(&s.markers, 1) == 1) {
         // This worker's own marker is among them, so it has adopted its device's version of that change; the sender's device counts its
         // own. No later change of routes can be adopted before this one is told (tell_what_is_out), when the egress is so far.
         s.flush_due = s.tables_version;

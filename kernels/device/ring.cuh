@@ -24,3 +24,6 @@ RF_FN bool is_past(u32 tail, u32 at) { return tail - at < 1u << 31; }
 
 // Slots that can be read. None if the head is ahead: what came by a bell (bell_lanes.cuh) is consumed before its tail is there.
 RF_FN u32 ring_ready(u32 tail, u32 head) { return is_past(tail, head) ? tail - head : 0; }
+
+// A position at or behind `published`, counted on from there without wrapping.
+RF_FN u64 ring_unwrapped(u32 published, u32 position) { return (u64)published + (u32)(position - published); }

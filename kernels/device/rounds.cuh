@@ -14,6 +14,7 @@ RF_FN Peer peer_of(u32 peer) {
     if (DEVICES == 1) return {0, peer};
     return {peer / WORKERS, peer % WORKERS};
 }
+RF_FN bool is_absent(u32 absent, u32 peer) { return DEVICES > 1 && (absent >> peer_of(peer).device & 1) != 0; }
 RF_FN u32 own_peer(const Params &p, u32 me) { return DEVICES == 1 ? me : p.device * WORKERS + me; }
 
 // Published tails, by sender, of the rings into a worker; the router is the last sender.
@@ -44,6 +45,15 @@ RF_FN u64 slots_at(const Params &p, u32 receiver, u32 me) {
 RF_FN HostPage *host_of(const Params &p) { return reinterpret_cast<HostPage *>(p.host_page); }
 RF_FN DevicePage *device_of(const Params &p) { return reinterpret_cast<DevicePage *>(p.device_page); }
 
+// C7: what has gone to another device, or come from there (peers.cuh).
+RF_FN void add_given(const Params &p, u32 device, int64_t messages) {
+    atomicAdd(reinterpret_cast<unsigned long long *>(&device_of(p)->given[device]), (unsigned long long)messages);
+}
+// A published position moves on: of an outbound ring (`sign` 1) or an inbound one (-1).
+RF_FN void count_lap(const Params &p, u32 ring, u32 from, u32 to, int64_t sign) {
+    if (DEVICES > 1 && to < from && ring < PEERS) add_given(p, peer_of(ring).device, sign * (1ll << 32));
+}
+
 // Release of everything that the team has done, behind a barrier; also acquire of what was loaded before (memory.cuh).
 RF_FN void fence_round(const Shared &s) {
     if (DEVICES > 1 || s.egress_used) fence_system();
@@ -56,6 +66,7 @@ RF_FN void publish_inbound(const Params &p, Shared &s, u32 me, u32 ring) {
     s.in_head[ring] = head;
     s.in_take[ring] = 0;
     if (!s.may_publish || head == s.in_published[ring]) return;
+    count_lap(p, ring, s.in_published[ring], head, -1);
     s.in_published[ring] = head;
     // The router needs no heads: the host counts what it has outstanding.
     if (ring != INGRESS) store_peer(head_at(p, ring, me), head);
@@ -99,6 +110,7 @@ RF_FN void publish_outbound(const Params &p, Shared &s, u32 me, u32 ring) {
     if (!s.may_publish) return;
     const u32 tail = ring_published_tail(s.out_tail[ring], s.out_head[ring], outbound_slots(ring));
     if (tail != s.out_published[ring]) {
+        count_lap(p, ring, s.out_published[ring], tail, 1);
         s.out_published[ring] = tail;
         if (ring == EGRESS) store_system(&host_of(p)->egress_tail[me], tail);
         else store_peer(tail_at(p, ring, me), tail);
@@ -293,6 +305,9 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     if (((version ^ before) & 1) != 0)
 #pragma unroll 1
         for (u32 ring = t; ring < PEERS; ring += THREADS) {
+            if (is_absent(p.absent, ring)) continue;
+            atomicAdd(&s.markers, 1);
+            if (DEVICES > 1) atomicAdd(&s.markers_of[peer_of(ring).device], 1);
             Envelope marker = {};
             marker.to_key = version;
             marker.from_key = own_peer(p, me);

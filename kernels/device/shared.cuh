@@ -84,7 +84,7 @@ struct Shared {
     u32 hot_buckets;   // those that a warp handles each: a message of each lies at the end of `later`, from there down
     u32 timers_free, timers_high, timers_take, timers_due;
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
-    u32 markers[2]; // route markers received, by the table that they announce
+    u32 markers, markers_of[DEVICES]; // route markers sent less those received, signed: in all, and by device of a group
     u32 noted_tail, flush_tail; // of the egress
     u32 flush_due; // the version of the routes of which every marker is there, until that is told; 0: none
     u64 phase[8];

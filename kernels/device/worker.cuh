@@ -13,13 +13,15 @@
 // a barrier, so it is uniform.
 #pragma once
 #include "alone.cuh"
+#include "peers.cuh"
 
 // Words that a worker keeps from one launch to the next: spill, timers, then these. Whatever has been taken, handled or promised stays so,
 // published or not: a kernel may end while its lease is over.
-static constexpr u32 SAVE_GATES = 7, SAVE_MARKERS = 8, SAVE_FLUSH_TAIL = 10, SAVE_FLUSH_DUE = 11, SAVE_TABLES = 12, SAVE_PAGES = 13,
-                     SAVE_HELD = 14;
+static constexpr u32 SAVE_GATES = 7, SAVE_MARKERS = 8, SAVE_ABSENT = 9, SAVE_FLUSH_TAIL = 10, SAVE_FLUSH_DUE = 11, SAVE_TABLES = 12,
+                     SAVE_PAGES = 13, SAVE_HELD = 14;
 static constexpr u32 SAVE_TAILS = 16, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
-static_assert(SAVE_CLOSED + RF_SHARDS_MAX <= RF_SAVE_WORDS, "what is kept has room");
+static constexpr u32 SAVE_MARKERS_OF = SAVE_CLOSED + RF_SHARDS_MAX;
+static_assert(SAVE_MARKERS_OF + DEVICES <= RF_SAVE_WORDS, "what is kept has room");
 
 RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
     const u32 *save = reinterpret_cast<const u32 *>(p.saves) + me * RF_SAVE_WORDS;
@@ -69,8 +71,8 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.tables_version = save[SAVE_TABLES];
         s.tables_wanted = again ? load_relaxed(&device_of(p)->tables_version) : 0;
         s.stop = 0;
-        s.markers[0] = save[SAVE_MARKERS];
-        s.markers[1] = save[SAVE_MARKERS + 1];
+        s.markers = save[SAVE_MARKERS];
+        for (u32 i = 0; i < DEVICES; i++) s.markers_of[i] = save[SAVE_MARKERS_OF + i];
         s.gates = 0;
         s.overload = s.spill_link = s.left_dirty = s.rounds = s.hot = s.hot_next = 0;
         s.batch = 0;
@@ -78,6 +80,10 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         for (u32 i = 0; i < 8; i++) s.phase[i] = 0;
     }
     __syncthreads();
+    if (DEVICES > 1) {
+        if ((p.absent | save[SAVE_ABSENT]) != 0) meet_peers(p, s, me, save[SAVE_ABSENT]);
+        count_given(p, s, -1);
+    }
     // Heads have moved since the kernel before; markers come behind what waits.
     if (s.spill_live != 0) drain_spill(p, s, me);
     learn_tables(p, s, me);
@@ -93,6 +99,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
 
 RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
     u32 *save = reinterpret_cast<u32 *>(p.saves) + me * RF_SAVE_WORDS;
+    if (DEVICES > 1) count_given(p, s, 1);
     link_spill(p, s, me);
     for (u32 i = threadIdx.x; i < OUTBOUND; i += THREADS) {
         save[SAVE_WAITING + i] = s.out_waiting[i];
@@ -108,8 +115,9 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
     __syncthreads();
     if (threadIdx.x == 0) {
         save[SAVE_GATES] = s.later_count;
-        save[SAVE_MARKERS] = s.markers[0];
-        save[SAVE_MARKERS + 1] = s.markers[1];
+        save[SAVE_MARKERS] = s.markers;
+        for (u32 i = 0; i < DEVICES; i++) save[SAVE_MARKERS_OF + i] = s.markers_of[i];
+        save[SAVE_ABSENT] = p.absent;
         save[SAVE_FLUSH_TAIL] = s.flush_tail;
         save[SAVE_FLUSH_DUE] = s.flush_due;
         save[SAVE_TABLES] = s.tables_version;

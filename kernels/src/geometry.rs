@@ -149,7 +149,7 @@ impl Geometry {
     /// Words that a worker keeps from one launch to the next.
     #[must_use]
     pub const fn save_words(&self) -> u32 {
-        (16 + 3 * (self.peers() + 1) + SHARDS_PER_WORKER_MAX).div_ceil(32) * 32
+        (16 + 3 * (self.peers() + 1) + SHARDS_PER_WORKER_MAX + self.devices).div_ceil(32) * 32
     }
 }
 

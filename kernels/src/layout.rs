@@ -140,8 +140,10 @@ device_structs! {
         device: u32,
         /// Actors of each shard that are active, u32 by `route_base` + shard; the host begins them at 0 with each residence.
         live: u64,
+        /// Bit d: the rings with device d are closed (`device/peers.cuh`).
+        absent: u32,
         /// Must be 0.
-        spare: [u32; 6],
+        spare: [u32; 5],
         /// `rings` of each device of the node, as this one reaches it.
         peer_rings: [u64; DEVICES],
         /// `tails` of each.
@@ -216,8 +218,10 @@ device_structs! {
         tables_version: u32,
         /// Must be 0.
         spare_word: u32,
+        /// Workers: messages sent to each device less those taken from it, signed. True while no kernel runs, of devices that are there.
+        given: [u64; DEVICES],
         /// Must be 0.
-        spare: [u64; 12],
+        spare: [u64; 4],
     }
 
     /// Words between host and device in pinned memory. Each line has one writing side.

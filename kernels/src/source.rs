@@ -101,6 +101,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "keys.cuh",
     "memory.cuh",
     "ops.cuh",
+    "peers.cuh",
     "resolve.cuh",
     "restarts.cuh",
     "ring.cuh",

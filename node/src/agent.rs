@@ -27,6 +27,7 @@ use ringfleet_proto::{
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
+    devices::Handle,
     error::NodeError,
     faults::Faults,
     keeper::{Back, Returns},
@@ -88,9 +89,11 @@ pub enum Ended {
 }
 
 /// The place of one device.
-struct Seat {
-    /// Where it stands in the configuration: what is shown of it stays its own when another one is left out.
-    place: usize,
+pub struct Seat {
+    /// What coordinators and keeper call it, or its first member.
+    known_as: DeviceIndex,
+    /// Where each member stands in the configuration: what is shown of it stays its own when another one is left out.
+    places: Vec<usize>,
     /// Whether the node goes on without it.
     may_be_lost: bool,
     /// None while it is lost and not back.
@@ -99,6 +102,15 @@ struct Seat {
     failed: bool,
     /// It was lost then; its pump brings the last that it had for anybody.
     lost_at: Option<Instant>,
+}
+
+impl Seat {
+    /// Of a device whose members have these places among those that are configured, and are known to coordinators from this index on.
+    /// Without a pump it joins as lost.
+    #[must_use]
+    pub fn new(known_as: DeviceIndex, places: Vec<usize>, may_be_lost: bool, pump: Option<Pump>) -> Self {
+        Self { known_as, places, may_be_lost, pump, failed: false, lost_at: None }
+    }
 }
 
 /// The loop of one incarnation.
@@ -149,9 +161,8 @@ pub struct AgentParts {
     pub dialler: Links,
     /// What links say.
     pub link_events: mpsc::Receiver<LinkEvent>,
-    /// One per device: its place among those that are configured, whether the node goes on without it, and its pump; none if it joins as
-    /// lost.
-    pub devices: Vec<(usize, bool, Option<Pump>)>,
+    /// One per device.
+    pub seats: Vec<Seat>,
     /// Takes devices that were lost, and brings them back.
     pub returns: Returns,
     /// Lease, view and requests.
@@ -166,10 +177,9 @@ impl Agent {
     /// A loop that has not turned.
     #[must_use]
     pub fn new(parts: AgentParts) -> Self {
-        let AgentParts { env, mut proto, dialler, link_events, devices, returns, membership, notify, shared } = parts;
-        let seat = |(place, may_be_lost, pump)| Seat { place, may_be_lost, pump, failed: false, lost_at: None };
+        let AgentParts { env, mut proto, dialler, link_events, seats, returns, membership, notify, shared } = parts;
         let shown_at = env.now();
-        for (at, _) in devices.iter().enumerate().filter(|(_, (_, _, pump))| pump.is_none()) {
+        for (at, _) in seats.iter().enumerate().filter(|(_, seat)| seat.pump.is_none()) {
             // It has never run in this incarnation: there is nothing to account for.
             proto.device_lost(Now::new(env.monotonic_ns(), env.wall_ms()), device_index(at));
         }
@@ -179,7 +189,7 @@ impl Agent {
             links: BTreeMap::new(),
             link_events,
             dialler,
-            seats: devices.into_iter().map(seat).collect(),
+            seats,
             returns,
             membership,
             waker: Waker::from(Arc::new(Notifier(notify.clone()))),
@@ -389,7 +399,7 @@ impl Agent {
     fn take_events_of(&mut self, at: usize, egress_room: usize, now: Now) -> bool {
         let seat = &mut self.seats[at];
         let Some(pump) = &seat.pump else { return false };
-        let (device, place) = (pump.index(), seat.place);
+        let (device, place) = (pump.index(), seat.places[0]);
         pump.take_events(egress_room, &mut self.events);
         let progress = !self.events.is_empty();
         for event in self.events.drain(..) {
@@ -397,6 +407,20 @@ impl Agent {
                 DeviceEvent::Egress(envelopes) => self.proto.handle_egress(now, device, &envelopes),
                 DeviceEvent::IngressDone { worker, total } => {
                     self.proto.handle_ingress_done(now, device, worker, total);
+                }
+                DeviceEvent::MemberLost(member) => {
+                    tracing::error!(device = seat.known_as.0 + member, "a GPU is lost; its group goes on without it");
+                    pump.vacate(member, self.proto.member_lost(now, device, member));
+                    self.shared.update(|snapshot| snapshot.deviceless = !self.proto.has_workers());
+                }
+                DeviceEvent::MemberClosed(closed) => {
+                    let known_as = DeviceIndex(seat.known_as.0 + closed.member as u16);
+                    tracing::warn!(device = %known_as, dead = closed.dead, "the peers of a lost GPU have closed their rings with it");
+                    self.proto.member_closed(now, device, closed.member as u16);
+                    self.shared.update(|snapshot| {
+                        snapshot.egress_untaken = snapshot.egress_untaken.saturating_add(closed.untaken)
+                    });
+                    self.returns.lose(known_as, closed.device);
                 }
                 DeviceEvent::Status(status) => {
                     tracing::trace!(%device, ?status, "device");
@@ -528,18 +552,27 @@ impl Agent {
 
     /// The counters of every worker, by the device's place in the configuration.
     fn counters(&self) -> Vec<Vec<WorkerCounters>> {
-        let places = self.seats.iter().map(|seat| seat.place + 1).max().unwrap_or(0);
+        let places = self.seats.iter().flat_map(|seat| &seat.places).max().map_or(0, |last| last + 1);
         let mut counters = vec![Vec::new(); places];
         for seat in &self.seats {
-            counters[seat.place] = seat.pump.as_ref().map(Pump::counters).unwrap_or_default();
+            let Some(mut workers) = seat.pump.as_ref().map(Pump::counters) else { continue };
+            let each = workers.len() / seat.places.len();
+            for place in &seat.places {
+                let rest = workers.split_off(each);
+                counters[*place] = std::mem::replace(&mut workers, rest);
+            }
         }
         counters
     }
 
     /// Changes of the code of each device, by its place in the configuration.
     fn code_changes(&self) -> BTreeMap<usize, CodeChanges> {
-        let changes = |seat: &Seat| seat.pump.as_ref().map(Pump::code_changes).unwrap_or_default();
-        self.seats.iter().map(|seat| (seat.place, changes(seat))).collect()
+        let mut all = BTreeMap::new();
+        for seat in &self.seats {
+            let mut changes = seat.pump.iter().flat_map(Pump::code_changes);
+            all.extend(seat.places.iter().map(|place| (*place, changes.next().unwrap_or_default())));
+        }
+        all
     }
 
     /// Shows the loop's state to the health port and to the next renewal.
@@ -652,15 +685,15 @@ impl Agent {
         for at in 0..self.seats.len() {
             let seat = &mut self.seats[at];
             let Some(pump) = &mut seat.pump else { continue };
-            let (device, over) = (pump.index(), pump.is_dead());
+            let over = pump.is_dead();
             if !over && !seat.failed {
                 continue;
             }
             if !seat.may_be_lost {
-                return Err(Ended::DeviceLost(device));
+                return Err(Ended::DeviceLost(seat.known_as));
             }
             if seat.lost_at.is_none() {
-                tracing::error!(%device, "a device is lost; the node goes on without it");
+                tracing::error!(device = %seat.known_as, "a device is lost; the node goes on without it");
                 seat.lost_at = Some(self.env.now());
                 pump.ask_to_stop();
                 progress = true;
@@ -673,12 +706,23 @@ impl Agent {
         }
         while let Ok(back) = self.returns.back.try_recv() {
             progress = true;
-            let Back::Here(device, started) = back else { return Err(Ended::DevicesChanged) };
-            let pump = Pump::start(&self.env, device, started, self.notify.clone());
-            let seat = &mut self.seats[usize::from(device.0)];
-            seat.pump = Some(pump.map_err(|error| Ended::Failed(NodeError::Thread(error)))?);
-            (seat.failed, seat.lost_at) = (false, None);
-            self.proto.device_back(self.now(), device);
+            let Back::Here(known_as, started) = back else { return Err(Ended::DevicesChanged) };
+            let at = self.seats.partition_point(|seat| seat.known_as.0 <= known_as.0) - 1;
+            let (now, device, seat) = (self.now(), device_index(at), &mut self.seats[at]);
+            match (started, &seat.pump) {
+                (Handle::Whole(started), _) => {
+                    let pump = Pump::start(&self.env, device, started, self.notify.clone());
+                    seat.pump = Some(pump.map_err(|error| Ended::Failed(NodeError::Thread(error)))?);
+                    (seat.failed, seat.lost_at) = (false, None);
+                    self.proto.device_back(now, device);
+                }
+                (Handle::Member(started), Some(pump)) => {
+                    let member = known_as.0 - seat.known_as.0;
+                    pump.insert(member, started);
+                    self.proto.member_back(now, device, member);
+                }
+                (Handle::Member(_), None) => return Err(Ended::DevicesChanged),
+            }
             self.shared.update(|snapshot| snapshot.deviceless = false);
         }
         Ok(progress)
@@ -688,13 +732,13 @@ impl Agent {
     fn bury(&mut self, at: usize) {
         let seat = &mut self.seats[at];
         let Some(pump) = seat.pump.take() else { return };
-        let (device, place) = (pump.index(), seat.place);
-        let account = self.proto.device_lost(self.now(), device);
-        let (counters, changes) = (pump.counters(), pump.code_changes());
+        let (device, place) = (seat.known_as, seat.places[0]);
+        let account = self.proto.device_lost(self.now(), pump.index());
+        let (counters, changes) = (pump.counters(), pump.code_changes().pop().unwrap_or_default());
         counters.iter().for_each(|worker| self.gone.add(worker));
         (self.gone.actors_now, self.gone.spill_now, self.gone.timers_now) = (0, 0, 0);
         let ledger = self.proto.ledger();
-        let deviceless = self.pumps().next().is_none();
+        let deviceless = !self.proto.has_workers();
         let mut held = 0;
         self.shared.update(|snapshot| {
             let mut devices = vec![Vec::new(); place + 1];
@@ -709,8 +753,7 @@ impl Agent {
             snapshot.deviceless = deviceless;
         });
         tracing::warn!(%device, held, "what was between the workers of a lost device is lost with it");
-        // There is room for each device; the keeper goes only when this incarnation is over.
-        let _ = self.returns.lost.try_send((device, pump));
+        self.returns.lose(device, pump);
     }
 
     /// A device whose pump has not ended.
@@ -759,6 +802,7 @@ impl Agent {
             held = snapshot.past.bury(&ledger, &snapshot.of_lost, &devices);
             snapshot.ledger = Ledger::default();
             snapshot.of_lost = DeviceAccount::default();
+            snapshot.egress_untaken = 0;
             snapshot.devices = Vec::new();
             snapshot.actors_by_set.clear();
             (snapshot.shards_owned, snapshot.shards_failed, snapshot.shards_detoured) = (0, 0, 0);

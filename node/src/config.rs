@@ -59,7 +59,7 @@ pub enum DeviceConfig {
         /// What it is asked for.
         wanted: Wanted,
     },
-    /// GPUs that send to each other, each in a process of its own: one device. Those that cannot are devices of their own.
+    /// GPUs that send to each other, each in a process of its own. Those that cannot send through the agent.
     Group {
         /// Name and process of each; names as above. At least two, at most [`ringfleet_gpu::process::GROUP_MAX`].
         members: Vec<(String, Launch)>,

@@ -9,7 +9,9 @@
 //!
 //! * A device in a process of its own may be lost: its node goes on without it, and it is started again as the next generation of the same
 //!   incarnation ([`crate::keeper`]).
-//! * GPUs that send to each other are one device with a process each. The one that was lost is counted, and marked; the others form the
+//! * GPUs that send to each other are a group. Each is a device here and to the coordinators, and is lost and comes back by itself; one pump
+//!   drives them all.
+//! * Over NVSHMEM a group is one device with a process each. The one that was lost is counted, and marked; the others form the
 //!   next group without it. That is another device than the one which the coordinators know, so the node joins as a new incarnation then.
 //! * A node joins with a suspect device as lost, with what it was when it ran last (`known.rs`), and it comes back once it is cleared. A
 //!   suspect member of a group of GPUs, and one that has never run here, are no part of that incarnation: the next one takes them.
@@ -26,7 +28,9 @@ use std::time::Duration;
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::process::backoff::{Faults, PAUSE_MAX, Verdict};
-use ringfleet_gpu::process::{GroupDevice, Kind, Launch, LaunchError, ProcessDevice, Wanted, Witness, start_group};
+use ringfleet_gpu::process::{
+    GroupDevice, GroupPlace, Kind, Launch, LaunchError, Member, ProcessDevice, Wanted, Witness, start_group,
+};
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 use ringfleet_proto::DeviceConfig as ProtoDevice;
 use ringfleet_proto::control::{DeviceKind, DeviceReport, TypeReport};
@@ -43,10 +47,20 @@ pub(crate) const SUSPECT_LOOK: Duration = Duration::from_millis(250);
 /// What the name of a mark begins with.
 const MARK: &str = "suspect-";
 
+/// What a device is driven by.
+pub enum Handle {
+    /// It has a pump of its own.
+    Whole(Box<dyn Device>),
+    /// It is a member of a group.
+    Member(Box<dyn Member>),
+}
+
 /// A device that a node joins with.
 pub struct StartedDevice {
     /// The device; none if it is suspect, and joins as lost.
-    pub device: Option<Box<dyn Device>>,
+    pub device: Option<Handle>,
+    /// Its place in the group that it was started with, whose members follow each other.
+    pub group: Option<GroupPlace>,
     /// What the coordinator is told of it.
     pub report: DeviceReport,
     /// What the protocol is told of it.
@@ -80,6 +94,8 @@ pub(crate) struct Running {
     pub(crate) processes: Vec<Process>,
     /// Who saw the end of each, until that was counted.
     pub(crate) seen: Vec<Seen>,
+    /// Of a member of a group: who saw the end of the last one.
+    pub(crate) predecessor: Seen,
     /// What must not change while its node goes on.
     pub(crate) told: Told,
 }
@@ -93,7 +109,7 @@ impl StartedDevice {
         let proto = known.proto();
         let Known { report, cannot, reaches, .. } = known;
         let report = DeviceReport { index: device_index(index).0, ..report };
-        Self { device: None, report, proto, may_be_lost: true, cannot, reaches }
+        Self { device: None, group: None, report, proto, may_be_lost: true, cannot, reaches }
     }
 
     fn known(&self) -> Known {
@@ -110,7 +126,7 @@ impl StartedDevice {
 /// Who can say whether a process has ended and why; a device of tasks has none.
 pub(crate) type Seen = Option<Witness>;
 
-/// A device with its processes: a GPU, or several that send to each other.
+/// A device with its processes: one, or those of a group over NVSHMEM.
 pub(crate) type Started = (StartedDevice, Vec<Seen>);
 
 /// Starts devices.
@@ -183,15 +199,19 @@ impl Devices {
             let mut started = Vec::new();
             let mut place = 0;
             for config in self.configs.clone() {
-                for (nth, (processes, (device, seen))) in
-                    self.start_one(&config, started.len(), shared).await?.into_iter().enumerate()
-                {
-                    let told = device.told();
-                    self.running.push(Running { place: place + nth, processes, seen, told });
+                let names = names_of(&config);
+                for (processes, (device, seen)) in self.start_one(&config, started.len(), shared).await? {
+                    let nth = processes.first().and_then(|first| names.iter().position(|name| *name == first.name));
+                    self.running.push(Running {
+                        place: place + nth.unwrap_or(0),
+                        processes,
+                        seen,
+                        predecessor: None,
+                        told: device.told(),
+                    });
                     started.push(device);
                 }
-                // A group that had to be taken apart is as many devices.
-                place += names_of(&config).len().max(1);
+                place += names.len().max(1);
             }
             if started.iter().any(|started| started.device.is_some()) {
                 link_up(&mut started);
@@ -206,8 +226,7 @@ impl Devices {
         }
     }
 
-    /// Starts what one configuration asks for, without what is suspect: nothing if all of it is, one device, or the members of a group of
-    /// GPUs that cannot reach each other.
+    /// Starts what one configuration asks for, without what is suspect: nothing if all of it is, one device, or the members of a group.
     async fn start_one(
         &mut self,
         config: &DeviceConfig,
@@ -223,7 +242,7 @@ impl Devices {
             && self.is_suspect(&alone.name)
             && let Some(known) = self.known_of(&alone.name)
         {
-            let process = alone.clone().with_arena(known.report.memory_bytes);
+            let process = alone.clone().again(known.report.memory_bytes, None);
             return Ok(vec![(vec![process], (StartedDevice::lost(known, index), Vec::new()))]);
         }
         loop {
@@ -237,16 +256,18 @@ impl Devices {
             }
             let began = self.env.now();
             match self.starter.start_processes(now, index + started.len()).await {
-                Ok(device) => {
+                Ok(devices) => {
                     self.ran.extend(now.iter().map(|process| process.name.clone()));
-                    if let [alone] = now {
+                    if let ([alone], [(device, _)]) = (now, &devices[..]) {
                         let name = alone.name.clone();
-                        self.know(name, &device.0);
+                        self.know(name, device);
                     }
-                    let count = now.len();
-                    let arena_bytes = device.0.report.memory_bytes / count as u64;
-                    let processes = waiting.drain(..count).map(|process| process.with_arena(arena_bytes)).collect();
-                    started.push((processes, device));
+                    for (device, seen) in devices {
+                        let arena_bytes = device.report.memory_bytes / seen.len() as u64;
+                        let processes =
+                            waiting.drain(..seen.len()).map(|process| process.again(arena_bytes, device.group));
+                        started.push((processes.collect(), (device, seen)));
+                    }
                 }
                 Err((_, LaunchError::Unreachable { .. })) if !apart => {
                     let names: Vec<&str> = now.iter().map(|process| process.name.as_str()).collect();
@@ -309,6 +330,9 @@ impl Devices {
         let alone = running.processes.len() == 1;
         let mut lost = Vec::new();
         for (process, seen) in running.processes.iter().zip(std::mem::take(&mut running.seen)) {
+            if matches!(&process.wanted, Wanted::Gpu(config) if config.returns_to.is_some()) {
+                running.predecessor.clone_from(&seen);
+            }
             if seen.as_ref().is_some_and(Witness::is_lost) || told && alone {
                 lost.push((process.name.clone(), seen.and_then(|witness| witness.why())));
             }
@@ -416,20 +440,20 @@ impl Starter {
             gpus: Vec::new(),
         };
         let sets_max = report.kind.sets_max();
-        let proto = ProtoDevice { workers: cpu.workers, ingress_capacity: cpu.ingress_slots, sets_max };
-        let (device, cannot, reaches): (Box<dyn Device>, _, _) = (Box::new(device), BTreeSet::new(), Vec::new());
-        Ok(StartedDevice { device: Some(device), report, proto, may_be_lost: false, cannot, reaches })
+        let proto = ProtoDevice { workers: cpu.workers, members: 1, ingress_capacity: cpu.ingress_slots, sets_max };
+        let (device, cannot, reaches) = (Handle::Whole(Box::new(device)), BTreeSet::new(), Vec::new());
+        Ok(StartedDevice { device: Some(device), group: None, report, proto, may_be_lost: false, cannot, reaches })
     }
 
-    /// Starts processes that are one device together; says which one failed.
+    /// Starts a process, or those of a group, as the devices from `index` on; says which one failed.
     pub(crate) async fn start_processes(
         &self,
         processes: &[Process],
         index: usize,
-    ) -> Result<Started, (usize, LaunchError)> {
+    ) -> Result<Vec<Started>, (usize, LaunchError)> {
         if let ([Process { wanted: Wanted::Cpu(cpu), .. }], false) = (processes, self.env.has_threads()) {
             let started = self.start_threads(cpu, index).map_err(|error| (0, LaunchError::Fault(error.to_string())))?;
-            return Ok((StartedDevice { may_be_lost: true, ..started }, vec![None]));
+            return Ok(vec![(StartedDevice { may_be_lost: true, ..started }, vec![None])]);
         }
         let types: Vec<_> = self.types.iter().collect();
         let (clock, mine) = (self.env.clock(), processes.to_vec());
@@ -445,14 +469,27 @@ impl Starter {
                 start_group(launches, wanted, &types, &clock).map_err(|error| (error.member, error.source))
             }
         };
-        let mut members = self.env.run_blocking(start).await?;
-        let (mut cannot, mut seen) = (BTreeSet::new(), Vec::new());
+        let members = self.env.run_blocking(start).await?;
         for (process, device) in processes.iter().zip(&members) {
             let (name, facts) = (&process.name, device.facts());
             tracing::info!(
                 device = %name, pid = device.pid(), kind = ?facts.kind, hardware = %facts.name,
                 group = members.len(), "device started"
             );
+        }
+        if members[0].fabric().is_none() {
+            return Ok(vec![self.one_device(members, index, None)]);
+        }
+        let (count, workers) = (members.len() as u16, members[0].workers());
+        let place = |member| (count > 1).then_some(GroupPlace { member, members: count, workers });
+        let device = |(nth, member)| self.one_device(vec![member], index + usize::from(nth), place(nth));
+        Ok((0..count).zip(members).map(device).collect())
+    }
+
+    /// Processes that are lost together, as one device.
+    fn one_device(&self, members: Vec<ProcessDevice>, index: usize, group: Option<GroupPlace>) -> Started {
+        let (mut cannot, mut seen) = (BTreeSet::new(), Vec::new());
+        for device in &members {
             let runs: BTreeSet<&str> = device.runs().collect();
             let types = self.types.iter().map(|ty| ty.name);
             cannot.extend(types.filter(|ty| !runs.contains(ty)).map(str::to_owned));
@@ -466,12 +503,15 @@ impl Starter {
         let (gpus, reaches) = (facts().map(report::gpu).collect(), facts().map(report::reaches).collect());
         let memory_bytes = members.iter().map(ProcessDevice::arena_bytes).sum();
         let ingress_capacity = members[0].ingress_slots();
-        let device: Box<dyn Device> =
-            if members.len() == 1 { Box::new(members.remove(0)) } else { Box::new(GroupDevice::new(members)) };
-        let workers = device.workers();
+        let workers = members.iter().map(Device::workers).sum();
+        let device = match <[ProcessDevice; 1]>::try_from(members) {
+            Ok([member]) if member.fabric().is_some() => Handle::Member(Box::new(member)),
+            Ok([alone]) => Handle::Whole(Box::new(alone)),
+            Err(members) => Handle::Whole(Box::new(GroupDevice::new(members.into_iter().map(Box::new)))),
+        };
         let report = DeviceReport { index: device_index(index).0, kind, workers, memory_bytes, gpus };
-        let proto = ProtoDevice { workers, ingress_capacity, sets_max: kind.sets_max() };
-        Ok((StartedDevice { device: Some(device), report, proto, may_be_lost: true, cannot, reaches }, seen))
+        let proto = ProtoDevice { workers, members: 1, ingress_capacity, sets_max: kind.sets_max() };
+        (StartedDevice { device: Some(device), group, report, proto, may_be_lost: true, cannot, reaches }, seen)
     }
 }
 
@@ -500,9 +540,11 @@ pub(crate) struct Process {
 
 impl Process {
     /// The same with as much memory for actors as it got: when it starts again, shards are placed by what the coordinators were told first.
-    fn with_arena(mut self, arena_bytes: u64) -> Self {
+    /// A member starts for its place in its group.
+    fn again(mut self, arena_bytes: u64, group: Option<GroupPlace>) -> Self {
         if let Wanted::Gpu(config) = &mut self.wanted {
             config.arena_bytes = Some(arena_bytes);
+            config.returns_to = group;
         }
         self
     }

@@ -1,7 +1,7 @@
 //! Devices that are lost while their node goes on, and start again (C2, C9, C10).
 //!
 //! ```text
-//!   agent ──lost, with its pump──> keeper: ends what is left of it, counts the fault, pauses, starts it again
+//!   agent ──lost, with its rest──> keeper: ends what is left of it, counts the fault, pauses, starts it again
 //!   agent <──────back────────────/   suspect: looks for the mark until it is cleared
 //! ```
 //! A device that was suspect when its node joined has joined as lost: the keeper looks for its mark from the beginning.
@@ -10,20 +10,19 @@
 //! hands over is a device that nobody has used.
 //!
 //! A device that comes back takes the place of the lost one, so it must be what the coordinators were told when the node joined: as many
-//! workers, and every type. GPUs that formed one device and do not all start again are another one. Then the agent gives its incarnation up,
+//! workers, and every type. GPUs that formed one device over NVSHMEM and do not all start again are another one. Then the agent gives its incarnation up,
 //! and the node joins with what there is.
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use ringfleet_abi::DeviceIndex;
 use ringfleet_env::Instant;
-use ringfleet_gpu::{Device, process::LaunchError};
+use ringfleet_gpu::process::{LaunchError, Witness};
 use tokio::sync::{Notify, mpsc};
 
 use crate::{
     agent::device_index,
-    devices::{Devices, Running, SUSPECT_LOOK, Started},
-    pump::Pump,
+    devices::{Devices, Handle, Running, SUSPECT_LOOK, Started},
     shared::Shared,
 };
 
@@ -33,22 +32,33 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// What the keeper tells the agent.
 pub enum Back {
     /// This device is here again, and knows nothing.
-    Here(DeviceIndex, Box<dyn Device>),
+    Here(DeviceIndex, Handle),
     /// This one will not be what it was.
     Changed(DeviceIndex),
 }
 
+/// What is left of a lost device. Dropping it waits for the device's end.
+type Remains = Box<dyn Send>;
+
 /// The agent's end.
 pub struct Returns {
     /// Takes lost devices. There is room for each of them.
-    pub lost: mpsc::Sender<(DeviceIndex, Pump)>,
+    lost: mpsc::Sender<(DeviceIndex, Remains)>,
     /// What became of them.
     pub back: mpsc::Receiver<Back>,
 }
 
+impl Returns {
+    /// Hands over what is left of a lost device.
+    pub fn lose(&self, index: DeviceIndex, remains: impl Send + 'static) {
+        // The keeper goes only when this incarnation is over.
+        let _ = self.lost.try_send((index, Box::new(remains)));
+    }
+}
+
 /// The keeper's end.
 pub struct Losses {
-    lost: mpsc::Receiver<(DeviceIndex, Pump)>,
+    lost: mpsc::Receiver<(DeviceIndex, Remains)>,
     back: mpsc::Sender<Back>,
     agent: Arc<Notify>,
 }
@@ -82,7 +92,7 @@ impl Devices {
         loop {
             let next = due.values().min().copied().unwrap_or_else(|| self.env.now() + LOOK_EVERY);
             tokio::select! {
-                Some((index, pump)) = losses.lost.recv() => self.end(index, pump, tell.clone()),
+                Some((index, remains)) = losses.lost.recv() => self.end(index, remains, tell.clone()),
                 Some(done) = done.recv() => match done {
                     Done::Ended(index) => {
                         self.count_lost(usize::from(index.0), true);
@@ -106,12 +116,13 @@ impl Devices {
                     let _ = self.write_marks();
                     while let Some(index) = due.iter().find_map(|(index, at)| (*at <= now).then_some(*index)) {
                         due.remove(&index);
-                        let processes = &self.running[usize::from(index.0)].processes;
+                        let Running { processes, predecessor, .. } = &self.running[usize::from(index.0)];
                         let suspects = processes.iter().filter(|process| self.is_suspect(&process.name)).count();
-                        if suspects == 0 {
-                            self.start_again(index, tell.clone());
-                        } else if suspects == processes.len() {
+                        // C2: a member that was left behind may still write into the rings that its successor would get.
+                        if suspects == processes.len() || predecessor.as_ref().is_some_and(Witness::lingers) {
                             due.insert(index, now + SUSPECT_LOOK);
+                        } else if suspects == 0 {
+                            self.start_again(index, tell.clone());
                         } else {
                             let _ = losses.back.try_send(Back::Changed(index));
                             losses.agent.notify_one();
@@ -129,10 +140,10 @@ impl Devices {
     }
 
     /// Ends what is left of a device: its process, and what the system keeps for it.
-    fn end(&mut self, index: DeviceIndex, pump: Pump, tell: mpsc::Sender<Done>) {
+    fn end(&mut self, index: DeviceIndex, remains: Remains, tell: mpsc::Sender<Done>) {
         let env = self.env.clone();
         self.beside("end of a device", async move {
-            env.run_blocking(move || drop(pump)).await;
+            env.run_blocking(move || drop(remains)).await;
             // Nobody listens when the incarnation has ended.
             let _ = tell.send(Done::Ended(index)).await;
         });
@@ -144,6 +155,8 @@ impl Devices {
         self.beside("start of a device", async move {
             let began = starter.env.now();
             let started = starter.start_processes(&processes, usize::from(index.0)).await;
+            // They were one device before.
+            let started = started.and_then(|mut devices| devices.pop().ok_or((0, LaunchError::Confused)));
             if let Err(unheard) = tell.send(Done::Started(index, began, started)).await {
                 // Dropping a device waits for its end.
                 starter.env.run_blocking(move || drop(unheard)).await;

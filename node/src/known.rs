@@ -33,6 +33,7 @@ impl Known {
     pub(crate) const fn proto(&self) -> ProtoDevice {
         ProtoDevice {
             workers: self.report.workers,
+            members: 1,
             ingress_capacity: self.ingress_capacity,
             sets_max: self.report.kind.sets_max(),
         }

@@ -293,7 +293,12 @@ where
         ("rings", sum.ring_out.saturating_sub(sum.ring_in)),
         ("spill", sum.spill_now),
         ("timers", sum.timers_now),
-        ("egress", sum.egress_out.saturating_sub(ledger.egress_in - snapshot.of_lost.egress_in)),
+        (
+            "egress",
+            sum.egress_out
+                .saturating_sub(ledger.egress_in - snapshot.of_lost.egress_in)
+                .saturating_sub(snapshot.egress_untaken),
+        ),
         ("outbound", ledger.outbound_now),
         ("pending", ledger.pending_now),
     ];

@@ -13,10 +13,10 @@ use ringfleet_proto::{
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
-    agent::{Agent, AgentParts, Ended, device_index},
+    agent::{Agent, AgentParts, Ended, Seat, device_index},
     config::NodeConfig,
     coordinators::Coordinators,
-    devices::{Devices, StartedDevice},
+    devices::{Devices, Handle, StartedDevice},
     error::NodeError,
     http::HealthPort,
     keeper::{self, Losses},
@@ -364,9 +364,8 @@ impl Node {
             versions: self.config.versions,
         };
         let (dialler, link_events) = Links::new(&self.env, self.endpoint.clone(), links_config);
-        let protos = started.iter().map(|device| device.proto).collect();
-        let devices = self.start_pumps(started, &notify)?;
-        let (returns, losses) = keeper::channel(devices.len(), &notify);
+        let (returns, losses) = keeper::channel(started.len(), &notify);
+        let (seats, protos) = self.start_pumps(started, &notify).map_err(NodeError::Thread)?;
         let proto = NodeProto::new(
             Now::new(self.env.monotonic_ns(), self.env.wall_ms()),
             self.proto_config(&membership, protos),
@@ -382,7 +381,7 @@ impl Node {
         });
         let (env, shared) = (self.env.clone(), self.shared.clone());
         let links = dialler.clone();
-        let parts = AgentParts { env, proto, dialler, link_events, devices, returns, membership, notify, shared };
+        let parts = AgentParts { env, proto, dialler, link_events, seats, returns, membership, notify, shared };
         Ok((Agent::new(parts), losses, links))
     }
 
@@ -399,17 +398,33 @@ impl Node {
         Ok(self.env.spawn("accept", accept).abort_on_drop())
     }
 
-    /// The pumps of devices, with what the agent has to know of each.
+    /// Starts a pump for each device, and one for all members of a group. Gives what the agent and its protocol have to know of each.
     fn start_pumps(
         &self,
         started: Vec<StartedDevice>,
         notify: &Arc<Notify>,
-    ) -> Result<Vec<(usize, bool, Option<Pump>)>, NodeError> {
-        let start = |(at, (place, started)): (usize, (usize, StartedDevice))| {
-            let pump = started.device.map(|device| Pump::start(&self.env, device_index(at), device, notify.clone()));
-            Ok((place, started.may_be_lost, pump.transpose().map_err(NodeError::Thread)?))
-        };
-        self.devices.places().into_iter().zip(started).enumerate().map(start).collect()
+    ) -> std::io::Result<(Vec<Seat>, Vec<ProtoDevice>)> {
+        let (places, mut seats, mut protos, mut group) = (self.devices.places(), Vec::new(), Vec::new(), Vec::new());
+        for (at, started) in started.into_iter().enumerate() {
+            let (index, members) = (device_index(seats.len()), started.group.map_or(1, |place| place.members));
+            let pump = match started.device {
+                None => None,
+                Some(Handle::Whole(device)) => Some(Pump::start(&self.env, index, device, notify.clone())?),
+                Some(Handle::Member(member)) => {
+                    group.push(member);
+                    if group.len() < usize::from(members) {
+                        continue;
+                    }
+                    Some(Pump::start_group(&self.env, index, std::mem::take(&mut group), notify.clone())?)
+                }
+            };
+            let first = at + 1 - usize::from(members);
+            // A group as a whole is a part of this process: it ends by a bug only.
+            let may_be_lost = started.may_be_lost && members == 1;
+            seats.push(Seat::new(device_index(first), places[first..=at].to_vec(), may_be_lost, pump));
+            protos.push(ProtoDevice { workers: started.proto.workers * members, members, ..started.proto });
+        }
+        Ok((seats, protos))
     }
 
     fn proto_config(&self, membership: &Membership, devices: Vec<ProtoDevice>) -> ProtoConfig {

@@ -71,6 +71,8 @@ pub struct Snapshot {
     pub stalled: BTreeSet<(usize, u16)>,
     /// What devices were given and have given that were lost while this incarnation went on; their counters are with those of the past.
     pub of_lost: DeviceAccount,
+    /// Messages that lost members of this incarnation's groups count as handed to egress, and that nobody will take.
+    pub egress_untaken: u64,
     /// No device of this incarnation is left; lost ones may come back.
     pub deviceless: bool,
     /// This incarnation is ending: the node stops its devices and leaves.

@@ -2,8 +2,10 @@
 
 use std::{
     collections::VecDeque,
+    io::{Stdin, stdin},
+    os::fd::{AsFd, BorrowedFd},
     sync::{
-        Arc,
+        Arc, LazyLock, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Wake, Waker},
@@ -17,7 +19,10 @@ use ringfleet_abi::{
 use ringfleet_actor::{Behaviour as _, Message as _};
 use ringfleet_actors::counter::{self, Counter};
 use ringfleet_env::{Env, Instant, ManualClock};
-use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, Full};
+use ringfleet_gpu::{
+    CpuDevice, CpuDeviceConfig, Device, Full,
+    process::{Member, PeerAnswer},
+};
 use ringfleet_node::pump::{DeviceEvent, EGRESS_BACKLOG_MAX, Next, Pump, STOP_LIMIT};
 use tokio::sync::Notify;
 
@@ -42,7 +47,7 @@ struct Scripted {
     dropped: Arc<AtomicUsize>,
     egress: Egress,
     polled: Arc<AtomicUsize>,
-    ingress: Arc<std::sync::Mutex<Vec<Envelope>>>,
+    ingress: Arc<Mutex<Vec<Envelope>>>,
 }
 
 impl Drop for Scripted {
@@ -120,7 +125,7 @@ struct Running {
     pump: Pump,
     dropped: Arc<AtomicUsize>,
     polled: Arc<AtomicUsize>,
-    ingress: Arc<std::sync::Mutex<Vec<Envelope>>>,
+    ingress: Arc<Mutex<Vec<Envelope>>>,
 }
 
 fn start(egress: Egress) -> Running {
@@ -291,6 +296,7 @@ fn steady_egress_does_not_hold_up_acknowledgements() {
     let mut seen = 0;
     for event in &events {
         match event {
+            DeviceEvent::MemberLost(_) | DeviceEvent::MemberClosed(_) => unreachable!("it is no group"),
             DeviceEvent::Egress(batch) => seen = batch.last().map_or(seen, |last| last.to_key),
             DeviceEvent::IngressDone { total, .. } => {
                 assert!(*total <= seen, "C3: {total} done, egress seen to {seen}")
@@ -416,4 +422,111 @@ fn agent_pump_and_workers_wake_each_other() {
         let took = took.expect("a runtime");
         assert!(took < Duration::from_secs(15), "{took:?} for 300 asks, tasks {tasks}");
     }
+}
+
+/// What a [`Gpu`] has and says.
+#[derive(Debug, Default)]
+struct GpuState {
+    full: bool,
+    behind: bool,
+    done: u64,
+    pushed: Vec<u64>,
+    statuses: VecDeque<Status>,
+}
+
+/// A member with one worker, whose pump runs in turns.
+#[derive(Clone, Debug, Default)]
+struct Gpu(Arc<Mutex<GpuState>>);
+
+impl Gpu {
+    fn state(&self) -> MutexGuard<'_, GpuState> {
+        self.0.lock().expect("no panic")
+    }
+}
+
+impl Device for Gpu {
+    fn push_ingress(&mut self, _: &[Envelope]) -> usize {
+        unreachable!("the group chooses the worker")
+    }
+    fn ingress_worker(&self, _: &Envelope) -> WorkerIndex {
+        WorkerIndex(0)
+    }
+    fn poll_egress(&mut self, _: &mut [Envelope]) -> usize {
+        0
+    }
+    fn egress_is_behind(&self) -> bool {
+        self.state().behind
+    }
+    fn submit(&mut self, control: Control) -> Result<(), Full> {
+        if let Control::RouteCommit { version } = control {
+            self.state().statuses.push_back(Status::RouteFlushed { version });
+        }
+        Ok(())
+    }
+    fn poll_status(&mut self) -> Option<Status> {
+        self.state().statuses.pop_front()
+    }
+    fn counters(&self, _: WorkerIndex) -> WorkerCounters {
+        WorkerCounters { ingress_done: self.state().done, ..WorkerCounters::default() }
+    }
+    fn workers(&self) -> u16 {
+        1
+    }
+    fn can_wake(&self) -> bool {
+        true
+    }
+}
+
+impl Member for Gpu {
+    fn push_to(&mut self, _: WorkerIndex, envelope: &Envelope) -> bool {
+        let has_room = !self.state().full;
+        self.state().pushed.extend(has_room.then_some(envelope.to_key));
+        has_room
+    }
+    fn publish(&mut self) {}
+    fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {
+        static ANY: LazyLock<Stdin> = LazyLock::new(stdin);
+        Some((ANY.as_fd(), 1))
+    }
+    fn change_peer(&mut self, _: usize, _: Option<(BorrowedFd<'_>, u64)>) {}
+    fn owes_answer(&self) -> bool {
+        false
+    }
+    fn poll_answer(&mut self) -> Option<PeerAnswer> {
+        None
+    }
+    fn condemn_for(&mut self, _: String) {}
+}
+
+#[test]
+fn what_was_for_a_lost_member_is_neither_acknowledged_nor_given_to_another() {
+    let (kept, lost, set) = (Gpu::default(), Gpu::default(), SetId(1));
+    let members: Vec<Box<dyn Member>> = vec![Box::new(kept.clone()), Box::new(lost.clone())];
+    let mut pump = Pump::start_group(&Env::tokio(), DeviceIndex(0), members, Arc::default()).expect("no thread");
+    let turns = |pump: &mut Pump| {
+        let mut events = Vec::new();
+        (0..4).for_each(|_| _ = pump.turn(Waker::noop()));
+        pump.take_events(usize::MAX, &mut events);
+        events
+    };
+    let (keys, restart) = (KeySpace::Dense { count: 2 }, RestartMode::Stop);
+    pump.submit(Control::AddSet { set, tag: 1, type_index: Some(0), keys, shards: 2, actors_per_shard: 1, restart });
+    for at in 0..2 {
+        pump.submit(Control::Assign {
+            shard: ShardId::new(set, ShardIndex(at)),
+            epoch: Epoch(1),
+            worker: WorkerIndex(at),
+        });
+    }
+    assert!(turns(&mut pump).is_empty());
+    kept.state().full = true;
+    pump.push_ingress(&mut [1, 0, 1].map(envelope).into());
+    let statuses = [Status::WorkerLost { worker: WorkerIndex(0) }].into();
+    *lost.state() = GpuState { done: 1, behind: true, statuses, ..GpuState::default() };
+    assert!(matches!(turns(&mut pump)[..], [DeviceEvent::MemberLost(1)]));
+    pump.vacate(1, 0);
+    assert!(turns(&mut pump).is_empty(), "an envelope for it is still here");
+    kept.state().full = false;
+    assert!(matches!(turns(&mut pump)[..], [DeviceEvent::MemberClosed(_)]));
+    assert_eq!(kept.state().pushed, [0]);
 }

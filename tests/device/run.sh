@@ -71,6 +71,12 @@ run() {
     if ((gpus > 1)); then
         all="gpu:$(seq -s, 0 $((gpus - 1)))"
         step bench-group timeout 180 "$here/ringfleet" bench device --devices "$all" --actors 131072,1048576,2097152,4194304,16777216
+        # It starts the binary where it was built, so it is not carried.
+        if [[ -n "${manifest:-}" ]]; then
+            step node-group env RINGFLEET_REQUIRE_GPUS=2 cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --nocapture a_killed_gpu
+        else
+            rows+=("$(printf '%-28s not run: it needs the repository' node-group)")
+        fi
         if [[ -n "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] || "$here/ringfleet" doctor --devices "$all" --fabric nvshmem >"$out/doctor-nvshmem.txt" 2>&1; then
             step bench-nvshmem timeout 180 "$here/ringfleet" bench device --devices "$all" --fabric nvshmem --actors 131072,2097152
         fi
@@ -89,7 +95,7 @@ case "${1:-all}" in
 build) build "${2:?a folder}" ;;
 run) run "${2:-}" ;;
 all)
-    to="$here/../../target/device"
+    to="$here/../../target/device" manifest="$here/../../Cargo.toml"
     build "$to"
     here="$(cd "$to" && pwd)"
     run "$to/results"

@@ -14,7 +14,7 @@ use ringfleet::{
 use ringfleet_client::{Client, ClientConfig, Session};
 use ringfleet_env::Env;
 use ringfleet_link::{Identity, Role};
-use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, Keys};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, Keys, NodeInfo};
 
 /// How long anything may take that is not itself what a test measures. Machines that run tests are slow and busy.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -195,6 +195,37 @@ impl TestCluster {
             sum.add(&page).map_err(anyhow::Error::msg)?;
         }
         Ok(sum)
+    }
+
+    /// The ids of the device processes of a node.
+    pub fn device_processes(&self, node: &str) -> Result<Vec<i32>> {
+        let agent = self.local.process(node).map_err(anyhow::Error::msg)?.pid.context("the agent runs")?;
+        let mut devices = Vec::new();
+        for task in std::fs::read_dir(format!("/proc/{agent}/task"))?.flatten() {
+            let children = std::fs::read_to_string(task.path().join("children")).unwrap_or_default();
+            for child in children.split_whitespace() {
+                devices.push(child.parse()?);
+            }
+        }
+        Ok(devices)
+    }
+
+    /// Where the shards of a set are: device and epoch of each.
+    pub async fn shards(&self, set: &str) -> Result<Vec<(u16, u64)>> {
+        match self.client.call(AdminVerb::DescribeSet { name: set.to_owned() }, PATIENCE).await? {
+            AdminAnswer::SetDetail(detail) => {
+                Ok(detail.shards.iter().map(|shard| (shard.device, shard.epoch)).collect())
+            }
+            other => bail!("asked for a set, got {other:?}"),
+        }
+    }
+
+    /// What the coordinators know of a node.
+    pub async fn node(&self, name: &str) -> Result<NodeInfo> {
+        match self.client.call(AdminVerb::DescribeNode { name: name.to_owned() }, PATIENCE).await? {
+            AdminAnswer::NodeDetail { info, .. } => Ok(*info),
+            other => bail!("asked for a node, got {other:?}"),
+        }
     }
 
     /// Looks until `ready` says so, for at most [`PATIENCE`].

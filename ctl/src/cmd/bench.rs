@@ -111,7 +111,12 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
             let members = start_group(launches, &wanted, &table, &timer).map_err(|error| chain(&error))?;
             let facts: Vec<_> = members.iter().map(|member| member.facts().clone()).collect();
             let name = facts.iter().map(|facts| format!("{} {}", facts.name, facts.uuid)).collect::<Vec<_>>();
-            (Box::new(GroupDevice::new(members)), name.join(" + "), facts[0].driver_version, Wanted::Gpu(wanted))
+            (
+                Box::new(GroupDevice::new(members.into_iter().map(Box::new))),
+                name.join(" + "),
+                facts[0].driver_version,
+                Wanted::Gpu(wanted),
+            )
         }
     };
     let workers = device.workers();

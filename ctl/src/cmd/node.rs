@@ -50,12 +50,12 @@ pub struct NodeArgs {
     /// The cluster's CA, if not in the folder.
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// What runs the actors: auto, cpu:N (threads in this process), gpu:0,1 (each in a process of its own, together one device),
+    /// What runs the actors: auto, cpu:N (threads in this process), gpu:0,1 (each in a process of its own, together a group),
     /// process:cpu:N (threads in one), or several with + between [default: auto, which is the GPUs if there are any, else cpu].
     #[arg(long, value_name = "LIST")]
     #[serde(deserialize_with = "device_list")]
     pub devices: Option<DeviceList>,
-    /// How GPUs that are named together share memory: vmm (they send to each other and are one device), none (each is a device of its own;
+    /// How GPUs that are named together share memory: vmm (they send to each other), none (each is a device of its own;
     /// what they send to each other goes through this process) [default: vmm].
     #[arg(long, value_enum)]
     pub fabric: Option<Fabric>,

@@ -18,7 +18,7 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0x5d71aca5ecdaa1ccull
+#define RINGFLEET_LAYOUT_HASH 0x8de3b4f56ecb8d93ull
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
@@ -76,7 +76,8 @@
 #define RINGFLEET_DEAD_STAMP_AHEAD 9u
 #define RINGFLEET_DEAD_NO_REPLY_TO 10u
 #define RINGFLEET_DEAD_ACTOR_GONE 11u
-#define RINGFLEET_DEAD_COUNT 12u
+#define RINGFLEET_DEAD_DEVICE_LOST 12u
+#define RINGFLEET_DEAD_COUNT 13u
 
 /* LostReason */
 #define RINGFLEET_LOST_NODE_LOST 0u
@@ -224,7 +225,7 @@ typedef struct ringfleet_worker_counters {
     uint64_t egress_out;
     uint64_t sent;
     uint64_t handled;
-    uint64_t dead[12];
+    uint64_t dead[13];
     uint64_t refused;
     uint64_t spilled;
     uint64_t spill_now;
@@ -242,7 +243,7 @@ typedef struct ringfleet_worker_counters {
     uint64_t stamps_ahead;
     uint64_t batch_sizes[16];
 } ringfleet_worker_counters;
-RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 384, "size of ringfleet_worker_counters");
+RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 392, "size of ringfleet_worker_counters");
 RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_worker_counters) == 8, "alignment of ringfleet_worker_counters");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_done) == 0, "offset of ringfleet_worker_counters.ingress_done");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_in) == 8, "offset of ringfleet_worker_counters.ingress_in");
@@ -250,21 +251,21 @@ RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, egress_out) == 16, "offset 
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, sent) == 24, "offset of ringfleet_worker_counters.sent");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, handled) == 32, "offset of ringfleet_worker_counters.handled");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, dead) == 40, "offset of ringfleet_worker_counters.dead");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, refused) == 136, "offset of ringfleet_worker_counters.refused");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, spilled) == 144, "offset of ringfleet_worker_counters.spilled");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, spill_now) == 152, "offset of ringfleet_worker_counters.spill_now");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_now) == 160, "offset of ringfleet_worker_counters.timers_now");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ring_out) == 168, "offset of ringfleet_worker_counters.ring_out");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ring_in) == 176, "offset of ringfleet_worker_counters.ring_in");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, actors_now) == 184, "offset of ringfleet_worker_counters.actors_now");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, activations) == 192, "offset of ringfleet_worker_counters.activations");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, failures) == 200, "offset of ringfleet_worker_counters.failures");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, restarts) == 208, "offset of ringfleet_worker_counters.restarts");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, escalations) == 216, "offset of ringfleet_worker_counters.escalations");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, overload_rounds) == 224, "offset of ringfleet_worker_counters.overload_rounds");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batches) == 232, "offset of ringfleet_worker_counters.batches");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, busy_ns) == 240, "offset of ringfleet_worker_counters.busy_ns");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stamps_ahead) == 248, "offset of ringfleet_worker_counters.stamps_ahead");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 256, "offset of ringfleet_worker_counters.batch_sizes");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, refused) == 144, "offset of ringfleet_worker_counters.refused");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, spilled) == 152, "offset of ringfleet_worker_counters.spilled");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, spill_now) == 160, "offset of ringfleet_worker_counters.spill_now");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_now) == 168, "offset of ringfleet_worker_counters.timers_now");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ring_out) == 176, "offset of ringfleet_worker_counters.ring_out");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ring_in) == 184, "offset of ringfleet_worker_counters.ring_in");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, actors_now) == 192, "offset of ringfleet_worker_counters.actors_now");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, activations) == 200, "offset of ringfleet_worker_counters.activations");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, failures) == 208, "offset of ringfleet_worker_counters.failures");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, restarts) == 216, "offset of ringfleet_worker_counters.restarts");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, escalations) == 224, "offset of ringfleet_worker_counters.escalations");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, overload_rounds) == 232, "offset of ringfleet_worker_counters.overload_rounds");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batches) == 240, "offset of ringfleet_worker_counters.batches");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, busy_ns) == 248, "offset of ringfleet_worker_counters.busy_ns");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stamps_ahead) == 256, "offset of ringfleet_worker_counters.stamps_ahead");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 264, "offset of ringfleet_worker_counters.batch_sizes");
 
 #endif

@@ -68,6 +68,8 @@ closed_list! {
         NoReplyTo = 10, "no_reply_to";
         /// A pending timer of an actor that stopped, failed or left with its shard.
         ActorGone = 11, "actor_gone";
+        /// It was in a GPU that was lost while its group went on, or on its way between that GPU and a peer.
+        DeviceLost = 12, "device_lost";
     }
 }
 

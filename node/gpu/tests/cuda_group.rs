@@ -19,8 +19,8 @@ use common::processes::{PART, launch};
 use fault::{Fault, await_fault};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
-    ActorId, Control, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId, ShardId,
-    ShardIndex, Status, WorkerIndex,
+    ActorId, Control, DeadReason, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId,
+    ShardId, ShardIndex, Status, WorkerCounters, WorkerIndex,
 };
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_actor::prelude::*;
@@ -31,12 +31,15 @@ use ringfleet_gpu::cuda::compile::{compile, nvrtc_version};
 use ringfleet_gpu::cuda::look::look;
 use ringfleet_gpu::cuda::nvshmem::Nvshmem;
 use ringfleet_gpu::cuda::types::device_types;
-use ringfleet_gpu::process::{GpuConfig, GroupDevice, GroupFabric, Launch, ProcessDevice, Role, serve, start_group};
+use ringfleet_gpu::process::{
+    GpuConfig, GroupDevice, GroupFabric, GroupPlace, Launch, ProcessDevice, Role, Wanted, serve, start_group,
+};
 use ringfleet_kernels::{Arch, Geometry, Unit, Variant};
 use rustix::process::{Pid, Signal, kill_process};
 
 const SET: SetId = SetId(3);
 const SHARDS: u16 = 512;
+const CONFIG: GpuConfig = GpuConfig { arena_bytes: Some(1 << 30), ..GpuConfig::DEFAULT };
 const GPU: &str = "RINGFLEET_TEST_GPU";
 /// Nothing here takes so long.
 const WAIT_NS: u64 = 60_000_000_000;
@@ -62,6 +65,10 @@ pub struct Ball {
     /// The keys are `0..actors`.
     pub actors: u32,
 }
+
+/// Numbers begin at 0 again, as those of a player that is new.
+#[message]
+pub struct NewGame {}
 
 /// Asks for [`Score`].
 #[message]
@@ -103,6 +110,11 @@ impl Player {
         if m.ttl > 0 {
             self.throw(m.ttl - 1, m.actors, ctx)
         }
+    }
+
+    fn on_new_game(&mut self, _m: &NewGame, _ctx: &mut Ctx) {
+        self.caught = [0; 4];
+        self.thrown = [0; 4];
     }
 
     fn on_score_asked(&mut self, _m: &ScoreAsked, ctx: &mut Ctx) {
@@ -176,22 +188,22 @@ fn two_gpus_over(fabric: GroupFabric) -> Option<[u32; 2]> {
 }
 
 fn start(gpus: [u32; 2], fabric: GroupFabric) -> GroupDevice<ProcessDevice> {
-    start_with(gpus, fabric, None)
+    start_with(gpus.map(|gpu| launch_of(gpu, None)), fabric)
 }
 
-/// One of them can be made to fault.
-fn start_with(gpus: [u32; 2], fabric: GroupFabric, fault: Option<(u32, &Fault)>) -> GroupDevice<ProcessDevice> {
-    let a_launch = |gpu: u32| {
-        let mut launch: Launch = launch("device", Duration::from_secs(90));
-        launch.env.extend(fault.filter(|(faulty, _)| *faulty == gpu).map(|(_, fault)| fault.variable()));
-        launch.env.push(("CUDA_MODULE_LOADING".into(), "EAGER".into()));
-        launch.env.push((GPU.into(), gpu.to_string().into()));
-        launch
-    };
-    let config = GpuConfig { arena_bytes: Some(1 << 30), fabric, ..GpuConfig::DEFAULT };
+/// With a fault it can be made to have one.
+fn launch_of(gpu: u32, fault: Option<&Fault>) -> Launch {
+    let mut launch = launch("device", Duration::from_secs(90));
+    launch.env.extend(fault.map(Fault::variable));
+    launch.env.push(("CUDA_MODULE_LOADING".into(), "EAGER".into()));
+    launch.env.push((GPU.into(), gpu.to_string().into()));
+    launch
+}
+
+fn start_with(launches: [Launch; 2], fabric: GroupFabric) -> GroupDevice<ProcessDevice> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    let members = start_group(gpus.map(a_launch).into(), &config, &types(), &clock).expect("a group");
-    GroupDevice::new(members)
+    let members = start_group(launches.into(), &GpuConfig { fabric, ..CONFIG }, &types(), &clock).expect("a group");
+    GroupDevice::new(members.into_iter().map(Box::new))
 }
 
 /// Drives the device until the condition holds.
@@ -205,7 +217,7 @@ fn wait<T>(
         if let Some(value) = done(device) {
             return value;
         }
-        let why: Vec<_> = device.members().iter().map(ProcessDevice::why_lost).collect();
+        let why: Vec<_> = device.members().map(ProcessDevice::why_lost).collect();
         assert!(SystemClock.monotonic_ns() < until_ns, "waited too long for {what}: {why:?} {:?}", device.total());
         std::thread::yield_now();
     }
@@ -262,9 +274,9 @@ fn push_all(device: &mut GroupDevice<ProcessDevice>, envelopes: &[Envelope]) {
     });
 }
 
-/// The scores of all players.
-fn scores(device: &mut GroupDevice<ProcessDevice>, actors: u32) -> Vec<Score> {
-    let asks: Vec<Envelope> = (0..actors).map(|key| message(key.into(), key + 1, &ScoreAsked {})).collect();
+/// The scores of these players.
+fn scores(device: &mut GroupDevice<ProcessDevice>, keys: impl Iterator<Item = u32>) -> Vec<Score> {
+    let asks: Vec<Envelope> = keys.map(|key| message(key.into(), key + 1, &ScoreAsked {})).collect();
     let (mut rest, mut scores, mut out) = (&asks[..], Vec::new(), vec![Envelope::default(); 4096]);
     wait(device, "the scores", |device| {
         rest = &rest[device.push_ingress(rest)..];
@@ -292,10 +304,9 @@ fn every_message_comes_in_the_order_of_its_pair(fabric: GroupFabric) {
     let began_ns = SystemClock.monotonic_ns();
     let mut device = start(gpus, fabric);
     println!("{fabric:?}: started in {} ms", (SystemClock.monotonic_ns() - began_ns) / 1_000_000);
-    println!("{} workers of {:?}", device.workers(), device.members().iter().map(|m| m.facts()).collect::<Vec<_>>());
+    println!("{} workers of {:?}", device.workers(), device.members().map(|m| m.facts()).collect::<Vec<_>>());
     deploy(&mut device, actors);
-    let serves: Vec<Envelope> =
-        (0..balls).flat_map(|_| (0..actors).map(|key| message(key.into(), 0, &Serve { ttl, actors }))).collect();
+    let serves = serves(actors, balls, ttl);
     let began_ns = SystemClock.monotonic_ns();
     push_all(&mut device, &serves);
     let served = balls * u64::from(actors);
@@ -313,7 +324,7 @@ fn every_message_comes_in_the_order_of_its_pair(fabric: GroupFabric) {
         println!("member {member} handled {handled}");
         assert!(handled > total.handled / 4, "both take part");
     }
-    let scores = scores(&mut device, actors);
+    let scores = scores(&mut device, 0..actors);
     assert_eq!(scores.iter().map(|score| score.wrong).sum::<u64>(), 0, "messages of a pair came out of order");
     assert_eq!(scores.iter().map(|score| score.balls).sum::<u64>(), caught);
     let total = wait(&mut device, "the counters", |device| {
@@ -331,60 +342,163 @@ fn every_message_comes_in_the_order_of_its_pair(fabric: GroupFabric) {
     await_statuses(&mut device, "the end", 1, |status| *status == Status::Stopped);
 }
 
-#[test]
-fn a_killed_member_is_named_at_once_and_the_group_starts_again() {
-    a_killed_member_is_named_at_once(GroupFabric::Vmm);
+fn serves(actors: u32, each: u64, ttl: u32) -> Vec<Envelope> {
+    (0..each).flat_map(|_| (0..actors).map(|key| message(key.into(), 0, &Serve { ttl, actors }))).collect()
+}
+
+/// Kills a member, or makes it fault, and waits until it is named.
+fn end(device: &mut GroupDevice<ProcessDevice>, member: usize, fault: Option<&Fault>) -> WorkerIndex {
+    let pid = Pid::from_raw(device.member(member).expect("there").pid()).expect("a process");
+    let ended = SystemClock.now();
+    fault.map_or_else(|| kill_process(pid, Signal::KILL).expect("killed"), Fault::inject);
+    let lost = wait(device, "the loss", |device| match device.poll_status()? {
+        Status::WorkerLost { worker } => Some(worker),
+        _ => None,
+    });
+    let noticed = SystemClock.now() - ended;
+    println!("worker {} is lost, noticed after {noticed:?}", lost.0);
+    assert!(device.workers_of(member).contains(&lost.0));
+    // The driver takes a tenth of a second to end a kernel that faults, and says so then.
+    assert!(noticed <= Duration::from_millis(if fault.is_some() { 1000 } else { 50 }), "noticed after {noticed:?}");
+    lost
 }
 
 /// With NVSHMEM the whole group ends with a member, whatever the survivor could still do; the next one has a heap of its own.
 #[test]
 fn a_killed_member_over_nvshmem_is_named_at_once_and_the_group_starts_again() {
-    a_killed_member_is_named_at_once(GroupFabric::Nvshmem);
-}
-
-fn a_killed_member_is_named_at_once(fabric: GroupFabric) {
-    an_ended_member_is_named(fabric, Duration::from_millis(50), |pid, _| {
-        kill_process(Pid::from_raw(pid).expect("a process"), Signal::KILL).expect("killed");
-    });
-}
-
-/// The driver takes a tenth of a second to end a kernel that faults, and says so then.
-#[test]
-fn a_member_that_writes_to_an_illegal_address_is_named_and_the_group_starts_again() {
-    an_ended_member_is_named(GroupFabric::Vmm, Duration::from_secs(1), |_, fault| fault.inject());
-}
-
-fn an_ended_member_is_named(fabric: GroupFabric, limit: Duration, end: impl Fn(i32, &Fault)) {
+    let (fabric, actors) = (GroupFabric::Nvshmem, 4_096);
     let Some(gpus) = two_gpus_over(fabric) else { return };
-    let actors = 4_096;
-    for ended_member in [1_u16, 0] {
-        let fault = Fault::new();
-        let mut device = start_with(gpus, fabric, Some((gpus[usize::from(ended_member)], &fault)));
+    for member in [1, 0] {
+        let mut device = start(gpus, fabric);
         deploy(&mut device, actors);
-        let serves: Vec<Envelope> =
-            (0..actors).map(|key| message(key.into(), 0, &Serve { ttl: u32::MAX, actors })).collect();
-        push_all(&mut device, &serves);
-        let each = device.workers() / 2;
-        let pid = device.members()[usize::from(ended_member)].pid();
-        let ended = SystemClock.now();
-        end(pid, &fault);
-        let lost = wait(&mut device, "the loss", |device| match device.poll_status()? {
-            Status::WorkerLost { worker } => Some(worker),
-            _ => None,
-        });
-        let noticed = SystemClock.now() - ended;
-        println!("worker {} is lost, noticed after {noticed:?}", lost.0);
-        assert_eq!(lost.0 / each, ended_member);
-        assert!(noticed <= limit, "noticed after {noticed:?}");
-        let survivor = &device.members()[usize::from(1 - ended_member)];
-        if fabric == GroupFabric::Vmm {
-            assert_eq!(survivor.why_lost(), None, "its peer's end harms nobody");
-        }
-        assert_eq!(device.push_ingress(&serves[..1]), 0);
+        push_all(&mut device, &serves(actors, 1, u32::MAX));
+        let lost = end(&mut device, member, None);
+        assert_eq!(device.remove(lost), None);
     }
     let mut device = start(gpus, fabric);
     deploy(&mut device, actors);
-    assert_eq!(scores(&mut device, actors).len(), actors as usize);
+    assert_eq!(scores(&mut device, 0..actors).len(), actors as usize);
+}
+
+#[test]
+fn a_killed_member_costs_its_peer_nothing_and_comes_back() {
+    members_go_and_come([None, None]);
+}
+
+#[test]
+fn a_member_that_writes_to_an_illegal_address_costs_its_peer_nothing_and_comes_back() {
+    members_go_and_come([Some(Fault::new()), Some(Fault::new())]);
+}
+
+/// Each is lost in turn, while balls fly, its peer spills, and a commit waits for its markers.
+fn members_go_and_come(faults: [Option<Fault>; 2]) {
+    let Some(gpus) = two_gpus() else { return };
+    let actors = 4_096;
+    let device = &mut start_with([0, 1].map(|at| launch_of(gpus[at], faults[at].as_ref())), GroupFabric::Vmm);
+    deploy(device, actors);
+    wait(device, "the fast code", |device| {
+        (device.total().handled == 0 && device.code_changes().count >= 2 && !device.code_changes().hurried)
+            .then_some(())
+    });
+    let (mut taken, mut untaken, mut out) = (0, 0, vec![Envelope::default(); 4096]);
+    for (member, version) in [(1, 10), (0, 20)] {
+        let is_kept = |key: &u32| {
+            !device.workers_of(member).contains(&device.ingress_worker(&message((*key).into(), 0, &ScoreAsked {})).0)
+        };
+        let kept: Vec<u32> = (0..actors).filter(is_kept).collect();
+        let sum = |device: &mut GroupDevice<ProcessDevice>| {
+            scores(device, kept.iter().copied())
+                .iter()
+                .fold((0, 0), |sum, score| (sum.0 + score.balls, sum.1 + score.wrong))
+        };
+        let (before, counted) = (sum(device), quiet(device, taken + kept.len() as u64 + untaken));
+        let handled_before = handled_by(device, 1 - member);
+        let balls = serves(actors, 16, u32::MAX);
+        push_all(device, &balls);
+        wait(device, "all balls in play", |device| {
+            (device.total().ingress_in == counted.ingress_in + balls.len() as u64).then_some(())
+        });
+
+        let ended = SystemClock.now();
+        let lost = end(device, member, faults[member].as_ref());
+        submit(device, Control::RouteCommit { version });
+        // The rings of real GPUs have room for all balls.
+        let spilled = |device: &GroupDevice<_>| {
+            device.workers_of(1 - member).map(|worker| device.counters(WorkerIndex(worker)).spill_now).sum::<u64>()
+        };
+        wait(device, "a spill", |device| (spilled(device) >= emulated::sized(0, 1)).then_some(()));
+        let done = device.workers_of(member).map(|worker| device.ingress_done(WorkerIndex(worker))).sum();
+        assert_eq!(device.remove(lost), Some(member));
+        device.vacate(member, done);
+        // Every ball that is left is thrown to a lost player in the end, and comes out.
+        let (mut closed, mut flushed) = (None, false);
+        taken += kept.len() as u64;
+        let total = wait(device, "closed rings, the flush, and the last ball", |device| {
+            taken += device.poll_egress(&mut out) as u64;
+            flushed |= device.poll_status() == Some(Status::RouteFlushed { version });
+            closed = closed.take().or_else(|| device.poll_closed());
+            let total = device.total();
+            (is_quiet(&total, taken + untaken + closed.as_ref()?.untaken) && flushed).then_some(total)
+        });
+        let closed = closed.expect("waited for");
+        println!("{} of {} balls are lost with member {member}", closed.dead, balls.len());
+        assert!(closed.dead > 0 && total.dead_total() == total.dead[DeadReason::DeviceLost as usize], "{total:?}");
+        let caught = handled_by(device, 1 - member) - handled_before - 16 * kept.len() as u64;
+        assert_eq!(sum(device), (before.0 + caught, 0), "its peer's players have forgotten and missed nothing");
+        (taken, untaken) = (taken + kept.len() as u64, untaken + closed.untaken);
+
+        drop(closed);
+        bring_back(device, member, gpus[member], version + 1);
+        let back = SystemClock.now() - ended;
+        println!("member {member} runs its shards again {back:?} after its end");
+        // An emulated GPU shows no speed.
+        assert!(back.as_nanos() <= emulated::sized(2_000_000_000, WAIT_NS).into());
+        let mut handled = quiet(device, taken + untaken).handled;
+        let new_game = (0..actors).map(|key| message(key.into(), 0, &NewGame {})).collect();
+        for (messages, each) in [(new_game, 1), (serves(actors, 1, 8), 10)] {
+            push_all(device, &messages);
+            handled += u64::from(actors) * each;
+            wait(device, "every message", |device| (device.total().handled == handled).then_some(()));
+        }
+        assert!(scores(device, 0..actors).iter().all(|score| score.wrong == 0), "C3: with the new member");
+        taken += u64::from(actors);
+        assert_eq!(quiet(device, taken + untaken).dead_total(), total.dead_total());
+    }
+}
+
+fn handled_by(device: &GroupDevice<ProcessDevice>, member: usize) -> u64 {
+    device.workers_of(member).map(|worker| device.counters(WorkerIndex(worker)).handled).sum()
+}
+
+/// C7: so many messages have come out, and nothing is under way, by both ways to count that.
+fn is_quiet(total: &WorkerCounters, egress_out: u64) -> bool {
+    (total.in_flight(), total.resting(), total.egress_out) == (0, 0, egress_out)
+}
+
+fn quiet(device: &mut GroupDevice<ProcessDevice>, egress_out: u64) -> WorkerCounters {
+    wait(device, "an exact sum", |device| Some(device.total()).filter(|total| is_quiet(total, egress_out)))
+}
+
+/// Starts a member again, and gives it the shards that it had.
+fn bring_back(device: &mut GroupDevice<ProcessDevice>, member: usize, gpu: u32, version: u64) {
+    let (all, own) = (device.workers(), device.workers_of(member));
+    let returns_to = Some(GroupPlace { member: member as u16, members: 2, workers: all / 2 });
+    let wanted = Wanted::Gpu(GpuConfig { returns_to, ..CONFIG });
+    let started = ProcessDevice::start(launch_of(gpu, None), &wanted, &types(), Arc::new(SystemClock));
+    device.insert(member, Box::new(started.expect("it starts")));
+    let shards: Vec<_> = (0..SHARDS)
+        .filter(|index| own.contains(&(index % all)))
+        .map(|index| (ShardId::new(SET, ShardIndex(index)), WorkerIndex(index % all)))
+        .collect();
+    for &(shard, worker) in &shards {
+        submit(device, Control::Assign { shard, epoch: Epoch(2), worker });
+    }
+    await_statuses(device, "its shards", shards.len() as u32, |status| matches!(status, Status::Assigned { .. }));
+    for (shard, worker) in shards {
+        submit(device, Control::Route { shard, target: RouteTarget::Worker(worker) });
+    }
+    submit(device, Control::RouteCommit { version });
+    await_statuses(device, "its routes", 1, |status| *status == Status::RouteFlushed { version });
 }
 
 /// Without two GPUs the kernels of a group do what they do with them, only slowly.
@@ -393,8 +507,8 @@ fn groups_hold_on_two_emulated_gpus() {
     emulated::run(
         2,
         &[
-            "a_killed_member_is_named_at_once_and_the_group_starts_again",
-            "a_member_that_writes_to_an_illegal_address_is_named_and_the_group_starts_again",
+            "a_killed_member_costs_its_peer_nothing_and_comes_back",
+            "a_member_that_writes_to_an_illegal_address_costs_its_peer_nothing_and_comes_back",
             "actors_on_two_gpus_get_every_message_in_the_order_of_each_pair",
         ],
     );

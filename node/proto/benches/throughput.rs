@@ -81,7 +81,7 @@ struct Agent {
 
 impl Agent {
     fn new(node: u32) -> Self {
-        let device = DeviceConfig { workers: WORKERS, ingress_capacity: 8192, sets_max: usize::MAX };
+        let device = DeviceConfig { workers: WORKERS, members: 1, ingress_capacity: 8192, sets_max: usize::MAX };
         let config = NodeConfig::new(NodeId(node), Incarnation(node.into()), vec![device], vec!["t".into()]);
         let mut agent = Self { proto: NodeProto::new(NOW, config), pushed: [0; 2], ingress: Vec::new(), handled: 0 };
         agent.proto.handle_lease(NOW, u64::MAX, u64::MAX / 2);

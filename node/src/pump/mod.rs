@@ -24,6 +24,10 @@
 //! that cannot wake anybody has a thread, which spins for a bounded number of rounds and then sleeps in growing steps; the agent wakes
 //! it when it has something for the device.
 //!
+//! **Members of a group (C3, C7).** The pump removes a lost member from its group at once, as its peers must not wait for the agent. The
+//! agent hears of it behind the last that was taken from the member, and answers with [`Pump::vacate`]. That waits for the envelopes handed
+//! over before it: one for a lost shard would else go to the shard's next owner, whose worker nobody counts it for.
+//!
 //! A device that is asked to stop and does not say that it has stopped within [`STOP_LIMIT`] is dropped all the same (C9): a
 //! worker that was lost takes no controls any more. Dropping a [`Pump`] asks its device to stop, too, without waiting.
 
@@ -39,11 +43,14 @@ use std::{
 
 use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant, TaskEnd};
-use ringfleet_gpu::{CodeChanges, Device};
+use ringfleet_gpu::{
+    CodeChanges, Device,
+    process::{Closed, GroupDevice, Member},
+};
 use tokio::sync::{Notify, oneshot};
 
 pub use self::work::Next;
-use self::work::Pumping;
+use self::work::{Driven, Pumping};
 use super::sync::{self, AtomicBool, Mutex, MutexGuard};
 
 /// Envelopes from the device that may wait for the agent. Beyond it they stay in the device's rings.
@@ -67,12 +74,32 @@ pub enum DeviceEvent {
     },
     /// A status event.
     Status(Status),
+    /// This member of a group is lost, and nothing more of it follows. Its successor's workers count from 0.
+    MemberLost(u16),
+    /// Its peers take nothing more from it.
+    MemberClosed(Closed<dyn Member>),
+}
+
+/// What the agent wants of a device, in order.
+#[derive(Debug)]
+enum Order {
+    Control(Control),
+    /// [`GroupDevice::vacate`], when so many envelopes have been pushed.
+    Vacate {
+        member: u16,
+        done: u64,
+        behind: u64,
+    },
+    /// [`GroupDevice::insert`].
+    Insert(u16, Box<dyn Member>),
 }
 
 #[derive(Debug, Default)]
 struct ToDevice {
     ingress: VecDeque<Envelope>,
-    controls: VecDeque<Control>,
+    /// Envelopes that were put into `ingress` so far.
+    handed: u64,
+    orders: VecDeque<Order>,
     stop: bool,
 }
 
@@ -88,7 +115,7 @@ struct Shared {
     from_device: Mutex<FromDevice>,
     counters: Mutex<Vec<WorkerCounters>>,
     actors: Mutex<BTreeMap<SetId, u64>>,
-    changes: Mutex<CodeChanges>,
+    changes: Mutex<Vec<CodeChanges>>,
     /// Set by the agent with every hand-over, so that a pump about to sleep looks again.
     work_waits: AtomicBool,
     /// Wakes the pump.
@@ -139,6 +166,23 @@ impl Pump {
     /// # Errors
     /// If a thread is needed and cannot be started.
     pub fn start(env: &Env, index: DeviceIndex, device: Box<dyn Device>, agent: Arc<Notify>) -> io::Result<Self> {
+        Self::drive(env, index, Driven::Whole(device), agent)
+    }
+
+    /// As [`Pump::start`], of a group that goes on without members that are lost.
+    ///
+    /// # Errors
+    /// If a thread is needed and cannot be started.
+    pub fn start_group(
+        env: &Env,
+        index: DeviceIndex,
+        members: Vec<Box<dyn Member>>,
+        agent: Arc<Notify>,
+    ) -> io::Result<Self> {
+        Self::drive(env, index, Driven::Group(Box::new(GroupDevice::new(members))), agent)
+    }
+
+    fn drive(env: &Env, index: DeviceIndex, device: Driven, agent: Arc<Notify>) -> io::Result<Self> {
         let workers = device.workers();
         let in_turns = device.can_wake() || !env.has_threads();
         let shared = Arc::new(Shared {
@@ -190,14 +234,32 @@ impl Pump {
     /// Hands envelopes to the device, in order, behind those handed over before. Empties `envelopes`.
     pub fn push_ingress(&self, envelopes: &mut Vec<Envelope>) {
         if !envelopes.is_empty() {
-            lock(&self.shared.to_device).ingress.extend(envelopes.drain(..));
+            let mut to = lock(&self.shared.to_device);
+            to.handed += envelopes.len() as u64;
+            to.ingress.extend(envelopes.drain(..));
+            drop(to);
             self.shared.wake_pump();
         }
     }
 
     /// Hands a control to the device, behind those handed over before.
     pub fn submit(&self, control: Control) {
-        lock(&self.shared.to_device).controls.push_back(control);
+        self.order(Order::Control(control));
+    }
+
+    /// Answers [`DeviceEvent::MemberLost`]: nothing more is handed over for its shards, and it was done with so many messages.
+    pub fn vacate(&self, member: u16, done: u64) {
+        let behind = lock(&self.shared.to_device).handed;
+        self.order(Order::Vacate { member, done, behind });
+    }
+
+    /// A new member takes the place of a closed one.
+    pub fn insert(&self, member: u16, device: Box<dyn Member>) {
+        self.order(Order::Insert(member, device));
+    }
+
+    fn order(&self, order: Order) {
+        lock(&self.shared.to_device).orders.push_back(order);
         self.shared.wake_pump();
     }
 
@@ -243,11 +305,11 @@ impl Pump {
         }
     }
 
-    /// Changes of the device's code since it started.
-    pub fn code_changes(&self) -> CodeChanges {
+    /// Changes of the device's code since it started, by member.
+    pub fn code_changes(&self) -> Vec<CodeChanges> {
         match &self.runs {
             Runs::InTurns(pumping) => pumping.code_changes(),
-            Runs::AsThread(_) => *lock(&self.shared.changes),
+            Runs::AsThread(_) => lock(&self.shared.changes).clone(),
         }
     }
 

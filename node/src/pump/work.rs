@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     future::poll_fn,
+    ops::{Deref, DerefMut},
     sync::{Arc, atomic::Ordering},
     task::{Poll, Waker},
     time::Duration,
@@ -10,11 +11,14 @@ use std::{
 
 use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant};
-use ringfleet_gpu::{CodeChanges, Device};
+use ringfleet_gpu::{
+    CodeChanges, Device,
+    process::{GroupDevice, Member},
+};
 use tokio::sync::oneshot;
 
 use super::sync::{thread, thread_waker};
-use super::{DeviceEvent, EGRESS_BACKLOG_MAX, EVENTS_MAX, STOP_LIMIT, Shared, lock};
+use super::{DeviceEvent, EGRESS_BACKLOG_MAX, EVENTS_MAX, Order, STOP_LIMIT, Shared, lock};
 
 /// Envelopes taken from the device at a time.
 const EGRESS_BATCH: usize = 8192;
@@ -45,16 +49,46 @@ pub enum Next {
     Ended,
 }
 
+/// What a pump drives.
+pub(super) enum Driven {
+    /// It is lost as a whole.
+    Whole(Box<dyn Device>),
+    /// Its members are lost one by one.
+    Group(Box<GroupDevice<dyn Member>>),
+}
+
+impl Deref for Driven {
+    type Target = dyn Device;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Whole(device) => &**device,
+            Self::Group(group) => &**group,
+        }
+    }
+}
+
+impl DerefMut for Driven {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        match self {
+            Self::Whole(device) => &mut **device,
+            Self::Group(group) => &mut **group,
+        }
+    }
+}
+
 /// The pump's own side.
 pub(super) struct Pumping {
     env: Env,
     index: DeviceIndex,
-    device: Box<dyn Device>,
+    device: Driven,
     shared: Arc<Shared>,
     ingress: Vec<Envelope>,
     ingress_at: usize,
-    controls: VecDeque<Control>,
+    orders: VecDeque<Order>,
     pushed: u64,
+    /// Of these, for members that were lost.
+    pushed_for_lost: u64,
     done_read: Vec<u64>,
     done_told: Vec<u64>,
     batch: Vec<Envelope>,
@@ -77,7 +111,7 @@ pub(super) struct Pumping {
 }
 
 impl Pumping {
-    pub(super) fn new(env: &Env, index: DeviceIndex, device: Box<dyn Device>, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(env: &Env, index: DeviceIndex, device: Driven, shared: Arc<Shared>) -> Self {
         let workers = usize::from(device.workers());
         Self {
             env: env.clone(),
@@ -86,8 +120,9 @@ impl Pumping {
             shared,
             ingress: Vec::new(),
             ingress_at: 0,
-            controls: VecDeque::new(),
+            orders: VecDeque::new(),
             pushed: 0,
+            pushed_for_lost: 0,
             done_read: vec![0; workers],
             done_told: vec![0; workers],
             batch: vec![Envelope::default(); EGRESS_BATCH],
@@ -193,7 +228,7 @@ impl Pumping {
             return Next::Now;
         }
         self.refresh_counters();
-        let outstanding = self.pushed != self.done_told.iter().sum::<u64>();
+        let outstanding = self.pushed - self.pushed_for_lost != self.done_told.iter().sum::<u64>();
         let longest = if outstanding { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
         let sleep = self.sleep;
         self.sleep = (sleep * 2).min(longest);
@@ -202,7 +237,7 @@ impl Pumping {
 
     /// Whether the device has not taken everything that is for it, or is being stopped.
     fn has_leftovers(&self) -> bool {
-        !self.controls.is_empty() || self.ingress_at < self.ingress.len() || self.behind || self.stop_by.is_some()
+        !self.orders.is_empty() || self.ingress_at < self.ingress.len() || self.behind || self.stop_by.is_some()
     }
 
     /// Hands to the device what the agent has left, as far as it takes it. Controls go first: the agent never relies on a
@@ -211,7 +246,7 @@ impl Pumping {
         let may_take = self.ingress_at == self.ingress.len();
         if self.shared.work_waits.swap(false, Ordering::AcqRel) || (self.behind && may_take) {
             let mut to = lock(&self.shared.to_device);
-            self.controls.extend(to.controls.drain(..));
+            self.orders.extend(to.orders.drain(..));
             if may_take {
                 self.ingress.clear();
                 self.ingress_at = 0;
@@ -221,20 +256,22 @@ impl Pumping {
             self.behind = !to.ingress.is_empty();
             if to.stop && self.stop_by.is_none() {
                 self.stop_by = Some(now + STOP_LIMIT);
-                // Nothing that was told before matters to a device that ends.
-                self.controls.clear();
-                self.controls.push_back(Control::Stop);
+                // Nothing that was told before matters to a device that ends. Members are not dropped under the lock: that waits.
+                self.orders.retain(|order| matches!(order, Order::Insert(..)));
+                self.orders.push_front(Order::Control(Control::Stop));
             }
         }
-        let waiting = self.controls.len();
+        let waiting = self.orders.len();
         let mut full = false;
-        self.controls.retain(|control| {
+        for _ in 0..waiting {
+            let Some(order) = self.orders.pop_front() else { break };
             // C10: a lease passes those for which there is no room, as that may come only under the lease: it takes workers that act to flush routes.
-            let refused = (full && !matches!(control, Control::Lease { .. })) || self.device.submit(*control).is_err();
-            full |= refused;
-            refused
-        });
-        let mut progress = self.controls.len() < waiting;
+            let waits = full && !matches!(order, Order::Control(Control::Lease { .. }));
+            let left = if waits { Some(order) } else { self.carry_out(order) };
+            full |= left.is_some();
+            self.orders.extend(left);
+        }
+        let mut progress = self.orders.len() < waiting;
         if self.ingress_at < self.ingress.len() {
             let taken = self.device.push_ingress(&self.ingress[self.ingress_at..]);
             self.ingress_at += taken;
@@ -242,6 +279,31 @@ impl Pumping {
             progress |= taken > 0;
         }
         progress
+    }
+
+    /// Gives an order back that has to wait.
+    fn carry_out(&mut self, order: Order) -> Option<Order> {
+        match (order, &mut self.device) {
+            (Order::Control(control), device) => return device.submit(control).err().map(|_| Order::Control(control)),
+            (order @ Order::Vacate { behind, .. }, _) if self.pushed < behind => return Some(order),
+            (Order::Vacate { member, done, .. }, Driven::Group(group)) => {
+                self.pushed_for_lost += group.vacate(member.into(), done)
+            }
+            (Order::Insert(member, device), Driven::Group(group)) => group.insert(member.into(), device),
+            (_, Driven::Whole(_)) => unreachable!("C2: only a group has told of a member"),
+        }
+        None
+    }
+
+    /// Removes the member of a worker that was lost, if the device can go on without it.
+    fn remove_member(&mut self, worker: WorkerIndex) -> Option<DeviceEvent> {
+        let Driven::Group(group) = &mut self.device else { return None };
+        let member = group.remove(worker)?;
+        for worker in group.workers_of(member).map(usize::from) {
+            // C4: what was read and not told is never told, as the verdicts on it are not taken any more.
+            (self.done_read[worker], self.done_told[worker]) = (0, 0);
+        }
+        Some(DeviceEvent::MemberLost(member as u16))
     }
 
     /// Takes from the device what it has. See the module documentation for the order.
@@ -301,8 +363,18 @@ impl Pumping {
             progress = true;
             match status {
                 Status::RouteFlushed { version } => self.flushed = self.flushed.max(Some(version)),
+                Status::WorkerLost { worker } => {
+                    let event = self.remove_member(worker).unwrap_or(DeviceEvent::Status(status));
+                    lock(&self.shared.from_device).events.push_back(event);
+                }
                 _ => lock(&self.shared.from_device).events.push_back(DeviceEvent::Status(status)),
             }
+        }
+        while let Driven::Group(group) = &mut self.device
+            && let Some(closed) = group.poll_closed()
+        {
+            lock(&self.shared.from_device).events.push_back(DeviceEvent::MemberClosed(closed));
+            progress = true;
         }
         if progress {
             self.shared.agent.notify_one();
@@ -328,9 +400,12 @@ impl Pumping {
         self.device.actors_by_set()
     }
 
-    /// Changes of the device's code since it started.
-    pub(super) fn code_changes(&self) -> CodeChanges {
-        self.device.code_changes()
+    /// Changes of the device's code since it started, by member.
+    pub(super) fn code_changes(&self) -> Vec<CodeChanges> {
+        match &self.device {
+            Driven::Whole(device) => vec![device.code_changes()],
+            Driven::Group(group) => group.code_changes_by_member().collect(),
+        }
     }
 
     fn refresh_counters(&self) {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ringfleet::http;
 use ringfleet::local::Signal;
 use ringfleet_abi::KeySpace;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::Session;
 use ringfleet_env::TaskEnd;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Keys, NodeInfo};
+use ringfleet_proto::control::Keys;
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use tokio::sync::oneshot;
 
@@ -22,22 +22,9 @@ use crate::support::{BINARY, Streams, run};
 /// Counters that are asked.
 const COUNTERS: u64 = 50;
 
-/// The device processes of a node.
-fn devices_of(cluster: &TestCluster, node: &str) -> Result<Vec<i32>> {
-    let agent = cluster.local.process(node).map_err(anyhow::Error::msg)?.pid.context("the agent runs")?;
-    let mut devices = Vec::new();
-    for task in std::fs::read_dir(format!("/proc/{agent}/task"))?.flatten() {
-        let children = std::fs::read_to_string(task.path().join("children")).unwrap_or_default();
-        for child in children.split_whitespace() {
-            devices.push(child.parse()?);
-        }
-    }
-    Ok(devices)
-}
-
 /// The device process of a node that has one.
 fn device_of(cluster: &TestCluster, node: &str) -> Result<i32> {
-    devices_of(cluster, node)?.first().copied().with_context(|| format!("node {node} has no device process"))
+    cluster.device_processes(node)?.first().copied().with_context(|| format!("node {node} has no device process"))
 }
 
 fn kill(pid: i32) -> Result<()> {
@@ -131,7 +118,7 @@ fn devices_that_are_killed_under_load_each_count_as_lost_and_the_sum_is_exact_af
             }
         });
         cluster.until("a load", async || Ok(session.counters().acked > 10_000)).await?;
-        let devices = devices_of(&cluster, "n1")?;
+        let devices = cluster.device_processes("n1")?;
         ensure!(devices.len() == 2, "{devices:?}");
         devices.into_iter().try_for_each(kill)?;
         cluster
@@ -149,21 +136,6 @@ fn devices_that_are_killed_under_load_each_count_as_lost_and_the_sum_is_exact_af
     });
 }
 
-/// Where the shards of the counters are: device and epoch of each.
-async fn shards(cluster: &TestCluster) -> Result<Vec<(u16, u64)>> {
-    match cluster.client.call(AdminVerb::DescribeSet { name: "counter".to_owned() }, PATIENCE).await? {
-        AdminAnswer::SetDetail(detail) => Ok(detail.shards.iter().map(|shard| (shard.device, shard.epoch)).collect()),
-        other => bail!("asked for a set, got {other:?}"),
-    }
-}
-
-async fn node(cluster: &TestCluster) -> Result<NodeInfo> {
-    match cluster.client.call(AdminVerb::DescribeNode { name: "n1".to_owned() }, PATIENCE).await? {
-        AdminAnswer::NodeDetail { info, .. } => Ok(*info),
-        other => bail!("asked for a node, got {other:?}"),
-    }
-}
-
 #[test]
 fn a_device_that_is_killed_under_load_costs_the_others_of_its_node_nothing_and_comes_back() {
     const SHARDS: u16 = 12;
@@ -174,7 +146,7 @@ fn a_device_that_is_killed_under_load_costs_the_others_of_its_node_nothing_and_c
         })
         .await?;
         cluster.apply("counter", Keys::Dense { count: COUNTERS }, SHARDS).await?;
-        let (before, incarnation) = (shards(&cluster).await?, node(&cluster).await?.incarnation);
+        let (before, incarnation) = (cluster.shards("counter").await?, cluster.node("n1").await?.incarnation);
         ensure!([0, 1].iter().all(|device| before.iter().any(|(of, _)| of == device)), "{before:?}");
 
         let session = cluster.session().await?;
@@ -208,7 +180,7 @@ fn a_device_that_is_killed_under_load_costs_the_others_of_its_node_nothing_and_c
         // What the killed device had is reported lost.
         let _ = session.flush().await;
 
-        let (after, info) = (shards(&cluster).await?, node(&cluster).await?);
+        let (after, info) = (cluster.shards("counter").await?, cluster.node("n1").await?);
         ensure!(info.incarnation == incarnation, "the node gave its incarnation up");
         ensure!(info.devices_lost.is_empty(), "{info:?}");
         let lost: BTreeSet<u16> = before
@@ -250,17 +222,21 @@ fn a_device_that_was_suspect_when_its_node_joined_comes_back_beside_the_running_
         cluster.local.kill("n1").await.map_err(anyhow::Error::msg)?;
         let state = cluster.local.folder().join("n1/state");
         std::fs::write(state.join("suspect-cpu-0"), "signal: 9\n")?;
-        let before = node(&cluster).await?.incarnation;
+        let before = cluster.node("n1").await?.incarnation;
         cluster.local.start("n1").map_err(anyhow::Error::msg)?;
         cluster
             .until("the node to be there without its device", async || {
-                let info = node(&cluster).await?;
+                let info = cluster.node("n1").await?;
                 Ok(info.incarnation != before && info.devices_lost == [0])
             })
             .await?;
-        let joined = node(&cluster).await?.incarnation;
+        let joined = cluster.node("n1").await?.incarnation;
         all_answer(&cluster, &session).await?;
-        ensure!(shards(&cluster).await?.iter().all(|(device, _)| *device == 1), "{:?}", shards(&cluster).await?);
+        ensure!(
+            cluster.shards("counter").await?.iter().all(|(device, _)| *device == 1),
+            "{:?}",
+            cluster.shards("counter").await?
+        );
         ensure!(cluster.metric("ringfleet_device_left_out").await? == 0);
 
         let cleared = Command::new(BINARY).args(["device", "clear", "cpu-0", "--state"]).arg(&state).output()?;
@@ -268,8 +244,10 @@ fn a_device_that_was_suspect_when_its_node_joined_comes_back_beside_the_running_
         cluster
             .until("the cleared device is used", async || Ok(cluster.metric("ringfleet_device_up").await? == 2))
             .await?;
-        cluster.until("the coordinators know it", async || Ok(node(&cluster).await?.devices_lost.is_empty())).await?;
-        ensure!(node(&cluster).await?.incarnation == joined, "the node gave its incarnation up");
+        cluster
+            .until("the coordinators know it", async || Ok(cluster.node("n1").await?.devices_lost.is_empty()))
+            .await?;
+        ensure!(cluster.node("n1").await?.incarnation == joined, "the node gave its incarnation up");
         cluster.apply_set("again", "counter", Keys::Dense { count: COUNTERS }, 12, &[]).await?;
         all_answer(&cluster, &session).await?;
         cluster.stop().await

@@ -170,7 +170,7 @@ impl Dice<'_> {
 impl Rig {
     fn new() -> Self {
         let now = Now::new(0, WALL_MS);
-        let device = DeviceConfig { workers: 2, ingress_capacity: 16, sets_max: usize::MAX };
+        let device = DeviceConfig { workers: 2, members: 1, ingress_capacity: 16, sets_max: usize::MAX };
         let mut config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device], vec!["t".into()]);
         config.pending_worker_max = 8;
         config.outbound = OutboundConfig { channel_max: 8, peer_max: 16, total_max: 32, peer_window: 8 };

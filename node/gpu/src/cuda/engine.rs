@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::mem::offset_of;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringfleet_abi::{Control, SetId, Status};
+use ringfleet_abi::{Control, SetId, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
 use ringfleet_kernels::layout::{DevicePage, SetEntry, ShardEntry};
@@ -17,8 +18,8 @@ use super::driver::Gpu;
 use super::error::CudaError;
 use super::kernel::Resident;
 use super::memory_map::Capacity;
-use super::port;
 use super::tables::{TableWrite, Tables};
+use super::{peers, port};
 use crate::device::{CodeChanges, Full};
 use crate::process::shared::SharedMap;
 
@@ -71,6 +72,7 @@ impl CudaEngine {
         let mut tables = Tables::new(geometry.workers as u16, records, capacity.shards, units);
         let code = Code::new(types, loaded, cache.to_owned());
         tables.load(code.loaded());
+        tables.set_absent(resident.memory.params.absent);
         let mut engine = Self { tables, code, changes: CodeChanges::default(), clock, resident };
         engine.announce()?;
         engine.resident.launch()?;
@@ -141,10 +143,7 @@ impl CudaEngine {
             return Ok(None);
         }
         let began_ns = self.clock.monotonic_ns();
-        // Not the word that the agent writes: it may want the device to stop just now.
-        let page = &self.resident.memory.device_page;
-        page.write(offset_of!(DevicePage, stop), &[1_u32], &self.resident.copy)?;
-        self.await_end()?;
+        self.suspend()?;
         let ended_ns = self.clock.monotonic_ns();
         let replaced = self.resident.replace(&cubin);
         if replaced.is_ok() {
@@ -154,10 +153,7 @@ impl CudaEngine {
             let broken = self.code.fail(&types);
             self.tables.give_up(&broken);
         }
-        self.announce()?;
-        // Neither stop nor an end, and no lease before the router has read the host's word anew (C2).
-        self.resident.memory.device_page.write(offset_of!(DevicePage, stop), &[0_u32; 4], &self.resident.copy)?;
-        self.resident.launch()?;
+        self.resume()?;
         let paused_ns = self.clock.monotonic_ns().saturating_sub(began_ns);
         self.changes.count += u64::from(replaced.is_ok());
         // Also where the new code did not load: the old one stood still for it.
@@ -176,7 +172,66 @@ impl CudaEngine {
         ))))
     }
 
-    fn await_end(&self) -> Result<(), CudaError> {
+    /// Closes the rings with another device of the group, and lets go of its memory: from now on nothing that it writes here is taken (C2).
+    /// Gives the messages that were sent there less those that were taken from there, since the rings were opened (C7).
+    pub(crate) fn close_peer(&mut self, peer: u32) -> Result<i64, CudaError> {
+        if !self.resident.memory.peers.contains_key(&peer) {
+            return Ok(0);
+        }
+        self.suspend()?;
+        let mut given = [0_i64];
+        self.resident.memory.device_page.read(given_at(peer), &mut given, &self.resident.copy)?;
+        peers::detach(&mut self.resident, peer);
+        self.resume_with_peers()?;
+        Ok(given[0])
+    }
+
+    /// Maps the memory of a device that was absent, and begins the rings with it anew.
+    ///
+    /// # Errors
+    /// The outer one is the driver's: nothing runs any more. The inner one says why that device stays absent; this one goes on.
+    pub(crate) fn open_peer(
+        &mut self,
+        peer: u32,
+        file: BorrowedFd<'_>,
+        bytes: u64,
+    ) -> Result<Result<(), CudaError>, CudaError> {
+        if self.resident.memory.params.absent.unbounded_shr(peer) & 1 == 0 {
+            return Ok(Err(CudaError::Fabric(format!("device {peer} is not absent"))));
+        }
+        self.suspend()?;
+        self.resident.memory.device_page.write(given_at(peer), &[0_i64], &self.resident.copy)?;
+        let attached = peers::attach(&mut self.resident, peer, file, bytes);
+        self.resume_with_peers()?;
+        Ok(attached)
+    }
+
+    /// Launches the kernel with the peers that there are now, and waits until each worker has closed or opened its rings.
+    fn resume_with_peers(&mut self) -> Result<(), CudaError> {
+        self.tables.set_absent(self.resident.memory.params.absent);
+        let version = self.tables.version();
+        // No worker begins with the other route table, which may lead to an absent device, while the router has not relayed this yet.
+        let page = &self.resident.memory.device_page;
+        page.write(offset_of!(DevicePage, tables_version), &[version], &self.resident.copy)?;
+        self.resume()?;
+        self.await_kernel("start", |engine| {
+            (0..engine.workers())
+                .all(|worker| port::tables_seen(&engine.resident.memory, WorkerIndex(worker)) == version)
+        })
+    }
+
+    /// Launches the kernel again after [`CudaEngine::suspend`].
+    fn resume(&mut self) -> Result<(), CudaError> {
+        self.announce()?;
+        // Neither stop nor an end, and no lease before the router has read the host's word anew (C2).
+        self.resident.memory.device_page.write(offset_of!(DevicePage, stop), &[0_u32; 4], &self.resident.copy)?;
+        self.resident.launch()
+    }
+
+    /// Ends the kernel between two batches, and waits for that.
+    fn suspend(&self) -> Result<(), CudaError> {
+        // Not the word that the agent writes: it may want the device to stop just now.
+        self.resident.memory.device_page.write(offset_of!(DevicePage, stop), &[1_u32], &self.resident.copy)?;
         let began = self.clock.monotonic_ns();
         while !self.resident.run.is_idle()? {
             if self.clock.monotonic_ns().saturating_sub(began) > ANSWER_MS_MAX * 1_000_000 {
@@ -234,6 +289,11 @@ impl CudaEngine {
     pub(crate) fn workers(&self) -> u16 {
         self.resident.geometry.workers as u16
     }
+}
+
+/// Where [`DevicePage::given`] of a device is.
+fn given_at(peer: u32) -> usize {
+    offset_of!(DevicePage, given) + peer as usize * size_of::<u64>()
 }
 
 fn place_of(resident: &Resident) -> Place<'_> {

@@ -1,5 +1,6 @@
 //! Everything that the kernel is launched with, allocated before the launch: nothing is allocated or freed while it runs (C9).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringfleet_abi::Envelope;
@@ -53,8 +54,10 @@ pub struct MemoryMap {
     pub arena: DeviceMemory,
     /// What other GPUs of the node write: rings, tails and heads between workers, one behind the other ([`fabric_parts`]).
     pub fabric: DeviceMemory,
-    /// The same of the other GPUs, where they are of other processes.
-    pub peers: Vec<DeviceMemory>,
+    /// The same of the other GPUs, where they are of other processes, by their number.
+    pub peers: BTreeMap<u32, DeviceMemory>,
+    /// Takes the place of the tails and heads of a GPU that is absent.
+    pub nowhere: DeviceMemory,
     /// [`SetEntry`] by set.
     pub sets: DeviceMemory,
     /// [`ShardEntry`] by route index.
@@ -203,7 +206,8 @@ impl MemoryMap {
             params,
             arena,
             fabric,
-            peers: Vec::new(),
+            peers: BTreeMap::new(),
+            nowhere: device((parts.heads - parts.tails) as usize)?,
             sets,
             shards,
             live,

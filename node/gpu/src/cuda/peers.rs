@@ -46,7 +46,7 @@ pub fn connect<'a>(residents: impl IntoIterator<Item = &'a mut Resident>) -> Res
     Ok(())
 }
 
-/// Maps the fabric of device `peer`, which is another process's, before this one is launched.
+/// Maps the fabric of device `peer`, which is another process's. Only while no kernel runs; the next one has open rings with it.
 ///
 /// # Errors
 /// [`CudaError::Peers`] if it is not of this geometry; the driver's, if the two cannot reach each other.
@@ -57,8 +57,19 @@ pub fn attach(resident: &mut Resident, peer: u32, file: BorrowedFd<'_>, bytes: u
     }
     let memory = DeviceMemory::import(&resident.gpu, file, bytes)?;
     place(resident, peer, memory.address());
-    resident.memory.peers.push(memory);
+    resident.memory.peers.insert(peer, memory);
+    resident.memory.params.absent &= !(1 << peer);
     Ok(())
+}
+
+/// Lets go of the fabric of device `peer`. Only while no kernel runs; the next one closes its rings with it (`device/peers.cuh`).
+pub fn detach(resident: &mut Resident, peer: u32) {
+    let (memory, at) = (&mut resident.memory, peer as usize);
+    memory.params.absent |= 1 << peer;
+    memory.params.peer_rings[at] = 0;
+    memory.params.peer_tails[at] = memory.nowhere.address();
+    memory.params.peer_heads[at] = memory.nowhere.address();
+    memory.peers.remove(&peer);
 }
 
 /// Puts what others write of this device, number `device` of its group, into a heap that NVSHMEM makes, where each finds the others' part.

@@ -1,6 +1,7 @@
 //! A GPU in a device process: the kernel reads and writes the memory that the agent maps, so this side only carries controls to tables and
 //! copies counters (C2, C7).
 
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::memory_map::Capacity;
 use super::types::device_type;
 use crate::device::Full;
 use crate::process::engine::{Engine, Words};
-use crate::process::handshake::{Facts, Kind};
+use crate::process::handshake::{Facts, Kind, PeerAnswer};
 use crate::process::shared::SharedMap;
 
 /// The device code of an actor type, made from the text of its handlers; `None` if it cannot be (a type without macros).
@@ -161,6 +162,20 @@ impl Engine for GpuEngine {
             Err(error) => self.note(Err(error)),
         }
         self.map.write_changes(&self.engine.changes);
+    }
+
+    fn change_peer(&mut self, peer: u32, fabric: Option<(BorrowedFd<'_>, u64)>) -> Option<PeerAnswer> {
+        if self.stopping {
+            return None;
+        }
+        let answer = match fabric {
+            None => self.engine.close_peer(peer).map(|given| PeerAnswer::Closed { given }),
+            Some((file, bytes)) => self.engine.open_peer(peer, file, bytes).map(|opened| match opened {
+                Ok(()) => PeerAnswer::Opened,
+                Err(error) => PeerAnswer::NotOpened { peer, why: error.to_string() },
+            }),
+        };
+        answer.map_err(|error| self.note(Err(error))).ok()
     }
 
     fn said(&mut self) -> Option<String> {

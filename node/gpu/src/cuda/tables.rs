@@ -15,7 +15,7 @@
 //! ([`Full`]), so that no worker is sent messages of a shard that it does not have. If the code cannot be made, the assignments fail.
 //!
 //! A route commit writes the table that no worker reads: it is refused ([`Full`]) until the commit before has been flushed. Only the end of a
-//! hold is written to the table in use, at once.
+//! hold is written to the table in use, at once; and, while no kernel runs, that routes to an absent device lead to egress.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -105,6 +105,8 @@ pub(crate) struct Tables {
     sets: BTreeMap<SetId, HostSet>,
     routes: Vec<u16>,
     next_routes: Vec<(u32, u16)>,
+    /// Bit d: device d of the group is not there.
+    absent: u32,
     indices: Ranges,
     arena: Ranges,
     owned: Vec<u32>,
@@ -132,6 +134,7 @@ impl Tables {
             coming: VecDeque::new(),
             sets: BTreeMap::new(),
             next_routes: Vec::new(),
+            absent: 0,
             indices: Ranges::new(u64::from(shards)),
             arena: Ranges::new(arena_units),
             owned: vec![0; workers as usize],
@@ -161,7 +164,7 @@ impl Tables {
             Control::Release { shard, epoch } => self.release(shard, epoch),
             Control::Route { shard, target } => {
                 if let Some(index) = self.index_of(shard) {
-                    self.next_routes.push((index, target_word(target)));
+                    self.next_routes.push((index, reachable(target_word(target), self.workers, self.absent)));
                     if target == RouteTarget::Egress && self.routes[index as usize] == TARGET_HOLD {
                         self.end_holds();
                     }
@@ -171,6 +174,21 @@ impl Tables {
             Control::RouteCommit { version } => self.commit(version),
             Control::Lease { .. } | Control::Pause | Control::Resume | Control::Stop => Ok(()),
         }
+    }
+
+    /// These devices of the group are not there, a bit each: what is sent to their workers goes to egress, until another route is
+    /// committed. Only while no kernel runs.
+    pub(crate) fn set_absent(&mut self, absent: u32) {
+        self.absent = absent;
+        for target in self.routes.iter_mut().chain(self.next_routes.iter_mut().map(|(_, target)| target)) {
+            *target = reachable(*target, self.workers, absent);
+        }
+        self.change(Some(TableWrite::Routes(self.version & 1, self.routes.clone())));
+    }
+
+    /// The version that has all changes so far.
+    pub(crate) fn version(&self) -> u32 {
+        self.version
     }
 
     /// Whether one more set has a place.
@@ -580,6 +598,12 @@ impl Tables {
 /// Whether a worker's version is `wanted` or a later one; the lowest bit is no part of the order.
 fn reached(seen: u32, wanted: u32) -> bool {
     (seen >> 1).wrapping_sub(wanted >> 1) < 1 << 30
+}
+
+/// A route's word, or egress in its place if it leads to an absent device. Each device has so many `workers`.
+fn reachable(target: u16, workers: u16, absent: u32) -> u16 {
+    let is_absent = target < WORKERS_MAX && absent.unbounded_shr((target / workers).into()) & 1 != 0;
+    if is_absent { TARGET_EGRESS } else { target }
 }
 
 fn target_word(target: RouteTarget) -> u16 {

@@ -5,11 +5,12 @@
 //! once, so an end of either is seen when it happens.
 //!
 //! C9: a process that a driver holds does not even end when it is killed. Nobody waits for it longer than `END_LIMIT`: it is left behind. What
-//! its device still does reaches nobody, and ends with the last lease.
+//! its device still does reaches nobody, and ends with the last lease; a member of a group is not replaced before it is gone.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -24,7 +25,7 @@ use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, so
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::handshake::{
-    GroupFabric, Hello, Kind, Mismatch, Packet, Plan, Setup, await_any, await_packet, receive, send,
+    GroupFabric, Hello, Kind, Mismatch, Packet, PeerAnswer, Plan, Setup, await_any, await_packet, receive, send,
 };
 use super::hub::{Fabric, Seat};
 use super::shared::SharedMap;
@@ -35,6 +36,8 @@ pub(super) const END_LIMIT: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(50);
 /// Between two looks while nothing ends; only a bound, whatever happens wakes the thread.
 const WATCH: Duration = Duration::from_secs(60);
+/// Answers that wait to be taken; more are dropped. A group asks at most twice about each peer before it waits for all answers.
+const ANSWERS_MAX: usize = 2 * super::GROUP_MAX;
 
 /// How a device process is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +114,9 @@ struct Watch {
     /// It has ended before that, or is not believed any more.
     lost: AtomicBool,
     words: Mutex<Option<String>>,
+    answers: Mutex<VecDeque<PeerAnswer>>,
+    /// The process, when the thread is done with it.
+    child: Mutex<Option<Child>>,
 }
 
 /// A device process that is ready. Dropping it ends the process and waits for its end, as long as that is worth it.
@@ -122,16 +128,23 @@ pub(crate) struct Held {
     pub(crate) pid: i32,
 }
 
-/// What came of the handshake.
+/// A device process that is ready, and what came of the handshake.
 pub(crate) struct Ready {
     pub(crate) held: Held,
-    pub(crate) hello: Hello,
-    pub(crate) map: Arc<SharedMap>,
-    pub(crate) arena_bytes: u64,
+    pub(crate) shaken: Shaken,
 }
 
-/// What the thread hands over when the process is ready.
-type Outcome = Result<(i32, Hello, Plan, Arc<SharedMap>), LaunchError>;
+/// What came of the handshake.
+pub(crate) struct Shaken {
+    pub(crate) hello: Hello,
+    pub(crate) plan: Plan,
+    pub(crate) map: Arc<SharedMap>,
+    /// What others of its group map; it is kept for those that come later.
+    pub(crate) fabric: Option<Fabric>,
+}
+
+/// What the thread hands over when the process of this id is ready.
+type Outcome = Result<(i32, Shaken), LaunchError>;
 
 /// A device process that is being started.
 pub(crate) struct Starting {
@@ -172,7 +185,7 @@ pub(crate) fn begin(
         // With it go the descriptors of other devices.
         drop(seat);
         let (ready, result) = match shaken {
-            Ok((hello, plan, map)) => (true, Ok((child.id() as i32, hello, plan, map))),
+            Ok(shaken) => (true, Ok((child.id() as i32, shaken))),
             Err(LaunchError::Ended(_)) => (false, Err(LaunchError::Ended(end_within_limit(&mut child, &*clock)))),
             Err(error) => {
                 // Whatever it is doing, nobody waits for it.
@@ -184,6 +197,7 @@ pub(crate) fn begin(
         let _ = told.send(result);
         if ready {
             watch_over(&ours, &mut child, &shared, &*clock);
+            *shared.child.lock().unwrap_or_else(PoisonError::into_inner) = Some(child);
         }
     };
     let thread = Builder::new()
@@ -198,13 +212,7 @@ impl Starting {
     pub(crate) fn finish(self) -> Result<Ready, LaunchError> {
         let Self { watch, socket, thread, outcome } = self;
         match outcome.recv() {
-            Ok(Ok((pid, hello, plan, map))) => {
-                let arena_bytes = match plan {
-                    Plan::Cpu { .. } => 0,
-                    Plan::Gpu { arena_bytes, .. } => arena_bytes,
-                };
-                Ok(Ready { held: Held { watch, socket, thread: Some(thread), pid }, hello, map, arena_bytes })
-            }
+            Ok(Ok((pid, shaken))) => Ok(Ready { held: Held { watch, socket, thread: Some(thread), pid }, shaken }),
             Ok(Err(error)) => {
                 let _ = thread.join();
                 Err(error)
@@ -234,7 +242,7 @@ fn shake_hands(
     setup: impl FnOnce(&[Hello]) -> Setup,
     seat: Option<&Seat>,
     clock: &dyn Clock,
-) -> Result<(Hello, Plan, Arc<SharedMap>), LaunchError> {
+) -> Result<Shaken, LaunchError> {
     let listening = system("listening to the device process");
     let telling = system("telling the device process");
     let until = clock.now() + launch.limit;
@@ -264,6 +272,7 @@ fn shake_hands(
     let map = SharedMap::create(setup.shape).map_err(system("making the shared memory"))?;
     let plan = setup.plan.clone();
     send(socket.as_fd(), &Packet::Setup(setup), Some(map.file())).map_err(&telling)?;
+    let mut fabric = None;
     if let Some(seat) = seat
         && let Plan::Gpu { fabric: GroupFabric::Nvshmem, .. } = plan
     {
@@ -276,20 +285,22 @@ fn shake_hands(
         if !seat.is_first() {
             send(socket.as_fd(), &Packet::Id(id), None).map_err(&telling)?;
         }
-    } else if let Some(seat) = seat {
+    } else if seat.is_some() || matches!(plan, Plan::Gpu { returns: true, .. }) {
         let (Packet::Fabric { bytes }, Some(file)) = next()? else { return Err(LaunchError::Confused) };
-        for (device, fabric) in seat.exchange(Fabric { bytes, file }, until, clock)? {
+        fabric = Some(Fabric { bytes, file: file.try_clone().map_err(system("keeping the memory of the device"))? });
+        let others = seat.map(|seat| seat.exchange(Fabric { bytes, file }, until, clock)).transpose()?;
+        for (device, fabric) in others.into_iter().flatten() {
             let packet = Packet::Peer { device, bytes: fabric.bytes };
             send(socket.as_fd(), &packet, Some(fabric.file.as_fd())).map_err(&telling)?;
         }
     }
     match next()? {
-        (Packet::Ready, _) => Ok((hello, plan, Arc::new(map))),
+        (Packet::Ready, _) => Ok(Shaken { hello, plan, map: Arc::new(map), fabric }),
         _ => Err(LaunchError::Confused),
     }
 }
 
-/// Waits for the end of the socket or of the process, whichever is first, then for the end of the process.
+/// Waits for last words, or the end of the socket or of the process, whichever is first, then for the end of the process.
 fn watch_over(socket: &OwnedFd, child: &mut Child, watch: &Watch, clock: &dyn Clock) {
     let process = descriptor(child);
     loop {
@@ -303,6 +314,12 @@ fn watch_over(socket: &OwnedFd, child: &mut Child, watch: &Watch, clock: &dyn Cl
             match receive(socket.as_fd()) {
                 Ok(Some((Packet::Fault(text), _))) => {
                     *watch.words.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
+                    break;
+                }
+                Ok(Some((Packet::Answer(answer), _))) => {
+                    let mut answers = watch.answers.lock().unwrap_or_else(PoisonError::into_inner);
+                    answers.push_back(answer);
+                    answers.truncate(ANSWERS_MAX);
                     continue;
                 }
                 Ok(Some(_)) => continue,
@@ -356,10 +373,20 @@ fn await_end(child: &mut Child, clock: &dyn Clock) -> Option<String> {
 }
 
 impl Held {
-    /// Whether the process has ended, or has closed its socket, which is its way to say so.
+    /// Whether the process has ended, has given up, or has closed its socket.
     #[inline]
     pub(crate) fn is_gone(&self) -> bool {
         self.watch.gone.load(Ordering::Acquire)
+    }
+
+    /// Says something to the running process. It does not wait: the socket has room for all that may be unanswered.
+    pub(crate) fn tell(&self, packet: &Packet, file: Option<BorrowedFd<'_>>) -> io::Result<()> {
+        send(self.socket.as_fd(), packet, file)
+    }
+
+    /// The next thing that it has answered.
+    pub(crate) fn take_answer(&self) -> Option<PeerAnswer> {
+        self.watch.answers.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
 
     /// Who can say more.
@@ -383,6 +410,13 @@ impl Witness {
     #[must_use]
     pub fn why(&self) -> Option<String> {
         self.0.words.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether the process of a device that has been dropped was left behind, and is there still.
+    #[must_use]
+    pub fn lingers(&self) -> bool {
+        let mut child = self.0.child.lock().unwrap_or_else(PoisonError::into_inner);
+        child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     /// Whether the process ended by itself, and not because its device was dropped: also while it was being stopped. Or whether it wrote what
@@ -416,7 +450,7 @@ mod tests {
     use crate::process::shared::tests::SMALL;
 
     /// What comes of a shell as a device process; `$HELLO` is a packet that it may say.
-    fn try_to_start(script: &str, limit: Duration) -> LaunchError {
+    fn start(script: &str, limit: Duration) -> Result<Ready, LaunchError> {
         let hello = Packet::Hello(Hello::new(facts(), &[], |_| true));
         let launch = Launch {
             program: "/bin/sh".into(),
@@ -426,7 +460,32 @@ mod tests {
         };
         let setup = |_: &[Hello]| Setup { shape: SMALL, plan: Plan::of_cpu(&CpuDeviceConfig::DEFAULT) };
         let begun = begin(launch, Kind::Cpu, Vec::new(), setup, None, Arc::new(SystemClock)).expect("a thread");
-        begun.finish().err().expect("refused")
+        begun.finish()
+    }
+
+    fn try_to_start(script: &str, limit: Duration) -> LaunchError {
+        start(script, limit).err().expect("refused")
+    }
+
+    /// A shell that goes on like this when it is ready.
+    fn ready(script: &str) -> Held {
+        let script = format!(r#"printf %s "$HELLO" >&0; head -c 1; printf '"ready"' >&0; {script}"#);
+        start(&script, Duration::from_secs(30)).expect("ready").held
+    }
+
+    /// Found by a reader: the peers of a GPU that had faulted waited until its driver had taken it down.
+    #[test]
+    fn a_process_is_gone_with_its_last_words() {
+        let held = ready(r#"printf '{"fault":"illegal address"}' >&0; exec cat"#);
+        let until = SystemClock.now() + Duration::from_secs(30);
+        while !held.is_gone() {
+            assert!(SystemClock.now() < until, "it is waited for");
+            std::thread::yield_now();
+        }
+        let witness = held.witness();
+        drop(held);
+        assert!(witness.is_lost() && !witness.lingers());
+        assert_eq!(witness.why().as_deref(), Some("illegal address"));
     }
 
     #[test]
@@ -442,6 +501,10 @@ mod tests {
         let script = format!("LD_PRELOAD={} exec sleep 1000", driver.display());
         let error = try_to_start(&script, Duration::from_secs(30)).to_string();
         assert!(error.ends_with("(it does not end though it was killed)"), "{error}");
+        let held = ready(&script);
+        let witness = held.witness();
+        drop(held);
+        assert!(witness.lingers());
     }
 
     #[test]

@@ -10,6 +10,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
 
-use super::child::{Held, Launch, LaunchError, Ready, Starting, Witness, begin};
+use super::child::{Held, Launch, LaunchError, Ready, Shaken, Starting, Witness, begin};
 use super::group::Member;
-use super::handshake::{Facts, GroupFabric, Hello, Kind, Plan, Setup};
-use super::hub::Seat;
+use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup};
+use super::hub::{Fabric, Seat};
 use super::rings::{Receiver, Sender};
 use super::routing::Routing;
 use super::shape::Shape;
@@ -63,12 +64,30 @@ pub struct GpuConfig {
     pub host_ingress_slots: u32,
     /// How GPUs that form one device share memory.
     pub fabric: GroupFabric,
+    /// The place in a running group that it is started for ([`GroupDevice::insert`](super::GroupDevice::insert)).
+    pub returns_to: Option<GroupPlace>,
+}
+
+/// The place of a GPU in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupPlace {
+    /// Which member it is, from 0.
+    pub member: u16,
+    /// Of how many.
+    pub members: u16,
+    /// Workers of each.
+    pub workers: u16,
 }
 
 impl GpuConfig {
     /// The defaults.
-    pub const DEFAULT: GpuConfig =
-        GpuConfig { arena_bytes: None, shards: 16384, host_ingress_slots: 1 << 16, fabric: GroupFabric::Vmm };
+    pub const DEFAULT: GpuConfig = GpuConfig {
+        arena_bytes: None,
+        shards: 16384,
+        host_ingress_slots: 1 << 16,
+        fabric: GroupFabric::Vmm,
+        returns_to: None,
+    };
 }
 
 impl Wanted {
@@ -104,11 +123,13 @@ impl Wanted {
         match self {
             Wanted::Cpu(config) => Setup { shape: Shape::of_cpu(config), plan: Plan::of_cpu(config) },
             Wanted::Gpu(config) => {
-                let (facts, devices) = (&hellos[member].facts, hellos.len() as u32);
+                let (facts, place) = (&hellos[member].facts, config.returns_to);
+                let (device, devices) = place
+                    .map_or((member as u32, hellos.len() as u32), |place| (place.member.into(), place.members.into()));
                 let cores = hellos.iter().map(|hello| hello.facts.cores).min().unwrap_or(facts.cores);
                 let geometry = ringfleet_kernels::Geometry::for_group(cores, devices);
                 let shape = Shape {
-                    workers: geometry.workers as u16,
+                    workers: place.map_or(geometry.workers as u16, |place| place.workers),
                     host_ingress_slots: config.host_ingress_slots,
                     ingress_slots: geometry.ingress_slots,
                     egress_slots: geometry.egress_slots,
@@ -117,7 +138,7 @@ impl Wanted {
                 };
                 let arena_bytes = config.arena_bytes.unwrap_or((facts.memory_free_bytes / 2).min(ARENA_BYTES_MAX));
                 let (shards, fabric) = (config.shards, config.fabric);
-                let plan = Plan::Gpu { arena_bytes, shards, devices, device: member as u32, fabric };
+                let plan = Plan::Gpu { arena_bytes, shards, devices, device, fabric, returns: place.is_some() };
                 Setup { shape, plan }
             }
         }
@@ -168,6 +189,9 @@ pub struct ProcessDevice {
     /// The last of its changes of code that were believed.
     changes: Cell<CodeChanges>,
     arena_bytes: u64,
+    fabric: Option<Fabric>,
+    /// What it was told of its peers and has not answered.
+    unanswered: usize,
     events: VecDeque<Status>,
 }
 
@@ -187,12 +211,12 @@ impl ProcessDevice {
     }
 
     pub(crate) fn new(ready: Ready, clock: Arc<dyn Clock>) -> Self {
-        let map = ready.map;
+        let Shaken { hello, plan, map, fabric } = ready.shaken;
         let shape = *map.shape();
         let geometry = shape.geometry();
         Self {
             held: ready.held,
-            hello: ready.hello,
+            hello,
             ingress: IngressPort::new(&geometry, shape.host_ingress_slots),
             egress: EgressPort::new(&geometry),
             control: Sender::new(map.control()),
@@ -206,7 +230,12 @@ impl ProcessDevice {
             condemned: false,
             silence: Silence::default(),
             changes: Cell::default(),
-            arena_bytes: ready.arena_bytes,
+            arena_bytes: match plan {
+                Plan::Cpu { .. } => 0,
+                Plan::Gpu { arena_bytes, .. } => arena_bytes,
+            },
+            fabric,
+            unanswered: 0,
             events: VecDeque::from([Status::Started { workers: shape.workers, layout_hash: LAYOUT_HASH }]),
             map,
         }
@@ -263,13 +292,6 @@ impl ProcessDevice {
         self.condemn_for(format!("it wrote {what} that cannot be"));
     }
 
-    fn condemn_for(&mut self, why: String) {
-        if !self.condemned {
-            self.condemned = true;
-            self.held.condemn(why);
-        }
-    }
-
     /// Whether the device wrote what cannot be, or has hung: nothing of the shared memory is believed any more. What a process wrote before
     /// it ended is.
     fn is_distrusted(&self) -> bool {
@@ -320,6 +342,34 @@ impl Member for ProcessDevice {
 
     fn publish(&mut self) {
         self.ingress.publish(&*self.map);
+    }
+
+    fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {
+        self.fabric.as_ref().map(|fabric| (fabric.file.as_fd(), fabric.bytes))
+    }
+
+    fn change_peer(&mut self, peer: usize, fabric: Option<(BorrowedFd<'_>, u64)>) {
+        let device = peer as u32;
+        let packet = fabric.map_or(Packet::Gone { device }, |(_, bytes)| Packet::Peer { device, bytes });
+        // A process that does not get it has ended, or is given up for not answering.
+        let _ = self.held.tell(&packet, fabric.map(|(file, _)| file));
+        self.unanswered += 1;
+    }
+
+    fn owes_answer(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    fn poll_answer(&mut self) -> Option<PeerAnswer> {
+        let left = self.unanswered.checked_sub(1)?;
+        self.held.take_answer().inspect(|_| self.unanswered = left)
+    }
+
+    fn condemn_for(&mut self, why: String) {
+        if !self.condemned {
+            self.condemned = true;
+            self.held.condemn(why);
+        }
     }
 }
 
@@ -414,7 +464,7 @@ impl Device for ProcessDevice {
         let shown_ns = port::device_ns(&*self.map);
         let Silence { looked_ns, silent_ns, .. } = self.silence;
         let since_ns = now_ns.saturating_sub(looked_ns).min(LOOK_NS_MAX);
-        let is_silent = shown_ns == self.silence.shown_ns && !self.stopping && !self.is_lost();
+        let is_silent = (shown_ns == self.silence.shown_ns || self.owes_answer()) && !self.stopping && !self.is_lost();
         let silent_ns = if is_silent { silent_ns + since_ns } else { 0 };
         self.silence = Silence { shown_ns, looked_ns: now_ns, silent_ns };
         if silent_ns >= SILENT_NS_MAX {

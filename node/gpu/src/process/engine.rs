@@ -7,6 +7,7 @@
 #![allow(unsafe_code)]
 
 use std::mem::offset_of;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
@@ -14,6 +15,7 @@ use ringfleet_abi::{Control, Envelope, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::layout::HostPage;
 
+use super::handshake::PeerAnswer;
 pub(crate) use super::rings::Broken as Unbelievable;
 use super::rings::Broken;
 use super::shared::SharedMap;
@@ -56,6 +58,12 @@ pub(crate) trait Engine {
     fn carry(&mut self, words: Words) -> Result<bool, Broken>;
     /// Copies all counters into the shared memory.
     fn copy_counters(&mut self);
+    /// Opens the rings with another device of the group, whose memory of so many bytes this is; closes them without one. No answer: it
+    /// has no peers, is ending, or has failed.
+    fn change_peer(&mut self, peer: u32, fabric: Option<(BorrowedFd<'_>, u64)>) -> Option<PeerAnswer> {
+        let _ = (peer, fabric);
+        None
+    }
     /// Something that operators may want to know, once.
     fn said(&mut self) -> Option<String> {
         None

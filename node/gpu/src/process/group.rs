@@ -13,9 +13,8 @@
 //!   shard that another member has, and an epoch that is not above the last, wherever that was.
 //! * **Order of controls.** A control that was taken reaches every member that it is for, in the order submitted: what a member has no
 //!   room for waits here with all behind it, at most [`HELD_MAX`]. Lease, pause, resume and stop are words of their own and never wait.
-//! * **Route commits in lockstep (C3, C4).** A worker counts markers of all workers of all members by the parity of the tables that they
-//!   announce. All members get the same commits, so parities flip in step, whatever versions each member counts for itself. Commit n + 1
-//!   waits here until all workers of all members have told that n is flushed; so a marker of n + 2, which has n's parity, is never
+//! * **Route commits in lockstep (C3, C4).** A worker counts markers of all workers of all members, and all members get the same commits.
+//!   Commit n + 1 waits here until all workers of all members have told that n is flushed; so no marker of it is
 //!   written while anybody counts those of n. `RouteFlushed` is told when the last member has told it: by then every worker of every
 //!   member has consumed all that was sent by the old routes, by whichever member.
 //! * **All know a set before anybody runs a shard of it (C3).** An actor of a new set may send to any shard of it, also to one of another
@@ -24,12 +23,15 @@
 //!   before it, the set among it. Routes that were submitted before such an assignment take effect with that commit instead of the
 //!   driver's next one, which then finds them in effect; the driver is told of its own commit only, so it counts on neither earlier.
 //! * **Lease (C2).** Every member obeys its own word, written from the same deadline. The group is unfenced when all are.
-//! * **Loss.** The first member that is lost is told as [`Status::WorkerLost`] with its first worker; the group takes no more envelopes.
-//!   Rings of the others into its memory stay mapped, so its end harms nobody else before they are stopped.
-//!
-//! Deliberately absent: a group that goes on with fewer members. Whoever drives it gives the device up, and forms the next of the rest.
+//! * **Loss.** A member that is lost is told as [`Status::WorkerLost`] with its first worker, and takes no more envelopes. The driver gives
+//!   the group up, or lets it go on without that member until it is back ([`members`]).
+
+mod account;
+pub mod members;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -37,8 +39,12 @@ use ringfleet_abi::{Control, Envelope, Epoch, SetId, ShardId, Status, VerdictBod
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 
+use self::account::{Account, Estate};
+pub use self::members::Closed;
+use self::members::{Joining, Known, Lost};
 use super::child::{Launch, LaunchError};
 use super::device::{GpuConfig, ProcessDevice, Wanted, begin_member};
+use super::handshake::PeerAnswer;
 use super::hub::Hub;
 use super::routing::{Residence, Routing};
 use crate::device::{CodeChanges, Device, Full};
@@ -50,11 +56,21 @@ pub const GROUP_MAX: usize = ringfleet_kernels::geometry::DEVICES_MAX as usize;
 pub const HELD_MAX: usize = 4096;
 
 /// A device that can be a member: its envelopes are given to a worker that the group has chosen.
-pub trait Member: Device {
+pub trait Member: Device + std::fmt::Debug {
     /// Puts one envelope into the ring of a worker, unpublished; `false` if there is no room.
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool;
     /// Publishes what was put.
     fn publish(&mut self);
+    /// The memory that its peers write, and its bytes; `None` if it cannot be handed to one that comes later.
+    fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)>;
+    /// Asks it to open its rings with the member whose fabric this is, or, without one, to close them. It passes controls that wait.
+    fn change_peer(&mut self, peer: usize, fabric: Option<(BorrowedFd<'_>, u64)>);
+    /// Whether an answer to that has not been taken. C9: a member that gives none is lost.
+    fn owes_answer(&self) -> bool;
+    /// The next answer.
+    fn poll_answer(&mut self) -> Option<PeerAnswer>;
+    /// Gives it up: it will tell that it is lost.
+    fn condemn_for(&mut self, why: String);
 }
 
 /// Why a group did not start.
@@ -114,16 +130,36 @@ struct Commit {
     knows: BTreeSet<SetId>,
 }
 
+/// What waits for its turn.
+#[derive(Debug)]
+enum Held<M: ?Sized> {
+    Control(Control),
+    /// A device for this place.
+    Member(usize, Box<M>),
+}
+
 /// Several devices that send to each other, as one.
 #[derive(Debug)]
-pub struct GroupDevice<M> {
-    members: Vec<M>,
+pub struct GroupDevice<M: ?Sized> {
+    /// By place; `None`: it was removed.
+    members: Vec<Option<Box<M>>>,
+    /// What has been counted at each place.
+    accounts: Vec<Account>,
+    /// Members that were removed and not handed back yet.
+    lost: Vec<Lost<M>>,
+    estate: Estate,
+    /// Those of them whose rings are closed.
+    closed: VecDeque<Closed<M>>,
+    /// Devices that wait to be taken in, with their places.
+    coming: VecDeque<(usize, Box<M>)>,
+    joining: Option<Joining>,
+    known: Known,
     /// Workers of each member.
     each: u16,
     routing: Routing,
-    /// Controls that wait, and how many members have taken the first of them.
-    held: VecDeque<Control>,
-    given: usize,
+    held: VecDeque<Held<M>>,
+    /// How many members have taken the first of them, once it is on its way to all.
+    given: Option<usize>,
     commit: Option<Commit>,
     /// Sets that were added since the last commit: not every worker knows them.
     fresh: BTreeSet<SetId>,
@@ -134,49 +170,88 @@ pub struct GroupDevice<M> {
     /// What the group itself answers.
     events: VecDeque<Status>,
     started: usize,
+    stopping: bool,
     stopped: Vec<bool>,
+    told_stopped: bool,
     fenced: Vec<bool>,
     /// What was last told of the lease.
     told_fenced: bool,
-    lost: bool,
     pass: Pass,
 }
 
-impl<M: Member> GroupDevice<M> {
+impl<M: Member + ?Sized> GroupDevice<M> {
     /// Of members that all have the same number of workers and were started as devices 0, 1, ... of each other.
     ///
     /// # Panics
     /// If there is none, or their workers are not all as many: a bug of whoever started them.
     #[must_use]
-    pub fn new(members: Vec<M>) -> Self {
+    pub fn new(members: impl IntoIterator<Item = Box<M>>) -> Self {
+        let members: Vec<_> = members.into_iter().collect();
         let count = members.len();
         let each = members.first().expect("C9: a group has members").workers();
         assert!(members.iter().all(|member| member.workers() == each), "C9: members of a group are alike");
         let workers = each.checked_mul(count as u16).expect("C9: workers of a group have numbers of 16 bits");
         Self {
-            members,
+            members: members.into_iter().map(Some).collect(),
+            accounts: vec![Account::new(each); count],
+            lost: Vec::new(),
+            estate: Estate::default(),
+            closed: VecDeque::new(),
+            coming: VecDeque::new(),
+            joining: None,
+            known: Known::default(),
             each,
             routing: Routing::new(workers),
             held: VecDeque::new(),
-            given: 0,
+            given: None,
             commit: None,
             fresh: BTreeSet::new(),
             own_commit: false,
             version: 0,
             events: VecDeque::new(),
             started: 0,
+            stopping: false,
             stopped: vec![false; count],
+            told_stopped: false,
             fenced: vec![true; count],
             told_fenced: true,
-            lost: false,
             pass: Pass::over(count),
         }
     }
 
-    /// The members, in order.
+    /// The members that are there, in order.
+    pub fn members(&self) -> impl Iterator<Item = &M> {
+        self.members.iter().filter_map(Option::as_deref)
+    }
+
+    fn members_mut(&mut self) -> impl Iterator<Item = &mut M> {
+        self.members.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
+    /// The member at a place, if one is there.
     #[must_use]
-    pub fn members(&self) -> &[M] {
-        &self.members
+    pub fn member(&self, member: usize) -> Option<&M> {
+        self.members.get(member)?.as_deref()
+    }
+
+    /// The group's numbers of a member's workers.
+    #[must_use]
+    pub fn workers_of(&self, member: usize) -> Range<u16> {
+        member as u16 * self.each..(member as u16 + 1) * self.each
+    }
+
+    /// [`Device::code_changes`] at each place, of all members that were there.
+    pub fn code_changes_by_member(&self) -> impl Iterator<Item = CodeChanges> {
+        self.accounts.iter().enumerate().map(|(member, account)| {
+            let mut changes = self.member(member).map(Device::code_changes).unwrap_or_default();
+            changes.add(&account.changes);
+            changes
+        })
+    }
+
+    /// Whether something holds of each member that is there.
+    fn of_all(&self, holds: &[bool]) -> bool {
+        self.members.iter().zip(holds).all(|(member, holds)| member.is_none() || *holds)
     }
 
     /// Member and its own number of a worker of the group.
@@ -191,20 +266,31 @@ impl<M: Member> GroupDevice<M> {
 
     /// Gives members what waits, as far as they have room and commits are flushed.
     fn give(&mut self) {
-        while let Some(&control) = self.held.front() {
-            if self.give_one(control) {
-                self.held.pop_front();
-                self.given = 0;
-            } else if self.held.front() == Some(&control) {
-                return;
+        while self.tend_members() {
+            let waiting = self.held.len();
+            if let Some(&Held::Control(control)) = self.held.front()
+                && !self.give_one(control)
+            {
+                if self.held.len() == waiting {
+                    return;
+                }
+                // Something was put before it.
+                continue;
             }
-            // Else something was put before it.
+            match self.held.pop_front() {
+                Some(Held::Control(_)) => self.given = None,
+                Some(Held::Member(member, device)) => self.coming.push_back((member, device)),
+                None => return,
+            }
         }
     }
 
     /// Whether everybody whom it concerns has it now.
     fn give_one(&mut self, control: Control) -> bool {
         match control {
+            Control::Assign { worker, .. } if self.coming.iter().any(|(member, _)| *member == self.place(worker).0) => {
+                false
+            }
             Control::Assign { shard, .. } if !self.is_known(shard.set) => false,
             Control::Assign { shard, epoch, worker } => self.assign(control, shard, epoch, worker),
             Control::AddSet { set, .. } => {
@@ -223,17 +309,14 @@ impl<M: Member> GroupDevice<M> {
                 }
             },
             // Members would not agree: those that own none of its shards would forget it.
-            Control::RemoveSet { set } if self.given == 0 && self.routing.is_used(set) => true,
-            Control::RouteCommit { .. } | Control::RemoveSet { .. } if self.given == 0 && self.commit.is_some() => {
+            Control::RemoveSet { set } if self.given.is_none() && self.routing.is_used(set) => true,
+            Control::RouteCommit { .. } | Control::RemoveSet { .. }
+                if self.given.is_none() && self.commit.is_some() =>
+            {
                 false
             }
             Control::RouteCommit { version } => {
-                if self.given == 0 {
-                    // It begins when somebody has it: what is begun and with nobody is never flushed.
-                    if self.members[0].submit(control).is_err() {
-                        return false;
-                    }
-                    self.given = 1;
+                if self.given.is_none() {
                     let (flushed, own) = (vec![false; self.members.len()], std::mem::take(&mut self.own_commit));
                     self.commit = Some(Commit { version, flushed, own, knows: std::mem::take(&mut self.fresh) });
                     self.version = version;
@@ -249,7 +332,7 @@ impl<M: Member> GroupDevice<M> {
         if self.fresh.contains(&set) {
             if self.commit.is_none() && !self.own_commit {
                 self.own_commit = true;
-                self.held.push_front(Control::RouteCommit { version: self.version });
+                self.held.push_front(Held::Control(Control::RouteCommit { version: self.version }));
             }
             return false;
         }
@@ -257,7 +340,8 @@ impl<M: Member> GroupDevice<M> {
     }
 
     fn assign(&mut self, control: Control, shard: ShardId, epoch: Epoch, worker: WorkerIndex) -> bool {
-        let possible = worker.0 < self.workers()
+        let (member, own) = self.place(worker);
+        let possible = self.member(member).is_some()
             && match self.routing.residence(shard) {
                 None => false,
                 Some(Residence::None { last }) => epoch > last,
@@ -270,13 +354,12 @@ impl<M: Member> GroupDevice<M> {
             self.events.push_back(Status::AssignFailed { shard, epoch });
             return true;
         }
-        let (member, own) = self.place(worker);
         self.give_to(member, Control::Assign { shard, epoch, worker: own }, control)
     }
 
     /// `own` is `control` in the member's numbers.
     fn give_to(&mut self, member: usize, own: Control, control: Control) -> bool {
-        let taken = self.members[member].submit(own).is_ok();
+        let taken = self.members[member].as_mut().is_none_or(|member| member.submit(own).is_ok());
         if taken {
             self.routing.sent(&control);
         }
@@ -284,12 +367,14 @@ impl<M: Member> GroupDevice<M> {
     }
 
     fn give_to_all(&mut self, control: Control) -> bool {
-        while let Some(member) = self.members.get_mut(self.given) {
-            if member.submit(control).is_err() {
+        let given = self.given.get_or_insert(0);
+        while let Some(member) = self.members.get_mut(*given) {
+            if member.as_mut().is_some_and(|member| member.submit(control).is_err()) {
                 return false;
             }
-            self.given += 1;
+            *given += 1;
         }
+        self.known.note(control);
         self.routing.sent(&control);
         true
     }
@@ -305,13 +390,7 @@ impl<M: Member> GroupDevice<M> {
             Status::RouteFlushed { version } => {
                 let commit = self.commit.as_mut().filter(|commit| commit.version == version)?;
                 commit.flushed[member] = true;
-                if !commit.flushed.iter().all(|flushed| *flushed) {
-                    return None;
-                }
-                if self.commit.take().is_some_and(|commit| commit.own) {
-                    return None;
-                }
-                status
+                return self.merged();
             }
             Status::Fenced | Status::Unfenced => {
                 self.fenced[member] = status == Status::Fenced;
@@ -323,12 +402,9 @@ impl<M: Member> GroupDevice<M> {
             }
             Status::Stopped => {
                 self.stopped[member] = true;
-                return (!self.stopped.contains(&false)).then_some(status);
+                return self.merged();
             }
-            Status::WorkerLost { worker } => {
-                let first = !std::mem::replace(&mut self.lost, true);
-                return first.then(|| Status::WorkerLost { worker: self.number(member, worker) });
-            }
+            Status::WorkerLost { worker } => Status::WorkerLost { worker: self.number(member, worker) },
             Status::Assigned { shard, epoch, worker } => {
                 Status::Assigned { shard, epoch, worker: self.number(member, worker) }
             }
@@ -340,9 +416,22 @@ impl<M: Member> GroupDevice<M> {
         Some(status)
     }
 
-    /// A verdict names its worker, too.
-    fn translate(&self, member: usize, envelopes: &mut [Envelope]) {
+    /// What all members that are there have told.
+    fn merged(&mut self) -> Option<Status> {
+        if self.commit.as_ref().is_some_and(|commit| self.of_all(&commit.flushed))
+            && let Some(Commit { version, own: false, .. }) = self.commit.take()
+        {
+            return Some(Status::RouteFlushed { version });
+        }
+        let has_stopped = self.stopping && self.of_all(&self.stopped);
+        (has_stopped && !std::mem::replace(&mut self.told_stopped, true)).then_some(Status::Stopped)
+    }
+
+    /// Counts the messages among what a member has given. A verdict names its worker, too.
+    fn translate(&mut self, member: usize, envelopes: &mut [Envelope]) {
+        self.accounts[member].taken += envelopes.len() as u64;
         for envelope in envelopes.iter_mut().filter(|envelope| envelope.is_control()) {
+            self.accounts[member].taken -= 1;
             let Some((_, body)) = envelope.as_verdict() else { continue };
             let body = VerdictBody { worker: self.number(member, WorkerIndex(body.worker)).0, ..body };
             envelope.payload[..size_of::<VerdictBody>()].copy_from_slice(bytemuck::bytes_of(&body));
@@ -350,20 +439,19 @@ impl<M: Member> GroupDevice<M> {
     }
 }
 
-impl<M: Member> Device for GroupDevice<M> {
+impl<M: Member + ?Sized> Device for GroupDevice<M> {
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
-        if self.lost {
-            return 0;
-        }
         let mut taken = 0;
         for envelope in envelopes {
             let (member, own) = self.place(self.routing.worker_of(envelope));
-            if !self.members[member].push_to(own, envelope) {
+            // What is for a member that was removed is taken, and never done with: it holds up nothing behind it.
+            if self.members[member].as_mut().is_some_and(|member| !member.push_to(own, envelope)) {
                 break;
             }
+            self.accounts[member].pushed += 1;
             taken += 1;
         }
-        self.members.iter_mut().for_each(Member::publish);
+        self.members_mut().for_each(Member::publish);
         taken
     }
 
@@ -374,7 +462,7 @@ impl<M: Member> Device for GroupDevice<M> {
     fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize {
         let mut pass = std::mem::take(&mut self.pass);
         let taken = pass.take(envelopes, |member, places| {
-            let taken = self.members[member].poll_egress(places);
+            let taken = self.members[member].as_mut().map_or(0, |member| member.poll_egress(places));
             self.translate(member, &mut places[..taken]);
             taken
         });
@@ -383,17 +471,19 @@ impl<M: Member> Device for GroupDevice<M> {
     }
 
     fn egress_is_behind(&self) -> bool {
-        self.members.iter().any(Device::egress_is_behind)
+        self.members().any(Device::egress_is_behind)
     }
 
     fn submit(&mut self, control: Control) -> Result<(), Full> {
         match control {
             Control::Lease { .. } | Control::Pause | Control::Resume | Control::Stop => {
-                self.members.iter_mut().try_for_each(|member| member.submit(control))
+                self.stopping |= control == Control::Stop;
+                self.known.note(control);
+                self.members_mut().try_for_each(|member| member.submit(control))
             }
             _ if self.held.len() + self.events.len() >= HELD_MAX => Err(Full),
             _ => {
-                self.held.push_back(control);
+                self.held.push_back(Held::Control(control));
                 self.give();
                 Ok(())
             }
@@ -408,23 +498,28 @@ impl<M: Member> Device for GroupDevice<M> {
         let count = self.members.len();
         for step in 0..count {
             let member = (self.pass.first + step) % count;
-            while let Some(status) = self.members[member].poll_status() {
+            while let Some(status) = self.members[member].as_mut().and_then(|member| member.poll_status()) {
                 if let Some(status) = self.merge(member, status) {
                     return Some(status);
                 }
             }
         }
-        None
+        // The one that was waited for may have been removed.
+        self.merged()
     }
 
+    /// Of all members that were at the worker's place; `ingress_done` begins anew with each.
     fn counters(&self, worker: WorkerIndex) -> WorkerCounters {
         let (member, own) = self.place(worker);
-        self.members.get(member).map_or_else(WorkerCounters::default, |member| member.counters(own))
+        let Some(account) = self.accounts.get(member) else { return WorkerCounters::default() };
+        let mut counters = self.member(member).map(|member| member.counters(own)).unwrap_or_default();
+        counters.add(&account.past[usize::from(own.0)]);
+        counters
     }
 
     fn ingress_done(&self, worker: WorkerIndex) -> u64 {
         let (member, own) = self.place(worker);
-        self.members.get(member).map_or(0, |member| member.ingress_done(own))
+        self.member(member).map_or(0, |member| member.ingress_done(own))
     }
 
     fn workers(&self) -> u16 {
@@ -433,7 +528,7 @@ impl<M: Member> Device for GroupDevice<M> {
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
         let mut all = BTreeMap::new();
-        for (set, actors) in self.members.iter().flat_map(Device::actors_by_set) {
+        for (set, actors) in self.members().flat_map(Device::actors_by_set) {
             *all.entry(set).or_default() += actors;
         }
         all
@@ -441,7 +536,7 @@ impl<M: Member> Device for GroupDevice<M> {
 
     fn code_changes(&self) -> CodeChanges {
         let mut all = CodeChanges::default();
-        for changes in self.members.iter().map(Device::code_changes) {
+        for changes in self.code_changes_by_member() {
             all.add(&changes);
             all.hurried |= changes.hurried;
         }
@@ -449,15 +544,15 @@ impl<M: Member> Device for GroupDevice<M> {
     }
 
     fn check_workers(&mut self, now_ns: u64) {
-        self.members.iter_mut().for_each(|member| member.check_workers(now_ns));
+        self.members_mut().for_each(|member| member.check_workers(now_ns));
     }
 
     fn can_wake(&self) -> bool {
-        self.members.iter().all(Device::can_wake)
+        self.members().all(Device::can_wake)
     }
 
     fn watch(&mut self, waker: &Waker) {
-        self.members.iter_mut().for_each(|member| member.watch(waker));
+        self.members_mut().for_each(|member| member.watch(waker));
     }
 }
 

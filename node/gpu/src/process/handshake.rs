@@ -10,6 +10,9 @@
 //!                                             <-   id: of the first, to the others              (only in a group, `nvshmem`)
 //!     ready  (or: fault, in words)            ->   traffic begins, in shared memory
 //!     ...
+//!                                             <-   gone: another device is lost; peer: is back  (only in a group, `vmm`)
+//!     answer: to each of these, in order          ->
+//!     ...
 //!     fault, in words                         ->   the last words of a process that gives up
 //! ```
 //! The end of either process is the end of the socket, which is how the other notices.
@@ -35,7 +38,7 @@ use super::shape::Shape;
 use crate::config::CpuDeviceConfig;
 
 /// The version of this conversation.
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 /// The longest packet, in bytes: room for the types of a large build.
 const PACKET_BYTES_MAX: usize = 128 << 10;
 
@@ -142,6 +145,8 @@ pub enum Plan {
         device: u32,
         /// How they share memory.
         fabric: GroupFabric,
+        /// It takes a lost one's place: the others run, and are absent for it until it is told of them.
+        returns: bool,
     },
 }
 
@@ -165,6 +170,26 @@ impl Plan {
     }
 }
 
+/// What a member of a group answers when it is told that another one has gone or come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PeerAnswer {
+    /// It takes nothing more from there.
+    Closed {
+        /// Messages that it has sent there less those that it has taken from there (C7).
+        given: i64,
+    },
+    /// Its rings with the other one are empty, and open.
+    Opened,
+    /// It cannot reach the other one.
+    NotOpened {
+        /// Which.
+        peer: u32,
+        /// The driver's words.
+        why: String,
+    },
+}
+
 /// A packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -180,6 +205,12 @@ pub(crate) enum Packet {
         device: u32,
         bytes: u64,
     },
+    /// Another device of the group is lost.
+    Gone {
+        device: u32,
+    },
+    /// To `Gone`, and to a `Peer` that came after `Ready`.
+    Answer(PeerAnswer),
     /// NVSHMEM's unique id of the first device of the group, in hexadecimal digits.
     Id(String),
     Ready,
@@ -403,13 +434,15 @@ pub(crate) mod tests {
     fn packets() -> Vec<Vec<u8>> {
         let types = vec![KnownType { name: "a.b".into(), code_hash: 1 << 60, runs: true }; 2];
         let fabric = GroupFabric::Vmm;
-        let plan = Plan::Gpu { arena_bytes: 1 << 33, shards: 4096, devices: 2, device: 1, fabric };
+        let plan = Plan::Gpu { arena_bytes: 1 << 33, shards: 4096, devices: 2, device: 1, fabric, returns: false };
         let packets = [
             Packet::Hello(Hello { types, ..Hello::new(facts(), &[], |_| true) }),
             Packet::Setup(Setup { shape: SMALL, plan: Plan::of_cpu(&CpuDeviceConfig::DEFAULT) }),
             Packet::Setup(Setup { shape: SMALL, plan }),
             Packet::Fabric { bytes: 1 << 21 },
             Packet::Peer { device: 1, bytes: 1 << 21 },
+            Packet::Gone { device: 1 },
+            Packet::Answer(PeerAnswer::Closed { given: -7 }),
             Packet::Id("00ff".into()),
             Packet::Ready,
             Packet::Fault("an illegal address".into()),

@@ -4,7 +4,7 @@
 //! ```text
 //!   agent                                   device process (`ringfleet device run`)
 //!     ProcessDevice ── sealed shared memory ── engine: threads, or a kernel that reads and writes the memory itself
-//!     Held (thread) ── socket pair ─────────── handshake, then only its end matters
+//!     Held (thread) ── socket pair ─────────── handshake, peers that go and come, its end
 //! ```
 //!
 //! | module | what it holds |
@@ -43,9 +43,9 @@ use std::time::Duration;
 use crate::sync;
 
 pub use child::{Launch, LaunchError, Witness};
-pub use device::{GpuConfig, ProcessDevice, Wanted};
-pub use group::{GROUP_MAX, GroupDevice, GroupError, start_group};
-pub use handshake::{Facts, GroupFabric, Kind, Mismatch};
+pub use device::{GpuConfig, GroupPlace, ProcessDevice, Wanted};
+pub use group::{Closed, GROUP_MAX, GroupDevice, GroupError, Member, start_group};
+pub use handshake::{Facts, GroupFabric, Kind, Mismatch, PeerAnswer};
 pub use serve::{Role, ServeError, serve};
 
 /// The longest that it takes to drop a device whose process answers nothing: it is given a moment to stop, then one to end, and one more when it

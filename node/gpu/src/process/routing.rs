@@ -140,6 +140,19 @@ impl Routing {
         })
     }
 
+    /// These workers are gone, and the residences on them have ended.
+    pub(crate) fn vacate(&mut self, workers: std::ops::Range<u16>) {
+        for set in self.sets.iter_mut().flatten() {
+            for (owner, last) in set.owners.iter_mut().zip(&mut set.last) {
+                if let Owner::Owned { worker, epoch } | Owner::Leaving { worker, epoch } = *owner
+                    && workers.contains(&worker.0)
+                {
+                    (*owner, *last) = (Owner::Free, epoch);
+                }
+            }
+        }
+    }
+
     /// Whether some shard of a set has an owner.
     pub(crate) fn is_used(&self, set: SetId) -> bool {
         self.set(set).is_some_and(|set| set.owners.iter().any(|owner| *owner != Owner::Free))

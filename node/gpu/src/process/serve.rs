@@ -85,8 +85,7 @@ pub fn serve(
 ) -> Result<(), ServeError> {
     let served = serve_device(role, types, clock, &socket);
     if let Err(error) = &served {
-        // The agent may be gone: then there is nobody to tell.
-        let _ = send(socket.as_fd(), &Packet::Fault(error.to_string()), None);
+        give_up(&socket, error);
     }
     if let Err(error) = &served
         && nvshmem::has_joined()
@@ -95,6 +94,12 @@ pub fn serve(
     }
     nvshmem::leave(i32::from(served.is_err()));
     served
+}
+
+/// Says the last words. The agent listens to the first that it gets.
+fn give_up(socket: &OwnedFd, error: &ServeError) {
+    // The agent may be gone: then there is nobody to tell.
+    let _ = send(socket.as_fd(), &Packet::Fault(error.to_string()), None);
 }
 
 fn serve_device(
@@ -147,7 +152,7 @@ fn serve_device(
             let gpu = Gpu::open(*ordinal).map_err(wrong)?;
             let hello = Hello::new(facts(&gpu).map_err(wrong)?, types, |ty| device_code(ty).is_some());
             let Some((setup, map)) = shake_hands(socket, hello, GROUP_LIMIT, &*clock)? else { return Ok(()) };
-            let Plan::Gpu { arena_bytes, shards, devices, device, fabric } = setup.plan else {
+            let Plan::Gpu { arena_bytes, shards, devices, device, fabric, returns } = setup.plan else {
                 return Err(ServeError::Confused);
             };
             if device >= devices {
@@ -160,7 +165,7 @@ fn serve_device(
             let capacity = Capacity { arena_bytes, shards, host_ingress_slots };
             let timer = clock.clone();
             let mut connect = |resident: &mut Resident| match fabric {
-                GroupFabric::Vmm => join(resident, socket, device, &*timer),
+                GroupFabric::Vmm => join(resident, socket, device, returns, &*timer),
                 GroupFabric::Nvshmem => join_heap(resident, socket, device, &*timer),
             };
             let host = Host { map: &map, connect: &mut connect };
@@ -175,8 +180,15 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 /// Hands the agent what the other devices of the group write here, and maps what this one writes there. Nothing runs yet, anywhere or
-/// elsewhere: memory is handed out zeroed, which is what rings are at first, so it does not matter who is launched first.
-fn join(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn Clock) -> Result<(), CudaError> {
+/// elsewhere: memory is handed out zeroed, which is what rings are at first, so it does not matter who is launched first. One that
+/// `returns` to a running group begins without peers.
+fn join(
+    resident: &mut Resident,
+    socket: &OwnedFd,
+    device: u32,
+    returns: bool,
+    clock: &dyn Clock,
+) -> Result<(), CudaError> {
     let others = resident.geometry.devices - 1;
     if others == 0 {
         return Ok(());
@@ -186,6 +198,10 @@ fn join(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn Cloc
     let file = resident.memory.fabric.export()?.ok_or_else(|| CudaError::Fabric("it cannot be shared".into()))?;
     let bytes = resident.memory.fabric.bytes() as u64;
     send(socket.as_fd(), &Packet::Fabric { bytes }, Some(file.as_fd())).map_err(wrong)?;
+    if returns {
+        (0..=others).filter(|peer| *peer != device).for_each(|peer| peers::detach(resident, peer));
+        return Ok(());
+    }
     let until = clock.now() + GROUP_LIMIT;
     let mut known = BTreeSet::from([device]);
     for _ in 0..others {
@@ -266,7 +282,8 @@ pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) 
     loop {
         rounds = rounds.wrapping_add(1);
         let mut limit = None;
-        if service.round()? {
+        // Before the device is taken down, which takes its time: its peers wait for it meanwhile.
+        if service.round().inspect_err(|error| give_up(socket, error))? {
             (idle, sleep) = (0, SLEEP_FIRST);
         } else {
             idle += 1;
@@ -280,12 +297,23 @@ pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) 
         if limit.is_none() && rounds.is_multiple_of(LOOK_ROUNDS) {
             limit = Some(Duration::ZERO);
         }
-        // Sleeping is waiting for the agent's end.
+        // Sleeping is waiting for the agent's word, or its end.
         if let Some(limit) = limit
             && await_any([socket.as_fd()], limit).map_err(ServeError::Agent)?[0]
-            && receive(socket.as_fd()).map_err(ServeError::Agent)?.is_none()
         {
-            return Ok(());
+            let answer = match receive(socket.as_fd()).map_err(ServeError::Agent)? {
+                None => return Ok(()),
+                Some((Packet::Gone { device }, None)) => service.engine.change_peer(device, None),
+                Some((Packet::Peer { device, bytes }, Some(file))) => {
+                    // Routes that were said before are not for the device that comes now. The agent sends no controls meanwhile.
+                    while service.take_controls()? {}
+                    service.engine.change_peer(device, Some((file.as_fd(), bytes)))
+                }
+                Some(_) => return Err(ServeError::Confused),
+            };
+            if let Some(answer) = answer {
+                send(socket.as_fd(), &Packet::Answer(answer), None).map_err(ServeError::Agent)?;
+            }
         }
     }
 }

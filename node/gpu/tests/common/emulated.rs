@@ -33,6 +33,7 @@ pub fn run(gpus: u32, tests: &[&str]) {
         .env("LD_LIBRARY_PATH", &folder)
         // Device code that is compiled by another emulator is not found there.
         .env("TMPDIR", &folder)
+        .env("XDG_CACHE_HOME", &folder)
         .env(GPUS, gpus.to_string())
         .env("RINGFLEET_REQUIRE_GPU", "1")
         .env("RINGFLEET_REQUIRE_GPUS", gpus.to_string())

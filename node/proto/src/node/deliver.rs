@@ -256,6 +256,7 @@ impl NodeProto {
                 _ => {
                     self.ledger.ingress_done += counted;
                     self.devices[device].account.ingress_done += counted;
+                    self.devices[device].workers[worker].messages_done += counted;
                 }
             }
             self.took_back(&run, count - counted);
@@ -264,11 +265,11 @@ impl NodeProto {
         self.open_gates(device, worker);
     }
 
-    /// C7: these workers are gone, with their device or because this incarnation ends, and will not be done with what was accepted for
+    /// C7: a member's workers are gone, with it or because this incarnation ends, and will not be done with what was accepted for
     /// them. What clients sent is lost with it, and they are told so by whoever succeeds it; what nodes sent they still own and report
     /// themselves. Nothing of it is acknowledged (C4).
-    pub(super) fn give_up_pending(&mut self, devices: std::ops::Range<usize>, reason: LostReason) -> u64 {
-        let workers = self.devices[devices].iter_mut().flat_map(|port| &mut port.workers);
+    pub(super) fn give_up_pending(&mut self, member: usize, reason: LostReason) -> u64 {
+        let workers = self.workers_of(member).iter_mut();
         let runs: Vec<QueuedRun> = workers.flat_map(WorkerQueue::give_up).collect();
         let mut lost = 0;
         for run in runs.iter().filter(|run| run.what != What::Marker) {

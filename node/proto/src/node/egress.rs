@@ -40,6 +40,10 @@ impl NodeProto {
             self.ledger.lost[LostReason::ShardRestarted as usize] += 1;
             return;
         }
+        // C9: what its peers sent to a lost member through rings comes here now, at their rate. It must not hold up what they send to others.
+        if !self.outbound.is_nearly_empty() && self.is_lost_in(device, shard) {
+            return self.dead(DeadReason::DeviceLost);
+        }
         match self.outbound.enqueue_egress(shard, envelope) {
             Ok(()) => {}
             Err(EnqueueError::NoRoom) => self.dead(DeadReason::Overloaded),

@@ -32,6 +32,7 @@ use ringfleet_abi::{DeviceIndex, Envelope, Epoch, LostReason, SetId, ShardId};
 
 use super::deliver::shard_of;
 use super::lost::LOST_MS_MAX;
+use super::residence::Resident;
 use super::{NodeProto, SetEntry};
 use crate::action::Action;
 use crate::control::limits::HANDOVER_MS;
@@ -52,6 +53,7 @@ pub(super) struct Leaving {
     shard: ShardId,
     epoch: Epoch,
     device: DeviceIndex,
+    member: usize,
     released_ns: u64,
     phase: Phase,
     /// Its device was lost: `lost` says when that is reported, and its own release never is.
@@ -70,7 +72,7 @@ enum Phase {
 
 impl NodeProto {
     /// A shard is gone from its device, and the coordinator waits for word of it.
-    pub(super) fn leave(&mut self, device: DeviceIndex, shard: ShardId, epoch: Epoch) {
+    pub(super) fn leave(&mut self, &Resident { device, member, shard, epoch, .. }: &Resident) {
         // At most one entry per shard: an earlier one was for a residence that nobody asks for any more.
         self.leaving.retain(|leaving| leaving.shard != shard);
         if is_deleting(&self.sets, shard) {
@@ -78,26 +80,28 @@ impl NodeProto {
             return;
         }
         let released_ns = self.now.mono_ns;
-        self.leaving.push(Leaving { shard, epoch, device, released_ns, phase: Phase::Waiting, lost: false });
+        self.leaving.push(Leaving { shard, epoch, device, member, released_ns, phase: Phase::Waiting, lost: false });
         self.flush_leaving(device);
     }
 
-    /// These shards, and those that have just been released there, are gone with their device. All that it had for anybody is here.
-    pub(super) fn leave_with_device(&mut self, device: DeviceIndex, shards: &[(ShardId, Epoch)]) {
+    /// These shards, and those that have just been released there, are gone with their member. Nothing more of it comes into our channels.
+    pub(super) fn leave_with(&mut self, member: usize, shards: &[(ShardId, Epoch)]) {
+        let device = self.members[member].device;
         self.leaving.retain(|leaving| shards.iter().all(|(shard, _)| *shard != leaving.shard));
         let released_ns = self.now.mono_ns;
         // Those that had been released before wait as long as the others now.
-        for leaving in self.leaving.iter_mut().filter(|leaving| leaving.device == device && !leaving.lost) {
+        for leaving in self.leaving.iter_mut().filter(|leaving| leaving.member == member && !leaving.lost) {
             (leaving.lost, leaving.released_ns) = (true, released_ns);
         }
-        let gone = |&(shard, epoch)| Leaving { shard, epoch, device, released_ns, phase: Phase::Waiting, lost: true };
+        let gone =
+            |&(shard, epoch)| Leaving { shard, epoch, device, member, released_ns, phase: Phase::Waiting, lost: true };
         self.leaving.extend(shards.iter().map(gone));
-        self.mark_leaving(|leaving| leaving.device == device);
+        self.mark_leaving(|leaving| leaving.member == member);
     }
 
-    /// Whether something that a lost device has sent is still under way.
-    pub(super) fn is_leaving_with(&self, device: DeviceIndex) -> bool {
-        self.leaving.iter().any(|leaving| leaving.lost && leaving.device == device)
+    /// Whether something that a lost member has sent is still under way.
+    pub(super) fn is_leaving_with(&self, member: usize) -> bool {
+        self.leaving.iter().any(|leaving| leaving.lost && leaving.member == member)
     }
 
     /// The view asks for a shard back that does not live here.
@@ -206,12 +210,10 @@ impl NodeProto {
 
     /// Reports lost what has waited for too long, or for itself (C9). Says whether there was any.
     fn give_up_left(&mut self, now_ns: u64) -> bool {
-        let Self { leaving, outbound, sets, devices, placement, config, .. } = self;
+        let Self { leaving, outbound, sets, members, placement, config, .. } = self;
         let nobody_runs = |shard| {
             let placed = placement.of(shard).filter(|placed| placed.incarnation == config.incarnation.0);
-            placed
-                .and_then(|placed| devices.get(usize::from(placed.device)))
-                .is_some_and(|device| !device.takes_shards())
+            placed.is_some_and(|placed| placed.is_on_lost(members))
         };
         // By channel and sender, so that each channel breaks once.
         let mut losing: Vec<(Mark, ShardId)> = Vec::new();

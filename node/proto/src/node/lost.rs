@@ -28,12 +28,19 @@
 //!
 //! The node's other devices go on meanwhile: their shards, their channels and their queues are not touched.
 //!
+//! **Members.** Of a device that several GPUs form each may be lost by itself, and is a device to the coordinators; any other device is its
+//! own only member. All of the above holds for each. The rest of its device goes on and is told routes that lead away from it. Its peers may
+//! take what it has sent them until they have closed their rings: the wait for the clocks begins then (C2, C3, C6).
+//!
 //! Deliberately absent: a loss that is taken back. A device that is here again is another one, which knows nothing.
 
-use ringfleet_abi::{DeviceIndex, LostReason};
+use std::ops::Range;
+
+use ringfleet_abi::{DeviceIndex, LostReason, ShardId, WorkerIndex};
 
 use super::leaving::HANDOVER_NS;
-use super::{DevicePort, NodeProto};
+use super::worker::WorkerQueue;
+use super::{DeviceConfig, DevicePort, NodeProto};
 use crate::action::Action;
 use crate::control::NodeView;
 use crate::now::Now;
@@ -59,89 +66,199 @@ impl DeviceAccount {
     }
 }
 
+/// What is lost and comes back as one: a device, as coordinators know it.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub device: DeviceIndex,
+    /// Its workers among those of its device.
+    workers: Range<u16>,
+    /// Its start within this incarnation, from 1; of the last one while none is here.
+    generation: u32,
+    /// Whether that one is here. If not, it was lost.
+    here: bool,
+    /// The generation that is up by the view in use; 0: none.
+    in_view: u32,
+    /// When the coordinator is told of the last loss or return, at the earliest; `None`: it knows, or the loss is not complete.
+    report_ns: Option<u64>,
+}
+
+impl Member {
+    pub(super) fn all_of(devices: &[DeviceConfig]) -> Vec<Self> {
+        let mut all = Vec::new();
+        for (device, config) in (0..).map(DeviceIndex).zip(devices) {
+            assert!(config.members > 0 && config.workers.is_multiple_of(config.members), "C9: members are alike");
+            let each = config.workers / config.members;
+            let workers = (0..config.members).map(|nth| nth * each..(nth + 1) * each);
+            all.extend(workers.map(|workers| Self {
+                device,
+                workers,
+                generation: 1,
+                here: true,
+                in_view: 0,
+                report_ns: None,
+            }));
+        }
+        all
+    }
+
+    /// Whether what the view in use has here is of the generation that is here.
+    pub(super) fn takes_shards(&self) -> bool {
+        self.here && self.in_view == self.generation
+    }
+
+    /// One of its workers, as its device numbers it.
+    pub(super) fn worker(&self, nth: u16) -> Option<(DeviceIndex, WorkerIndex)> {
+        Some((self.device, WorkerIndex(self.workers.clone().nth(nth.into())?)))
+    }
+}
+
 impl NodeProto {
-    /// A device is gone with everything that was on it. All that it had published must have been handed over, and nothing of it may be
-    /// afterwards.
+    /// A device with one member is gone with everything that was on it. All that it had published must have been handed over, and nothing
+    /// of it may be afterwards.
     pub fn device_lost(&mut self, now: Now, device: DeviceIndex) -> DeviceAccount {
         self.now = now;
-        let at = usize::from(device.0);
-        assert!(self.devices[at].here, "C2: a device is lost once");
+        let (at, member) = (usize::from(device.0), self.member_at(device, 0));
+        assert!(self.config.devices[at].members == 1, "C2: members are lost one by one");
+        self.vacate(member);
         // What it has not been told yet is not for its successor.
         self.actions.retain(|action| !matches!(action, Action::Device { device: of, .. } if *of == device));
-        self.give_up_pending(at..at + 1, LostReason::ShardRestarted);
-        let Self { inbound, resident_of, residents, .. } = self;
-        let resident = |shard| resident_of.of(shard).and_then(|slot| residents[slot.checked_sub(1)? as usize]);
-        inbound.forget_shards(|shard| resident(shard).is_some_and(|resident| resident.device == device));
-        let mut shards = Vec::new();
-        for slot in 0..self.residents.len() as u32 {
-            if let Some(mut resident) = self.residents[slot as usize].filter(|resident| resident.device == device) {
-                resident.outstanding = 0;
-                self.drop_resident(slot, resident);
-                shards.push((resident.shard, resident.epoch));
-            }
-        }
-        let port = &mut self.devices[at];
-        let account = port.account;
-        let (generation, quiet_ns) = (port.generation, port.quiet_ns.max(now.mono_ns + HANDOVER_NS));
-        let gone = DevicePort::new(&self.config.devices[at], generation);
-        *port = DevicePort { here: false, unreported: true, in_view: port.in_view, quiet_ns, ..gone };
-        self.leave_with_device(device, &shards);
-        self.remove_sets();
-        self.commit_routes();
-        self.report_left();
-        self.report_applied();
+        let gone = DevicePort { here: false, ..DevicePort::new(&self.config.devices[at]) };
+        let account = std::mem::replace(&mut self.devices[at], gone).account;
+        self.go_on_without();
+        self.member_closed(now, device, 0);
         account
+    }
+
+    /// A member of a device is gone with everything that was on it, and nothing more of it will be handed over. Gives the messages that its
+    /// workers were done with (C7).
+    pub fn member_lost(&mut self, now: Now, device: DeviceIndex, nth: u16) -> u64 {
+        self.now = now;
+        let member = self.member_at(device, nth);
+        self.vacate(member);
+        let capacity = self.config.devices[usize::from(device.0)].ingress_capacity;
+        let renew = |queue: &mut WorkerQueue| std::mem::replace(queue, WorkerQueue::new(capacity)).messages_done;
+        let done = self.workers_of(member).iter_mut().map(renew).sum();
+        self.go_on_without();
+        done
+    }
+
+    /// The peers of a lost member take nothing more from it.
+    pub fn member_closed(&mut self, now: Now, device: DeviceIndex, nth: u16) {
+        self.now = now;
+        let member = self.member_at(device, nth);
+        self.members[member].report_ns = Some(now.mono_ns + HANDOVER_NS);
+        self.report_left();
     }
 
     /// A new device, of the same size, has taken the place of one that was lost.
     pub fn device_back(&mut self, now: Now, device: DeviceIndex) {
         self.now = now;
         let at = usize::from(device.0);
-        let port = &mut self.devices[at];
-        assert!(!port.here, "C2: only a device that was lost comes back");
-        let (in_view, quiet_ns) = (port.in_view, port.quiet_ns);
-        let fresh = DevicePort::new(&self.config.devices[at], port.generation + 1);
-        *port = DevicePort { unreported: true, in_view, quiet_ns, ..fresh };
+        self.devices[at] = DevicePort::new(&self.config.devices[at]);
         self.tell_lease(device);
         self.tell_sets();
         self.commit_routes();
+        self.member_back(now, device, 0);
+    }
+
+    /// A new member has taken the place of one that was closed. Its device tells it what the others know.
+    pub fn member_back(&mut self, now: Now, device: DeviceIndex, nth: u16) {
+        self.now = now;
+        let at = self.member_at(device, nth);
+        let member = &mut self.members[at];
+        assert!(!member.here, "C2: only a device that was lost comes back");
+        (member.here, member.generation) = (true, member.generation + 1);
+        member.report_ns.get_or_insert(now.mono_ns);
         self.report_left();
+    }
+
+    /// Whether any member of any device is here.
+    #[must_use]
+    pub fn has_workers(&self) -> bool {
+        self.members.iter().any(|member| member.here)
+    }
+
+    fn member_at(&self, device: DeviceIndex, nth: u16) -> usize {
+        assert!(nth < self.config.devices[usize::from(device.0)].members, "C2: a member that its device has");
+        self.members.partition_point(|member| member.device.0 < device.0) + usize::from(nth)
+    }
+
+    pub(super) fn workers_of(&mut self, member: usize) -> &mut [WorkerQueue] {
+        let Member { device, workers, .. } = &self.members[member];
+        &mut self.devices[usize::from(device.0)].workers[workers.start.into()..workers.end.into()]
+    }
+
+    /// Forgets the shards of a member that is gone, and what was accepted for them.
+    fn vacate(&mut self, member: usize) {
+        assert!(self.members[member].here, "C2: a device is lost once");
+        (self.members[member].here, self.members[member].report_ns) = (false, None);
+        self.give_up_pending(member, LostReason::ShardRestarted);
+        let Self { inbound, resident_of, residents, .. } = self;
+        let resident = |shard| resident_of.of(shard).and_then(|slot| residents[slot.checked_sub(1)? as usize]);
+        inbound.forget_shards(|shard| resident(shard).is_some_and(|resident| resident.member == member));
+        let mut shards = Vec::new();
+        for slot in 0..self.residents.len() as u32 {
+            if let Some(mut resident) = self.residents[slot as usize].filter(|resident| resident.member == member) {
+                self.begin_release(slot, false);
+                resident.outstanding = 0;
+                self.drop_resident(slot, resident);
+                shards.push((resident.shard, resident.epoch));
+            }
+        }
+        self.leave_with(member, &shards);
+    }
+
+    /// Does what waited for shards that were lost.
+    fn go_on_without(&mut self) {
+        self.remove_sets();
+        self.commit_routes();
+        self.report_left();
+        self.report_applied();
     }
 
     /// Which devices of this node are up by a view.
     pub(super) fn see_devices(&mut self, view: &NodeView) {
         let own = view.members.iter().find(|member| member.incarnation == self.config.incarnation.0);
-        for (port, seen) in self.devices.iter_mut().zip(own.iter().flat_map(|member| &member.devices)) {
-            port.in_view = if seen.up { seen.generation } else { 0 };
+        for (member, seen) in self.members.iter_mut().zip(own.iter().flat_map(|node| &node.devices)) {
+            member.in_view = if seen.up { seen.generation } else { 0 };
         }
+    }
+
+    /// Whether the view in use has this shard on a member of this device that is gone.
+    pub(super) fn is_lost_in(&self, device: DeviceIndex, shard: ShardId) -> bool {
+        let placed = self.placement.of(shard).filter(|placed| placed.incarnation == self.config.incarnation.0);
+        let member = placed.and_then(|placed| self.members.get(placed.member));
+        member.is_some_and(|member| member.device == device && !member.takes_shards())
     }
 
     /// Whether the view in use has a shard on a device of this node that is gone.
     pub(super) fn is_stranded(&self) -> bool {
-        let gone = |device: u16| self.devices.get(usize::from(device)).is_some_and(|device| !device.takes_shards());
         let incarnation = self.config.incarnation.0;
-        (0..self.devices.len() as u16).any(gone)
-            && self.placement.iter().any(|(_, placed)| placed.incarnation == incarnation && gone(placed.device))
+        !self.members.iter().all(Member::takes_shards)
+            && self
+                .placement
+                .iter()
+                .any(|(_, placed)| placed.incarnation == incarnation && placed.is_on_lost(&self.members))
     }
 
     /// Tells the coordinator of losses and returns, as soon as the next owners of what was lost may begin.
     pub(super) fn report_devices(&mut self) {
-        for at in 0..self.devices.len() {
-            let device = DeviceIndex(at as u16);
-            let port = &self.devices[at];
-            if port.unreported && self.quiet_ns.max(port.quiet_ns) <= self.now.mono_ns && !self.is_leaving_with(device)
-            {
-                let (generation, up) = (port.generation, port.here);
-                self.devices[at].unreported = false;
-                self.actions.push_back(Action::ReportDevice { device, generation, up });
+        for at in 0..self.members.len() {
+            if self.report_due_ns(at).is_some_and(|due_ns| due_ns <= self.now.mono_ns) {
+                let Member { generation, here: up, .. } = self.members[at];
+                self.members[at].report_ns = None;
+                self.actions.push_back(Action::ReportDevice { device: DeviceIndex(at as u16), generation, up });
             }
         }
     }
 
+    fn report_due_ns(&self, member: usize) -> Option<u64> {
+        let report_ns = self.members[member].report_ns.filter(|_| !self.is_leaving_with(member))?;
+        Some(report_ns.max(self.quiet_ns))
+    }
+
     /// When [`NodeProto::report_devices`] has something to do by the clock alone.
     pub(super) fn devices_due_ns(&self) -> Option<u64> {
-        let waits =
-            |(at, port): &(usize, &DevicePort)| port.unreported && !self.is_leaving_with(DeviceIndex(*at as u16));
-        self.devices.iter().enumerate().filter(waits).map(|(_, port)| self.quiet_ns.max(port.quiet_ns)).min()
+        (0..self.members.len()).filter_map(|member| self.report_due_ns(member)).min()
     }
 }

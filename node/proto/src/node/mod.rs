@@ -60,6 +60,7 @@ use self::detours::Detours;
 use self::leaving::Leaving;
 use self::links::{Dial, Link};
 pub use self::lost::DeviceAccount;
+use self::lost::Member;
 use self::residence::{Placed, Resident};
 use self::worker::WorkerQueue;
 use crate::action::Action;
@@ -83,6 +84,9 @@ const SELF_LINK: LinkId = LinkId(u64::MAX);
 pub struct DeviceConfig {
     /// How many workers.
     pub workers: u16,
+    /// Its parts that may be lost and come back by themselves, each with as many workers: the GPUs of a group. At least 1. To coordinators
+    /// each is a device, numbered on through all devices of the node.
+    pub members: u16,
     /// Slots of each worker's ingress ring: what may be outstanding per worker.
     pub ingress_capacity: u32,
     /// Sets that it can know ([`DeviceKind::sets_max`](crate::control::DeviceKind::sets_max)).
@@ -162,16 +166,8 @@ struct SetEntry {
 /// One device: its queues and what it has been told.
 #[derive(Debug)]
 struct DevicePort {
-    /// Its start within this incarnation, from 1; of the last one while none is here.
-    generation: u32,
-    /// Whether that one is here. If not, it was lost.
+    /// Whether it is here. If not, it was lost as a whole.
     here: bool,
-    /// The generation that is up by the view in use; 0: none.
-    in_view: u32,
-    /// The coordinator has not been told of the last loss or return.
-    unreported: bool,
-    /// Every clock is past the stamps of a lost generation after this time.
-    quiet_ns: u64,
     /// What it was given and has given.
     account: DeviceAccount,
     workers: Vec<WorkerQueue>,
@@ -198,13 +194,9 @@ struct DevicePort {
 
 impl DevicePort {
     /// Of a device that knows nothing yet.
-    fn new(config: &DeviceConfig, generation: u32) -> Self {
+    fn new(config: &DeviceConfig) -> Self {
         Self {
-            generation,
             here: true,
-            in_view: 0,
-            unreported: false,
-            quiet_ns: 0,
             account: DeviceAccount::default(),
             workers: (0..config.workers).map(|_| WorkerQueue::new(config.ingress_capacity)).collect(),
             routes: ShardTable::default(),
@@ -223,11 +215,6 @@ impl DevicePort {
     /// Whether it has been told of a set.
     fn knows(&self, set: SetId) -> bool {
         self.routes.of(ShardId::new(set, ShardIndex(0))).is_some()
-    }
-
-    /// Whether what the view in use has here is of the device that is here.
-    fn takes_shards(&self) -> bool {
-        self.here && self.in_view == self.generation
     }
 }
 
@@ -253,6 +240,8 @@ pub struct NodeProto {
     /// Shards whose gate for clients is closed.
     gated: Vec<u32>,
     devices: Vec<DevicePort>,
+    /// The members of all devices, by the index that coordinators know them by.
+    members: Vec<Member>,
 
     // Lease.
     lease_end_ns: u64,
@@ -290,7 +279,8 @@ impl NodeProto {
     /// A node without a view and without a lease: nothing is accepted or sent yet.
     #[must_use]
     pub fn new(now: Now, config: NodeConfig) -> Self {
-        let devices: Vec<DevicePort> = config.devices.iter().map(|device| DevicePort::new(device, 1)).collect();
+        let devices: Vec<DevicePort> = config.devices.iter().map(DevicePort::new).collect();
+        let members = Member::all_of(&config.devices);
         let source = Source::Node(config.incarnation);
         let mut outbound = Outbound::new(source, config.outbound).without_events();
         outbound.peer_up(now, config.incarnation);
@@ -312,6 +302,7 @@ impl NodeProto {
             residents_free: Vec::new(),
             gated: Vec::new(),
             devices,
+            members,
             lease_end_ns: 0,
             lease_end_wall_ms: 0,
             fenced_for_ever: false,
@@ -689,7 +680,8 @@ impl NodeProto {
     /// published must have been handed over before; nothing is accepted, sent or answered afterwards (C2, C7).
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
         self.fenced_for_ever = true;
-        self.give_up_pending(0..self.devices.len(), reason) + self.outbound.abandon(reason)
+        let lost: u64 = (0..self.members.len()).map(|member| self.give_up_pending(member, reason)).sum();
+        lost + self.outbound.abandon(reason)
     }
 
     /// Shards resident here, in any state.

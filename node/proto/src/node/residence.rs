@@ -23,6 +23,7 @@
 use ringfleet_abi::{Control, DeviceIndex, Epoch, RouteTarget, SetId, ShardId, Status, WorkerIndex};
 
 use super::NodeProto;
+use super::lost::Member;
 use crate::action::Action;
 use crate::control::NodeView;
 use crate::control::view::{SetState, ShardState, ShardView};
@@ -55,6 +56,8 @@ pub(super) enum State {
 pub(super) struct Resident {
     pub shard: ShardId,
     pub device: DeviceIndex,
+    /// Which of the node's members has its worker.
+    pub member: usize,
     pub worker: WorkerIndex,
     pub epoch: Epoch,
     pub state: State,
@@ -74,7 +77,9 @@ pub(super) struct Placed {
     pub node: u32,
     pub incarnation: u64,
     pub epoch: Epoch,
-    pub device: u16,
+    /// What coordinators call its device.
+    pub member: usize,
+    /// Of that member.
     pub worker: u16,
     pub resident: bool,
     pub releasing: bool,
@@ -86,11 +91,16 @@ impl Placed {
             node: shard.node,
             incarnation: shard.incarnation,
             epoch: shard.epoch(),
-            device: shard.device,
+            member: shard.device.into(),
             worker: shard.worker,
             resident: shard.state == ShardState::Resident,
             releasing: shard.state == ShardState::Releasing,
         }
+    }
+
+    /// Whether it is to live on one of these members of its node that has been lost since.
+    pub(super) fn is_on_lost(&self, members: &[Member]) -> bool {
+        members.get(self.member).is_some_and(|member| !member.takes_shards())
     }
 }
 
@@ -220,7 +230,7 @@ impl NodeProto {
         let slot = self.resident_of.of(shard).copied().unwrap_or(0);
         let Some(slot) = slot.checked_sub(1) else {
             // What lived on a device that was lost is settled by the report of its loss.
-            if !mine || self.devices.get(usize::from(placed.device)).is_some_and(|device| !device.takes_shards()) {
+            if !mine || placed.is_on_lost(&self.members) {
                 return;
             }
             if placed.resident {
@@ -240,16 +250,17 @@ impl NodeProto {
     }
 
     fn assign(&mut self, shard: ShardId, placed: Placed) {
-        let device = DeviceIndex(placed.device);
-        let workers = self.devices.get(usize::from(placed.device)).map_or(0, |device| device.workers.len());
-        if usize::from(placed.worker) >= workers {
+        let Some((device, worker)) = self.members.get(placed.member).and_then(|member| member.worker(placed.worker))
+        else {
+            let device = DeviceIndex(placed.member as u16);
             self.actions.push_back(Action::AssignFailed { device, shard, epoch: placed.epoch });
             return;
-        }
+        };
         let resident = Resident {
             shard,
             device,
-            worker: WorkerIndex(placed.worker),
+            member: placed.member,
+            worker,
             epoch: placed.epoch,
             state: State::Assigning,
             outstanding: 0,
@@ -271,13 +282,14 @@ impl NodeProto {
             *of = slot + 1;
         }
         self.end_holds(device);
-        let port = &mut self.devices[usize::from(placed.device)];
+        let port = &mut self.devices[usize::from(device.0)];
         port.assigning += 1;
-        port.workers[usize::from(placed.worker)].shards += 1;
-        self.submit(device, Control::Assign { shard, epoch: placed.epoch, worker: WorkerIndex(placed.worker) });
+        port.workers[usize::from(worker.0)].shards += 1;
+        self.submit(device, Control::Assign { shard, epoch: placed.epoch, worker });
     }
 
-    fn begin_release(&mut self, slot: u32, report: bool) {
+    /// Turns the routes away from a shard that is not to stay.
+    pub(super) fn begin_release(&mut self, slot: u32, report: bool) {
         let Some(mut resident) = self.residents[slot as usize] else { return };
         match resident.state {
             State::Assigning => self.devices[usize::from(resident.device.0)].assigning -= 1,
@@ -428,7 +440,7 @@ impl NodeProto {
         if let Some(resident) = self.residents[slot as usize]
             && resident.state == State::Assigning
         {
-            self.actions.push_back(Action::AssignFailed { device, shard, epoch });
+            self.actions.push_back(Action::AssignFailed { device: DeviceIndex(resident.member as u16), shard, epoch });
             self.devices[usize::from(device.0)].assigning -= 1;
             self.inbound.forget_shard(shard);
             self.drop_resident(slot, resident);
@@ -479,7 +491,7 @@ impl NodeProto {
         self.inbound.forget_shard(shard);
         self.drop_resident(slot, resident);
         if resident.report {
-            self.leave(device, shard, epoch);
+            self.leave(&resident);
         }
         // The view may want it here again, at a later epoch.
         if self.placement.of(shard).is_some_and(|placed| placed.epoch != epoch) {
@@ -507,8 +519,7 @@ impl NodeProto {
     pub fn shards_failed(&self) -> usize {
         let is_taken = |shard| self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
         // What is placed on a device that was lost waits for the coordinators to hear of that.
-        let is_lost =
-            |placed: &Placed| self.devices.get(usize::from(placed.device)).is_some_and(|device| !device.takes_shards());
+        let is_lost = |placed: &Placed| placed.is_on_lost(&self.members);
         let mine = |placed: &Placed| placed.resident && placed.incarnation == self.config.incarnation.0;
         self.placement.iter().filter(|&(shard, placed)| mine(placed) && !is_taken(shard) && !is_lost(placed)).count()
     }

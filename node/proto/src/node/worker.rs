@@ -70,6 +70,8 @@ impl QueuedRun {
 pub(super) struct WorkerQueue {
     /// How many shards live on the worker.
     pub shards: u32,
+    /// Messages that it is done with and has not refused.
+    pub messages_done: u64,
     capacity: u64,
     pending: VecDeque<Envelope>,
     runs: VecDeque<QueuedRun>,
@@ -83,6 +85,7 @@ impl WorkerQueue {
     pub fn new(capacity: u32) -> Self {
         Self {
             shards: 0,
+            messages_done: 0,
             capacity: u64::from(capacity),
             pending: VecDeque::new(),
             runs: VecDeque::new(),

@@ -45,6 +45,11 @@ impl Outbound {
             || self.peers.iter().any(|peer| peer.queued * 2 > self.config.peer_max)
     }
 
+    /// Whether so little waits that one more, for whichever shard, congests nothing.
+    pub(crate) fn is_nearly_empty(&self) -> bool {
+        self.total * 4 < self.config.channel_max
+    }
+
     /// Gives up what has congested a node for too long: while clients are refused, a channel that leads nowhere may never come to its
     /// full bound.
     pub(crate) fn relieve(&mut self, now: Now) {

@@ -121,7 +121,7 @@ pub fn a_pump_with_a_thread() {
                 match event {
                     DeviceEvent::Egress(batch) => came.extend(batch.iter().map(|envelope| envelope.to_key)),
                     DeviceEvent::IngressDone { total, .. } => done = total,
-                    DeviceEvent::Status(status) => panic!("{status:?}"),
+                    other => panic!("{other:?}"),
                 }
             }
             assert!(came.len() as u64 >= done, "C3: acknowledged before its answer came");
@@ -163,6 +163,7 @@ pub fn a_pump_in_turns_over_the_cpu_device() {
                     DeviceEvent::Egress(batch) => seen.answers.extend(batch),
                     DeviceEvent::IngressDone { worker, total } => seen.assert_told(worker, total),
                     DeviceEvent::Status(status) => seen.statuses.push(status),
+                    other => panic!("it is no group: {other:?}"),
                 }
             }
         }

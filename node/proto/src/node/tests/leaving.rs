@@ -50,7 +50,7 @@ impl Rig {
             let node = shard.index % 2 + 1;
             (shard.node, shard.incarnation, shard.worker) = (u32::from(node), u64::from(node), 0);
         }
-        let device = DeviceConfig { workers: 1, ingress_capacity: 64, sets_max: usize::MAX };
+        let device = DeviceConfig { workers: 1, members: 1, ingress_capacity: 64, sets_max: usize::MAX };
         let config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device], vec!["t".into()]);
         let proto = NodeProto::new(at_ms(0), config);
         let mut rig = Self { proto, view, flushes: Vec::new(), reported: false, released: false };
@@ -267,7 +267,7 @@ fn a_shard_that_is_asked_back_before_it_was_heard_of_is_reported() {
     assert!(!rig.reported, "it is being handed over");
     let mut view = rig.view.clone();
     view.shards[0].state = ShardState::Releasing;
-    let device = DeviceConfig { workers: 1, ingress_capacity: 64, sets_max: usize::MAX };
+    let device = DeviceConfig { workers: 1, members: 1, ingress_capacity: 64, sets_max: usize::MAX };
     let config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device], vec!["t".into()]);
     rig.proto = NodeProto::new(at_ms(3), config);
     rig.proto.handle_lease(at_ms(3), 100_000 * NS_PER_MS, WALL_MS + 100_000);

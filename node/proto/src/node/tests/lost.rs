@@ -1,8 +1,8 @@
 //! Devices that are lost while their node lives: what is told to whom, and when.
 
 use ringfleet_abi::{
-    ActorId, Control, DeviceIndex, Envelope, Epoch, Flags, Hlc, Incarnation, LostReason, NodeId, SessionId, SetId,
-    ShardId, ShardIndex, Status,
+    ActorId, Control, DeadReason, DeviceIndex, Envelope, Epoch, Flags, Hlc, Incarnation, LostReason, NodeId,
+    RouteTarget, SessionId, SetId, ShardId, ShardIndex, Status, WorkerIndex,
 };
 
 use super::net::{Faults, Net, Shape, shard_of};
@@ -58,14 +58,20 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
+        Self::in_groups_of(1)
+    }
+
+    /// With 2, what coordinators know as two devices are the members of one.
+    fn in_groups_of(members: u16) -> Self {
         let mut view = Net::new(1, Shape { nodes: 2, devices: 2, ..Shape::SMALL }, Faults::NONE).view;
         for shard in &mut view.shards {
             let node = if shard.index < 2 { 1 } else { 2 };
             (shard.node, shard.incarnation, shard.worker) = (node, u64::from(node), 0);
             shard.device = shard.index % 2;
         }
-        let device = DeviceConfig { workers: 1, ingress_capacity: 64, sets_max: usize::MAX };
-        let config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device; 2], vec!["t".into()]);
+        let device = DeviceConfig { workers: members, members, ingress_capacity: 64, sets_max: usize::MAX };
+        let config =
+            NodeConfig::new(NodeId(1), Incarnation(1), vec![device; usize::from(2 / members)], vec!["t".into()]);
         let mut rig = Self {
             proto: NodeProto::new(at_ms(0), config),
             view,
@@ -164,7 +170,7 @@ fn what_was_accepted_for_a_lost_device_is_never_acknowledged() {
     for device in [LOST, OTHER] {
         assert_eq!(rig.proto.poll_ingress(device, &mut ingress, 100), 5);
     }
-    rig.proto.handle_ingress_done(at_ms(2), LOST, ringfleet_abi::WorkerIndex(0), 2);
+    rig.proto.handle_ingress_done(at_ms(2), LOST, WorkerIndex(0), 2);
     assert_eq!(rig.lose(3), DeviceAccount { ingress_done: 2, egress_in: 0 });
     rig.answers.clear();
     rig.tell(4, shard(0), 1, 6, 1);
@@ -299,4 +305,45 @@ fn a_device_that_is_back_knows_nothing_and_takes_shards_when_the_view_has_it() {
     rig.proto.device_back(at_ms(1500), LOST);
     rig.settle(at_ms(1500));
     assert_eq!(rig.reports.last(), Some(&(LOST, 3, true)));
+}
+
+#[test]
+fn a_lost_member_is_reported_after_its_peers_have_closed_their_rings_and_they_keep_what_they_have() {
+    let (mut rig, group) = (Rig::in_groups_of(2), DeviceIndex(0));
+    rig.tell(1, shard(0), 1, 1, 5);
+    rig.tell(1, shard(1), 1, 1, 5);
+    assert_eq!(rig.proto.poll_ingress(group, &mut Vec::new(), 100), 10);
+    rig.proto.handle_ingress_done(at_ms(2), group, WorkerIndex(1), 2);
+    rig.controls[0].clear();
+    assert_eq!(rig.proto.member_lost(at_ms(3), group, 1), 2);
+    rig.proto.handle_ingress_done(at_ms(4), group, WorkerIndex(0), 5);
+    rig.wait(1_000);
+    let away = |set| Control::Route { shard: ShardId::new(SetId(set), ShardIndex(1)), target: RouteTarget::Egress };
+    assert_eq!(rig.controls[0], [away(1), away(2), Control::RouteCommit { version: 2 }]);
+    let ledger = rig.proto.ledger();
+    assert_eq!((ledger.ingress_done, ledger.lost_total(), ledger.pending_now), (7, 3, 0));
+    rig.proto.member_closed(at_ms(1_000), group, 1);
+    rig.wait(1_000 + HANDOVER_MS - 2);
+    assert_eq!(rig.reports, []);
+    rig.wait(1_000 + HANDOVER_MS);
+    rig.proto.member_back(at_ms(2_000), group, 1);
+    rig.change(2_000, |view| {
+        view.members[0].devices[1].generation = 2;
+        view.shards.iter_mut().filter(|shard| shard.index == 1).for_each(|shard| shard.epoch = 2);
+    });
+    assert_eq!(rig.reports, [(DeviceIndex(1), 1, false), (DeviceIndex(1), 2, true)]);
+    assert!(rig.controls[0].contains(&Control::Assign { shard: shard(1), epoch: Epoch(2), worker: WorkerIndex(1) }));
+}
+
+/// Found by a reader: it filled the agent, which then took nothing from any GPU and refused all clients.
+#[test]
+fn what_peers_go_on_sending_to_a_lost_member_holds_up_nothing_else() {
+    let (mut rig, group) = (Rig::in_groups_of(2), DeviceIndex(0));
+    rig.proto.member_lost(at_ms(1), group, 1);
+    let flood = vec![message(shard(0), shard(1)); rig.proto.config.outbound.channel_max];
+    rig.proto.handle_egress(at_ms(2), group, &flood);
+    rig.proto.handle_egress(at_ms(2), group, &[message(shard(0), shard(2))]);
+    assert!(rig.proto.can_take_egress(at_ms(2)) > 0 && !rig.proto.outbound.is_congested());
+    let (ledger, quarter) = (rig.proto.ledger(), flood.len() as u64 / 4);
+    assert_eq!((ledger.outbound_now, ledger.dead[DeadReason::DeviceLost as usize]), (quarter + 1, 3 * quarter));
 }

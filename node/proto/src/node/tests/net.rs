@@ -231,7 +231,8 @@ impl Net {
         let now = Now::new(0, WALL_BASE_MS);
         let nodes = (0..shape.nodes)
             .map(|at| {
-                let device = DeviceConfig { workers: 2, ingress_capacity: shape.slots, sets_max: usize::MAX };
+                let device =
+                    DeviceConfig { workers: 2, members: 1, ingress_capacity: shape.slots, sets_max: usize::MAX };
                 let mut config = NodeConfig::new(
                     NodeId(at as u32 + 1),
                     Incarnation(incarnation(at)),

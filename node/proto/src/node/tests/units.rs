@@ -62,7 +62,7 @@ impl Rig {
     }
 
     fn empty() -> Self {
-        let device = DeviceConfig { workers: 2, ingress_capacity: 64, sets_max: usize::MAX };
+        let device = DeviceConfig { workers: 2, members: 1, ingress_capacity: 64, sets_max: usize::MAX };
         let mut config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device], vec!["t".into()]);
         config.pending_worker_max = 8;
         config.outbound.channel_max = 100;
@@ -337,7 +337,7 @@ fn devices_are_told_of_a_set_again_when_what_becomes_of_failed_actors_changes() 
 /// A device was once told of more sets than it can know, and nobody could tell which ones it knew.
 #[test]
 fn a_device_is_told_of_the_oldest_sets_and_of_the_next_one_when_one_of_them_is_gone() {
-    let device = DeviceConfig { workers: 2, ingress_capacity: 64, sets_max: 1 };
+    let device = DeviceConfig { workers: 2, members: 1, ingress_capacity: 64, sets_max: 1 };
     let config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device], vec!["t".into()]);
     let mut rig = Rig { proto: NodeProto::new(at_ms(0), config), actions: Vec::new(), compiling: None };
     let mut told = |view: &NodeView| {

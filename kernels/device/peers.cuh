@@ -1,0 +1,74 @@
+// Other devices of the group that go and come (C2, C3, C7, C9). Which are absent (`Params::absent`) changes only between two launches, so
+// all of this runs when a worker starts or ends, and a round asks nothing about it.
+//
+// The rings with an absent device are closed. Its kernel may outlive its process and go on writing here, so nothing counts on its silence:
+//
+// * Inbound (C2): the head is put far ahead of the tail. No tail that the sender can still publish makes anything ready, and no bell
+//   has the next position. What lay there is lost with the sender.
+// * Outbound (C9): what waits in the spill is drained into the closed inbound ring, which nobody reads. The host has turned all routes
+//   away from there, and positions for it are stored to memory of this device: its own need not be mapped.
+// * Markers (C3): none is sent there, and those that it owes are not waited for.
+//
+// Rings with a device that is there again begin anew, on both sides. Nobody sends before both have begun them (process/group.rs).
+//
+// C7: the counters of a lost device are an old copy, so what was lost with it follows from what its peers have sent there and taken from
+// there (`DevicePage::given`). That is how far their positions have moved, without the markers.
+#pragma once
+#include "rounds.cuh"
+
+static constexpr u32 FAR_AHEAD = 1u << 30;
+static_assert(RING_SLOTS < FAR_AHEAD, "a sender gets no further without credit");
+// Where a ring begins anew: just before positions wrap, so that every test of a return meets that.
+static constexpr u32 FIRST_POSITION = 0u - 1000;
+
+// In place of what a worker has read and kept of its rings with a peer that is absent, or was in the launch before.
+RF_FN void close_or_open(const Params &p, Shared &s, u32 me, u32 ring) {
+    if (is_absent(p.absent, ring)) {
+        s.in_head[ring] = s.in_published[ring] = load_peer(&tails_of(p, me)[ring]) + FAR_AHEAD;
+        s.out_base[ring] = reinterpret_cast<u64>(inbound_base(p, me, ring));
+        return;
+    }
+    s.in_head[ring] = s.in_published[ring] = s.out_tail[ring] = s.out_head[ring] = s.out_published[ring] = FIRST_POSITION;
+    // Released by the fence before `tables_seen` (learn_tables), which the host waits for.
+    store_peer(&tails_of(p, me)[ring], FIRST_POSITION);
+    store_peer(&heads_of(p, me)[ring], FIRST_POSITION);
+}
+
+// Closes the rings with absent devices, and opens those with devices that are back. Uniform over the block, before the first round.
+RF_SLOW void meet_peers(const Params &p, Shared &s, u32 me, u32 absent_before) {
+    const u32 ring = threadIdx.x;
+    const bool closed = ring < PEERS && is_absent(p.absent, ring);
+    if (ring < PEERS && is_absent(p.absent | absent_before, ring)) close_or_open(p, s, me, ring);
+    if (threadIdx.x == 0) {
+        const bool waits = (int32_t)s.markers > 0;
+        for (u32 device = 0; device < DEVICES; device++) {
+            if ((p.absent >> device & 1) == 0) continue;
+            s.markers -= s.markers_of[device];
+            s.markers_of[device] = 0;
+        }
+        if (waits && s.markers == 0) s.flush_due = s.tables_version;
+    }
+    // As if the receivers took a ring's worth each time. C9: it ends when nothing moves.
+    for (u32 waiting = 0; s.spill_live != 0 && s.spill_live != waiting;) {
+        waiting = s.spill_live;
+        if (closed) s.out_head[ring] = s.out_tail[ring] - s.out_waiting[ring];
+        __syncthreads();
+        drain_spill(p, s, me);
+    }
+    if (closed) s.out_tail[ring] = s.out_published[ring] = s.out_head[ring] = load_peer(&heads_of(p, me)[ring]);
+    __syncthreads();
+}
+
+// Adds this worker's positions to what each device was given, `sign` times: -1 when it starts, 1 when it ends. Published positions
+// that wrap in between are counted there (count_lap).
+RF_SLOW void count_given(const Params &p, const Shared &s, int64_t sign) {
+    const u32 device = threadIdx.x;
+    if (device >= DEVICES) return;
+    int64_t given = -(int64_t)(int32_t)s.markers_of[device];
+#pragma unroll 1
+    for (u32 ring = device * WORKERS; ring < (device + 1) * WORKERS; ring++) {
+        given += ring_unwrapped(s.out_published[ring], s.out_tail[ring]);
+        given -= ring_unwrapped(s.in_published[ring], s.in_head[ring] + s.in_take[ring]);
+    }
+    add_given(p, device, sign * given);
+}
