@@ -395,6 +395,11 @@ fn members_go_and_come(faults: [Option<Fault>; 2]) {
     let Some(gpus) = two_gpus() else { return };
     let actors = 4_096;
     let device = &mut start_with([0, 1].map(|at| launch_of(gpus[at], faults[at].as_ref())), GroupFabric::Vmm);
+    let (spare, keys, restart) = (SetId(SET.0 + 1), KeySpace::Dense { count: 2 }, RestartMode::Stop);
+    submit(
+        device,
+        Control::AddSet { set: spare, tag: 1, type_index: Some(0), keys, shards: 2, actors_per_shard: 1, restart },
+    );
     deploy(device, actors);
     wait(device, "the fast code", |device| {
         (device.total().handled == 0 && device.code_changes().count >= 2 && !device.code_changes().hurried)
@@ -422,6 +427,13 @@ fn members_go_and_come(faults: [Option<Fault>; 2]) {
         let ended = SystemClock.now();
         let lost = end(device, member, faults[member].as_ref());
         submit(device, Control::RouteCommit { version });
+        // A worker that has adopted this has sent the markers of the commit, and waits for the others.
+        let worker = WorkerIndex(device.workers_of(1 - member).start);
+        submit(
+            device,
+            Control::Assign { shard: ShardId::new(spare, ShardIndex(member as u16)), epoch: Epoch(1), worker },
+        );
+        await_statuses(device, "the commit to be adopted", 1, |status| matches!(status, Status::Assigned { .. }));
         // The rings of real GPUs have room for all balls.
         let spilled = |device: &GroupDevice<_>| {
             device.workers_of(1 - member).map(|worker| device.counters(WorkerIndex(worker)).spill_now).sum::<u64>()
