@@ -53,6 +53,10 @@ impl Operations {
     pub(crate) fn hash_recent(&self, kept: usize, hasher: &mut impl Hasher) {
         hasher.write_usize(self.by_index.len().min(kept));
         hasher.write_usize(self.by_id.len().min(kept));
+        if kept >= self.by_id.len().max(self.by_index.len()) {
+            // All of them need no search for each.
+            return (&self.by_index, &self.by_id).hash(hasher);
+        }
         for (index, id) in self.by_index.iter().rev().take(kept) {
             (index, id, self.by_id.get(id)).hash(hasher);
         }

@@ -1,10 +1,11 @@
 //! The clocks of a host: a monotonic one that runs at a rate of its own, and a wall clock that is off and may jump.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use ringfleet_env::{Clock, Instant};
 
-use crate::exec::{Core, lock};
+use crate::exec::Core;
 
 /// Wall time at the start of a run: milliseconds since 1970.
 pub const WALL_START_MS: u64 = 1_900_000_000_000;
@@ -16,14 +17,17 @@ struct State {
     base_monotonic_ns: u64,
     /// How much faster than virtual time it runs, in parts per million.
     rate_ppm: i64,
-    wall_offset_ms: i64,
 }
 
 /// The clocks of one host. They live as long as the machine: a restart of the process does not change them.
 #[derive(Debug)]
 pub struct HostClock {
     core: Arc<Core>,
-    state: Mutex<State>,
+    // A `State`, without a lock: every step reads it several times, and a run has one thread.
+    base_ns: AtomicU64,
+    base_monotonic_ns: AtomicU64,
+    rate_ppm: AtomicI64,
+    wall_offset_ms: AtomicI64,
 }
 
 const MILLION: u64 = 1_000_000;
@@ -32,35 +36,45 @@ impl HostClock {
     /// Clocks that show `monotonic_ns` and a wall time `wall_offset_ms` beside the true one.
     #[must_use]
     pub fn new(core: Arc<Core>, monotonic_ns: u64, rate_ppm: i64, wall_offset_ms: i64) -> Self {
-        let base_ns = core.now_ns();
-        let state = State { base_ns, base_monotonic_ns: monotonic_ns, rate_ppm, wall_offset_ms };
-        Self { core, state: Mutex::new(state) }
+        Self {
+            base_ns: core.now_ns().into(),
+            base_monotonic_ns: monotonic_ns.into(),
+            rate_ppm: rate_ppm.into(),
+            wall_offset_ms: wall_offset_ms.into(),
+            core,
+        }
+    }
+
+    fn state(&self) -> State {
+        State {
+            base_ns: self.base_ns.load(Relaxed),
+            base_monotonic_ns: self.base_monotonic_ns.load(Relaxed),
+            rate_ppm: self.rate_ppm.load(Relaxed),
+        }
     }
 
     /// Runs at another rate from now on.
     pub fn set_rate(&self, rate_ppm: i64) {
-        let now_ns = self.core.now_ns();
-        let mut state = lock(&self.state);
-        state.base_monotonic_ns = state.at(now_ns);
-        state.base_ns = now_ns;
-        state.rate_ppm = rate_ppm;
+        self.base_monotonic_ns.store(self.monotonic_ns(), Relaxed);
+        self.base_ns.store(self.core.now_ns(), Relaxed);
+        self.rate_ppm.store(rate_ppm, Relaxed);
     }
 
     /// The wall clock jumps to this distance from true time.
     pub fn set_wall_offset_ms(&self, offset_ms: i64) {
-        lock(&self.state).wall_offset_ms = offset_ms;
+        self.wall_offset_ms.store(offset_ms, Relaxed);
     }
 
     /// How far the wall clock is from true time.
     #[must_use]
     pub fn wall_offset_ms(&self) -> i64 {
-        lock(&self.state).wall_offset_ms
+        self.wall_offset_ms.load(Relaxed)
     }
 
     /// The virtual time at which the monotonic clock will show `deadline` if its rate stays as it is.
     #[must_use]
     pub fn reaches_at_ns(&self, deadline: Instant) -> u64 {
-        let state = *lock(&self.state);
+        let state = self.state();
         let ahead = deadline.as_ns().saturating_sub(state.base_monotonic_ns);
         let rate = state.rate();
         let wait = match ahead.checked_mul(MILLION).and_then(|scaled| scaled.checked_add(rate - 1)) {
@@ -93,11 +107,11 @@ impl State {
 
 impl Clock for HostClock {
     fn monotonic_ns(&self) -> u64 {
-        lock(&self.state).at(self.core.now_ns())
+        self.state().at(self.core.now_ns())
     }
 
     fn wall_ms(&self) -> u64 {
-        let offset = lock(&self.state).wall_offset_ms;
+        let offset = self.wall_offset_ms();
         (WALL_START_MS + self.core.now_ns() / 1_000_000).saturating_add_signed(offset)
     }
 }
@@ -116,7 +130,7 @@ mod tests {
             let clock = HostClock::new(core.clone(), 77, rate, -20);
             let deadline = Instant::from_ns(77 + after_ns);
             let at_ns = clock.reaches_at_ns(deadline);
-            let state = *lock(&clock.state);
+            let state = clock.state();
             assert!(state.at(at_ns) >= deadline.as_ns());
             assert!(state.at(at_ns - 2) < deadline.as_ns());
             assert_eq!(clock.wall_ms(), WALL_START_MS - 20);

@@ -129,6 +129,8 @@ pub struct Cluster {
     agents: Mutex<BTreeMap<HostId, Weak<Shared>>>,
     starts: Mutex<u64>,
     violations: Mutex<Vec<String>>,
+    /// Whether there was any: asked after every step.
+    violated: AtomicBool,
     working: AtomicBool,
     /// The coordinators in use: members, and one that is to become one.
     staff: Mutex<BTreeSet<HostId>>,
@@ -160,6 +162,7 @@ impl Cluster {
             agents: Mutex::default(),
             starts: Mutex::new(0),
             violations: Mutex::default(),
+            violated: AtomicBool::new(false),
             working: AtomicBool::new(true),
             staff: Mutex::new((1..=scenario.coordinators).map(coordinator).collect()),
             replacement: Mutex::default(),
@@ -221,12 +224,13 @@ impl Cluster {
     /// What broke outside the checks.
     pub fn violation(&self, what: String) {
         lock(&self.violations).push(what);
+        self.violated.store(true, Ordering::Relaxed);
     }
 
     /// Takes what broke.
     #[must_use]
     pub fn take_violation(&self) -> Option<String> {
-        lock(&self.violations).pop()
+        if self.violated.load(Ordering::Relaxed) { lock(&self.violations).pop() } else { None }
     }
 
     /// The services of the coordinators that run, with the number of their start.

@@ -87,7 +87,7 @@ impl Life {
 }
 
 struct Slot {
-    name: Arc<str>,
+    name: &'static str,
     life: Arc<Life>,
     end: Arc<End>,
     queued: Arc<TaskWaker>,
@@ -100,7 +100,7 @@ struct Body {
     future: BoxFuture<'static, ()>,
     env: Env,
     waker: Waker,
-    name: Arc<str>,
+    name: &'static str,
 }
 
 impl Body {
@@ -147,8 +147,16 @@ impl End {
     }
 }
 
+/// What may run, and what decides between them.
+struct Queue {
+    ready: VecDeque<u64>,
+    /// Woken since the last step.
+    woken: Vec<u64>,
+    rng: Rng,
+}
+
 struct TaskWaker {
-    core: Weak<Core>,
+    queue: Arc<Mutex<Queue>>,
     id: u64,
     queued: AtomicBool,
 }
@@ -159,10 +167,10 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.queued.swap(true, Ordering::Relaxed)
-            && let Some(core) = self.core.upgrade()
-        {
-            lock(&core.woken).push(self.id);
+        // No swap: a run has one thread, and a locked instruction costs as much as all the rest.
+        if !self.queued.load(Ordering::Relaxed) {
+            self.queued.store(true, Ordering::Relaxed);
+            lock(&self.queue).woken.push(self.id);
         }
     }
 }
@@ -224,13 +232,10 @@ impl Events {
 /// The executor's inside, shared by everything that belongs to one run.
 pub struct Core {
     now_ns: AtomicU64,
-    ready: Mutex<VecDeque<u64>>,
-    /// Woken since the last step.
-    woken: Mutex<Vec<u64>>,
+    queue: Arc<Mutex<Queue>>,
     tasks: Mutex<Table<u64, Slot>>,
     last_task: AtomicU64,
     events: Mutex<Events>,
-    rng: Mutex<Rng>,
     first_in_first_out: bool,
     panics: Mutex<Vec<String>>,
     polling: AtomicU64,
@@ -254,12 +259,10 @@ impl Core {
         let first_in_first_out = rng.below(4) == 0;
         Arc::new(Self {
             now_ns: AtomicU64::new(0),
-            ready: Mutex::default(),
-            woken: Mutex::default(),
+            queue: Arc::new(Mutex::new(Queue { ready: VecDeque::new(), woken: Vec::new(), rng })),
             tasks: Mutex::default(),
             last_task: AtomicU64::new(0),
             events: Mutex::default(),
-            rng: Mutex::new(rng),
             first_in_first_out,
             panics: Mutex::default(),
             polling: AtomicU64::new(0),
@@ -307,7 +310,9 @@ impl Core {
     /// The host whose code has run since this was last asked; [`WORLD`] if none has.
     #[must_use]
     pub fn take_last_host(&self) -> HostId {
-        HostId(self.last_host.swap(WORLD.0, Ordering::Relaxed))
+        let last = HostId(self.last_host.load(Ordering::Relaxed));
+        self.last_host.store(WORLD.0, Ordering::Relaxed);
+        last
     }
 
     /// A new life of a host.
@@ -342,19 +347,19 @@ impl Core {
     /// Goes on with what was woken meanwhile.
     pub fn resume(&self, life: &Life) {
         life.paused.store(false, Ordering::Relaxed);
-        lock(&self.woken).append(&mut lock(&life.parked));
+        lock(&self.queue).woken.append(&mut lock(&life.parked));
     }
 
     /// Stops polling the devices of a life, or goes on with them.
     pub fn hang_devices(&self, life: &Life, hang: bool) {
         life.devices_hang.store(hang, Ordering::Relaxed);
-        lock(&self.woken).append(&mut lock(&life.parked));
+        lock(&self.queue).woken.append(&mut lock(&life.parked));
     }
 
     /// Runs `future` as a task of a life.
     pub fn spawn(
         self: &Arc<Self>,
-        name: &str,
+        name: &'static str,
         life: &Arc<Life>,
         env: &Env,
         future: BoxFuture<'static, ()>,
@@ -367,27 +372,25 @@ impl Core {
             within(env, || drop(future));
             return Box::new(task);
         }
-        let queued = Arc::new(TaskWaker { core: Arc::downgrade(self), id, queued: AtomicBool::new(true) });
+        let queued = Arc::new(TaskWaker { queue: self.queue.clone(), id, queued: AtomicBool::new(true) });
         let waker = Waker::from(queued.clone());
-        let (name, life, env): (Arc<str>, _, _) = (Arc::from(name), life.clone(), env.clone());
-        let body = Some(Body { future, env, waker, name: name.clone() });
+        let (life, env) = (life.clone(), env.clone());
+        let body = Some(Body { future, env, waker, name });
         lock(&self.tasks).insert(id, Slot { name, life, end, queued, body });
-        lock(&self.woken).push(id);
+        lock(&self.queue).woken.push(id);
         Box::new(task)
     }
 
     fn next_ready(&self) -> Option<u64> {
-        let mut ready = lock(&self.ready);
-        let mut woken = lock(&self.woken);
+        let Queue { ready, woken, rng } = &mut *lock(&self.queue);
         // Tokio's watch channel wakes its receivers in an order that it draws from the operating system's randomness: whoever was
         // woken by one step is put in order of age, and the seed decides from there.
         woken.sort_unstable();
         ready.extend(woken.drain(..));
-        drop(woken);
         if self.first_in_first_out || ready.len() < 2 {
             return ready.pop_front();
         }
-        let at = lock(&self.rng).index(ready.len());
+        let at = rng.index(ready.len());
         ready.swap_remove_back(at)
     }
 
@@ -395,7 +398,7 @@ impl Core {
         let taken = {
             let mut tasks = lock(&self.tasks);
             let Some(slot) = tasks.get_mut(&id) else { return };
-            if slot.life.stands(&slot.name) {
+            if slot.life.stands(slot.name) {
                 lock(&slot.life.parked).push(id);
                 return;
             }
@@ -405,13 +408,13 @@ impl Core {
             slot.body.take().map(|body| (body, aborted, host))
         };
         let Some((mut body, aborted, host)) = taken else { return };
-        self.trace.count(&body.name, &[self.now_ns(), id, u64::from(host.0)]);
+        self.trace.count(body.name, &[self.now_ns(), id, u64::from(host.0)]);
+        self.last_host.store(host.0, Ordering::Relaxed);
         if aborted {
             self.finish(id, TaskEnd::Aborted);
             return body.end();
         }
         self.polling.store(id, Ordering::Relaxed);
-        self.last_host.store(host.0, Ordering::Relaxed);
         TASK.set(id);
         let Body { future, env, waker, .. } = &mut body;
         let polled = within(env, || {
@@ -499,7 +502,7 @@ impl Core {
     }
 
     fn busy(&self) -> Vec<String> {
-        let ready: Vec<u64> = lock(&self.ready).iter().copied().take(20).collect();
+        let ready: Vec<u64> = lock(&self.queue).ready.iter().copied().take(20).collect();
         let tasks = lock(&self.tasks);
         ready
             .iter()
@@ -537,8 +540,8 @@ impl Core {
         end_all(by_age(tasks.into_iter()).inspect(|slot| slot.life.alive.store(false, Ordering::Relaxed)));
         let events = std::mem::take(&mut *lock(&self.events));
         drop(events);
-        lock(&self.ready).clear();
-        lock(&self.woken).clear();
+        lock(&self.queue).ready.clear();
+        lock(&self.queue).woken.clear();
     }
 }
 
@@ -753,7 +756,9 @@ impl Future for SimTimer {
         }
         let due_ns = self.clock.reaches_at_ns(self.deadline);
         state.due_ns = Some(due_ns);
-        state.waker = Some(cx.waker().clone());
+        if !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            state.waker = Some(cx.waker().clone());
+        }
         if state.event_at_ns.is_none_or(|at_ns| at_ns > due_ns) && due_ns != u64::MAX {
             state.event_at_ns = Some(due_ns);
             drop(state);

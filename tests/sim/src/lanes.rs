@@ -166,7 +166,7 @@ struct Piece {
 
 struct State {
     sides: [Side; 2],
-    lanes: BTreeMap<LaneId, [Half; 2]>,
+    lanes: BTreeMap<LaneId, Box<[Half; 2]>>,
 }
 
 /// A connection; side 0 has dialled.
@@ -380,7 +380,7 @@ impl Pair {
         }
         if state.sides.iter().all(|side| side.end.is_some() || !side.lives()) {
             // Nothing moves any more; what has arrived may still be read.
-            state.lanes.values_mut().flatten().for_each(|half| half.under_way = 0);
+            state.lanes.values_mut().flat_map(|halves| halves.iter_mut()).for_each(|half| half.under_way = 0);
         }
     }
 
@@ -435,7 +435,7 @@ impl Pair {
     /// Forgets a lane of which nobody will hear any more.
     fn retire(&self, state: &mut State, lane: LaneId) {
         if state.lanes.get(&lane).is_some_and(|halves| halves.iter().all(Half::is_over)) {
-            let halves = state.lanes.remove(&lane).into_iter().flatten();
+            let halves = state.lanes.remove(&lane).into_iter().flat_map(|halves| *halves);
             for (from, half) in halves.enumerate() {
                 state.sides[from].out_bytes -= half.bytes;
             }
@@ -762,7 +762,7 @@ impl LaneWriter for Writer {
     }
 
     fn finish(&mut self) -> Result<(), LaneError> {
-        let pair = self.handle.pair.clone();
+        let pair = &self.handle.pair;
         let mut state = lock(&pair.state);
         self.check(&state)?;
         self.done = true;
@@ -777,7 +777,7 @@ impl LaneWriter for Writer {
     }
 
     fn reset(&mut self, code: u32) {
-        let pair = self.handle.pair.clone();
+        let pair = &self.handle.pair;
         let mut state = lock(&pair.state);
         self.done = true;
         let over = state.sides[self.handle.side].end.is_some();
@@ -811,7 +811,9 @@ impl LaneWriter for Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         // An error says that there is nobody to tell.
-        let _ = self.finish();
+        if !self.done {
+            let _ = self.finish();
+        }
     }
 }
 
@@ -828,7 +830,7 @@ impl LaneReader for Reader {
         if self.done {
             return Poll::Ready(Err(LaneError::Closed));
         }
-        let pair = self.handle.pair.clone();
+        let pair = &self.handle.pair;
         let mut state = lock(&pair.state);
         let state = &mut *state;
         let (own, from) = (self.handle.side, 1 - self.handle.side);
@@ -863,7 +865,7 @@ impl LaneReader for Reader {
     }
 
     fn stop(&mut self, code: u32) {
-        let pair = self.handle.pair.clone();
+        let pair = &self.handle.pair;
         let mut state = lock(&pair.state);
         let state = &mut *state;
         self.done = true;

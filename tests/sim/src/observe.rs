@@ -27,7 +27,7 @@ use crate::exec::{HostId, WORLD, lock};
 use crate::fence_steps::FenceSteps;
 use crate::world::role_of;
 
-/// Steps between two looks at all coordinators. At the one whose code has run it looks after every step.
+/// Steps between two looks at which coordinators run. At the one whose code has run it looks after every step.
 const LOOK_EVERY: u64 = 8;
 
 /// Steps between two looks at everything that is counted, and at the whole states of coordinators.
@@ -107,6 +107,8 @@ struct Says {
     placed: bool,
     sets: usize,
     alive: usize,
+    /// What the last look gave.
+    in_charge: Option<Look>,
 }
 
 impl Observer {
@@ -134,10 +136,11 @@ impl Observer {
         let last = core.take_last_host();
         let all = self.calls.is_multiple_of(LOOK_EVERY);
         // First what the log has given, then what was done with it.
+        if role_of(last) == Role::Coordinator && last != WORLD {
+            self.look_at(last)?;
+        }
         if all {
             self.look()?;
-        } else if role_of(last) == Role::Coordinator && last != WORLD {
-            self.look_at(last)?;
         }
         actors::take(&mut self.handled);
         if !self.handled.is_empty() {
@@ -158,14 +161,16 @@ impl Observer {
         lock(&self.checks.recovery).see(self.cluster.world.core.now_ns(), look.led, look.placed, lease_ns)
     }
 
-    /// Looks at every coordinator.
+    /// Finds who of those that run is in charge. A coordinator changes only by its own code, after which it was looked at.
     fn look(&mut self) -> Result<(), Violation> {
         let mut look = Look::default();
         let cluster = self.cluster.clone();
         cluster.each_service(|host, start, service| -> Result<(), Violation> {
-            if let Some(in_charge) = self.see(host, start, service)? {
-                look = in_charge;
-            }
+            let in_charge = match self.says.get(&host) {
+                Some(says) if says.start == start && !self.calls.is_multiple_of(COUNT_EVERY) => says.in_charge,
+                _ => self.see(host, start, service)?,
+            };
+            look = in_charge.unwrap_or(look);
             Ok(())
         })?;
         *lock(&self.checks.look) = look;
@@ -199,16 +204,16 @@ impl Observer {
                 }
                 let placed = state.shards().all(|(_, shard)| shard.owner.is_some());
                 let (sets, alive) = (state.sets().count(), state.alive().count());
-                let says = Says { start, applied, digest: known.digest, placed, sets, alive };
-                self.says.insert(host, says);
-                says
+                Says { start, applied, digest: known.digest, placed, sets, alive, in_charge: None }
             }
         };
         drop(state);
         let in_charge = leads && service.leases.term() == Some(term);
         raft.see(Seen { host, start, term, leads, in_charge, applied, digest: says.digest })?;
         let Says { placed, sets, alive, .. } = says;
-        Ok(in_charge.then_some(Look { led: true, placed, sets, alive }))
+        let in_charge = in_charge.then_some(Look { led: true, placed, sets, alive });
+        self.says.insert(host, Says { in_charge, ..says });
+        Ok(in_charge)
     }
 
     /// What the log has given to whom.
@@ -234,7 +239,7 @@ impl Observer {
     /// What actors have done.
     fn handle(&mut self) -> Result<(), Violation> {
         let true_ms = WALL_START_MS + self.cluster.world.core.now_ns() / 1_000_000;
-        let sets = lock(&self.checks.sets).clone();
+        let sets = lock(&self.checks.sets);
         let mut residence = lock(&self.checks.residence);
         let mut order = lock(&self.checks.order);
         let mut time = lock(&self.checks.time);

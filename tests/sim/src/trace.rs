@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Events that are kept for the report of a failure.
@@ -13,16 +14,19 @@ const KEPT: usize = 400;
 
 #[derive(Default)]
 struct State {
-    hash: u64,
-    steps: u64,
     last: VecDeque<String>,
     out: Option<Box<dyn Write + Send>>,
-    every_step: bool,
 }
 
 /// The trace of one run.
 #[derive(Default)]
-pub struct Trace(Mutex<State>);
+pub struct Trace {
+    // What every step needs is outside the lock; a run has one thread.
+    hash: AtomicU64,
+    steps: AtomicU64,
+    every_step: AtomicBool,
+    state: Mutex<State>,
+}
 
 impl std::fmt::Debug for Trace {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -36,26 +40,25 @@ fn mix(hash: u64, x: u64) -> u64 {
 
 impl Trace {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// From now on every noted event is also written, one JSON object a line; with `every_step` also every counted one.
     pub fn write_to(&self, out: Box<dyn Write + Send>, every_step: bool) {
         let mut state = self.lock();
         state.out = Some(out);
-        state.every_step = every_step;
+        self.every_step.store(every_step, Ordering::Relaxed);
     }
 
     /// Numbers that go into the hash alone. `what` names them where every step is written.
     pub fn count(&self, what: &str, numbers: &[u64]) {
-        let mut state = self.lock();
-        state.steps += 1;
-        if state.every_step
-            && let Some(out) = &mut state.out
+        self.steps.store(self.steps() + 1, Ordering::Relaxed);
+        if self.every_step.load(Ordering::Relaxed)
+            && let Some(out) = &mut self.lock().out
         {
             let _ = writeln!(out, "{{\"step\":\"{what}\",\"numbers\":{numbers:?}}}");
         }
-        state.hash = numbers.iter().fold(state.hash, |hash, x| mix(hash, *x));
+        self.hash.store(numbers.iter().fold(self.hash(), |hash, x| mix(hash, *x)), Ordering::Relaxed);
     }
 
     /// An event worth reading: at a time, of a kind, with fields.
@@ -68,7 +71,8 @@ impl Trace {
         }
         line.push('}');
         let mut state = self.lock();
-        state.hash = line.bytes().fold(mix(state.hash, now_ns), |hash, byte| mix(hash, u64::from(byte)));
+        let hash = line.bytes().fold(mix(self.hash(), now_ns), |hash, byte| mix(hash, u64::from(byte)));
+        self.hash.store(hash, Ordering::Relaxed);
         if let Some(out) = &mut state.out {
             // A trace that cannot be written is no reason to end the run; the hash is what counts.
             let _ = writeln!(out, "{line}");
@@ -100,13 +104,13 @@ impl Trace {
     /// The hash so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
-        self.lock().hash
+        self.hash.load(Ordering::Relaxed)
     }
 
     /// Steps counted so far.
     #[must_use]
     pub fn steps(&self) -> u64 {
-        self.lock().steps
+        self.steps.load(Ordering::Relaxed)
     }
 
     /// The last events.

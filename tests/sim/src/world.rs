@@ -249,7 +249,7 @@ impl World {
     }
 
     /// Runs a task of the simulation itself.
-    pub fn spawn(&self, name: &str, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         drop(self.core.spawn(name, &self.own.life, &self.own.env, Box::pin(task)));
     }
 
