@@ -144,6 +144,8 @@ fn raft_config(cluster: &str, timing: Timing) -> Result<Arc<Config>, GroupError>
     let config = Config {
         cluster_name: cluster.to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
+        // Who has just answered a record or a confirmation needs no heartbeat; the steward alone confirms about as often as they are due.
+        heartbeat_min_interval: Some(timing.heartbeat_ms.min(timing.election_ms_min / 4)),
         election_timeout_min: timing.election_ms_min,
         election_timeout_max: timing.election_ms_max,
         install_snapshot_timeout: 30_000,

@@ -39,10 +39,14 @@ pub fn within<T>(env: &Env, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-fn env() -> Env {
+/// Without a copy: the count of references to the real one is a word that all threads would write, with every look at the clock.
+fn with_env<T>(work: impl FnOnce(&Env) -> T) -> T {
     static REAL: OnceLock<Env> = OnceLock::new();
-    let entered = ENTERED.with(|entered| entered.borrow().clone());
-    entered.unwrap_or_else(|| REAL.get_or_init(Env::tokio).clone())
+    ENTERED.with_borrow(|entered| work(entered.as_ref().unwrap_or_else(|| REAL.get_or_init(Env::tokio))))
+}
+
+fn env() -> Env {
+    with_env(Env::clone)
 }
 
 /// See the module.
@@ -55,7 +59,7 @@ pub struct RaftInstant(Instant);
 
 impl openraft::Instant for RaftInstant {
     fn now() -> Self {
-        Self(env().now())
+        Self(with_env(Env::now))
     }
 }
 
@@ -155,7 +159,7 @@ impl<T: Future> Future for Timeout<T> {
         if let Poll::Ready(output) = this.future.as_mut().poll(cx) {
             return Poll::Ready(Ok(output));
         }
-        let timer = this.timer.get_or_insert_with(|| env().timer(this.deadline));
+        let timer = this.timer.get_or_insert_with(|| with_env(|env| env.timer(this.deadline)));
         timer.as_mut().poll(cx).map(|()| Err(Elapsed))
     }
 }
@@ -212,11 +216,11 @@ impl AsyncRuntime for EnvRuntime {
     }
 
     fn sleep_until(deadline: RaftInstant) -> Sleep {
-        Sleep(env().timer(deadline.0))
+        Sleep(with_env(|env| env.timer(deadline.0)))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Timeout<F> {
-        Self::timeout_at(RaftInstant(env().now() + duration), future)
+        Self::timeout_at(RaftInstant(with_env(Env::now) + duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: RaftInstant, future: F) -> Timeout<F> {

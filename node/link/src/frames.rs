@@ -322,6 +322,7 @@ impl FrameReceiver {
                 Source::Quic(stream) => stream,
                 Source::Lane(lane) => {
                     match poll_fn(|cx| lane.poll_read(cx)).await? {
+                        Some(bytes) if self.buffer.is_empty() => self.buffer = Bytes::from(bytes).into(),
                         Some(bytes) => self.buffer.extend_from_slice(&bytes),
                         None => self.ended = true,
                     }
