@@ -1,7 +1,7 @@
 //! The group as the rest of the coordinator sees it.
 
 use super::gate::{Gate, Round};
-use super::log::{BATCH_BYTES_MAX, LogStore};
+use super::log::{BATCH_BYTES_MAX, LogStore, LogView, LogViewer};
 use super::machine::{Machine, Published};
 use super::network::Networks;
 use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, decode, encode};
@@ -107,6 +107,19 @@ pub struct GroupStatus {
     pub voters: u32,
 }
 
+/// Where a coordinator stands in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    /// The term.
+    pub term: u64,
+    /// Whether it leads in it.
+    pub leads: bool,
+    /// The last record of its log that it knows to be committed.
+    pub committed: Option<u64>,
+    /// Index and term of the record that names the members in effect.
+    pub members_of: Option<(u64, u64)>,
+}
+
 /// What is received of a snapshot: whose it is, and the bytes so far.
 type Incoming = Option<((Vote, Option<LogId>, u64), Vec<u8>)>;
 
@@ -116,6 +129,7 @@ pub struct Group {
     pub(super) raft: Raft<Types, Machine>,
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
     published: Arc<Published>,
+    log: LogViewer,
     gate: Arc<Gate>,
     pub(super) transport: Arc<dyn Transport>,
     /// This coordinator.
@@ -185,7 +199,7 @@ impl Group {
             let (writer, writer_task) = Writer::start(env, store);
             let log = LogStore::new(&loaded, writer.clone()).map_err(GroupError::Data)?;
             let machine = Machine::new(env, &loaded, writer).map_err(GroupError::Data)?;
-            let published = machine.published();
+            let (published, viewer) = (machine.published(), log.viewer());
             let networks = Networks::new(transport.clone());
             let raft = Raft::new(id, raft_config(cluster, timing)?, networks, log, machine)
                 .await
@@ -201,6 +215,7 @@ impl Group {
                 metrics: raft.metrics(),
                 raft,
                 published,
+                log: viewer,
                 gate,
                 transport,
                 own,
@@ -372,11 +387,31 @@ impl Group {
         }
     }
 
-    /// Its term, and whether it leads in it: of [`Self::status`] what changes with a vote.
+    /// Where it stands; cheaper than [`Self::status`].
     #[must_use]
-    pub fn standing(&self) -> (u64, bool) {
+    pub fn standing(&self) -> Standing {
         let metrics = self.metrics.borrow_watched();
-        (metrics.current_term, metrics.state == ServerState::Leader)
+        Standing {
+            term: metrics.current_term,
+            leads: metrics.state == ServerState::Leader,
+            committed: metrics.local_committed.map(|id| id.index),
+            members_of: metrics.membership_config.log_id().map(|id| (id.index, id.leader_id.term)),
+        }
+    }
+
+    /// The names of the voters: one list, or two while members change. A quorum is a majority of each.
+    #[must_use]
+    pub fn voters(&self) -> Vec<Vec<String>> {
+        let metrics = self.metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        let name = |id: &u64| Some(membership.get_node(id)?.name.clone());
+        membership.get_joint_config().iter().map(|ids| ids.iter().filter_map(name).collect()).collect()
+    }
+
+    /// Its log. Not held across an await.
+    #[must_use]
+    pub fn log(&self) -> LogView<'_> {
+        self.log.view()
     }
 
     /// Commands put into the log by this coordinator.

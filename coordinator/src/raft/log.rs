@@ -34,6 +34,31 @@ struct Memory {
     log: BTreeMap<u64, Stored>,
 }
 
+/// A look at a log, for checks from outside. The log stands still meanwhile.
+pub struct LogView<'a>(MutexGuard<'a, Memory>);
+
+impl LogView<'_> {
+    /// Index and term of every record, in order.
+    pub fn ids(&self) -> impl DoubleEndedIterator<Item = (u64, u64)> {
+        self.0.log.iter().map(|(index, stored)| (*index, stored.entry.log_id.leader_id.term))
+    }
+
+    /// A record as it is written to the disk.
+    #[must_use]
+    pub fn record(&self, index: u64) -> Option<Vec<u8>> {
+        pack(&self.0.log.get(&index)?.entry).ok()
+    }
+}
+
+/// The log without its writer, so that who keeps this does not keep the file open.
+pub(super) struct LogViewer(Arc<Mutex<Memory>>);
+
+impl LogViewer {
+    pub(super) fn view(&self) -> LogView<'_> {
+        LogView(self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
 /// The log of one coordinator.
 #[derive(Clone)]
 pub struct LogStore {
@@ -72,6 +97,10 @@ impl LogStore {
             memory.log.insert(*index, Stored { entry, bytes: payload.len() });
         }
         Ok(Self { memory: Arc::new(Mutex::new(memory)), writer })
+    }
+
+    pub(super) fn viewer(&self) -> LogViewer {
+        LogViewer(self.memory.clone())
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {

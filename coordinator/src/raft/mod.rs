@@ -24,7 +24,8 @@ mod rpc;
 mod runtime;
 mod types;
 
-pub use group::{COMMAND_BYTES_MAX, Group, GroupError, GroupStatus, Leadership, ProposeError, ReadError};
+pub use group::{COMMAND_BYTES_MAX, Group, GroupError, GroupStatus, Leadership, ProposeError, ReadError, Standing};
+pub use log::LogView;
 pub use machine::Published;
 pub use members::{ChangeError, GroupMember};
 pub use rpc::{

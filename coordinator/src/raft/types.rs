@@ -1,6 +1,7 @@
 //! What openraft is told about our types.
 
 use crate::config::Peer;
+use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_coordinator_core::{Command, Outcome};
 use serde::de::Error as _;
 use serde::ser::Error as _;
@@ -47,7 +48,11 @@ impl<'de> Deserialize<'de> for Record {
             }
 
             fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Record, E> {
-                Command::from_bytes(bytes).map(Record).map_err(E::custom)
+                let mut command = Command::from_bytes(bytes).map_err(E::custom)?;
+                if is_on(Mutant::RecordChanged) {
+                    command.operation = None;
+                }
+                Ok(Record(command))
             }
         }
         deserializer.deserialize_bytes(Bytes).map_err(D::Error::custom)

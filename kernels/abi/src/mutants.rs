@@ -13,6 +13,8 @@ pub enum Mutant {
     VoteInMemory,
     /// An append counts before it is durable.
     AppendEarly,
+    /// A record is kept without the number of its operation by whoever is sent it.
+    RecordChanged,
     /// A vote that did not arrive counts as granted: a quorum minus one elects.
     QuorumMinusOne,
     /// Whoever believes that it leads answers without asking the others.
@@ -93,6 +95,7 @@ impl Mutant {
         Self::SkipSync,
         Self::VoteInMemory,
         Self::AppendEarly,
+        Self::RecordChanged,
         Self::QuorumMinusOne,
         Self::ReadWithoutIndex,
         Self::RenewUnconfirmed,

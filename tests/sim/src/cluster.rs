@@ -32,7 +32,7 @@ use crate::world::{End, Process, World, addr_of, client, coordinator, data_dir, 
 use ringfleet_link::{Role, file};
 
 /// Coordinators in use at a time, most.
-const STAFF_MAX: u16 = 5;
+pub const STAFF_MAX: u16 = 5;
 /// How long a process that has stopped by itself stays down, most.
 const DOWN_MS_MAX: u64 = 1_500;
 

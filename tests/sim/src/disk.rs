@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use memchr::memmem::Finder;
 use ringfleet_env::{Disk, DiskFile, DiskLock};
 
 use crate::exec::{Blocking, Core, HostId, lock};
@@ -95,6 +96,10 @@ struct State {
     /// Which start of the process may write.
     life: u64,
     syncs: u64,
+    /// What the last sync made durable.
+    last_synced: Vec<Change>,
+    /// What was durable on the disk that this one has replaced.
+    replaced: Vec<Vec<u8>>,
     /// A mutant of tests of the harness itself: syncs do nothing and say that they did.
     forgetful: bool,
     /// Another: the disk as it once was.
@@ -160,12 +165,27 @@ impl SimDisk {
     /// The disk is replaced by an empty one.
     pub fn wipe(&self) {
         let mut state = lock(&self.state);
-        let State { inodes, names, synced_names, folders, remembered, .. } = &mut *state;
-        inodes.clear();
+        let State { inodes, names, synced_names, folders, remembered, replaced, .. } = &mut *state;
+        *replaced = std::mem::take(inodes).into_values().map(|inode| inode.synced).collect();
         names.clear();
         synced_names.clear();
         folders.clear();
         *remembered = None;
+    }
+
+    /// Whether the last sync made these bytes durable: the short way to [`Self::has_synced`].
+    #[must_use]
+    pub fn has_just_synced(&self, wanted: &[u8]) -> bool {
+        let finder = Finder::new(wanted);
+        let has = |change: &Change| matches!(change, Change::Write { bytes, .. } if finder.find(bytes).is_some());
+        lock(&self.state).last_synced.iter().any(has)
+    }
+
+    /// Whether these bytes are durable in some file, or were when the disk was replaced: word of that may still be under way.
+    #[must_use]
+    pub fn has_synced(&self, wanted: &[u8]) -> bool {
+        let (state, finder) = (lock(&self.state), Finder::new(wanted));
+        state.inodes.values().map(|inode| &inode.synced).chain(&state.replaced).any(|file| finder.find(file).is_some())
     }
 
     /// Syncs so far.
@@ -454,9 +474,9 @@ impl DiskFile for OpenFile {
             if failing {
                 return Err(failed("sync", &self.path, io::ErrorKind::Other));
             }
-            for change in std::mem::take(&mut inode.since) {
-                change.apply(&mut inode.synced);
-            }
+            inode.since.iter().for_each(|change| change.apply(&mut inode.synced));
+            state.last_synced.clear();
+            state.last_synced.append(&mut inode.since);
             Ok(())
         })
     }
@@ -545,5 +565,18 @@ mod tests {
         let error = Store::open(&mounted, Path::new("/data"), &owner, 7).unwrap_err();
         let StoreError::Folder { source, .. } = &error else { panic!("{error}") };
         assert_eq!(source.kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
+    fn bytes_count_as_durable_from_their_sync_on() {
+        let disk = SimDisk::new(Core::new(1), HostId(1), Rng::new(1, Purpose::Disk));
+        let file = disk.mount().open(Path::new("/log")).unwrap();
+        let has = || (disk.has_just_synced(b"record"), disk.has_synced(b"record"));
+        file.write_at(7, b"a record").unwrap();
+        assert_eq!(has(), (false, false));
+        file.sync().unwrap();
+        assert_eq!(has(), (true, true));
+        file.sync().unwrap();
+        assert_eq!(has(), (false, true));
     }
 }

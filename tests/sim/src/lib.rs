@@ -49,6 +49,7 @@ pub mod ledger;
 pub mod mutants;
 pub mod net;
 pub mod observe;
+mod observe_logs;
 pub mod power;
 pub mod rng;
 pub mod run;

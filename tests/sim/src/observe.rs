@@ -25,6 +25,7 @@ use crate::cluster::{Cluster, SHARDS, bounds};
 use crate::digest::Table;
 use crate::exec::{HostId, WORLD, lock};
 use crate::fence_steps::FenceSteps;
+use crate::observe_logs::LogObserver;
 use crate::world::role_of;
 
 /// Steps between two looks at which coordinators run. At the one whose code has run it looks after every step.
@@ -74,6 +75,7 @@ pub struct Observer {
     cluster: Arc<Cluster>,
     checks: Arc<Checks>,
     calls: u64,
+    logs: LogObserver,
     handled: Vec<Handling>,
     /// The incarnation whose device runs in a task.
     executors: Table<u64, u64>,
@@ -117,7 +119,17 @@ impl Observer {
     pub fn new(cluster: Arc<Cluster>, checks: Arc<Checks>) -> Self {
         let fence = cluster.world.core.trace.is_written().then(FenceSteps::default);
         let (handled, executors, says) = (Vec::new(), Table::default(), BTreeMap::new());
-        Self { cluster, checks, calls: 0, handled, executors, joined: BTreeMap::new(), says, fence }
+        Self {
+            cluster,
+            checks,
+            calls: 0,
+            logs: LogObserver::default(),
+            handled,
+            executors,
+            joined: BTreeMap::new(),
+            says,
+            fence,
+        }
     }
 
     /// Called after every step.
@@ -189,7 +201,9 @@ impl Observer {
     /// Looks at a coordinator; says what it knows if it is in charge.
     fn see(&mut self, host: HostId, start: u64, service: &Service) -> Result<Option<Look>, Violation> {
         let mut raft = lock(&self.checks.raft);
-        let (term, leads) = service.group.standing();
+        let standing = service.group.standing();
+        let (term, leads) = (standing.term, standing.leads);
+        self.logs.see(&self.cluster.world, (host, start), &service.group, standing)?;
         let state = service.group.published().state();
         let applied = state.applied_index();
         let says = match self.says.get(&host) {
@@ -276,6 +290,7 @@ impl Observer {
     /// Counters of nodes, what sessions say of their losses, and the whole states of coordinators.
     fn count(&mut self) -> Result<(), Violation> {
         self.cluster.each_service(|host, _, service| {
+            self.logs.see_whole(host, &service.group)?;
             lock(&self.checks.raft).see_whole(host, &service.group.published().state())
         })?;
         let bounds = bounds(self.cluster.scenario);

@@ -67,3 +67,20 @@ fn without_a_mutant_the_same_runs_find_nothing() {
         assert_eq!(run(&plan).expect("no trace is written").violation, None);
     }
 }
+
+/// The first seed finds it, by the check that says this.
+fn is_found_as(name: &str, said: &str) {
+    let mutant = Mutant::by_name(name).expect("it is in the list");
+    let entry = mutant.entry();
+    let scenario = by_name(entry.scenario).expect("a test looks that it exists");
+    let (depth, seconds, mutant) = (entry.depth, entry.seconds, Some(mutant));
+    let plan = Plan { seed: 1, scenario, depth, seconds, mutant, trace: None, every_step: false };
+    let found = run(&plan).expect("no trace is written").violation;
+    assert!(found.as_ref().is_some_and(|found| found.starts_with(said)), "{name}: {found:?}");
+}
+
+#[test]
+fn bugs_of_records_are_found_before_they_do_harm() {
+    is_found_as("append-early", "C1: durable quorum");
+    is_found_as("record-changed", "C1: log matching");
+}

@@ -7,6 +7,7 @@ pub mod c3_order;
 pub mod c6_time;
 pub mod c7_conservation;
 pub mod raft;
+pub mod raft_log;
 
 /// A sentence of the contract that does not hold, beginning with its label.
 pub type Violation = String;

@@ -1,8 +1,8 @@
 //! Raft's own (C1): one leader a term, one history of states, and a leader that knows everything that was ever applied.
 //!
 //! * election safety: two coordinators never lead in one term;
-//! * state machine safety: what one coordinator has at an applied index, every other one has there, too. As a state is made by
-//!   the records up to its index, this also says that the logs match as far as they are committed;
+//! * state machine safety: what one coordinator has at an applied index, every other one has there, too (of the logs themselves:
+//!   [`raft_log`](super::raft_log));
 //! * leader completeness: a coordinator that has taken over, by a confirmed read in its term, has applied whatever any
 //!   coordinator had applied when that term's leader was first seen;
 //! * what holds in each state and from one state to the next (`ringfleet_coordinator_core`'s own list);
