@@ -57,6 +57,8 @@ pub enum Mutant {
     HlcNotRaised,
     /// An actor's stamp does not follow its last one.
     HlcForgotten,
+    /// A session's stamps do not follow those of the replies that it has had.
+    ReplyNotMerged,
     /// The release of a shard is reported before every clock is past its stamps.
     HandoverEarly,
     /// The release of a shard is reported while messages of it are under way.
@@ -117,6 +119,7 @@ impl Mutant {
         Self::BatchReordered,
         Self::HlcNotRaised,
         Self::HlcForgotten,
+        Self::ReplyNotMerged,
         Self::HandoverEarly,
         Self::ReleaseEarly,
         Self::DuplicateFilterOff,

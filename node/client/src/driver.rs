@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
+use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_link::Endpoint;
@@ -582,7 +583,9 @@ impl Driver {
     fn handle_reply(&mut self, now: Now, envelope: Envelope) {
         // C6: what the session sends after a reply is stamped later than it. A stamp too far ahead is not merged.
         let stamp = envelope.stamp();
-        if check_ahead(stamp, now.wall_ms).and_then(|()| self.clock.merge(stamp, stamp.wall_ms())).is_err() {
+        if !is_on(Mutant::ReplyNotMerged)
+            && check_ahead(stamp, now.wall_ms).and_then(|()| self.clock.merge(stamp, stamp.wall_ms())).is_err()
+        {
             tracing::warn!(%stamp, "C6: the stamp of a reply is too far ahead of the local clock");
         }
         let Some((_, number)) = envelope.to().as_client() else { return };

@@ -14,6 +14,9 @@ use ringfleet_actor::{Behaviour, Fault, TypeDescriptor};
 
 use crate::exec::{HostId, current_host, current_task};
 
+/// Keys that each client tells.
+pub const KEYS: u64 = 12;
+
 /// One message of a client: numbers of one session to one key begin at 1.
 #[message]
 pub struct Stamped {
@@ -36,7 +39,12 @@ pub struct Relayed {
 
 /// Asks a sink what it has seen.
 #[message]
-pub struct Read {}
+pub struct Read {
+    /// Its number among the asks of its session.
+    pub number: u64,
+    /// The session.
+    pub session: u64,
+}
 
 /// What a sink has seen.
 #[message]
@@ -120,6 +128,8 @@ pub struct Handling {
     pub handled_at: u64,
     /// Session and number, if it is one of a stream.
     pub of: Option<(u64, u64)>,
+    /// Session and number, if it is an ask.
+    pub ask: Option<(u64, u64)>,
     /// The relay's stamp, at the second hop.
     pub relayed_at: Option<u64>,
 }
@@ -164,7 +174,8 @@ fn word(payload: &[u8], at: usize) -> Option<u64> {
 fn note(hop: Hop, incoming: &Envelope, ctx: &Ctx<'_>) {
     let payload = incoming.payload();
     let stream = incoming.kind == Stamped::KIND || incoming.kind == Relayed::KIND;
-    let of = if stream { word(payload, 1).zip(word(payload, 0)) } else { None };
+    let numbered = word(payload, 1).zip(word(payload, 0));
+    let (of, ask) = if stream { (numbered, None) } else { (None, numbered) };
     let relayed_at = (incoming.kind == Relayed::KIND).then(|| word(payload, 2)).flatten();
     let handling = Handling {
         hop,
@@ -174,6 +185,7 @@ fn note(hop: Hop, incoming: &Envelope, ctx: &Ctx<'_>) {
         sent_at: incoming.hlc,
         handled_at: ctx.now().0,
         of,
+        ask,
         relayed_at,
     };
     HANDLED.with_borrow_mut(|handled| handled.push(handling));

@@ -95,6 +95,7 @@ pub const MUTANTS: &[Entry] = &[
     code(Code::BatchReordered, "batch-reordered", "C3", "peace", 5, 2),
     code(Code::HlcNotRaised, "hlc-not-raised", "C6", "peace", 5, 2),
     code(Code::HlcForgotten, "hlc-forgotten", "C6", "peace", 5, 2),
+    code(Code::ReplyNotMerged, "reply-not-merged", "C6", "peace", 5, 5),
     code(Code::HandoverEarly, "handover-early", "C6", "moves", 15, 20),
     code(Code::ReleaseEarly, "release-early", "C3", "restless", 30, 10),
     code(Code::DuplicateFilterOff, "duplicate-filter-off", "C3", "links", 60, 10),

@@ -16,6 +16,7 @@ use crate::checks::Violation;
 use crate::checks::c1_directory::Directory;
 use crate::checks::c2_residence::Residence;
 use crate::checks::c3_order::Order;
+use crate::checks::c6_causes::Causes;
 use crate::checks::c6_time::Time;
 use crate::checks::c7_conservation::Counted;
 use crate::checks::c10_recovery::Recovery;
@@ -47,6 +48,8 @@ pub struct Checks {
     pub order: Mutex<Order>,
     /// C6.
     pub time: Mutex<Time>,
+    /// C6, by vector clocks.
+    pub causes: Mutex<Causes>,
     /// C10.
     pub recovery: Mutex<Recovery>,
     /// The last look at the coordinators.
@@ -257,6 +260,7 @@ impl Observer {
         let mut residence = lock(&self.checks.residence);
         let mut order = lock(&self.checks.order);
         let mut time = lock(&self.checks.time);
+        let mut causes = lock(&self.checks.causes);
         for handling in self.handled.drain(..) {
             let Handling { hop, key, host, task, of, .. } = handling;
             let Some(set) = sets.get(&hop) else {
@@ -283,6 +287,7 @@ impl Observer {
             if let Some((session, seq)) = of {
                 order.handle(hop, session, key, seq)?;
             }
+            causes.handle(&handling)?;
         }
         Ok(())
     }

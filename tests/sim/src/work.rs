@@ -12,7 +12,7 @@ use ringfleet_client::{AskError, CallError, Client, FlushError, Session, TellErr
 use ringfleet_env::Env;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb};
 
-use crate::actors::{Hop, Read, Seen, Stamped};
+use crate::actors::{Hop, KEYS, Read, Seen, Stamped};
 use crate::checks::c1_directory::Op;
 use crate::cluster::{Cluster, Replacing, SHARDS};
 use crate::exec::{HostId, lock};
@@ -23,8 +23,6 @@ use crate::world::{addr_of, name_of};
 
 /// How long an operation may take.
 const OP_LIMIT: Duration = Duration::from_secs(4);
-/// Keys that each client tells.
-const KEYS: u64 = 12;
 /// How long an ask may take.
 const ASK_LIMIT: Duration = Duration::from_millis(800);
 /// How much later than its limit an ask may end: what the client waits for its driver's last word, and scheduling.
@@ -211,15 +209,18 @@ impl Teller {
         };
         let own = u64::from(session.id().0);
         let mut next = [0_u64; KEYS as usize];
+        let mut asks = 0;
         while self.cluster.is_working() {
             if self.rng.chance(50_000) {
-                self.ask(&session, sink).await;
+                asks += 1;
+                self.ask(&env, &session, sink, asks).await;
             } else {
                 for _ in 0..self.rng.between(1, self.cluster.scenario.burst) {
                     let at = self.rng.index(next.len());
                     let key = at as u64;
                     next[at] += 1;
                     lock(&self.checks.order).tell(own, key, next[at]);
+                    lock(&self.checks.causes).tell(own, key, next[at]);
                     let message = Stamped { seq: next[at], session: own };
                     let payload = &message.to_payload()[..size_of::<Stamped>()];
                     if let Err(error) = session.tell(relay, key, Stamped::KIND, payload).await {
@@ -252,14 +253,21 @@ impl Teller {
     }
 
     /// C4: an ask ends by its deadline.
-    async fn ask(&mut self, session: &Session, sink: ringfleet_abi::SetId) {
+    async fn ask(&mut self, env: &Env, session: &Session, sink: ringfleet_abi::SetId, number: u64) {
         let began_ns = self.cluster.world.core.now_ns();
         let key = self.rng.below(KEYS);
-        let payload = &Read {}.to_payload()[..size_of::<Read>()];
+        let own = u64::from(session.id().0);
+        lock(&self.checks.causes).ask(own, number);
+        let payload = &Read { number, session: own }.to_payload()[..size_of::<Read>()];
         let answer = session.ask(sink, key, Read::KIND, payload, ASK_LIMIT).await;
         let took_ns = self.cluster.world.core.now_ns() - began_ns;
         if took_ns > ASK_LIMIT.as_nanos() as u64 + ASK_GRACE_NS {
             self.cluster.violation(format!("C4: an ask of {ASK_LIMIT:?} ended after {} ms", took_ns / 1_000_000));
+        }
+        if answer.is_ok()
+            && let Err(violation) = lock(&self.checks.causes).answer(own, number, env.wall_ms())
+        {
+            self.cluster.violation(violation);
         }
         self.cluster.counts.op(match answer {
             Ok(reply) if reply.message::<Seen>().is_some() => "asks answered",

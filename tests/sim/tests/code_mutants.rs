@@ -84,3 +84,8 @@ fn bugs_of_records_are_found_before_they_do_harm() {
     is_found_as("append-early", "C1: durable quorum");
     is_found_as("record-changed", "C1: log matching");
 }
+
+#[test]
+fn a_cause_that_goes_through_a_client_is_followed() {
+    is_found_as("reply-not-merged", "C6: happens-before");
+}

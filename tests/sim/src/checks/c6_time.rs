@@ -1,6 +1,7 @@
 //! C6 time: happens-before implies a smaller stamp, no actor sees its stamps go back, and no stamp is far ahead of real time.
 //!
-//! Happens-before is known here without clocks: a message is sent before it is handled; what a relay handled happened before
+//! Here are the direct causes ([`c6_causes`](super::c6_causes) has all):
+//! a message is sent before it is handled; what a relay handled happened before
 //! what its sink did with the message that it handed on; and the handlings of one actor follow each other, also across nodes, as the
 //! predecessor has ended before its successor begins (C2).
 
@@ -63,6 +64,7 @@ mod tests {
             sent_at: stamp(sent_at),
             handled_at: stamp(handled_at),
             of: None,
+            ask: None,
             relayed_at,
         }
     }

@@ -4,6 +4,7 @@ pub mod c10_recovery;
 pub mod c1_directory;
 pub mod c2_residence;
 pub mod c3_order;
+pub mod c6_causes;
 pub mod c6_time;
 pub mod c7_conservation;
 pub mod raft;
