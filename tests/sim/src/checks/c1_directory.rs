@@ -248,6 +248,8 @@ fn effect(what: SetOp, is: Is) -> Option<Is> {
 
 #[cfg(test)]
 mod tests {
+    use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
+
     use super::*;
     use crate::rng::{Purpose, Rng};
 
@@ -341,8 +343,46 @@ mod tests {
         })
     }
 
+    /// A set for `stateright`, written without [`effect`]: an operation returns what the set was, and `None` is the end of a deletion.
+    impl SequentialSpec for Is {
+        type Op = Option<SetOp>;
+        type Ret = Option<Is>;
+
+        fn invoke(&mut self, op: &Self::Op) -> Self::Ret {
+            let after = match (op, *self) {
+                (Some(SetOp::Create(_)), Is::Absent) => Is::Active,
+                (Some(SetOp::Delete(_)), Is::Active) => Is::Deleting,
+                (None, Is::Deleting) => Is::Absent,
+                (_, is) => is,
+            };
+            Some(std::mem::replace(self, after))
+        }
+
+        fn is_valid_step(&mut self, op: &Self::Op, said: &Self::Ret) -> bool {
+            self.invoke(op) == *said || said.is_none()
+        }
+    }
+
+    /// Each operation is a thread. The end of a deletion is one that begins with it and never returns.
+    fn by_stateright(ops: &[Op]) -> bool {
+        let both = |(at, op): (usize, &Op)| [(op.began_ns, false, at), (op.ended_ns, true, at)];
+        let events: BTreeSet<_> = ops.iter().enumerate().flat_map(both).filter(|event| event.0 != NEVER).collect();
+        let mut tester = LinearizabilityTester::new(Is::Absent);
+        for (_, ends, at) in events {
+            let what = ops[at].what;
+            match (ends, what) {
+                (true, SetOp::Create(said) | SetOp::Delete(said)) => tester.on_return(at, said),
+                (true, SetOp::Look(said)) => tester.on_return(at, Some(said)),
+                (false, SetOp::Delete(_)) => tester.on_invoke(at, Some(what)).unwrap().on_invoke(ops.len() + at, None),
+                (false, _) => tester.on_invoke(at, Some(what)),
+            }
+            .unwrap();
+        }
+        tester.is_consistent()
+    }
+
     #[test]
-    fn small_histories_are_judged_as_by_trying_every_order() {
+    fn small_histories_are_judged_as_by_stateright_and_by_trying_every_order() {
         let mut good = 0;
         for seed in 0..4_000 {
             let mut rng = Rng::new(seed, Purpose::Work);
@@ -363,6 +403,7 @@ mod tests {
             let expected = by_every_order(&ops, &all, Is::Absent);
             good += u32::from(expected);
             assert_eq!(linearizable(&ops), expected, "seed {seed}: {ops:?}");
+            assert_eq!(by_stateright(&ops), expected, "seed {seed}: {ops:?}");
         }
         assert!((400..3_600).contains(&good), "{good} of 4000");
     }
