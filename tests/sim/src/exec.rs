@@ -59,6 +59,8 @@ pub struct Life {
     devices_go_on: AtomicBool,
     /// Its devices stand still.
     devices_hang: AtomicBool,
+    /// How long a worker of its devices waits before each round, most.
+    devices_wait_ns: AtomicU64,
     /// Its tasks that were woken while it was paused.
     parked: Mutex<Vec<u64>>,
 }
@@ -76,6 +78,11 @@ impl Life {
         self.paused.load(Ordering::Relaxed)
     }
 
+    /// From now on each worker of its devices waits up to so long before each round, by seed; 0: not at all.
+    pub fn slow_devices(&self, wait_ns: u64) {
+        self.devices_wait_ns.store(wait_ns, Ordering::Relaxed);
+    }
+
     /// Whether a task of it stands still.
     fn stands(&self, task: &str) -> bool {
         if task == DEVICE_TASK {
@@ -91,6 +98,8 @@ struct Slot {
     life: Arc<Life>,
     end: Arc<End>,
     queued: Arc<TaskWaker>,
+    /// A slow worker has waited for this poll.
+    waited: bool,
     /// Taken while it is polled.
     body: Option<Body>,
 }
@@ -324,6 +333,7 @@ impl Core {
             paused: AtomicBool::new(false),
             devices_go_on: AtomicBool::new(false),
             devices_hang: AtomicBool::new(false),
+            devices_wait_ns: AtomicU64::new(0),
             parked: Mutex::default(),
         })
     }
@@ -376,7 +386,7 @@ impl Core {
         let waker = Waker::from(queued.clone());
         let (life, env) = (life.clone(), env.clone());
         let body = Some(Body { future, env, waker, name });
-        lock(&self.tasks).insert(id, Slot { name, life, end, queued, body });
+        lock(&self.tasks).insert(id, Slot { name, life, end, queued, waited: false, body });
         lock(&self.queue).woken.push(id);
         Box::new(task)
     }
@@ -401,6 +411,12 @@ impl Core {
             if slot.life.stands(slot.name) {
                 lock(&slot.life.parked).push(id);
                 return;
+            }
+            let wait_ns = slot.life.devices_wait_ns.load(Ordering::Relaxed);
+            slot.waited = wait_ns > 0 && !slot.waited && slot.name == DEVICE_TASK;
+            if slot.waited {
+                let (queue, wait_ns) = (self.queue.clone(), lock(&self.queue).rng.below(wait_ns));
+                return self.at(self.now_ns() + wait_ns, move || lock(&queue).woken.push(id));
             }
             slot.queued.queued.store(false, Ordering::Relaxed);
             let aborted = slot.end.abort.load(Ordering::Relaxed);

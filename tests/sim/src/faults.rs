@@ -29,6 +29,8 @@ pub const WALL_OFFSET_MS: u64 = 95;
 const WRONG_MS_MAX: u64 = 200;
 /// How far the rate of a clock may be off, either way: a cheap crystal in a hot rack, ten times over.
 const RATE_PPM: u64 = 1_000;
+/// How long a round of a slow worker takes, most: it still keeps up with what it is told, and is far from shedding (C9).
+const ROUND_NS_MAX: u64 = 3_000_000;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +50,8 @@ pub enum Kind {
     Suspend,
     /// The devices of a node stand still, and its process goes on.
     DeviceHang,
+    /// The workers of a node take their time for each round, each its own: one is behind the others and its agent. Nothing may be lost by that.
+    DeviceSlow,
     /// A device of a node fails in the middle of a message, with everything on it.
     DeviceFault,
     /// All coordinators lose power at once.
@@ -102,6 +106,7 @@ impl Kind {
             Self::PauseHost => "pause-host",
             Self::Suspend => "suspend",
             Self::DeviceHang => "device-hang",
+            Self::DeviceSlow => "device-slow",
             Self::DeviceFault => "device-fault",
             Self::Blackout => "blackout",
             Self::Isolate => "isolate",
@@ -141,6 +146,7 @@ impl Kind {
             | Self::PauseHost
             | Self::Suspend
             | Self::DeviceHang
+            | Self::DeviceSlow
             | Self::DeviceFault
             | Self::Upgrade => role == Role::Node,
             _ => true,
@@ -156,6 +162,7 @@ pub type Counts = BTreeMap<&'static str, u64>;
 enum About {
     Process(HostId),
     Device(HostId),
+    Pace(HostId),
     Suspects(HostId),
     Disk(HostId),
     WallClock(HostId),
@@ -274,6 +281,13 @@ impl Nemesis {
                 }
                 world.hang_devices(host, true);
                 self.later(About::Device(host), lasts_ms, move |cluster| cluster.world.hang_devices(host, false));
+            }
+            Kind::DeviceSlow => {
+                if !world.is_up(host) {
+                    return;
+                }
+                world.slow_devices(host, ROUND_NS_MAX);
+                self.later(About::Pace(host), lasts_ms, move |cluster| cluster.world.slow_devices(host, 0));
             }
             Kind::DeviceFault => {
                 if !world.is_up(host) {
@@ -509,6 +523,7 @@ impl Nemesis {
             }
             world.resume(host);
             world.hang_devices(host, false);
+            world.slow_devices(host, 0);
             actors::mend_device(host);
             cluster.clear_suspects(host);
             cluster.start_if_down(host);

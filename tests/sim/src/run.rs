@@ -296,7 +296,7 @@ impl Director {
         self.wait(QUIET_LIMIT, || nodes().iter().all(|node| node.check_quiet().is_ok())).await;
         let nodes = nodes();
         let mut checked = nodes.iter().try_for_each(|node| node.check_quiet());
-        if cluster.scenario.faults.is_empty() {
+        if cluster.scenario.is_harmless() {
             checked = checked.and_then(|()| check_sum(&nodes)).and_then(|()| check_undisturbed(&nodes));
         }
         if processes > 0 {

@@ -36,14 +36,20 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Whether nothing happens that may cost a message.
+    #[must_use]
+    pub fn is_harmless(&self) -> bool {
+        self.faults.iter().all(|kind| *kind == Kind::DeviceSlow)
+    }
+
     /// Messages that a node keeps for others, most.
     ///
     /// Few where something goes wrong, so that the bound is met and what is beyond it is shed (C9). Room for all where nothing does:
     /// while a shard moves, messages to it wait for longer (the 501 ms of C6) than a channel may stay at its bound (100 ms) before
     /// its node sheds, and then the check that nothing ends as a dead letter would only be as good as the load is light.
     #[must_use]
-    pub const fn outbound_max(&self) -> usize {
-        if self.faults.is_empty() { 1 << 16 } else { 1 << 12 }
+    pub fn outbound_max(&self) -> usize {
+        if self.is_harmless() { 1 << 16 } else { 1 << 12 }
     }
 }
 
@@ -137,18 +143,18 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "moves",
-        about: "three coordinators and four nodes, sets are scaled all the time, nothing goes wrong",
+        about: "three coordinators and four nodes, sets are scaled all the time, workers are slow and nothing goes wrong",
         coordinators: 3,
         nodes: 4,
         processes: 0,
         clients: 3,
         lease_ms: 1000,
         seconds: 15,
-        fault_every_ms: 1000,
+        fault_every_ms: 400,
         moves: true,
         pause: BUSY,
         burst: 200,
-        faults: &[],
+        faults: &[Kind::DeviceSlow],
     },
     Scenario {
         name: "bursts",

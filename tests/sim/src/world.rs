@@ -241,6 +241,13 @@ impl World {
         }
     }
 
+    /// See [`Life::slow_devices`].
+    pub fn slow_devices(&self, host: HostId, wait_ns: u64) {
+        if let Some(process) = self.process(host) {
+            process.life.slow_devices(wait_ns);
+        }
+    }
+
     /// Lets it go on.
     pub fn resume(&self, host: HostId) {
         if let Some(process) = self.process(host) {

@@ -224,6 +224,7 @@ fn what_meets_nobody_does_not_happen_and_is_not_counted() {
         Kind::PauseHost,
         Kind::Suspend,
         Kind::DeviceHang,
+        Kind::DeviceSlow,
         Kind::DeviceFault,
     ];
     let mut small = Small::new(&EVERYBODY, 1);
@@ -503,4 +504,18 @@ fn a_leader_is_deposed_and_a_device_fails_where_the_shipped_code_runs() {
     let faulty = report(&FAULTY);
     let (faults, exits) = (faulty.faults["device-fault"], faulty.ops["exits"]);
     assert!(faults >= 3 && (1..=faults).contains(&exits), "{faults} devices failed, {exits} processes ended");
+}
+
+#[test]
+fn a_slow_device_does_fewer_rounds_for_as_long_as_it_says_and_its_host_as_many() {
+    let mut small = Small::new(&ONE_NODE, 1);
+    let (host, lasts_ms) = std::iter::from_fn(|| small.strike(Kind::DeviceSlow)).find(|(_, ms)| *ms > 100).unwrap();
+    let rounds = || {
+        lock(&small.ticks).clear();
+        small.advance(100);
+        ["device", "main"].map(|task| lock(&small.ticks)[&(host, task)])
+    };
+    assert!(matches!(rounds(), [20..70, 99..=101]));
+    small.advance(lasts_ms - 95);
+    assert!(matches!(rounds(), [99..=101, 99..=101]));
 }
