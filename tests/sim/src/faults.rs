@@ -19,6 +19,8 @@ use crate::world::{End, name_of, role_of};
 use ringfleet_coordinator::service::Service;
 use ringfleet_link::Role;
 
+/// Faults of a run, at least: it goes on until so many have happened, unless it was asked to be shorter than its scenario.
+pub const FAULTS_MIN: u64 = 20;
 /// The longest that a single fault lasts.
 const LASTS_MAX_MS: u64 = 4_000;
 /// After so long without a packet a connection is dead on both sides (`ringfleet_link::LinkConfig::idle_timeout`).
@@ -184,7 +186,7 @@ impl Nemesis {
         Self { cluster, rng, youngest: Arc::default() }
     }
 
-    /// Makes faults for so long.
+    /// Makes faults for so long, and longer for [`FAULTS_MIN`].
     pub async fn run(&mut self, lasting: Duration) {
         // A cluster of coordinators has no node whose device could fail.
         let kinds = self.cluster.scenario.faults.iter().copied();
@@ -196,11 +198,13 @@ impl Nemesis {
             return;
         }
         let mean_ms = self.cluster.scenario.fault_every_ms;
+        let wanted = if lasting.as_secs() < self.cluster.scenario.seconds { 0 } else { FAULTS_MIN };
         loop {
             let gap_ms = self.rng.between(mean_ms / 4, mean_ms * 7 / 4);
             let next = env.now() + Duration::from_millis(gap_ms);
-            if next >= end {
-                env.sleep_until(end).await;
+            if next >= end && lock(&self.cluster.counts.faults).values().sum::<u64>() >= wanted {
+                // Where the end has passed, the last fault has its time all the same.
+                env.sleep_until(if env.now() < end { end } else { next }).await;
                 return;
             }
             env.sleep_until(next).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::checks::c7_conservation::{check_sum, check_undisturbed};
 use crate::cluster::Cluster;
 use crate::exec::{WORLD, current_host, lock};
-use crate::faults::Nemesis;
+use crate::faults::{FAULTS_MIN, Nemesis};
 use crate::fence_steps::FenceLog;
 use crate::mutants::Mutant;
 use crate::observe::{Checks, Observer, counted, counted_in_all};
@@ -186,7 +186,9 @@ fn run_in(world: &Arc<World>, plan: &Plan) -> Report {
     });
     let mut observer = Observer::new(cluster.clone(), checks.clone());
     let mut violation = None;
-    let limit = SET_UP_LIMIT + Duration::from_secs(plan.seconds) + END_LIMIT;
+    // Twice what the least number of faults takes on average.
+    let overtime = Duration::from_millis(2 * FAULTS_MIN * plan.scenario.fault_every_ms);
+    let limit = SET_UP_LIMIT + Duration::from_secs(plan.seconds) + overtime + END_LIMIT;
     let ended = world.core.run(limit.as_nanos() as u64, || {
         if let Err(broken) = observer.step() {
             violation = Some(broken);

@@ -153,3 +153,10 @@ fn nodes_that_sleep_are_unheard_or_hear_late_keep_the_contract() {
 fn seed_74_a_coordinator_that_has_just_begun_has_no_other_past() {
     passes(&at_t1("leases", 74, 5));
 }
+
+#[test]
+fn a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to_be_short() {
+    let faults = |seconds| passes(&at_t1("splits", 1, seconds)).faults.values().sum::<u64>();
+    assert_eq!(faults(60), 20);
+    assert!(faults(59) < 20);
+}
