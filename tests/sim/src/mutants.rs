@@ -90,7 +90,7 @@ pub const MUTANTS: &[Entry] = &[
     code(Code::LeaseFromAnswer, "lease-from-answer", "C2", "zombies", 60, 40),
     code(Code::NoFence, "no-fence", "C2", "zombies", 30, 10),
     code(Code::NoFenceInDevice, "no-fence-in-device", "C2", "zombies", 60, 40),
-    code(Code::FlushedEarly, "flushed-early", "C7", "moves", 15, 20),
+    at_t1(code(Code::FlushedEarly, "flushed-early", "C7", "moves", 15, 40)),
     code(Code::SpillOvertaken, "spill-overtaken", "C3", "bursts", 15, 10),
     code(Code::BatchReordered, "batch-reordered", "C3", "peace", 5, 2),
     code(Code::HlcNotRaised, "hlc-not-raised", "C6", "peace", 5, 2),
