@@ -3,6 +3,7 @@
 #include "bell_lanes.cuh"
 #include "run.cuh"
 #include "spill.cuh"
+#include "transfer.cuh"
 
 // A worker of any device of the node: where its side of a ring lies. Rings and the tails of what is sent to a worker lie in the
 // memory of its device, heads of what it has sent too: each side polls its own memory, and writes the other's, over NVLink if
@@ -248,10 +249,13 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.tables_version = version;
         s.sweep = NONE; // known shards change places; the next new actor notices anew
         s.swept = 0;
+        // Shards come and go with their actors: they are counted anew.
+        s.counters[RF_COUNTER(actors_now)] = s.counts[RF_COUNTER(actors_now)] = 0;
     }
     // Acquire: pairs with the router's release of the version; the tables that it stands for may be read.
     fence_gpu();
     __syncthreads();
+    transfer_shard(p, s, me);
     if (t == 0) s.held_to = routes_of(p, s)[p.routes_len] == RINGFLEET_TARGET_HOLD ? HELD : EGRESS;
 #pragma unroll 1
     for (u32 i = t; i < p.routes_len && i < ROUTES_KNOWN; i += THREADS) s.routes[i] = routes_of(p, s)[i];
@@ -273,6 +277,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.shards[at].capacity = entry.capacity;
         s.shards[at].record_units = entry.record_units;
         s.shards[at].fresh = entry.emptied != (u32)entry.epoch ? entry.units : 0;
+        if (s.shards[at].fresh == 0) count(s, RF_COUNTER(actors_now), load_relaxed(reinterpret_cast<const u32 *>(p.live) + i));
     }
 #pragma unroll 1
     for (u32 i = t; i < RF_SETS_MAX; i += THREADS) {

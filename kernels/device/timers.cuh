@@ -28,6 +28,27 @@ RF_FN u32 *timer_free_of(const Params &p, u32 me) {
     return reinterpret_cast<u32 *>(p.timer_free) + (u64)me * TIMER_SLOTS;
 }
 
+RF_FN const Envelope &timer_message(const Params &p, u32 me, u32 slot) {
+    return reinterpret_cast<const Envelope *>(timer_messages_of(p, me))[slot];
+}
+
+// The slot has its message, and waits from now on.
+RF_FN void arm_timer(const Params &p, Shared &s, u32 me, u32 slot, u32 delay_ms, u64 number) {
+    // Rounded up, so that at least the delay passes.
+    const u64 due_ms = (s.now_ns + 999999) / 1000000 + delay_ms;
+    timer_keys_of(p, me)[slot] = {due_ms, number};
+    atomicMax(&s.timers_high, slot + 1);
+    atomicMin(reinterpret_cast<unsigned long long *>(&s.timers_next_ms), (unsigned long long)due_ms);
+    count(s, RF_COUNTER(timers_now));
+}
+
+// The timer leaves without firing.
+RF_FN void free_timer(const Params &p, Shared &s, u32 me, u32 slot) {
+    timer_keys_of(p, me)[slot].due_ms = 0;
+    timer_free_of(p, me)[atomicAdd(&s.timers_free, 1)] = slot;
+    count(s, RF_COUNTER(timers_now), ~0u);
+}
+
 // Takes `wanted` slots off the stack, all or none; `top` is where the first of them lies.
 RF_SLOW bool reserve_timers(Shared &s, u32 wanted, u32 &top) {
     u32 seen = s.timers_free;
@@ -45,18 +66,13 @@ RF_SLOW bool reserve_timers(Shared &s, u32 wanted, u32 &top) {
 RF_SLOW void set_timer(const Params &p, Shared &s, u32 me, u32 at, const Envelope &message, u32 delay_ms,
                        u64 generation) {
     const u32 slot = timer_free_of(p, me)[at];
-    // Rounded up, so that at least the delay passes.
-    const u64 due_ms = (s.now_ns + 999999) / 1000000 + delay_ms;
     Envelope e = message;
     e.from_key = generation;
     e.bits |= FLAG_FIRED << RINGFLEET_FLAGS_SHIFT;
     const uint4 *from = reinterpret_cast<const uint4 *>(&e);
     uint4 *to = timer_messages_of(p, me) + (u64)slot * 4;
     for (u32 q = 0; q < 4; q++) to[q] = from[q];
-    timer_keys_of(p, me)[slot] = {due_ms, atomicAdd(reinterpret_cast<unsigned long long *>(&s.timers_set), 1ull)};
-    atomicMax(&s.timers_high, slot + 1);
-    atomicMin(reinterpret_cast<unsigned long long *>(&s.timers_next_ms), (unsigned long long)due_ms);
-    count(s, RF_COUNTER(timers_now));
+    arm_timer(p, s, me, slot, delay_ms, atomicAdd(reinterpret_cast<unsigned long long *>(&s.timers_set), 1ull));
 }
 
 RF_FN bool timers_are_due(const Shared &s) { return s.timers_next_ms != ~0ull && s.now_ns / 1000000 >= s.timers_next_ms; }
@@ -153,19 +169,15 @@ RF_SLOW void fire_timers(const Params &p, Shared &s, u32 me, u32 most) {
 // Drops the timers of shards that are not here any more, or are here anew. Uniform over the block, when tables change.
 RF_SLOW void drop_lost_timers(const Params &p, Shared &s, u32 me) {
     for (u32 slot = threadIdx.x; slot < s.timers_high; slot += THREADS) {
-        TimerKey &key = timer_keys_of(p, me)[slot];
-        if (key.due_ms == 0) continue;
-        const uint4 *words = timer_messages_of(p, me) + (u64)slot * 4;
-        const u64 to_key = (u64)words[0].y << 32 | words[0].x;
-        const SetEntry *set = set_of(s, words[1].z & 0xffff);
+        if (timer_keys_of(p, me)[slot].due_ms == 0) continue;
+        const u64 to_key = timer_message(p, me, slot).to_key;
+        const SetEntry *set = set_of(s, timer_message(p, me, slot).to_set);
         u32 shard;
         if (set != nullptr && shard_of(*set, to_key, mix64(to_key), shard)) {
             const KnownShard *here = shard_here(s, set->route_base + shard);
             if (here != nullptr && here->fresh == 0) continue;
         }
-        key.due_ms = 0;
-        timer_free_of(p, me)[atomicAdd(&s.timers_free, 1)] = slot;
-        count(s, RF_COUNTER(timers_now), ~0u);
+        free_timer(p, s, me, slot);
         count(s, RF_COUNTER(dead) + RINGFLEET_DEAD_ACTOR_GONE);
     }
     __syncthreads();

@@ -29,6 +29,8 @@ pub struct DeviceType {
     pub name: String,
     /// Bytes of the state on the device, a multiple of 16, at most 4096.
     pub state_bytes: u32,
+    /// Hash of the fields of the state: types with equal ones read each other's images. 0: not known.
+    pub layout_hash: u64,
     /// The most messages that one handling sends.
     pub max_sends: u32,
     /// Whether handlers draw random numbers: records then have a [`RECORD_KEEP_BYTES`] behind the state.
@@ -138,13 +140,13 @@ impl From<DeviceCode> for DeviceType {
     /// What was made from the Rust text of a type. It names no kinds but by their numbers.
     fn from(code: DeviceCode) -> Self {
         let DeviceCode { name, state_bytes, max_sends, draws, text } = code;
-        Self { name, state_bytes, max_sends, draws, kinds: Vec::new(), text }
+        Self { name, state_bytes, layout_hash: 0, max_sends, draws, kinds: Vec::new(), text }
     }
 }
 
 fn shipped_type(name: &str, state_bytes: u32, max_sends: u32, kinds: &[&'static str], text: &str) -> DeviceType {
     let kinds = kinds.iter().map(|&name| Kind { name }).collect();
-    DeviceType { name: name.into(), state_bytes, max_sends, draws: false, kinds, text: text.into() }
+    DeviceType { name: name.into(), state_bytes, layout_hash: 0, max_sends, draws: false, kinds, text: text.into() }
 }
 
 /// The types whose device code is written by hand.

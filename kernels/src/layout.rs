@@ -59,6 +59,9 @@ macro_rules! device_structs {
                     core::mem::offset_of!($name, $field)
                 ));)*
             )*
+            for (name, op) in [("TAKE", TransferOp::Take), ("CLOSE", TransferOp::Close), ("GIVE", TransferOp::Give)] {
+                text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
+            }
             text
         }
     };
@@ -143,7 +146,9 @@ device_structs! {
         /// Bit d: the rings with device d are closed (`device/peers.cuh`).
         absent: u32,
         /// Must be 0.
-        spare: [u32; 5],
+        spare: [u32; 3],
+        /// [`Transfer`], and behind it a [`MovedTimer`] for each timer that a worker can have.
+        transfer: u64,
         /// `rings` of each device of the node, as this one reaches it.
         peer_rings: [u64; DEVICES],
         /// `tails` of each.
@@ -194,7 +199,7 @@ device_structs! {
         capacity: u32,
         /// The residence.
         epoch: u64,
-        /// The owner; `u32::MAX`: not resident.
+        /// The owner; `u32::MAX`: not resident, or closed (`device/transfer.cuh`).
         worker: u32,
         /// Owner: lower half of the epoch for which it has emptied the records.
         emptied: u32,
@@ -202,6 +207,34 @@ device_structs! {
         record_units: u32,
         /// All that is emptied, in units of 32 bytes.
         units: u32,
+    }
+
+    /// A step of a capture or a restore, for one worker (`device/transfer.cuh`).
+    struct Transfer align(32) {
+        /// Host: [`TransferOp`] << 16 | worker. Worker: 0.
+        order: u32,
+        /// Worker: 1 if it was possible.
+        done: u32,
+        /// `route_base` + shard.
+        shard: u32,
+        /// Where the entry of its set is.
+        set_place: u32,
+        /// Actors that it has afterwards.
+        actors: u32,
+        /// Timers that lie behind this.
+        timers: u32,
+        /// Worker: device time at which it handed them out.
+        now_ms: u64,
+    }
+
+    /// A timer on its way out of a worker or into one.
+    struct MovedTimer align(16) {
+        /// Its message, as a worker keeps it (`device/timers.cuh`).
+        envelope: [u64; 8],
+        /// Out: device time. In: from then on.
+        due_ms: u64,
+        /// Out: orders timers of equal times.
+        number: u64,
     }
 
     /// What the router relays to the workers.
@@ -277,6 +310,17 @@ device_structs! {
         /// Must be 0.
         egress_bell_spare: [u64; 6],
     }
+}
+
+/// What a [`Transfer`] orders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferOp {
+    /// Close a shard that is open, and hand its timers out.
+    Take = 1,
+    /// Close a shard that has no actors.
+    Close = 2,
+    /// Set the timers of a closed shard if they have room, and open it.
+    Give = 3,
 }
 
 impl SetEntry {

@@ -10,6 +10,7 @@
 //! | `shards` | from a key to its shard (also compiled for the host, and tested there) |
 //! | `keys`, `resolve` | from a message to its actor's record; grouping by actor that keeps order |
 //! | `ctx`, `run`, `timers` | what a handler sees; handling one message; messages that wait for their time |
+//! | `transfer` | a worker's part of capture and restore |
 //! | `send`, `spill` | routes, places in rings, messages that found no room |
 //! | `rounds`, `handle` | the parts of a worker's round |
 //! | `alone`, `worker` | the round of a worker with little to do, and that of the whole block |

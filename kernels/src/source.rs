@@ -115,6 +115,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "spill.cuh",
     "team.cuh",
     "timers.cuh",
+    "transfer.cuh",
     "worker.cuh",
 ];
 

@@ -218,6 +218,8 @@ const WORKER_TOTALS: &[WorkerMetric] = &[
     ("ringfleet_worker_batches_total", "Rounds that handled a message", |w| w.batches),
     ("ringfleet_worker_busy_ns_total", "Nanoseconds in such rounds", |w| w.busy_ns),
     ("ringfleet_worker_stamps_ahead_total", "Stamps refused as too far ahead", |w| w.stamps_ahead),
+    ("ringfleet_worker_timers_captured_total", "Timers that left in images of shards", |w| w.timers_captured),
+    ("ringfleet_worker_timers_restored_total", "Timers that came in images of shards", |w| w.timers_restored),
 ];
 
 const WORKER_GAUGES: &[WorkerMetric] = &[

@@ -18,7 +18,7 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0x8de3b4f56ecb8d93ull
+#define RINGFLEET_LAYOUT_HASH 0x0656c95175566d3full
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
@@ -109,7 +109,9 @@
 #define RINGFLEET_CONTROL_PAUSE 8u
 #define RINGFLEET_CONTROL_RESUME 9u
 #define RINGFLEET_CONTROL_STOP 10u
-#define RINGFLEET_CONTROL_COUNT 10u
+#define RINGFLEET_CONTROL_CAPTURE 11u
+#define RINGFLEET_CONTROL_RESTORE 12u
+#define RINGFLEET_CONTROL_COUNT 12u
 
 /* StatusOp */
 #define RINGFLEET_STATUS_STARTED 1u
@@ -124,7 +126,20 @@
 #define RINGFLEET_STATUS_WORKER_LOST 10u
 #define RINGFLEET_STATUS_WORKER_STALLED 11u
 #define RINGFLEET_STATUS_WORKER_RESUMED 12u
-#define RINGFLEET_STATUS_COUNT 12u
+#define RINGFLEET_STATUS_CAPTURED 13u
+#define RINGFLEET_STATUS_RESTORED 14u
+#define RINGFLEET_STATUS_TRANSFER_FAILED 15u
+#define RINGFLEET_STATUS_COUNT 15u
+
+/* TransferError */
+#define RINGFLEET_TRANSFER_NOT_RESIDENT 1u
+#define RINGFLEET_TRANSFER_NO_IMAGE 2u
+#define RINGFLEET_TRANSFER_DAMAGED 3u
+#define RINGFLEET_TRANSFER_MISMATCH 4u
+#define RINGFLEET_TRANSFER_STAMP_AHEAD 5u
+#define RINGFLEET_TRANSFER_NOT_EMPTY 6u
+#define RINGFLEET_TRANSFER_NO_ROOM 7u
+#define RINGFLEET_TRANSFER_COUNT 7u
 
 /* ShardId */
 typedef struct ringfleet_shard_id {
@@ -241,9 +256,11 @@ typedef struct ringfleet_worker_counters {
     uint64_t batches;
     uint64_t busy_ns;
     uint64_t stamps_ahead;
+    uint64_t timers_captured;
+    uint64_t timers_restored;
     uint64_t batch_sizes[16];
 } ringfleet_worker_counters;
-RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 392, "size of ringfleet_worker_counters");
+RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 408, "size of ringfleet_worker_counters");
 RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_worker_counters) == 8, "alignment of ringfleet_worker_counters");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_done) == 0, "offset of ringfleet_worker_counters.ingress_done");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_in) == 8, "offset of ringfleet_worker_counters.ingress_in");
@@ -266,6 +283,8 @@ RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, overload_rounds) == 232, "o
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batches) == 240, "offset of ringfleet_worker_counters.batches");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, busy_ns) == 248, "offset of ringfleet_worker_counters.busy_ns");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stamps_ahead) == 256, "offset of ringfleet_worker_counters.stamps_ahead");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 264, "offset of ringfleet_worker_counters.batch_sizes");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_captured) == 264, "offset of ringfleet_worker_counters.timers_captured");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_restored) == 272, "offset of ringfleet_worker_counters.timers_restored");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 280, "offset of ringfleet_worker_counters.batch_sizes");
 
 #endif

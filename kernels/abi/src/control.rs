@@ -189,6 +189,24 @@ pub enum Control {
         /// The residence that ends. Another residence is left alone.
         epoch: Epoch,
     },
+    /// Takes the actors and timers out of a shard whose assignment has been answered, as an image (C8). The shard stays resident and is closed:
+    /// what comes for it is `not_resident` until a restore. Answered by [`crate::Status::Captured`] or [`crate::Status::TransferFailed`].
+    Capture {
+        /// The shard.
+        shard: ShardId,
+        /// Its residence.
+        epoch: Epoch,
+    },
+    /// Puts the actors and timers of an image into a shard that is closed, or whose assignment has been answered and that no message has reached,
+    /// and opens it (C8). Answered by [`crate::Status::Restored`] or [`crate::Status::TransferFailed`].
+    Restore {
+        /// The shard.
+        shard: ShardId,
+        /// Its residence.
+        epoch: Epoch,
+        /// Of the image, as its capture said.
+        digest: u64,
+    },
     /// One entry of the next route table.
     Route {
         /// The shard.
@@ -238,7 +256,8 @@ closed_list! {
     /// | add_set | set | shards, type index | tag, dense, keys, actors per shard, restart mode and parent << 32, restarts and window << 32 |
     /// | remove_set | set | | |
     /// | assign | set | shard, worker | epoch |
-    /// | release | set | shard | epoch |
+    /// | release, capture | set | shard | epoch |
+    /// | restore | set | shard | epoch, digest |
     /// | route | set | shard, worker or target | |
     /// | route_commit | | | version |
     /// | lease | | | deadline in ns |
@@ -264,6 +283,10 @@ closed_list! {
         Resume = 9, "resume";
         /// [`Control::Stop`].
         Stop = 10, "stop";
+        /// [`Control::Capture`].
+        Capture = 11, "capture";
+        /// [`Control::Restore`].
+        Restore = 12, "restore";
     }
 }
 
@@ -293,6 +316,8 @@ impl Control {
             Control::RemoveSet { .. } => ControlOp::RemoveSet,
             Control::Assign { .. } => ControlOp::Assign,
             Control::Release { .. } => ControlOp::Release,
+            Control::Capture { .. } => ControlOp::Capture,
+            Control::Restore { .. } => ControlOp::Restore,
             Control::Route { .. } => ControlOp::Route,
             Control::RouteCommit { .. } => ControlOp::RouteCommit,
             Control::Lease { .. } => ControlOp::Lease,
@@ -348,7 +373,12 @@ impl Control {
                 word.small = [shard.index.0, worker.0];
                 word.words[0] = epoch.0;
             }
-            Control::Release { shard, epoch } => {
+            Control::Restore { shard, epoch, digest } => {
+                word.set = shard.set.0;
+                word.small[0] = shard.index.0;
+                word.words[..2].copy_from_slice(&[epoch.0, digest]);
+            }
+            Control::Release { shard, epoch } | Control::Capture { shard, epoch } => {
                 word.set = shard.set.0;
                 word.small[0] = shard.index.0;
                 word.words[0] = epoch.0;
@@ -392,6 +422,10 @@ impl Control {
                 Control::Assign { shard: shard_of(word)?, epoch: Epoch(word.words[0]), worker: worker_of(second)? }
             }
             ControlOp::Release => Control::Release { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
+            ControlOp::Capture => Control::Capture { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
+            ControlOp::Restore => {
+                Control::Restore { shard: shard_of(word)?, epoch: Epoch(word.words[0]), digest: word.words[1] }
+            }
             ControlOp::Route => Control::Route {
                 shard: shard_of(word)?,
                 target: match second {
@@ -440,7 +474,7 @@ fn worker_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 17] {
+    fn all() -> [Control; 19] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -469,6 +503,8 @@ mod tests {
             Control::Pause,
             Control::Resume,
             Control::Stop,
+            Control::Capture { shard, epoch: Epoch(2) },
+            Control::Restore { shard, epoch: Epoch(3), digest: u64::MAX },
         ]
     }
 

@@ -15,7 +15,7 @@ use crate::hlc::COUNTER_BITS;
 use crate::ids::{SetId, ShardId, ShardIndex};
 use crate::reason::{DeadReason, LostReason, Verdict};
 use crate::ring::{Position, RingHeader};
-use crate::status::{BATCH_BUCKETS, StatusOp, StatusWord, WorkerCounters};
+use crate::status::{BATCH_BUCKETS, StatusOp, StatusWord, TransferError, WorkerCounters};
 use crate::sync::AtomicU32;
 use crate::{limits, limits::PAYLOAD_BYTES_MAX};
 
@@ -260,6 +260,8 @@ pub const LAYOUT: Layout<'static> = Layout {
             batches: u64,
             busy_ns: u64,
             stamps_ahead: u64,
+            timers_captured: u64,
+            timers_restored: u64,
             batch_sizes: [u64; BATCH_BUCKETS],
         }),
     ],
@@ -270,6 +272,7 @@ pub const LAYOUT: Layout<'static> = Layout {
         list!(Verdict as "VERDICT"),
         list!(ControlOp as "CONTROL"),
         list!(StatusOp as "STATUS"),
+        list!(TransferError as "TRANSFER"),
     ],
 };
 

@@ -39,6 +39,31 @@ pub enum Status {
         /// The residence that ended.
         epoch: Epoch,
     },
+    /// The shard is closed, and its image is there to be taken.
+    Captured {
+        /// The shard.
+        shard: ShardId,
+        /// Its residence.
+        epoch: Epoch,
+        /// Of the image.
+        digest: u64,
+    },
+    /// The shard has the actors and timers of the image, and takes messages.
+    Restored {
+        /// The shard.
+        shard: ShardId,
+        /// Its residence.
+        epoch: Epoch,
+    },
+    /// A capture or a restore was refused. No actor is lost by that.
+    TransferFailed {
+        /// The shard.
+        shard: ShardId,
+        /// Its residence.
+        epoch: Epoch,
+        /// Why.
+        why: TransferError,
+    },
     /// Everything that was sent under route tables older than `version` has been consumed.
     RouteFlushed {
         /// The version.
@@ -74,6 +99,28 @@ pub enum Status {
     },
 }
 
+closed_list! {
+    /// Why a shard was not captured, or not restored. It is as it was, but after `NoRoom`.
+    TransferError {
+        /// It is not here at that epoch; or it was to be captured, and is closed.
+        NotResident = 1, "not_resident";
+        /// The device was given no image with that digest for it.
+        NoImage = 2, "no_image";
+        /// The image is not what was captured.
+        Damaged = 3, "damaged";
+        /// The image is of another set, shard, key space, layout of the state, or version of the format.
+        Mismatch = 4, "mismatch";
+        /// A stamp in the image is too far ahead of the clock (C6).
+        StampAhead = 5, "stamp_ahead";
+        /// The shard has actors.
+        NotEmpty = 6, "not_empty";
+        /// The worker has no room for the actors or the timers. The shard is closed, and the restore may be tried again.
+        NoRoom = 7, "no_room";
+    }
+}
+
+impl core::error::Error for TransferError {}
+
 /// One status as it lies in a ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C, align(64))]
@@ -98,7 +145,9 @@ closed_list! {
     /// | started | | workers | layout hash |
     /// | assigned | set | shard, worker | epoch |
     /// | assign_failed | set | shard | epoch |
-    /// | released | set | shard | epoch |
+    /// | released, restored | set | shard | epoch |
+    /// | captured | set | shard | epoch, digest |
+    /// | transfer_failed | set | shard, why | epoch |
     /// | route_flushed | | | version |
     /// | actor_failed | set | fault's class, user's code | key |
     /// | fenced, unfenced, stopped | | | |
@@ -128,6 +177,12 @@ closed_list! {
         WorkerStalled = 11, "worker_stalled";
         /// [`Status::WorkerResumed`].
         WorkerResumed = 12, "worker_resumed";
+        /// [`Status::Captured`].
+        Captured = 13, "captured";
+        /// [`Status::Restored`].
+        Restored = 14, "restored";
+        /// [`Status::TransferFailed`].
+        TransferFailed = 15, "transfer_failed";
     }
 }
 
@@ -166,6 +221,15 @@ impl Status {
             Status::Assigned { shard, epoch, worker } => of_shard(StatusOp::Assigned, shard, epoch, worker.0),
             Status::AssignFailed { shard, epoch } => of_shard(StatusOp::AssignFailed, shard, epoch, 0),
             Status::Released { shard, epoch } => of_shard(StatusOp::Released, shard, epoch, 0),
+            Status::Captured { shard, epoch, digest } => {
+                let mut word = of_shard(StatusOp::Captured, shard, epoch, 0);
+                word.words[1] = digest;
+                word
+            }
+            Status::Restored { shard, epoch } => of_shard(StatusOp::Restored, shard, epoch, 0),
+            Status::TransferFailed { shard, epoch, why } => {
+                of_shard(StatusOp::TransferFailed, shard, epoch, why.code())
+            }
             Status::RouteFlushed { version } => plain(StatusOp::RouteFlushed, 0, version),
             Status::ActorFailed { actor, fault } => StatusWord {
                 set: actor.set.0,
@@ -198,6 +262,11 @@ impl Status {
             StatusOp::Assigned => Status::Assigned { shard, epoch: Epoch(value), worker: WorkerIndex(second) },
             StatusOp::AssignFailed => Status::AssignFailed { shard, epoch: Epoch(value) },
             StatusOp::Released => Status::Released { shard, epoch: Epoch(value) },
+            StatusOp::Captured => Status::Captured { shard, epoch: Epoch(value), digest: word.words[1] },
+            StatusOp::Restored => Status::Restored { shard, epoch: Epoch(value) },
+            StatusOp::TransferFailed => {
+                Status::TransferFailed { shard, epoch: Epoch(value), why: TransferError::from_code(second)? }
+            }
             StatusOp::RouteFlushed => Status::RouteFlushed { version: value },
             StatusOp::ActorFailed => Status::ActorFailed {
                 actor: ActorId::new(SetId(word.set), value),
@@ -263,6 +332,10 @@ pub struct WorkerCounters {
     pub busy_ns: u64,
     /// Stamps refused because they are too far ahead (C6).
     pub stamps_ahead: u64,
+    /// Pending timers that left in images of shards.
+    pub timers_captured: u64,
+    /// Pending timers that came in images of shards.
+    pub timers_restored: u64,
     /// Batches by size.
     pub batch_sizes: [u64; BATCH_BUCKETS],
 }
@@ -278,7 +351,8 @@ impl WorkerCounters {
     /// or dead-lettered. In a quiet device it equals what lies in rings, spills and timers.
     #[must_use]
     pub fn in_flight(&self) -> i128 {
-        i128::from(self.ingress_in) + i128::from(self.sent)
+        i128::from(self.ingress_in) + i128::from(self.sent) + i128::from(self.timers_restored)
+            - i128::from(self.timers_captured)
             - i128::from(self.handled)
             - i128::from(self.egress_out)
             - i128::from(self.dead_total())
@@ -313,6 +387,9 @@ mod tests {
             Status::Assigned { shard, epoch: Epoch(5), worker: WorkerIndex(6) },
             Status::AssignFailed { shard, epoch: Epoch(7) },
             Status::Released { shard, epoch: Epoch(8) },
+            Status::Captured { shard, epoch: Epoch(8), digest: 9 },
+            Status::Restored { shard, epoch: Epoch(8) },
+            Status::TransferFailed { shard, epoch: Epoch(8), why: TransferError::NoRoom },
             Status::RouteFlushed { version: 9 },
             Status::ActorFailed { actor: ActorId::new(SetId(10), 11), fault: 12 << 16 | 9 },
             Status::Fenced,

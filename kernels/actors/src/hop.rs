@@ -52,7 +52,7 @@ impl Hop {
         self.lanes[4] = self.lanes[4].max(m.seed);
         self.lanes[5] = m.seed;
         if m.ttl > 0 {
-            let next = Self::next(m.seed, m.ttl, m.actors);
+            let next = ((mixed(m.seed, m.ttl) & 0xFFFF_FFFF) * m.actors as u64) >> 32;
             ctx.tell(Hop::at(next), &Step { seed: m.seed, actors: m.actors, ttl: m.ttl - 1 })
         }
     }
@@ -60,17 +60,17 @@ impl Hop {
     fn on_hops_asked(&mut self, _m: &HopsAsked, ctx: &mut Ctx) {
         ctx.reply(&Hops { hops: self.hops, seeds: self.seeds })
     }
+}
 
-    /// A key in `0..actors`: the finaliser of MurmurHash3, its lower half scaled without a division.
-    fn next(seed: u64, ttl: u32, actors: u32) -> u64 {
-        let mut x = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(ttl as u64);
-        x ^= x >> 33;
-        x = x.wrapping_mul(0xFF51_AFD7_ED55_8CCD);
-        x ^= x >> 33;
-        x = x.wrapping_mul(0xC4CE_B9FE_1A85_EC53);
-        x ^= x >> 33;
-        ((x & 0xFFFF_FFFF) * actors as u64) >> 32
-    }
+/// Bits that look random: the finaliser of MurmurHash3.
+#[device_fn]
+pub fn mixed(seed: u64, ttl: u32) -> u64 {
+    let mut x = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(ttl as u64);
+    x ^= x >> 33;
+    x = x.wrapping_mul(0xFF51_AFD7_ED55_8CCD);
+    x ^= x >> 33;
+    x = x.wrapping_mul(0xC4CE_B9FE_1A85_EC53);
+    x ^ (x >> 33)
 }
 
 #[cfg(test)]

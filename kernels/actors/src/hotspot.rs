@@ -2,6 +2,8 @@
 
 use ringfleet_actor::prelude::*;
 
+use crate::hop::mixed;
+
 /// Goes from actor to actor.
 #[message]
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ impl Hotspot {
         self.lanes[2] = self.lanes[2].wrapping_add(self.leaps);
         self.lanes[3] = self.lanes[3].max(m.seed);
         if m.ttl > 0 {
-            let x = Self::mixed(m.seed, m.ttl);
+            let x = mixed(m.seed, m.ttl);
             let mut next = ((x & 0xFFFF_FFFF) * m.actors as u64) >> 32;
             if m.popular != 0 && (x >> 32) & 31 == 0 {
                 next = (x >> 37) % m.popular as u64 * m.stride as u64;
@@ -48,16 +50,6 @@ impl Hotspot {
                 &Leap { seed: m.seed, actors: m.actors, ttl: m.ttl - 1, popular: m.popular, stride: m.stride },
             )
         }
-    }
-
-    /// The finaliser of MurmurHash3.
-    fn mixed(seed: u64, ttl: u32) -> u64 {
-        let mut x = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(ttl as u64);
-        x ^= x >> 33;
-        x = x.wrapping_mul(0xFF51_AFD7_ED55_8CCD);
-        x ^= x >> 33;
-        x = x.wrapping_mul(0xC4CE_B9FE_1A85_EC53);
-        x ^ (x >> 33)
     }
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`echo`] | `echo`: the smallest one |
 //! | [`counter`] | `counter`: state, tells and asks |
-//! | [`hop`], [`hotspot`] | `hop`, `hotspot`: the benchmarks |
+//! | [`hop`], [`hotspot`], [`roam`] | `hop`, `hotspot`, `roam`: the benchmarks |
 //! | [`flights`] | `flights.aircraft`, `flights.carrier`, `flights.airport`: a year of real flights |
 //! | [`graph`] | `graph.vertex`, `graph.block`, `graph.group`, `graph.rounds`: PageRank and components of a real graph |
 //! | [`txmon`] | `txmon.account`, `txmon.case`, `txmon.desk`: transaction monitoring |
@@ -17,6 +17,7 @@ pub mod flights;
 pub mod graph;
 pub mod hop;
 pub mod hotspot;
+pub mod roam;
 pub mod txmon;
 
 use ringfleet_actor::TypeDescriptor;
@@ -30,6 +31,7 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         echo::Echo,
         hop::Hop,
         hotspot::Hotspot,
+        roam::Roam,
         flights::aircraft::Aircraft,
         flights::airport::Airport,
         flights::carrier::Carrier,

@@ -118,6 +118,11 @@ impl SlotLayout {
         (index >> self.shift) as usize
     }
 
+    /// All slots of a block.
+    pub(crate) fn slots_in(&self, block: NonNull<u8>) -> impl Iterator<Item = SlotRef> {
+        (0..1 << self.shift).map(move |index| self.slot_in(block, index))
+    }
+
     /// Slot `index` of a shard, in its block.
     #[inline]
     pub(crate) fn slot_in(&self, block: NonNull<u8>, index: u32) -> SlotRef {

@@ -14,6 +14,7 @@ use ringfleet_env::{Clock, Env, TaskHandle};
 
 use crate::config::{ConfigError, CpuDeviceConfig};
 use crate::device::{Device, Full};
+use crate::image::Images;
 use crate::memory::HeapRing;
 use crate::parker::{Parker, publish_fence};
 use crate::port::{Port, WorkerEnds};
@@ -193,6 +194,10 @@ macro_rules! through_the_port {
                 self.port.workers()
             }
 
+            fn images(&self) -> Images {
+                self.port.page().images.clone()
+            }
+
             fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
                 self.port.actors_by_set()
             }
@@ -227,6 +232,7 @@ fn build(
         stop: AtomicBool::new(false),
         workers: (0..workers).map(|_| WorkerPage::default()).collect(),
         driver: Parker::default(),
+        images: Images::default(),
     });
     let types: Arc<[&'static TypeDescriptor]> = types.into();
     let mut outbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();

@@ -32,6 +32,8 @@ use std::task::Waker;
 
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 
+use crate::image::Images;
+
 /// A queue to the device is full; try again after it has made progress. Nothing was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the device's control queue is full")]
@@ -56,6 +58,11 @@ impl CodeChanges {
         self.standstill_ns = self.standstill_ns.saturating_add(other.standstill_ns);
     }
 }
+
+/// The way into a device, see [`Device::split`].
+pub type Ingress<'a> = Box<dyn FnMut(&[Envelope]) -> usize + Send + 'a>;
+/// The way out of a device, see [`Device::split`].
+pub type Egress<'a> = Box<dyn FnMut(&mut [Envelope]) -> usize + Send + 'a>;
 
 /// A device, as its driver sees it. One thread drives it; no method waits.
 pub trait Device: Send {
@@ -82,6 +89,8 @@ pub trait Device: Send {
 
     /// Queues a control. Controls are carried out in the order submitted, but for assignments of shards whose type's code is still being made:
     /// what follows them goes on, and `Assigned` says when they have been carried out. A route commit that leads to such a shard waits.
+    /// Captures and restores take their time, too: what depends on one is submitted when it has been answered. Those of a worker that is
+    /// lost are not answered.
     ///
     /// # Errors
     /// [`Full`] if the queue has no room.
@@ -100,6 +109,16 @@ pub trait Device: Send {
 
     /// How many workers the device has.
     fn workers(&self) -> u16;
+
+    /// Where [`Control::Capture`] puts the image of a shard, and [`Control::Restore`] looks for one. See [`crate::image`].
+    fn images(&self) -> Images {
+        Images::default()
+    }
+
+    /// [`Device::push_ingress`] and [`Device::poll_egress`] apart, for a thread each; `None` if they cannot be.
+    fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {
+        None
+    }
 
     /// Actors resident now, by set; empty for a device that does not count them by set.
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

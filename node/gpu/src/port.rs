@@ -19,8 +19,8 @@ use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 
 use ringfleet_abi::{
-    Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShardId, Status, StatusWord, WorkerCounters,
-    WorkerIndex,
+    Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShardId, Status, StatusWord, TransferError,
+    WorkerCounters, WorkerIndex,
 };
 
 use crate::device::Full;
@@ -185,6 +185,13 @@ impl Port {
             }
             Control::Assign { shard, epoch, worker } => self.assign(shard, epoch, worker),
             Control::Release { shard, epoch } => self.release(shard, epoch),
+            Control::Capture { shard, epoch } | Control::Restore { shard, epoch, .. } => match self.owner(shard) {
+                Some(&Owner::Owned { worker, .. }) => self.tell(worker, control),
+                _ => {
+                    self.events.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NotResident });
+                    Ok(())
+                }
+            },
             Control::AddSet { set, type_index, keys, shards, .. } => {
                 self.broadcast(control)?;
                 let at = set.0 as usize;

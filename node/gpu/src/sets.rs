@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringfleet_abi::{
-    ActorKey, Envelope, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
+    ActorKey, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
 };
 use ringfleet_actor::TypeDescriptor;
 
 use crate::arena::{SlotArena, SlotLayout};
+use crate::image::Schema;
 use crate::shard::Shard;
 use crate::sync::{AtomicU64, Mutex, Ordering, PoisonError};
 
@@ -18,6 +19,16 @@ pub(crate) type LaneIndex = u16;
 pub(crate) const LANE_NONE: LaneIndex = u16::MAX;
 /// No lane yet: what is sent there is held.
 pub(crate) const LANE_HOLD: LaneIndex = u16::MAX - 1;
+
+/// A dense shard with more keys than this, and many more than it may hold actors, finds them through a table.
+const DENSE_KEYS_INDEXED: u64 = 1 << 16;
+/// A dense shard with more keys than this finds them through a table, however many actors it may hold: the index of its
+/// blocks would take megabytes before the first actor.
+const DENSE_KEYS_INDEXED_MAX: u64 = 1 << 26;
+
+fn dense_keys_max(actors_max: u32) -> u64 {
+    DENSE_KEYS_INDEXED.max(4 * u64::from(actors_max)).min(DENSE_KEYS_INDEXED_MAX)
+}
 
 /// Keys to shards, without a division where keys have 32 bits.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +72,11 @@ impl ShardMap {
         }
     }
 
+    /// Of the images of a shard of the set with this tag and type.
+    pub(crate) fn schema(&self, tag: u32, shard: ShardIndex, ty: &TypeDescriptor) -> Schema {
+        Schema::new(tag, self.keys, self.shards, shard, ty.layout_hash, ty.state_bytes)
+    }
+
     /// The first key and the number of keys of a dense shard; `None` for a hashed set.
     pub(crate) fn range(&self, shard: ShardIndex) -> Option<(ActorKey, u64)> {
         let KeySpace::Dense { count } = self.keys else { return None };
@@ -83,8 +99,11 @@ pub(crate) struct SetEntry {
     pub(crate) arena: SlotArena,
     /// Lane of each shard.
     pub(crate) routes: Box<[LaneIndex]>,
-    /// The shards that this worker owns.
+    /// The shards that this worker owns and that are open.
     pub(crate) local: Box<[Option<Box<Shard>>]>,
+    /// Those that are closed (see `image`).
+    pub(crate) closed: BTreeMap<ShardIndex, Epoch>,
+    /// How many there are of both.
     pub(crate) resident: u16,
     /// Actors resident in this worker; written by it alone, read by anyone.
     pub(crate) actors: Arc<AtomicU64>,
@@ -92,6 +111,16 @@ pub(crate) struct SetEntry {
 }
 
 impl SetEntry {
+    /// A shard of this set without actors.
+    pub(crate) fn empty_shard(&self, index: ShardIndex, epoch: Epoch) -> Shard {
+        match self.map.range(index) {
+            Some((first, keys)) if keys <= dense_keys_max(self.actors_per_shard) => {
+                Shard::dense(epoch, first, keys, self.actors_per_shard, self.arena.layout())
+            }
+            _ => Shard::hashed(epoch, self.actors_per_shard),
+        }
+    }
+
     /// Actors have come (or gone).
     pub(crate) fn count_actors(&self, change: i64) {
         // One writer: load and store are no race. Relaxed: a number to be shown.
@@ -175,6 +204,7 @@ impl SetTable {
             arena: SlotArena::new(layout),
             routes: vec![LANE_NONE; new.shards as usize].into(),
             local: (0..new.shards).map(|_| None).collect(),
+            closed: BTreeMap::new(),
             resident: 0,
             actors: counts.lock().unwrap_or_else(PoisonError::into_inner).entry(new.set.0).or_default().clone(),
             tag: new.tag,

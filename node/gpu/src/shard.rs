@@ -30,7 +30,7 @@ pub(crate) struct Shard {
     actors_max: u32,
     places: Places,
     blocks: Vec<Option<NonNull<u8>>>,
-    floor: u64,
+    pub(crate) floor: u64,
     /// Generation of the last activation: no two activations in one worker share one, whatever residence they belong to.
     generation: u64,
 }
@@ -90,6 +90,11 @@ impl Shard {
         Some(layout.slot_in(block, index))
     }
 
+    /// All slots, also vacant ones.
+    pub(crate) fn slots(&self, layout: &SlotLayout) -> impl Iterator<Item = SlotRef> {
+        self.blocks.iter().flatten().flat_map(|block| layout.slots_in(*block))
+    }
+
     fn has_key(&self, layout: &SlotLayout, index: u32, key: ActorKey) -> bool {
         // SAFETY: slots of this shard's blocks, which only this worker follows.
         self.slot(layout, index).is_some_and(|slot| unsafe { slot.header.as_ref() }.key == key)
@@ -109,6 +114,11 @@ impl Shard {
         if self.live >= self.actors_max {
             return Err(ShardFull);
         }
+        self.insert(arena, key)
+    }
+
+    /// As [`Shard::activate`], however many actors it may hold: a GPU's shard may have had more, and none is left behind.
+    pub(crate) fn insert(&mut self, arena: &mut SlotArena, key: ActorKey) -> Result<SlotRef, ShardFull> {
         let layout = *arena.layout();
         let index = match &mut self.places {
             Places::Dense { first_key } => u32::try_from(key - *first_key).map_err(|_| ShardFull)?,

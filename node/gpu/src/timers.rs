@@ -140,6 +140,12 @@ impl TimerWheel {
     /// Drops the timers of a shard and returns how many there were.
     pub(crate) fn drop_shard(&mut self, shard: u32) -> u32 {
         let mut dropped = 0;
+        self.take_shard(shard, |_| dropped += 1);
+        dropped
+    }
+
+    /// Takes the timers of a shard out; those of equal times in the order they were set.
+    pub(crate) fn take_shard(&mut self, shard: u32, mut take: impl FnMut(Timer)) {
         for level in 0..LEVELS {
             for slot in 0..SLOTS {
                 let mut node = self.queues[level][slot].first;
@@ -150,8 +156,8 @@ impl TimerWheel {
                 while node != NIL {
                     let next = std::mem::replace(&mut self.nodes[node as usize].next, NIL);
                     if self.nodes[node as usize].timer.shard == shard {
+                        take(self.nodes[node as usize].timer);
                         self.release(node);
-                        dropped += 1;
                     } else {
                         self.append(level, slot, node);
                     }
@@ -159,7 +165,6 @@ impl TimerWheel {
                 }
             }
         }
-        dropped
     }
 
     fn release(&mut self, node: u32) {

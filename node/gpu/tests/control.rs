@@ -237,6 +237,27 @@ impl Clock for TickingClock {
     }
 }
 
+/// A timer that was set in the round of a capture counted from before it, and fired early.
+#[test]
+fn the_time_of_a_capture_is_no_part_of_the_delay_of_a_later_timer() {
+    let clock = Arc::new(TickingClock::default());
+    let mut device = CpuDevice::stepped(&tiny(1), &types(), clock.clone()).expect("a device");
+    make_set(&mut device, counters(DENSE));
+    device.submit(Control::Lease { deadline_ns: u64::MAX }).expect("room");
+    assert!(device.settle(10));
+    device.submit(Control::Capture { shard: ShardId::new(COUNTERS, ShardIndex(7)), epoch: Epoch(1) }).expect("room");
+    device.push_ingress(&[tell::<Counter, _>(COUNTERS, 0, &DigitLater { digit: 1, delay_ms: 1_000 })]);
+    // The round begins at 0, and the capture ends at 100 ms.
+    clock.step_ns.store(100_000_000, Ordering::Relaxed);
+    device.step(WorkerIndex(0));
+    clock.step_ns.store(0, Ordering::Relaxed);
+    for (ms, pending) in [(1_099, 1), (1_100, 0)] {
+        clock.ns.store(ms * 1_000_000, Ordering::Relaxed);
+        assert!(device.settle(10));
+        assert_eq!(device.total().timers_now, pending, "at {ms} ms");
+    }
+}
+
 #[test]
 fn what_a_batch_did_is_seen_by_nobody_if_the_lease_ended_meanwhile() {
     let clock = Arc::new(TickingClock::default());

@@ -457,7 +457,15 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 fn alarm() -> DeviceType {
     let kinds =
         ["Set", "Ring", "Forward", "Relay", "Asked", "Rung", "Done"].into_iter().map(|name| Kind { name }).collect();
-    DeviceType { name: "alarm".into(), state_bytes: 32, max_sends: 4, draws: false, kinds, text: ALARM.into() }
+    DeviceType {
+        name: "alarm".into(),
+        state_bytes: 32,
+        layout_hash: 0,
+        max_sends: 4,
+        draws: false,
+        kinds,
+        text: ALARM.into(),
+    }
 }
 
 const ALARMS: SetId = SetId(3);
@@ -645,7 +653,15 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 
 fn ticker() -> DeviceType {
     let kinds = ["Tick", "Pass"].into_iter().map(|name| Kind { name }).collect();
-    DeviceType { name: "ticker".into(), state_bytes: 16, max_sends: 2, draws: false, kinds, text: TICKER.into() }
+    DeviceType {
+        name: "ticker".into(),
+        state_bytes: 16,
+        layout_hash: 0,
+        max_sends: 2,
+        draws: false,
+        kinds,
+        text: TICKER.into(),
+    }
 }
 
 /// Found by a reader: timers that were due took all room before any ring was read.
@@ -788,7 +804,15 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 
 fn count() -> DeviceType {
     let kinds = ["Begin", "Next", "More", "Asked", "Came"].into_iter().map(|name| Kind { name }).collect();
-    DeviceType { name: "count".into(), state_bytes: 48, max_sends: 1, draws: false, kinds, text: COUNT.into() }
+    DeviceType {
+        name: "count".into(),
+        state_bytes: 48,
+        layout_hash: 0,
+        max_sends: 1,
+        draws: false,
+        kinds,
+        text: COUNT.into(),
+    }
 }
 
 /// Carries what leaves a device back into it, as an agent does for shards that have just come.

@@ -14,8 +14,8 @@
 pub mod loom;
 pub mod shuttle;
 
-/// What the sources name as `crate::config`, `crate::device`, `crate::host_memory`.
-pub(crate) use ringfleet_gpu::{config, device};
+/// What the sources name as `crate::config`, `crate::device`, `crate::image`, `crate::host_memory`.
+pub(crate) use ringfleet_gpu::{config, device, image};
 pub(crate) mod host_memory {
     pub(crate) use crate::loom::memory::{HostMemory, HostPart};
 }

@@ -22,6 +22,7 @@ use super::lease::Lease;
 use super::memory_map::Capacity;
 use super::port::{self, EgressPort, IngressPort};
 use crate::device::{CodeChanges, Device, Full};
+use crate::image::Images;
 
 /// How old copied counters may be before they are copied again.
 const COUNTERS_AGE_NS: u64 = 1_000_000;
@@ -158,7 +159,7 @@ impl Device for CudaDevice {
         if let Some(event) = self.events.pop_front().or_else(|| self.egress.take_event()) {
             return Some(event);
         }
-        if (!self.stopping && self.engine.poll_code().is_err()) || self.engine.announce().is_err() {
+        if (!self.stopping && self.engine.poll_code().is_err()) || self.engine.advance().is_err() {
             // The context is gone: nothing that was promised will be kept, and nothing runs any more.
             self.stopping = true;
         }
@@ -191,6 +192,10 @@ impl Device for CudaDevice {
 
     fn workers(&self) -> u16 {
         self.engine.workers()
+    }
+
+    fn images(&self) -> Images {
+        self.engine.transfers.images.clone()
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

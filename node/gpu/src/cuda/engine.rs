@@ -19,6 +19,7 @@ use super::error::CudaError;
 use super::kernel::Resident;
 use super::memory_map::Capacity;
 use super::tables::{TableWrite, Tables};
+use super::transfer::Transfers;
 use super::{peers, port};
 use crate::device::{CodeChanges, Full};
 use crate::process::shared::SharedMap;
@@ -37,6 +38,7 @@ pub(crate) struct Host<'a> {
 pub(crate) struct CudaEngine {
     pub(crate) resident: Resident,
     pub(crate) tables: Tables,
+    pub(crate) transfers: Transfers,
     code: Code,
     /// How often its code was changed while it ran.
     pub(crate) changes: CodeChanges,
@@ -73,7 +75,8 @@ impl CudaEngine {
         let code = Code::new(types, loaded, cache.to_owned());
         tables.load(code.loaded());
         tables.set_absent(resident.memory.params.absent);
-        let mut engine = Self { tables, code, changes: CodeChanges::default(), clock, resident };
+        let transfers = Transfers::new(types);
+        let mut engine = Self { tables, transfers, code, changes: CodeChanges::default(), clock, resident };
         engine.announce()?;
         engine.resident.launch()?;
         engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;
@@ -98,7 +101,7 @@ impl CudaEngine {
         self.code.want(ty, &in_use, &running, &place_of(&self.resident))
     }
 
-    /// Takes a control that changes tables.
+    /// Takes a control that changes tables, or a capture or restore.
     pub(crate) fn submit(&mut self, control: Control) -> Result<(), Full> {
         let control = match control {
             Control::AddSet { set, tag, type_index: Some(ty), keys, shards, actors_per_shard, restart }
@@ -110,7 +113,7 @@ impl CudaEngine {
             }
             other => other,
         };
-        self.tables.submit(control)
+        self.transfers.submit(control, &mut self.tables)
     }
 
     /// Runs a kernel with the code that has been made meanwhile, if there is any; says what was done. State, rings, spills, timers and what
@@ -242,8 +245,14 @@ impl CudaEngine {
         Ok(())
     }
 
+    /// Carries on with the controls that were taken.
+    pub(crate) fn advance(&mut self) -> Result<(), CudaError> {
+        self.transfers.step(&self.resident, &mut self.tables, &*self.clock)?;
+        self.announce()
+    }
+
     /// Makes the copies that are due and announces the version that they make.
-    pub(crate) fn announce(&mut self) -> Result<(), CudaError> {
+    fn announce(&mut self) -> Result<(), CudaError> {
         let Some((writes, version)) = self.tables.take_changes() else { return Ok(()) };
         let (memory, copy) = (&self.resident.memory, &self.resident.copy);
         for write in writes {
@@ -277,6 +286,9 @@ impl CudaEngine {
 
     /// The next thing that the workers have carried out.
     pub(crate) fn poll_tables(&mut self) -> Option<Status> {
+        if let Some(answer) = self.transfers.poll_answer() {
+            return Some(answer);
+        }
         let memory = &self.resident.memory;
         self.tables.poll(|worker| port::tables_seen(memory, worker), |worker| port::routes_flushed(memory, worker))
     }

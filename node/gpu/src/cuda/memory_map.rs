@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringfleet_abi::Envelope;
 use ringfleet_kernels::Geometry;
 use ringfleet_kernels::geometry::{COUNTERS_STRIDE, SETS_PER_DEVICE_MAX, SPILL_PAGE, TAG_SLOTS};
-use ringfleet_kernels::layout::{DevicePage, HostPage, Params, SetEntry, ShardEntry};
+use ringfleet_kernels::layout::{DevicePage, HostPage, MovedTimer, Params, SetEntry, ShardEntry, Transfer};
 
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
 use super::error::CudaError;
@@ -72,6 +72,8 @@ pub struct MemoryMap {
     pub counters: DeviceMemory,
     /// Clock ticks by worker and phase.
     pub profile: DeviceMemory,
+    /// A step of a capture or a restore, with its timers.
+    pub transfer: DeviceMemory,
     /// The page that the router fills.
     pub device_page: DeviceMemory,
     /// Words between host and device.
@@ -154,6 +156,7 @@ impl MemoryMap {
         let tags = device(TAG_SLOTS * 8)?;
         let counters = device(workers * COUNTERS_STRIDE as usize)?;
         let profile = device(workers * 64)?;
+        let transfer = device(size_of::<Transfer>() + geometry.timer_slots as usize * size_of::<MovedTimer>())?;
         let device_page = device(size_of::<DevicePage>())?;
         let [host_page, host_ingress, host_dest, egress] = match shared {
             Some(map) => {
@@ -196,6 +199,7 @@ impl MemoryMap {
             device_page: device_page.address(),
             host_page: host_page.address(),
             profile: profile.address(),
+            transfer: transfer.address(),
             routes_len: capacity.shards,
             host_ingress_slots: capacity.host_ingress_slots,
             ..Params::default()
@@ -215,6 +219,7 @@ impl MemoryMap {
             tags,
             counters,
             profile,
+            transfer,
             device_page,
             host_page,
             host_ingress,

@@ -12,6 +12,7 @@
 //! | [`kernel`] | load, launch |
 //! | [`peers`] | GPUs that send to each other |
 //! | `tables`, `ranges` | sets, shards, routes and memory as the host keeps them: no driver call, tested without a GPU |
+//! | `transfer`, `records` | capture and restore, beside the running kernel |
 //! | [`types`] | the device code of actor types |
 //! | [`look`], [`doctor`] | what a machine has, without making a context; what is missing |
 //! | [`nvshmem`] | the other way to the same: a heap that NVSHMEM makes |
@@ -45,9 +46,11 @@ pub(crate) mod engine;
 pub(crate) mod lease;
 mod nvml;
 mod ranges;
+mod records;
 #[cfg(test)]
 pub(crate) mod stand_in;
 mod tables;
+mod transfer;
 
 use crate::sync;
 

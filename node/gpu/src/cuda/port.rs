@@ -28,8 +28,9 @@ use crate::pass::Pass;
 /// A word beside each slot of the host's ring: worker above, slot of the worker's ingress ring below this bit.
 pub(crate) const DEST_SLOT_BITS: u32 = 20;
 
-/// The host's positions in the rings to the workers.
+/// The host's positions in the rings to the workers. In lines of its own: another thread may poll the egress.
 #[derive(Debug)]
+#[repr(align(128))]
 pub struct IngressPort {
     ingress_slots: u32,
     host_slots: u32,

@@ -18,6 +18,7 @@ use super::look::nvlinks_to;
 use super::memory_map::Capacity;
 use super::types::device_type;
 use crate::device::Full;
+use crate::image::Images;
 use crate::process::engine::{Engine, Words};
 use crate::process::handshake::{Facts, Kind, PeerAnswer};
 use crate::process::shared::SharedMap;
@@ -95,7 +96,7 @@ impl GpuEngine {
         (fits && geometry.check().is_ok() && devices == geometry.devices).then_some(geometry)
     }
 
-    /// Code that has been made, and changed tables.
+    /// Code that has been made, changed tables, and transfers.
     fn bring_in(&mut self) {
         if self.stopping {
             return;
@@ -106,8 +107,8 @@ impl GpuEngine {
             Ok(Some(Err(error))) => self.said = Some(format!("device code could not be made: {error}")),
             Err(error) => self.note(Err(error)),
         }
-        let announced = self.engine.announce();
-        self.note(announced);
+        let advanced = self.engine.advance();
+        self.note(advanced);
     }
 
     fn note(&mut self, outcome: Result<(), CudaError>) {
@@ -144,7 +145,11 @@ impl Engine for GpuEngine {
     fn carry(&mut self, words: Words) -> Result<bool, crate::process::engine::Unbelievable> {
         self.stopping |= words.stop;
         self.bring_in();
-        Ok(false)
+        Ok(!self.stopping && self.engine.transfers.is_busy())
+    }
+
+    fn images(&self) -> Images {
+        self.engine.transfers.images.clone()
     }
 
     fn copy_counters(&mut self) {

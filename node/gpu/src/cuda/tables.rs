@@ -90,6 +90,24 @@ enum Outcome {
     Released { shard: ShardId, epoch: Epoch, worker: WorkerIndex },
 }
 
+/// Where a resident shard lies, and what of its set a transfer has to know.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Site {
+    pub(super) worker: WorkerIndex,
+    /// The version that carries its assignment, until that has been told.
+    pub(super) assigned_at: Option<u32>,
+    /// In routes and shards.
+    pub(super) index: u32,
+    pub(super) base: u64,
+    pub(super) capacity: u32,
+    pub(super) record: Record,
+    pub(super) set_place: u16,
+    pub(super) ty: u16,
+    pub(super) tag: u32,
+    pub(super) keys: KeySpace,
+    pub(super) shards: u16,
+}
+
 /// The host's tables.
 #[derive(Debug)]
 pub(crate) struct Tables {
@@ -172,7 +190,12 @@ impl Tables {
                 Ok(())
             }
             Control::RouteCommit { version } => self.commit(version),
-            Control::Lease { .. } | Control::Pause | Control::Resume | Control::Stop => Ok(()),
+            Control::Capture { .. }
+            | Control::Restore { .. }
+            | Control::Lease { .. }
+            | Control::Pause
+            | Control::Resume
+            | Control::Stop => Ok(()),
         }
     }
 
@@ -189,6 +212,32 @@ impl Tables {
     /// The version that has all changes so far.
     pub(crate) fn version(&self) -> u32 {
         self.version
+    }
+
+    /// A version that has not been announced, and will be: workers look at everything when they adopt it.
+    pub(super) fn touch(&mut self) -> u32 {
+        self.change(None);
+        self.version
+    }
+
+    /// Of a shard that is here at this epoch, and not leaving.
+    pub(super) fn site(&self, shard: ShardId, epoch: Epoch) -> Option<Site> {
+        let set = self.set(shard.set)?;
+        let Owner::Owned { worker, epoch: now, base } = self.owner(shard)? else { return None };
+        let assigns = |outcome: &Outcome| matches!(outcome, Outcome::Assigned { shard: it, .. } if *it == shard);
+        (now == epoch).then_some(Site {
+            worker: WorkerIndex(worker),
+            assigned_at: self.waiting.iter().find(|(_, outcome)| assigns(outcome)).map(|(version, _)| *version),
+            index: self.index_of(shard)?,
+            base,
+            capacity: set.capacity,
+            record: set.record,
+            set_place: set.place,
+            ty: set.ty?,
+            tag: set.entry.tag,
+            keys: set.keys,
+            shards: set.shards,
+        })
     }
 
     /// Whether one more set has a place.
@@ -596,7 +645,7 @@ impl Tables {
 }
 
 /// Whether a worker's version is `wanted` or a later one; the lowest bit is no part of the order.
-fn reached(seen: u32, wanted: u32) -> bool {
+pub(super) fn reached(seen: u32, wanted: u32) -> bool {
     (seen >> 1).wrapping_sub(wanted >> 1) < 1 << 30
 }
 

@@ -11,10 +11,8 @@ use super::error::CudaError;
 /// [`CudaError::NoDeviceCode`] with the file and line of what cannot be translated.
 pub fn device_type(ty: &TypeDescriptor) -> Result<DeviceType, CudaError> {
     let code = ty.program().and_then(|program| ringfleet_ir::cuda::device_code(&program));
-    code.map(DeviceType::from).map_err(|error| CudaError::NoDeviceCode {
-        name: ty.name,
-        at: format!("{}:{}", ty.code.file, error.line),
-        text: error.text,
+    code.map(|code| DeviceType { layout_hash: ty.layout_hash, ..code.into() }).map_err(|error| {
+        CudaError::NoDeviceCode { name: ty.name, at: format!("{}:{}", ty.code.file, error.line), text: error.text }
     })
 }
 

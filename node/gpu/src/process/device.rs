@@ -9,12 +9,12 @@
 //! * **End.** A process that has ended is told as [`Status::WorkerLost`], once, and takes nothing more.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_abi::{Control, Envelope, LAYOUT_HASH, SetId, Status, StatusWord, WorkerCounters, WorkerIndex};
+use ringfleet_abi::{Control, Envelope, LAYOUT_HASH, SetId, ShardId, Status, StatusWord, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
@@ -23,14 +23,16 @@ use super::child::{Held, Launch, LaunchError, Ready, Shaken, Starting, Witness, 
 use super::group::Member;
 use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup};
 use super::hub::{Fabric, Seat};
-use super::rings::{Receiver, Sender};
+use super::images::{ImageReceiver, ImageSender};
+use super::rings::{Broken, Receiver, Sender};
 use super::routing::Routing;
 use super::shape::Shape;
 use super::shared::SharedMap;
 use crate::config::CpuDeviceConfig;
 use crate::cuda::lease::Lease;
 use crate::cuda::port::{self, EgressPort, IngressPort};
-use crate::device::{CodeChanges, Device, Full};
+use crate::device::{CodeChanges, Device, Egress, Full, Ingress};
+use crate::image::Images;
 
 /// How long a device of threads may take until it is ready.
 pub const CPU_LIMIT: Duration = Duration::from_secs(10);
@@ -177,6 +179,12 @@ pub struct ProcessDevice {
     egress: EgressPort,
     control: Sender,
     status: Receiver,
+    images: Images,
+    to_restore: ImageSender,
+    captured: ImageReceiver,
+    /// Shards of which a capture or a restore has not been answered. The next of one waits for that ([`Full`]): images pass by rings of their own,
+    /// and each side has one place for a shard's.
+    transfers: BTreeSet<ShardId>,
     routing: Routing,
     clock: Arc<dyn Clock>,
     lease: Lease,
@@ -221,6 +229,10 @@ impl ProcessDevice {
             egress: EgressPort::new(&geometry),
             control: Sender::new(map.control()),
             status: Receiver::new(map.status()),
+            images: Images::default(),
+            to_restore: ImageSender::new(map.to_restore()),
+            captured: ImageReceiver::new(map.captured()),
+            transfers: BTreeSet::new(),
             routing: Routing::new(shape.workers),
             lease: Lease::new(clock.clone()),
             clock,
@@ -320,6 +332,34 @@ impl ProcessDevice {
         }
     }
 
+    /// Carries images on, both ways; tells a capture when its image is whole.
+    fn carry_images(&mut self) -> Result<Option<Status>, Broken> {
+        self.to_restore.poll()?;
+        let Some((word, image)) = self.captured.poll()? else { return Ok(None) };
+        match Status::decode(&bytemuck::cast(word)) {
+            Ok(status @ Status::Captured { shard, .. }) if self.transfers.remove(&shard) => {
+                self.images.put(shard, image);
+                Ok(Some(status))
+            }
+            _ => Err(Broken),
+        }
+    }
+
+    fn send(&mut self, control: Control) -> Result<(), Full> {
+        match self.control.push(&bytemuck::cast(control.encode())) {
+            Ok(true) => {
+                self.routing.sent(&control);
+                Ok(())
+            }
+            Ok(false) => Err(Full),
+            // Nothing more is taken: what is refused now is refused for good, and the loss is told.
+            Err(_) => {
+                self.condemn("a position in the ring of controls");
+                Err(Full)
+            }
+        }
+    }
+
     fn state_event(&mut self) -> Option<Status> {
         if self.ingress.is_broken() || self.egress.is_broken() {
             self.condemn("a position in a ring of envelopes");
@@ -373,20 +413,17 @@ impl Member for ProcessDevice {
     }
 }
 
+#[inline]
+fn push(ingress: &mut IngressPort, map: &SharedMap, routing: &Routing, envelopes: &[Envelope]) -> usize {
+    let taken =
+        envelopes.iter().take_while(|envelope| ingress.push(map, routing.worker_of(envelope), envelope)).count();
+    ingress.publish(map);
+    taken
+}
+
 impl Device for ProcessDevice {
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
-        if self.is_lost() {
-            return 0;
-        }
-        let mut taken = 0;
-        for envelope in envelopes {
-            if !self.ingress.push(&*self.map, self.routing.worker_of(envelope), envelope) {
-                break;
-            }
-            taken += 1;
-        }
-        self.ingress.publish(&*self.map);
-        taken
+        if self.is_lost() { 0 } else { push(&mut self.ingress, &self.map, &self.routing, envelopes) }
     }
 
     fn ingress_worker(&self, envelope: &Envelope) -> WorkerIndex {
@@ -412,15 +449,20 @@ impl Device for ProcessDevice {
                 self.stopping = true;
                 port::set_stop(&*self.map, true);
             }
-            _ => match self.control.push(&bytemuck::cast(control.encode())) {
-                Ok(true) => self.routing.sent(&control),
-                Ok(false) => return Err(Full),
-                // Nothing more is taken: what is refused now is refused for good, and the loss is told.
-                Err(_) => {
-                    self.condemn("a position in the ring of controls");
+            Control::Capture { shard, .. } | Control::Restore { shard, .. } => {
+                if self.transfers.contains(&shard) {
                     return Err(Full);
                 }
-            },
+                if let Control::Restore { digest, .. } = control
+                    && let Ok(image) = self.images.find(shard, digest)
+                {
+                    self.to_restore.waiting.push_back((bytemuck::cast(control.encode()), image));
+                } else {
+                    self.send(control)?;
+                }
+                self.transfers.insert(shard);
+            }
+            _ => self.send(control)?,
         }
         Ok(())
     }
@@ -433,7 +475,17 @@ impl Device for ProcessDevice {
             && let Some(status) = self.next_status()
         {
             self.stopped |= status == Status::Stopped;
+            if let Status::Restored { shard, .. } | Status::TransferFailed { shard, .. } = status {
+                self.transfers.remove(&shard);
+            }
             return Some(status);
+        }
+        if !self.transfers.is_empty() && !self.is_lost() {
+            match self.carry_images() {
+                Ok(None) => {}
+                Ok(captured) => return captured,
+                Err(Broken) => self.condemn("an image"),
+            }
         }
         self.state_event()
     }
@@ -470,6 +522,18 @@ impl Device for ProcessDevice {
         if silent_ns >= SILENT_NS_MAX {
             self.condemn_for(format!("it has hung: no sign of it for {} s", SILENT_NS_MAX / 1_000_000_000));
         }
+    }
+
+    fn images(&self) -> Images {
+        self.images.clone()
+    }
+
+    fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {
+        if self.is_lost() {
+            return None;
+        }
+        let Self { ingress, egress, map, routing, .. } = self;
+        Some((Box::new(|envelopes| push(ingress, map, routing, envelopes)), Box::new(|out| egress.poll(&**map, out))))
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

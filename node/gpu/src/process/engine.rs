@@ -23,6 +23,7 @@ use crate::cpu::CpuDevice;
 use crate::cuda::port::{DEST_SLOT_BITS, word32, word64};
 use crate::device::{Device, Full};
 use crate::host_memory::HostMemory;
+use crate::image::Images;
 
 /// Envelopes carried for one worker at a time.
 const BATCH: usize = 512;
@@ -56,6 +57,8 @@ pub(crate) trait Engine {
     fn poll_status(&mut self) -> Option<Status>;
     /// Carries on; says whether anything moved.
     fn carry(&mut self, words: Words) -> Result<bool, Broken>;
+    /// See [`Device::images`].
+    fn images(&self) -> Images;
     /// Copies all counters into the shared memory.
     fn copy_counters(&mut self);
     /// Opens the rings with another device of the group, whose memory of so many bytes this is; closes them without one. No answer: it
@@ -250,6 +253,10 @@ impl Engine for CpuEngine {
             }
         }
         Ok(moved)
+    }
+
+    fn images(&self) -> Images {
+        self.device.images()
     }
 
     fn copy_counters(&mut self) {

@@ -35,7 +35,9 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::task::Waker;
 
-use ringfleet_abi::{Control, Envelope, Epoch, SetId, ShardId, Status, VerdictBody, WorkerCounters, WorkerIndex};
+use ringfleet_abi::{
+    Control, Envelope, Epoch, SetId, ShardId, Status, TransferError, VerdictBody, WorkerCounters, WorkerIndex,
+};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 
@@ -48,6 +50,7 @@ use super::handshake::PeerAnswer;
 use super::hub::Hub;
 use super::routing::{Residence, Routing};
 use crate::device::{CodeChanges, Device, Full};
+use crate::image::Images;
 use crate::pass::Pass;
 
 /// The most GPUs of a group.
@@ -55,7 +58,8 @@ pub const GROUP_MAX: usize = ringfleet_kernels::geometry::DEVICES_MAX as usize;
 /// Controls that wait for a member or for a flush, and answers that wait to be polled, together. One more is [`Full`].
 pub const HELD_MAX: usize = 4096;
 
-/// A device that can be a member: its envelopes are given to a worker that the group has chosen.
+/// A device that can be a member: its envelopes are given to a worker that the group has chosen. It reads the image of a restore when that
+/// is submitted.
 pub trait Member: Device + std::fmt::Debug {
     /// Puts one envelope into the ring of a worker, unpublished; `false` if there is no room.
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool;
@@ -157,6 +161,7 @@ pub struct GroupDevice<M: ?Sized> {
     /// Workers of each member.
     each: u16,
     routing: Routing,
+    images: Images,
     held: VecDeque<Held<M>>,
     /// How many members have taken the first of them, once it is on its way to all.
     given: Option<usize>,
@@ -202,6 +207,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             known: Known::default(),
             each,
             routing: Routing::new(workers),
+            images: Images::default(),
             held: VecDeque::new(),
             given: None,
             commit: None,
@@ -308,6 +314,9 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                     true
                 }
             },
+            Control::Capture { shard, epoch } | Control::Restore { shard, epoch, .. } => {
+                self.transfer(control, shard, epoch)
+            }
             // Members would not agree: those that own none of its shards would forget it.
             Control::RemoveSet { set } if self.given.is_none() && self.routing.is_used(set) => true,
             Control::RouteCommit { .. } | Control::RemoveSet { .. }
@@ -355,6 +364,26 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             return true;
         }
         self.give_to(member, Control::Assign { shard, epoch, worker: own }, control)
+    }
+
+    /// Gives a capture or a restore to the shard's owner, which is lent the image until it has taken the control.
+    fn transfer(&mut self, control: Control, shard: ShardId, epoch: Epoch) -> bool {
+        let owner = match self.routing.residence(shard) {
+            Some(Residence::At { worker, .. }) => Some(self.place(worker).0),
+            _ => None,
+        };
+        let Some((member, lent)) = owner.and_then(|member| Some((member, self.member(member)?.images()))) else {
+            self.events.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NotResident });
+            return true;
+        };
+        if let Control::Restore { digest, .. } = control
+            && let Ok(image) = self.images.find(shard, digest)
+        {
+            lent.put(shard, image);
+        }
+        let is_taken = self.give_to(member, control, control);
+        lent.take(shard);
+        is_taken
     }
 
     /// `own` is `control` in the member's numbers.
@@ -410,7 +439,15 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             }
             Status::WorkerStalled { worker } => Status::WorkerStalled { worker: self.number(member, worker) },
             Status::WorkerResumed { worker } => Status::WorkerResumed { worker: self.number(member, worker) },
-            Status::AssignFailed { .. } | Status::Released { .. } | Status::ActorFailed { .. } => status,
+            Status::Captured { shard, .. } => {
+                self.images.put(shard, self.member(member)?.images().take(shard)?);
+                return Some(status);
+            }
+            Status::Restored { .. }
+            | Status::TransferFailed { .. }
+            | Status::AssignFailed { .. }
+            | Status::Released { .. }
+            | Status::ActorFailed { .. } => status,
         };
         self.routing.came(&status);
         Some(status)
@@ -524,6 +561,10 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
 
     fn workers(&self) -> u16 {
         self.each * self.members.len() as u16
+    }
+
+    fn images(&self) -> Images {
+        self.images.clone()
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

@@ -12,6 +12,7 @@
 //! | [`shape`] | what lies where in the shared memory |
 //! | [`shared`] | the memory itself |
 //! | `rings` | controls and statuses through it |
+//! | `images` | images of shards through it |
 //! | [`handshake`] | what the two processes say to each other before traffic |
 //! | [`device`] | [`ProcessDevice`]: the agent's side, behind [`crate::Device`] |
 //! | [`child`] | starting, watching and ending the process |
@@ -35,6 +36,7 @@ pub mod shared;
 
 pub(crate) mod engine;
 mod hub;
+mod images;
 mod rings;
 mod routing;
 

@@ -112,6 +112,8 @@ impl Routing {
                 true
             }
             Status::RouteFlushed { version } => version <= self.committed,
+            // It comes with its image, by another ring.
+            Status::Captured { .. } => false,
             _ => true,
         }
     }

@@ -15,6 +15,7 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use super::device::GPU_LIMIT;
 use super::engine::{CpuEngine, Engine, Words};
 use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, Plan, Setup, await_any, await_packet, receive, send};
+use super::images::{ImageReceiver, ImageSender};
 use super::rings::{Receiver, Sender};
 use super::shared::SharedMap;
 use crate::config::CpuDeviceConfig;
@@ -271,12 +272,18 @@ struct Service<E> {
     status: Sender,
     /// A control that the device had no room for; those behind it wait.
     waiting: Option<Control>,
+    to_restore: ImageReceiver,
+    captured: ImageSender,
+    /// A restore whose image has come, and that the device has not taken.
+    restore: Option<Control>,
 }
 
 /// Serves until the agent has gone.
 pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) -> Result<(), ServeError> {
     let (control, status) = (Receiver::new(map.control()), Sender::new(map.status()));
-    let mut service = Service { engine, map: map.clone(), control, status, waiting: None };
+    let (to_restore, captured) = (ImageReceiver::new(map.to_restore()), ImageSender::new(map.captured()));
+    let mut service =
+        Service { engine, map: map.clone(), control, status, waiting: None, to_restore, captured, restore: None };
     send(socket.as_fd(), &Packet::Ready, None).map_err(ServeError::Agent)?;
     let (mut idle, mut rounds, mut sleep) = (0_u32, 0_u32, SLEEP_FIRST);
     loop {
@@ -324,16 +331,29 @@ impl<E: Engine> Service<E> {
         let broken = |_| ServeError::Fault("the agent wrote a position that cannot be".into());
         // First: controls that were sent before what these words say are in the ring.
         let words = Words::read(&self.map);
-        let mut moved = self.take_controls()?;
+        let mut moved = self.take_controls()? | self.take_image()?;
         if self.waiting.is_none() {
             moved |= self.engine.carry(words).map_err(broken)?;
         }
         while self.status.has_room().map_err(broken)? {
             let Some(status) = self.engine.poll_status() else { break };
-            let sent = self.status.push(&bytemuck::cast(status.encode())).map_err(broken)?;
-            debug_assert!(sent, "there was room");
+            let word = bytemuck::cast(status.encode());
+            // The agent keeps images; none stays here.
+            let image = match status {
+                Status::Captured { shard, .. }
+                | Status::Restored { shard, .. }
+                | Status::TransferFailed { shard, .. } => self.engine.images().take(shard),
+                _ => None,
+            };
+            if let (Status::Captured { .. }, Some(image)) = (status, image) {
+                self.captured.waiting.push_back((word, image));
+            } else {
+                let sent = self.status.push(&word).map_err(broken)?;
+                debug_assert!(sent, "there was room");
+            }
             moved |= status != Status::Stopped;
         }
+        moved |= self.captured.poll().map_err(broken)?;
         if let Some(wish) = self.map.counters_wish() {
             self.engine.copy_counters();
             self.map.counters_answer(wish);
@@ -346,6 +366,23 @@ impl<E: Engine> Service<E> {
             Some(fault) => Err(ServeError::Fault(fault)),
             None => Ok(moved),
         }
+    }
+
+    /// Takes some of an image, and hands it to the device with its restore when it is whole.
+    fn take_image(&mut self) -> Result<bool, ServeError> {
+        let wrong = || ServeError::Fault("the agent wrote an image that cannot be".into());
+        let before = self.to_restore.received();
+        if self.restore.is_none()
+            && let Some((word, image)) = self.to_restore.poll().map_err(|_| wrong())?
+        {
+            let Ok(control @ Control::Restore { shard, .. }) = Control::decode(&bytemuck::cast(word)) else {
+                return Err(wrong());
+            };
+            self.engine.images().put(shard, image);
+            self.restore = Some(control);
+        }
+        let is_taken = self.restore.take_if(|control| self.engine.submit(*control).is_ok()).is_some();
+        Ok(is_taken || self.to_restore.received() != before)
     }
 
     fn take_controls(&mut self) -> Result<bool, ServeError> {

@@ -1,7 +1,7 @@
 //! What lies where in the memory that an agent and a device process share.
 //!
 //! ```text
-//!   header | host page | control ring | status ring | counters | actors | dest words | ingress ring | egress rings
+//!   header | host page | control ring | status ring | image rings | counters | actors | dest words | ingress ring | egress rings
 //! ```
 //! Every part begins on a page of its own. The sizes are chosen by the agent and told in the handshake; the file is sealed, so a part
 //! that was there once stays there.
@@ -18,6 +18,9 @@ use crate::config::CpuDeviceConfig;
 const PAGE_BYTES: usize = 4096;
 /// Bytes of a slot.
 const SLOT_BYTES: usize = 64;
+
+/// Slots of each ring of images, 1 MiB: what passes while the other side sleeps once.
+pub(crate) const IMAGE_SLOTS: u32 = 16_384;
 
 /// Sets whose actors are counted, at most; those beyond are not.
 pub(crate) const SETS_COUNTED: usize = 512;
@@ -54,6 +57,8 @@ pub(crate) struct Parts {
     pub(crate) page: Part,
     pub(crate) control: Part,
     pub(crate) status: Part,
+    pub(crate) to_restore: Part,
+    pub(crate) captured: Part,
     pub(crate) counters: Part,
     pub(crate) actors: Part,
     pub(crate) dest: Part,
@@ -121,12 +126,27 @@ impl Shape {
         // Two lines of positions before the slots.
         let control = next(256 + slots(self.control_slots));
         let status = next(256 + slots(self.status_slots));
+        let to_restore = next(256 + slots(IMAGE_SLOTS));
+        let captured = next(256 + slots(IMAGE_SLOTS));
         let counters = next(workers * COUNTERS_STRIDE as usize);
         let actors = next(SETS_COUNTED * 8);
         let dest = next(self.host_ingress_slots as usize * 4);
         let ingress = next(slots(self.host_ingress_slots));
         let egress = next(workers * slots(self.egress_slots));
-        Parts { header, page, control, status, counters, actors, dest, ingress, egress, bytes: end }
+        Parts {
+            header,
+            page,
+            control,
+            status,
+            to_restore,
+            captured,
+            counters,
+            actors,
+            dest,
+            ingress,
+            egress,
+            bytes: end,
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, fstat,
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 use super::rings::Ring;
-use super::shape::{Part, Parts, SETS_COUNTED, Shape};
+use super::shape::{IMAGE_SLOTS, Part, Parts, SETS_COUNTED, Shape};
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::device::CodeChanges;
 use crate::host_memory::{HostMemory, HostPart};
@@ -129,6 +129,16 @@ impl SharedMap {
     /// The ring of statuses, device process to agent.
     pub(crate) fn status(&self) -> Ring {
         Ring::new(self.part(self.parts.status), self.shape.status_slots)
+    }
+
+    /// The ring of images, agent to device process.
+    pub(crate) fn to_restore(&self) -> Ring {
+        Ring::new(self.part(self.parts.to_restore), IMAGE_SLOTS)
+    }
+
+    /// The ring of images, device process to agent.
+    pub(crate) fn captured(&self) -> Ring {
+        Ring::new(self.part(self.parts.captured), IMAGE_SLOTS)
     }
 
     fn part(&self, part: Part) -> HostPart {

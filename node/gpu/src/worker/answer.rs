@@ -24,8 +24,8 @@ impl Core {
                 continue;
             }
             self.out.counters.ring_in += 1;
-            if envelope.flags().has(FIRED) {
-                self.fired.pop_front();
+            if envelope.flags().has(FIRED) && self.next_fired().is_none() {
+                continue;
             }
             self.out.dead(DeadReason::Overloaded);
         }

@@ -4,20 +4,9 @@ use ringfleet_abi::{Control, ControlWord, DeadReason, Envelope, Epoch, SetId, Sh
 
 use super::{Core, Worker};
 use crate::sets::NewSet;
-use crate::shard::Shard;
 
 /// Status slots that one control may need, and that failures of actors leave free.
 const STATUS_RESERVE: u32 = 4;
-
-/// A dense shard with more keys than this, and many more than it may hold actors, finds them through a table.
-const DENSE_KEYS_INDEXED: u64 = 1 << 16;
-/// A dense shard with more keys than this finds them through a table, however many actors it may hold: the index of its
-/// blocks would take megabytes before the first actor.
-const DENSE_KEYS_INDEXED_MAX: u64 = 1 << 26;
-
-fn dense_keys_max(actors_max: u32) -> u64 {
-    DENSE_KEYS_INDEXED.max(4 * u64::from(actors_max)).min(DENSE_KEYS_INDEXED_MAX)
-}
 
 impl Worker {
     /// Carries out what has been submitted; says whether there was anything. Bounded by the control ring.
@@ -49,6 +38,23 @@ impl Worker {
             Control::RemoveSet { set } => self.core.sets.remove(set, &self.page.workers[self.core.index as usize].sets),
             Control::Assign { shard, epoch, .. } => self.core.assign(shard, epoch),
             Control::Release { shard, epoch } => self.core.release(shard, epoch),
+            Control::Capture { shard, epoch } => {
+                let captured = self.core.capture(shard, epoch).map(|image| {
+                    let digest = image.digest();
+                    self.page.images.put(shard, image);
+                    Status::Captured { shard, epoch, digest }
+                });
+                self.answer_transfer(captured.unwrap_or_else(|why| Status::TransferFailed { shard, epoch, why }));
+            }
+            Control::Restore { shard, epoch, digest } => {
+                let image = self.page.images.find(shard, digest);
+                let answer = match image.and_then(|image| self.core.restore(shard, epoch, image, self.clock.wall_ms()))
+                {
+                    Ok(()) => Status::Restored { shard, epoch },
+                    Err(why) => Status::TransferFailed { shard, epoch, why },
+                };
+                self.answer_transfer(answer);
+            }
             Control::Route { shard, target } => self.core.sets.stage_route(shard, target),
             Control::RouteCommit { version } => self.adopt_routes(version),
             // The host's port writes the lease into the shared page, where a worker sees it in the midst of a batch.
@@ -57,6 +63,12 @@ impl Worker {
             Control::Resume => self.paused = false,
             Control::Stop => self.ended = true,
         }
+    }
+
+    /// It has taken its time: the lease, and timers that are set in this round, go by the time behind it.
+    fn answer_transfer(&mut self, answer: Status) {
+        self.core.now_ns = self.clock.monotonic_ns();
+        self.core.report(answer);
     }
 
     fn adopt_routes(&mut self, version: u64) {
@@ -82,34 +94,40 @@ impl Core {
         let Some(entry) = self.sets.get_mut(shard.set.0).filter(|entry| entry.ty.is_some()) else {
             return self.report(failed);
         };
-        let Some(place) = entry.local.get_mut(shard.index.0 as usize).filter(|place| place.is_none()) else {
+        let at = usize::from(shard.index.0);
+        if !matches!(entry.local.get(at), Some(None)) || entry.closed.contains_key(&shard.index) {
             return self.report(failed);
-        };
-        let resident = match entry.map.range(shard.index) {
-            Some((first, keys)) if keys <= dense_keys_max(entry.actors_per_shard) => {
-                Shard::dense(epoch, first, keys, entry.actors_per_shard, entry.arena.layout())
-            }
-            _ => Shard::hashed(epoch, entry.actors_per_shard),
-        };
+        }
         self.residences += 1;
-        *place = Some(Box::new(resident.residence(self.residences)));
+        entry.local[at] = Some(Box::new(entry.empty_shard(shard.index, epoch).residence(self.residences)));
         entry.resident += 1;
         self.report(Status::Assigned { shard, epoch, worker });
     }
 
     fn release(&mut self, shard: ShardId, epoch: Epoch) {
+        self.close(shard, epoch);
+        if let Some(entry) = self.sets.get_mut(shard.set.0)
+            && entry.closed.get(&shard.index) == Some(&epoch)
+        {
+            entry.closed.remove(&shard.index);
+            entry.resident -= 1;
+        }
+        self.report(Status::Released { shard, epoch });
+    }
+
+    /// Drops the actors and timers of a shard that is open at this epoch. It stays resident.
+    pub(super) fn close(&mut self, shard: ShardId, epoch: Epoch) {
         if let Some(entry) = self.sets.get_mut(shard.set.0)
             && let Some(place) = entry.local.get_mut(shard.index.0 as usize)
             && let Some(resident) = place.take_if(|resident| resident.epoch == epoch)
         {
-            entry.resident -= 1;
+            entry.closed.insert(shard.index, epoch);
             self.out.counters.actors_now -= u64::from(resident.live);
             entry.count_actors(-i64::from(resident.live));
             resident.dissolve(&mut entry.arena);
             let dropped = self.timers.drop_shard(shard.pack());
             self.out.counters.dead[DeadReason::ActorGone as usize] += u64::from(dropped);
         }
-        self.report(Status::Released { shard, epoch });
     }
 
     /// Answers a control; there is room.

@@ -9,7 +9,7 @@ use ringfleet_abi::{Consumer, DeadReason, Draws, Envelope, Flags, Hlc, RestartMo
 use ringfleet_actor::{Ctx, Fault, Target, TypeDescriptor};
 
 use super::answer::Origin;
-use super::{Core, FiredTimer, NS_PER_MS, Outbox};
+use super::{Core, NS_PER_MS, Outbox};
 use crate::arena::{Header, SlotRef};
 use crate::memory::HeapRing;
 use crate::sets::SetTable;
@@ -20,7 +20,7 @@ use crate::timers::Timer;
 /// staging sixteen at once: a burst of fetches fills the processor's miss buffers and then stands still.
 const AHEAD: u32 = 8;
 
-/// In the own lane this flag marks a fired timer; its generation is the next of `fired`. Elsewhere the flag is refused.
+/// In the own lane this flag marks a fired timer; it is the next of `fired`. Elsewhere the flag is refused.
 pub(super) const FIRED: Flags = Flags::SPARE;
 
 /// Flags of what is no plain message.
@@ -105,14 +105,14 @@ impl Core {
             }
             let mut envelope = timer.envelope;
             envelope.set_flags(envelope.flags().with(FIRED));
-            self.fired.push_back(FiredTimer { shard: timer.shard, generation: timer.generation });
+            self.fired.push_back(Some(timer));
             self.out.push(self.index, &envelope);
         }
         fired > 0
     }
 
     /// The actor that set the timer, if it is still that one.
-    fn timer_target(&self, timer: &Timer) -> Option<SlotRef> {
+    pub(super) fn timer_target(&self, timer: &Timer) -> Option<SlotRef> {
         let slot = self.find(&timer.envelope)?;
         // SAFETY: slots of resident shards, see `SlotRef`.
         let (header, generation) = unsafe { (slot.header.as_ref(), slot.keep.as_ref().generation) };
@@ -434,14 +434,18 @@ impl Core {
             // Nothing else with the flag control is sent between workers.
             return self.out.dead(DeadReason::BadMessage);
         }
-        let fired = self.fired.pop_front().expect("C3: every flagged slot of the own lane has its entry, in order");
-        let mut plain = *envelope;
-        plain.bits &= !(FIRED.bits() << FLAGS_SHIFT);
-        let timer = Timer { due_ms: 0, generation: fired.generation, shard: fired.shard, envelope: plain };
-        match self.timer_target(&timer).zip(self.sets.get(plain.to_set).and_then(|entry| entry.ty)) {
-            Some((slot, ty)) => self.handle(&plain, slot, ty, Origin::Ring),
+        let Some(timer) = self.next_fired() else { return };
+        match self.timer_target(&timer).zip(self.sets.get(envelope.to_set).and_then(|entry| entry.ty)) {
+            Some((slot, ty)) => self.handle(&timer.envelope, slot, ty, Origin::Ring),
             None => self.out.dead(DeadReason::ActorGone),
         }
+    }
+
+    /// The timer of the flagged slot that is taken from the own lane, unless it has been captured.
+    pub(super) fn next_fired(&mut self) -> Option<Timer> {
+        let fired = self.fired.pop_front().expect("C3: every flagged slot of the own lane has its entry, in order");
+        self.out.counters.timers_captured += u64::from(fired.is_none());
+        fired
     }
 
     pub(super) fn take_marker(&mut self, envelope: &Envelope) -> bool {
@@ -520,7 +524,7 @@ fn takes(ty: &TypeDescriptor, envelope: &Envelope) -> bool {
 /// The slot was laid out for states of `ty`, belongs to a resident shard of this worker, and no other reference to its
 /// state exists.
 #[inline(always)]
-unsafe fn state_of<'a>(slot: SlotRef, ty: &TypeDescriptor) -> &'a mut [u8] {
+pub(super) unsafe fn state_of<'a>(slot: SlotRef, ty: &TypeDescriptor) -> &'a mut [u8] {
     // SAFETY: the layout gives every slot `state_bytes` of its own, aligned to 16; the rest is the caller's promise.
     unsafe { slice::from_raw_parts_mut(slot.state.as_ptr(), ty.state_bytes) }
 }

@@ -53,6 +53,7 @@ mod answer;
 mod control;
 mod execute;
 mod round;
+mod transfer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -63,12 +64,13 @@ use ringfleet_env::Clock;
 
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
+use crate::image::Images;
 use crate::memory::HeapRing;
 use crate::outbound::{Lane, Pushed};
 use crate::parker::Parker;
 use crate::sets::{LANE_HOLD, LANE_NONE, LaneIndex, SetCounts, SetTable};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64};
-use crate::timers::TimerWheel;
+use crate::timers::{Timer, TimerWheel};
 
 /// What a worker is doing, as others see it.
 pub(crate) mod phase {
@@ -107,6 +109,7 @@ pub(crate) struct DevicePage {
     pub(crate) workers: Box<[WorkerPage]>,
     /// Where the device's driver sleeps.
     pub(crate) driver: Parker,
+    pub(crate) images: Images,
 }
 
 /// How a round ended.
@@ -186,8 +189,8 @@ struct Core {
     out: Outbox,
     sends: Box<SendBuffer>,
     timers: TimerWheel,
-    /// Timers that fired and lie in the own lane, in its order.
-    fired: VecDeque<FiredTimer>,
+    /// Timers that fired and lie in the own lane, in its order; `None`: it has left in an image.
+    fired: VecDeque<Option<Timer>>,
     status: Producer<HeapRing>,
     /// Envelopes taken from the ingress.
     ingress_taken: u64,
@@ -202,12 +205,6 @@ struct Core {
     markers: Vec<(u16, u64)>,
     /// Something that the driver waits for was published, or will be by the round under way.
     driver_news: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct FiredTimer {
-    shard: u32,
-    generation: u64,
 }
 
 /// The lanes of a worker with their common spill budget, and its counters.

@@ -46,6 +46,7 @@ impl Worker {
         self.last_round_ns = now_ns;
         self.core.now_ns = now_ns;
         let controls = self.take_controls();
+        let now_ns = self.core.now_ns;
         if self.ended || self.page.stop.load(Ordering::Acquire) {
             return self.end();
         }

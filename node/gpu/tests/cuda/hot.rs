@@ -7,6 +7,7 @@ pub fn wheel() -> [DeviceType; 2] {
     let named = |name: &str, kinds: &[&'static str], text: String| DeviceType {
         name: name.into(),
         state_bytes: 32,
+        layout_hash: 0,
         max_sends: 1,
         draws: false,
         kinds: kinds.iter().map(|name| Kind { name }).collect(),

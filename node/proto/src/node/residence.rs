@@ -395,6 +395,8 @@ impl NodeProto {
             Status::AssignFailed { shard, epoch } => self.assign_failed(device, shard, epoch),
             Status::RouteFlushed { version } => self.flushed(device, version),
             Status::Released { shard, epoch } => self.released(device, shard, epoch),
+            // A node moves no state yet, and submits nothing that these answer.
+            Status::Captured { .. } | Status::Restored { .. } | Status::TransferFailed { .. } => {}
             // Logged and counted by the shell; nothing to decide.
             Status::Started { .. }
             | Status::ActorFailed { .. }

@@ -7,7 +7,8 @@
 //!   sent + done for the driver + given by peers (less what they took) - handled - dead-lettered - taken by the driver
 //! ```
 //!
-//! and ends as dead letters, `device_lost`. The sum is exact whatever the age of the copy; what was handled since may be among the dead
+//! with the timers that came in images, less those that left in some. It
+//! ends as dead letters, `device_lost`. The sum is exact whatever the age of the copy; what was handled since may be among the dead
 //! letters, and less than nothing is what was sent since. Members that are lost together are one in this: nobody knows what they sent each
 //! other. No counter goes back.
 
@@ -69,7 +70,8 @@ impl Account {
         let either = |by: i128| (by.max(0) as u64, (-by).max(0) as u64);
         let mut more = WorkerCounters::default();
         let dead: i128 = last.dead.into_iter().map(wide).sum();
-        let held = wide(last.sent) + wide(done) + given - wide(last.handled) - dead - wide(taken);
+        let moved_in = wide(last.timers_restored) - wide(last.timers_captured);
+        let held = wide(last.sent) + moved_in + wide(done) + given - wide(last.handled) - dead - wide(taken);
         (more.dead[DeadReason::DeviceLost as usize], more.sent) = either(held);
         (more.ring_in, more.ring_out) = either(last.resting() + given);
         let untaken = last.egress_out.saturating_sub(taken).max(last.ingress_in.saturating_sub(done));

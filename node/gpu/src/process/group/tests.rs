@@ -527,3 +527,13 @@ fn the_sum_is_exact_after_members_were_lost_together_or_in_turn_however_old_thei
         );
     }
 }
+
+#[test]
+fn a_capture_at_a_member_that_was_removed_is_answered() {
+    let (mut group, shard, epoch) = (deployed(), shard(4), Epoch(1));
+    group.remove(WorkerIndex(3));
+    group.submit(Control::Capture { shard, epoch }).expect("room");
+    group.at(0).answers.push_back(PeerAnswer::Closed { given: 0 });
+    let refused = Status::TransferFailed { shard, epoch, why: TransferError::NotResident };
+    assert!(std::iter::from_fn(|| group.poll_status()).any(|status| status == refused));
+}

@@ -1,0 +1,82 @@
+// A worker's part of capture and restore (C7, C8): it closes or opens a shard between two batches, and moves its timers. Records are copied by
+// the host while the shard is closed, beside the running kernel (node/gpu/src/cuda/transfer.rs).
+//
+// There is one Transfer for a device. The host writes all of it, then its `order`, then announces a version of the tables; it reads the outcome
+// when the worker has adopted that version. A worker that adopts an earlier one may find the order already, which is as good. Nobody else looks
+// beyond the order, and that is one word: so nobody sees half of one transfer and half of the next.
+//
+// A shard is closed when its entry names no worker. The host leaves the entry alone until the transfer is over.
+#pragma once
+#include "timers.cuh"
+
+RF_FN MovedTimer *timers_of(Transfer &transfer) { return reinterpret_cast<MovedTimer *>(&transfer + 1); }
+
+RF_FN void copy_message(void *to, const void *from) {
+    for (u32 q = 0; q < 4; q++) static_cast<uint4 *>(to)[q] = static_cast<const uint4 *>(from)[q];
+}
+
+// In no order: the host sorts them.
+RF_FN void take_timers(const Params &p, Shared &s, u32 me, Transfer &transfer) {
+    const SetEntry &set = sets_of(p)[transfer.set_place];
+    if (threadIdx.x == 0) transfer.now_ms = s.now_ns / 1000000;
+#pragma unroll 1
+    for (u32 slot = threadIdx.x; slot < s.timers_high; slot += THREADS) {
+        const TimerKey key = timer_keys_of(p, me)[slot];
+        const Envelope &message = timer_message(p, me, slot);
+        u32 shard;
+        if (key.due_ms == 0 || message.to_set != set.id || !shard_of(set, message.to_key, mix64(message.to_key), shard)) continue;
+        if (set.route_base + shard != transfer.shard) continue;
+        MovedTimer &moved = timers_of(transfer)[atomicAdd(&transfer.timers, 1)];
+        copy_message(moved.envelope, &message);
+        moved.due_ms = key.due_ms;
+        moved.number = key.number;
+        free_timer(p, s, me, slot);
+        count(s, RF_COUNTER(timers_captured));
+    }
+}
+
+// There is room for them. They are numbered in the host's order.
+RF_FN void give_timers(const Params &p, Shared &s, u32 me, Transfer &transfer) {
+#pragma unroll 1
+    for (u32 k = threadIdx.x; k < transfer.timers; k += THREADS) {
+        const MovedTimer &moved = timers_of(transfer)[k];
+        const u32 slot = timer_free_of(p, me)[s.timers_free - 1 - k];
+        copy_message(timer_messages_of(p, me) + (u64)slot * 4, moved.envelope);
+        arm_timer(p, s, me, slot, (u32)moved.due_ms, s.timers_set + k);
+        count(s, RF_COUNTER(timers_restored));
+    }
+    __syncthreads();
+    if (threadIdx.x == 0) {
+        s.timers_free -= transfer.timers;
+        s.timers_set += transfer.timers;
+    }
+}
+
+// One thread: closes or opens the shard, if that is ordered and possible. Gives the op that was carried out, or 0.
+RF_FN u32 take_order(const Params &p, const Shared &s, u32 me, Transfer &transfer) {
+    const u32 order = load_system(&transfer.order), op = order >> 16;
+    if (op == 0 || (order & 0xffff) != me) return 0;
+    // Acquire: the host's copies before the order, of the transfer and of records, had ended when it wrote this word.
+    fence_system();
+    store_system(&transfer.order, 0u);
+    u32 *owner = &reinterpret_cast<ShardEntry *>(p.shards)[transfer.shard].worker;
+    u32 *live = reinterpret_cast<u32 *>(p.live) + transfer.shard;
+    const bool is_possible = op == TRANSFER_TAKE    ? load_relaxed(owner) == me
+                             : op == TRANSFER_CLOSE ? load_relaxed(live) == 0
+                                                    : transfer.timers <= s.timers_free;
+    if (!is_possible) return 0;
+    store_relaxed(owner, op == TRANSFER_GIVE ? me : NONE);
+    store_relaxed(live, transfer.actors);
+    transfer.done = 1;
+    return op;
+}
+
+// Uniform over the block, before the worker reads which shards it has. The release of `tables_seen` publishes what is written here.
+RF_SLOW void transfer_shard(const Params &p, Shared &s, u32 me) {
+    Transfer &transfer = *reinterpret_cast<Transfer *>(p.transfer);
+    if (threadIdx.x == 0) s.later_count = take_order(p, s, me, transfer);
+    __syncthreads();
+    if (s.later_count == TRANSFER_TAKE) take_timers(p, s, me, transfer);
+    if (s.later_count == TRANSFER_GIVE) give_timers(p, s, me, transfer);
+    __syncthreads();
+}
