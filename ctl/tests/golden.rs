@@ -134,7 +134,17 @@ fn a_reader_that_goes_away_is_no_error() {
 fn a_device_of_threads_is_measured_to_the_end() {
     let home = tempfile::tempdir().expect("a folder");
     let shown = run("bench device --devices process:cpu:1 --actors 1024 --millis 50", home.path());
-    assert!(shown.starts_with("exit 0\n") && shown.contains("throughput, hashed keys"), "{shown}");
+    let rows = ["a thread each way", "throughput, hashed keys", "restore of a shard"];
+    assert!(shown.starts_with("exit 0\n") && rows.iter().all(|row| shown.contains(row)), "{shown}");
+}
+
+#[test]
+fn a_share_of_remote_messages_is_measured_where_there_is_another_worker() {
+    let home = tempfile::tempdir().expect("a folder");
+    let shown = run("bench device --devices cpu:2 --actors 1024 --millis 20 --remote 25", home.path());
+    assert!(shown.starts_with("exit 0\n") && shown.contains("25 % to another worker"), "{shown}");
+    let shown = run("bench device --devices cpu:1 --remote 25", home.path());
+    assert!(shown.starts_with("exit 1\n") && shown.contains("needs two workers"), "{shown}");
 }
 
 /// Found by a reader: the context was current, and the verb panicked because it could not say so.

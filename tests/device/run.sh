@@ -9,7 +9,7 @@ set -uo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 
-tests=(cuda cuda_process cuda_group cuda_flights cuda_graph cuda_txmon failures)
+tests=(cuda cuda_process cuda_group cuda_flights cuda_graph cuda_txmon failures transfer)
 
 build() {
     local to="$1" repository profile=()
@@ -22,7 +22,10 @@ build() {
         python3 "$here/artifacts.py" ringfleet "$to" || exit 1
     cargo test "${profile[@]}" -p ringfleet-gpu "${tests[@]/#/--test=}" --no-run --message-format=json |
         python3 "$here/artifacts.py" "$(IFS=, && echo "${tests[*]}")" "$to" || exit 1
-    strip "$to"/ringfleet "${tests[@]/#/$to/}"
+    cargo build "${profile[@]}" -p ringfleet-gpu --example cuda_bench --message-format=json |
+        python3 "$here/artifacts.py" cuda_bench "$to" || exit 1
+    cp node/gpu/examples/cuda_bench/run.sh "$to/cuda_bench.sh"
+    strip "$to"/{ringfleet,cuda_bench} "${tests[@]/#/$to/}"
     cp "$here/run.sh" "$to/"
     git rev-parse HEAD >"$to/commit"
     ls -l "$to"
@@ -81,6 +84,10 @@ run() {
             step bench-nvshmem timeout 180 "$here/ringfleet" bench device --devices "$all" --fabric nvshmem --actors 131072,2097152
         fi
     fi
+    step bench-64m timeout 180 "$here/ringfleet" bench device --devices gpu:0 --actors 67108864
+    # What order, HLC and counters cost; memcheck and racecheck.
+    step kernel-alone timeout 600 sh "$here/cuda_bench.sh" "$here/cuda_bench"
+    command -v compute-sanitizer >/dev/null || rows+=("$(printf '%-28s not run: it is not on the PATH' compute-sanitizer)")
     step bench-json timeout 120 "$here/ringfleet" bench device --devices gpu:0 --actors 131072,1048576 -o json
     step demo timeout 120 "$here/ringfleet" demo --nodes 1 --devices "$all"
     step demo-graph timeout 120 "$here/ringfleet" demo --app graph --nodes 1 --devices "$all"

@@ -1,11 +1,14 @@
 //! The measurements, in the order of the table.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use ringfleet_abi::{Envelope, Flags, KeySpace, WorkerCounters};
 use ringfleet_actor::Message;
 use ringfleet_actors::counter::Add;
 use ringfleet_actors::echo::{Ping, Pong};
 use ringfleet_actors::hop::Step;
 use ringfleet_actors::hotspot::Leap;
+use ringfleet_actors::roam::Trip;
 
 use super::Row;
 use super::rig::{BenchError, Rig};
@@ -27,13 +30,17 @@ pub struct Plan {
     pub hops: u32,
     /// The most messages in flight at once.
     pub in_flight: u64,
+    /// GPUs that the device is made of; 1 for threads.
+    pub gpus: u16,
+    /// A throughput for each: so many of 100 messages go to another GPU, or to another worker where there is no other GPU.
+    pub remote_percents: Vec<u8>,
 }
 
 impl Plan {
     /// For a device that handles about so many messages a second, and whose workers spill so many together. Those in flight take a quarter
     /// of the spill: with half of it taken, messages of clients are refused.
     #[must_use]
-    pub fn for_device(per_second: u64, spill_slots: u64) -> Self {
+    pub fn for_device(per_second: u64, spill_slots: u64, gpus: u16) -> Self {
         let large = per_second >= 1_000_000_000;
         Self {
             actors: if large {
@@ -47,6 +54,8 @@ impl Plan {
             through: per_second.clamp(1_000_000, 16_000_000),
             hops: if large { 20_000 } else { 2_000 },
             in_flight: (spill_slots / 4).clamp(1, IN_FLIGHT_MAX),
+            gpus,
+            remote_percents: if gpus > 1 { vec![0, 10, 50, 100] } else { Vec::new() },
         }
     }
 
@@ -58,6 +67,8 @@ impl Plan {
     }
 }
 
+/// Envelopes that are pushed at once.
+const BATCH: usize = 1024;
 /// Asks before the timed ones.
 const WARM_UP: u32 = 500;
 /// How long a measurement may take.
@@ -87,7 +98,7 @@ pub fn run(rig: &mut Rig, plan: &Plan, rows: &mut Vec<Row>, mut note: impl FnMut
     note("tells in");
     rows.push(ingress(rig, plan.through)?);
     note("asks in and answers out");
-    rows.push(through(rig, plan.through)?);
+    through(rig, plan, rows)?;
     for &actors in &plan.actors {
         note(&format!("{actors} actors"));
         match throughput(rig, &HOP, actors, plan) {
@@ -104,6 +115,12 @@ pub fn run(rig: &mut Rig, plan: &Plan, rows: &mut Vec<Row>, mut note: impl FnMut
         note(load.what);
         rows.push(throughput(rig, load, plan.others, plan)?);
     }
+    for &percent in &plan.remote_percents {
+        note(&format!("{percent} % remote"));
+        rows.push(remote(rig, percent, plan)?);
+    }
+    note("capture and restore");
+    rows.extend(transfers(rig, plan.others)?);
     Ok(())
 }
 
@@ -181,7 +198,6 @@ fn idle_hop(rig: &mut Rig, hops: u32) -> Result<Row, BenchError> {
 
 /// Pushes `count` messages that `make` makes, taking what comes out; gives the nanoseconds until the last was taken and what came out.
 fn push_all(rig: &mut Rig, count: u64, mut make: impl FnMut(&Rig, u64) -> Envelope) -> Result<(u64, u64), BenchError> {
-    const BATCH: usize = 1024;
     let mut batch = Vec::with_capacity(BATCH);
     let (mut made, mut out) = (0, 0);
     let began_ns = rig.now_ns();
@@ -207,16 +223,19 @@ fn push_all(rig: &mut Rig, count: u64, mut make: impl FnMut(&Rig, u64) -> Envelo
 /// Envelopes that go in again and again: what is measured is what a device takes, not how fast they are made.
 const PREPARED: u64 = 128 << 10;
 
+/// The prepared envelopes whose turn it is when so many of `count` have been pushed.
+fn next_batch(prepared: &[Envelope], pushed: u64, count: u64) -> &[Envelope] {
+    let rest = &prepared[(pushed % prepared.len() as u64) as usize..];
+    &rest[..rest.len().min((count - pushed).min(BATCH as u64) as usize)]
+}
+
 /// Pushes `count` envelopes, the prepared ones in turn, taking what comes out; as [`push_all`].
 fn push_prepared(rig: &mut Rig, count: u64, prepared: &[Envelope]) -> Result<(u64, u64), BenchError> {
-    const BATCH: usize = 1024;
     let (mut pushed, mut out) = (0_u64, 0);
     let began_ns = rig.now_ns();
     let end_ns = began_ns + LIMIT_NS;
     while pushed < count {
-        let at = (pushed % prepared.len() as u64) as usize;
-        let room = BATCH.min(prepared.len() - at).min(usize::try_from(count - pushed).unwrap_or(BATCH));
-        let taken = rig.device.push_ingress(&prepared[at..at + room]);
+        let taken = rig.device.push_ingress(next_batch(prepared, pushed, count));
         pushed += taken as u64;
         out += rig.drain() as u64;
         if taken == 0 && rig.now_ns() >= end_ns {
@@ -236,32 +255,83 @@ fn ingress(rig: &mut Rig, count: u64) -> Result<Row, BenchError> {
     Ok(Row::rate("tells in, one thread", PREPARED, count, count as f64 * 1e9 / took_ns as f64, counted))
 }
 
-fn through(rig: &mut Rig, count: u64) -> Result<Row, BenchError> {
-    let before = rig.deploy("echo", PREPARED)?;
+fn through(rig: &mut Rig, plan: &Plan, rows: &mut Vec<Row>) -> Result<(), BenchError> {
+    let (count, mut before) = (plan.through, rig.deploy("echo", PREPARED)?);
     let asks: Vec<_> = (0..PREPARED).map(|n| rig.message(n * 7919 % PREPARED, 1, &Ping { value: n })).collect();
+    let mut finish = |rig: &mut Rig, threads: &str, began_ns: u64, out: u64| {
+        let per_second = count as f64 * 1e9 / (rig.now_ns() - began_ns) as f64;
+        let after = rig.settled()?;
+        let counted =
+            if out == count { check(&before, &after, count) } else { format!("{out} answers to {count} asks") };
+        before = after;
+        rows.push(Row::rate(&format!("asks in and answers out, {threads}"), PREPARED, count, per_second, counted));
+        Ok(())
+    };
     let began_ns = rig.now_ns();
     let (_, mut out) = push_prepared(rig, count, &asks)?;
     rig.until("the last answer", LIMIT_NS, |rig| {
         out += rig.drain() as u64;
         out >= count
     })?;
-    let took_ns = rig.now_ns() - began_ns;
-    let after = rig.settled()?;
-    let mut counted = check(&before, &after, count);
-    if out != count {
-        counted = format!("{out} answers to {count} asks");
+    finish(rig, "one thread", began_ns, out)?;
+    let began_ns = rig.now_ns();
+    if let Some(out) = each_way(rig, plan, &asks) {
+        finish(rig, "a thread each way", began_ns, out)?;
     }
+    rig.withdraw()
+}
+
+/// Pushes the asks in turn while another thread takes the answers; gives how many came in time. `None` if the device has one driver only.
+fn each_way(rig: &mut Rig, plan: &Plan, asks: &[Envelope]) -> Option<u64> {
+    let (end_ns, clock) = (rig.now_ns() + LIMIT_NS, &*rig.clock);
+    let (mut push, mut poll) = rig.device.split()?;
+    // Relaxed: it only paces the asks.
+    let answered = AtomicU64::new(0);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let (mut out, mut count) = (vec![Envelope::default(); 4 * BATCH], 0);
+            while count < plan.through && clock.monotonic_ns() < end_ns {
+                count += poll(&mut out) as u64;
+                answered.store(count, Ordering::Relaxed);
+            }
+        });
+        let mut pushed = 0;
+        while pushed < plan.through && clock.monotonic_ns() < end_ns {
+            let allowed = plan.through.min(answered.load(Ordering::Relaxed) + plan.in_flight);
+            pushed += push(next_batch(asks, pushed, allowed)) as u64;
+        }
+    });
+    Some(answered.into_inner())
+}
+
+/// Each shard twice: the second image has to be the first.
+fn transfers(rig: &mut Rig, actors: u64) -> Result<[Row; 2], BenchError> {
+    let before = rig.deploy("hop", actors)?;
+    push_all(rig, actors, |rig, key| step(rig, key, actors, 0))?;
+    rig.until("all actors", LIMIT_NS, |rig| rig.device.total().ingress_done == before.ingress_done + actors)?;
+    let (mut times_ns, mut changed) = (Vec::new(), 0);
+    for index in 0..rig.shards {
+        let ((digest, first_ns), (again, second_ns)) =
+            (rig.capture_and_restore(index)?, rig.capture_and_restore(index)?);
+        changed += u32::from(again != digest);
+        times_ns.extend([first_ns, second_ns]);
+    }
+    rig.until("all actors again", LIMIT_NS, |rig| rig.fresh().actors_now == actors)?;
+    let check = if changed == 0 { "ok".into() } else { format!("{changed} shards have changed") };
     rig.withdraw()?;
-    Ok(Row::rate("asks in and answers out, one thread", PREPARED, count, count as f64 * 1e9 / took_ns as f64, counted))
+    Ok([(0, "capture of a shard"), (1, "restore of a shard")].map(|(at, what)| {
+        let times_us = times_ns.iter().map(|both| both[at] as f64 / 1e3).collect();
+        Row::times(what, Some(actors.div_ceil(rig.shards.into())), times_us, check.clone())
+    }))
 }
 
 /// Messages that go from actor to actor.
-struct Load {
-    what: &'static str,
+struct Load<'a> {
+    what: &'a str,
     actor_type: &'static str,
     hashed: bool,
     /// A message to the actor of this key, on a way of its own; how many actors there are; how many more handlings it lives.
-    message: fn(&Rig, u64, u64, u32) -> Envelope,
+    message: &'a dyn Fn(&Rig, u64, u64, u32) -> Envelope,
 }
 
 fn step(rig: &Rig, key: u64, actors: u64, ttl: u32) -> Envelope {
@@ -273,20 +343,34 @@ fn leap(rig: &Rig, key: u64, actors: u64, ttl: u32, popular: u32) -> Envelope {
     rig.message(key, 0, &Leap { seed: key, actors: actors as u32, ttl, popular, stride })
 }
 
-const HOP: Load = Load { what: "throughput", actor_type: "hop", hashed: false, message: step };
+const HOP: Load = Load { what: "throughput", actor_type: "hop", hashed: false, message: &step };
 const HOP_HASHED: Load = Load { what: "throughput, hashed keys", hashed: true, ..HOP };
 /// What the next one is compared with.
 const EVEN: Load = Load {
     what: "throughput, all actors alike",
     actor_type: "hotspot",
     hashed: false,
-    message: |rig, key, actors, ttl| leap(rig, key, actors, ttl, 0),
+    message: &|rig, key, actors, ttl| leap(rig, key, actors, ttl, 0),
 };
 const POPULAR: Load = Load {
     what: "throughput, 1 in 32 to 64 of them",
-    message: |rig, key, actors, ttl| leap(rig, key, actors, ttl, 64),
+    message: &|rig, key, actors, ttl| leap(rig, key, actors, ttl, 64),
     ..EVEN
 };
+
+/// The throughput at which so many of 100 messages leave their GPU, or their worker.
+fn remote(rig: &mut Rig, percent: u8, plan: &Plan) -> Result<Row, BenchError> {
+    let (parts, name) = if plan.gpus > 1 { (plan.gpus, "GPU") } else { (rig.device.workers(), "worker") };
+    // All shards alike, so that a part of the keys ends where a GPU's do.
+    let actors = (plan.others * u64::from(plan.gpus)).next_multiple_of(rig.shards.into());
+    let (part_keys, remote_percent) = ((actors / u64::from(parts)) as u32, percent.into());
+    let message = |rig: &Rig, key, _, ttl| {
+        let part = (key / u64::from(part_keys)) as u16;
+        rig.message(key, 0, &Trip { seed: key, ttl, part_keys, part, parts, remote_percent })
+    };
+    let what = format!("throughput, {percent} % to another {name}");
+    throughput(rig, &Load { what: &what, actor_type: "roam", hashed: false, message: &message }, actors, plan)
+}
 
 /// One message in flight per actor ([`Plan::in_flight`] of more), random targets. Messages live longer from flight to flight,
 /// until all of them are in flight together for long enough.
@@ -336,14 +420,14 @@ fn gone(total: &WorkerCounters) -> u64 {
     total.dead_total() + total.refused
 }
 
-/// Pushes that many messages, to an actor each, that make `steps` steps, and waits for the last, or for the first that is refused or
+/// Pushes that many messages, to an actor each from all over the keys, that make `steps` steps, and waits for the last, or for the first that is refused or
 /// dead-lettered: its steps will never be made.
 fn flight(rig: &mut Rig, load: &Load, actors: u64, messages: u64, steps: u32) -> Result<Flight, BenchError> {
     let total = rig.device.total();
     let (before, gone) = (total.handled, gone(&total));
     let goal = before + messages * u64::from(steps);
     let (pushed_from_ns, pushed_from) = (rig.now_ns(), before);
-    push_all(rig, messages, |rig, n| (load.message)(rig, n, actors, steps - 1))?;
+    push_all(rig, messages, |rig, n| (load.message)(rig, n * actors / messages, actors, steps - 1))?;
     // Nobody has looked while it was pushed.
     let (mut began, mut began_ns) = (rig.fresh().handled, rig.now_ns());
     let nine_tenths = before + messages * u64::from(steps) / 10 * 9;

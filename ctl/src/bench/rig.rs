@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId, ShardId,
-    ShardIndex, Status, WorkerCounters, WorkerIndex,
+    ShardIndex, Status, TransferError, WorkerCounters, WorkerIndex,
 };
 use ringfleet_actor::{Message, TypeRegistry};
 use ringfleet_env::Clock;
@@ -15,7 +15,7 @@ use ringfleet_gpu::Device;
 const WAIT_NS: u64 = 30_000_000_000;
 /// A copy of counters that was asked for is there after this time.
 const COPY_NS: u64 = 5_000_000;
-/// Shards of the set; no less than the workers.
+/// Shards of the set, at least; every worker has as many.
 const SHARDS_MIN: u16 = 64;
 
 /// Why a bench stopped.
@@ -43,7 +43,10 @@ pub enum BenchError {
     /// The build has no such type.
     #[error("the actor type `{0}` is not linked")]
     NoType(String),
-    /// The device cannot run the type.
+    /// A capture or a restore was refused.
+    #[error("a shard was not captured or restored: {0}")]
+    Transfer(TransferError),
+    /// The device takes no controls.
     #[error("the device's queue of controls stays full")]
     Full,
 }
@@ -54,7 +57,7 @@ pub struct Rig {
     pub(super) clock: Arc<dyn Clock>,
     types: TypeRegistry,
     set: SetId,
-    shards: u16,
+    pub(super) shards: u16,
     version: u64,
     out: Vec<Envelope>,
 }
@@ -67,7 +70,7 @@ impl Rig {
         let deadline_ns = clock.monotonic_ns() + 24 * 3_600_000_000_000;
         let granted = device.submit(Control::Lease { deadline_ns });
         debug_assert!(granted.is_ok(), "a lease is always taken");
-        let shards = device.workers().max(SHARDS_MIN);
+        let shards = SHARDS_MIN.next_multiple_of(device.workers());
         Self { device, clock, types, set: SetId(0), shards, version: 0, out: vec![Envelope::default(); 4096] }
     }
 
@@ -127,21 +130,25 @@ impl Rig {
     }
 
     /// Waits for so many statuses of a kind.
-    fn await_statuses(&mut self, what: &str, count: u16, wanted: impl Fn(&Status) -> bool) -> Result<(), BenchError> {
-        let (mut seen, mut failed, mut lost) = (0, false, false);
+    fn await_statuses(
+        &mut self,
+        what: &str,
+        count: u16,
+        mut wanted: impl FnMut(&Status) -> bool,
+    ) -> Result<(), BenchError> {
+        let (mut seen, mut failed) = (0, None);
         self.until(what, WAIT_NS, |rig| {
             while let Some(status) = rig.device.poll_status() {
-                seen += u16::from(wanted(&status));
-                failed |= matches!(status, Status::AssignFailed { .. });
-                lost |= matches!(status, Status::WorkerLost { .. });
+                match status {
+                    Status::WorkerLost { .. } => failed = Some(BenchError::Lost),
+                    Status::AssignFailed { .. } => _ = failed.get_or_insert(BenchError::NoRoom { actors: 0 }),
+                    Status::TransferFailed { why, .. } => _ = failed.get_or_insert(BenchError::Transfer(why)),
+                    _ => seen += u16::from(wanted(&status)),
+                }
             }
-            seen >= count || failed || lost
+            seen >= count || failed.is_some()
         })?;
-        match (lost, failed) {
-            (true, _) => Err(BenchError::Lost),
-            (_, true) => Err(BenchError::NoRoom { actors: 0 }),
-            _ => Ok(()),
-        }
+        failed.map_or(Ok(()), Err)
     }
 
     /// Deploys a set that is named like its type, with so many dense keys, on all workers; gives the counters before any message.
@@ -186,6 +193,25 @@ impl Rig {
             other => other,
         })?;
         self.settled()
+    }
+
+    /// Captures a shard of the set and restores it; gives the digest of its image, and the nanoseconds of both.
+    pub(super) fn capture_and_restore(&mut self, index: u16) -> Result<(u64, [u64; 2]), BenchError> {
+        let (shard, epoch) = (ShardId::new(self.set, ShardIndex(index)), Epoch(1));
+        let began_ns = self.now_ns();
+        self.submit(Control::Capture { shard, epoch })?;
+        let mut digest = 0;
+        self.await_statuses("a capture", 1, |status| {
+            let Status::Captured { digest: told, .. } = status else { return false };
+            digest = *told;
+            true
+        })?;
+        let captured_ns = self.now_ns();
+        self.submit(Control::Restore { shard, epoch, digest })?;
+        self.await_statuses("a restore", 1, |status| *status == Status::Restored { shard, epoch })?;
+        let took_ns = [captured_ns - began_ns, self.now_ns() - captured_ns];
+        self.device.images().take(shard);
+        Ok((digest, took_ns))
     }
 
     /// Removes the set, with its memory.

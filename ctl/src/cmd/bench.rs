@@ -20,7 +20,7 @@ use crate::out::{self, Table, thousands};
 /// The verbs of `bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchVerb {
-    /// Measure one device: throughput, hops, asks, ways in and out.
+    /// Measure one device: throughput, hops, asks, ways in and out, capture and restore.
     Device(DeviceArgs),
 }
 
@@ -39,6 +39,9 @@ pub struct DeviceArgs {
     /// Populations of the throughput [default: 1024 to 16777216 on a GPU, to 1048576 on threads].
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub actors: Vec<u64>,
+    /// A throughput for each of these percentages of messages that go to another GPU; without one, to another worker [default: 0,10,50,100 on several GPUs].
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(..=100))]
+    pub remote: Vec<u8>,
     /// About how long each throughput is measured, in milliseconds.
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=60_000))]
     pub millis: Option<u64>,
@@ -91,6 +94,7 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
         cache: None,
     };
     let (chosen, gpu) = args.devices.for_bench(&defaults).ok_or("no device was named")?;
+    let gpus = if let DeviceConfig::Group { members, .. } = &chosen { members.len() as u16 } else { 1 };
     let (device, name, driver_version, wanted): (Box<dyn Device>, _, _, _) = match chosen {
         DeviceConfig::Cpu(config) => {
             let device = CpuDevice::start(&config, &table, clock.clone()).map_err(|error| chain(&error))?;
@@ -121,7 +125,13 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
     };
     let workers = device.workers();
     let per_second = if wanted.kind() == Kind::Gpu { 5_000_000_000 } else { 4_000_000 };
-    let mut plan = Plan::for_device(per_second, u64::from(workers) * u64::from(wanted.spill_slots()));
+    let mut plan = Plan::for_device(per_second, u64::from(workers) * u64::from(wanted.spill_slots()), gpus);
+    if !args.remote.is_empty() {
+        if workers == 1 {
+            return Err("--remote needs two workers or more; this device has one".into());
+        }
+        plan.remote_percents.clone_from(&args.remote);
+    }
     if !args.actors.is_empty() {
         plan.actors.clone_from(&args.actors);
     }

@@ -230,7 +230,8 @@ fn throughput(gpus: &[Arc<Gpu>], scenario: &Scenario) -> Outcome<()> {
     let mut last_change = Instant::now();
     let (elapsed, timed_out) = loop {
         let total = total_of(&worlds)?;
-        let done = total.handled + total.dead_total();
+        // What is taken from rings is counted by batch, also where messages are not.
+        let done = if scenario.variant.count { total.handled + total.dead_total() } else { total.ring_in };
         if done != last {
             last = done;
             last_change = Instant::now();
@@ -248,7 +249,14 @@ fn throughput(gpus: &[Arc<Gpu>], scenario: &Scenario) -> Outcome<()> {
     for world in &worlds {
         world.stop()?;
     }
-    let total = total_of(&worlds)?;
+    let mut total = total_of(&worlds)?;
+    if !scenario.variant.count {
+        // The actors have counted for themselves.
+        for world in &worlds {
+            each_record(world, |record| total.handled += record[2])?;
+        }
+        total.sent = total.ring_in.saturating_sub(seeded);
+    }
     let g = scenario.geometry;
     let rate = total.handled as f64 / elapsed.as_secs_f64() / 1e9;
     let conserved = seeded + total.sent == total.handled + total.dead_total() && total.egress_out == 0;
@@ -350,20 +358,25 @@ fn print_workers(world: &World) -> Outcome<()> {
     Ok(())
 }
 
+/// Shows the words of every record of a dense set.
+fn each_record(world: &World, look: impl FnMut(&[u64])) -> Outcome<()> {
+    let each = world.ty.record_units() as usize * 4;
+    let records = usize::from(world.shards) * (world.keys.keys_per_shard(world.shards) as usize + 1);
+    let mut words = vec![0_u64; records * each];
+    world.resident.memory.arena.read(0, &mut words, &world.resident.copy)?;
+    words.chunks_exact(each).for_each(look);
+    Ok(())
+}
+
 /// Adds up what the relay actors found wrong.
 fn check_records(world: &World, scenario: &Scenario) -> Outcome<u64> {
-    let units = world.ty.record_units() as usize;
     let KeySpace::Dense { .. } = world.keys else { return Ok(0) };
-    let each = world.keys.keys_per_shard(world.shards);
-    let records = usize::from(world.shards) * (each as usize + 1);
-    let mut words = vec![0_u64; records * units * 4];
-    world.resident.memory.arena.read(0, &mut words, &world.resident.copy)?;
     let (mut order, mut stamps, mut actors) = (0, 0, 0_u64);
-    for record in words.chunks_exact(units * 4) {
+    each_record(world, |record| {
         order += record[4];
         stamps += record[7];
         actors += u64::from(record[1] != 0);
-    }
+    })?;
     println!(
         "    device {}: order errors {order}, stamp errors {stamps}, actors activated {actors} of {}",
         world.device, scenario.actors
@@ -665,6 +678,9 @@ fn parse(text: &str, multiprocessors: u32) -> Outcome<Scenario> {
             "profile" => s.variant.profile = number != 0,
             other => return Err(format!("no option {other}").into()),
         }
+    }
+    if !s.variant.count && (s.ty != "hop" || s.hashed) {
+        return Err("count=0 is checked by what the actors of a dense `hop` have counted".into());
     }
     Ok(s)
 }

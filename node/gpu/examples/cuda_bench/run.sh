@@ -13,7 +13,7 @@ for scenario in \
     baseline \
     hop,n=1048576,left=3000 hop,n=131072,left=20000 hop,n=4194304,left=300 hop,n=16777216,left=60,ring=2048 \
     hop,n=1048576,left=1000,hashed hop,n=131072,left=5000,hashed \
-    hop,n=1048576,left=2000,order=0 hop,n=1048576,left=2000,hlc=0 \
+    hop,n=1048576,left=2000,order=0 hop,n=1048576,left=2000,hlc=0 hop,n=1048576,left=2000,count=0 \
     hot,n=1048576,left=1000 hot,n=1048576,left=400,hot=64,spread hot,n=1048576,left=400,hot=64 \
     relay,n=262144,left=1000,burst=1 relay,n=262144,left=1000,burst=4,ring=128 \
     idle,left=50000,n=131072 ask,n=131072 ingress,n=131072 tell,n=131072; do
