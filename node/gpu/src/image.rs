@@ -41,7 +41,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytemuck::{Pod, Zeroable, bytes_of, cast_slice, pod_read_unaligned};
 use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, STATE_ALIGN};
-use ringfleet_abi::{ActorKey, Envelope, Hlc, KeySpace, SetId, ShardId, ShardIndex, TransferError};
+use ringfleet_abi::{ActorKey, Envelope, Flags, Hlc, KeySpace, SetId, ShardId, ShardIndex, TransferError};
 use twox_hash::XxHash64;
 
 /// Magic and version of the format.
@@ -276,7 +276,7 @@ impl Image {
         let told = || contents.timers().map(|timer| timer.envelope(SetId(1)));
         let is_sound = actors().is_sorted_by(|one, next| one.key < next.key)
             && actors().all(|actor| schema.has(actor.key) && actor.hlc() != 0)
-            && told().all(|envelope| schema.has(envelope.to_key) && envelope.check().is_ok() && !envelope.is_control());
+            && told().all(|envelope| schema.has(envelope.to_key) && is_message(&envelope));
         if !is_sound {
             return Err(TransferError::Damaged);
         }
@@ -290,6 +290,10 @@ impl Image {
         }
         Ok(contents)
     }
+}
+
+fn is_message(envelope: &Envelope) -> bool {
+    envelope.check().is_ok() && !envelope.is_control() && !envelope.flags().has(Flags::MARKER)
 }
 
 /// An image that is whole and fits its shard: no key is there twice, and none is another shard's.
@@ -361,8 +365,6 @@ impl Images {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_abi::Flags;
-
     use super::*;
 
     const WALL_MS: u64 = 1_000;

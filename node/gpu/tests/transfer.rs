@@ -331,6 +331,7 @@ fn actors_that_go_from_device_to_device_do_what_those_do_that_stay() {
     }
 }
 
+/// It shows nothing where the move takes longer than the stamp is ahead, as on emulated GPUs; there the test above compares floors.
 #[test]
 fn an_actor_that_stopped_before_a_move_comes_back_above_its_last_stamp() {
     for (space, shards) in [(FEW, 2), (KeySpace::Hashed, 1)] {
@@ -490,7 +491,6 @@ fn transfers_hold_on_two_emulated_gpus() {
             "a_shard_that_moves_while_it_works_keeps_the_order_of_every_pair",
             "actors_of_a_released_shard_are_not_counted_any_more",
             "actors_that_go_from_device_to_device_do_what_those_do_that_stay",
-            "an_actor_that_stopped_before_a_move_comes_back_above_its_last_stamp",
             "timers_move_in_their_order_and_fire_once_for_the_life_that_set_them",
             "what_is_refused_says_why_and_loses_nothing",
         ],

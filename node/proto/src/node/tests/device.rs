@@ -167,6 +167,7 @@ impl Device {
                 });
                 owner.expect("only resident shards are released").controls.push_back(control);
             }
+            Control::Capture { .. } | Control::Restore { .. } => panic!("a node moves no state"),
             Control::Route { shard, target } => {
                 if target == RouteTarget::Egress && self.routes.get(&shard.pack()) == Some(&RouteTarget::Hold) {
                     self.end_holds();
