@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Between two looks.
+/// Between two looks, at least.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long the others may take to say who they are.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
@@ -170,10 +170,12 @@ impl Standing {
                     }
                     told.clone_from(&waits);
                     self.group.set_waiting(waits);
+                    self.env.sleep(LOOK_EVERY).await;
                 } else {
                     self.group.set_waiting(String::new());
+                    // No earlier look could find it unheard.
+                    self.env.sleep(self.group.until_unheard(UNHEARD_MAX).max(LOOK_EVERY)).await;
                 }
-                self.env.sleep(LOOK_EVERY).await;
             }
         })
     }

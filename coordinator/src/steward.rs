@@ -6,8 +6,12 @@
 //!                                                 |              and that shards which wait for joins are placed
 //!   follower <--another term, or no longer leader-'  the table is dropped; renewals are answered `NotLeader`
 //! ```
-//! A tick confirms the leadership first. When the last confirmation is longer ago than several ticks, the process was paused or had no
+//! A tick needs a confirmed leadership. When the last confirmation is longer ago than several ticks, the process was paused or had no
 //! quorum: nobody could have renewed, and that time is not counted ([`LeaseTable::touch`]).
+//!
+//! **A tick asks for no round of its own when one has ended within the last tick**, as those of renewals do. A tick answers nobody and grants
+//! nothing: it withholds grants, which is always safe, and proposes, which confirms anew (C1, C2). Time out of touch is counted between the
+//! ends of the rounds themselves, not from the tick that saw them, and leases are looked at in every tick all the same (C10).
 //!
 //! **Clocks (C6).** Every [`CLOCKS_EVERY`] the leader measures the other coordinators' clocks against its own, once before it is in charge,
 //! so that a node that joins early is judged too. Nodes measure theirs and say so with every renewal. When the log does not say what
@@ -264,7 +268,8 @@ impl Steward {
             if !still {
                 return;
             }
-            if self.group.confirm(self.env.now() + CONFIRM_LIMIT).await.is_ok() {
+            let in_touch = self.env.now() < self.group.confirmed_at() + TICK;
+            if in_touch || self.group.confirm(self.env.now() + CONFIRM_LIMIT).await.is_ok() {
                 self.count_touch();
                 self.declare_lost().await;
                 self.judge_clocks().await;
@@ -277,11 +282,11 @@ impl Steward {
 
     /// Leadership has just been confirmed: leaves a gap since the last time out of the count.
     fn count_touch(&self) {
-        let now_ns = self.env.monotonic_ns();
+        let confirmed_ns = self.group.confirmed_at().as_ns();
         let mut skipped = Duration::ZERO;
         self.leases.with(|table| {
             if let Some((_, table)) = table.as_mut() {
-                skipped = table.touch(now_ns);
+                skipped = table.touch(confirmed_ns);
             }
         });
         if !skipped.is_zero() {

@@ -110,13 +110,16 @@ impl LeaseTable {
         }
     }
 
-    /// Leadership has been confirmed. Gives the time for which the leader was out of touch before: it does not count against anybody.
-    pub fn touch(&mut self, now_ns: u64) -> Duration {
-        let gap_ns = now_ns.saturating_sub(std::mem::replace(&mut self.touched_ns, now_ns));
+    /// Leadership was confirmed at `confirmed_ns`. Gives the time for which the leader was out of touch before: it does not count against
+    /// anybody.
+    pub fn touch(&mut self, confirmed_ns: u64) -> Duration {
+        let gap_ns = confirmed_ns.saturating_sub(self.touched_ns);
+        self.touched_ns += gap_ns;
         let skipped_ns = gap_ns.saturating_sub(IN_TOUCH_NS);
         if skipped_ns > 0 {
-            for node in self.nodes.values_mut() {
-                node.renewed_ns = node.renewed_ns.saturating_add(skipped_ns).min(now_ns);
+            // C2: a renewal that was granted since then is not dated back.
+            for node in self.nodes.values_mut().filter(|node| node.renewed_ns < confirmed_ns) {
+                node.renewed_ns = node.renewed_ns.saturating_add(skipped_ns).min(confirmed_ns);
             }
         }
         Duration::from_nanos(skipped_ns)

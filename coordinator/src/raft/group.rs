@@ -138,6 +138,8 @@ pub struct Group {
     pub(super) started_with: Vec<Peer>,
     /// When a leader was heard last, or a quorum confirmed that this coordinator leads.
     pub(super) heard_ns: AtomicU64,
+    /// When a quorum last confirmed that this coordinator leads.
+    confirmed_ns: AtomicU64,
     /// Why it is not in the group yet; empty: it is.
     pub(super) waiting: Mutex<String>,
     leadership: watch::Receiver<Leadership>,
@@ -158,7 +160,7 @@ fn raft_config(cluster: &str, timing: Timing) -> Result<Arc<Config>, GroupError>
     let config = Config {
         cluster_name: cluster.to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
-        // Who has just answered a record or a confirmation needs no heartbeat; the steward alone confirms about as often as they are due.
+        // Who has just answered a record or a confirmation needs no heartbeat.
         heartbeat_min_interval: Some(timing.heartbeat_ms.min(timing.election_ms_min / 4)),
         election_timeout_min: timing.election_ms_min,
         election_timeout_max: timing.election_ms_max,
@@ -221,6 +223,7 @@ impl Group {
                 own,
                 started_with: peers.to_vec(),
                 heard_ns: AtomicU64::new(0),
+                confirmed_ns: AtomicU64::new(0),
                 waiting: Mutex::default(),
                 leadership,
                 incoming: Mutex::default(),
@@ -266,7 +269,9 @@ impl Group {
         loop {
             match self.env.timeout_at(deadline, self.gate.pass()).await {
                 Ok(Round::Confirmed) => {
-                    self.heard_ns.store(self.env.monotonic_ns(), Ordering::Relaxed);
+                    let now_ns = self.env.monotonic_ns();
+                    self.heard_ns.store(now_ns, Ordering::Relaxed);
+                    self.confirmed_ns.fetch_max(now_ns, Ordering::Relaxed);
                     return Ok(());
                 }
                 Ok(Round::NotLeader) => return Err(ReadError::NotLeader),
@@ -274,6 +279,12 @@ impl Group {
                 Ok(Round::NoQuorum) | Err(_) => return Err(ReadError::Unavailable),
             }
         }
+    }
+
+    /// When [`Self::confirm`] last succeeded, for whomever. That is the past: nothing may be read or granted by it (C1, C2).
+    #[must_use]
+    pub fn confirmed_at(&self) -> Instant {
+        Instant::from_ns(self.confirmed_ns.load(Ordering::Relaxed))
     }
 
     /// Puts a command into the log and waits for its outcome. Leadership is confirmed first, so that without a quorum

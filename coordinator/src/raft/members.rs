@@ -112,6 +112,13 @@ impl Group {
         heard == Instant::ZERO || self.env.now().saturating_since(heard) > limit
     }
 
+    /// How long [`Self::is_unheard`] stays false at least.
+    #[must_use]
+    pub fn until_unheard(&self, limit: Duration) -> Duration {
+        let heard = Instant::from_ns(self.heard_ns.load(Ordering::Relaxed));
+        if heard == Instant::ZERO { Duration::ZERO } else { (heard + limit).saturating_since(self.env.now()) }
+    }
+
     /// Shows why this coordinator is not in the group yet; empty: it is.
     pub fn set_waiting(&self, why: String) {
         *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = why;

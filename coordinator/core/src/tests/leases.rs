@@ -56,6 +56,16 @@ fn time_in_which_the_leader_was_out_of_touch_does_not_count() {
     assert_eq!(table.doom(gap + patience + 1), [2], "what was left before the gap is left after it");
 }
 
+#[test]
+fn a_confirmation_that_is_seen_late_dates_nothing_back() {
+    let mut table = LeaseTable::elected(3000, 0, [1].into_iter());
+    assert!(table.grant(1, 2050 * MS, Renewal::default()));
+    assert!(!table.touch(2000 * MS).is_zero());
+    assert_eq!(table.node(1).unwrap().renewed_ns, 2050 * MS);
+    assert!(table.touch(1900 * MS).is_zero());
+    assert!(table.touch(2000 * MS + IN_TOUCH_NS).is_zero());
+}
+
 /// Found by a reader: a leader whose confirmations took half a second each never declared anybody lost, as none of that time counted.
 #[test]
 fn a_leader_that_is_slow_declares_the_dead_lost_all_the_same() {
