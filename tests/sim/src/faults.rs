@@ -33,6 +33,8 @@ const WRONG_MS_MAX: u64 = 200;
 const RATE_PPM: u64 = 1_000;
 /// How long a round of a slow worker takes, most: it still keeps up with what it is told, and is far from shedding (C9).
 const ROUND_NS_MAX: u64 = 3_000_000;
+/// Of a node that oversleeps: from the waking of its devices to that of its process, and from there until it hears the coordinators.
+const WAKING_MS: u64 = 50;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +49,9 @@ pub enum Kind {
     PauseAtLease,
     /// A node's process stands still for about as long as a lease lasts, and its devices go on.
     PauseHost,
+    /// A node stands still until its shards run elsewhere, with work in its rings and a renewal granted that it has not read. Its devices wake
+    /// first, then its process, and only then it hears that it is lost.
+    Oversleep,
     /// A node's machine is suspended for longer than a lease lasts, and its wall clock with it; a moment after it woke that is set right,
     /// and then its network comes up.
     Suspend,
@@ -106,6 +111,7 @@ impl Kind {
             Self::Pause => "pause",
             Self::PauseAtLease => "pause-at-lease",
             Self::PauseHost => "pause-host",
+            Self::Oversleep => "oversleep",
             Self::Suspend => "suspend",
             Self::DeviceHang => "device-hang",
             Self::DeviceSlow => "device-slow",
@@ -146,6 +152,7 @@ impl Kind {
             | Self::CutWay
             | Self::Mute
             | Self::PauseHost
+            | Self::Oversleep
             | Self::Suspend
             | Self::DeviceHang
             | Self::DeviceSlow
@@ -338,6 +345,12 @@ impl Nemesis {
                     cluster.world.resume(host);
                 });
             }
+            Kind::Oversleep => {
+                if world.process(host).is_none_or(|process| process.life.is_paused()) {
+                    return;
+                }
+                lasts_ms = self.oversleep(host);
+            }
             Kind::Suspend => {
                 let lease_ms = u64::from(cluster.scenario.lease_ms);
                 lasts_ms = self.rng.between(lease_ms, lease_ms * 3);
@@ -484,6 +497,28 @@ impl Nemesis {
         *lock(&cluster.counts.faults).entry(kind.name()).or_default() += 1;
     }
 
+    /// Says how long it lasts. A pause by itself hardly ever meets work in a ring, which takes no virtual time, or a renewal under way, which
+    /// takes two milliseconds: both are held up first.
+    fn oversleep(&mut self, host: HostId) -> u64 {
+        let lease_ms = u64::from(self.cluster.scenario.lease_ms);
+        // Longer than from one renewal to the next, shorter than a node waits for an answer.
+        let held_ms = self.rng.between(lease_ms / 5, lease_ms / 3);
+        let lasts_ms = self.rng.between(lease_ms * 5 / 2, lease_ms * 7 / 2);
+        let deafen = move |cluster: &Cluster, for_ms: u64| {
+            let until_ns = cluster.world.core.now_ns() + for_ms * 1_000_000;
+            cluster.coordinators().for_each(|from| cluster.world.net.cut(from, host, until_ns));
+        };
+        deafen(&self.cluster, held_ms);
+        self.cluster.world.hang_devices(host, true);
+        self.later(About::Device(host), lasts_ms - WAKING_MS, move |cluster| cluster.world.hang_devices(host, false));
+        let fault = (About::Process(host), self.begin(About::Process(host)));
+        self.go_on(fault, held_ms - 1, move |cluster| cluster.world.pause(host, true));
+        // The grant has arrived by then, and the node is not lost yet.
+        self.go_on(fault, lease_ms, move |cluster| deafen(cluster, lasts_ms + WAKING_MS - lease_ms));
+        self.go_on(fault, lasts_ms, move |cluster| cluster.world.resume(host));
+        lasts_ms
+    }
+
     fn cut(&self, from: HostId, to: HostId, lasts_ms: u64) {
         let world = &self.cluster.world;
         world.net.cut(from, to, world.core.now_ns() + lasts_ms * 1_000_000);
@@ -499,8 +534,12 @@ impl Nemesis {
 
     /// Undoes a fault when it is over, unless a younger one about the same has begun meanwhile.
     fn later(&self, about: About, after_ms: u64, work: impl FnOnce(&Cluster) + Send + 'static) {
+        self.go_on((about, self.begin(about)), after_ms, work);
+    }
+
+    /// The next part of a fault, if that is the youngest about its thing then.
+    fn go_on(&self, (about, number): (About, u64), after_ms: u64, work: impl FnOnce(&Cluster) + Send + 'static) {
         let (cluster, youngest) = (self.cluster.clone(), self.youngest.clone());
-        let number = self.begin(about);
         let at_ns = self.cluster.world.core.now_ns() + after_ms * 1_000_000;
         self.cluster.world.core.at(at_ns, move || {
             if lock(&youngest).get(&about) == Some(&number) {
@@ -525,6 +564,8 @@ impl Nemesis {
                     clock.set_wall_offset_ms(0);
                 }
             }
+            // A pause that has not begun does not begin any more.
+            self.begin(About::Process(host));
             world.resume(host);
             world.hang_devices(host, false);
             world.slow_devices(host, 0);

@@ -218,6 +218,7 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::PauseAtLease,
             Kind::PauseAtLease,
             Kind::PauseHost,
+            Kind::Oversleep,
             Kind::DeviceHang,
             Kind::DeviceFault,
             Kind::Isolate,

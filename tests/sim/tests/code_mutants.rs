@@ -44,6 +44,11 @@ fn bugs_of_leases_and_residences_are_found() {
 }
 
 #[test]
+fn bugs_of_fences_are_found() {
+    are_found(&["no-fence", "no-fence-in-device", "lease-from-answer"]);
+}
+
+#[test]
 fn bugs_of_order_and_losses_are_found() {
     are_found(&["batch-reordered", "gap-accepted", "loss-untold", "ask-late", "flushed-early"]);
 }

@@ -222,6 +222,7 @@ fn what_meets_nobody_does_not_happen_and_is_not_counted() {
         Kind::Pause,
         Kind::PauseAtLease,
         Kind::PauseHost,
+        Kind::Oversleep,
         Kind::Suspend,
         Kind::DeviceHang,
         Kind::DeviceSlow,
@@ -459,6 +460,32 @@ fn a_machine_that_was_suspended_wakes_with_the_wall_clock_that_it_had() {
         assert_eq!(clock.wall_offset_ms(), expected_ms);
         assert_eq!(small.cut_ways(), []);
     }
+}
+
+#[test]
+fn who_oversleeps_is_held_up_first_and_wakes_devices_first() {
+    let mut small = Small::new(&EVERYBODY, 1);
+    let (host, lasts_ms) = small.strike(Kind::Oversleep).unwrap();
+    let began_ms = small.now_ms();
+    let at = |ms| {
+        small.advance_to(began_ms + ms);
+        (small.moves(host, "device"), small.moves(host, "main"), small.cut_ways().len())
+    };
+    assert_eq!(at(180), (false, true, 3));
+    assert_eq!(at(400), (false, false, 0));
+    assert_eq!(at(1100), (false, false, 3));
+    assert_eq!(at(lasts_ms - WAKING_MS / 2), (true, false, 3));
+    assert_eq!(at(lasts_ms + WAKING_MS / 2), (true, true, 3));
+    assert_eq!(at(lasts_ms + WAKING_MS), (true, true, 0));
+}
+
+#[test]
+fn who_is_healed_before_he_sleeps_stays_awake() {
+    let mut small = Small::new(&EVERYBODY, 1);
+    let (host, _) = small.strike(Kind::Oversleep).unwrap();
+    small.nemesis.heal();
+    small.advance(1100);
+    assert!(small.moves(host, "device") && small.moves(host, "main") && small.cut_ways().is_empty());
 }
 
 #[test]
