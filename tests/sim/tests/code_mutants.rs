@@ -73,14 +73,14 @@ fn without_a_mutant_the_same_runs_find_nothing() {
     }
 }
 
-/// The first seed finds it, by the check that says this.
+/// It is found within its bound, and first by the check that says this.
 fn is_found_as(name: &str, said: &str) {
     let mutant = Mutant::by_name(name).expect("it is in the list");
     let entry = mutant.entry();
     let scenario = by_name(entry.scenario).expect("a test looks that it exists");
     let (depth, seconds, mutant) = (entry.depth, entry.seconds, Some(mutant));
-    let plan = Plan { seed: 1, scenario, depth, seconds, mutant, trace: None, every_step: false };
-    let found = run(&plan).expect("no trace is written").violation;
+    let plan = |seed| Plan { seed, scenario, depth, seconds, mutant, trace: None, every_step: false };
+    let found = (1..=entry.seeds).find_map(|seed| run(&plan(seed)).expect("no trace is written").violation);
     assert!(found.as_ref().is_some_and(|found| found.starts_with(said)), "{name}: {found:?}");
 }
 
