@@ -97,7 +97,7 @@ pub const MUTANTS: &[Entry] = &[
     code(Code::HlcForgotten, "hlc-forgotten", "C6", "peace", 5, 2),
     code(Code::ReplyNotMerged, "reply-not-merged", "C6", "peace", 5, 5),
     code(Code::HandoverEarly, "handover-early", "C6", "moves", 15, 20),
-    code(Code::ReleaseEarly, "release-early", "C3", "restless", 30, 10),
+    code(Code::ReleaseEarly, "release-early", "C3", "restless", 30, 20),
     code(Code::DuplicateFilterOff, "duplicate-filter-off", "C3", "links", 60, 10),
     code(Code::GapAccepted, "gap-accepted", "C3", "bursts", 15, 10),
     at_t1(code(Code::AnotherEpochTaken, "another-epoch-taken", "C3", "returns", 60, 20)),
