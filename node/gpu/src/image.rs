@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!              Capture: the image is put into `Images`
-//!   open ───────────────────────────────────────────────> closed: resident, with its memory, and without actors.
+//!   open ───────────────────────────────────────────────> closed: resident, and without actors.
 //!     ^                                                      │    What is sent to it is answered `not_resident`.
 //!     └──────────────────────────────────────────────────────┘
 //!              Restore: of a shard that is closed, or that no message has reached yet

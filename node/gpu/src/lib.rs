@@ -31,7 +31,7 @@
 //! | `parker` | how an idle worker sleeps and no wake-up is lost |
 //! | `sync` | the primitives under all of it |
 //!
-//! Deliberately absent: any wait without a bound, locks between workers, allocation per message, access from outside to an actor's
+//! Deliberately absent: any wait without a bound, locks on the path of a message, allocation per message, access from outside to an actor's
 //! state while its shard is open, and any knowledge of nodes, sessions or wires.
 
 pub mod config;

@@ -22,6 +22,7 @@ use ringfleet_actor::{Handles, TypeDescriptor};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::cuda::look::look;
 use ringfleet_gpu::image::{Builder, Image, PendingTimer, Schema};
+use ringfleet_gpu::process::device::TRANSFERS_MAX;
 use ringfleet_gpu::process::{GpuConfig, GroupDevice, ProcessDevice, Role, Wanted, serve, start_group};
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 
@@ -154,6 +155,9 @@ fn devices() -> Vec<Box<dyn Device>> {
         ([one, other, ..], Ok(_)) if one.peers.contains(&other.uuid) => {
             let members = start_group(["0", "1"].map(launch).into(), &config, &types(), &clock).expect("a group");
             devices.push(Box::new(GroupDevice::new(members.into_iter().map(Box::new))));
+        }
+        _ if std::env::var("RINGFLEET_REQUIRE_GPUS").is_ok_and(|count| count != "1") => {
+            panic!("RINGFLEET_REQUIRE_GPUS is set: no two GPUs that reach each other")
         }
         ([_, ..], Ok(_)) => devices.push(Box::new(process("0", Wanted::Gpu(config)))),
         _ => {
@@ -411,6 +415,13 @@ fn what_is_refused_says_why_and_loses_nothing() {
         assert_eq!((rig.restore(&image), rig.sum(4)), (Ok(()), Ok(7)));
         rig.counts("both timers", |total| total.timers_now == 2);
     }
+}
+
+#[test]
+fn a_device_process_takes_a_bounded_number_of_transfers() {
+    let mut device = devices().swap_remove(1);
+    let capture = |set| Control::Capture { shard: ShardId::new(SetId(set), ShardIndex(0)), epoch: Epoch(1) };
+    assert_eq!((1..1000).take_while(|set| device.submit(capture(*set)).is_ok()).count(), TRANSFERS_MAX, "C9");
 }
 
 /// By the steps of [`ringfleet_gpu::image`], between the first worker and the last: those of two GPUs, where there are two.

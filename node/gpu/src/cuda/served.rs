@@ -145,7 +145,7 @@ impl Engine for GpuEngine {
     fn carry(&mut self, words: Words) -> Result<bool, crate::process::engine::Unbelievable> {
         self.stopping |= words.stop;
         self.bring_in();
-        Ok(!self.stopping && self.engine.transfers.is_busy())
+        Ok(!self.stopping && self.engine.transfers.is_copying())
     }
 
     fn images(&self) -> Images {

@@ -85,8 +85,9 @@ impl Transfers {
         Ok(())
     }
 
-    pub(crate) fn is_busy(&self) -> bool {
-        !self.jobs.is_empty()
+    /// Whether the next step copies records. Waiting for a worker is no work: nobody spins for one that does not answer (C9).
+    pub(crate) fn is_copying(&self) -> bool {
+        self.jobs.front().is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Writing(_)))
     }
 
     pub(super) fn poll_answer(&mut self) -> Option<Status> {

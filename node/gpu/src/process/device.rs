@@ -45,6 +45,8 @@ pub(super) const STOP_LIMIT_NS: u64 = 1_000_000_000;
 const SILENT_NS_MAX: u64 = 10_000_000_000;
 /// The most that one look adds to that: whoever did not look knows nothing.
 const LOOK_NS_MAX: u64 = 250_000_000;
+/// Captures and restores that are not answered, and so images that wait for their ring, on either side. One more is [`Full`].
+pub const TRANSFERS_MAX: usize = 256;
 
 /// What is asked of a device process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -450,7 +452,7 @@ impl Device for ProcessDevice {
                 port::set_stop(&*self.map, true);
             }
             Control::Capture { shard, .. } | Control::Restore { shard, .. } => {
-                if self.transfers.contains(&shard) {
+                if self.transfers.contains(&shard) || self.transfers.len() >= TRANSFERS_MAX {
                     return Err(Full);
                 }
                 if let Control::Restore { digest, .. } = control

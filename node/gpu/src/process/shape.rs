@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 4096;
 /// Bytes of a slot.
 const SLOT_BYTES: usize = 64;
 
-/// Slots of each ring of images, 1 MiB: what passes while the other side sleeps once.
+/// Slots of each ring of images, 1 MiB. A larger image passes in turns.
 pub(crate) const IMAGE_SLOTS: u32 = 16_384;
 
 /// Sets whose actors are counted, at most; those beyond are not.
