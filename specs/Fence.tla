@@ -142,6 +142,11 @@ Fair == /\ WF_vars(Tick) /\ WF_vars(Lost) /\ WF_vars(Ready)
         /\ \A i \in Nodes : WF_vars(SeesOwn(i))
 Spec == Init /\ [][Next]_vars /\ Fair
 
+\* What tells states apart for safety. A lease or a grant in which no clock believes lets nobody execute, however old it is; such a grant
+\* only takes room, which Lose gives back at any time.
+Believed(age) == IF MayBelieve(age) THEN age ELSE Cap
+View == <<log, [i \in Nodes |-> Believed(lease[i])], crashed, resident, asks, {<<m.i, Believed(m.age)>> : m \in grants}, frames, receiver, ran>>
+
 TypeOK == /\ epoch \in Nodes /\ term \in 1..Terms /\ renewed \in Ages /\ lease \in [Nodes -> Ages] /\ seen \in 1..epoch
           /\ \A m \in asks \cup grants \cup frames : m.i \in Nodes /\ m.age \in Ages
 \* Who may still execute is who the log says: a member is declared lost only when no clock lets it believe in its lease.

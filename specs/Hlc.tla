@@ -8,7 +8,7 @@
    beyond that, and which is not quarantined yet, may send any stamp. A shard keeps a floor for its actors that are passivated. An
    actor whose node is lost begins again elsewhere with nothing, at the earliest Outage ms after its last act: the margin of a lease.
    Messages stay in the network for ever: they may arrive late, twice, or never.                                                    *)
-EXTENDS Naturals, FiniteSets
+EXTENDS Naturals, FiniteSets, TLC
 
 CONSTANTS Actors,
           C,          \* stamps of one ms; the real one is 65,536
@@ -82,7 +82,7 @@ Next == \/ Tick
         \/ \E a \in Actors : SetClock(a) \/ Passivate(a) \/ Lose(a) \/ Again(a)
         \/ \E a \in Actors, ms \in {TimeMax + 5 * Ahead, now + Drift + Ahead} : WrongClock(a, ms * C)
         \/ \E a, to \in Actors, k \in 0..Sends : Handle(a, 0, 0, k, to)
-        \/ \E m \in net, to \in Actors, k \in 0..Sends : Arrive(m, k, to) \/ Refuse(m)
+        \/ \E m \in net : Refuse(m) \/ \E to \in Actors, k \in 0..Sends : Arrive(m, k, to)
 Fair == WF_vars(Tick) /\ \A a \in Actors : IF Is("never_again") THEN TRUE ELSE WF_vars(Again(a))
 Spec == Init /\ [][Next]_vars /\ Fair
 
@@ -94,4 +94,5 @@ C6_NamesAreUnique == "same name" \notin bad
 C6_HonestNotRefused == "honest message refused" \notin bad
 C6_BoundedAhead == \A a \in Actors : hlc[a] < (now + Drift + Ahead + 1) * C
 C10_BeginsAgain == \A a \in Actors : (lost[a] + Outage <= TimeMax) ~> Up(a)
+Symmetry == Permutations(Actors)
 =============================================================================

@@ -12,7 +12,8 @@
    Requests are a set that only grows, so they are late, repeated or lost at will; answers are a set as well.                        *)
 EXTENDS Naturals, Sequences, FiniteSets, TLC
 
-CONSTANTS Replicas, N, Epochs, CrashesMax, Mutant
+CONSTANTS Replicas, N, Epochs, Mutant,
+          Crashes    \* whether replicas crash: any of them, any number of times
 Is(m) == Mutant = m
 Quorum == IF Is("quorum_minus_one") THEN Cardinality(Replicas) \div 2 ELSE Cardinality(Replicas) \div 2 + 1
 Owners == 1..Epochs
@@ -23,15 +24,14 @@ VARIABLES
   disk, page, \* replica -> [promised, le: epoch of the last append, log]: synced; and as the process has it
   appends,    \* [e, log] ever sent
   answers,    \* [e, r, len] ever given
-  acked,      \* ghost: message -> lowest epoch that has acknowledged it, 0 if none
-  crashes
-vars == <<epoch, own, disk, page, appends, answers, acked, crashes>>
+  acked       \* ghost: message -> lowest epoch that has acknowledged it, 0 if none
+vars == <<epoch, own, disk, page, appends, answers, acked>>
 
 Nothing == [promised |-> 0, le |-> 0, log |-> <<>>]
 Init == /\ epoch = 1
         /\ own = [e \in Owners |-> [st |-> IF e = 1 THEN "serving" ELSE "none", log |-> <<>>, from |-> {}, le |-> 0]]
         /\ disk = [r \in Replicas |-> Nothing] /\ page = disk
-        /\ appends = {} /\ answers = {} /\ acked = [n \in 1..N |-> 0] /\ crashes = 0
+        /\ appends = {} /\ answers = {} /\ acked = [n \in 1..N |-> 0]
 
 \* Another start, for what lies deep: the first owner died when one replica had its message 2, and the second is to recover.
 Divided == LET one == [promised |-> 1, le |-> 1, log |-> <<2>>]  r1 == CHOOSE r \in Replicas : TRUE IN
@@ -39,7 +39,7 @@ Divided == LET one == [promised |-> 1, le |-> 1, log |-> <<2>>]  r1 == CHOOSE r 
         /\ own = [e \in Owners |-> [st |-> IF e = 2 THEN "fencing" ELSE "none", log |-> <<>>, from |-> {}, le |-> 0]]
         /\ disk = [r \in Replicas |-> IF r = r1 THEN one ELSE Nothing] /\ page = disk
         /\ appends = {[e |-> 1, log |-> <<2>>]} /\ answers = {[e |-> 1, r |-> r1, len |-> 1]}
-        /\ acked = [n \in 1..N |-> 0] /\ crashes = 0
+        /\ acked = [n \in 1..N |-> 0]
 
 Holds(log, n) == \E i \in DOMAIN log : log[i] = n
 \* What an owner knows to be on the disks of a quorum.
@@ -55,24 +55,24 @@ Fence(e, r) == /\ own[e].st = "fencing" /\ r \notin own[e].from /\ page[r].promi
                /\ own' = [own EXCEPT ![e].from = @ \cup {r},
                                      ![e].log = IF Better(page[r], own[e]) THEN page[r].log ELSE @,
                                      ![e].le = IF Better(page[r], own[e]) THEN page[r].le ELSE @]
-               /\ UNCHANGED <<epoch, appends, answers, acked, crashes>>
+               /\ UNCHANGED <<epoch, appends, answers, acked>>
 Recover(e) == /\ own[e].st = "fencing" /\ Cardinality(own[e].from) >= Quorum
               /\ own' = [own EXCEPT ![e].st = IF Is("serves_before_rewriting") THEN "serving" ELSE "recovering"]
               /\ appends' = IF Is("serves_before_rewriting") THEN appends ELSE appends \cup {[e |-> e, log |-> own[e].log]}
-              /\ UNCHANGED <<epoch, disk, page, answers, acked, crashes>>
+              /\ UNCHANGED <<epoch, disk, page, answers, acked>>
 Serve(e) == /\ own[e].st = "recovering" /\ Safe(e, Len(own[e].log))
             /\ own' = [own EXCEPT ![e].st = "serving"]
-            /\ UNCHANGED <<epoch, disk, page, appends, answers, acked, crashes>>
+            /\ UNCHANGED <<epoch, disk, page, appends, answers, acked>>
 \* A message arrives, perhaps again. The filter is part of what the log replays to.
 Handle(e, n) == /\ own[e].st = "serving"
                 /\ IF Is("filter_not_replayed") THEN Len(own[e].log) < N + 1 ELSE ~Holds(own[e].log, n)
                 /\ own' = [own EXCEPT ![e].log = Append(@, n)]
                 /\ appends' = appends \cup {[e |-> e, log |-> Append(own[e].log, n)]}
-                /\ UNCHANGED <<epoch, disk, page, answers, acked, crashes>>
+                /\ UNCHANGED <<epoch, disk, page, answers, acked>>
 Acknowledge(e, n) == /\ own[e].st = "serving" /\ (acked[n] = 0 \/ e < acked[n])
                      /\ \E i \in DOMAIN own[e].log : own[e].log[i] = n /\ (Safe(e, i) \/ Is("acknowledged_when_sent"))
                      /\ acked' = [acked EXCEPT ![n] = e]
-                     /\ UNCHANGED <<epoch, own, disk, page, appends, answers, crashes>>
+                     /\ UNCHANGED <<epoch, own, disk, page, appends, answers>>
 
 (* A replica. *)
 Take(r, m) == /\ m.e >= page[r].promised \/ Is("fence_ignored")
@@ -82,19 +82,19 @@ Take(r, m) == /\ m.e >= page[r].promised \/ Is("fence_ignored")
               /\ page' = [page EXCEPT ![r] = [promised |-> IF m.e > @.promised THEN m.e ELSE @.promised, le |-> m.e, log |-> m.log]]
               /\ page' # page
               \* Where nothing crashes, when it is synced makes no difference.
-              /\ disk' = IF CrashesMax = 0 THEN [disk EXCEPT ![r] = page'[r]] ELSE disk
-              /\ answers' = IF CrashesMax = 0 \/ Is("answered_before_sync") THEN answers \cup {[e |-> m.e, r |-> r, len |-> Len(m.log)]} ELSE answers
-              /\ UNCHANGED <<epoch, own, appends, acked, crashes>>
+              /\ disk' = IF ~Crashes THEN [disk EXCEPT ![r] = page'[r]] ELSE disk
+              /\ answers' = IF ~Crashes \/ Is("answered_before_sync") THEN answers \cup {[e |-> m.e, r |-> r, len |-> Len(m.log)]} ELSE answers
+              /\ UNCHANGED <<epoch, own, appends, acked>>
 Sync(r) == /\ disk[r] # page[r] /\ disk' = [disk EXCEPT ![r] = page[r]]
            /\ answers' = answers \cup {[e |-> page[r].le, r |-> r, len |-> Len(page[r].log)]}
-           /\ UNCHANGED <<epoch, own, page, appends, acked, crashes>>
+           /\ UNCHANGED <<epoch, own, page, appends, acked>>
 \* It comes back with what was synced.
-CrashReplica(r) == /\ crashes < CrashesMax /\ page[r] # disk[r] /\ page' = [page EXCEPT ![r] = disk[r]] /\ crashes' = crashes + 1
+CrashReplica(r) == /\ Crashes /\ page[r] # disk[r] /\ page' = [page EXCEPT ![r] = disk[r]]
                    /\ UNCHANGED <<epoch, own, disk, appends, answers, acked>>
 \* The Raft log gives the shard to a new owner; the old one may be dead, or not know it.
 Replace == /\ epoch < Epochs /\ epoch' = epoch + 1
            /\ own' = [own EXCEPT ![epoch + 1].st = "fencing"]
-           /\ UNCHANGED <<disk, page, appends, answers, acked, crashes>>
+           /\ UNCHANGED <<disk, page, appends, answers, acked>>
 
 Next == \/ Replace
         \/ \E e \in 1..epoch : Recover(e) \/ Serve(e) \/ (\E r \in Replicas : Fence(e, r)) \/ \E n \in 1..N : Handle(e, n) \/ Acknowledge(e, n)

@@ -16,6 +16,10 @@ SPECS = pathlib.Path(__file__).resolve().parent
 # TLC's exit codes for a violated invariant or action property, and for a violated liveness property.
 VIOLATED = (12, 13)
 TIME_LIMIT_S = {False: 300, True: 3600}
+# TLC is a recursive interpreter: with Java's own limits of inlining, compiling it takes longer than most of these runs.
+JAVA = ["java", "-XX:+UseSerialGC", "-XX:MaxInlineLevel=3", "-XX:FreqInlineSize=50"]
+if sys.platform == "linux":
+    JAVA.append("-XX:+UseTransparentHugePages")
 
 
 class Run:
@@ -49,7 +53,7 @@ class Run:
         (work / "Run.cfg").write_text(self.config_text())
         # Mutations end soon: the fast compiler is enough for them.
         tier = "4" if self.mutation is None else "1"
-        command = ["java", "-XX:+UseSerialGC", f"-XX:TieredStopAtLevel={tier}", f"-Xmx{options.heap}", f"-Djava.io.tmpdir={work}"]
+        command = [*JAVA, f"-XX:TieredStopAtLevel={tier}", f"-Xmx{options.heap}", f"-Djava.io.tmpdir={work}"]
         command += ["-cp", str(options.jar), "tlc2.TLC", "-deadlock", "-workers", str(options.workers), "-seed", "1", "-fp", "1"]
         command += ["-metadir", str(work / "states"), "-config", "Run.cfg", f"{self.spec}.tla"]
         if options.nice:
@@ -125,7 +129,7 @@ def check_traces(options):
     failed = 0
     for cfg in configurations:
         run = Run(cfg.stem)
-        command = ["java", "-XX:+UseSerialGC", f"-Xmx{options.heap}", f"-Djava.io.tmpdir={options.traces}", "-cp", str(options.jar)]
+        command = [*JAVA, f"-Xmx{options.heap}", f"-Djava.io.tmpdir={options.traces}", "-cp", str(options.jar)]
         command += ["tlc2.TLC", "-workers", "1", "-metadir", str(options.traces / "states"), "-config", cfg.name, f"{cfg.stem}.tla"]
         # A trace that stops before its end is a deadlock; of those that were damaged every one must stop.
         if "NoneEnds" in cfg.read_text():
