@@ -8,9 +8,14 @@
 //! which ends the long poll on it, too; with a renewal every half second both ask another coordinator 1.25 s after the kill at
 //! the latest. Coordinators come and go: the youngest view says who they are ([`Coordinators::learn`]). The others may go on naming the dead one until they have elected another: an address that has just failed is not
 //! dialled again for `FAILED_FOR`.
+//!
+//! **No leader.** Every node asks around every `ROUND_PAUSE`, and a handshake for each question would take the processors of the
+//! coordinators just when they elect (C10). So the connection to one that says that it does not lead is set aside for the next round.
+//! Other calls that wait on it are made anew, as if it had been closed; and it is closed when any request ends. Should its peer be killed
+//! meanwhile, that is noticed as with a killed leader.
 
 use std::{
-    sync::{Arc, PoisonError},
+    sync::{Arc, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -18,7 +23,7 @@ use bytes::Bytes;
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, CallError, Connection, Endpoint, Expect, Role};
 use ringfleet_proto::control::{CoordinatorView, Failure, NodeAnswer, NodeReply, NodeRequest, decode, encode};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 
 /// How long one dial may take.
 const DIAL_LIMIT: Duration = Duration::from_millis(750);
@@ -26,6 +31,8 @@ const DIAL_LIMIT: Duration = Duration::from_millis(750);
 const FAILED_FOR: Duration = DIAL_LIMIT;
 /// Before the list is tried again from the start.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// For how long a connection that was set aside is used again: a round of seven coordinators. Nothing says when its peer is killed.
+const ASIDE_FOR: Duration = ROUND_PAUSE.saturating_mul(8);
 
 /// A caller of coordinators; clones share the connection.
 #[derive(Clone, Debug)]
@@ -38,6 +45,18 @@ pub struct Coordinators {
     learned: Arc<std::sync::Mutex<Vec<String>>>,
     /// Locked only while choosing and dialling, never during a call, and waited for no longer than the request.
     current: Arc<Mutex<Current>>,
+    /// At most one for each address. Not a part of `current`, so that who has its answer waits for no dial.
+    aside: Arc<std::sync::Mutex<Vec<Aside>>>,
+    /// Tells the calls under way that their connection was set aside.
+    turned: Arc<Notify>,
+}
+
+/// The connection to a coordinator that has said that it does not lead.
+#[derive(Debug)]
+struct Aside {
+    addr: String,
+    connection: Connection,
+    since: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +79,15 @@ impl Coordinators {
     /// A caller through `endpoint` of the coordinators at `addrs` (`host:port`, at least one).
     #[must_use]
     pub fn new(env: &Env, endpoint: Endpoint, addrs: &[String]) -> Self {
-        Self { env: env.clone(), endpoint, configured: addrs.into(), learned: Arc::default(), current: Arc::default() }
+        Self {
+            env: env.clone(),
+            endpoint,
+            configured: addrs.into(),
+            learned: Arc::default(),
+            current: Arc::default(),
+            aside: Arc::default(),
+            turned: Arc::default(),
+        }
     }
 
     /// These are the coordinators from now on, as the youngest view says. The addresses that this process was started with are tried again
@@ -82,7 +109,7 @@ impl Coordinators {
     /// connection by the other's deadlines.
     #[must_use]
     pub fn apart(&self) -> Self {
-        Self { current: Arc::default(), ..self.clone() }
+        Self { current: Arc::default(), aside: Arc::default(), turned: Arc::default(), ..self.clone() }
     }
 
     /// Why the last try failed, for messages to people.
@@ -124,6 +151,17 @@ impl Coordinators {
 
     async fn call_trying(
         &self,
+        make: impl FnMut() -> Result<Bytes, Failure> + Send,
+        limit: Duration,
+        try_limit: Duration,
+    ) -> Result<NodeAnswer, Failure> {
+        let answer = self.ask_around(make, limit, try_limit).await;
+        self.aside().drain(..).for_each(|aside| close(&aside.connection));
+        answer
+    }
+
+    async fn ask_around(
+        &self,
         mut make: impl FnMut() -> Result<Bytes, Failure> + Send,
         limit: Duration,
         try_limit: Duration,
@@ -134,23 +172,30 @@ impl Coordinators {
             if deadline <= self.env.now() {
                 return Err(Failure::Unavailable { message: self.why_not(deadline).await });
             }
+            // Before the connection is taken: too early costs a try, too late would be missed.
+            let turned = self.turned.notified();
             let Some(connection) = self.connection(deadline).await else { continue };
             let left = deadline.saturating_since(self.env.now());
-            match connection.call(make()?, left.min(try_limit)).await {
+            let reply = tokio::select! {
+                biased;
+                reply = connection.call(make()?, left.min(try_limit)) => reply,
+                () = turned => continue,
+            };
+            match reply {
                 Ok(reply) => match decode::<NodeReply>(&reply) {
                     Ok(NodeReply::Answer(answer)) => return Ok(answer),
                     Ok(NodeReply::Failed(Failure::NotLeader { leader })) => {
                         hops += 1;
                         // Two that name each other are asked again after a pause.
                         let go_on = leader.is_some() && hops % 2 == 1;
-                        self.leave(&connection, leader.map(|hint| hint.addr), "not the leader").await;
+                        self.set_aside(connection, leader.map(|hint| hint.addr)).await;
                         if !go_on {
                             self.pause(deadline).await;
                         }
                     }
                     // It leads, or believes so, without a quorum: another one may have been elected.
                     Ok(NodeReply::Failed(failure @ Failure::Unavailable { .. })) => {
-                        self.leave(&connection, None, &failure.to_string()).await;
+                        self.leave(&connection, &failure.to_string()).await;
                         self.pause(deadline).await;
                     }
                     Ok(NodeReply::Failed(failure)) => return Err(failure),
@@ -170,6 +215,19 @@ impl Coordinators {
         }
     }
 
+    fn aside(&self) -> MutexGuard<'_, Vec<Aside>> {
+        self.aside.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The connection to `addr` that was set aside, if that was not long ago.
+    fn take_aside(&self, addr: &str) -> Option<Connection> {
+        let (mut all, now) = (self.aside(), self.env.now());
+        let is_stale = |aside: &mut Aside| aside.since + ASIDE_FOR <= now || aside.connection.close_reason().is_some();
+        all.extract_if(.., is_stale).for_each(|aside| close(&aside.connection));
+        let at = all.iter().position(|aside| aside.addr == addr)?;
+        Some(all.swap_remove(at).connection)
+    }
+
     async fn why_not(&self, deadline: Instant) -> String {
         match self.env.timeout_at(deadline, self.last_failure()).await {
             Ok(Some(last)) => last,
@@ -178,7 +236,7 @@ impl Coordinators {
         }
     }
 
-    /// The connection at hand, or a new one to the next coordinator; `None` after a failed dial.
+    /// The connection at hand, or one to the next coordinator; `None` after a failed dial.
     async fn connection(&self, deadline: Instant) -> Option<Connection> {
         let mut current = self.env.timeout_at(deadline, self.current.lock()).await.ok()?;
         if let Some(connection) = &current.connection {
@@ -189,7 +247,7 @@ impl Coordinators {
             current.failed = Some((std::mem::take(&mut current.addr), self.env.now()));
         }
         let addr = self.choose(&mut current);
-        match self.dial(&addr, deadline).await {
+        match self.connect(&addr, deadline).await {
             Ok(connection) => {
                 current.connection = Some(connection.clone());
                 current.addr = addr;
@@ -235,26 +293,36 @@ impl Coordinators {
         list[current.next - 1].clone()
     }
 
-    async fn dial(&self, addr: &str, deadline: Instant) -> Result<Connection, String> {
+    async fn connect(&self, addr: &str, deadline: Instant) -> Result<Connection, String> {
+        if let Some(connection) = self.take_aside(addr) {
+            return Ok(connection);
+        }
         let limit = deadline.saturating_since(self.env.now()).min(DIAL_LIMIT);
         let expect = Expect::role(Role::Coordinator);
         self.endpoint.connect_to(addr, Alpn::Control, expect, limit).await.map_err(|error| error.to_string())
     }
 
-    /// Leaves a coordinator that answers, for the one that it names or the next.
-    async fn leave(&self, connection: &Connection, hint: Option<String>, why: &str) {
+    /// Turns from a coordinator that does not lead to the one that it names, or the next.
+    async fn set_aside(&self, connection: Connection, hint: Option<String>) {
         let mut current = self.current.lock().await;
-        if current.forget(connection, why) {
+        // Otherwise another caller has set it aside, or closed it.
+        if current.forget(&connection, "not the leader") {
             current.hint = hint;
+            self.aside().push(Aside { addr: current.addr.clone(), connection, since: self.env.now() });
+            self.turned.notify_waiters();
         }
-        drop(current);
-        connection.close(ringfleet_link::code::NORMAL, "trying another coordinator");
+    }
+
+    /// Leaves a coordinator that has no quorum for the next.
+    async fn leave(&self, connection: &Connection, why: &str) {
+        self.current.lock().await.forget(connection, why);
+        close(connection);
     }
 
     /// Leaves a coordinator that does not answer.
     async fn give_up(&self, connection: &Connection, why: &str) {
         // First, so that nobody goes on waiting on it while somebody dials.
-        connection.close(ringfleet_link::code::NORMAL, "trying another coordinator");
+        close(connection);
         let mut current = self.current.lock().await;
         if current.forget(connection, why) {
             current.failed = Some((current.addr.clone(), self.env.now()));
@@ -275,6 +343,11 @@ impl Current {
         }
         at_hand
     }
+}
+
+/// Also ends the calls that wait on it.
+fn close(connection: &Connection) {
+    connection.close(ringfleet_link::code::NORMAL, "trying another coordinator");
 }
 
 fn encoded(request: &NodeRequest) -> Result<Bytes, Failure> {

@@ -299,6 +299,51 @@ fn view_and_lease_follow_when_the_leader_falls_silent() {
     });
 }
 
+/// Found in the profile of `sim --scenario cluster --depth t2`: up to four of five handshakes were of nodes that looked for a leader.
+#[test]
+fn nodes_without_a_leader_do_not_dial_for_every_question() {
+    run(2, async |env| {
+        let cluster = Cluster::new(&env);
+        let all = ["c1", "c2", "c3"].map(|name| Coordinator::start(&cluster, name, |_| async { follows(None) }));
+        let _member = join(&env, &cluster, &all.each_ref());
+        let deadline = env.now() + LONG;
+        while all.iter().any(|coordinator| coordinator.seen().len() < 20) {
+            assert!(env.now() < deadline, "not all are asked again and again");
+            tokio::task::yield_now().await;
+        }
+        // One each, and another for every time that this machine stood still.
+        let dials = all.each_ref().map(Coordinator::dials);
+        assert!(dials.iter().all(|dials| *dials < 5), "{dials:?}");
+    });
+}
+
+#[test]
+fn a_call_does_not_stay_with_a_coordinator_that_was_set_aside() {
+    run(2, async |env| {
+        let cluster = Cluster::new(&env);
+        // It leaves the first call without an answer, and tells the second that it does not lead.
+        let asked = Arc::new(AtomicBool::new(false));
+        let first = Coordinator::start(&cluster, "c1", move |_| {
+            let again = asked.swap(true, Ordering::AcqRel);
+            async move { if again { follows(None) } else { None } }
+        });
+        // Neither call ends before both are here.
+        let both = Arc::new(tokio::sync::Barrier::new(2));
+        let second = Coordinator::start(&cluster, "c2", move |_| {
+            let both = both.clone();
+            async move {
+                both.wait().await;
+                Some(Ok(NodeAnswer::Clock(READING)))
+            }
+        });
+        let addrs = [first.addr.clone(), second.addr.clone()];
+        let coordinators = Coordinators::new(&env, cluster.endpoint(Role::Node, "n1"), &addrs);
+        let call = || coordinators.long_poll(&NodeRequest::ReadClock, LONG);
+        let answers = tokio::join!(call(), call());
+        assert!(matches!(answers, (Ok(_), Ok(_))), "{answers:?}");
+    });
+}
+
 #[test]
 fn a_fenced_incarnation_is_told_and_asks_no_more() {
     run(2, async |env| {

@@ -4,7 +4,10 @@
 use std::{
     future::Future,
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -84,6 +87,7 @@ pub type Answer = Option<Result<NodeAnswer, Failure>>;
 pub struct Coordinator {
     pub addr: String,
     seen: Arc<Mutex<Vec<(Instant, NodeRequest)>>>,
+    dials: Arc<AtomicUsize>,
     _endpoint: Endpoint,
 }
 
@@ -97,9 +101,11 @@ impl Coordinator {
         let addr = endpoint.local_addr().expect("bound").to_string();
         let seen: Arc<Mutex<Vec<_>>> = Arc::default();
         let mut listener = endpoint.listen(&[(Alpn::Control, RoleSet::ALL)]).expect("a listener");
-        let (env, log) = (cluster.env.clone(), seen.clone());
+        let dials = Arc::new(AtomicUsize::new(0));
+        let (env, log, dialled) = (cluster.env.clone(), seen.clone(), dials.clone());
         let accept = async move {
             while let Some(connection) = listener.accept().await {
+                dialled.fetch_add(1, Ordering::Relaxed);
                 let (answer, log, clock) = (answer.clone(), log.clone(), env.clone());
                 let handle = move |bytes: bytes::Bytes| {
                     let (answer, log, now) = (answer.clone(), log.clone(), clock.now());
@@ -119,7 +125,12 @@ impl Coordinator {
             }
         };
         cluster.env.spawn("coordinator", accept).detach();
-        Self { addr, seen, _endpoint: endpoint }
+        Self { addr, seen, dials, _endpoint: endpoint }
+    }
+
+    /// Connections that it has accepted.
+    pub fn dials(&self) -> usize {
+        self.dials.load(Ordering::Relaxed)
     }
 
     /// Everything it was asked, and when.
