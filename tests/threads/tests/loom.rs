@@ -231,3 +231,26 @@ mod port {
         explore(Some(1), || strong::scenarios::egress(2, 1, true));
     }
 }
+
+/// Both ends as they ship: the agent's ports, and a device process of threads.
+mod carrier {
+    use super::{explore, strong, weak_acquire, weak_release};
+
+    #[test]
+    fn envelopes_go_in_and_out_whole_and_in_order() {
+        explore(Some(3), strong::scenarios::ingress_to_a_carrier);
+        explore(Some(3), strong::scenarios::egress_of_a_carrier);
+    }
+
+    #[test]
+    #[should_panic(expected = "Causality violation")]
+    fn contrast_a_relaxed_look_at_the_tail_of_ingress_is_caught() {
+        explore(Some(3), weak_acquire::scenarios::ingress_to_a_carrier);
+    }
+
+    #[test]
+    #[should_panic(expected = "Causality violation")]
+    fn contrast_egress_without_its_fence_is_caught() {
+        explore(Some(3), weak_release::scenarios::egress_of_a_carrier);
+    }
+}

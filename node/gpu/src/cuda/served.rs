@@ -19,7 +19,8 @@ use super::memory_map::Capacity;
 use super::types::device_type;
 use crate::device::Full;
 use crate::image::Images;
-use crate::process::engine::{Engine, Words};
+use crate::process::carrier::Words;
+use crate::process::engine::Engine;
 use crate::process::handshake::{Facts, Kind, PeerAnswer};
 use crate::process::shared::SharedMap;
 
@@ -192,7 +193,7 @@ impl Engine for GpuEngine {
             match self.engine.has_ended() {
                 Ok(true) if !self.stopping => {
                     // The kernel sees the word as soon as the agent writes it, this loop once a round.
-                    self.stopping = Words::read(&self.map).stop;
+                    self.stopping = Words::read(&*self.map).stop;
                     if !self.stopping {
                         self.failed = Some("the kernel has ended by itself".into());
                     }

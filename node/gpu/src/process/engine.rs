@@ -4,50 +4,30 @@
 //! kernel's router block and the ends of its workers, in one loop of one thread. It keeps what the pages promise: what was said by
 //! control before is carried out before an envelope behind it; a worker's verdicts are in its egress ring before `ingress_done` counts
 //! their messages (C3, C4); nothing is published past the lease (C2).
-#![allow(unsafe_code)]
 
 use std::mem::offset_of;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::Ordering;
 
 use ringfleet_abi::{Control, Envelope, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::layout::HostPage;
 
+use super::carrier::{Carrier, Words, show_done};
 use super::handshake::PeerAnswer;
 pub(crate) use super::rings::Broken as Unbelievable;
 use super::rings::Broken;
 use super::shared::SharedMap;
 use crate::cpu::CpuDevice;
-use crate::cuda::port::{DEST_SLOT_BITS, word32, word64};
+use crate::cuda::port::word64;
 use crate::device::{Device, Full};
-use crate::host_memory::HostMemory;
 use crate::image::Images;
 
 /// Envelopes carried for one worker at a time.
 const BATCH: usize = 512;
 /// How often the device's threads are looked at, whether one is stuck.
 const CHECK_EVERY_NS: u64 = 100_000_000;
-
-/// The agent's words, read before the rings: what they say holds for everything that is found behind them.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Words {
-    pub(crate) stop: bool,
-    pub(crate) lease_ns: u64,
-    pub(crate) ingress_tail: u32,
-}
-
-impl Words {
-    pub(crate) fn read(map: &SharedMap) -> Self {
-        // Acquire: pairs with the agent's releases; controls that it sent before are found in the ring.
-        Self {
-            stop: word32(map, offset_of!(HostPage, stop)).load(Ordering::Acquire) != 0,
-            lease_ns: word64(map, offset_of!(HostPage, lease_deadline_ns)).load(Ordering::Acquire),
-            ingress_tail: word32(map, offset_of!(HostPage, ingress_tail)).load(Ordering::Acquire),
-        }
-    }
-}
 
 /// What serves the shared pages.
 pub(crate) trait Engine {
@@ -81,8 +61,7 @@ pub(crate) struct CpuEngine {
     map: Arc<SharedMap>,
     device: CpuDevice,
     clock: Arc<dyn Clock>,
-    head: u32,
-    tails: Vec<u32>,
+    carrier: Carrier,
     lease_ns: u64,
     stopping: bool,
     batch: Vec<Envelope>,
@@ -103,11 +82,10 @@ impl CpuEngine {
     pub(crate) fn new(map: Arc<SharedMap>, device: CpuDevice, clock: Arc<dyn Clock>) -> Self {
         let workers = usize::from(device.workers());
         let engine = Self {
+            carrier: Carrier::new(*map.shape()),
             map,
             device,
             clock,
-            head: 0,
-            tails: vec![0; workers],
             lease_ns: 0,
             stopping: false,
             batch: vec![Envelope::default(); BATCH],
@@ -129,64 +107,30 @@ impl CpuEngine {
         now_ns
     }
 
-    fn carry_ingress(&mut self, tail: u32) -> Result<bool, Broken> {
-        let slots = self.map.shape().host_ingress_slots;
-        if tail.wrapping_sub(self.head) > slots {
-            return Err(Broken);
+    fn carry_ingress(&mut self, words: Words) -> Result<bool, Broken> {
+        // Never full: the agent keeps no more outstanding at a worker than its ring holds.
+        let moved =
+            self.carrier.take_ingress(&*self.map, words, |worker, envelope| self.device.push_to(worker, envelope))?;
+        if moved {
+            self.device.publish_ingress();
         }
-        let before = self.head;
-        while self.head != tail {
-            let at = (self.head & (slots - 1)) as usize;
-            // SAFETY: a slot below the published tail that has not been given back: the agent does not write it.
-            let (envelope, dest) = unsafe {
-                (self.map.host_ingress().at::<Envelope>(at).read(), self.map.host_dest().at::<u32>(at).read())
-            };
-            let worker = dest >> DEST_SLOT_BITS;
-            if worker >= u32::from(self.device.workers()) {
-                return Err(Broken);
-            }
-            // Never full: the agent keeps no more outstanding at a worker than its ring holds.
-            if !self.device.push_to(WorkerIndex(worker as u16), &envelope) {
-                break;
-            }
-            self.head = self.head.wrapping_add(1);
-        }
-        if self.head == before {
-            return Ok(false);
-        }
-        self.device.publish_ingress();
-        // Release: our reads of these slots are over.
-        word32(&*self.map, offset_of!(HostPage, ingress_head)).store(self.head, Ordering::Release);
-        Ok(true)
+        Ok(moved)
     }
 
     /// Carries what a worker sent, and then says what it is done with. Gives whether anything moved.
     fn carry_egress(&mut self, worker: WorkerIndex) -> Result<bool, Broken> {
         let w = usize::from(worker.0);
-        let slots = self.map.shape().egress_slots;
         // Before the taking: every verdict that this number counts, and all that went by the old routes, is in the worker's egress by now.
         let (done, flushed) = *self.noted[w].get_or_insert_with(|| (self.device.ingress_done(worker), self.flushed));
         let mut moved = false;
         loop {
-            let head = word32(&*self.map, offset_of!(HostPage, egress_head) + w * 4).load(Ordering::Acquire);
-            let used = self.tails[w].wrapping_sub(head);
-            if used > slots {
-                return Err(Broken);
-            }
-            let room = ((slots - used) as usize).min(BATCH);
-            let count = self.device.poll_egress_of(worker, &mut self.batch[..room]);
-            for (k, envelope) in self.batch[..count].iter().enumerate() {
-                let at = w * slots as usize + (self.tails[w].wrapping_add(k as u32) & (slots - 1)) as usize;
-                // SAFETY: a slot beyond the published tail and not before the agent's head: the agent does not read it.
-                unsafe { self.map.egress().at::<Envelope>(at).write(*envelope) };
-            }
-            if count > 0 {
-                moved = true;
-                self.tails[w] = self.tails[w].wrapping_add(count as u32);
-                // Pairs with the agent's acquire fence after its load.
-                fence(Ordering::Release);
-                word32(&*self.map, offset_of!(HostPage, egress_tail) + w * 4).store(self.tails[w], Ordering::Relaxed);
-            }
+            let mut room = 0;
+            let count = self.carrier.put_egress(&*self.map, worker, |free| {
+                room = free.min(BATCH);
+                let count = self.device.poll_egress_of(worker, &mut self.batch[..room]);
+                &self.batch[..count]
+            })?;
+            moved |= count > 0;
             if count < room {
                 break;
             }
@@ -197,12 +141,7 @@ impl CpuEngine {
         }
         self.noted[w] = None;
         moved |= std::mem::replace(&mut self.carried[w], flushed) != flushed;
-        let shown = word64(&*self.map, offset_of!(HostPage, ingress_done) + w * 8);
-        if shown.load(Ordering::Relaxed) != done {
-            shown.store(done, Ordering::Release);
-            moved = true;
-        }
-        Ok(moved)
+        Ok(show_done(&*self.map, worker, done) || moved)
     }
 }
 
@@ -245,7 +184,7 @@ impl Engine for CpuEngine {
         if words.stop && !self.stopping && self.device.submit(Control::Stop).is_ok() {
             self.stopping = true;
         }
-        let mut moved = self.carry_ingress(words.ingress_tail)?;
+        let mut moved = self.carry_ingress(words)?;
         for worker in 0..self.device.workers() {
             // C2: looked at for every worker, because carrying takes time.
             if self.clock.monotonic_ns() < self.lease_ns {

@@ -34,6 +34,7 @@ pub mod serve;
 pub mod shape;
 pub mod shared;
 
+pub(crate) mod carrier;
 pub(crate) mod engine;
 mod hub;
 mod images;
@@ -42,6 +43,7 @@ mod routing;
 
 use std::time::Duration;
 
+use crate::cuda::port;
 use crate::sync;
 
 pub use child::{Launch, LaunchError, Witness};

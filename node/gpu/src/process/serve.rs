@@ -12,8 +12,9 @@ use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
+use super::carrier::Words;
 use super::device::GPU_LIMIT;
-use super::engine::{CpuEngine, Engine, Words};
+use super::engine::{CpuEngine, Engine};
 use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, Plan, Setup, await_any, await_packet, receive, send};
 use super::images::{ImageReceiver, ImageSender};
 use super::rings::{Receiver, Sender};
@@ -330,7 +331,7 @@ impl<E: Engine> Service<E> {
     fn round(&mut self) -> Result<bool, ServeError> {
         let broken = |_| ServeError::Fault("the agent wrote a position that cannot be".into());
         // First: controls that were sent before what these words say are in the ring.
-        let words = Words::read(&self.map);
+        let words = Words::read(&*self.map);
         let mut moved = self.take_controls()? | self.take_image()?;
         if self.waiting.is_none() {
             moved |= self.engine.carry(words).map_err(broken)?;

@@ -12,9 +12,10 @@ use ringfleet_abi::{Envelope, WorkerCounters, WorkerIndex};
 use ringfleet_kernels::layout::HostPage;
 use ringfleet_kernels::{Geometry, bell};
 
+use super::carrier::{Carrier, Words, show_done};
 use super::counters::CountersPage;
 use super::parker::{Parker, publish_fence};
-use super::port::{EgressPort, IngressPort, lease_deadline, set_lease, word32, word64};
+use super::port::{EgressPort, IngressPort, set_lease, word32, word64};
 use super::rings::{Receiver, Ring, Sender};
 use super::shape::Shape;
 use super::shared::SharedMap;
@@ -366,8 +367,7 @@ fn message(n: u64) -> Envelope {
     Envelope { to_key: n + 1, from_key: !n, hlc: 5, ..Envelope::default() }
 }
 
-/// The agent sends a control and then writes the lease; a device process that has read that lease finds the control (C2: `Words` in
-/// `node/gpu/src/process/engine.rs`).
+/// The agent sends a control and then writes the lease; a device process that has read that lease finds the control (C2).
 pub fn a_control_is_found_behind_the_lease_that_followed_it() {
     let ring = part(0, 256 + 2 * 64);
     leave_out(ring.at::<u8>(256 + 16).addr()..ring.at::<u8>(256 + 63).addr() + 1);
@@ -375,7 +375,7 @@ pub fn a_control_is_found_behind_the_lease_that_followed_it() {
     lay64(Host.host_page().at::<u8>(0).addr() + offset_of!(HostPage, lease_deadline_ns), 1);
     let mut receiver = Receiver::new(Ring::new(ring, 2));
     let process = thread::spawn(move || {
-        if lease_deadline(&Host) == 9 {
+        if Words::read(&Host).lease_ns == 9 {
             assert_eq!(receiver.pop(), Ok(Some([7; 8])), "C2: a lease without what was said before it");
         }
     });
@@ -555,4 +555,72 @@ pub fn egress(workers: u32, count: u64, ring_bells: bool) {
     threads.into_iter().for_each(|thread| thread.join().expect("a worker"));
     let mut out = [Envelope::default(); 2];
     assert_eq!(port.poll(&Host, &mut out), 0, "nothing beyond what was sent");
+}
+
+/// The words that a carrier uses; it rings and hears no bell.
+fn lay_carried() {
+    for bell in [offset_of!(HostPage, bell), offset_of!(HostPage, egress_bell)] {
+        leave_out_words(bell, 64);
+    }
+    for beside in [offset_of!(HostPage, bell_position), offset_of!(HostPage, egress_bell_position)] {
+        leave_out_words(beside, 16);
+    }
+    lay_host();
+    lay64(Host.host_page().at::<u8>(0).addr() + offset_of!(HostPage, ingress_done), 1);
+}
+
+/// The agent sends three envelopes through two slots to a device process of threads.
+pub fn ingress_to_a_carrier() {
+    lay_carried();
+    let process = thread::spawn(|| {
+        let (mut carrier, mut taken) = (Carrier::new(SMALL), Vec::new());
+        while taken.len() < 3 {
+            let take = |_, envelope: &Envelope| {
+                taken.push(*envelope);
+                true
+            };
+            if !carrier.take_ingress(&Host, Words::read(&Host), take).expect("a position that can be") {
+                thread::yield_now();
+            }
+        }
+        assert_eq!(taken, [0, 1, 2].map(message), "C3: whole and in order");
+    });
+    let mut port = IngressPort::new(&geometry(1), SMALL.host_ingress_slots);
+    for n in 0..3 {
+        while !port.push(&Host, WorkerIndex(0), &message(n)) {
+            thread::yield_now();
+        }
+        port.publish(&Host);
+    }
+    process.join().expect("the process");
+}
+
+/// Such a process sends three envelopes through two slots, and then counts the message that caused them.
+pub fn egress_of_a_carrier() {
+    lay_carried();
+    let all = [0, 1, 2].map(message);
+    let mut ingress = IngressPort::new(&geometry(1), SMALL.host_ingress_slots);
+    assert!(ingress.push(&Host, WorkerIndex(0), &message(0)));
+    let process = thread::spawn(move || {
+        let (mut carrier, mut left) = (Carrier::new(SMALL), &all[..]);
+        while !left.is_empty() {
+            match carrier.put_egress(&Host, WorkerIndex(0), |room| &left[..room.min(left.len())]) {
+                Ok(0) => thread::yield_now(),
+                put => left = &left[put.expect("a position that can be")..],
+            }
+        }
+        show_done(&Host, WorkerIndex(0), 1);
+    });
+    let (mut port, mut taken) = (EgressPort::new(&geometry(1)), Vec::new());
+    while taken.len() < all.len() {
+        let (done, mut out) = (ingress.done(&Host, WorkerIndex(0)), [Envelope::default(); 2]);
+        let count = port.poll(&Host, &mut out);
+        taken.extend_from_slice(&out[..count]);
+        assert!(done == 0 || taken.len() == all.len(), "C3: acknowledged before its verdict is there");
+        if count == 0 {
+            thread::yield_now();
+        }
+    }
+    assert_eq!(taken, all, "C3: whole and in order");
+    process.join().expect("the process");
 }

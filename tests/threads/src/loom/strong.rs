@@ -1,5 +1,7 @@
 //! The sources as they are.
 
+#[path = "../../../../node/gpu/src/process/carrier.rs"]
+mod carrier;
 #[path = "../../../../node/gpu/src/counters.rs"]
 mod counters;
 #[path = "../../../../node/gpu/src/parker.rs"]

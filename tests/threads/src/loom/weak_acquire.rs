@@ -1,5 +1,7 @@
 //! Every acquire weakened to relaxed.
 
+#[path = "../../../../node/gpu/src/process/carrier.rs"]
+mod carrier;
 #[path = "../../../../node/gpu/src/counters.rs"]
 mod counters;
 #[path = "../../../../node/gpu/src/parker.rs"]

@@ -1,5 +1,7 @@
 //! Sequentially consistent fences weakened to acquire and release.
 
+#[path = "../../../../node/gpu/src/process/carrier.rs"]
+mod carrier;
 #[path = "../../../../node/gpu/src/counters.rs"]
 mod counters;
 #[path = "../../../../node/gpu/src/parker.rs"]
