@@ -1,9 +1,12 @@
 //! What coordinators read from disk: records of the log, snapshots. The messages of the Raft group have their target where they are
-//! (`coordinator/src/raft/rpc.rs`): nobody else sees their types.
+//! (`coordinator/tests/coordinator/messages.rs`).
+
+use std::sync::Arc;
 
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_coordinator::store::{seal, unseal};
+use ringfleet_coordinator::store::{Owner, Store, seal, unseal};
 use ringfleet_coordinator_core::{ClusterState, Command, CommandBody};
+use ringfleet_env::{Disk, OsDisk};
 use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
 use ringfleet_proto::control::{ActorSet, DeviceKind, DeviceReport, Released, Role};
 
@@ -123,5 +126,28 @@ fn records_on_disk() {
         if let Ok(payload) = bounded(&bytes, 1, || unseal(&bytes).map(<[u8]>::to_vec)) {
             assert_eq!(seal(&payload), bytes);
         }
+    });
+}
+
+/// Whatever the file says, it is not of this coordinator.
+#[test]
+fn owners_of_data_folders() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let open = |name: &str| {
+        Store::open(
+            &(Arc::new(OsDisk) as Arc<dyn Disk>),
+            folder.path(),
+            &Owner { cluster: "dev".into(), name: name.into() },
+            7,
+        )
+    };
+    drop(open("c1").expect("a new folder"));
+    let path = folder.path().join("owner");
+    let seeds = [std::fs::read(&path).expect("it says whose it is")];
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        std::fs::write(&path, &bytes).expect("written");
+        let error = bounded(&bytes, PER_BYTE, || open("somebody-else")).expect_err("a folder of another");
+        assert_eq!(error.to_string().lines().count(), 1, "one line: {error}");
     });
 }

@@ -3,7 +3,8 @@
 use ringfleet_abi::control::ControlWord;
 use ringfleet_abi::status::StatusWord;
 use ringfleet_abi::{
-    Control, Epoch, KeySpace, RestartMode, RouteTarget, SetId, ShardId, ShardIndex, Status, WorkerIndex,
+    ActorId, Control, Epoch, KeySpace, RestartMode, RouteTarget, SetId, ShardId, ShardIndex, Status, TransferError,
+    WorkerIndex,
 };
 
 use crate::{bounded, feed, fuzz};
@@ -38,6 +39,8 @@ fn control_words() {
     controls.extend([
         Control::Assign { shard, epoch, worker },
         Control::Release { shard, epoch },
+        Control::Capture { shard, epoch },
+        Control::Restore { shard, epoch, digest: 6 },
         Control::Route { shard, target: RouteTarget::Worker(worker) },
         Control::Route { shard, target: RouteTarget::Egress },
         Control::RouteCommit { version: 4 },
@@ -61,6 +64,17 @@ fn status_words() {
         Status::Released { shard, epoch },
         Status::RouteFlushed { version: 4 },
         Status::Stopped,
+        Status::Started { workers: 2, layout_hash: 5 },
+        Status::AssignFailed { shard, epoch },
+        Status::Captured { shard, epoch, digest: 6 },
+        Status::Restored { shard, epoch },
+        Status::TransferFailed { shard, epoch, why: TransferError::StampAhead },
+        Status::ActorFailed { actor: ActorId::new(SetId(1), 7), fault: 8 },
+        Status::Fenced,
+        Status::Unfenced,
+        Status::WorkerLost { worker },
+        Status::WorkerStalled { worker },
+        Status::WorkerResumed { worker },
     ];
     let seeds: Vec<Vec<u8>> = statuses.iter().map(|status| bytemuck::bytes_of(&status.encode()).to_vec()).collect();
     fuzz!(|plan| {

@@ -1,8 +1,10 @@
-//! Text that people and processes hand in: actor sets, contexts, metrics pages, HTTP replies, events, messages as JSON.
+//! Text that people and processes hand in: actor sets, contexts, settings, metrics pages, HTTP replies, events, messages as JSON.
 
+use ringfleet::cmd::coordinator::CoordinatorArgs;
+use ringfleet::cmd::node::NodeArgs;
 use ringfleet::config::ConfigFile;
 use ringfleet::metrics::Metrics;
-use ringfleet::{document, http, message};
+use ringfleet::{document, http, message, settings};
 use ringfleet_actors::flights::csv;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::txmon::ledger::Ledger;
@@ -55,6 +57,25 @@ fn contexts() {
         match bounded(&bytes, 4096, || ConfigFile::load(&path)) {
             Ok(config) => drop(config.context(None, &path)),
             Err(error) => assert_eq!(error.to_string().lines().count(), 1, "one line: {error}"),
+        }
+    });
+}
+
+#[test]
+fn settings_of_processes() {
+    let node = "listen: 127.0.0.1:7500\ncoordinators: ['c1:7400']\ndevices: 'gpu:0,1'\n";
+    let seeds = texts(&[node, "listen: '[::1]:7400'\ndata: /data\n"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("settings.yaml");
+    let errors = |bytes: &[u8]| {
+        std::fs::write(&path, bytes).expect("written");
+        let of_node = bounded(bytes, 4096, || settings::load::<NodeArgs>(Some(&path)).err());
+        [of_node, bounded(bytes, 4096, || settings::load::<CoordinatorArgs>(Some(&path)).err())]
+    };
+    assert!(errors(&seeds[0])[0].is_none() && errors(&seeds[1])[1].is_none(), "what is damaged below are settings");
+    fuzz!(|plan| {
+        for error in errors(&feed(&seeds, plan)).into_iter().flatten() {
+            assert_eq!(error.to_string().lines().count(), 1, "one line: {error}");
         }
     });
 }
