@@ -50,7 +50,7 @@ async fn bench(env: Env) -> Result<()> {
     let before = cluster.metric("ringfleet_agent_node_in_total").await?;
     let begun = env.now();
     for seq in 1..=ROUNDS {
-        let message = Stamped { seq, behind: 1 };
+        let message = Stamped { seq, relayed_at: 0 };
         let payload = message.to_payload();
         let tell = |key| Tell { set: relays, key, kind: Stamped::KIND, payload: &payload[..size_of::<Stamped>()] };
         session.tell_many(&(0..STREAMS).map(tell).collect::<Vec<_>>()).await?;
@@ -62,7 +62,7 @@ async fn bench(env: Env) -> Result<()> {
         })
         .await?;
     let took = env.now() - begun;
-    let want = StreamReport { handled: ROUNDS, last: ROUNDS, gaps: 0, repeats: 0 };
+    let want = StreamReport::exact(ROUNDS);
     for key in 0..STREAMS {
         let report: StreamReport = session.ask_of(Stage::in_set(SINK, key), &ReadStream {}, PATIENCE).await?;
         ensure!(report == want, "C3: sink {key} saw {report:?}");

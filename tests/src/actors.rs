@@ -2,7 +2,7 @@
 //!
 //! | type | sets | what it checks |
 //! |---|---|---|
-//! | [`Stage`] | [`RELAY`], [`SINK`] | C3: streams of stamped messages, client to relay to sink, the hops on different nodes |
+//! | [`Stage`] | [`RELAY`], [`SINK`] | C3, C6: streams of stamped messages, client to relay to sink, the hops on different nodes |
 //! | [`Player`] | [`PING`], [`PONG`] | C3, C7, C9: two sets that tell each other in cycles with a fan-out |
 
 use ringfleet_actor::prelude::*;
@@ -17,8 +17,8 @@ pub const SINK: &str = "test.sink";
 pub struct Stamped {
     /// Its place in the stream.
     pub seq: u64,
-    /// How many stages are behind this one: 1 at a relay, 0 at a sink.
-    pub behind: u64,
+    /// The HLC at which the relay handled it; 0 on its way there.
+    pub relayed_at: u64,
 }
 
 /// Asks for a [`StreamReport`].
@@ -37,9 +37,25 @@ pub struct StreamReport {
     pub gaps: u32,
     /// Times that a number came again or late.
     pub repeats: u32,
+    /// Handlings whose HLC was not above that of the last one, or of the relay's.
+    pub untimely: u64,
 }
 
-/// One stage of a stream: checks, and hands on with the same number while there are stages behind.
+impl StreamReport {
+    /// Of a hop that has had all of so many messages as it must.
+    #[must_use]
+    pub const fn exact(sent: u64) -> Self {
+        Self { handled: sent, last: sent, gaps: 0, repeats: 0, untimely: 0 }
+    }
+
+    /// What holds even where messages and state were lost (C3, C6).
+    #[must_use]
+    pub const fn is_in_order(&self) -> bool {
+        self.repeats == 0 && self.untimely == 0
+    }
+}
+
+/// One stage of a stream: checks, and as a relay hands on with the same number.
 #[actor(name = "test.stage", width = lane)]
 #[derive(Default)]
 pub struct Stage {
@@ -47,6 +63,8 @@ pub struct Stage {
     last: u64,
     gaps: u32,
     repeats: u32,
+    untimely: u64,
+    handled_at: u64,
 }
 
 #[handlers]
@@ -61,13 +79,24 @@ impl Stage {
         } else {
             self.last = m.seq;
         }
-        if m.behind > 0 {
-            ctx.tell(Stage::in_set("test.sink", ctx.key()), &Stamped { seq: m.seq, behind: m.behind - 1 });
+        let now = ctx.now().0;
+        if now <= self.handled_at || now <= m.relayed_at {
+            self.untimely += 1;
+        }
+        self.handled_at = now;
+        if m.relayed_at == 0 {
+            ctx.tell(Stage::in_set("test.sink", ctx.key()), &Stamped { seq: m.seq, relayed_at: now });
         }
     }
 
     fn on_read(&mut self, _m: &ReadStream, ctx: &mut Ctx) {
-        ctx.reply(&StreamReport { handled: self.handled, last: self.last, gaps: self.gaps, repeats: self.repeats });
+        ctx.reply(&StreamReport {
+            handled: self.handled,
+            last: self.last,
+            gaps: self.gaps,
+            repeats: self.repeats,
+            untimely: self.untimely,
+        });
     }
 }
 
@@ -171,5 +200,37 @@ impl Player {
                 ctx.tell(Player::in_set("test.pong", to), &ball);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::{ActorId, SetId};
+    use ringfleet_actor::Behaviour;
+    use ringfleet_actor::testing::{StateSlot, ask, drive, tell};
+
+    use super::*;
+
+    /// What a stage says after messages of these numbers, each with the stamp of its relay.
+    fn report(stage: &mut StateSlot, history: &[(u64, u64)]) -> StreamReport {
+        let to = ActorId::new(SetId(1), 0);
+        let told = history.iter().map(|&(seq, relayed_at)| tell(to, &Stamped { seq, relayed_at }));
+        let envelopes: Vec<_> = told.chain([ask(to, &ReadStream {})]).collect();
+        let effects = drive(Stage::DESCRIPTOR, stage.bytes_mut(), &envelopes);
+        effects.sent::<StreamReport>()[0]
+    }
+
+    #[test]
+    fn damaged_streams_are_flagged_and_good_ones_pass() {
+        let of = |history: &[_]| report(&mut StateSlot::new(Stage::DESCRIPTOR), history);
+        assert_eq!(of(&[(1, 0), (2, 0)]), StreamReport::exact(2));
+        let gap = of(&[(1, 0), (3, 0)]);
+        assert!(gap.gaps == 1 && gap.is_in_order());
+        for damaged in [[(1, 0), (1, 0)], [(2, 0), (1, 0)], [(1, 0), (2, u64::MAX)]] {
+            assert!(!of(&damaged).is_in_order(), "{damaged:?}");
+        }
+        // Every drive begins with the same HLC.
+        let mut stage = StateSlot::new(Stage::DESCRIPTOR);
+        assert_eq!([1, 2].map(|seq| report(&mut stage, &[(seq, 0)]).untimely), [0, 1]);
     }
 }

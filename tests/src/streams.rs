@@ -30,7 +30,7 @@ impl Streams {
         let set = self.session.set(RELAY).await?;
         for _ in 0..rounds {
             self.sent += 1;
-            let message = Stamped { seq: self.sent, behind: 1 };
+            let message = Stamped { seq: self.sent, relayed_at: 0 };
             let tell = |key| Tell { set, key, kind: Stamped::KIND, payload: bytemuck::bytes_of(&message) };
             let tells: Vec<Tell<'_>> = (0..self.count).map(tell).collect();
             self.session.tell_many(&tells).await?;
@@ -47,7 +47,7 @@ impl Streams {
     pub async fn check(&self, cluster: &TestCluster) -> Result<()> {
         let flush = cluster.env.timeout(PATIENCE, self.session.flush()).await;
         flush.with_context(|| format!("waiting for acknowledgements: {:?}", self.session.counters()))??;
-        let want = StreamReport { handled: self.sent, last: self.sent, gaps: 0, repeats: 0 };
+        let want = StreamReport::exact(self.sent);
         for key in 0..self.count {
             let at_relay: StreamReport =
                 self.session.ask_of(Stage::in_set(RELAY, key), &ReadStream {}, PATIENCE).await?;

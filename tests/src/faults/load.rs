@@ -150,11 +150,11 @@ pub async fn check_survivors(cluster: &TestCluster, streams: &mut Streams, befor
     let (relays, sinks) = (streams.session.set(RELAY).await?, streams.session.set(SINK).await?);
     let shard = |set, key| KeySpace::Hashed.shard_of(SHARDS, key).map(|index| ShardId::new(set, index));
     let stayed = |set, key| shard(set, key).is_some_and(|shard| !survivors.moved.contains(&shard));
-    let want = StreamReport { handled: streams.sent, last: streams.sent, gaps: 0, repeats: 0 };
+    let want = StreamReport::exact(streams.sent);
     let mut exact = 0;
     for key in 0..streams.count {
         let relay = streams.at(RELAY, key).await?;
-        ensure!(relay.repeats == 0, "C3: relay {key} saw {relay:?}");
+        ensure!(relay.is_in_order(), "C3, C6: relay {key} saw {relay:?}");
         if stayed(relays, key) {
             ensure!(relay == want, "C3: relay {key} stayed where it was and saw {relay:?}, sent were {}", streams.sent);
             if stayed(sinks, key) {
@@ -163,7 +163,7 @@ pub async fn check_survivors(cluster: &TestCluster, streams: &mut Streams, befor
             }
         }
         let sink = streams.at(SINK, key).await?;
-        ensure!(sink.repeats == 0, "C3: sink {key} saw {sink:?}");
+        ensure!(sink.is_in_order(), "C3, C6: sink {key} saw {sink:?}");
     }
     survivors.exact = exact;
     recovered(cluster, streams).await?;

@@ -18,8 +18,10 @@
 //! | C2 ([`watch`]) | not run: no lease ends | nobody handles anything after the end of its lease |
 //! | C3, streams of stamped messages over two hops | exact | exact where no shard was placed anew; nothing twice or late anywhere; reports of loss name moved shards only |
 //! | the flights application | the tables of the serial computation | not run: lost state is missing in them |
+//! | C6, by the actors of the streams | every HLC is above the actor's last one and the relay's | the same |
 //! | C7 | exact; nothing dead-lettered, nothing lost | quiet: nothing stays in flight |
-//! | C10 | every shard in effect again | the same within lease + 2 s and the start of a process; then every stream works |
+//! | C9 ([`watch`]) | no page shows more waiting than its bound | the same |
+//! | C10 | every shard in effect within lease + 2 s of when all processes are ready, and 5 s more of the end of faults and load | the same; then every stream works |
 //! | no process panicked or ended by itself, except coordinators that cannot write, with a line that says so | yes | yes |
 
 pub mod cgroup;
@@ -171,14 +173,17 @@ pub async fn run(env: &Env, executable: &str, options: &Options) -> Result<Strin
     for event in &stopped {
         println!("ended by itself, and said why: {event}");
     }
+    let ended_at = env.now();
     cluster.local.wait_ready(env.now() + PATIENCE).await.map_err(anyhow::Error::msg)?;
     let healed_at = env.now();
     in_effect(&cluster, options.nodes).await?;
     let placed = env.now() - healed_at;
-    let bound = Duration::from_millis(lease_ms.into()) + PLACED_WITHIN + START;
-    ensure!(placed < bound, "C10: every shard was in effect {placed:?} after the last fault");
+    let bound = Duration::from_millis(lease_ms.into()) + PLACED_WITHIN;
+    ensure!(placed < bound, "C10: every shard was in effect {placed:?} after all processes were ready");
+    let whole = env.now() - ended_at;
+    ensure!(whole < bound + START, "C10: every shard was in effect {whole:?} after the last fault");
     let sent = streams.sent * STREAMS;
-    println!("{sent} stamped messages; every shard in effect {placed:?} after all processes were ready");
+    println!("{sent} stamped messages; every shard in effect {whole:?} after the last fault");
 
     let operations = history.check(env, &cluster.client).await?;
     println!(

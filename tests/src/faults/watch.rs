@@ -1,13 +1,15 @@
-//! Looks at nodes while things go wrong: nobody handles anything after the end of its lease (C2).
+//! Looks at nodes while things go wrong: nobody handles anything after the end of its lease (C2), and nothing waits beyond its bound (C9).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use ringfleet::http;
 use ringfleet::metrics::Metrics;
 use ringfleet_env::{Env, Instant};
+use ringfleet_gpu::CpuDeviceConfig;
+use ringfleet_proto::limits::{OUTBOUND_TOTAL_MAX, PENDING_WORKER_MAX};
 
 /// C2: no act of a shard is accepted later than its node's lease end and this.
 const GRACE: Duration = Duration::from_millis(250);
@@ -64,6 +66,24 @@ impl Leased {
     }
 }
 
+/// C9, of a node with the default bounds.
+fn check_bounds(page: &Metrics) -> Result<()> {
+    const SPILL: &str = "ringfleet_worker_spill_messages";
+    let bounds = [
+        ("ringfleet_agent_outbound_messages", OUTBOUND_TOTAL_MAX),
+        ("ringfleet_agent_pending_messages", page.named(SPILL).count() * PENDING_WORKER_MAX),
+        (SPILL, CpuDeviceConfig::DEFAULT.spill_slots as usize),
+    ];
+    for (name, bound) in bounds {
+        // A node that has not joined has no workers.
+        ensure!(page.has(name) || name == SPILL, "C9: there is no {name}");
+        for sample in page.named(name) {
+            ensure!(sample.value <= bound as f64, "C9: {name} is {}, at most {bound}", sample.value);
+        }
+    }
+    Ok(())
+}
+
 /// Looks at these nodes, by their names and addresses, until `over`. Gives how many looks showed something about C2.
 ///
 /// # Errors
@@ -80,7 +100,7 @@ pub async fn watch(env: &Env, nodes: &[(String, String)], over: &AtomicBool) -> 
             let handled = by_actors.map(|sample| sample.value as u64).sum();
             let lease_end_ns = page.sum("ringfleet_node_lease_end_ns") as u64;
             let looked = leased.entry(name).or_default().look(Look { at, lease_end_ns, handled });
-            looked.map_err(|error| error.context(name.clone()))?;
+            looked.and_then(|()| check_bounds(&page)).map_err(|error| error.context(name.clone()))?;
         }
         env.sleep(PACE).await;
     }
@@ -98,6 +118,19 @@ mod tests {
             leased.look(Look { at, lease_end_ns: end_ms * 1_000_000, handled })?;
         }
         Ok(leased.pairs)
+    }
+
+    #[test]
+    fn what_waits_beyond_its_bound_is_found() {
+        let holds = |[outbound, pending, spill]: [usize; 3]| {
+            let agent =
+                format!("ringfleet_agent_outbound_messages {outbound}\nringfleet_agent_pending_messages {pending}");
+            check_bounds(&Metrics::parse(&format!("{agent}\nringfleet_worker_spill_messages {spill}\n"))).is_ok()
+        };
+        let full = [OUTBOUND_TOTAL_MAX, PENDING_WORKER_MAX, CpuDeviceConfig::DEFAULT.spill_slots as usize];
+        assert!(holds(full));
+        assert!(![[full[0] + 1, 0, 0], [0, full[1] + 1, 0], [0, 0, full[2] + 1]].into_iter().any(holds));
+        assert!(check_bounds(&Metrics::parse("")).is_err());
     }
 
     #[test]
