@@ -24,6 +24,7 @@ use crate::own_clock::OwnClock;
 use crate::raft::{Group, Leadership};
 use crate::standing::Ends;
 use ringfleet_abi::Incarnation;
+use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_coordinator_core::clocks::ClockOffset;
 use ringfleet_coordinator_core::leases::{LeaseTable, Renewal};
 use ringfleet_coordinator_core::{Command, CommandBody, Gathering, Judgement, Outcome};
@@ -97,7 +98,7 @@ impl Leases {
             if let Some(clock) = clock {
                 table.clocks_mut().hear_node(incarnation, clock, now_ns);
             }
-            if let Some(at_first) = member.quarantine_ms {
+            if let Some(at_first) = member.quarantine_ms.filter(|_| !is_on(Mutant::QuarantineIgnored)) {
                 let measured = table.clocks().of(incarnation, now_ns);
                 let offset_ms = if measured.error_ms == 0 { at_first } else { measured.offset_ms };
                 return Grant::Quarantined { offset_ms };

@@ -89,6 +89,14 @@ pub enum Mutant {
     VersionIgnored,
     /// A coordinator that is added never votes.
     LearnerForEver,
+    /// A receiver takes frames whose sender's lease is over.
+    LateFrameTaken,
+    /// An ask that may have been executed ends as refused.
+    UnknownAsRefused,
+    /// The lease of a quarantined node is renewed.
+    QuarantineIgnored,
+    /// A stamp that is too far ahead is merged.
+    StampAheadMerged,
 }
 
 impl Mutant {
@@ -135,6 +143,10 @@ impl Mutant {
         Self::AskLate,
         Self::VersionIgnored,
         Self::LearnerForEver,
+        Self::LateFrameTaken,
+        Self::UnknownAsRefused,
+        Self::QuarantineIgnored,
+        Self::StampAheadMerged,
     ];
 }
 

@@ -386,7 +386,7 @@ impl Driver {
                 }
                 self.shared.acknowledge(|counters| counters.acked += 1);
             }
-            let end = if taken {
+            let end = if taken || is_on(Mutant::UnknownAsRefused) {
                 AskError::Refused(RefusedReason::Deadline)
             } else {
                 AskError::Unknown(UnknownReason::Deadline)
@@ -570,6 +570,10 @@ impl Driver {
                 }
                 if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.clock.last().wall_ms() {
                     tracing::warn!(%incarnation, "C2: replies after the end of their node's lease dropped");
+                    // C3: that a tell was thrown away is no act of a shard, and its acknowledgement is taken.
+                    let is_of_tell = |envelope: &Envelope| matches!(envelope.to().as_client(), Some((_, 0)));
+                    let refused = replies.envelopes().filter(is_of_tell).filter_map(|tell| tell.as_verdict()).count();
+                    self.shared.acknowledge(|counters| counters.refused += refused as u64);
                     return Ok(());
                 }
                 replies.envelopes().for_each(|envelope| self.handle_reply(now, envelope));

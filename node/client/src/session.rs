@@ -83,8 +83,8 @@ pub struct Counters {
     pub moved: u64,
     /// Times that a connection broke or could not be made.
     pub reconnects: u64,
-    /// Tells that their node threw away, as messages for a key that is not in their shard. Of one whose handler failed, or whose actor had
-    /// failed before, only an ask is told.
+    /// Tells that their node threw away, as messages for a key that is not in their shard, or whose stamp is too far ahead of its clock (C6).
+    /// Of one whose handler failed, or whose actor had failed before, only an ask is told.
     pub refused: u64,
 }
 

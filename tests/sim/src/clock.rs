@@ -9,6 +9,10 @@ use crate::exec::Core;
 
 /// Wall time at the start of a run: milliseconds since 1970.
 pub const WALL_START_MS: u64 = 1_900_000_000_000;
+/// How far a wall clock may be off, either way: half of what the contract allows between two of them.
+pub const WALL_OFFSET_MS: u64 = 95;
+/// How far the rate of a clock may be off, either way: a cheap crystal in a hot rack, ten times over.
+pub const RATE_PPM: u64 = 1_000;
 
 #[derive(Debug, Clone, Copy)]
 struct State {
@@ -28,6 +32,7 @@ pub struct HostClock {
     base_monotonic_ns: AtomicU64,
     rate_ppm: AtomicI64,
     wall_offset_ms: AtomicI64,
+    wall_set_ns: AtomicU64,
 }
 
 const MILLION: u64 = 1_000_000;
@@ -41,6 +46,7 @@ impl HostClock {
             base_monotonic_ns: monotonic_ns.into(),
             rate_ppm: rate_ppm.into(),
             wall_offset_ms: wall_offset_ms.into(),
+            wall_set_ns: core.now_ns().into(),
             core,
         }
     }
@@ -63,6 +69,14 @@ impl HostClock {
     /// The wall clock jumps to this distance from true time.
     pub fn set_wall_offset_ms(&self, offset_ms: i64) {
         self.wall_offset_ms.store(offset_ms, Relaxed);
+        self.wall_set_ns.store(self.core.now_ns(), Relaxed);
+    }
+
+    /// For how long the wall clock has been off by more than clocks may be, if it is.
+    #[must_use]
+    pub fn wrong_for_ms(&self) -> Option<u64> {
+        let is_wrong = self.wall_offset_ms().unsigned_abs() > WALL_OFFSET_MS;
+        is_wrong.then(|| (self.core.now_ns() - self.wall_set_ns.load(Relaxed)) / 1_000_000)
     }
 
     /// How far the wall clock is from true time.

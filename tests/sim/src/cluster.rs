@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ringfleet_actor::TypeRegistry;
 use ringfleet_client::{Client, ClientConfig};
+use ringfleet_coordinator::raft::Standing;
 use ringfleet_coordinator::service::Service;
 use ringfleet_coordinator::store::StoreError;
 use ringfleet_coordinator::{Coordinator, CoordinatorConfig, CoordinatorError, Peer};
@@ -127,6 +128,8 @@ pub struct Cluster {
     pub counts: Counts,
     services: Mutex<BTreeMap<HostId, (u64, Weak<Service>)>>,
     agents: Mutex<BTreeMap<HostId, Weak<Shared>>>,
+    /// Whether the process of a node has ended, and its counters with it.
+    counters_lost: AtomicBool,
     starts: Mutex<u64>,
     violations: Mutex<Vec<String>>,
     /// Whether there was any: asked after every step.
@@ -160,6 +163,7 @@ impl Cluster {
             counts: Counts::default(),
             services: Mutex::default(),
             agents: Mutex::default(),
+            counters_lost: AtomicBool::new(false),
             starts: Mutex::new(0),
             violations: Mutex::default(),
             violated: AtomicBool::new(false),
@@ -263,6 +267,25 @@ impl Cluster {
     #[must_use]
     pub fn agents(&self) -> Vec<(HostId, Arc<Shared>)> {
         lock(&self.agents).iter().filter_map(|(host, shared)| Some((*host, shared.upgrade()?))).collect()
+    }
+
+    /// Whether [`Self::agents`] have all that was ever counted: no node was started a second time.
+    #[must_use]
+    pub fn has_all_counters(&self) -> bool {
+        !self.counters_lost.load(Ordering::Relaxed)
+    }
+
+    /// Whether a coordinator is in charge, and every shard that it knows is owned by an incarnation that runs.
+    #[must_use]
+    pub fn led_and_placed(&self) -> (bool, bool) {
+        let in_charge = self.services().into_iter().filter_map(|(_, _, service)| {
+            let Standing { term, leads, .. } = service.group.standing();
+            (leads && service.leases.term() == Some(term)).then_some((term, service))
+        });
+        let Some((_, leader)) = in_charge.max_by_key(|(term, _)| *term) else { return (false, false) };
+        let running: Vec<u64> = self.nodes().filter_map(|host| self.incarnation_at(host)).collect();
+        let state = leader.group.published().state();
+        (true, state.shards().all(|(_, shard)| shard.owner.is_some_and(|owner| running.contains(&owner.incarnation))))
     }
 
     /// A coordinator has lost its disk, unless another one is being replaced: a quorum of three bears one at a time.
@@ -443,7 +466,8 @@ impl Cluster {
         };
         let cluster = self.clone();
         let started = move |started: ringfleet_node::Started| {
-            lock(&cluster.agents).insert(host, Arc::downgrade(&started.shared));
+            let before = lock(&cluster.agents).insert(host, Arc::downgrade(&started.shared));
+            cluster.counters_lost.fetch_or(before.is_some(), Ordering::Relaxed);
         };
         let ended = ringfleet_node::run(env, config, types, started, std::future::pending()).await;
         self.exited(host, &ended.err().map_or_else(String::new, |error| error.to_string()));

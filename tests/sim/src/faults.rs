@@ -8,29 +8,29 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::actors;
-use crate::clock::HostClock;
+use crate::clock::{RATE_PPM, WALL_OFFSET_MS};
 use crate::cluster::{Cluster, any_versions};
 use crate::disk::Ailment;
 use crate::exec::{HostId, lock};
 use crate::mutants::Mutant;
 use crate::net::Weather;
 use crate::rng::Rng;
-use crate::world::{End, name_of, role_of};
+use crate::world::{End, name_of, node, role_of};
 use ringfleet_coordinator::service::Service;
 use ringfleet_link::Role;
 
 /// Faults of a run, at least: it goes on until so many have happened, unless it was asked to be shorter than its scenario.
 pub const FAULTS_MIN: u64 = 20;
+/// Whom [`Kind::ClockWrong`] meets, so that the stamps of all others can be held against true time.
+pub const WRONG_CLOCK: HostId = node(1);
 /// The longest that a single fault lasts.
 const LASTS_MAX_MS: u64 = 4_000;
 /// After so long without a packet a connection is dead on both sides (`ringfleet_link::LinkConfig::idle_timeout`).
 const DEAD_MS: u64 = 10_000;
-/// How far a wall clock may be off, either way: half of what the contract allows between two of them.
-pub const WALL_OFFSET_MS: u64 = 95;
 /// How long the wall clock of a machine that woke is wrong, most.
 const WRONG_MS_MAX: u64 = 200;
-/// How far the rate of a clock may be off, either way: a cheap crystal in a hot rack, ten times over.
-const RATE_PPM: u64 = 1_000;
+/// How far a wrong clock is off, either way: more than the contract's 200 ms from the cluster's time, which is within 50 ms of the true one.
+const WRONG_BY_MS: (u64, u64) = (251, 2_000);
 /// How long a round of a slow worker takes, most: it still keeps up with what it is told, and is far from shedding (C9).
 const ROUND_NS_MAX: u64 = 3_000_000;
 /// Of a node that oversleeps: from the waking of its devices to that of its process, and from there until it hears the coordinators.
@@ -91,6 +91,8 @@ pub enum Kind {
     Weather,
     /// A wall clock jumps.
     ClockJump,
+    /// The wall clock of a node, always the same one, is off by more than the contract allows.
+    ClockWrong,
     /// A clock runs faster or slower.
     ClockRate,
     /// A disk is slow.
@@ -131,6 +133,7 @@ impl Kind {
             Self::CutWay => "cut-way",
             Self::Weather => "weather",
             Self::ClockJump => "clock-jump",
+            Self::ClockWrong => "clock-wrong",
             Self::ClockRate => "clock-rate",
             Self::DiskSlow => "disk-slow",
             Self::DiskFull => "disk-full",
@@ -157,6 +160,7 @@ impl Kind {
             | Self::DeviceHang
             | Self::DeviceSlow
             | Self::DeviceFault
+            | Self::ClockWrong
             | Self::Upgrade => role == Role::Node,
             _ => true,
         }
@@ -222,6 +226,9 @@ impl Nemesis {
 
     /// Whom a fault may meet.
     fn targets(&self, kind: Kind) -> Vec<HostId> {
+        if kind == Kind::ClockWrong {
+            return vec![WRONG_CLOCK];
+        }
         self.cluster.servers().into_iter().filter(|host| kind.is_for(role_of(*host))).collect()
     }
 
@@ -356,7 +363,7 @@ impl Nemesis {
                 lasts_ms = self.rng.between(lease_ms, lease_ms * 3);
                 let wrong_ms = self.rng.between(5, WRONG_MS_MAX);
                 let Some(clock) = world.clock(host).filter(|_| world.is_up(host)) else { return };
-                if is_wrong(&clock) {
+                if clock.wrong_for_ms().is_some() {
                     return;
                 }
                 what = format!("and {wrong_ms} ms more until its clock is right and its network up");
@@ -473,6 +480,13 @@ impl Nemesis {
                 self.begin(About::WallClock(host));
                 clock.set_wall_offset_ms(offset);
             }
+            Kind::ClockWrong => {
+                let Some(clock) = world.clock(host).filter(|clock| clock.wrong_for_ms().is_none()) else { return };
+                let offset = self.rng.between(WRONG_BY_MS.0, WRONG_BY_MS.1) as i64 * *self.rng.pick(&[-1, 1]);
+                what = format!("by {offset} ms");
+                clock.set_wall_offset_ms(offset);
+                self.later(About::WallClock(host), lasts_ms, move |_| clock.set_wall_offset_ms(0));
+            }
             Kind::ClockRate => {
                 let rate = self.rng.between(0, 2 * RATE_PPM) as i64 - RATE_PPM as i64;
                 what = format!("{rate} ppm");
@@ -560,7 +574,7 @@ impl Nemesis {
             }
             if let Some(clock) = world.clock(host) {
                 clock.set_rate(0);
-                if is_wrong(&clock) {
+                if clock.wrong_for_ms().is_some() {
                     clock.set_wall_offset_ms(0);
                 }
             }
@@ -575,11 +589,6 @@ impl Nemesis {
         }
         world.note("healed", crate::exec::WORLD, "");
     }
-}
-
-/// Whether a wall clock is off by more than clocks may be.
-fn is_wrong(clock: &HostClock) -> bool {
-    clock.wall_offset_ms().unsigned_abs() > WALL_OFFSET_MS
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The steps of leases and fences, written into a trace for [`crate::fence_trace`].
+//! The steps of leases and fences: told to [`c2_lease`](crate::checks::c2_lease), and written into a trace for [`crate::fence_trace`].
 //!
 //! Renewals, grants, elections, views and frames are told by the code that takes the step (`tracing`, target `fence`); what the log
 //! says and what devices execute is seen by the observer. None of it is part of the trace's hash: a run is the same run whether it is
@@ -14,8 +14,10 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Dispatch, Event, Metadata, Subscriber};
 
+use crate::checks::Violation;
 use crate::cluster::Cluster;
-use crate::exec::{Core, HostId, current_host};
+use crate::exec::{HostId, current_host, lock};
+use crate::observe::Checks;
 use crate::world::name_of;
 
 /// The target of the events that are steps.
@@ -23,18 +25,29 @@ const TARGET: &str = "fence";
 
 /// Takes the steps out of the code's own log; everything else goes on to where it went before.
 ///
-/// One run at a time may write a trace, and no other run may begin beside it: what `tracing` remembers of who listens is of the whole
-/// process, and a thread on which nobody listens would have it forget this one.
+/// Every run has one: what `tracing` remembers of who listens is of the whole process, and a run without would have it forget the others.
 pub struct FenceLog {
-    core: Arc<Core>,
+    cluster: Arc<Cluster>,
+    checks: Arc<Checks>,
     before: Dispatch,
 }
 
 impl FenceLog {
-    /// Writes to the trace of a run.
+    /// Of one run.
     #[must_use]
-    pub fn new(core: Arc<Core>) -> Self {
-        Self { core, before: tracing::dispatcher::get_default(Dispatch::clone) }
+    pub fn new(cluster: Arc<Cluster>, checks: Arc<Checks>) -> Self {
+        Self { cluster, checks, before: tracing::dispatcher::get_default(Dispatch::clone) }
+    }
+
+    fn check(&self, words: &Words, now_ns: u64) -> Result<(), Violation> {
+        let Some(&(_, of)) = words.fields.iter().find(|(name, _)| *name == "incarnation") else { return Ok(()) };
+        let (scenario, mut leases) = (self.cluster.scenario, lock(&self.checks.leases));
+        match words.step.as_str() {
+            "granted" => leases.grant(of, now_ns, scenario.lease_ms),
+            "accepted" if !scenario.has_wrong_clock() => leases.accept(of, now_ns)?,
+            _ => {}
+        }
+        Ok(())
     }
 }
 
@@ -58,8 +71,8 @@ impl Visit for Words {
 }
 
 impl Subscriber for FenceLog {
-    fn register_callsite(&self, _metadata: &'static Metadata<'static>) -> Interest {
-        Interest::sometimes()
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if metadata.target() == TARGET { Interest::always() } else { self.before.register_callsite(metadata) }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -72,7 +85,13 @@ impl Subscriber for FenceLog {
         }
         let mut words = Words::default();
         event.record(&mut words);
-        self.core.trace.step(self.core.now_ns(), &words.step, &name_of(current_host()), &words.fields);
+        let core = &self.cluster.world.core;
+        if core.trace.is_written() {
+            core.trace.step(core.now_ns(), &words.step, &name_of(current_host()), &words.fields);
+        }
+        if let Err(violation) = self.check(&words, core.now_ns()) {
+            self.cluster.violation(violation);
+        }
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {

@@ -27,7 +27,7 @@ use std::fmt::Write as _;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_coordinator_core::leases::MARGIN_MS;
 
-use crate::faults::WALL_OFFSET_MS;
+use crate::clock::WALL_OFFSET_MS;
 
 /// The length of a tick.
 pub const TICK_US: u64 = 25_000;

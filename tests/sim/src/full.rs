@@ -51,7 +51,9 @@ impl Piece {
 fn pieces() -> impl Iterator<Item = Piece> {
     (0..BLOCKS).flat_map(|block| {
         let t1 = (0..T1_PER_BLOCK).map(move |at| Piece::new(block * T1_PER_BLOCK + at, Depth::T1, false));
-        let depth = if block % T2_PAIR_EVERY == T2_PAIR_EVERY - 1 { Depth::T2 } else { Depth::T1 };
+        // By scenario and seed: each has pairs at both depths, and the same ones however many scenarios there are.
+        let turn = block / SCENARIOS.len() as u64 + block % SCENARIOS.len() as u64;
+        let depth = if turn % T2_PAIR_EVERY == T2_PAIR_EVERY - 1 { Depth::T2 } else { Depth::T1 };
         t1.chain([Piece::new(block, Depth::T2, false), Piece::new(block, depth, true)])
     })
 }

@@ -97,7 +97,7 @@ pub const MUTANTS: &[Entry] = &[
     code(Code::HlcForgotten, "hlc-forgotten", "C6", "peace", 5, 2),
     code(Code::ReplyNotMerged, "reply-not-merged", "C6", "peace", 5, 5),
     code(Code::HandoverEarly, "handover-early", "C6", "moves", 15, 20),
-    code(Code::ReleaseEarly, "release-early", "C3", "restless", 30, 20),
+    at_t1(code(Code::ReleaseEarly, "release-early", "C3", "handovers", 60, 5)),
     code(Code::DuplicateFilterOff, "duplicate-filter-off", "C3", "links", 60, 10),
     code(Code::GapAccepted, "gap-accepted", "C3", "bursts", 15, 10),
     at_t1(code(Code::AnotherEpochTaken, "another-epoch-taken", "C3", "returns", 60, 20)),
@@ -111,6 +111,10 @@ pub const MUTANTS: &[Entry] = &[
     code(Code::AskLate, "ask-late", "C4", "leases", 30, 5),
     code(Code::VersionIgnored, "version-ignored", "C10", "upgrades", 30, 5),
     code(Code::LearnerForEver, "learner-for-ever", "C10", "members", 30, 5),
+    at_t1(code(Code::LateFrameTaken, "late-frame-taken", "C2", "leases", 60, 10)),
+    at_t1(code(Code::UnknownAsRefused, "unknown-as-refused", "C4", "handovers", 60, 5)),
+    at_t1(code(Code::QuarantineIgnored, "quarantine-ignored", "C6", "wrong-clock", 60, 5)),
+    at_t1(code(Code::StampAheadMerged, "stamp-ahead-merged", "C6", "wrong-clock", 60, 5)),
 ];
 
 impl Mutant {

@@ -14,10 +14,12 @@ use ringfleet_proto::wire::PROTOCOL_MAX;
 use crate::actors::{self, Handling, Hop};
 use crate::checks::Violation;
 use crate::checks::c1_directory::Directory;
+use crate::checks::c2_lease::Leases;
 use crate::checks::c2_residence::Residence;
 use crate::checks::c3_order::Order;
+use crate::checks::c4_ask::{Asks, Fate};
 use crate::checks::c6_causes::Causes;
-use crate::checks::c6_time::Time;
+use crate::checks::c6_time::{Time, handle_by_wrong_clock};
 use crate::checks::c7_conservation::Counted;
 use crate::checks::c10_recovery::Recovery;
 use crate::checks::raft::{Raft, Seen};
@@ -25,6 +27,7 @@ use crate::clock::WALL_START_MS;
 use crate::cluster::{Cluster, SHARDS, bounds};
 use crate::digest::Table;
 use crate::exec::{HostId, WORLD, lock};
+use crate::faults::WRONG_CLOCK;
 use crate::fence_steps::FenceSteps;
 use crate::observe_logs::LogObserver;
 use crate::world::role_of;
@@ -44,8 +47,12 @@ pub struct Checks {
     pub directory: Mutex<Directory>,
     /// C2.
     pub residence: Mutex<Residence>,
+    /// C2, in time.
+    pub leases: Mutex<Leases>,
     /// C3.
     pub order: Mutex<Order>,
+    /// C4.
+    pub asks: Mutex<Asks>,
     /// C6.
     pub time: Mutex<Time>,
     /// C6, by vector clocks.
@@ -167,13 +174,7 @@ impl Observer {
         if !all {
             return Ok(());
         }
-        if let Some(panic) = self.cluster.world.core.first_panic() {
-            return Err(panic);
-        }
-        let look = *lock(&self.checks.look);
-        // A node that is lost is missed after its lease and the margin of it.
-        let lease_ns = u64::from(self.cluster.scenario.lease_ms) * 1_100_000 + 650_000_000;
-        lock(&self.checks.recovery).see(self.cluster.world.core.now_ns(), look.led, look.placed, lease_ns)
+        self.cluster.world.core.first_panic().map_or(Ok(()), Err)
     }
 
     /// Finds who of those that run is in charge. A coordinator changes only by its own code, after which it was looked at.
@@ -244,6 +245,9 @@ impl Observer {
         }
         for member in state.members() {
             residence.admit(member.incarnation, &member.name, member.boot)?;
+            if !member.is_alive() {
+                lock(&self.checks.leases).give_up(member.incarnation);
+            }
         }
         for (shard, record) in state.shards() {
             if let Some(owner) = record.owner {
@@ -255,7 +259,9 @@ impl Observer {
 
     /// What actors have done.
     fn handle(&mut self) -> Result<(), Violation> {
-        let true_ms = WALL_START_MS + self.cluster.world.core.now_ns() / 1_000_000;
+        let (scenario, now_ns) = (self.cluster.scenario, self.cluster.world.core.now_ns());
+        let (true_ms, has_wrong_clock) = (WALL_START_MS + now_ns / 1_000_000, scenario.has_wrong_clock());
+        let leases = lock(&self.checks.leases);
         let sets = lock(&self.checks.sets);
         let mut residence = lock(&self.checks.residence);
         let mut order = lock(&self.checks.order);
@@ -278,16 +284,27 @@ impl Observer {
                         now
                     }
                 };
-                residence.execute((*set, shard.0), executor)?;
                 if let Some(fence) = &mut self.fence {
                     fence.executed(&self.cluster, host, executor);
                 }
+                residence.execute((*set, shard.0), executor)?;
+                leases.execute(executor, now_ns)?;
             }
-            time.handle(&handling, true_ms)?;
+            if has_wrong_clock && host == WRONG_CLOCK {
+                let wrong_ms = self.cluster.world.clock(host).and_then(|clock| clock.wrong_for_ms());
+                handle_by_wrong_clock(&handling, wrong_ms.unwrap_or(0), scenario.lease_ms)?;
+            } else {
+                time.handle(&handling, true_ms)?;
+            }
+            if let Some(ask) = handling.ask {
+                lock(&self.checks.asks).meet(ask, Fate::Handled)?;
+            }
             if let Some((session, seq)) = of {
                 order.handle(hop, session, key, seq)?;
             }
-            causes.handle(&handling)?;
+            if !has_wrong_clock {
+                causes.handle(&handling)?;
+            }
         }
         Ok(())
     }
@@ -319,6 +336,10 @@ impl Observer {
             if versions.keys().any(|(_, version)| *version < PROTOCOL_MAX) {
                 self.cluster.counts.op("looks at links of an old version");
             }
+        }
+        // Of a tell that was refused its session hears later: it is counted at the end.
+        if self.cluster.scenario.has_wrong_clock() {
+            return Ok(());
         }
         let order = lock(&self.checks.order);
         for session in lock(&self.checks.sessions).iter() {

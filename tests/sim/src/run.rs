@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
-use crate::checks::c7_conservation::{check_sum, check_undisturbed};
-use crate::cluster::Cluster;
+use crate::checks::Violation;
+use crate::checks::c7_conservation::{Counted, check_sum, check_undisturbed};
+use crate::cluster::{Cluster, Replacing};
 use crate::exec::{WORLD, current_host, lock};
 use crate::faults::{FAULTS_MIN, Nemesis};
 use crate::fence_steps::FenceLog;
@@ -30,8 +31,10 @@ const MEMBERS_LIMIT: Duration = Duration::from_secs(20);
 const QUIET_LIMIT: Duration = Duration::from_secs(5);
 /// Virtual time until every lost device is back: the longest pause after a fault, and a start.
 const DEVICES_LIMIT: Duration = Duration::from_secs(12);
+/// Between two looks at what the run waits for.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// How long clients go on after the recovery.
-const AFTER: Duration = Duration::from_secs(2);
+const AFTER: Duration = Duration::from_secs(1);
 
 /// How deep the network goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,10 +143,10 @@ pub fn run(plan: &Plan) -> std::io::Result<Report> {
     Mutant::put_on(plan.mutant);
     crate::actors::begin();
     let world = World::new(plan.seed, plan.depth);
-    let Some(path) = &plan.trace else { return Ok(run_in(&world, plan)) };
-    world.core.trace.write_to(Box::new(BufWriter::new(File::create(path)?)), plan.every_step);
-    let steps = FenceLog::new(world.core.clone());
-    Ok(tracing::subscriber::with_default(steps, || run_in(&world, plan)))
+    if let Some(path) = &plan.trace {
+        world.core.trace.write_to(Box::new(BufWriter::new(File::create(path)?)), plan.every_step);
+    }
+    Ok(run_in(&world, plan))
 }
 
 /// From now on panics inside runs are not printed: each is a finding or a fault of the scenario, and told as that. All others are.
@@ -176,6 +179,7 @@ pub fn run_twice(plan: &Plan) -> std::io::Result<Report> {
 fn run_in(world: &Arc<World>, plan: &Plan) -> Report {
     let cluster = Cluster::new(world.clone(), plan.scenario, plan.seed, plan.mutant);
     let checks = Arc::new(Checks::default());
+    let _listening = tracing::subscriber::set_default(FenceLog::new(cluster.clone(), checks.clone()));
     let done = Arc::new(AtomicBool::new(false));
     let director =
         Director { cluster: cluster.clone(), checks: checks.clone(), seed: plan.seed, seconds: plan.seconds };
@@ -267,9 +271,9 @@ impl Director {
         let mut nemesis = Nemesis::new(cluster.clone(), Rng::new(self.seed, Purpose::Faults));
         nemesis.run(Duration::from_secs(self.seconds)).await;
         nemesis.heal();
-        lock(&self.checks.recovery).faults_ended(world.core.now_ns());
-        // The check itself says when it takes too long.
-        self.wait(END_LIMIT, || lock(&self.checks.recovery).is_over()).await;
+        if let Err(violation) = self.recover().await {
+            return cluster.violation(violation);
+        }
         env.sleep(AFTER).await;
         if !self.wait(MEMBERS_LIMIT, || cluster.check_members().is_ok()).await
             && let Err(why) = cluster.check_members()
@@ -280,6 +284,26 @@ impl Director {
         if cluster.scenario.nodes > 0 {
             self.end().await;
         }
+    }
+
+    /// The faults are over: waits for as long as C10 allows.
+    async fn recover(&self) -> Result<(), Violation> {
+        let Self { cluster, checks, .. } = self;
+        let core = &cluster.world.core;
+        let lease_ns = u64::from(cluster.scenario.lease_ms) * 1_000_000;
+        let settled_at = core.now() + MEMBERS_LIMIT;
+        lock(&checks.recovery).faults_ended(core.now_ns());
+        while !lock(&checks.recovery).is_over() {
+            cluster.world.env().sleep(LOOK_EVERY).await;
+            let (led, placed) = cluster.led_and_placed();
+            // A retirement is a fault that may have had to wait for a leader, and may take that one out.
+            let retires = matches!(cluster.replacement(), Some((_, Replacing::Retire)));
+            if led && placed && retires && core.now() < settled_at {
+                lock(&checks.recovery).faults_ended(core.now_ns());
+            }
+            lock(&checks.recovery).see(core.now_ns(), led, placed, lease_ns)?;
+        }
+        Ok(())
     }
 
     /// Nothing is sent any more: everything comes to rest, and the sums are right.
@@ -301,9 +325,12 @@ impl Director {
         if cluster.scenario.is_harmless() {
             checked = checked.and_then(|()| check_sum(&nodes)).and_then(|()| check_undisturbed(&nodes));
         }
-        if processes > 0 {
+        if processes > 0 || cluster.has_all_counters() {
             let all: Vec<_> = cluster.agents().iter().map(|(_, shared)| counted_in_all(shared)).collect();
             checked = checked.and_then(|()| check_sum(&all));
+            let of_clients = self.checks.sessions().iter().map(|session| session.counters().refused).sum();
+            let reported = all.iter().map(Counted::unhandled).sum::<u64>().saturating_sub(of_clients);
+            checked = checked.and_then(|()| lock(&self.checks.order).came_to_rest(reported));
         }
         if let Err(violation) = checked {
             cluster.violation(violation);
@@ -319,7 +346,7 @@ impl Director {
             if env.now() >= deadline {
                 return false;
             }
-            env.sleep(Duration::from_millis(10)).await;
+            env.sleep(LOOK_EVERY).await;
         }
         true
     }

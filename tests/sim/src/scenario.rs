@@ -1,5 +1,7 @@
 //! Scenarios: what a cluster looks like, and which faults it meets.
 
+use ringfleet_coordinator_core::limits::LEASE_MS_DEFAULT;
+
 use crate::faults::Kind;
 
 /// A scenario. The same ones run at every depth.
@@ -36,6 +38,18 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Whether the load is what matters: a virtual second of it costs about four of another.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.pause == BUSY
+    }
+
+    /// Whether a wall clock is further off than C2's 250 ms and C6's order of all stamps assume. Tells may be refused for their stamps then.
+    #[must_use]
+    pub fn has_wrong_clock(&self) -> bool {
+        self.faults.contains(&Kind::ClockWrong)
+    }
+
     /// Whether nothing happens that may cost a message.
     #[must_use]
     pub fn is_harmless(&self) -> bool {
@@ -94,122 +108,93 @@ const LEASES: &[Kind] = &[
     Kind::Kill,
 ];
 
-/// All scenarios.
+/// The first scenario, and what the others have where they say nothing.
+const CLUSTER: Scenario = Scenario {
+    name: "cluster",
+    about: "three coordinators, four nodes and their clients, everything goes wrong",
+    coordinators: 3,
+    nodes: 4,
+    processes: 0,
+    clients: 3,
+    lease_ms: 1000,
+    seconds: 60,
+    fault_every_ms: 1500,
+    moves: true,
+    pause: RELAXED,
+    burst: 60,
+    faults: ALL,
+};
+
+/// All scenarios. A new one goes to the end, so that the runs of the others keep their part in [`full`](crate::full).
 pub const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "cluster",
-        about: "three coordinators, four nodes and their clients, everything goes wrong",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
-        fault_every_ms: 1500,
-        moves: true,
-        pause: RELAXED,
-        burst: 60,
-        faults: ALL,
-    },
+    CLUSTER,
     Scenario {
         name: "leases",
         about: "three coordinators and four nodes that are cut off and stand still for about as long as a lease lasts",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 1000,
         moves: false,
         pause: RELAXED,
         burst: 60,
         faults: LEASES,
+        ..CLUSTER
     },
     Scenario {
         name: "peace",
         about: "three coordinators and four nodes, nothing goes wrong",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
         seconds: 15,
         fault_every_ms: 1000,
         moves: false,
         pause: BUSY,
         burst: 12,
         faults: &[],
+        ..CLUSTER
     },
     Scenario {
         name: "moves",
         about: "three coordinators and four nodes, sets are scaled all the time, workers are slow and nothing goes wrong",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
         seconds: 15,
         fault_every_ms: 400,
         moves: true,
         pause: BUSY,
         burst: 200,
         faults: &[Kind::DeviceSlow],
+        ..CLUSTER
     },
     Scenario {
         name: "bursts",
         about: "three coordinators and four nodes whose rings are too small for what they are told at once",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
         seconds: 15,
         fault_every_ms: 2500,
         moves: false,
         pause: BUSY,
         burst: 600,
         faults: &[Kind::Pause, Kind::OneWay, Kind::Isolate, Kind::Kill],
+        ..CLUSTER
     },
     Scenario {
         name: "links",
         about: "three coordinators and four nodes whose connections die while nobody's lease ends",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 2500,
         moves: false,
         pause: RELAXED,
         burst: 60,
         faults: &[Kind::CutLink, Kind::CutLink, Kind::Weather, Kind::Pause],
+        ..CLUSTER
     },
     Scenario {
         name: "restless",
         about: "three coordinators and four nodes, sets are scaled all the time, in bad weather",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
         seconds: 30,
         fault_every_ms: 1500,
         moves: true,
         pause: BUSY,
         burst: 300,
         faults: &[Kind::Weather, Kind::OneWay],
+        ..CLUSTER
     },
     Scenario {
         name: "zombies",
         about: "three coordinators and four nodes that stand still, in part or as a whole, while their lease ends",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 800,
         moves: false,
         pause: RELAXED,
@@ -225,16 +210,12 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::Weather,
             Kind::Weather,
         ],
+        ..CLUSTER
     },
     Scenario {
         name: "devices",
         about: "three coordinators and four nodes that lose their devices one by one, and go on with the others",
-        coordinators: 3,
-        nodes: 4,
         processes: 2,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 800,
         moves: true,
         pause: BUSY,
@@ -249,91 +230,65 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::Isolate,
             Kind::Weather,
         ],
+        ..CLUSTER
     },
     Scenario {
         name: "suspends",
         about: "three coordinators and four nodes whose machines are suspended for longer than a lease lasts, clocks and all",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 800,
         moves: false,
         pause: RELAXED,
         burst: 60,
         faults: &[Kind::Suspend, Kind::Suspend, Kind::Suspend, Kind::Isolate, Kind::Weather],
+        ..CLUSTER
     },
     Scenario {
         name: "mutes",
         about: "three coordinators and four nodes that nobody hears until they are lost, and then hears again",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 2500,
         moves: false,
         pause: RELAXED,
         burst: 60,
         faults: &[Kind::Mute],
+        ..CLUSTER
     },
     Scenario {
         name: "returns",
         about: "three coordinators and two nodes, shards move to and fro, and what was sent to them is late",
-        coordinators: 3,
         nodes: 2,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 2500,
         moves: true,
         pause: BUSY,
         burst: 60,
         faults: &[Kind::CutWay],
+        ..CLUSTER
     },
     Scenario {
         name: "splits",
         about: "three coordinators and four nodes that are cut into parts for longer than a lost node is waited for",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 4500,
         moves: false,
         pause: RELAXED,
         burst: 12,
         faults: &[Kind::Split, Kind::LongSplit],
+        ..CLUSTER
     },
     Scenario {
         name: "elections",
         about: "three coordinators that are killed and cut off all the time",
-        coordinators: 3,
         nodes: 0,
-        processes: 0,
         clients: 2,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 250,
         moves: false,
         pause: RELAXED,
         burst: 12,
         faults: &[Kind::Flap, Kind::Flap, Kind::Flap, Kind::OneWay],
+        ..CLUSTER
     },
     Scenario {
         name: "members",
         about: "three to five coordinators: they lose their disks and are replaced, more are taken in, and out again, under traffic",
-        coordinators: 3,
         nodes: 2,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 1500,
         moves: false,
         pause: RELAXED,
@@ -348,61 +303,51 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::Pause,
             Kind::OneWay,
         ],
+        ..CLUSTER
     },
     Scenario {
         name: "retries",
         about: "three coordinators on slow disks that lose the lead while they work, and clients that ask again",
-        coordinators: 3,
         nodes: 0,
-        processes: 0,
         clients: 5,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 800,
         moves: false,
         pause: RELAXED,
         burst: 12,
         faults: &[Kind::Depose, Kind::Depose, Kind::DiskSlow],
+        ..CLUSTER
     },
     Scenario {
         name: "coordinators",
         about: "three coordinators and their clients, everything goes wrong",
-        coordinators: 3,
         nodes: 0,
-        processes: 0,
         clients: 2,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 1500,
         moves: false,
         pause: BUSY,
         burst: 12,
         faults: ALL,
+        ..CLUSTER
     },
     Scenario {
         name: "crashes",
         about: "five coordinators that lose power with writes under way, on bad disks",
         coordinators: 5,
         nodes: 0,
-        processes: 0,
         clients: 2,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 1000,
         moves: false,
         pause: RELAXED,
         burst: 12,
         faults: &[Kind::PowerLoss, Kind::Kill, Kind::DiskSlow, Kind::DiskFailing, Kind::DiskFull],
+        ..CLUSTER
     },
     Scenario {
         name: "blackouts",
         about: "five coordinators that lose power all at once with writes under way, on bad disks",
         coordinators: 5,
         nodes: 0,
-        processes: 0,
         clients: 2,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 1000,
         moves: false,
         pause: RELAXED,
@@ -417,16 +362,11 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::DiskFailing,
             Kind::DiskFull,
         ],
+        ..CLUSTER
     },
     Scenario {
         name: "upgrades",
         about: "three coordinators and four nodes that are upgraded and taken back one by one, with clients of both versions",
-        coordinators: 3,
-        nodes: 4,
-        processes: 0,
-        clients: 3,
-        lease_ms: 1000,
-        seconds: 60,
         fault_every_ms: 1500,
         moves: true,
         pause: BUSY,
@@ -441,21 +381,40 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::PauseAtLease,
             Kind::Isolate,
         ],
+        ..CLUSTER
     },
     Scenario {
         name: "calm",
         about: "nothing goes wrong",
-        coordinators: 3,
         nodes: 0,
-        processes: 0,
         clients: 2,
-        lease_ms: 1000,
         seconds: 20,
         fault_every_ms: 1000,
         moves: false,
         pause: BUSY,
         burst: 12,
         faults: &[],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "handovers",
+        about: "three coordinators and four nodes, a shard moves now and then while what it has sent is held up",
+        fault_every_ms: 1000,
+        faults: &[Kind::CutWay],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "default-lease",
+        about: "as cluster, with the lease of a cluster that is told no other",
+        lease_ms: LEASE_MS_DEFAULT,
+        ..CLUSTER
+    },
+    Scenario {
+        name: "wrong-clock",
+        about: "three coordinators and four nodes, of which one has a wall clock that is far off at times",
+        fault_every_ms: 2500,
+        faults: &[Kind::ClockWrong],
+        ..CLUSTER
     },
 ];
 

@@ -14,6 +14,7 @@ use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb};
 
 use crate::actors::{Hop, KEYS, Read, Seen, Stamped};
 use crate::checks::c1_directory::Op;
+use crate::checks::c4_ask::Fate;
 use crate::cluster::{Cluster, Replacing, SHARDS};
 use crate::exec::{HostId, lock};
 use crate::observe::Checks;
@@ -243,7 +244,8 @@ impl Teller {
                 return self.cluster.violation(what);
             }
         }
-        let lost = session.counters().lost;
+        let counters = session.counters();
+        let lost = counters.lost + if self.cluster.scenario.has_wrong_clock() { counters.refused } else { 0 };
         if let Err(violation) = lock(&self.checks.order).drained(own, lost) {
             return self.cluster.violation(violation);
         }
@@ -264,9 +266,15 @@ impl Teller {
         if took_ns > ASK_LIMIT.as_nanos() as u64 + ASK_GRACE_NS {
             self.cluster.violation(format!("C4: an ask of {ASK_LIMIT:?} ended after {} ms", took_ns / 1_000_000));
         }
-        if answer.is_ok()
-            && let Err(violation) = lock(&self.checks.causes).answer(own, number, env.wall_ms())
-        {
+        let checked = match &answer {
+            Ok(_) => {
+                lock(&self.checks.causes).answer(own, number, env.wall_ms());
+                lock(&self.checks.asks).answer((own, number))
+            }
+            Err(AskError::Refused(_)) => lock(&self.checks.asks).meet((own, number), Fate::Refused),
+            Err(_) => Ok(()),
+        };
+        if let Err(violation) = checked {
             self.cluster.violation(violation);
         }
         self.cluster.counts.op(match answer {

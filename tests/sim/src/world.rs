@@ -32,7 +32,7 @@ pub fn coordinator(number: u16) -> HostId {
 
 /// The `number`th node, from 1.
 #[must_use]
-pub fn node(number: u16) -> HostId {
+pub const fn node(number: u16) -> HostId {
     HostId(64 + number)
 }
 

@@ -50,7 +50,7 @@ fn bugs_of_fences_are_found() {
 
 #[test]
 fn bugs_of_order_and_losses_are_found() {
-    are_found(&["batch-reordered", "gap-accepted", "loss-untold", "ask-late", "flushed-early"]);
+    are_found(&["batch-reordered", "gap-accepted", "loss-untold", "ask-late", "flushed-early", "release-early"]);
 }
 
 #[test]
@@ -93,4 +93,12 @@ fn bugs_of_records_are_found_before_they_do_harm() {
 #[test]
 fn a_cause_that_goes_through_a_client_is_followed() {
     is_found_as("reply-not-merged", "C6: happens-before");
+}
+
+#[test]
+fn what_must_be_refused_and_what_must_not_is_found() {
+    is_found_as("late-frame-taken", "C2: a frame");
+    is_found_as("unknown-as-refused", "C4: ask");
+    is_found_as("quarantine-ignored", "C6: no quarantine");
+    is_found_as("stamp-ahead-merged", "C6: ");
 }

@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfleet_sim::fence_trace::{Behaviour, Chain, LEASE_MS, Step, TICK_US, behaviour, chains, module, read};
 use ringfleet_sim::mutants::Mutant;
@@ -18,13 +17,6 @@ const SCENARIOS: [&str; 2] = ["leases", "zombies"];
 const SEEDS: [u64; 3] = [1, 2, 3];
 /// Virtual seconds of faults.
 const SECONDS: u64 = 12;
-
-/// One run at a time: while one thread alone listens, an event that another thread meets first counts as one that nobody wants.
-static ALONE: Mutex<()> = Mutex::new(());
-
-fn alone() -> MutexGuard<'static, ()> {
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn folder(name: &str) -> PathBuf {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
@@ -163,7 +155,6 @@ fn write(folder: &Path, name: &str, behaviours: &[Behaviour], damaged: bool) {
 
 #[test]
 fn a_run_is_the_same_whether_its_trace_is_written_or_not() {
-    let _alone = alone();
     let scenario = by_name("peace").expect("the scenario exists");
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("peace.jsonl");
     let unwritten =
@@ -175,7 +166,6 @@ fn a_run_is_the_same_whether_its_trace_is_written_or_not() {
 
 #[test]
 fn what_clusters_did_is_what_the_model_of_fences_allows_and_damaged_traces_are_not() {
-    let _alone = alone();
     let folder = folder("fence");
     let (mut recorded, mut damaged) = (Vec::new(), Vec::<Behaviour>::new());
     for (scenario, seed) in SCENARIOS.into_iter().flat_map(|scenario| SEEDS.map(move |seed| (scenario, seed))) {
@@ -216,7 +206,6 @@ fn what_clusters_did_is_what_the_model_of_fences_allows_and_damaged_traces_are_n
 /// A lease that does not run down while its process is paused, which is what a countdown would be.
 #[test]
 fn a_cluster_whose_clocks_stand_still_with_their_process_does_what_the_model_does_not_allow() {
-    let _alone = alone();
     let folder = folder("fence-stopped");
     let steps = trace("leases", 3, Some(Mutant::StoppedClock), &folder);
     let recorded: Vec<Behaviour> =

@@ -1,37 +1,37 @@
-//! Many seeds, as every test run runs them: all scenarios in turn as in `sim --full`, on all processors. More of them: `docs/testing.md`.
+//! Many seeds, as every test run runs them: all scenarios, on all processors. More of them: `docs/testing.md`.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ringfleet_sim::faults::FAULTS_MIN;
 use ringfleet_sim::run::{quiet_panics, run_twice};
 use ringfleet_sim::scenario::SCENARIOS;
 use ringfleet_sim::{Depth, Plan, Report, run};
 
-/// Seeds at T1, and the virtual seconds of each.
-const T1: (u64, u64) = (300, 120);
-/// Seeds at T2.
-const T2: (u64, u64) = (20, 20);
-/// Seeds that are run twice.
-const PAIRS: (u64, u64) = (50, 15);
+/// A busy scenario runs one of so many seeds, and so takes about as much time as another.
+const BUSY_EVERY: u64 = 4;
 
-/// The scenarios in turn, then the next seed.
-fn plans(depth: Depth, (seeds, seconds): (u64, u64), from: u64) -> Vec<Plan> {
-    let all = SCENARIOS.iter().cycle().zip(0..seeds);
-    all.map(|(scenario, number)| {
-        let seed = from + number / SCENARIOS.len() as u64;
-        Plan { seed, scenario, depth, seconds, mutant: None, trace: None, every_step: false }
+/// The scenarios in turn, each as long as it says, then the next seed. Seeds 1, 5, 9, ... have all of them.
+fn plans(depth: Depth, from_seed: u64) -> impl Iterator<Item = Plan> {
+    (from_seed..).flat_map(move |seed| {
+        SCENARIOS.iter().filter(move |scenario| !scenario.is_busy() || seed % BUSY_EVERY == 1).map(move |scenario| {
+            Plan { seed, scenario, depth, seconds: scenario.seconds, mutant: None, trace: None, every_step: false }
+        })
     })
-    .collect()
 }
 
 /// Runs all of them, and says everything that was found.
-fn find_nothing(plans: &[Plan], run: impl Fn(&Plan) -> std::io::Result<Report> + Sync) {
+fn find_nothing(plans: impl Iterator<Item = Plan>, run: impl Fn(&Plan) -> std::io::Result<Report> + Sync) {
     quiet_panics();
+    let plans: Vec<Plan> = plans.collect();
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(plan) = plans.get(next.fetch_add(1, Ordering::Relaxed)) {
             let report = run(plan).expect("no trace is written");
-            if let Some(violation) = &report.violation {
+            let faults: u64 = report.faults.values().sum();
+            let too_few =
+                (faults < FAULTS_MIN && !plan.scenario.faults.is_empty()).then(|| format!("only {faults} faults"));
+            if let Some(violation) = report.violation.clone().or(too_few) {
                 found
                     .lock()
                     .expect("nobody panics while holding it")
@@ -51,17 +51,15 @@ fn find_nothing(plans: &[Plan], run: impl Fn(&Plan) -> std::io::Result<Report> +
 
 #[test]
 fn clusters_over_lanes_keep_the_contract() {
-    find_nothing(&plans(Depth::T1, T1, 1), run);
+    find_nothing(plans(Depth::T1, 1).take(300).map(|plan| Plan { seconds: 120, ..plan }), run);
 }
 
 #[test]
 fn clusters_over_quic_keep_the_contract() {
-    find_nothing(&plans(Depth::T2, T2, 11), run);
+    find_nothing(plans(Depth::T2, 13).take(SCENARIOS.len()), run);
 }
 
 #[test]
 fn every_seed_repeats() {
-    let (lanes, quic) = ((PAIRS.0 * 4 / 5, PAIRS.1), (PAIRS.0 / 5, PAIRS.1));
-    let plans = [plans(Depth::T1, lanes, 21), plans(Depth::T2, quic, 31)].concat();
-    find_nothing(&plans, run_twice);
+    find_nothing(plans(Depth::T2, 31).take(10).chain(plans(Depth::T1, 21).take(40)), run_twice);
 }

@@ -154,6 +154,15 @@ fn seed_74_a_coordinator_that_has_just_begun_has_no_other_past() {
     passes(&at_t1("leases", 74, 5));
 }
 
+/// Found by `--scenario wrong-clock --depth t1`: a node whose clock was behind threw tells away for their stamps. By that clock its lease
+/// seemed over, so the client dropped what said so, and took the acknowledgements (C3).
+#[test]
+fn seeds_1_and_6_tells_that_a_node_with_a_slow_clock_refused_were_lost_without_a_word() {
+    for seed in [1, 6] {
+        passes(&at_t1("wrong-clock", seed, 60));
+    }
+}
+
 #[test]
 fn a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to_be_short() {
     let faults = |seconds| passes(&at_t1("splits", 1, seconds)).faults.values().sum::<u64>();

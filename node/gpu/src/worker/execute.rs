@@ -176,7 +176,7 @@ impl Core {
             self.out.counters.ingress_in += 1;
             return self.dead_letter(envelope, origin, DeadReason::BadMessage, 0);
         }
-        if envelope.hlc > self.hlc_max {
+        if envelope.hlc > self.hlc_max && !is_on(Mutant::StampAheadMerged) {
             self.out.counters.ingress_in += 1;
             self.out.counters.stamps_ahead += 1;
             return self.dead_letter(envelope, origin, DeadReason::StampAhead, 0);

@@ -66,7 +66,10 @@ impl Gatekeeper {
         if self.set.keys.shard_of(self.set.shards, envelope.to_key) != Some(self.shard.index) {
             return Err(DeadReason::NoSuchKey);
         }
-        check_ahead(envelope.stamp(), self.wall_ms).map_err(|_| DeadReason::StampAhead)
+        if check_ahead(envelope.stamp(), self.wall_ms).is_err() && !is_on(Mutant::StampAheadMerged) {
+            return Err(DeadReason::StampAhead);
+        }
+        Ok(())
     }
 }
 
@@ -90,6 +93,7 @@ impl NodeProto {
         };
         let fenced = matches!(header.source, Source::Node(incarnation) if !self.live.contains_key(&incarnation.0));
         let late = !header.source.is_client() && header.lease_end_ms.saturating_add(LEASE_GRACE_MS) < now.wall_ms;
+        let late = late && !is_on(Mutant::LateFrameTaken);
         let congested = header.source.is_client() && self.outbound.is_congested();
         if let Source::Node(incarnation) = header.source {
             tracing::trace!(

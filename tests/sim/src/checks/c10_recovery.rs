@@ -3,8 +3,8 @@
 //! The time is counted from the moment at which every process runs again, every way is open and no disk ails. A coordinator that
 //! reads its log back, and a node that was declared lost and joins anew, do so within this time.
 //!
-//! The log may say for as long as a lease lasts that a start of a node owns a shard which has ended without a word. So what counts is not
-//! the first moment at which every shard has an owner, but the one since when this is so; and a lease is waited for.
+//! A shard is placed when its owner runs. A coordinator may believe that it leads when it has been deposed, and an owner be given up for what
+//! happened before: what counts is not the first moment at which something is so, but the one since when it is, and the whole time is waited for.
 
 use super::Violation;
 
@@ -17,15 +17,15 @@ pub const PLACED_NS: u64 = 2_000_000_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Recovery {
     quiet_at_ns: Option<u64>,
+    /// Since when somebody leads.
     led_at_ns: Option<u64>,
     /// Since when every shard has an owner.
     placed_at_ns: Option<u64>,
-    /// Whether every lease of something that had gone before has ended.
-    leases_over: bool,
+    is_over: bool,
 }
 
 impl Recovery {
-    /// The faults have ended. `lease_ns` is how long a node that is gone may still hold its shards, its margin included.
+    /// The faults have ended.
     pub fn faults_ended(&mut self, now_ns: u64) {
         *self = Self { quiet_at_ns: Some(now_ns), ..Self::default() };
     }
@@ -36,29 +36,23 @@ impl Recovery {
     /// What should have been there by now.
     pub fn see(&mut self, now_ns: u64, led: bool, placed: bool, lease_ns: u64) -> Result<(), Violation> {
         let Some(quiet_at_ns) = self.quiet_at_ns else { return Ok(()) };
-        if led && self.led_at_ns.is_none() {
-            self.led_at_ns = Some(now_ns);
-        }
         let since_ns = now_ns.saturating_sub(quiet_at_ns);
-        self.leases_over |= since_ns > lease_ns;
-        if led && placed {
-            self.placed_at_ns = self.placed_at_ns.or(Some(now_ns));
-        } else if led && since_ns <= lease_ns + PLACED_NS {
-            self.placed_at_ns = None;
-        }
+        self.is_over = since_ns > lease_ns + PLACED_NS;
+        self.led_at_ns = led.then(|| self.led_at_ns.unwrap_or(now_ns));
+        self.placed_at_ns = (led && placed).then(|| self.placed_at_ns.unwrap_or(now_ns));
         if self.led_at_ns.is_none() && since_ns > LEADER_NS {
             return Err(format!("C10: no leader {} ms after the last fault", since_ns / 1_000_000));
         }
-        if self.placed_at_ns.is_none() && since_ns > lease_ns + PLACED_NS {
+        if self.placed_at_ns.is_none() && self.is_over {
             return Err(format!("C10: a shard is not placed {} ms after the last fault", since_ns / 1_000_000));
         }
         Ok(())
     }
 
-    /// Whether all is as it should be.
+    /// Whether the whole time has passed.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.placed_at_ns.is_some() && self.leases_over
+        self.is_over
     }
 
     /// Milliseconds from the last fault to a leader, and to all shards placed.
@@ -87,11 +81,12 @@ mod tests {
     #[test]
     fn damaged_histories_are_flagged_and_good_ones_pass() {
         assert!(check(&[(500, false, false), (1900, true, false), (2900, true, true), (9000, true, true)]).unwrap());
-        assert!(!check(&[(100, true, true), (900, true, true)]).unwrap(), "an owner may have ended without a word");
+        assert!(!check(&[(100, true, true), (900, true, true)]).unwrap(), "an owner may still be given up");
         assert!(
             check(&[(100, true, true), (1100, true, false), (3001, true, false)]).unwrap_err().contains("not placed")
         );
-        assert!(check(&[(100, true, true), (1100, true, false), (1500, true, true)]).unwrap());
+        assert!(check(&[(100, true, true), (1100, true, false), (3001, true, true)]).unwrap());
+        assert!(check(&[(10, true, true), (2001, false, false)]).unwrap_err().contains("no leader"));
         assert!(check(&[(1000, false, false), (2001, false, false)]).unwrap_err().contains("no leader"));
         assert!(check(&[(1000, true, false), (3001, true, false)]).unwrap_err().contains("not placed"));
         assert!(!check(&[(1000, false, true)]).unwrap(), "placed without a leader is not known to anybody");

@@ -2,8 +2,8 @@
 //!
 //! A stream is what one session told one relay, and again what that relay handed on to its sink. At both hops numbers only rise,
 //! through every reconnect and residence. What a client told and no relay handled must have been reported lost, in number; so the
-//! gaps of a session's streams together are never more than its losses. Between relay and sink a gap needs a node that died or a
-//! channel that broke, so it is counted there, and forbidden where nothing goes wrong.
+//! gaps of a session's streams together are never more than its losses. What a relay handed on and no sink handled must have been
+//! counted by a node as lost or as a dead letter, in number; that can be told where no node has ended with its counters.
 
 use super::Violation;
 use crate::actors::Hop;
@@ -23,8 +23,6 @@ struct Handled {
 pub struct Order {
     streams: Table<Stream, Handled>,
     told: Table<(u64, u64), u64>,
-    gaps_between_actors: u64,
-    handled: u64,
 }
 
 impl Order {
@@ -38,7 +36,6 @@ impl Order {
     /// # Errors
     /// What broke.
     pub fn handle(&mut self, hop: Hop, session: u64, key: u64, seq: u64) -> Result<(), Violation> {
-        self.handled += 1;
         let told = self.told.get(&(session, key)).copied().unwrap_or(0);
         if seq == 0 || seq > told {
             return Err(format!(
@@ -51,9 +48,6 @@ impl Order {
                 "C3: {hop:?} {key} handled number {seq} of session {session} after number {}: a duplicate or out of order",
                 stream.last
             ));
-        }
-        if hop == Hop::Sink {
-            self.gaps_between_actors += seq - stream.last - 1;
         }
         *stream = Handled { last: seq, count: stream.count + 1 };
         Ok(())
@@ -94,16 +88,19 @@ impl Order {
         Ok(())
     }
 
-    /// Numbers skipped between actors.
-    #[must_use]
-    pub fn gaps_between_actors(&self) -> u64 {
-        self.gaps_between_actors
-    }
-
-    /// Messages handled.
-    #[must_use]
-    pub fn handled(&self) -> u64 {
-        self.handled
+    /// Nothing is under way any more, and nodes have counted so many messages as lost or as dead letters.
+    ///
+    /// # Errors
+    /// What broke.
+    pub fn came_to_rest(&self, reported: u64) -> Result<(), Violation> {
+        let at = |hop| self.streams.iter().filter(|(of, _)| of.0 == hop).map(|(_, stream)| stream.count).sum::<u64>();
+        let (relayed, arrived) = (at(Hop::Relay), at(Hop::Sink));
+        if arrived + reported < relayed {
+            return Err(format!(
+                "C3: relays handed on {relayed} messages, sinks handled {arrived}, nodes report {reported}"
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -126,7 +123,7 @@ mod tests {
             history(&[(Hop::Relay, 1), (Hop::Relay, 2), (Hop::Sink, 1), (Hop::Relay, 5), (Hop::Sink, 2)]).unwrap();
         order.losses(7, 2).unwrap();
         order.drained(7, 2).unwrap();
-        assert_eq!(order.gaps_between_actors(), 0);
+        order.came_to_rest(1).unwrap();
     }
 
     #[test]
@@ -138,6 +135,6 @@ mod tests {
         let gap = history(&[(Hop::Relay, 1), (Hop::Relay, 4), (Hop::Sink, 3)]).unwrap();
         assert!(gap.losses(7, 1).unwrap_err().contains("2 messages of session 7 were skipped"));
         assert!(gap.drained(7, 2).is_err(), "neither handled nor lost");
-        assert_eq!(gap.gaps_between_actors(), 2);
+        assert!(gap.came_to_rest(0).unwrap_err().contains("handed on 2 messages, sinks handled 1"));
     }
 }

@@ -50,17 +50,12 @@ impl Causes {
     }
 
     /// A session has its reply, when its own wall clock shows `wall_ms`. A stamp that is too far ahead of that is never merged, and so no cause.
-    ///
-    /// # Errors
-    /// What broke.
-    pub fn answer(&mut self, session: u64, number: u64, wall_ms: u64) -> Result<(), Violation> {
-        let Some((clock, stamp)) = self.replies.remove(&(session, number)) else {
-            return Err(format!("C4: ask {number} of session {session} was answered and not handled"));
-        };
-        if check_ahead(Hlc(stamp), wall_ms).is_ok() {
+    pub fn answer(&mut self, session: u64, number: u64, wall_ms: u64) {
+        if let Some((clock, stamp)) = self.replies.remove(&(session, number))
+            && check_ahead(Hlc(stamp), wall_ms).is_ok()
+        {
             merge(self.sessions.entry(session).or_default(), &clock);
         }
-        Ok(())
     }
 
     /// A handler has run.
@@ -124,7 +119,7 @@ mod tests {
         causes.ask(1, 1);
         causes.handle(&Handling { of: None, ask: Some((1, 1)), ..told(Hop::Sink, 0, 0, 1000) })?;
         causes.tell(1, 5, 1);
-        causes.answer(1, 1, client_ms)?;
+        causes.answer(1, 1, client_ms);
         causes.tell(1, 5, 2);
         history.iter().try_for_each(|handling| causes.handle(handling))
     }
@@ -149,6 +144,5 @@ mod tests {
             let violation = around_a_reply(1000, history).expect_err(what);
             assert!(violation.contains(what), "{violation}");
         }
-        assert!(Causes::default().answer(1, 1, 0).unwrap_err().contains("not handled"));
     }
 }

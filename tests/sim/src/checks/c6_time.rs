@@ -4,6 +4,12 @@
 //! a message is sent before it is handled; what a relay handled happened before
 //! what its sink did with the message that it handed on; and the handlings of one actor follow each other, also across nodes, as the
 //! predecessor has ended before its successor begins (C2).
+//!
+//! A node whose wall clock is wrong stamps by it until it is quarantined. Its stamps still follow their causes, no other node merges one that is
+//! too far ahead, and it stops; but actors that begin anew, there or after it, may begin below their predecessors.
+
+use ringfleet_node::membership::RENEWALS_PER_LEASE;
+use ringfleet_proto::control::limits::CLOCK_STRIKES;
 
 use super::Violation;
 use crate::actors::{Handling, Hop};
@@ -24,17 +30,8 @@ impl Time {
     /// # Errors
     /// What broke.
     pub fn handle(&mut self, handling: &Handling, true_ms: u64) -> Result<(), Violation> {
-        let Handling { hop, key, sent_at, handled_at, relayed_at, .. } = *handling;
-        if handled_at <= sent_at {
-            return Err(format!("C6: {hop:?} {key} handled at {handled_at:#x} what was sent at {sent_at:#x}"));
-        }
-        if let Some(relayed_at) = relayed_at
-            && handled_at <= relayed_at
-        {
-            return Err(format!(
-                "C6: {hop:?} {key} handled at {handled_at:#x} what a relay handled at {relayed_at:#x}"
-            ));
-        }
+        follows_its_causes(handling)?;
+        let Handling { hop, key, handled_at, .. } = *handling;
         let last = self.last.insert((hop, key), handled_at).unwrap_or(0);
         if handled_at <= last {
             return Err(format!("C6: {hop:?} {key} went back from {last:#x} to {handled_at:#x}"));
@@ -45,6 +42,35 @@ impl Time {
         }
         Ok(())
     }
+}
+
+/// A handler has run on the node whose clock is wrong at times; it has been for `wrong_ms` now.
+///
+/// # Errors
+/// What broke.
+pub fn handle_by_wrong_clock(handling: &Handling, wrong_ms: u64, lease_ms: u32) -> Result<(), Violation> {
+    // A renewal measures, the next one tells, and one more may be granted before the record of the quarantine is applied.
+    let most_ms = (CLOCK_STRIKES + 2) * lease_ms / RENEWALS_PER_LEASE + lease_ms;
+    if wrong_ms > u64::from(most_ms) {
+        return Err(format!(
+            "C6: no quarantine: host {} executes, {wrong_ms} ms after its clock went wrong",
+            handling.host.0
+        ));
+    }
+    follows_its_causes(handling)
+}
+
+fn follows_its_causes(handling: &Handling) -> Result<(), Violation> {
+    let Handling { hop, key, sent_at, handled_at, relayed_at, .. } = *handling;
+    if handled_at <= sent_at {
+        return Err(format!("C6: {hop:?} {key} handled at {handled_at:#x} what was sent at {sent_at:#x}"));
+    }
+    if let Some(relayed_at) = relayed_at
+        && handled_at <= relayed_at
+    {
+        return Err(format!("C6: {hop:?} {key} handled at {handled_at:#x} what a relay handled at {relayed_at:#x}"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -81,5 +107,8 @@ mod tests {
         assert!(check(&[at(900, 901, Some(901))]).unwrap_err().contains("a relay handled"));
         assert!(check(&[at(900, 901, None), at(890, 901, None)]).unwrap_err().contains("went back"));
         assert!(check(&[at(900, 1400, None)]).unwrap_err().contains("ahead of true time"));
+        handle_by_wrong_clock(&at(900, 5000, None), 1833, 1000).unwrap();
+        assert!(handle_by_wrong_clock(&at(900, 5000, None), 1834, 1000).unwrap_err().contains("no quarantine"));
+        assert!(handle_by_wrong_clock(&at(900, 900, None), 0, 1000).unwrap_err().contains("was sent"));
     }
 }

@@ -35,6 +35,12 @@ pub struct Counted {
 }
 
 impl Counted {
+    /// Messages that ended here as dead letters, or were reported lost.
+    #[must_use]
+    pub fn unhandled(&self) -> u64 {
+        self.workers.dead_total() + self.ledger.dead_total() + self.ledger.lost_total()
+    }
+
     /// What holds at any moment.
     ///
     /// # Errors
@@ -80,8 +86,7 @@ impl Counted {
 pub fn check_sum(nodes: &[Counted]) -> Result<(), Violation> {
     let sum = |of: &dyn Fn(&Counted) -> u64| nodes.iter().map(of).sum::<u64>();
     let came = sum(&|n| n.workers.sent + n.ledger.client_in + n.ledger.node_in) - sum(&|n| n.ledger.taken_back);
-    let went = sum(&|n| n.workers.handled + n.ledger.replies_out + n.ledger.node_out + n.workers.dead_total());
-    let went = went + sum(&|n| n.ledger.dead_total() + n.ledger.lost_total());
+    let went = sum(&|n| n.workers.handled + n.ledger.replies_out + n.ledger.node_out + n.unhandled());
     if came != went {
         return Err(format!("C7: {came} messages were sent in the cluster, {went} are accounted for: {nodes:?}"));
     }

@@ -2,8 +2,10 @@
 
 pub mod c10_recovery;
 pub mod c1_directory;
+pub mod c2_lease;
 pub mod c2_residence;
 pub mod c3_order;
+pub mod c4_ask;
 pub mod c6_causes;
 pub mod c6_time;
 pub mod c7_conservation;

@@ -136,6 +136,7 @@ impl Small {
                 !self.moves(host, "main") && !self.moves(host, "device")
             }
             Kind::Weather => self.world.net.weather() != Weather::FINE,
+            Kind::ClockWrong => self.world.clock(host).unwrap().wall_offset_ms().abs() > 250,
             Kind::DiskFull => file().write_at(file().len().unwrap(), &[1]).is_err(),
             Kind::DiskFailing => file().sync().is_err(),
             // A good disk takes a tenth of a millisecond, and now and then longer.
@@ -168,7 +169,7 @@ fn alone(kind: Kind) -> &'static Scenario {
 
 #[test]
 fn a_fault_that_lasts_is_in_force_for_as_long_as_it_says() {
-    for kind in LASTING {
+    for kind in LASTING.into_iter().chain([Kind::ClockWrong]) {
         for seed in 1..=4 {
             let mut small = Small::new(alone(kind), seed);
             let (host, lasts_ms) = small.strike(kind).unwrap();
@@ -502,7 +503,7 @@ fn what_still_is_wrong_at_the_end_is_healed() {
     for host in small.cluster.servers() {
         assert!(small.world.is_up(host));
         assert!(!small.world.process(host).unwrap().life.is_paused());
-        assert!(!is_wrong(&small.world.clock(host).unwrap()));
+        assert!(small.world.clock(host).unwrap().wrong_for_ms().is_none());
     }
     for host in small.cluster.coordinators() {
         let ails = |kind| small.is_in_force(kind, host);
@@ -510,7 +511,7 @@ fn what_still_is_wrong_at_the_end_is_healed() {
     }
     // What was to end later undoes nothing of that.
     small.advance(2 * LASTS_MAX_MS);
-    assert!(small.cluster.servers().iter().all(|host| !is_wrong(&small.world.clock(*host).unwrap())));
+    assert!(small.cluster.servers().iter().all(|host| small.world.clock(*host).unwrap().wrong_for_ms().is_none()));
 }
 
 #[test]
