@@ -133,7 +133,7 @@ Lose == /\ \/ \E m \in asks : asks' = asks \ {m} /\ UNCHANGED <<grants, frames>>
 
 Next == \/ Tick \/ GiveUp \/ Lost \/ Elect \/ Ready \/ ReceiverSees \/ Lose
         \/ \E i \in Nodes : Renew(i) \/ SeesOwn(i) \/ SeesLost(i) \/ Crash(i) \/ \E p \in 1..Starts : Execute(i, p)
-        \/ \E m \in asks : GrantDeposed(m) \/ \E since \in Ages : Grant(m, since)
+        \/ \E m \in asks : GrantDeposed(m) \/ \E since \in 0..m.age : Grant(m, since)
         \/ \E m \in grants : Granted(m)
         \/ \E f \in frames : Accept(f)
 \* The coordinators and the clocks go on. Nothing is asked of nodes and network, except that a living node sees views.

@@ -95,4 +95,6 @@ C6_HonestNotRefused == "honest message refused" \notin bad
 C6_BoundedAhead == \A a \in Actors : hlc[a] < (now + Drift + Ahead + 1) * C
 C10_BeginsAgain == \A a \in Actors : (lost[a] + Outage <= TimeMax) ~> Up(a)
 Symmetry == Permutations(Actors)
+\* For safety. With wrong clocks about nothing comes into `bad` after the last handling, and clocks of actors only fall to 0.
+View == IF events = EventsMax /\ RoguesMax > 0 THEN <<now, hlc, bad>> ELSE vars
 =============================================================================

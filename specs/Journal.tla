@@ -99,7 +99,7 @@ Replace == /\ epoch < Epochs /\ epoch' = epoch + 1
 Next == \/ Replace
         \/ \E e \in 1..epoch : Recover(e) \/ Serve(e) \/ (\E r \in Replicas : Fence(e, r)) \/ \E n \in 1..N : Handle(e, n) \/ Acknowledge(e, n)
         \/ \E r \in Replicas : Sync(r) \/ CrashReplica(r) \/ \E m \in appends : Take(r, m)
-\* The last owner works on, the sender repeats, appends are sent again, replicas that crash come back.
+\* The last owner works on, the sender repeats, appends are sent again. For liveness replicas do not crash.
 Fair == /\ WF_vars(Recover(epoch)) /\ WF_vars(Serve(epoch))
         /\ \A n \in 1..N : WF_vars(Handle(epoch, n)) /\ WF_vars(Acknowledge(epoch, n))
         /\ \A r \in Replicas : WF_vars(Fence(epoch, r))
