@@ -275,14 +275,20 @@ impl Cluster {
         !self.counters_lost.load(Ordering::Relaxed)
     }
 
-    /// Whether a coordinator is in charge, and every shard that it knows is owned by an incarnation that runs.
+    /// The coordinator that is in charge; of several that believe so the one of the highest term.
     #[must_use]
-    pub fn led_and_placed(&self) -> (bool, bool) {
+    pub fn leader(&self) -> Option<Arc<Service>> {
         let in_charge = self.services().into_iter().filter_map(|(_, _, service)| {
             let Standing { term, leads, .. } = service.group.standing();
             (leads && service.leases.term() == Some(term)).then_some((term, service))
         });
-        let Some((_, leader)) = in_charge.max_by_key(|(term, _)| *term) else { return (false, false) };
+        in_charge.max_by_key(|(term, _)| *term).map(|(_, service)| service)
+    }
+
+    /// Whether a coordinator is in charge, and every shard that it knows is owned by an incarnation that runs.
+    #[must_use]
+    pub fn led_and_placed(&self) -> (bool, bool) {
+        let Some(leader) = self.leader() else { return (false, false) };
         let running: Vec<u64> = self.nodes().filter_map(|host| self.incarnation_at(host)).collect();
         let state = leader.group.published().state();
         (true, state.shards().all(|(_, shard)| shard.owner.is_some_and(|owner| running.contains(&owner.incarnation))))

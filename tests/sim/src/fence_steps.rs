@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ringfleet_coordinator_core::MemberState;
 use tracing::field::{Field, Visit};
@@ -15,9 +15,11 @@ use tracing::subscriber::Interest;
 use tracing::{Dispatch, Event, Metadata, Subscriber};
 
 use crate::checks::Violation;
+use crate::checks::c2_lease::Leases;
 use crate::cluster::Cluster;
 use crate::exec::{HostId, current_host, lock};
 use crate::observe::Checks;
+use crate::scenario::Scenario;
 use crate::world::name_of;
 
 /// The target of the events that are steps.
@@ -27,27 +29,19 @@ const TARGET: &str = "fence";
 ///
 /// Every run has one: what `tracing` remembers of who listens is of the whole process, and a run without would have it forget the others.
 pub struct FenceLog {
-    cluster: Arc<Cluster>,
-    checks: Arc<Checks>,
+    /// Weak: `tracing` holds its listeners on other threads, too, and what is left of a run must not be dropped there.
+    run: (Weak<Cluster>, Weak<Checks>),
     before: Dispatch,
 }
 
 impl FenceLog {
     /// Of one run.
     #[must_use]
-    pub fn new(cluster: Arc<Cluster>, checks: Arc<Checks>) -> Self {
-        Self { cluster, checks, before: tracing::dispatcher::get_default(Dispatch::clone) }
-    }
-
-    fn check(&self, words: &Words, now_ns: u64) -> Result<(), Violation> {
-        let Some(&(_, of)) = words.fields.iter().find(|(name, _)| *name == "incarnation") else { return Ok(()) };
-        let (scenario, mut leases) = (self.cluster.scenario, lock(&self.checks.leases));
-        match words.step.as_str() {
-            "granted" => leases.grant(of, now_ns, scenario.lease_ms),
-            "accepted" if !scenario.has_wrong_clock() => leases.accept(of, now_ns)?,
-            _ => {}
+    pub fn new(cluster: &Arc<Cluster>, checks: &Arc<Checks>) -> Self {
+        Self {
+            run: (Arc::downgrade(cluster), Arc::downgrade(checks)),
+            before: tracing::dispatcher::get_default(Dispatch::clone),
         }
-        Ok(())
     }
 }
 
@@ -56,6 +50,18 @@ impl FenceLog {
 struct Words {
     step: String,
     fields: Vec<(&'static str, u64)>,
+}
+
+impl Words {
+    fn check(&self, scenario: &Scenario, leases: &mut Leases, now_ns: u64) -> Result<(), Violation> {
+        let Some(&(_, of)) = self.fields.iter().find(|(name, _)| *name == "incarnation") else { return Ok(()) };
+        match self.step.as_str() {
+            "granted" => leases.grant(of, now_ns, scenario.lease_ms),
+            "accepted" if !scenario.has_wrong_clock() => leases.accept(of, now_ns)?,
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 impl Visit for Words {
@@ -85,12 +91,13 @@ impl Subscriber for FenceLog {
         }
         let mut words = Words::default();
         event.record(&mut words);
-        let core = &self.cluster.world.core;
+        let (Some(cluster), Some(checks)) = (self.run.0.upgrade(), self.run.1.upgrade()) else { return };
+        let core = &cluster.world.core;
         if core.trace.is_written() {
             core.trace.step(core.now_ns(), &words.step, &name_of(current_host()), &words.fields);
         }
-        if let Err(violation) = self.check(&words, core.now_ns()) {
-            self.cluster.violation(violation);
+        if let Err(violation) = words.check(cluster.scenario, &mut lock(&checks.leases), core.now_ns()) {
+            cluster.violation(violation);
         }
     }
 

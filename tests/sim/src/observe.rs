@@ -32,9 +32,6 @@ use crate::fence_steps::FenceSteps;
 use crate::observe_logs::LogObserver;
 use crate::world::role_of;
 
-/// Steps between two looks at which coordinators run. At the one whose code has run it looks after every step.
-const LOOK_EVERY: u64 = 8;
-
 /// Steps between two looks at everything that is counted, and at the whole states of coordinators.
 const COUNT_EVERY: u64 = 1000;
 
@@ -59,8 +56,6 @@ pub struct Checks {
     pub causes: Mutex<Causes>,
     /// C10.
     pub recovery: Mutex<Recovery>,
-    /// The last look at the coordinators.
-    pub look: Mutex<Look>,
     /// Numbers of the workload's sets, as the log gave them.
     sets: Mutex<BTreeMap<Hop, u16>>,
     /// The sessions of clients, and whether their streams count yet.
@@ -97,30 +92,12 @@ pub struct Observer {
     fence: Option<FenceSteps>,
 }
 
-/// What a look at the coordinators says.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Look {
-    /// A coordinator is in charge.
-    pub led: bool,
-    /// Every shard of every set is placed, as far as the one in charge knows.
-    pub placed: bool,
-    /// Sets that it knows.
-    pub sets: usize,
-    /// Nodes that it takes for alive.
-    pub alive: usize,
-}
-
 /// What the state of a coordinator says at an applied index.
 #[derive(Debug, Clone, Copy)]
 struct Says {
     start: u64,
     applied: u64,
     digest: u64,
-    placed: bool,
-    sets: usize,
-    alive: usize,
-    /// What the last look gave.
-    in_charge: Option<Look>,
 }
 
 impl Observer {
@@ -156,13 +133,12 @@ impl Observer {
         }
         let core = &self.cluster.world.core;
         let last = core.take_last_host();
-        let all = self.calls.is_multiple_of(LOOK_EVERY);
         // First what the log has given, then what was done with it.
-        if role_of(last) == Role::Coordinator && last != WORLD {
-            self.look_at(last)?;
-        }
-        if all {
-            self.look()?;
+        if role_of(last) == Role::Coordinator
+            && last != WORLD
+            && let Some((start, service)) = self.cluster.service_of(last)
+        {
+            self.see(last, start, &service)?;
         }
         actors::take(&mut self.handled);
         if !self.handled.is_empty() {
@@ -171,39 +147,11 @@ impl Observer {
         if self.calls.is_multiple_of(COUNT_EVERY) {
             self.count()?;
         }
-        if !all {
-            return Ok(());
-        }
         self.cluster.world.core.first_panic().map_or(Ok(()), Err)
     }
 
-    /// Finds who of those that run is in charge. A coordinator changes only by its own code, after which it was looked at.
-    fn look(&mut self) -> Result<(), Violation> {
-        let mut look = Look::default();
-        let cluster = self.cluster.clone();
-        cluster.each_service(|host, start, service| -> Result<(), Violation> {
-            let in_charge = match self.says.get(&host) {
-                Some(says) if says.start == start && !self.calls.is_multiple_of(COUNT_EVERY) => says.in_charge,
-                _ => self.see(host, start, service)?,
-            };
-            look = in_charge.unwrap_or(look);
-            Ok(())
-        })?;
-        *lock(&self.checks.look) = look;
-        Ok(())
-    }
-
-    /// Looks at the coordinator whose code has just run.
-    fn look_at(&mut self, host: HostId) -> Result<(), Violation> {
-        let Some((start, service)) = self.cluster.service_of(host) else { return Ok(()) };
-        if let Some(look) = self.see(host, start, &service)? {
-            *lock(&self.checks.look) = look;
-        }
-        Ok(())
-    }
-
-    /// Looks at a coordinator; says what it knows if it is in charge.
-    fn see(&mut self, host: HostId, start: u64, service: &Service) -> Result<Option<Look>, Violation> {
+    /// Looks at a coordinator. It changes only by its own code.
+    fn see(&mut self, host: HostId, start: u64, service: &Service) -> Result<(), Violation> {
         let mut raft = lock(&self.checks.raft);
         let standing = service.group.standing();
         let (term, leads) = (standing.term, standing.leads);
@@ -220,18 +168,14 @@ impl Observer {
                 if known.is_new_view {
                     self.see_shards(&state)?;
                 }
-                let placed = state.shards().all(|(_, shard)| shard.owner.is_some());
-                let (sets, alive) = (state.sets().count(), state.alive().count());
-                Says { start, applied, digest: known.digest, placed, sets, alive, in_charge: None }
+                let says = Says { start, applied, digest: known.digest };
+                self.says.insert(host, says);
+                says
             }
         };
         drop(state);
         let in_charge = leads && service.leases.term() == Some(term);
-        raft.see(Seen { host, start, term, leads, in_charge, applied, digest: says.digest })?;
-        let Says { placed, sets, alive, .. } = says;
-        let in_charge = in_charge.then_some(Look { led: true, placed, sets, alive });
-        self.says.insert(host, Says { in_charge, ..says });
-        Ok(in_charge)
+        raft.see(Seen { host, start, term, leads, in_charge, applied, digest: says.digest })
     }
 
     /// What the log has given to whom.
@@ -311,7 +255,8 @@ impl Observer {
 
     /// Counters of nodes, what sessions say of their losses, and the whole states of coordinators.
     fn count(&mut self) -> Result<(), Violation> {
-        self.cluster.each_service(|host, _, service| {
+        self.cluster.clone().each_service(|host, start, service| {
+            self.see(host, start, service)?;
             self.logs.see_whole(host, &service.group)?;
             lock(&self.checks.raft).see_whole(host, &service.group.published().state())
         })?;

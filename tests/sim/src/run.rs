@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
+use ringfleet_coordinator::service::Service;
+
 use crate::checks::Violation;
 use crate::checks::c7_conservation::{Counted, check_sum, check_undisturbed};
 use crate::cluster::{Cluster, Replacing};
@@ -179,7 +181,7 @@ pub fn run_twice(plan: &Plan) -> std::io::Result<Report> {
 fn run_in(world: &Arc<World>, plan: &Plan) -> Report {
     let cluster = Cluster::new(world.clone(), plan.scenario, plan.seed, plan.mutant);
     let checks = Arc::new(Checks::default());
-    let _listening = tracing::subscriber::set_default(FenceLog::new(cluster.clone(), checks.clone()));
+    let _listening = tracing::subscriber::set_default(FenceLog::new(&cluster, &checks));
     let done = Arc::new(AtomicBool::new(false));
     let director =
         Director { cluster: cluster.clone(), checks: checks.clone(), seed: plan.seed, seconds: plan.seconds };
@@ -259,13 +261,13 @@ impl Director {
             }
         }
         if cluster.scenario.nodes > 0 {
-            let ready = || {
-                let look = *lock(&self.checks.look);
-                look.led && look.placed && look.sets >= 2 && look.alive == usize::from(cluster.scenario.nodes)
+            let has_all = |leader: Arc<Service>| {
+                let state = leader.group.published().state();
+                let placed = state.shards().all(|(_, shard)| shard.owner.is_some());
+                placed && state.sets().count() >= 2 && state.alive().count() == usize::from(cluster.scenario.nodes)
             };
-            if !self.wait(SET_UP_LIMIT, ready).await {
-                let look = *lock(&self.checks.look);
-                return cluster.violation(format!("C10: no sets on all nodes after the first start: {look:?}"));
+            if !self.wait(SET_UP_LIMIT, || cluster.leader().is_some_and(has_all)).await {
+                return cluster.violation("C10: no sets on all nodes after the first start".to_owned());
             }
         }
         let mut nemesis = Nemesis::new(cluster.clone(), Rng::new(self.seed, Purpose::Faults));
