@@ -19,7 +19,7 @@
 //! | [`group`] | [`GroupDevice`]: GPUs that send to each other, as one device |
 //! | `hub` | where the processes of a group get to know each other |
 //! | [`mod@serve`] | the main of the device process |
-//! | `engine` | threads behind the pages that kernels know |
+//! | `engine`, `carrier` | threads behind the pages that kernels know |
 //! | `routing` | the agent's copy of who owns which shard |
 //! | [`backoff`] | when a lost device is started again |
 //!
