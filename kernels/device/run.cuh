@@ -60,7 +60,7 @@ RF_FN u32 verdict_for(u32 dead) {
 }
 
 // Message `j` is not handled. A client's that was not executed and may be sent again is refused: it was never accepted, and the
-// client is told. Anything else is a dead letter; a client that asked is told.
+// client is told. Anything else is a dead letter; a client that asked is told, and one whose stamp is too far ahead.
 RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u32 fault) {
     s.record[j] = NONE;
     const Head m = head_of(s, j);
@@ -73,7 +73,7 @@ RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u32 fault
         count(s, RF_COUNTER(dead) + dead);
     }
     if (dead == RINGFLEET_DEAD_STAMP_AHEAD) count(s, RF_COUNTER(stamps_ahead));
-    if (client && (refused || m.bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_ASK))
+    if (client && (refused || dead == RINGFLEET_DEAD_STAMP_AHEAD || m.bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_ASK))
         answer_verdict(p, s, me, j, verdict_for(dead), fault);
 }
 

@@ -53,6 +53,21 @@ fn a_reply_carries_the_ask_and_is_stamped_after_the_handling() {
     assert_eq!(reply.hlc, message.hlc + 2);
 }
 
+/// The agent has let both in: the first by the same rule, the second before the clock was set back.
+#[test]
+fn a_stamp_250_ms_ahead_is_taken_and_a_tell_beyond_is_not_thrown_away_without_a_word() {
+    let mut rig = rig(KeySpace::Dense { count: 100 });
+    let mut message = ask::<Counter, _>(COUNTERS, 1, 1, &Get {});
+    message.hlc = ((WALL_MS + 251) << 16) - 1;
+    rig.run(&[message]);
+    assert_eq!(dead(&rig, DeadReason::StampAhead), 0);
+    rig.out.clear();
+    message.hlc += 1;
+    message.set_flags(Flags::NONE);
+    rig.run(&[message]);
+    assert_eq!(rig.out.iter().map(verdict_of).collect::<Vec<_>>(), [Verdict::BadMessage]);
+}
+
 #[test]
 fn messages_that_nobody_can_handle_are_dead_lettered_with_their_reason_and_asks_are_told() {
     let mut rig = rig(KeySpace::Dense { count: 100 });

@@ -163,6 +163,12 @@ fn seeds_1_and_6_tells_that_a_node_with_a_slow_clock_refused_were_lost_without_a
     }
 }
 
+/// Found by `--full`: stamps in the 250th millisecond ahead passed the agent and not the worker, which told the client nothing (C3, C6).
+#[test]
+fn seed_47_agent_and_worker_differed_on_how_far_a_stamp_may_be_ahead() {
+    passes(&at_t1("wrong-clock", 47, 60));
+}
+
 #[test]
 fn a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to_be_short() {
     let faults = |seconds| passes(&at_t1("splits", 1, seconds)).faults.values().sum::<u64>();

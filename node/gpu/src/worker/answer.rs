@@ -119,11 +119,12 @@ impl Core {
         self.verdict(envelope, origin, verdict, 0);
     }
 
-    /// Ends a message that is not handled; a client that asked is told.
+    /// Ends a message that is not handled; a client that asked is told, and one whose stamp is refused.
     #[cold]
     pub(super) fn dead_letter(&mut self, envelope: &Envelope, origin: Origin, reason: DeadReason, fault: u32) {
         self.out.dead(reason);
-        if origin == Origin::Ring || !envelope.from_client() || !envelope.flags().has(Flags::ASK) {
+        let is_told = envelope.flags().has(Flags::ASK) || reason == DeadReason::StampAhead;
+        if origin == Origin::Ring || !envelope.from_client() || !is_told {
             return;
         }
         let verdict = match reason {

@@ -60,7 +60,8 @@ impl Worker {
         }
         let wall = Hlc::from_wall_ms(self.clock.wall_ms()).0;
         self.core.now_hlc = self.core.now_hlc.max(wall);
-        self.core.hlc_max = wall.saturating_add(Hlc::from_wall_ms(HLC_AHEAD_MS_MAX).0);
+        // The last stamp of that millisecond: what the agent lets in (`check_ahead`) is not refused here.
+        self.core.hlc_max = wall.saturating_add(Hlc::from_wall_ms(HLC_AHEAD_MS_MAX + 1).0 - 1);
 
         let moved = self.core.out.drain();
         // A timer is new work, too, and has the same half of the spill; it cannot be refused, so after a while it has half of the rest.
