@@ -16,7 +16,7 @@ SPECS = pathlib.Path(__file__).resolve().parent
 # TLC's exit codes for a violated invariant or action property, and for a violated liveness property.
 VIOLATED = (12, 13)
 TIME_LIMIT_S = {False: 300, True: 3600}
-# TLC is a recursive interpreter: with Java's own limits of inlining, compiling it takes longer than most of these runs.
+# TLC is a recursive interpreter: short runs are faster when Java inlines less of it.
 JAVA = ["java", "-XX:+UseSerialGC", "-XX:MaxInlineLevel=3", "-XX:FreqInlineSize=50"]
 if sys.platform == "linux":
     JAVA.append("-XX:+UseTransparentHugePages")

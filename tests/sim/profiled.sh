@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the simulator with a profile of its own runs: for long campaigns, about twice as fast as a release build.
+# Builds the simulator with a profile of its own runs: for long campaigns, 1.6 to 2 times as fast as a release build.
 #   bash tests/sim/profiled.sh      ends with the path of the program
 # Needs llvm-profdata for the LLVM of the compiler: `rustup component add llvm-tools`, or one in PATH.
 set -euo pipefail
