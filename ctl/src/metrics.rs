@@ -84,7 +84,7 @@ pub struct Conservation {
     /// Messages sent: by handlers, replies and timers included, and by clients.
     pub sent: i128,
     /// Messages between nodes that were accepted, and whose sender was not told: they count twice on the other side. While a channel
-    /// stands those in transit, later those that were handled as it broke, which their senders report lost (docs/metrics.md).
+    /// stands those in transit, later those that were handled as it broke, which their senders report lost (docs/reference/metrics.md).
     pub again: i128,
     /// Messages handled: by actors, and replies by clients.
     pub handled: i128,

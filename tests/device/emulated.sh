@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command that finds an emulated GPU: docs/testing.md.
+# Runs a command that finds an emulated GPU: docs/internals/testing.md.
 #   bash tests/device/emulated.sh COMMAND...
 # RINGFLEET_EMULATED_GPUS=2 makes it two.
 set -euo pipefail

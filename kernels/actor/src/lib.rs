@@ -107,5 +107,5 @@ macro_rules! types {
 
 /// The examples of the page about the language.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/language.md")]
+#[doc = include_str!("../../../docs/develop/language.md")]
 pub struct LanguagePage;

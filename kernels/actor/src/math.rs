@@ -1,7 +1,7 @@
 //! Transcendental functions that give the same bits on every device: `math::exp(x)` in a handler, and anywhere else.
 //!
 //! They are written once in the language of handlers (`kernels/macros/src/math/functions.rs`). Native code calls what the macro made of
-//! that text, and the program of a type that uses them contains it. Their accuracy is in docs/language.md.
+//! that text, and the program of a type that uses them contains it. Their accuracy is in docs/develop/language.md.
 //!
 //! Deliberately absent: `f32`. Write `math::exp(x as f64) as f32`.
 

@@ -1,4 +1,4 @@
-//! `docs/metrics.md` names exactly the metrics that the processes serve.
+//! `docs/reference/metrics.md` names exactly the metrics that the processes serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,22 +59,22 @@ fn names_below(page: &Source, heading: &str) -> Vec<String> {
 
 fn differences(served: &BTreeMap<String, String>, documented: &BTreeSet<String>) -> Vec<String> {
     let missing = served.iter().filter(|(name, _)| !documented.contains(*name));
-    let missing = missing.map(|(name, place)| format!("{name} ({place}) has no row in docs/metrics.md"));
+    let missing = missing.map(|(name, place)| format!("{name} ({place}) has no row in docs/reference/metrics.md"));
     let stale = documented.iter().filter(|name| !served.contains_key(*name));
-    let stale = stale.map(|name| format!("{name} stands in docs/metrics.md and is not in the code"));
+    let stale = stale.map(|name| format!("{name} stands in docs/reference/metrics.md and is not in the code"));
     missing.chain(stale).collect()
 }
 
 #[test]
 fn every_metric_is_documented_and_every_documented_metric_exists() {
     let served = served(&files(".rs"), &crate_names());
-    let found = differences(&served, &documented(&file("docs/metrics.md")));
+    let found = differences(&served, &documented(&file("docs/reference/metrics.md")));
     assert!(found.is_empty(), "\n  {}", found.join("\n  "));
 }
 
 #[test]
 fn the_reasons_of_dead_letters_and_losses_are_the_closed_lists() {
-    let page = file("docs/metrics.md");
+    let page = file("docs/reference/metrics.md");
     let dead: Vec<_> = DeadReason::ALL.iter().map(|reason| reason.name()).collect();
     let lost: Vec<_> = LostReason::ALL.iter().map(|reason| reason.name()).collect();
     assert_eq!(names_below(&page, "### Reasons of dead letters"), dead);
@@ -91,15 +91,15 @@ fn contrast_a_metric_on_one_side_only_is_found() {
         Source::fabricated("ctl/src/a.rs", "fn f() { \"ringfleet_only_in_ctl\" }"),
     ];
     let page = Source::fabricated(
-        "docs/metrics.md",
+        "docs/reference/metrics.md",
         "| metric | type |\n|---|---|\n| `ringfleet_a_total` | counter |\n| `ringfleet_c` | |\n",
     );
     let found = differences(&served(&sources, &BTreeSet::from(["ringfleet_node".to_owned()])), &documented(&page));
     assert_eq!(
         found,
         [
-            "ringfleet_b (node/src/a.rs:1) has no row in docs/metrics.md",
-            "ringfleet_c stands in docs/metrics.md and is not in the code",
+            "ringfleet_b (node/src/a.rs:1) has no row in docs/reference/metrics.md",
+            "ringfleet_c stands in docs/reference/metrics.md and is not in the code",
         ]
     );
 }

@@ -80,6 +80,6 @@ fn coordinators_of_one_version_decide_the_same() {
         (5, 48, 192, 3_104_234_802_989_436_888),
         "C1, C2: the same records lead to another state than before. Coordinators of the two builds must not meet, in one group or on one disk: \
          raise `VERSION` in coordinator/src/raft/rpc.rs, coordinator/src/store/record.rs and coordinator/core/src/snapshot.rs, and in \
-         docs/upgrading.md, and write the new digest here. Versions that were never released need not be raised: then write the digest alone."
+         docs/operate/upgrading.md, and write the new digest here. Versions that were never released need not be raised: then write the digest alone."
     );
 }
