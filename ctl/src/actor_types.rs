@@ -57,12 +57,12 @@ pub fn signature(message: &MessageReport) -> String {
 /// How a key on the command line is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum KeyForm {
-    /// As the actor type writes its keys; of other types a number as it is, else the hash of the text.
+    /// The actor type's own key syntax if it has one; otherwise a number as is, and other text hashed.
     #[default]
     Auto,
     /// A decimal or 0x number.
     U64,
-    /// The hash of the text (FNV-1a, 64 bits), whatever it looks like.
+    /// Always hash the text (64-bit FNV-1a).
     Text,
 }
 

@@ -8,13 +8,13 @@ use clap::{Args, Parser, Subcommand};
 use crate::cmd;
 use crate::out::Format;
 
-/// Actors that live on GPUs, across a cluster.
+/// Run millions of stateful actors on GPUs, across a cluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "ringfleet",
     version,
     disable_help_subcommand = true,
-    after_help = "Exit codes: 0 done, 1 failed, 2 usage, 3 refused, 4 unreachable or out of time."
+    after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 refused, 4 unreachable or timed out."
 )]
 pub struct Cli {
     /// What holds for every verb.
@@ -28,64 +28,64 @@ pub struct Cli {
 /// What holds for every verb.
 #[derive(Debug, Clone, Args)]
 pub struct GlobalArgs {
-    /// The context of the configuration to use instead of the current one.
+    /// Context to use instead of the current one.
     #[arg(long, global = true, value_name = "NAME", env = "RINGFLEET_CONTEXT", help_heading = "Global options")]
     pub context: Option<String>,
-    /// The file of contexts [default: ~/.config/ringfleet/config.yaml].
+    /// Contexts file [default: ~/.config/ringfleet/config.yaml].
     #[arg(long, global = true, value_name = "FILE", env = "RINGFLEET_CONFIG", help_heading = "Global options")]
     pub config: Option<PathBuf>,
-    /// The form of the output.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t, help_heading = "Global options")]
     pub output: Format,
-    /// How long the verb may take: `10s`, `500ms`, `2m`.
+    /// Timeout for the command, such as `10s`, `500ms`, `2m`.
     #[arg(long, global = true, value_name = "TIME", value_parser = duration, default_value = "10s",
           help_heading = "Global options")]
     pub deadline: Duration,
-    /// What to log to stderr, as `info` or `ringfleet_node=debug,warn` [default: warn; info for processes that stay].
+    /// Log filter, such as `info` or `ringfleet_node=debug,warn` [default: warn; info for node and coordinator].
     #[arg(long, global = true, value_name = "FILTER", env = "RINGFLEET_LOG", help_heading = "Global options")]
     pub log: Option<String>,
-    /// The form of the log.
+    /// Log format.
     #[arg(long, global = true, value_enum, default_value_t, help_heading = "Global options")]
     pub log_format: LogFormat,
 }
 
-/// The form of the log.
+/// Log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// Lines for people.
+    /// Human-readable lines.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// The verbs.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Run an application with real data on a cluster of real processes, kill the leader meanwhile, check every result.
+    /// Run a sample application on a temporary cluster, through a leader failover, and verify the results.
     Demo(cmd::demo::DemoArgs),
-    /// A local cluster that stays.
+    /// Manage a local development cluster.
     #[command(subcommand)]
     Dev(cmd::dev::DevVerb),
-    /// Run a node's agent in the foreground.
+    /// Run a node in the foreground.
     Node(cmd::node::NodeArgs),
-    /// What this machine has for GPUs, what is missing, and how to get it.
+    /// Check this machine's GPU setup and suggest fixes.
     Doctor(cmd::doctor::DoctorArgs),
-    /// Measure a device of this machine.
+    /// Run benchmarks.
     #[command(subcommand)]
     Bench(cmd::bench::BenchVerb),
-    /// Devices that a node of this machine does not use.
+    /// List or re-enable this machine's suspect devices.
     #[command(subcommand)]
     Device(cmd::device::DeviceVerb),
-    /// The cluster's CA, and the certificates of its processes, of programs and people.
+    /// Create a cluster CA and issue certificates.
     #[command(subcommand)]
     Ca(cmd::ca::CaVerb),
     /// Run a coordinator in the foreground.
     Coordinator(cmd::coordinator::CoordinatorArgs),
-    /// Add coordinators to the cluster, and remove them.
+    /// Add or remove coordinators.
     #[command(subcommand)]
     Coordinators(cmd::coordinators::CoordinatorsVerb),
-    /// Create or change actor sets.
+    /// Create or update actor sets from manifests.
     Apply(cmd::apply::ApplyArgs),
     /// List nodes, coordinators, sets, shards or actors.
     #[command(subcommand)]
@@ -101,17 +101,17 @@ pub enum Verb {
     Scale(cmd::scale::ScaleArgs),
     /// Delete a set with all its actors.
     Delete(cmd::delete::DeleteArgs),
-    /// The cluster in one page.
+    /// Summarise the cluster's state.
     Status,
-    /// The actor types of the cluster and of this build.
+    /// Inspect actor types and their messages.
     #[command(subcommand)]
     Actor(cmd::actor::ActorVerb),
-    /// The contexts of the configuration.
+    /// Choose which cluster and credentials to use.
     #[command(subcommand)]
     Config(cmd::config::ConfigVerb),
-    /// Write a completion script for a shell.
+    /// Print a shell completion script.
     Completions(cmd::completions::CompletionsArgs),
-    /// Versions of this build.
+    /// Print the build, protocol and format versions.
     Version,
 }
 

@@ -33,12 +33,12 @@ enum Part {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fabric {
-    /// Each maps what the others hand over, and goes on when one of them is lost.
+    /// Map each other's rings with CUDA virtual memory management. The group survives the loss of a GPU.
     #[default]
     Vmm,
-    /// They do not: each is a device of its own, and what they send to each other goes through the agent.
+    /// Share nothing: messages between GPUs go through the agent.
     None,
-    /// They take it from a heap of NVSHMEM, where each finds the others': those that are named together are one device.
+    /// Share an NVSHMEM heap. The group is one device and fails as a whole.
     Nvshmem,
 }
 

@@ -10,7 +10,7 @@ use crate::error::{CtlError, CtlResult};
 /// The form of what a verb prints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Aligned columns, for people.
+    /// Aligned columns.
     #[default]
     Table,
     /// One JSON value with stable field names.

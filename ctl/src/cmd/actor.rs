@@ -14,21 +14,21 @@ use crate::out::{self, Table};
 pub enum ActorVerb {
     /// List actor types.
     List {
-        /// Those of this build, without asking a cluster.
+        /// List the types in this binary, without contacting a cluster.
         #[arg(long)]
         linked: bool,
     },
     /// Show a type's state and messages.
     Show {
-        /// The type.
+        /// Name of the actor type.
         name: String,
-        /// That of this build, without asking a cluster.
+        /// Show the type in this binary, without contacting a cluster.
         #[arg(long)]
         linked: bool,
-        /// Print its handlers as a typed program, from this build.
+        /// Print the handlers' intermediate representation, from this binary.
         #[arg(long, conflicts_with = "cuda")]
         ir: bool,
-        /// Print its handlers as CUDA C++, from this build.
+        /// Print the generated CUDA C++, from this binary.
         #[arg(long)]
         cuda: bool,
     },

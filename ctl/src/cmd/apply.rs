@@ -17,10 +17,10 @@ const POLL: Duration = Duration::from_millis(50);
 /// Arguments of `apply`.
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
-    /// A file of documents, `-` for stdin. May be given several times.
+    /// YAML file of manifests, or `-` for stdin. Can be repeated.
     #[arg(short, long, required = true, value_name = "FILE")]
     pub file: Vec<String>,
-    /// Return when the coordinators have agreed, without waiting until every shard takes messages.
+    /// Return once the change is committed, without waiting for the shards to be ready.
     #[arg(long)]
     pub no_wait: bool,
 }

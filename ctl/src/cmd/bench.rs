@@ -20,32 +20,32 @@ use crate::out::{self, Table, thousands};
 /// The verbs of `bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchVerb {
-    /// Measure one device: throughput, hops, asks, ways in and out, capture and restore.
+    /// Benchmark one device: throughput, latency, ingress and egress, capture and restore.
     Device(DeviceArgs),
 }
 
 /// Arguments of `bench device`.
 #[derive(Debug, Args)]
 pub struct DeviceArgs {
-    /// The device, as a node's --devices says; the first of several; gpu:0,1 is one device. What `auto` finds is a GPU, else threads in a process of their own.
+    /// Device to measure, as in `node --devices`; gpu:0,1 counts as one. `auto` picks a GPU, or else CPU threads in a device process.
     #[arg(long, value_name = "LIST", default_value = "auto")]
     pub devices: DeviceList,
-    /// How GPUs that are named together share memory, as a node's --fabric says.
+    /// How the GPUs of a group share memory, as in `node --fabric`.
     #[arg(long, value_enum, default_value_t)]
     pub fabric: Fabric,
-    /// Workers of a CPU device, where the list does not say.
+    /// Worker threads of a CPU device, unless --devices gives a number.
     #[arg(long, value_name = "N", default_value_t = 2)]
     pub workers: u16,
-    /// Populations of the throughput [default: 1024 to 16777216 on a GPU, to 1048576 on threads].
+    /// Actor counts to measure [default: 1024 to 16777216 on a GPU, to 1048576 on a CPU].
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub actors: Vec<u64>,
-    /// A throughput for each of these percentages of messages that go to another GPU; without one, to another worker [default: 0,10,50,100 on several GPUs].
+    /// Percentages of messages to send to another GPU, or on one device to another worker [default: 0,10,50,100 on several GPUs].
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(..=100))]
     pub remote: Vec<u8>,
-    /// About how long each throughput is measured, in milliseconds.
+    /// Approximate duration of each throughput measurement, in milliseconds.
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=60_000))]
     pub millis: Option<u64>,
-    /// Memory of a GPU for actors, in MiB [default: half of what is free, at most 128 GiB].
+    /// GPU memory for actors, in MiB [default: half of the free memory, at most 128 GiB].
     #[arg(long, value_name = "MIB")]
     pub arena_mib: Option<u64>,
 }

@@ -15,9 +15,9 @@ use crate::out;
 /// The verbs of `ca`.
 #[derive(Debug, Subcommand)]
 pub enum CaVerb {
-    /// Make the CA of a new cluster. Whoever has its key can be anybody there.
+    /// Create the CA of a new cluster. Protect its key: it can impersonate any member.
     Create(CreateArgs),
-    /// Make a key and a certificate for a process, a program or a person.
+    /// Issue a key and a certificate for a process or a user.
     Issue(IssueArgs),
 }
 
@@ -37,7 +37,7 @@ pub struct CreateArgs {
     /// Where it is put.
     #[command(flatten)]
     pub place: WhereArgs,
-    /// For how many days it is valid.
+    /// Validity in days.
     #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
 }
@@ -45,19 +45,19 @@ pub struct CreateArgs {
 /// Arguments of `ca issue`.
 #[derive(Debug, Args)]
 pub struct IssueArgs {
-    /// What it is for.
+    /// Role that the certificate grants.
     #[arg(value_parser = PossibleValuesParser::new(Role::ALL.map(Role::as_str))
           .try_map(|word| Role::parse(&word).ok_or("no such role")))]
     pub role: Role,
-    /// The name; of coordinators and nodes each has its own.
+    /// Name of the holder; unique for each coordinator and node.
     pub name: String,
     /// Who issues it.
     #[command(flatten)]
     pub place: WhereArgs,
-    /// Where tls.crt, tls.key and ca.crt are put: what --identity of `coordinator` and `node` names [default: NAME].
+    /// Output folder for tls.crt, tls.key and ca.crt; pass it to `coordinator` or `node` as --identity [default: NAME].
     #[arg(long, value_name = "FOLDER")]
     pub identity: Option<PathBuf>,
-    /// For how many days it is valid.
+    /// Validity in days.
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
 }

@@ -13,9 +13,9 @@ use crate::out::{self, Table};
 pub enum ConfigVerb {
     /// List the contexts.
     GetContexts,
-    /// Make a context the current one.
+    /// Switch the current context.
     UseContext {
-        /// Its name.
+        /// Name of the context.
         name: String,
     },
     /// Print the configuration.

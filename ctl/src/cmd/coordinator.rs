@@ -15,35 +15,35 @@ use crate::settings::{self, IdentityFiles};
 #[derive(Debug, Default, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CoordinatorArgs {
-    /// A YAML file of these settings.
+    /// Read these settings from a YAML file; flags override it.
     #[arg(long, short, value_name = "FILE")]
     #[serde(skip)]
     pub file: Option<PathBuf>,
-    /// Where the log lives. Of one coordinator only.
+    /// Folder for the Raft log and snapshots. Never share or copy it.
     #[arg(long, value_name = "FOLDER")]
     pub data: Option<PathBuf>,
-    /// Where it listens for nodes, clients and coordinators (UDP).
+    /// UDP address for nodes, clients and other coordinators.
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
-    /// Where it serves /livez, /readyz and /metrics (TCP) [default: nowhere].
+    /// TCP address for /livez, /readyz and /metrics [default: disabled].
     #[arg(long, value_name = "IP:PORT")]
     pub http: Option<SocketAddr>,
-    /// All coordinators, this one included, as `NAME=HOST:PORT`, with commas between.
+    /// All coordinators including this one, as comma-separated `NAME=HOST:PORT`.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub peers: Vec<String>,
-    /// A folder with tls.crt, tls.key and ca.crt. The certificate says which coordinator this is.
+    /// Folder with tls.crt, tls.key and ca.crt. The certificate names the coordinator.
     #[arg(long, value_name = "FOLDER")]
     pub identity: Option<PathBuf>,
-    /// The certificate chain, if not in the folder.
+    /// Certificate chain, instead of tls.crt in --identity.
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// Its private key, if not in the folder.
+    /// Private key, instead of tls.key in --identity.
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// The cluster's CA, if not in the folder.
+    /// CA certificate, instead of ca.crt in --identity.
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// How long a node's lease lasts, when the cluster starts for the first time [default: 3000].
+    /// Duration of node leases; used only when the cluster is first created [default: 3000].
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u32>,
     /// End when this process ends.

@@ -11,18 +11,18 @@ use crate::out;
 /// How the group of coordinators changes.
 #[derive(Debug, Subcommand)]
 pub enum CoordinatorsVerb {
-    /// Make a coordinator a member. It must run, with an empty data folder and itself among its --peers.
+    /// Add a coordinator. It must be running, with an empty data folder and itself in its --peers.
     Add {
-        /// Its name, the one in its certificate.
+        /// Name in the coordinator's certificate.
         name: String,
-        /// Where it listens.
+        /// Address that it listens on.
         #[arg(value_name = "HOST:PORT", value_parser = host_port)]
         addr: String,
     },
-    /// Take a coordinator out. Its process stops by itself when it notices.
+    /// Remove a coordinator. Its process then exits by itself.
     #[command(alias = "rm")]
     Remove {
-        /// Its name.
+        /// Name of the coordinator.
         name: String,
     },
 }

@@ -16,9 +16,9 @@ const POLL: Duration = Duration::from_millis(50);
 /// Arguments of `delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// The set.
+    /// Name of the set.
     pub set: String,
-    /// Return when the coordinators have agreed, without waiting until the set is gone.
+    /// Return once the deletion is committed, without waiting for the shards to be released.
     #[arg(long)]
     pub no_wait: bool,
 }

@@ -17,17 +17,17 @@ use crate::out::{self, thousands};
 pub enum DescribeVerb {
     /// An actor set.
     Set {
-        /// Its name.
+        /// Name of the set.
         name: String,
     },
     /// A node.
     Node {
-        /// Its name.
+        /// Name of the node.
         name: String,
     },
     /// An actor type.
     Type {
-        /// Its name.
+        /// Name of the actor type.
         name: String,
     },
 }

@@ -31,11 +31,11 @@ const UP_PATIENCE: Duration = Duration::from_secs(30);
 /// The verbs of `dev`.
 #[derive(Debug, Subcommand)]
 pub enum DevVerb {
-    /// Start it, wait until it is ready, and make its context the current one.
+    /// Start the cluster, wait until it is ready, and switch to its context.
     Up(UpArgs),
-    /// Stop it and remove what it made.
+    /// Stop the cluster and delete its files.
     Down(DownArgs),
-    /// What runs.
+    /// Show the cluster's processes.
     Status(WhereArgs),
 }
 
@@ -53,20 +53,20 @@ pub struct UpArgs {
     /// Where it is.
     #[command(flatten)]
     pub place: WhereArgs,
-    /// Coordinators [default: 3].
+    /// Number of coordinators [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
     pub coordinators: Option<u16>,
-    /// Nodes [default: 3].
+    /// Number of nodes [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: Option<u16>,
     /// Workers of each node's CPU device [default: 2].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: Option<u16>,
-    /// What the nodes run on: auto (each a GPU of its own while there are some, else cpu), or what a node's --devices
-    /// may say [default: auto].
+    /// Devices of each node, as in `node --devices`. `auto` gives each node its own GPU, and CPU threads once the GPUs
+    /// are taken [default: auto].
     #[arg(long, value_name = "LIST")]
     pub devices: Option<String>,
-    /// How long a node's lease lasts [default: 3000].
+    /// Duration of node leases [default: 3000].
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u32>,
 }
@@ -77,7 +77,7 @@ pub struct DownArgs {
     /// Where it is.
     #[command(flatten)]
     pub place: WhereArgs,
-    /// Keep data, certificates and logs; `dev up` goes on with them.
+    /// Keep the coordinators' data, certificates and logs for the next `dev up`.
     #[arg(long)]
     pub keep_data: bool,
 }

@@ -25,9 +25,9 @@ pub enum DeviceVerb {
     /// Be the process of one device. Started by an agent, which is at the other end of standard input.
     #[command(hide = true)]
     Run(RunArgs),
-    /// The devices that a node does not use because they failed twice within a minute.
+    /// List the devices that a node has disabled after two failures within a minute.
     Suspects(StateArgs),
-    /// Let a node use a device again.
+    /// Re-enable a suspect device.
     Clear(ClearArgs),
 }
 
@@ -57,7 +57,7 @@ pub struct RunArgs {
 /// Where a node keeps what it knows of its devices.
 #[derive(Debug, Args)]
 pub struct StateArgs {
-    /// The node's state folder, as its --state says.
+    /// The node's state folder, as in `node --state`.
     #[arg(long, value_name = "FOLDER")]
     pub state: PathBuf,
 }

@@ -12,10 +12,10 @@ use crate::out::{self, Table};
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
-    /// What a node is to run on, as its --devices says. What these devices need and is not there makes the verb fail.
+    /// Devices to check for, as in `node --devices`. The command fails if they cannot run.
     #[arg(long, value_name = "LIST", default_value = "auto")]
     pub devices: DeviceList,
-    /// How the GPUs of a node are to share memory.
+    /// How the GPUs of a group share memory, as in `node --fabric`.
     #[arg(long, value_enum, default_value_t)]
     pub fabric: Fabric,
 }

@@ -20,7 +20,7 @@ use crate::out::{self, Table, thousands};
 /// What can be listed.
 #[derive(Debug, Subcommand)]
 pub enum GetVerb {
-    /// The nodes, live and recently gone.
+    /// Live and recently departed nodes.
     #[command(alias = "node")]
     Nodes,
     /// The devices of live nodes, with their GPUs and the NVLinks between them.
@@ -35,10 +35,10 @@ pub enum GetVerb {
     /// The shards of one set or of all.
     #[command(alias = "shard")]
     Shards {
-        /// The set.
+        /// Show only this set.
         set: Option<String>,
     },
-    /// How many actors are resident, by node and set.
+    /// Resident actor counts, by node and set.
     #[command(alias = "actor")]
     Actors {
         /// Only nodes that hold shards of this set.

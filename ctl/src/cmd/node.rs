@@ -22,53 +22,53 @@ use crate::settings::{self, IdentityFiles, check_dialable};
 #[derive(Debug, Default, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeArgs {
-    /// A YAML file of these settings.
+    /// Read these settings from a YAML file; flags override it.
     #[arg(long, short, value_name = "FILE")]
     #[serde(skip)]
     pub file: Option<PathBuf>,
-    /// Where it listens for nodes and clients (UDP).
+    /// UDP address for other nodes and clients.
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
-    /// What others dial, behind address translation or a proxy [default: what --listen says].
+    /// Address that others connect to, for use behind NAT or a proxy [default: --listen].
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Where it serves /livez, /readyz and /metrics (TCP) [default: the address of --listen, a free port].
+    /// TCP address for /livez, /readyz and /metrics [default: the IP of --listen, with a free port].
     #[arg(long, value_name = "IP:PORT")]
     pub http: Option<SocketAddr>,
-    /// All coordinators, as HOST:PORT, with commas between.
+    /// All coordinators, as comma-separated HOST:PORT.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub coordinators: Vec<String>,
-    /// A folder with tls.crt, tls.key and ca.crt. The certificate says which node of which cluster this is.
+    /// Folder with tls.crt, tls.key and ca.crt. The certificate names the node and its cluster.
     #[arg(long, value_name = "FOLDER")]
     pub identity: Option<PathBuf>,
-    /// The certificate chain, if not in the folder.
+    /// Certificate chain, instead of tls.crt in --identity.
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// Its private key, if not in the folder.
+    /// Private key, instead of tls.key in --identity.
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// The cluster's CA, if not in the folder.
+    /// CA certificate, instead of ca.crt in --identity.
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// What runs the actors: auto, cpu:N (threads in this process), gpu:0,1 (each in a process of its own, together a group),
-    /// process:cpu:N (threads in one), or several with + between [default: auto, which is the GPUs if there are any, else cpu].
+    /// Devices that run actors: auto, cpu:N (N threads), gpu:0,1 (a group of GPUs) or process:cpu:N (N threads in a
+    /// separate process). Join several with + [default: auto, which is all usable GPUs, or else cpu].
     #[arg(long, value_name = "LIST")]
     #[serde(deserialize_with = "device_list")]
     pub devices: Option<DeviceList>,
-    /// How GPUs that are named together share memory: vmm (they send to each other), none (each is a device of its own;
-    /// what they send to each other goes through this process) [default: vmm].
+    /// How the GPUs of a group share memory to send each other messages
+    /// directly [default: vmm].
     #[arg(long, value_enum)]
     pub fabric: Option<Fabric>,
-    /// Where it keeps which devices are suspect [default: ~/.local/state/ringfleet/CLUSTER/NODE].
+    /// Folder for the records of suspect devices [default: ~/.local/state/ringfleet/CLUSTER/NODE].
     #[arg(long, value_name = "FOLDER")]
     pub state: Option<PathBuf>,
-    /// Where compiled device code is kept [default: ~/.cache/ringfleet/cubin].
+    /// Cache folder for compiled GPU kernels [default: ~/.cache/ringfleet/cubin].
     #[arg(long, value_name = "FOLDER")]
     pub cubin_cache: Option<PathBuf>,
-    /// Memory of each GPU for actors, in MiB [default: half of what is free, at most 128 GiB].
+    /// Memory for actors on each GPU, in MiB [default: half of the free memory, at most 128 GiB].
     #[arg(long, value_name = "MIB")]
     pub arena_mib: Option<u64>,
-    /// Workers of a CPU device, where --devices does not say: threads that run actors [default: 2].
+    /// Worker threads of a CPU device, unless --devices gives a number [default: 2].
     #[arg(long, value_name = "N")]
     pub workers: Option<u16>,
     /// Slots of the rings between workers, a power of two [default: 4096].
@@ -80,26 +80,26 @@ pub struct NodeArgs {
     /// Slots of each worker's ring to the agent, a power of two [default: 8192].
     #[arg(long, value_name = "N")]
     pub egress_slots: Option<u32>,
-    /// Messages that one worker may hold because their ring is full [default: 16384].
+    /// Messages in each worker's overflow queue, which is used when a ring is full [default: 16384].
     #[arg(long, value_name = "N")]
     pub spill_slots: Option<u32>,
-    /// Messages that a worker handles before it publishes what they sent [default: 1024].
+    /// Maximum messages that a worker handles per batch [default: 1024].
     #[arg(long, value_name = "N")]
     pub batch: Option<u32>,
-    /// Messages kept for other nodes until they acknowledge them [default: 1048576, half of it for one node].
+    /// Unacknowledged messages buffered for other nodes [default: 1048576, at most half for one node].
     #[arg(long, value_name = "N")]
     pub outbound_max: Option<usize>,
-    /// Clients that may have a session with this node at a time; one more is refused [default: 4096].
+    /// Maximum concurrent client connections [default: 4096].
     #[arg(long, value_name = "N")]
     pub clients_max: Option<usize>,
-    /// Actors that one shard may hold; one more is refused [default: 262144].
+    /// Maximum active actors per shard [default: 262144].
     #[arg(long, value_name = "N")]
     pub actors_per_shard: Option<u32>,
-    /// The newest version of the data protocol that it speaks [default: the newest of this build]. Held back while a cluster is upgraded,
-    /// it keeps the way back open.
+    /// Highest data protocol version to use [default: the highest of this build]. Pin it during a rolling upgrade
+    /// to keep rollback possible.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(i64::from(PROTOCOL_MIN)..=i64::from(PROTOCOL_MAX)))]
     pub protocol_newest: Option<u16>,
-    /// How long it tries to join before it gives up [default: 20s].
+    /// Timeout for joining the cluster [default: 20s].
     #[arg(long, value_name = "TIME", value_parser = duration)]
     #[serde(deserialize_with = "duration_text")]
     pub join_deadline: Option<Duration>,

@@ -11,15 +11,15 @@ use crate::out;
 /// Arguments of `scale`.
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
-    /// The set.
+    /// Name of the set.
     pub set: String,
-    /// The most workers that it may occupy.
+    /// Maximum number of workers that the set may use.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub workers: u32,
-    /// Agree that shards of a volatile set that move start empty.
+    /// Allow moved shards to restart with empty state.
     #[arg(long)]
     pub discard_state: bool,
-    /// Return when the coordinators have agreed, without waiting until every shard takes messages.
+    /// Return once the change is committed, without waiting for the shards to be ready.
     #[arg(long)]
     pub no_wait: bool,
 }

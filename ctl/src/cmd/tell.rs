@@ -17,16 +17,16 @@ use crate::out;
 /// Which actor, which message. The same for `tell` and `ask`.
 #[derive(Debug, Args)]
 pub struct TellArgs {
-    /// The set.
+    /// Name of the set.
     pub set: String,
-    /// The key of the actor.
+    /// Key of the actor.
     pub key: String,
-    /// The name of the message.
+    /// Name of the message type.
     pub message: String,
-    /// Its fields as a JSON object; `-` for stdin.
+    /// The message's fields as a JSON object, or `-` for stdin.
     #[arg(default_value = "{}")]
     pub json: String,
-    /// How the key is read.
+    /// How to interpret the key.
     #[arg(long, value_enum, default_value_t)]
     pub key_form: KeyForm,
     /// The same as `--key-form u64`.

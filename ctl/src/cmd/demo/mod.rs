@@ -61,28 +61,28 @@ const NAME: &str = "demo";
 /// What is demonstrated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum AppName {
-    /// A year of real flights: CSV, one event a line [built in: all from New York in 2013].
+    /// Flight statistics from a CSV file of events [built in: all flights from New York in 2013].
     #[default]
     Flights,
-    /// PageRank and connected components of a graph, a line a vertex: its name, a tab, the numbers of those that it leads to [built in: WordNet].
+    /// PageRank and connected components. Each input line is a vertex name, a tab and its successors' numbers [built in: WordNet].
     Graph,
-    /// Transaction monitoring: CSV, one transaction a line [built in: a month of a bank that does not exist, from a seeded model].
+    /// Transaction monitoring from a CSV ledger [built in: one month of synthetic transactions].
     Txmon,
 }
 
 /// Arguments of `demo`.
 #[derive(Debug, Args)]
 pub struct DemoArgs {
-    /// The application.
+    /// Sample application to run.
     #[arg(long, value_enum, default_value_t)]
     pub app: AppName,
-    /// Its input, gzipped if the name ends in .gz [default: what is built in].
+    /// Input file, gzipped if its name ends in .gz [default: the built-in data].
     #[arg(long, value_name = "FILE", visible_alias = "events")]
     pub input: Option<PathBuf>,
-    /// Nodes.
+    /// Number of nodes.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: u16,
-    /// Coordinators. With fewer than 3 the leader is not killed: nobody could follow it.
+    /// Number of coordinators. The leader failover is skipped with fewer than 3.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     pub coordinators: u16,
     /// Workers of each node's CPU device.
