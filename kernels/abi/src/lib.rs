@@ -26,6 +26,8 @@
 extern crate std;
 
 pub mod answer;
+#[doc(hidden)]
+pub mod backoff;
 pub mod control;
 pub mod envelope;
 pub mod hash;

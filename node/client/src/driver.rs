@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -532,7 +533,7 @@ impl Driver {
         peer.link = None;
         let was_up = std::mem::take(&mut peer.is_up);
         peer.redial_at = Instant::from_ns(now.mono_ns) + peer.redial_after;
-        peer.redial_after = (peer.redial_after * 2).min(REDIAL_MAX);
+        peer.redial_after = Backoff::new(REDIAL_FIRST, REDIAL_MAX).after(peer.redial_after);
         if was_up {
             self.outbound.peer_down(incarnation);
         }

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{
@@ -231,7 +232,7 @@ impl Pumping {
         let outstanding = self.pushed - self.pushed_for_lost != self.done_told.iter().sum::<u64>();
         let longest = if outstanding { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
         let sleep = self.sleep;
-        self.sleep = (sleep * 2).min(longest);
+        self.sleep = Backoff::new(SLEEP_FIRST, longest).after(sleep);
         Next::At(now + sleep)
     }
 

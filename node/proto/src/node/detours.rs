@@ -31,6 +31,7 @@
 //!
 //! In a set that is new to the device nobody has sent anything yet: its shards are routed to their workers at once (`residence`).
 
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::limits::HOLD_MS_MAX;
 use ringfleet_abi::{DeviceIndex, RouteTarget, WorkerIndex};
 
@@ -211,7 +212,7 @@ impl NodeProto {
     fn give_up_holds(&mut self, device: DeviceIndex) {
         self.end_holds(device);
         let detours = &mut self.devices[usize::from(device.0)].detours;
-        detours.pause_ms = (detours.pause_ms * 2).clamp(HOLD_PAUSE_MS_FIRST, HOLD_PAUSE_MS_MAX);
+        detours.pause_ms = Backoff::new(HOLD_PAUSE_MS_FIRST, HOLD_PAUSE_MS_MAX).after(detours.pause_ms);
         detours.next_ns = self.now.mono_ns + detours.pause_ms * NS_PER_MS;
     }
 

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use ringfleet_abi::Incarnation;
+use ringfleet_abi::backoff::Backoff;
 
 use super::{NodeProto, ProtocolError};
 use crate::action::Action;
@@ -48,7 +49,7 @@ impl Dial {
     }
 
     fn pause(&mut self, now: Now) {
-        self.pause_ms = (self.pause_ms * 2).clamp(CONNECT_MS_FIRST, CONNECT_MS_MAX);
+        self.pause_ms = Backoff::new(CONNECT_MS_FIRST, CONNECT_MS_MAX).after(self.pause_ms);
         self.at_ns = Some(now.mono_ns + self.pause_ms * NS_PER_MS);
     }
 }

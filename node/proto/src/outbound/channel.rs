@@ -21,6 +21,7 @@
 
 use std::collections::VecDeque;
 
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Envelope, Epoch, ShardId};
 
 use crate::limits::{BACKOFF_MS_FIRST, BACKOFF_MS_MAX};
@@ -187,7 +188,7 @@ impl Channel {
     }
 
     pub fn back_off(&mut self, now_ns: u64) -> u64 {
-        self.backoff_ms = (self.backoff_ms * 2).clamp(BACKOFF_MS_FIRST, BACKOFF_MS_MAX);
+        self.backoff_ms = Backoff::new(BACKOFF_MS_FIRST, BACKOFF_MS_MAX).after(self.backoff_ms);
         let until_ns = now_ns + self.backoff_ms * NS_PER_MS;
         self.gate = Gate::BackOff { until_ns };
         until_ns
