@@ -51,7 +51,7 @@ impl Dialled {
 
     fn close_if_silent(&self, env: &Env) {
         if self.silence(env) > SILENCE_MAX {
-            self.connection.close(code::DEADLINE, "no call was answered for too long");
+            self.connection.close(code::DEADLINE, "all recent calls timed out");
         }
     }
 

@@ -83,19 +83,19 @@ impl Metrics {
         Ok(Self {
             requests: register(
                 &registry,
-                IntCounterVec::new(Opts::new("ringfleet_coordinator_requests_total", "Requests by verb."), &["verb"]),
+                IntCounterVec::new(
+                    Opts::new("ringfleet_coordinator_requests_total", "Requests by operation."),
+                    &["verb"],
+                ),
             )?,
-            denied: counter(
-                "ringfleet_coordinator_requests_denied_total",
-                "Requests that the caller's role may not make.",
-            )?,
+            denied: counter("ringfleet_coordinator_requests_denied_total", "Requests denied for the caller's role.")?,
             view_bytes: counter(
                 "ringfleet_coordinator_view_bytes_total",
-                "Bytes of answers to who follows the placement: changes, and whole views where those are forgotten.",
+                "Bytes sent to placement watchers, as deltas or full directories.",
             )?,
             views_delayed: counter(
                 "ringfleet_coordinator_views_delayed_total",
-                "Whole views that clients were told to ask for again, because too many were under way.",
+                "Full directory downloads that clients were told to retry because too many were in progress.",
             )?,
             renewals: counter("ringfleet_coordinator_lease_renewals_total", "Leases granted.")?,
             quarantined_renewals: counter(
@@ -108,7 +108,7 @@ impl Metrics {
             )?,
             clock_offset_ms: gauge(
                 "ringfleet_coordinator_clock_offset_ms",
-                "This coordinator's wall clock minus the median of all that it hears; 0 if it does not lead or too few are heard.",
+                "The leader's wall clock minus the cluster median; 0 on followers or with too few samples.",
             )?,
             is_leader: gauge(
                 "ringfleet_coordinator_is_leader",
@@ -130,7 +130,7 @@ impl Metrics {
             )?,
             raft_denied: counter(
                 "ringfleet_coordinator_raft_denied_total",
-                "Messages of the raft group from who is no coordinator.",
+                "Raft messages rejected because the sender is not a coordinator.",
             )?,
             http_refused: Arc::default(),
             http_refused_total: counter(
@@ -141,8 +141,8 @@ impl Metrics {
             members: gauges("ringfleet_coordinator_members", "Nodes by state.", "state")?,
             sets: gauge("ringfleet_coordinator_sets", "Actor sets.")?,
             shards: gauges("ringfleet_coordinator_shards", "Shards by state.", "state")?,
-            leases: gauge("ringfleet_coordinator_leases", "Leases that the leader remembers.")?,
-            sessions: gauge("ringfleet_coordinator_sessions", "Client sessions that are not closed or forgotten.")?,
+            leases: gauge("ringfleet_coordinator_leases", "Leases tracked by the leader.")?,
+            sessions: gauge("ringfleet_coordinator_sessions", "Open client sessions.")?,
             registry,
         })
     }

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Told to peers when this coordinator stops.
-const STOPPING: &str = "the coordinator stops";
+const STOPPING: &str = "coordinator shutting down";
 /// How long the group may take to stop, and peers to hear that this coordinator stops.
 const GOODBYE_LIMIT: Duration = Duration::from_millis(500);
 
@@ -183,7 +183,7 @@ impl Coordinator {
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             if self.env.timeout(GOODBYE_LIMIT, self.group.shutdown()).await.is_err() {
-                tracing::warn!(limit = ?GOODBYE_LIMIT, "the raft group did not stop in time; it is left");
+                tracing::warn!(limit = ?GOODBYE_LIMIT, "timed out waiting for Raft to stop");
             }
             self.endpoint.close(ringfleet_link::code::SHUTDOWN, STOPPING);
             for task in self.tasks.drain(..) {

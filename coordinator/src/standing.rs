@@ -93,10 +93,7 @@ pub fn stand(own: &Introduction, others: &[(Peer, Option<Introduction>)]) -> Sta
     let silent: Vec<&str> =
         others.iter().filter(|(_, answer)| answer.is_none()).map(|(peer, _)| peer.name.as_str()).collect();
     if !silent.is_empty() {
-        return Stand::Wait(format!(
-            "the cluster is founded when all its coordinators answer; waiting for {}",
-            silent.join(", ")
-        ));
+        return Stand::Wait(format!("bootstrap needs all coordinators; waiting for {}", silent.join(", ")));
     }
     if let Some(other) = answers().find(|answer| answer.started_with != own.started_with) {
         return Stand::Wait(format!(
@@ -107,7 +104,7 @@ pub fn stand(own: &Introduction, others: &[(Peer, Option<Introduction>)]) -> Sta
         ));
     }
     if let Some(first) = answers().map(|answer| &answer.name).min().filter(|first| *first < name) {
-        return Stand::Wait(format!("coordinator `{first}` founds the cluster"));
+        return Stand::Wait(format!("coordinator `{first}` is bootstrapping the cluster"));
     }
     let all = answers().chain([own]);
     Stand::Found(all.map(|who| (who.id, Peer { name: who.name.clone(), addr: who.addr.clone() })).collect())
@@ -157,7 +154,7 @@ impl Standing {
                         Stand::Go => String::new(),
                         Stand::Wait(why) => why,
                         Stand::Found(members) => {
-                            tracing::info!(members = members.len(), "founds the cluster");
+                            tracing::info!(members = members.len(), "bootstrapping the cluster");
                             self.group.found(members).await.err().map(|e| e.to_string()).unwrap_or_default()
                         }
                         Stand::Stop(why) => {

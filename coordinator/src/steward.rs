@@ -205,9 +205,9 @@ impl Steward {
                     return;
                 }
                 if now.leads && self.take_over(now.term).await {
-                    tracing::info!(term = now.term, "leads the cluster");
+                    tracing::info!(term = now.term, "became leader");
                     self.lead(now.term, &mut leadership).await;
-                    tracing::info!(term = now.term, "no longer leads the cluster");
+                    tracing::info!(term = now.term, "lost leadership");
                     self.leases.with(|table| *table = None);
                     continue;
                 }
@@ -247,7 +247,11 @@ impl Steward {
         let alive = state.alive().map(|member| member.incarnation);
         let table = LeaseTable::elected(state.lease_ms(), self.env.monotonic_ns(), alive);
         if state.lease_ms() != self.first.1 {
-            tracing::warn!(configured_ms = self.first.1, in_effect_ms = state.lease_ms(), "the lease was fixed before");
+            tracing::warn!(
+                configured_ms = self.first.1,
+                in_effect_ms = state.lease_ms(),
+                "the lease duration was fixed when the cluster was created"
+            );
         }
         self.leases.with(|leases| *leases = Some((term, table)));
         tracing::trace!(target: "fence", term, "elected");
@@ -291,7 +295,7 @@ impl Steward {
             }
         });
         if !skipped.is_zero() {
-            tracing::warn!(?skipped, "was out of touch; the time is not counted against any lease");
+            tracing::warn!(?skipped, "leader was paused or partitioned; that time does not count against leases");
         }
     }
 
@@ -300,7 +304,7 @@ impl Steward {
         if incarnations.is_empty() {
             return;
         }
-        tracing::warn!(?incarnations, "the leases of nodes have ended");
+        tracing::warn!(?incarnations, "node leases expired");
         let command = Command::plain(CommandBody::MembersLost { incarnations });
         // If this fails they stay overdue; the next tick proposes again.
         let _ = self.group.propose(command, self.env.now() + PROPOSE_LIMIT).await;
@@ -310,7 +314,7 @@ impl Steward {
     async fn end_gathering(&self, gathering: &mut Gathering) {
         let last_index = self.group.published().state().gathering();
         if gathering.is_over(self.env.monotonic_ns(), last_index) {
-            tracing::info!("places what waited for nodes to join; not all that were here have come back");
+            tracing::info!("rejoin grace period ended with nodes missing; placing pending shards");
             let command = Command::plain(CommandBody::PlacePending);
             // If this fails the wait is still over at the next tick.
             let _ = self.group.propose(command, self.env.now() + PROPOSE_LIMIT).await;
@@ -322,11 +326,11 @@ impl Steward {
         for judgement in self.judgements() {
             let (incarnation, offset_ms) = match judgement {
                 Judgement::Quarantine { incarnation, offset_ms } => {
-                    tracing::warn!(incarnation, offset_ms, "the clock of a node is off; it is quarantined");
+                    tracing::warn!(incarnation, offset_ms, "node quarantined for clock skew");
                     (incarnation, Some(offset_ms))
                 }
                 Judgement::LetGo { incarnation } => {
-                    tracing::info!(incarnation, "the clock of a node is right again");
+                    tracing::info!(incarnation, "node clock is back in sync");
                     (incarnation, None)
                 }
             };
@@ -377,9 +381,12 @@ async fn follow_clocks(env: Env, group: Arc<Group>, leases: Arc<Leases>) {
         let own = leases.own_clock_offset_ms(now_ns);
         let odd_now = own.is_some_and(|own| own.unsigned_abs() > u64::from(CLOCK_OFFSET_MS_MAX));
         if odd_now && !odd {
-            tracing::error!(offset_ms = own, "this coordinator's clock is off; nodes are judged by the others'");
+            tracing::error!(
+                offset_ms = own,
+                "this coordinator's clock is skewed; nodes are compared with the cluster median"
+            );
         } else if odd && !odd_now {
-            tracing::info!("this coordinator's clock is right again");
+            tracing::info!("this coordinator's clock is back in sync");
         }
         odd = odd_now;
     }

@@ -128,5 +128,5 @@ pub fn call_error(attempt: &str, error: &CallError) -> CtlError {
 pub fn unexpected(attempt: &str, answer: &AdminAnswer) -> CtlError {
     let name = format!("{answer:?}");
     let name = name.split(['(', ' ', '{']).next().unwrap_or("").to_owned();
-    CtlError::failed(attempt, format!("the coordinator answered something else ({name})"))
+    CtlError::failed(attempt, format!("unexpected response from the coordinator ({name})"))
 }

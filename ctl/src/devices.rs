@@ -100,7 +100,7 @@ fn part(text: &str) -> Result<Part, String> {
         None => Ok(None),
         Some(count) => match count.parse() {
             Ok(count) if count > 0 => Ok(Some(count)),
-            _ => Err(format!("`{count}` is no number of workers")),
+            _ => Err(format!("`{count}` is not a worker count")),
         },
     };
     let (kind, rest) = match text.split_once(':') {
@@ -116,7 +116,7 @@ fn part(text: &str) -> Result<Part, String> {
             None => Err(wrong()),
         },
         ("gpu", Some(list)) => {
-            let ordinal = |text: &str| text.parse().map_err(|_| format!("`{text}` is no number of a GPU"));
+            let ordinal = |text: &str| text.parse().map_err(|_| format!("`{text}` is not a GPU ordinal"));
             list.split(',').map(ordinal).collect::<Result<_, _>>().map(Part::Gpu)
         }
         _ => Err(wrong()),
@@ -272,9 +272,8 @@ fn ask_doctor(mut doctor: Command, limit: Duration) -> Result<Vec<u32>, String> 
     // What hangs in the driver ends whenever it can.
     std::thread::spawn(move || drop(child.wait()));
     let text = heard.map_err(|_| format!("no answer within {limit:?}; it was killed"))?;
-    let text = text.map_err(|error| format!("reading what it says: {error}"))?;
-    let report: Doctor =
-        serde_json::from_slice(&text).map_err(|error| format!("what it says is no report: {error}"))?;
+    let text = text.map_err(|error| format!("reading its output: {error}"))?;
+    let report: Doctor = serde_json::from_slice(&text).map_err(|error| format!("invalid report: {error}"))?;
     Ok(report.usable)
 }
 
@@ -374,8 +373,8 @@ mod tests {
         };
         let hangs = ask_doctor(shell("exec sleep 600"), Duration::from_millis(200)).expect_err("too late");
         assert!(hangs.contains("no answer within 200ms"), "{hangs}");
-        let failed = ask_doctor(shell("echo broken; exit 1"), DOCTOR_LIMIT).expect_err("no report");
-        assert!(failed.contains("no report"), "{failed}");
+        let failed = ask_doctor(shell("echo broken; exit 1"), DOCTOR_LIMIT).expect_err("invalid report");
+        assert!(failed.contains("invalid report"), "{failed}");
         assert_eq!(
             ask_doctor(shell("echo '{\"usable\": [0, 2], \"findings\": []}'; exit 1"), DOCTOR_LIMIT),
             Ok(vec![0, 2])
@@ -387,9 +386,9 @@ mod tests {
         for (text, why) in [
             ("", "none of auto"),
             ("gpu", "none of auto"),
-            ("gpu:", "no number of a GPU"),
+            ("gpu:", "not a GPU ordinal"),
             ("gpu:0,0", "named twice"),
-            ("cpu:0", "no number of workers"),
+            ("cpu:0", "not a worker count"),
             ("process:gpu:0", "none of auto"),
             ("auto:1", "none of auto"),
         ] {

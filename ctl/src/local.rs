@@ -504,7 +504,7 @@ impl LocalCluster {
         while self.is_running_at(at) {
             if self.env.now() >= deadline {
                 let attempt = format!("stopping {}", self.processes[at].name);
-                return Err(CtlError::unreachable(attempt, "it has not ended in time"));
+                return Err(CtlError::unreachable(attempt, "timed out waiting for it to exit"));
             }
             self.env.sleep(POLL).await;
         }
@@ -525,7 +525,7 @@ impl LocalCluster {
             for other in 0..self.processes.len() {
                 if !self.is_running_at(other) {
                     let process = &self.processes[other];
-                    let cause = format!("it has ended: {} (log: {})", last_line(&process.log), process.log.display());
+                    let cause = format!("it exited: {} (log: {})", last_line(&process.log), process.log.display());
                     return Err(CtlError::failed(format!("starting {}", process.name), cause));
                 }
             }

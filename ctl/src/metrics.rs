@@ -116,7 +116,7 @@ impl Conservation {
     pub fn add(&mut self, page: &Metrics) -> Result<(), String> {
         for (name, times, part) in PARTS {
             if !page.has(name) {
-                return Err(format!("no {name} on the page"));
+                return Err(format!("metric {name} is missing"));
             }
             // A page may say anything.
             let part = part(self);
@@ -138,7 +138,7 @@ impl std::fmt::Display for Conservation {
         let relation = if self.holds() { "=" } else { "!=" };
         write!(
             f,
-            "sent {sent} + again {again} {relation} handled {handled} + in flight {in_flight} + dead-lettered {dead_lettered} + lost {lost}"
+            "sent {sent} + unacknowledged {again} {relation} handled {handled} + in flight {in_flight} + dead-lettered {dead_lettered} + lost {lost}"
         )
     }
 }
@@ -169,10 +169,10 @@ mod tests {
         let mut sum = Conservation::default();
         sum.add(&Metrics::parse(PAGE)).expect("complete");
         assert!(sum.holds(), "{sum}");
-        assert_eq!(sum.to_string(), "sent 12 + again 0 = handled 9 + in flight 1 + dead-lettered 2 + lost 0");
+        assert_eq!(sum.to_string(), "sent 12 + unacknowledged 0 = handled 9 + in flight 1 + dead-lettered 2 + lost 0");
         sum.handled += 1;
         assert!(!sum.holds());
-        assert!(sum.to_string().contains("sent 12 + again 0 != handled 10"));
+        assert!(sum.to_string().contains("sent 12 + unacknowledged 0 != handled 10"));
         assert!(Conservation::default().add(&Metrics::parse("x 1")).is_err());
         for (name, ..) in PARTS {
             let without: String =

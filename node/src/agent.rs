@@ -409,7 +409,7 @@ impl Agent {
                     self.proto.handle_ingress_done(now, device, worker, total);
                 }
                 DeviceEvent::MemberLost(member) => {
-                    tracing::error!(device = seat.known_as.0 + member, "a GPU is lost; its group goes on without it");
+                    tracing::error!(device = seat.known_as.0 + member, "GPU lost; its group continues without it");
                     pump.vacate(member, self.proto.member_lost(now, device, member));
                     self.shared.update(|snapshot| snapshot.deviceless = !self.proto.has_workers());
                 }
@@ -443,11 +443,11 @@ impl Agent {
     fn note_stalled(shared: &Shared, place: usize, status: Status) {
         match status {
             Status::WorkerStalled { worker } => {
-                tracing::error!(device = place, %worker, "a worker does not come back from a round; its actors stand still");
+                tracing::error!(device = place, %worker, "worker stalled; its actors are not running");
                 shared.update(|snapshot| _ = snapshot.stalled.insert((place, worker.0)));
             }
             Status::WorkerResumed { worker } => {
-                tracing::warn!(device = place, %worker, "a worker that had stalled goes on");
+                tracing::warn!(device = place, %worker, "stalled worker resumed");
                 shared.update(|snapshot| _ = snapshot.stalled.remove(&(place, worker.0)));
             }
             _ => {}
@@ -489,7 +489,7 @@ impl Agent {
                     self.report();
                 }
                 Action::AssignFailed { device, shard, epoch } => {
-                    tracing::error!(%device, %shard, %epoch, "a shard could not be made resident");
+                    tracing::error!(%device, %shard, %epoch, "failed to load a shard");
                 }
                 Action::Fenced => self.fenced = true,
             }
@@ -693,7 +693,7 @@ impl Agent {
                 return Err(Ended::DeviceLost(seat.known_as));
             }
             if seat.lost_at.is_none() {
-                tracing::error!(device = %seat.known_as, "a device is lost; the node goes on without it");
+                tracing::error!(device = %seat.known_as, "device lost; the node continues without it");
                 seat.lost_at = Some(self.env.now());
                 pump.ask_to_stop();
                 progress = true;
@@ -752,7 +752,7 @@ impl Agent {
             snapshot.stalled.retain(|(stalled, _)| *stalled != place);
             snapshot.deviceless = deviceless;
         });
-        tracing::warn!(%device, held, "what was between the workers of a lost device is lost with it");
+        tracing::warn!(%device, held, "messages inside a lost device were lost");
         self.returns.lose(device, pump);
     }
 
@@ -781,7 +781,7 @@ impl Agent {
             if self.env.now() >= limit {
                 let stuck = self.stuck();
                 // Its lease ends, and then it publishes nothing more; but no other incarnation may begin beside it.
-                stuck.inspect(|device| tracing::error!(%device, "does not stop"));
+                stuck.inspect(|device| tracing::error!(%device, "timed out waiting for it to stop"));
                 return stuck;
             }
             if !progress {

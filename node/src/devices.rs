@@ -351,7 +351,7 @@ impl Devices {
     /// A start that began then has failed. A program of another build is no fault of the device.
     pub(crate) fn failed_start(&mut self, name: &str, began: Instant, error: &LaunchError) {
         if let LaunchError::Mismatch(why) = error {
-            tracing::error!(device = %name, %why, after = ?PAUSE_MAX, "device not started; it is tried again, and needs the agent's own build");
+            tracing::error!(device = %name, %why, after = ?PAUSE_MAX, "device not started: its executable differs from the agent's; retrying");
             self.pauses.insert(name.to_owned(), PAUSE_MAX);
             return;
         }
@@ -375,7 +375,7 @@ impl Devices {
                 self.faults.entry(name.to_owned()).or_default().clear();
                 self.marked.insert(name.to_owned(), format!("{why}\n"));
                 if let Err(error) = self.write_marks() {
-                    tracing::error!(%error, "its mark cannot be written; it can be cleared once that is possible");
+                    tracing::error!(%error, "cannot write the suspect marker; retrying");
                 }
             }
         }

@@ -70,7 +70,7 @@ pub enum NodeError {
         index: u16,
     },
     /// The agent's loop ended by a bug.
-    #[error("the agent's loop has ended by a bug ({end})")]
+    #[error("agent event loop failed ({end})")]
     AgentFailed {
         /// How.
         end: String,

@@ -59,7 +59,7 @@ impl Known {
             disk.create_dir_all(folder).and_then(|()| disk.write_atomic(&path_of(folder, device), &text))
         });
         if let Err(error) = wrote {
-            tracing::warn!(%device, folder = %folder.display(), %error, "what this device is cannot be written down");
+            tracing::warn!(%device, folder = %folder.display(), %error, "cannot save the device description");
         }
     }
 }
@@ -69,7 +69,7 @@ fn path_of(folder: &Path, device: &str) -> PathBuf {
 }
 
 fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> Option<Known> {
-    tracing::warn!(path = %path.display(), %error, "what this device was when it ran last cannot be read");
+    tracing::warn!(path = %path.display(), %error, "cannot read the saved device description");
     None
 }
 

@@ -300,7 +300,7 @@ impl Links {
             Ok(lanes) => {
                 let shake = self.greet(lanes, PeerIdentity::Node { node, incarnation });
                 let limited = inner.env.timeout(HANDSHAKE_LIMIT, shake).await;
-                limited.unwrap_or_else(|_| Err("no hello in time".to_owned()))
+                limited.unwrap_or_else(|_| Err("handshake timed out".to_owned()))
             }
             Err(why) => Err(why),
         };
@@ -350,7 +350,7 @@ impl Links {
             Ok::<_, String>((theirs.identity, version, slot))
         };
         let shaken = env.timeout(HANDSHAKE_LIMIT, shake).await;
-        let (peer, version, slot) = shaken.map_err(|_| "no hello in time".to_owned())??;
+        let (peer, version, slot) = shaken.map_err(|_| "handshake timed out".to_owned())??;
         self.run(connection.clone(), peer, version, lanes, Some(slot)).await;
         Ok(())
     }
@@ -517,7 +517,7 @@ impl Links {
                         }
                         agent.notify_one();
                     }
-                    Ok(None) => return "the peer has ended the data lane".to_owned(),
+                    Ok(None) => return "the peer closed the data stream".to_owned(),
                     Err(error) => return error.to_string(),
                 }
             }
@@ -530,7 +530,7 @@ impl Links {
                             return "the loop has ended".to_owned();
                         }
                     }
-                    Ok(None) => return "the peer has ended the answers lane".to_owned(),
+                    Ok(None) => return "the peer closed the acknowledgement stream".to_owned(),
                     Err(error) => return error.to_string(),
                 }
             }
@@ -545,10 +545,10 @@ impl Links {
 
 async fn read_hello(lanes: &mut Lanes) -> Result<Hello, String> {
     let frame = lanes.answers_in.recv().await.map_err(|error| error.to_string())?;
-    let frame = frame.ok_or("the peer has ended the answers lane")?;
+    let frame = frame.ok_or("the peer closed the acknowledgement stream")?;
     match wire::decode(&frame).map_err(|error| error.to_string())? {
         Frame::Hello(hello) => Ok(hello),
-        Frame::Goodbye(reason) => Err(format!("the peer says goodbye: {}", reason.name())),
+        Frame::Goodbye(reason) => Err(format!("the peer disconnected: {}", reason.name())),
         _ => Err("the peer's first frame is not a hello".to_owned()),
     }
 }

@@ -274,10 +274,10 @@ impl Member {
             (None, Some(offset_ms)) => {
                 tracing::error!(
                     offset_ms,
-                    "quarantined: this node's clock is off; its lease is not renewed until it is set right"
+                    "quarantined for clock skew; the lease is not renewed until the clock is corrected"
                 );
             }
-            (Some(_), None) => tracing::info!("no longer quarantined: this node's clock is right again"),
+            (Some(_), None) => tracing::info!("no longer quarantined: the clock is back in sync"),
             _ => {}
         }
     }
@@ -297,10 +297,7 @@ impl Member {
                 Ok(NodeAnswer::ViewChanged(change)) => {
                     have = have.and_then(|view| view.changed(change)).map(|view| self.show_view(view));
                     if have.is_none() {
-                        tracing::warn!(
-                            have_index,
-                            "C1: a change does not fit to the view at hand; the whole view is fetched"
-                        );
+                        tracing::warn!(have_index, "directory delta does not apply; fetching the full directory");
                     }
                 }
                 // Usually long past; a coordinator that does not wait is not asked all the time.
@@ -356,7 +353,7 @@ impl Member {
                         deadline_ms: millis(REQUEST_DEADLINE),
                     };
                     if let Err(failure) = self.coordinators.call(&request, REQUEST_DEADLINE).await {
-                        tracing::warn!(%failure, "leaving without the coordinator knowing; the lease will end");
+                        tracing::warn!(%failure, "could not tell the coordinator that the node is leaving; its lease will expire");
                     }
                     let _ = answer.send(());
                 }

@@ -83,24 +83,23 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
         "End of the lease on this machine's monotonic clock",
         snapshot.lease_end.as_ns(),
     )?;
-    page.now("ringfleet_node_view_index", "Placement index of the youngest view", snapshot.view_index)?;
+    page.now("ringfleet_node_view_index", "Placement index of the latest directory", snapshot.view_index)?;
     page.now("ringfleet_node_applied_index", "Placement index in effect", snapshot.applied_index)?;
-    page.now("ringfleet_node_shards", "Shards that the youngest view gives to this node", snapshot.shards_owned)?;
-    page.now("ringfleet_node_shards_failed", "Of these, how many no device could take", snapshot.shards_failed)?;
+    page.now("ringfleet_node_shards", "Shards assigned to this node", snapshot.shards_owned)?;
+    page.now("ringfleet_node_shards_failed", "Assigned shards that no device could load", snapshot.shards_failed)?;
     page.now(
         "ringfleet_node_shards_detoured",
-        "Of these, how many actors of their own device reach through the agent only, as for some ms after a move",
+        "Shards that actors on the same device reach only through the agent",
         snapshot.shards_detoured,
     )?;
-    page.total("ringfleet_node_fenced_total", "Times this process was fenced and joined anew", snapshot.fenced_total)?;
-    let lost =
-        page.counter("ringfleet_device_lost_total", "Times a device in a process of its own was lost", &["device"])?;
+    page.total("ringfleet_node_fenced_total", "Times this process was fenced and rejoined", snapshot.fenced_total)?;
+    let lost = page.counter("ringfleet_device_lost_total", "Device process failures", &["device"])?;
     let suspect =
         page.gauge("ringfleet_device_suspect", "1: the device is not used until it is cleared", &["device"])?;
-    let up = page.gauge("ringfleet_device_up", "1: the device in a process of its own runs", &["device"])?;
+    let up = page.gauge("ringfleet_device_up", "1 while the device process runs", &["device"])?;
     let left_out = page.gauge(
         "ringfleet_device_left_out",
-        "1: the node has joined without room for the device, which was suspect, and takes it when it joins next",
+        "1 if the node joined without this suspect device and can add it only by rejoining",
         &["device"],
     )?;
     for (device, times) in &snapshot.device_health.lost {
@@ -109,19 +108,15 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
         suspect.with_label_values(&[device.as_str()]).set(i64::from(snapshot.device_health.suspect.contains(device)));
         left_out.with_label_values(&[device.as_str()]).set(i64::from(snapshot.device_health.left_out.contains(device)));
     }
-    let changes = page.counter(
-        "ringfleet_device_code_changes_total",
-        "Times a device changed the code that runs its actors while they ran",
-        &["device"],
-    )?;
+    let changes = page.counter("ringfleet_device_code_changes_total", "Kernel hot swaps", &["device"])?;
     let standstill = page.counter(
         "ringfleet_device_code_standstill_ns_total",
-        "Nanoseconds in which nothing ran on a device while its code was changed",
+        "Nanoseconds the device was paused for hot swaps",
         &["device"],
     )?;
     let hurried = page.gauge(
         "ringfleet_device_code_hurried",
-        "1: the device runs code that was compiled in a hurry, and faster code is being made",
+        "1 while the device runs a fast-compile kernel and the optimised one is being built",
         &["device"],
     )?;
     for (place, change) in &snapshot.code_changes_total() {
@@ -133,7 +128,11 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
     page.gauge("ringfleet_node_clock_offset_ms", "This node's wall clock minus the leader's", &[])?
         .with_label_values::<&str>(&[])
         .set(clock.offset_ms);
-    page.now("ringfleet_node_clock_error_ms", "How wrong that may be; 0: not measured yet", clock.error_ms.into())?;
+    page.now(
+        "ringfleet_node_clock_error_ms",
+        "Error bound of the clock offset; 0 before the first measurement",
+        clock.error_ms.into(),
+    )?;
     let kept_out = clock.quarantine_ms.is_some() || snapshot.kept_out.is_some();
     page.now("ringfleet_node_quarantined", "1 while the node gets no lease because its clock is off", kept_out.into())?;
     let links = page.gauge("ringfleet_links", "Links that are up", &["peer"])?;
@@ -170,13 +169,13 @@ fn ledger(page: &Page, snapshot: &Snapshot) -> Result<()> {
     total("ringfleet_agent_client_in_total", "Messages accepted from clients", ledger.client_in)?;
     total("ringfleet_agent_node_in_total", "Messages accepted from nodes", ledger.node_in)?;
     let (again, clients) = (ledger.taken_back - ledger.taken_back_clients, ledger.taken_back_clients);
-    total("ringfleet_agent_client_taken_back_total", "Messages of clients accepted that they own again", clients)?;
-    total("ringfleet_agent_node_taken_back_total", "Messages of nodes accepted that their senders own again", again)?;
+    total("ringfleet_agent_client_taken_back_total", "Client messages returned to their sender unexecuted", clients)?;
+    total("ringfleet_agent_node_taken_back_total", "Messages from nodes returned to their sender unexecuted", again)?;
     total("ringfleet_agent_egress_in_total", "Messages taken from devices", ledger.egress_in)?;
     total("ringfleet_agent_ingress_done_total", "Messages that workers are done with", ledger.ingress_done)?;
     total("ringfleet_agent_node_out_total", "Messages that nodes have acknowledged as handled", ledger.node_out)?;
     total("ringfleet_agent_replies_out_total", "Replies handed to clients", ledger.replies_out)?;
-    total("ringfleet_agent_verdicts_out_total", "Verdicts handed to clients", ledger.verdicts_out)?;
+    total("ringfleet_agent_verdicts_out_total", "NACKs sent to clients", ledger.verdicts_out)?;
     total("ringfleet_agent_duplicates_total", "Messages skipped by the duplicate filter", ledger.duplicates)?;
     total("ringfleet_agent_channels_lost_total", "Channels of this node that broke", ledger.channels_lost)?;
     total("ringfleet_agent_sessions_expired_total", "Client sessions that expired", ledger.sessions_expired)?;
@@ -186,7 +185,7 @@ fn ledger(page: &Page, snapshot: &Snapshot) -> Result<()> {
         ledger.outbound_now,
     )?;
     page.now("ringfleet_agent_pending_messages", "Messages accepted that no worker is done with", ledger.pending_now)?;
-    let answers = page.counter("ringfleet_agent_answers_total", "Answers that refuse", &["answer"])?;
+    let answers = page.counter("ringfleet_agent_answers_total", "Rejections sent", &["answer"])?;
     answers.with_label_values(&["busy"]).inc_by(ledger.busy_answers);
     answers.with_label_values(&["moved"]).inc_by(ledger.moved_answers);
     answers.with_label_values(&["channel_lost"]).inc_by(ledger.channel_lost_answers);
@@ -208,23 +207,23 @@ type WorkerMetric = (&'static str, &'static str, fn(&WorkerCounters) -> u64);
 const WORKER_TOTALS: &[WorkerMetric] = &[
     ("ringfleet_worker_ingress_total", "Messages taken from the ingress ring", |w| w.ingress_in),
     ("ringfleet_worker_egress_total", "Messages handed to the egress ring", |w| w.egress_out),
-    ("ringfleet_worker_refused_total", "Messages of clients refused with a verdict", |w| w.refused),
-    ("ringfleet_worker_spilled_total", "Messages that went through the spill", |w| w.spilled),
+    ("ringfleet_worker_refused_total", "Client messages rejected with a NACK", |w| w.refused),
+    ("ringfleet_worker_spilled_total", "Messages that passed through the overflow queue", |w| w.spilled),
     ("ringfleet_worker_activations_total", "Actors activated", |w| w.activations),
     ("ringfleet_worker_failures_total", "Actors failed", |w| w.failures),
     ("ringfleet_worker_restarts_total", "Failed actors restarted", |w| w.restarts),
-    ("ringfleet_worker_escalations_total", "Failed actors told to the parent set", |w| w.escalations),
+    ("ringfleet_worker_escalations_total", "Failures escalated to a parent set", |w| w.escalations),
     ("ringfleet_worker_overload_rounds_total", "Rounds in overload", |w| w.overload_rounds),
     ("ringfleet_worker_batches_total", "Rounds that handled a message", |w| w.batches),
-    ("ringfleet_worker_busy_ns_total", "Nanoseconds in such rounds", |w| w.busy_ns),
-    ("ringfleet_worker_stamps_ahead_total", "Stamps refused as too far ahead", |w| w.stamps_ahead),
+    ("ringfleet_worker_busy_ns_total", "Nanoseconds spent in rounds that handled a message", |w| w.busy_ns),
+    ("ringfleet_worker_stamps_ahead_total", "Timestamps rejected as too far ahead", |w| w.stamps_ahead),
     ("ringfleet_worker_timers_captured_total", "Timers that left in images of shards", |w| w.timers_captured),
     ("ringfleet_worker_timers_restored_total", "Timers that came in images of shards", |w| w.timers_restored),
 ];
 
 const WORKER_GAUGES: &[WorkerMetric] = &[
     ("ringfleet_worker_actors", "Actors resident", |w| w.actors_now),
-    ("ringfleet_worker_spill_messages", "Messages in the spill", |w| w.spill_now),
+    ("ringfleet_worker_spill_messages", "Messages in the overflow queue", |w| w.spill_now),
     ("ringfleet_worker_timers", "Timers pending", |w| w.timers_now),
 ];
 
@@ -244,7 +243,7 @@ fn workers(page: &Page, snapshot: &Snapshot) -> Result<()> {
         each().for_each(|(labels, worker)| metric.with_label_values(&labels).set(gauge(value(worker))));
     }
     let stalled =
-        page.gauge("ringfleet_worker_stalled", "1: it does not come back from a round", &["device", "worker"])?;
+        page.gauge("ringfleet_worker_stalled", "1 while the worker is stuck in a round", &["device", "worker"])?;
     for (at, workers) in snapshot.devices.iter().enumerate() {
         for worker in 0..workers.len() {
             let is = snapshot.stalled.iter().any(|&(d, w)| (d, usize::from(w)) == (at, worker));

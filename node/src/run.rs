@@ -222,7 +222,7 @@ impl Control {
                 Err(Failure::Refused(refusal)) if refusal.code == RefusalCode::ClockOff => {
                     shared.update(|snapshot| snapshot.kept_out = Some(refusal.message.clone()));
                     if told.is_empty() {
-                        tracing::error!(%refusal, "kept out until the clock is right");
+                        tracing::error!(%refusal, "cannot join until the clock is corrected");
                         told.clone_from(&refusal.message);
                     }
                     self.env.sleep(KEPT_OUT_PAUSE).await;
@@ -297,7 +297,7 @@ impl Node {
                     self.shared.update(|snapshot| snapshot.incarnation = 0);
                 }
                 Ended::Fenced => {
-                    tracing::warn!(node = %self.config.name, "fenced: this incarnation is given up, joining as a new one");
+                    tracing::warn!(node = %self.config.name, "fenced: rejoining as a new incarnation");
                     self.shared.update(|snapshot| {
                         snapshot.fenced_total += 1;
                         snapshot.incarnation = 0;

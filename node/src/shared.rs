@@ -250,7 +250,7 @@ impl Shared {
         }
         let still = self.env.monotonic_ns().saturating_sub(self.turned_at_ns.load(Ordering::Relaxed));
         let still = Duration::from_nanos(still);
-        (still > TURN_OVERDUE).then(|| format!("the agent's loop has not turned for {still:?}"))
+        (still > TURN_OVERDUE).then(|| format!("the agent's event loop has been stuck for {still:?}"))
     }
 
     /// Why the node is not ready, if it is not.
@@ -283,20 +283,21 @@ impl Shared {
         }
         if let Some(offset_ms) = snapshot.clock.quarantine_ms {
             return Some(format!(
-                "quarantined: the clock is {offset_ms:+} ms off; the lease is not renewed until it is set right"
+                "quarantined: the clock is {offset_ms:+} ms off; the lease is not renewed until it is corrected"
             ));
         }
         if snapshot.lease_end <= self.env.now() {
-            return Some("the lease has ended".to_owned());
+            return Some("the lease has expired".to_owned());
         }
         if let Some((device, worker)) = snapshot.stalled.first() {
             let others = snapshot.stalled.len() - 1;
-            return Some(format!(
-                "worker {worker} of device {device} does not come back from a round ({others} others likewise)"
-            ));
+            return Some(format!("worker {worker} of device {device} is stalled ({others} others too)"));
         }
         if snapshot.applied_index < snapshot.view_index {
-            return Some(format!("view {} is not in effect yet, {} is", snapshot.view_index, snapshot.applied_index));
+            return Some(format!(
+                "placement {} is not in effect yet, {} is",
+                snapshot.view_index, snapshot.applied_index
+            ));
         }
         None
     }

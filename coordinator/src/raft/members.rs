@@ -277,7 +277,7 @@ impl Group {
                 return Ok(false);
             }
             return Err(ChangeError::Refused(format!(
-                "coordinator `{name}` leads the cluster at {}; where it is reached is what its own --peers says",
+                "coordinator `{name}` leads the cluster at {}; change its address in its own --peers",
                 self.own.addr
             )));
         }
@@ -323,11 +323,11 @@ impl Group {
         if !voters.contains(&who.id) && !is_on(Mutant::LearnerForEver) {
             if !self.catches_up(who.id, deadline).await {
                 return Err(ChangeError::Unavailable(format!(
-                    "coordinator `{name}` has not caught up with the log yet, and votes when it has; ask again"
+                    "coordinator `{name}` has not caught up with the log yet and cannot vote; retry"
                 )));
             }
             self.change(ChangeMembers::AddVoterIds(BTreeSet::from([who.id])), deadline).await?;
-            tracing::info!(name, addr, id = who.id, "a coordinator votes from now on");
+            tracing::info!(name, addr, id = who.id, "coordinator promoted to voter");
         }
         Ok(true)
     }

@@ -83,7 +83,7 @@ impl Service {
             Err(ChangeError::NotLeader) => Err(self.not_leader()),
             Err(ChangeError::Unavailable(message)) => Err(Failure::Unavailable { message }),
             Err(ChangeError::Unknown) => {
-                let message = "the change of coordinators is under way; ask again".to_owned();
+                let message = "the membership change is in progress; retry".to_owned();
                 Err(Failure::Unknown { message })
             }
             Err(ChangeError::Refused(message)) => Err(Failure::refused(RefusalCode::BadMembership, message)),
@@ -100,7 +100,7 @@ impl Service {
         let Said::Shared(answer) = said else { return Ok(said) };
         let Some(answer) = self.views.room_for(&self.env, answer).await else {
             self.metrics.views_delayed.inc();
-            let message = "too many fetch the whole directory at once; ask again".to_owned();
+            let message = "too many full directory downloads in progress; retry".to_owned();
             return Err(Failure::Unavailable { message });
         };
         Ok(Said::Shared(answer))

@@ -70,7 +70,7 @@ impl Service {
         Box::pin(async move {
             if raft::is_raft(request) {
                 if !allowed(caller.role, Verb::Raft) {
-                    tracing::warn!(role = %caller.role, name = caller.name, "a raft message from who is no coordinator here");
+                    tracing::warn!(role = %caller.role, name = caller.name, "rejected a Raft message from a non-coordinator");
                     self.metrics.raft_denied.inc();
                     return Bytes::new();
                 }
@@ -145,7 +145,7 @@ impl Service {
             Err(ProposeError::NotLeader) => Err(self.not_leader()),
             Err(ProposeError::Unavailable) => Err(no_quorum(&what)),
             Err(ProposeError::Unknown) => {
-                let message = format!("{what}: no outcome by the deadline; ask again with the same operation id");
+                let message = format!("{what}: timed out with an unknown outcome; retry with the same operation id");
                 Err(Failure::Unknown { message })
             }
             Err(ProposeError::TooLarge { bytes }) => {

@@ -49,7 +49,7 @@ impl Service {
                 };
                 if let Err(offset) = admitted {
                     let message = format!(
-                        "the clock of node `{name}` is {offset}, at most {CLOCK_OFFSET_MS_MAX} ms are tolerated; set it right (does it follow a time server?)"
+                        "the clock of node `{name}` is {offset}, at most {CLOCK_OFFSET_MS_MAX} ms are tolerated; check NTP"
                     );
                     return Err(Failure::refused(RefusalCode::ClockOff, message));
                 }
@@ -81,7 +81,7 @@ impl Service {
             NodeRequest::ReportDevice { incarnation, device, generation, up, deadline_ms } => {
                 let body = CommandBody::DeviceChanged { incarnation, device, generation, up };
                 let answer = self.act(caller, incarnation, body, self.deadline(deadline_ms)).await?;
-                tracing::warn!(node = caller.name, device, generation, up, "a device was lost or is back");
+                tracing::warn!(node = caller.name, device, generation, up, "device state changed");
                 Ok(answer)
             }
             NodeRequest::Leave { incarnation, deadline_ms } => {

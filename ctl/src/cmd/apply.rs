@@ -85,7 +85,7 @@ pub async fn apply(cluster: &Cluster, document: ActorSet, place: &str, wait: boo
 
 /// Waits until every shard of the set takes messages.
 pub async fn wait_in_effect(cluster: &Cluster, name: &str) -> CtlResult {
-    let attempt = "waiting until every shard takes messages";
+    let attempt = "waiting for the shards to be ready";
     loop {
         let Some(info) = cluster.set(attempt, name).await? else {
             return Err(CtlError::failed(attempt, "the set has been deleted meanwhile"));
@@ -98,8 +98,8 @@ pub async fn wait_in_effect(cluster: &Cluster, name: &str) -> CtlResult {
             return Ok(());
         }
         if cluster.time_left() <= POLL {
-            let state = format!("{} of {shards} shards do, {} have no worker", info.in_effect, info.pending);
-            return Err(CtlError::unreachable(attempt, format!("{state} (the document is applied)")));
+            let state = format!("{} of {shards} shards are ready, {} have no worker", info.in_effect, info.pending);
+            return Err(CtlError::unreachable(attempt, format!("{state} (the manifest is applied)")));
         }
         cluster.env.sleep(POLL).await;
     }

@@ -76,7 +76,7 @@ pub fn run(app: &App, verb: &BenchVerb) -> CtlResult {
     if wrong.is_empty() {
         return Ok(());
     }
-    Err(CtlError::failed(attempt, format!("these do not add up: {}", wrong.join(", "))))
+    Err(CtlError::failed(attempt, format!("count checks failed: {}", wrong.join(", "))))
 }
 
 fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {

@@ -58,7 +58,7 @@ pub fn run(app: &App, verb: &ConfigVerb) -> CtlResult {
             file.context(Some(name), &path)?;
             file.current_context = Some(name.clone());
             file.save(&path)?;
-            out::say(format_args!("context {name} is current"));
+            out::say(format_args!("switched to context {name}"));
             Ok(())
         }
         ConfigVerb::View => out::print(app.global.output, &file, |file| {

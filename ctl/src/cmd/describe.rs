@@ -139,7 +139,7 @@ async fn node(app: &App, name: &str) -> CtlResult {
         let load = &info.load;
         let clock = match info.clock_error_ms {
             0 => "not measured".to_owned(),
-            error => format!("{:+} ms (give or take {error})", info.clock_offset_ms),
+            error => format!("{:+} ms (+/- {error})", info.clock_offset_ms),
         };
         let page = out::properties(&[
             ("name", info.name.clone()),

@@ -112,7 +112,7 @@ fn lock(attempt: &str, folder: &Path) -> CtlResult<File> {
     locked().map_err(|error| {
         let place = folder.display();
         let cause = match error.kind() {
-            io::ErrorKind::WouldBlock => format!("another `ringfleet dev` is at work in {place}"),
+            io::ErrorKind::WouldBlock => format!("another `ringfleet dev` is running in {place}"),
             _ => format!("locking {place}: {error}"),
         };
         CtlError::failed(attempt, cause)
@@ -135,7 +135,7 @@ fn refuse_changes(args: &UpArgs, cluster: &LocalCluster) -> CtlResult {
     ];
     match same.iter().find(|(_, same)| !same) {
         Some((flag, _)) => {
-            let made = format!("the cluster in {} was made with another {flag}", cluster.folder().display());
+            let made = format!("the cluster in {} was created with a different {flag}", cluster.folder().display());
             Err(CtlError::usage("starting the local cluster", format!("{made}; `ringfleet dev down` removes it")))
         }
         None => Ok(()),
@@ -152,7 +152,8 @@ async fn up(app: &App, args: &UpArgs) -> CtlResult {
             let names: Vec<String> = cluster.processes().iter().map(|process| process.name.clone()).collect();
             for name in &names {
                 if cluster.is_running(name)? {
-                    let cause = format!("one runs in {} already; see `ringfleet dev status`", folder.display());
+                    let cause =
+                        format!("a cluster is already running in {}; see `ringfleet dev status`", folder.display());
                     return Err(CtlError::failed(attempt, cause));
                 }
             }
@@ -360,7 +361,7 @@ mod tests {
             let held = lock("the test", &folder).expect("locked");
             for verb in ["up", "down"] {
                 let error = dev(&env, verb, &folder).await.expect_err("refused").to_string();
-                assert!(error.contains("another `ringfleet dev` is at work in "), "{error}");
+                assert!(error.contains("another `ringfleet dev` is running in "), "{error}");
             }
             drop(held);
             dev(&env, "down", &folder).await.expect("removed");

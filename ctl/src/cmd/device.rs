@@ -135,7 +135,7 @@ fn clear(app: &App, args: &ClearArgs) -> CtlResult {
     match devices::clear(&app.env, folder, device) {
         Ok(true) => {
             out::say(format_args!(
-                "cleared; a node that waits for {device} takes it at once, one that runs on others when it starts its devices next"
+                "cleared; the node will restart {device} now, or at its next join if it joined without it"
             ));
             Ok(())
         }

@@ -34,7 +34,7 @@ pub fn run(app: &App, args: &DoctorArgs) -> CtlResult {
         .filter(|finding| finding.state == State::Missing)
         .map(|finding| finding.what.as_str())
         .collect();
-    Err(CtlError::failed("looking at this machine", format!("missing: {}", missing.join(", "))))
+    Err(CtlError::failed("checking this machine", format!("missing: {}", missing.join(", "))))
 }
 
 fn table(report: &Report) -> String {

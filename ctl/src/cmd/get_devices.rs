@@ -125,7 +125,7 @@ pub fn words(device: &DeviceReport, lost: bool) -> String {
 }
 
 fn code_changes(row: &DeviceRow) -> String {
-    let hurried = if row.code_hurried == Some(true) { ", faster code is coming" } else { "" };
+    let hurried = if row.code_hurried == Some(true) { ", optimising" } else { "" };
     row.code_changes.map_or_else(|| "-".to_owned(), |changes| thousands(changes) + hurried)
 }
 
@@ -249,7 +249,7 @@ mod tests {
                 "70 GiB",
                 "2 x NVIDIA H200 (sm_90, 141 GiB)",
                 "18",
-                "3, faster code is coming",
+                "3, optimising",
                 "4.5 ms"
             ]
         );

@@ -37,5 +37,5 @@ pub async fn run(app: &App) -> CtlResult {
 
 /// What is to be said of shards that no device could take, behind how many there are.
 pub fn failed_shards(count: u32) -> String {
-    if count == 0 { String::new() } else { format!(", {count} that no device could take") }
+    if count == 0 { String::new() } else { format!(", {count} failed to load") }
 }

@@ -88,7 +88,7 @@ pub enum HlcError {
 impl fmt::Display for HlcError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let HlcError::Ahead { by_ms } = self;
-        write!(f, "the stamp is {by_ms} ms ahead of the local clock, {HLC_AHEAD_MS_MAX} ms are allowed")
+        write!(f, "the timestamp is {by_ms} ms ahead of the local clock, {HLC_AHEAD_MS_MAX} ms are allowed")
     }
 }
 

@@ -142,5 +142,5 @@ impl Client {
 fn unexpected(answer: &AdminAnswer) -> CallError {
     let name = format!("{answer:?}");
     let name = name.split(['(', ' ', '{']).next().unwrap_or("");
-    CallError::Local(format!("the coordinator answered something else ({name})"))
+    CallError::Local(format!("unexpected response from the coordinator ({name})"))
 }

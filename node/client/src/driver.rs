@@ -278,10 +278,7 @@ fn watch(env: &Env, coordinators: Coordinators, directory: Arc<Directory>, to: m
             match &have {
                 Some(directory) if to.send(Input::Directory(directory.clone())).await.is_err() => return,
                 Some(_) => {}
-                None => tracing::warn!(
-                    have_index,
-                    "C1: a change does not fit to the directory at hand; it is fetched whole"
-                ),
+                None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
             }
         }
     };
@@ -501,7 +498,7 @@ impl Driver {
             Input::Expired => {
                 // No new one in its place: what is outstanding may have been handled under this number, and filters know it by no other (C3).
                 // Whether to send it again is its user's to say.
-                tracing::warn!(session = %self.shared.session, "the cluster does not know this session any more");
+                tracing::warn!(session = %self.shared.session, "the cluster has evicted this session");
                 self.shared.end(EXPIRED);
                 self.is_expired = true;
             }
@@ -560,17 +557,17 @@ impl Driver {
         match decode_at(version, frame).map_err(|error| error.to_string())? {
             Frame::Answers(answers) => {
                 if answers.source != Source::Client(self.shared.session) {
-                    return Err("an answer to somebody else".to_owned());
+                    return Err("an acknowledgement for another session".to_owned());
                 }
                 answers.iter().for_each(|answer| self.outbound.handle_answer(now, incarnation, &answer));
                 Ok(())
             }
             Frame::Replies(replies) => {
                 if replies.session != self.shared.session {
-                    return Err("a reply to somebody else".to_owned());
+                    return Err("a reply for another session".to_owned());
                 }
                 if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.clock.last().wall_ms() {
-                    tracing::warn!(%incarnation, "C2: replies after the end of their node's lease dropped");
+                    tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
                     // C3: that a tell was thrown away is no act of a shard, and its acknowledgement is taken.
                     let is_of_tell = |envelope: &Envelope| matches!(envelope.to().as_client(), Some((_, 0)));
                     let refused = replies.envelopes().filter(is_of_tell).filter_map(|tell| tell.as_verdict()).count();
@@ -581,7 +578,7 @@ impl Driver {
                 Ok(())
             }
             Frame::Goodbye(reason) => Err(format!("the node closed the link: {}", reason.name())),
-            Frame::Hello(_) | Frame::Deliver(_) => Err("a frame that no client is sent".to_owned()),
+            Frame::Hello(_) | Frame::Deliver(_) => Err("a frame type that is invalid for clients".to_owned()),
         }
     }
 
@@ -591,7 +588,7 @@ impl Driver {
         if !is_on(Mutant::ReplyNotMerged)
             && check_ahead(stamp, now.wall_ms).and_then(|()| self.clock.merge(stamp, stamp.wall_ms())).is_err()
         {
-            tracing::warn!(%stamp, "C6: the stamp of a reply is too far ahead of the local clock");
+            tracing::warn!(%stamp, "a reply's timestamp is too far ahead of the local clock");
         }
         let Some((_, number)) = envelope.to().as_client() else { return };
         let end = if envelope.flags().has(Flags::CONTROL) {

@@ -11,7 +11,7 @@ use ringfleet_proto::control::Refusal;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// There is nobody to call.
-    #[error("making a client: no coordinator address is given")]
+    #[error("creating a client: no coordinator address given")]
     NoCoordinator,
     /// The socket could not be opened.
     #[error("making a client")]
@@ -167,7 +167,7 @@ pub enum RefusedReason {
     #[error("{0}")]
     NotSent(TellError),
     /// The deadline passed, and it was not sent, or a node had refused it as busy or moved.
-    #[error("the deadline passed before a node took it")]
+    #[error("timed out before a node accepted it")]
     Deadline,
 }
 
@@ -175,7 +175,7 @@ pub enum RefusedReason {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownReason {
     /// No answer by the deadline.
-    #[error("no answer by the deadline")]
+    #[error("timed out waiting for the reply")]
     Deadline,
     /// The channel to the shard broke.
     #[error("the channel to its shard broke: {0}")]

@@ -154,5 +154,5 @@ async fn read(target: &Target, answers: &mut FrameReceiver) -> Result<(), String
         let input = Input::Frame { incarnation: target.incarnation, link: target.link, frame };
         target.inbox.send(input).await.map_err(|_| "the session has ended".to_owned())?;
     }
-    Err("the node ended the lane".to_owned())
+    Err("the node closed the stream".to_owned())
 }

@@ -561,7 +561,7 @@ impl Shared {
     }
 
     fn end_reason(&self) -> String {
-        self.lock().ended.clone().unwrap_or_else(|| "its driver is gone".to_owned())
+        self.lock().ended.clone().unwrap_or_else(|| "its background task has exited".to_owned())
     }
 }
 

@@ -57,7 +57,7 @@ pub enum ConnectError {
         fault: CertificateFault,
     },
     /// The listener refused this side's certificate inside the handshake.
-    #[error("{addr} refused the own certificate, which for it {fault}")]
+    #[error("{addr} refused our certificate, which {fault}")]
     OwnCertificate {
         /// The address dialled.
         addr: SocketAddr,
@@ -81,7 +81,7 @@ pub enum ConnectError {
         alpn: Alpn,
     },
     /// The listener has too many handshakes under way, or does not listen now.
-    #[error("{addr} takes no connections now")]
+    #[error("{addr} is not accepting connections")]
     Busy {
         /// The address dialled.
         addr: SocketAddr,

@@ -201,7 +201,7 @@ pub enum CloseReason {
         reason: String,
     },
     /// Nothing was heard of the peer for the idle timeout.
-    #[error("nothing was heard of the peer for too long")]
+    #[error("idle timeout")]
     TimedOut,
     /// The peer does not know the connection any more: it was restarted.
     #[error("the peer was restarted")]

@@ -68,7 +68,7 @@ pub enum BindError {
     #[error("link settings: {0}")]
     Config(String),
     /// An identity that cannot be used.
-    #[error("cannot use the own certificate: {0}")]
+    #[error("cannot use our certificate: {0}")]
     Identity(String),
 }
 
@@ -127,7 +127,7 @@ impl Endpoint {
         // Fails here rather than at the first dial.
         tls::server_config(env, &identity, &[]).map_err(|e| BindError::Identity(e.to_string()))?;
         if identity.not_after_ms() <= env.wall_ms() {
-            tracing::warn!(identity = %identity.peer(), "the own certificate has expired, peers will refuse it");
+            tracing::warn!(identity = %identity.peer(), "our certificate has expired, peers will refuse it");
         }
         let socket = env.bind_udp(addr).map_err(|e| BindError::of_socket(addr, e))?;
         let transport = match socket {
@@ -462,7 +462,7 @@ async fn wait_for_welcome(connection: &quinn::Connection) -> Result<(), quinn::C
 
 /// Who a connection is with, from the certificate that TLS has verified.
 fn peer_of(connection: &quinn::Connection) -> Result<PeerId, crate::CertificateFault> {
-    let missing = || crate::CertificateFault::BadIdentity("none was shown".to_owned());
+    let missing = || crate::CertificateFault::BadIdentity("none was presented".to_owned());
     let chain = connection
         .peer_identity()
         .and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok())

@@ -50,7 +50,7 @@ pub enum FrameError {
     #[error("the stream ended inside a frame")]
     Truncated,
     /// The peer gave this stream up, and the connection is still there.
-    #[error("the peer gave the stream up with code {code}")]
+    #[error("the peer reset the stream with code {code}")]
     Stopped {
         /// What it gave as a reason.
         code: u64,

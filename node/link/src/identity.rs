@@ -68,7 +68,7 @@ pub enum IdentityError {
     #[error("own certificate {0}")]
     Certificate(CertificateFault),
     /// Certificate and private key do not belong together.
-    #[error("own certificate and private key do not belong together")]
+    #[error("the certificate does not match the private key")]
     KeyMismatch,
     /// A certificate could not be made.
     #[error("cannot issue a certificate: {0}")]

@@ -40,7 +40,7 @@ pub(crate) fn hello(identity: &Identity, alpn: Option<Alpn>, config: &LinkConfig
 }
 
 fn peer_of(connection: &dyn LaneConnection) -> Result<(PeerId, String), CertificateFault> {
-    let hello = connection.peer().ok_or_else(|| CertificateFault::BadIdentity("none was shown".to_owned()))?;
+    let hello = connection.peer().ok_or_else(|| CertificateFault::BadIdentity("none was presented".to_owned()))?;
     Ok((hello.identity.parse().map_err(CertificateFault::BadIdentity)?, hello.protocol))
 }
 

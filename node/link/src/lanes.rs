@@ -35,16 +35,16 @@ pub struct Lanes {
 #[non_exhaustive]
 pub enum LanesError {
     /// The connection was closed.
-    #[error("opening the lanes of a connection: {0}")]
+    #[error("opening the streams of a connection: {0}")]
     Closed(#[from] CloseReason),
     /// A stream broke.
-    #[error("opening the lanes of a connection: {0}")]
+    #[error("opening the streams of a connection: {0}")]
     Stream(#[from] FrameError),
     /// The streams are not a data lane and an answers lane.
-    #[error("the peer's streams are not the two lanes of a data connection")]
+    #[error("the peer did not open the two streams of a data connection")]
     NotLanes,
     /// It took too long.
-    #[error("the lanes of a connection were not open within {limit:?}")]
+    #[error("the streams of a connection were not open within {limit:?}")]
     Deadline {
         /// The time that was given.
         limit: Duration,

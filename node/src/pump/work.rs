@@ -386,7 +386,7 @@ impl Pumping {
     /// C9: stopping ends, whatever the device does. Dropping it ends its threads after their round.
     fn give_up(&mut self, now: Instant) {
         if !self.ended && self.stop_by.is_some_and(|limit| limit <= now) {
-            tracing::warn!(device = %self.index, "does not say that it has stopped; dropped");
+            tracing::warn!(device = %self.index, "device did not confirm shutdown; abandoned");
             self.ended = true;
         }
     }

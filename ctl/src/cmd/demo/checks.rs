@@ -25,7 +25,7 @@ impl Checks {
     pub fn conclude(self) -> CtlResult {
         match self.failed.first() {
             None => {
-                out::say("every check held");
+                out::say("all checks passed");
                 Ok(())
             }
             Some(first) => {

@@ -62,7 +62,7 @@ async fn go_on(
         progress.say(&format!("killing the leader {} (SIGKILL)", leader.name));
         cluster.kill(&leader.name).await?;
     } else {
-        progress.say("the leader is not killed: nobody could follow it");
+        progress.say("skipping leader failover: it needs at least 3 coordinators");
     }
     let killed_at = app.env.now();
     let documents = document::parse("counter.yaml", ringfleet_actors::flights::COUNTER_YAML)?;

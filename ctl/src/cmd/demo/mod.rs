@@ -135,7 +135,7 @@ async fn demonstrate<A: Application>(app: &App, args: &DemoArgs, application: A)
 /// The last check, and whether all of them held.
 fn conclude(mut checks: Checks, stopped: CtlResult<Vec<String>>) -> CtlResult {
     let killed = stopped?;
-    checks.check("every process stopped when asked", killed.is_empty(), || format!("killed: {}", killed.join(", ")));
+    checks.check("every process shut down cleanly", killed.is_empty(), || format!("killed: {}", killed.join(", ")));
     checks.conclude()
 }
 
@@ -213,7 +213,7 @@ async fn story<A: Application>(
 async fn judge<A: Application>(told: A::Told, stage: &Stage<'_>, pages: &[String], checks: &mut Checks) -> CtlResult {
     let counters = stage.session.counters();
     let complete = counters.outstanding() == 0 && counters.lost == 0;
-    checks.check("every message was acknowledged, none lost (C3)", complete, || format!("{counters:?}"));
+    checks.check("every message was acknowledged, none lost", complete, || format!("{counters:?}"));
 
     // What actors told each other is handled when nothing is in flight.
     wait_quiet(stage.env, pages).await?;

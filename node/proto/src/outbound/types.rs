@@ -76,7 +76,7 @@ pub enum OutboundEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnqueueError {
     /// A bound is reached (C9).
-    #[error("the bound on waiting messages is reached")]
+    #[error("the send queue is full")]
     NoRoom,
     /// The view has no such set or shard.
     #[error("no such set or shard")]

@@ -50,7 +50,7 @@ impl Application for Flights {
         out::write_text(&tables.to_string())?;
         let difference = tables.difference(&told.serial.tables());
         let same = difference.is_none();
-        checks.check("the tables are those of the serial computation", same, || difference.unwrap_or_default());
+        checks.check("the tables match a serial computation", same, || difference.unwrap_or_default());
         Ok(())
     }
 }

@@ -74,7 +74,7 @@ impl Application for Graph {
         let (vertices, edges) = (u64::from(told.graph.vertices()), told.graph.edges());
         let (vertices, edges, begun) = (out::thousands(vertices), out::thousands(edges), out::thousands(told.begun));
         format!(
-            "{vertices} vertices, {edges} edges, {} rounds in which vertices took part {begun} times, in {:.1} s",
+            "{vertices} vertices, {edges} edges, {} rounds, {begun} vertex updates, in {:.1} s",
             told.closed,
             took.as_secs_f64()
         )
@@ -97,7 +97,7 @@ impl Application for Graph {
         out::write_text(&results.tables(graph).to_string())?;
         let difference = results.difference(&serial::results(graph, ROUNDS));
         let same = difference.is_none();
-        let what = "ranks and components are those of the serial computation, bit for bit";
+        let what = "ranks and components match a serial computation bit for bit";
         checks.check(what, same, || difference.unwrap_or_default());
         let error = results.float_error(&serial::float_ranks(graph, ROUNDS));
         let what = "ranks are close to a computation in floating point";

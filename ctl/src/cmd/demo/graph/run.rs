@@ -49,7 +49,7 @@ pub async fn compute(graph: Graph, rounds: u32, stage: &Stage<'_>) -> CtlResult<
     tell_batch(env, session, ATTEMPT, set, &batch).await?;
     // Each block's edges leave its vertex before the first round reaches it, so they are there in time (C3).
     flush(env, session, ATTEMPT).await?;
-    progress.say(&format!("edges told in {:.1} s", (env.now() - started).as_secs_f64()));
+    progress.say(&format!("edges loaded in {:.1} s", (env.now() - started).as_secs_f64()));
 
     let mut computed = Computed { graph, stalled: None, moved: 0, closed: 0, begun: 0 };
     computed.start(RANK, rounds, stage).await?;
@@ -110,7 +110,7 @@ impl Patience {
         Self { last: Standing::default(), since: now }
     }
 
-    /// Takes a look. `Err` with the reason if no group has ended a round for too long.
+    /// Takes a look. `Err` with the reason if no round has completed for too long.
     fn look<E: std::error::Error>(&mut self, asked: &Result<Standing, E>, now: Instant) -> Result<(), String> {
         if let Ok(stands) = asked {
             if stands.steps != self.last.steps || stands.what != self.last.what {
@@ -122,7 +122,7 @@ impl Patience {
             return Ok(());
         }
         let missed = asked.as_ref().err().map(|error| format!("; {}", chain(error))).unwrap_or_default();
-        Err(format!("no group has ended a round for {} s: {:?}{missed}", STALL_PATIENCE.as_secs(), self.last))
+        Err(format!("no round has completed for {} s: {:?}{missed}", STALL_PATIENCE.as_secs(), self.last))
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(patience.look(&stands(150), at(209)), Ok(()));
         let ended = patience.look(&stands(150), at(210)).expect_err("a message was lost");
         assert!(
-            ended.starts_with("no group has ended a round for 60 s: Standing {") && ended.contains("round: 3"),
+            ended.starts_with("no round has completed for 60 s: Standing {") && ended.contains("round: 3"),
             "{ended}"
         );
         assert!(patience.look(&missed, at(211)).expect_err("still").ends_with("asking: out of time"));

@@ -64,7 +64,10 @@ impl Application for Txmon {
     fn summary(told: &Self::Told, took: Duration) -> String {
         let transactions = out::thousands(told.ledger.transactions.len() as u64);
         let (sweeps, ends) = (out::thousands(told.sweeps), out::thousands(told.ends));
-        format!("{transactions} transactions, {sweeps} sweeps with {ends} ends, in {:.1} s", took.as_secs_f64())
+        format!(
+            "{transactions} transactions, {sweeps} sweeps with {ends} completed traces, in {:.1} s",
+            took.as_secs_f64()
+        )
     }
 
     async fn judge(told: Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
@@ -98,8 +101,7 @@ async fn ask(ledger: &ledger::Ledger, stage: &Stage<'_>) -> CtlResult<Results> {
     let answers = ask_each::<Case, _, Alert>(env, session, questions).await?;
     let rows = alerts.iter().zip(&answers).map(|((account, _), alert)| AlertRow::of(*account, alert));
     let rows: Option<Vec<AlertRow>> = rows.collect();
-    let mut alerts =
-        rows.ok_or_else(|| CtlError::failed("asking for the alerts", "one is of a rule that does not exist"))?;
+    let mut alerts = rows.ok_or_else(|| CtlError::failed("asking for the alerts", "an alert names an unknown rule"))?;
     alerts.sort_unstable();
     Ok(Results { alerts, accounts: accounts.into_iter().zip(reports).collect() })
 }
