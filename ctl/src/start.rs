@@ -59,7 +59,7 @@ fn execute(cli: Cli, types: Vec<&'static TypeDescriptor>) -> CtlResult {
     let stays = matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_) | Verb::Device(_));
     start_log(&cli.global, stays)?;
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
-    // The process of a device has no thread but this one until its device runs (`nvshmem_environment` in node/gpu/src/process/serve.rs).
+    // The process of a device has no thread but this one until its device runs (`nvshmem_environment` in node/process/src/serve.rs).
     let threads = if matches!(cli.verb, Verb::Device(_)) { 1 } else { cores.clamp(2, THREADS_MAX) };
     let run = |env: Env| async move {
         let app = App::new(types, cli.global, env);

@@ -2,7 +2,7 @@
 //
 // Nobody waits within a batch: an input is taken only while all that it may send has room in the spill. New work, which is what clients
 // send and timers that are due, has half of the spill. The other half is for what it makes actors send each other: else new work could
-// fill rings and spill with messages that nobody could take any more. The rules are those of node/gpu/src/worker/mod.rs, and so are
+// fill rings and spill with messages that nobody could take any more. The rules are those of node/cpu/src/worker/mod.rs, and so are
 // the two clocks of what happens where they are not enough, OVERLOAD_NS each:
 //
 //   no room for new work                   clients' messages are refused, and those of other nodes' actors behind them run, as long as the

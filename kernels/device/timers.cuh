@@ -1,4 +1,4 @@
-// Timers of a worker (C7, C9): a bounded pool in device memory; twin of node/gpu/src/timers.rs.
+// Timers of a worker (C7, C9): a bounded pool in device memory; twin of node/cpu/src/timers.rs.
 //
 // A timer is a message to oneself that waits. It leaves at the begin of the first round at or after its time, straight into
 // the batch, before everything else; equal times in the order they were set. A pending timer counts as in flight.

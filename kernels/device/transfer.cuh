@@ -1,5 +1,5 @@
 // A worker's part of capture and restore (C7, C8): it closes or opens a shard between two batches, and moves its timers. Records are copied by
-// the host while the shard is closed, beside the running kernel (node/gpu/src/cuda/transfer.rs).
+// the host while the shard is closed, beside the running kernel (node/cuda/src/transfer.rs).
 //
 // There is one Transfer for a device. The host writes all of it, then its `order`, then announces a version of the tables; it reads the outcome
 // when the worker has adopted that version. A worker that adopts an earlier one may find the order already, which is as good. Nobody else looks

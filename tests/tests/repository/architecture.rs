@@ -26,6 +26,8 @@ const CLOCK: &[&str] = &["chrono", "time", "quanta", "coarsetime", "ringfleet-en
 const RANDOM: &[&str] = &["rand", "rand_core", "rand_chacha", "getrandom", "fastrand"];
 const DISK: &[&str] = &["redb", "tempfile", "walkdir", "memmap2", "rustix", "libc"];
 const RAFT: &[&str] = &["openraft", "openraft-rt", "raft"];
+const WIRE: &[&str] = &["ringfleet-proto", "ringfleet-link", "ringfleet-client"];
+const DEVICES: &[&str] = &["ringfleet-gpu", "ringfleet-device", "ringfleet-cpu", "ringfleet-cuda", "ringfleet-process"];
 
 /// What a crate must not import, and why.
 struct Rule {
@@ -49,15 +51,27 @@ const RULES: &[Rule] = &[
     },
     Rule {
         of: "ringfleet-gpu",
-        forbidden: &[RUNTIME, QUIC, &["ringfleet-proto", "ringfleet-link", "ringfleet-client"]],
+        forbidden: &[RUNTIME, QUIC, WIRE],
         because: "a device knows neither the wire nor a runtime",
     },
+    Rule { of: "ringfleet-device", forbidden: &[RUNTIME, WIRE, DEVICES], because: "it is only the interface" },
+    Rule {
+        of: "ringfleet-cpu",
+        forbidden: &[RUNTIME, WIRE, &["ringfleet-cuda", "ringfleet-process"]],
+        because: "it only runs workers on threads",
+    },
+    Rule {
+        of: "ringfleet-cuda",
+        forbidden: &[RUNTIME, WIRE, &["ringfleet-cpu", "ringfleet-process"]],
+        because: "it only drives a kernel",
+    },
+    Rule { of: "ringfleet-process", forbidden: &[RUNTIME, WIRE], because: "it only supervises devices" },
     Rule {
         of: "ringfleet-link",
-        forbidden: &[&["ringfleet-gpu", "ringfleet-proto"]],
+        forbidden: &[DEVICES, &["ringfleet-proto"]],
         because: "a link carries bytes and does not know what they mean",
     },
-    Rule { of: "ringfleet-client", forbidden: &[&["ringfleet-gpu"]], because: "a client has no device" },
+    Rule { of: "ringfleet-client", forbidden: &[DEVICES], because: "a client has no device" },
     Rule {
         of: "ringfleet-coordinator-core",
         forbidden: &[RAFT, RUNTIME, QUIC, CLOCK, RANDOM, DISK],
@@ -65,7 +79,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         of: "ringfleet-coordinator",
-        forbidden: &[&["ringfleet-gpu", "ringfleet-node", "ringfleet-client"]],
+        forbidden: &[DEVICES, &["ringfleet-node", "ringfleet-client"]],
         because: "of node/ it imports proto, link and env only",
     },
 ];
@@ -73,10 +87,10 @@ const RULES: &[Rule] = &[
 /// Dependencies that have one user (beside the tests).
 const ONLY: &[(&[&str], &[&str])] = &[
     (QUIC, &["ringfleet-link"]),
-    (CUDA, &["ringfleet-gpu"]),
+    (CUDA, &["ringfleet-cuda"]),
     (RAFT, &["ringfleet-coordinator"]),
     (&["redb"], &["ringfleet-coordinator"]),
-    (&["anyhow", "eyre"], &["ringfleet"]),
+    (&["anyhow", "eyre"], &["ringfleet", "ringfleet-operator"]),
     (&["loom"], &["ringfleet-abi", "ringfleet-thread-tests"]),
     (&["shuttle"], &["ringfleet-thread-tests"]),
 ];

@@ -5,7 +5,8 @@ use crate::text::{Source, Token, file, files};
 /// Where time may pass: everybody else waits for a condition, through the environment.
 const SLEEPERS: &[&str] = &["node/env/"];
 /// Where `unsafe` may be allowed: the rings, the devices, and the code that the macros emit.
-const UNSAFE_ALLOWED: &[&str] = &["kernels/abi/", "kernels/macros/", "node/gpu/"];
+const UNSAFE_ALLOWED: &[&str] =
+    &["kernels/abi/", "kernels/macros/", "node/device/", "node/cpu/", "node/cuda/", "node/process/", "node/gpu/"];
 /// Crates whose logic is a function of its arguments.
 const PURE: &[&str] = &["node/proto/src/", "coordinator/core/src/"];
 const LINES_MAX: usize = 1_000;
@@ -96,7 +97,7 @@ fn contrast_each_fault_is_found_and_what_only_looks_like_one_is_not() {
     }
     let innocent = [
         ("node/env/src/a.rs", "use tokio::time::{interval, sleep};"),
-        ("node/gpu/src/a.rs", "#![allow(unsafe_code)]"),
+        ("node/cpu/src/a.rs", "#![allow(unsafe_code)]"),
         ("node/proto/src/a.rs", "use std::time::Duration; // todo!() and thread::sleep in a comment"),
         ("node/src/a.rs", "/// `thread::sleep`\nfn f() { let text = \"todo!() #[ignore]\"; env.sleep(x) }"),
     ];
@@ -127,7 +128,7 @@ fn no_crate_is_empty() {
     assert_eq!(stubs(&files("/Cargo.toml"), &files(".rs")), Vec::<String>::new(), "crates without code");
     let manifests = [Source::fabricated("node/Cargo.toml", ""), Source::fabricated("node/gpu/Cargo.toml", "")];
     let code = "//\n".repeat(LINES_MIN);
-    let inner = [Source::fabricated("node/gpu/src/lib.rs", &code), Source::fabricated("node/src/lib.rs", "//! Later.")];
+    let inner = [Source::fabricated("node/cpu/src/lib.rs", &code), Source::fabricated("node/src/lib.rs", "//! Later.")];
     assert_eq!(
         stubs(&manifests, &inner),
         ["node/"],

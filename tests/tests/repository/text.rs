@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// The folders of the workspace, in their order: each imports only from those before it.
-pub const FOLDERS: [&str; 5] = ["kernels", "node", "coordinator", "ctl", "tests"];
+pub const FOLDERS: [&str; 6] = ["kernels", "node", "coordinator", "ctl", "deploy", "tests"];
 
 /// The root of the repository.
 pub fn root() -> PathBuf {

@@ -20,34 +20,34 @@ pub(crate) mod host_memory {
     pub(crate) use crate::loom::memory::{HostMemory, HostPart};
 }
 
-/// The CPU device as it is (`node/gpu/src/cpu.rs`), over the primitives of shuttle.
+/// The CPU device as it is (`node/cpu/src/cpu.rs`), over the primitives of shuttle.
 pub(crate) use self::shuttle::sync;
 
 pub(crate) use ringfleet_abi::WorkerCounters;
 
-#[path = "../../../node/gpu/src/arena.rs"]
+#[path = "../../../node/cpu/src/arena.rs"]
 mod arena;
-#[path = "../../../node/gpu/src/counters.rs"]
+#[path = "../../../node/cpu/src/counters.rs"]
 mod counters;
-#[path = "../../../node/gpu/src/cpu.rs"]
+#[path = "../../../node/cpu/src/cpu.rs"]
 mod cpu;
-#[path = "../../../node/gpu/src/memory.rs"]
+#[path = "../../../node/cpu/src/memory.rs"]
 mod memory;
-#[path = "../../../node/gpu/src/outbound.rs"]
+#[path = "../../../node/cpu/src/outbound.rs"]
 mod outbound;
-#[path = "../../../node/gpu/src/parker.rs"]
+#[path = "../../../node/cpu/src/parker.rs"]
 mod parker;
-#[path = "../../../node/gpu/src/pass.rs"]
+#[path = "../../../node/device/src/pass.rs"]
 mod pass;
-#[path = "../../../node/gpu/src/port.rs"]
+#[path = "../../../node/cpu/src/port.rs"]
 mod port;
-#[path = "../../../node/gpu/src/sets.rs"]
+#[path = "../../../node/cpu/src/sets.rs"]
 mod sets;
-#[path = "../../../node/gpu/src/shard.rs"]
+#[path = "../../../node/cpu/src/shard.rs"]
 mod shard;
-#[path = "../../../node/gpu/src/table.rs"]
+#[path = "../../../node/cpu/src/table.rs"]
 mod table;
-#[path = "../../../node/gpu/src/timers.rs"]
+#[path = "../../../node/cpu/src/timers.rs"]
 mod timers;
-#[path = "../../../node/gpu/src/worker/mod.rs"]
+#[path = "../../../node/cpu/src/worker/mod.rs"]
 mod worker;

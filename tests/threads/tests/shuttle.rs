@@ -7,7 +7,7 @@ use ringfleet_thread_tests::shuttle::{device, hub, pump, quiet_hub, schedules, u
 mod devices {
     use super::{device, schedules};
 
-    /// Fails where a worker does not look again before it sleeps (`has_news` in `node/gpu/src/cpu.rs`).
+    /// Fails where a worker does not look again before it sleeps (`has_news` in `node/cpu/src/cpu.rs`).
     #[test]
     fn what_a_device_is_told_is_handled_once_and_nobody_sleeps_over_it() {
         schedules(1000, device::questions_are_answered);
@@ -19,7 +19,7 @@ mod devices {
     }
 
     /// Found: a lease that ended in the middle of a round and came back as it had been left the worker asleep
-    /// (`lease_seen_ns` in `node/gpu/src/worker/round.rs`).
+    /// (`lease_seen_ns` in `node/cpu/src/worker/round.rs`).
     #[test]
     fn nobody_sleeps_over_a_lease_that_is_taken_back_and_granted_again() {
         schedules(1000, device::a_lease_flickers);

@@ -1,4 +1,4 @@
-//! Memory that a host and a device share (`node/gpu/src/host_memory.rs`), as loom sees it: an address is only a name. Words that atomics are
+//! Memory that a host and a device share (`node/device/src/host_memory.rs`), as loom sees it: an address is only a name. Words that atomics are
 //! made of there are loom's atomics here, slots are its cells, which notice every access that is not ordered with another one.
 
 use std::cell::RefCell;
@@ -84,7 +84,7 @@ impl<T: Copy> Place<T> {
     }
 }
 
-/// See `node/gpu/src/host_memory.rs`.
+/// See `node/device/src/host_memory.rs`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostPart {
     base: *mut u8,
@@ -102,7 +102,7 @@ impl HostPart {
     }
 }
 
-/// See `node/gpu/src/host_memory.rs`.
+/// See `node/device/src/host_memory.rs`.
 ///
 /// # Safety
 /// There is nothing to keep: parts are names.

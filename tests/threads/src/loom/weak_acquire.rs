@@ -1,20 +1,20 @@
 //! Every acquire weakened to relaxed.
 
-#[path = "../../../../node/gpu/src/process/carrier.rs"]
+#[path = "../../../../node/process/src/carrier.rs"]
 mod carrier;
-#[path = "../../../../node/gpu/src/counters.rs"]
+#[path = "../../../../node/cpu/src/counters.rs"]
 mod counters;
-#[path = "../../../../node/gpu/src/parker.rs"]
+#[path = "../../../../node/cpu/src/parker.rs"]
 mod parker;
-#[path = "../../../../node/gpu/src/cuda/port.rs"]
+#[path = "../../../../node/device/src/shm/port.rs"]
 mod port;
-#[path = "../../../../node/gpu/src/process/rings.rs"]
+#[path = "../../../../node/device/src/shm/rings.rs"]
 mod rings;
 #[path = "scenarios.rs"]
 pub mod scenarios;
-#[path = "../../../../node/gpu/src/process/shape.rs"]
+#[path = "../../../../node/device/src/shm/shape.rs"]
 mod shape;
-#[path = "../../../../node/gpu/src/process/shared.rs"]
+#[path = "../../../../node/device/src/shm/shared.rs"]
 mod shared;
 
 use super::FewCounters as WorkerCounters;

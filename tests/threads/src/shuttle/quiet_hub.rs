@@ -1,6 +1,6 @@
 //! The meeting place, where a change wakes one that waits and not all.
 
-#[path = "../../../../node/gpu/src/process/hub.rs"]
+#[path = "../../../../node/process/src/hub.rs"]
 #[allow(clippy::module_inception)]
 mod hub;
 #[path = "hub_scenarios.rs"]

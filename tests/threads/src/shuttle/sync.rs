@@ -1,4 +1,4 @@
-//! What stands for `node/gpu/src/sync.rs` and `node/src/sync.rs`.
+//! What stands for `node/device/src/sync.rs` and `node/src/sync.rs`.
 
 use std::sync::Arc;
 pub(crate) use std::sync::PoisonError;

@@ -1,0 +1,56 @@
+//! GPUs (C2, C3, C6, C7, C9): the persistent kernel of `ringfleet-kernels`, compiled, launched and driven.
+//!
+//! Builds and links without CUDA; the driver and NVRTC are loaded at run time, and a machine without them answers with
+//! [`CudaError::Missing`].
+//!
+//! | module | what it holds |
+//! |---|---|
+//! | [`driver`] | every call of the driver, behind values that free what they hold |
+//! | [`compile`] | NVRTC, and the cache of cubins |
+//! | [`memory_map`] | all memory of a device, allocated before the launch |
+//! | [`port`] | the host's ends of the rings |
+//! | [`kernel`] | load, launch |
+//! | [`peers`] | GPUs that send to each other |
+//! | `tables`, `ranges` | sets, shards, routes and memory as the host keeps them: no driver call, tested without a GPU |
+//! | `transfer`, `records` | capture and restore, beside the running kernel |
+//! | [`types`] | the device code of actor types |
+//! | [`look`], [`doctor`] | what a machine has, without making a context; what is missing |
+//! | [`nvshmem`] | the other way to the same: a heap that NVSHMEM makes |
+//! | `nvml` | which GPUs have how many NVLinks between them |
+//! | [`baseline`] | what a launch costs without all this |
+//! | `engine` | a running kernel with its tables |
+//! | `code` | which actor types that kernel has |
+//! | [`device`] | [`CudaDevice`]: `trait Device`, in one process |
+//!
+//! GPUs of different processes send to each other, too, where an agent makes a group of them (`ringfleet-process`).
+
+pub mod baseline;
+pub mod compile;
+pub mod device;
+pub mod doctor;
+pub mod driver;
+pub mod error;
+pub mod kernel;
+pub mod look;
+pub mod memory_map;
+pub mod nvshmem;
+pub mod peers;
+pub mod types;
+
+mod code;
+#[doc(hidden)]
+pub mod engine;
+mod nvml;
+mod ranges;
+mod records;
+#[cfg(test)]
+pub(crate) mod stand_in;
+mod tables;
+mod transfer;
+
+use ringfleet_device::shm::lease;
+pub use ringfleet_device::shm::port;
+
+pub use device::CudaDevice;
+pub use error::CudaError;
+pub use kernel::Resident;

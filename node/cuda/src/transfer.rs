@@ -1,0 +1,202 @@
+//! Capture and restore on a GPU (C2, C8, C9), one after the other. The kernel goes on, and so do the worker's other shards.
+//!
+//! ```text
+//!   capture:                  TAKE (worker: close, hand out timers) ── read records ── Captured
+//!   restore:  check image ── CLOSE (worker: if it has no actors) ── write records ── GIVE (worker: set timers, open) ── Restored
+//! ```
+//!
+//! The worker's part is `device/transfer.cuh`. Records are touched only while their shard is closed, so by nobody else. A release of a shard
+//! waits behind its transfers: its memory is not given away, and its entry not written, while one is under way.
+
+use std::collections::VecDeque;
+use std::mem::offset_of;
+
+use ringfleet_abi::{Control, Epoch, ShardId, Status, TransferError};
+use ringfleet_env::Clock;
+use ringfleet_kernels::DeviceType;
+use ringfleet_kernels::layout::{MovedTimer, Transfer, TransferOp};
+
+use super::error::CudaError;
+use super::kernel::Resident;
+use super::port;
+use super::records::{Reader, Records, Writer};
+use super::tables::{Site, Tables, reached};
+use ringfleet_device::device::Full;
+use ringfleet_device::image::{Contents, Image, Images, Schema};
+
+/// Transfers that wait and answers that were not polled, together; one more is refused.
+const WAITING_MAX: usize = 65_536;
+
+#[derive(Debug)]
+enum Stage {
+    /// Not begun; with the image of a restore.
+    New(Option<Image>),
+    Taking,
+    Reading(Reader),
+    Closing(Contents),
+    Writing(Writer),
+    Giving,
+    Release,
+    Answer(Status),
+}
+
+#[derive(Debug)]
+struct Job {
+    shard: ShardId,
+    epoch: Epoch,
+    stage: Stage,
+}
+
+/// The transfers of one GPU.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Transfers {
+    pub images: Images,
+    /// Layout hash and bytes of the state, by type.
+    states: Vec<(u64, usize)>,
+    jobs: VecDeque<Job>,
+    /// The version of the tables at which the last order is carried out, until that has been seen.
+    ordered: Option<u32>,
+    answers: VecDeque<Status>,
+}
+
+impl Transfers {
+    pub(super) fn new(types: &[DeviceType]) -> Self {
+        let states = types.iter().map(|ty| (ty.layout_hash, ty.state_bytes as usize)).collect();
+        Self { images: Images::default(), states, jobs: VecDeque::new(), ordered: None, answers: VecDeque::new() }
+    }
+
+    /// Takes a control; what is no matter of transfers is passed on to the tables.
+    pub(super) fn submit(&mut self, control: Control, tables: &mut Tables) -> Result<(), Full> {
+        let (shard, epoch, stage) = match control {
+            Control::Capture { shard, epoch } => (shard, epoch, Stage::New(None)),
+            Control::Restore { shard, epoch, digest } => match self.images.find(shard, digest) {
+                Ok(image) => (shard, epoch, Stage::New(Some(image))),
+                Err(why) => (shard, epoch, Stage::Answer(Status::TransferFailed { shard, epoch, why })),
+            },
+            Control::Release { shard, epoch } if self.jobs.iter().any(|job| job.shard == shard) => {
+                (shard, epoch, Stage::Release)
+            }
+            _ => return tables.submit(control),
+        };
+        if self.jobs.len() + self.answers.len() >= WAITING_MAX {
+            return Err(Full);
+        }
+        self.jobs.push_back(Job { shard, epoch, stage });
+        Ok(())
+    }
+
+    /// Whether the next step copies records. Waiting for a worker is no work: nobody spins for one that does not answer (C9).
+    #[doc(hidden)]
+    pub fn is_copying(&self) -> bool {
+        self.jobs.front().is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Writing(_)))
+    }
+
+    pub(super) fn poll_answer(&mut self) -> Option<Status> {
+        self.answers.pop_front()
+    }
+
+    /// Takes the first transfer one step on, if it waits for nobody. The caller announces the tables afterwards.
+    pub(super) fn step(&mut self, gpu: &Resident, tables: &mut Tables, clock: &dyn Clock) -> Result<(), CudaError> {
+        let Some(job) = self.jobs.pop_front() else { return Ok(()) };
+        let (shard, epoch) = (job.shard, job.epoch);
+        let has_adopted = |site: &Site, version| reached(port::tables_seen(&gpu.memory, site.worker), version);
+        let stage = match (job.stage, tables.site(shard, epoch)) {
+            (Stage::Release, _) if tables.submit(Control::Release { shard, epoch }).is_ok() => return Ok(()),
+            (stage @ (Stage::Release | Stage::Answer(_)), _) => stage,
+            (_, None) => Stage::Answer(Status::TransferFailed { shard, epoch, why: TransferError::NotResident }),
+            // A worker that has not adopted the assignment would empty the shard behind the transfer.
+            (stage, Some(site)) if self.ordered.or(site.assigned_at).is_some_and(|at| !has_adopted(&site, at)) => stage,
+            (stage, Some(site)) => self.advance(Job { shard, epoch, stage }, &site, gpu, tables, clock)?,
+        };
+        match stage {
+            Stage::Answer(status) => self.answers.push_back(status),
+            stage => self.jobs.push_front(Job { shard, epoch, stage }),
+        }
+        Ok(())
+    }
+
+    fn advance(
+        &mut self,
+        job: Job,
+        site: &Site,
+        gpu: &Resident,
+        tables: &mut Tables,
+        clock: &dyn Clock,
+    ) -> Result<Stage, CudaError> {
+        let Job { shard, epoch, stage } = job;
+        let (layout_hash, state_bytes) = self.states[usize::from(site.ty)];
+        let schema = Schema::new(site.tag, site.keys, site.shards, shard.index, layout_hash, state_bytes);
+        let records = Records { schema, record: site.record, base: site.base, capacity: site.capacity as usize };
+        let mut outcome = [Transfer::default()];
+        if self.ordered.take().is_some() {
+            gpu.memory.transfer.read(0, &mut outcome, &gpu.copy)?;
+        }
+        let [Transfer { done, timers, now_ms, .. }] = outcome;
+        let failed = |why| Stage::Answer(Status::TransferFailed { shard, epoch, why });
+        let mut order = |op, actors, timers: &[MovedTimer], next: Stage| {
+            write_order(gpu, site, op, actors, timers)?;
+            self.ordered = Some(tables.touch());
+            Ok::<_, CudaError>(next)
+        };
+        Ok(match stage {
+            Stage::New(None) => order(TransferOp::Take, 0, &[], Stage::Taking)?,
+            Stage::Taking if done == 0 => failed(TransferError::NotResident),
+            Stage::Taking => Stage::Reading(Reader::new(records, read_timers(gpu, timers)?, now_ms)),
+            Stage::Reading(mut reader) => {
+                if !reader.step(gpu)? {
+                    return Ok(Stage::Reading(reader));
+                }
+                let image = reader.finish();
+                let digest = image.digest();
+                self.images.put(shard, image);
+                Stage::Answer(Status::Captured { shard, epoch, digest })
+            }
+            Stage::New(Some(image)) => match image.open(&schema, clock.wall_ms()) {
+                Ok(contents) => order(TransferOp::Close, 0, &[], Stage::Closing(contents))?,
+                Err(why) => failed(why),
+            },
+            Stage::Closing(_) if done == 0 => failed(TransferError::NotEmpty),
+            Stage::Closing(contents) if contents.timers().len() > gpu.geometry.timer_slots as usize => {
+                failed(TransferError::NoRoom)
+            }
+            Stage::Closing(contents) => {
+                Writer::new(records, contents).map_or(failed(TransferError::NoRoom), Stage::Writing)
+            }
+            Stage::Writing(mut writer) => {
+                if !writer.step(gpu)? {
+                    return Ok(Stage::Writing(writer));
+                }
+                order(TransferOp::Give, writer.actors(), &writer.timers(shard.set), Stage::Giving)?
+            }
+            Stage::Giving if done == 0 => failed(TransferError::NoRoom),
+            Stage::Giving => Stage::Answer(Status::Restored { shard, epoch }),
+            Stage::Release | Stage::Answer(_) => stage,
+        })
+    }
+}
+
+fn write_order(
+    gpu: &Resident,
+    site: &Site,
+    op: TransferOp,
+    actors: u32,
+    timers: &[MovedTimer],
+) -> Result<(), CudaError> {
+    let (memory, copy) = (&gpu.memory.transfer, &gpu.copy);
+    if !timers.is_empty() {
+        memory.write(size_of::<Transfer>(), timers, copy)?;
+    }
+    let (shard, set_place, timers) = (site.index, site.set_place.into(), timers.len() as u32);
+    memory.write(0, &[Transfer { shard, set_place, actors, timers, ..Transfer::default() }], copy)?;
+    // Last: the worker may look at any time.
+    memory.write(offset_of!(Transfer, order), &[(op as u32) << 16 | u32::from(site.worker.0)], copy)
+}
+
+fn read_timers(gpu: &Resident, count: u32) -> Result<Vec<MovedTimer>, CudaError> {
+    let mut timers = vec![MovedTimer::default(); count as usize];
+    if count > 0 {
+        gpu.memory.transfer.read(size_of::<Transfer>(), &mut timers, &gpu.copy)?;
+    }
+    Ok(timers)
+}

@@ -1,0 +1,19 @@
+//! The interface between an agent and a device: the [`Device`] trait, shard images, and the shared memory that a device process or a
+//! GPU kernel is driven through.
+//!
+//! Hidden items are shared with the other device crates and are not a stable API.
+
+pub mod config;
+pub mod device;
+pub mod host_memory;
+pub mod image;
+#[doc(hidden)]
+pub mod pass;
+#[doc(hidden)]
+pub mod shard_map;
+pub mod shm;
+#[doc(hidden)]
+pub mod sync;
+
+pub use config::{ConfigError, CpuDeviceConfig};
+pub use device::{CodeChanges, Device, Full};

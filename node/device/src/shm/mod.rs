@@ -1,0 +1,11 @@
+//! Memory that an agent shares with a device process or a GPU kernel: its layout, its rings and the lease word.
+
+#[doc(hidden)]
+pub mod lease;
+pub mod port;
+#[doc(hidden)]
+pub mod rings;
+pub mod shape;
+pub mod shared;
+
+use crate::sync;

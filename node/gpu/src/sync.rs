@@ -1,8 +1,0 @@
-//! The primitives under what threads, and processes, share. Files name them through this module, so that `tests/threads` can compile the
-//! very same text against those of loom and shuttle, and against deliberately weakened ones that must be found out.
-
-pub(crate) use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering, fence};
-pub(crate) use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-pub(crate) use std::thread;
-
-pub(crate) use ringfleet_env::thread_waker;

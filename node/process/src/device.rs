@@ -1,0 +1,587 @@
+//! A device in a process of its own, behind [`Device`] (C2, C3, C4, C6, C7, C9).
+//!
+//! * Envelopes go through shared memory that the device reads and writes; the device process's threads carry them only where the device
+//!   is made of threads.
+//! * **Lease.** The deadline is written into the shared page in device time when it is granted. The device obeys the word: a stopped
+//!   agent cannot prolong it, and a stopped device process cannot hold it back.
+//! * **Distrust.** Nothing read from shared memory is used as an index or a number before it is checked; a device that writes what cannot
+//!   be is given up like one that has ended.
+//! * **End.** A process that has ended is told as [`Status::WorkerLost`], once, and takes nothing more.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_abi::{Control, Envelope, LAYOUT_HASH, SetId, ShardId, Status, StatusWord, WorkerCounters, WorkerIndex};
+use ringfleet_actor::TypeDescriptor;
+use ringfleet_env::Clock;
+use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
+
+use super::child::{Held, Launch, LaunchError, Ready, Shaken, Starting, Witness, begin};
+use super::group::Member;
+use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup};
+use super::hub::{Fabric, Seat};
+use super::images::{ImageReceiver, ImageSender};
+use super::rings::{Broken, Receiver, Sender};
+use super::routing::Routing;
+use super::shape::Shape;
+use super::shared::SharedMap;
+use ringfleet_device::config::CpuDeviceConfig;
+use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress};
+use ringfleet_device::image::Images;
+use ringfleet_device::shm::lease::Lease;
+use ringfleet_device::shm::port::{self, EgressPort, IngressPort};
+
+/// How long a device of threads may take until it is ready.
+pub const CPU_LIMIT: Duration = Duration::from_secs(10);
+/// How long a GPU may take: its device code may have to be compiled.
+pub const GPU_LIMIT: Duration = Duration::from_secs(90);
+/// How long [`ProcessDevice`] waits, when it is dropped, for a device that was not told to stop before.
+pub(super) const STOP_LIMIT_NS: u64 = 1_000_000_000;
+/// A device that shows no time for so long, while somebody looks, has hung, whatever its process says. A kernel that makes room for another
+/// one shows none for up to 5 s.
+const SILENT_NS_MAX: u64 = 10_000_000_000;
+/// The most that one look adds to that: whoever did not look knows nothing.
+const LOOK_NS_MAX: u64 = 250_000_000;
+/// Captures and restores that are not answered, and so images that wait for their ring, on either side. One more is [`Full`].
+pub const TRANSFERS_MAX: usize = 256;
+
+/// What is asked of a device process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// Threads.
+    Cpu(CpuDeviceConfig),
+    /// A GPU.
+    Gpu(GpuConfig),
+}
+
+/// Sizes of a GPU's device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GpuConfig {
+    /// Bytes for actors' records; `None`: half of what is free, or as much as a device can have.
+    pub arena_bytes: Option<u64>,
+    /// Shards of all sets together.
+    pub shards: u32,
+    /// Slots of the agent's ring to the device, a power of two.
+    pub host_ingress_slots: u32,
+    /// How GPUs that form one device share memory.
+    pub fabric: GroupFabric,
+    /// The place in a running group that it is started for ([`GroupDevice::insert`](super::GroupDevice::insert)).
+    pub returns_to: Option<GroupPlace>,
+}
+
+/// The place of a GPU in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupPlace {
+    /// Which member it is, from 0.
+    pub member: u16,
+    /// Of how many.
+    pub members: u16,
+    /// Workers of each.
+    pub workers: u16,
+}
+
+impl GpuConfig {
+    /// The defaults.
+    pub const DEFAULT: GpuConfig = GpuConfig {
+        arena_bytes: None,
+        shards: 16384,
+        host_ingress_slots: 1 << 16,
+        fabric: GroupFabric::Vmm,
+        returns_to: None,
+    };
+}
+
+impl Wanted {
+    /// The kind of the device.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        match self {
+            Wanted::Cpu(_) => Kind::Cpu,
+            Wanted::Gpu(_) => Kind::Gpu,
+        }
+    }
+
+    /// How long the process may take until it is ready.
+    #[must_use]
+    pub fn limit(&self) -> Duration {
+        match self {
+            Wanted::Cpu(_) => CPU_LIMIT,
+            Wanted::Gpu(_) => GPU_LIMIT,
+        }
+    }
+
+    /// Messages that each worker may hold because a ring is full.
+    #[must_use]
+    pub fn spill_slots(&self) -> u32 {
+        match self {
+            Wanted::Cpu(config) => config.spill_slots,
+            Wanted::Gpu(_) => ringfleet_kernels::Geometry::for_multiprocessors(1).spill_slots,
+        }
+    }
+
+    /// For member `member` of these; a device alone is member 0 of itself.
+    fn setup(&self, hellos: &[Hello], member: usize) -> Setup {
+        match self {
+            Wanted::Cpu(config) => Setup { shape: Shape::of_cpu(config), plan: Plan::of_cpu(config) },
+            Wanted::Gpu(config) => {
+                let (facts, place) = (&hellos[member].facts, config.returns_to);
+                let (device, devices) = place
+                    .map_or((member as u32, hellos.len() as u32), |place| (place.member.into(), place.members.into()));
+                let cores = hellos.iter().map(|hello| hello.facts.cores).min().unwrap_or(facts.cores);
+                let geometry = ringfleet_kernels::Geometry::for_group(cores, devices);
+                let shape = Shape {
+                    workers: place.map_or(geometry.workers as u16, |place| place.workers),
+                    host_ingress_slots: config.host_ingress_slots,
+                    ingress_slots: geometry.ingress_slots,
+                    egress_slots: geometry.egress_slots,
+                    control_slots: CpuDeviceConfig::DEFAULT.control_slots,
+                    status_slots: CpuDeviceConfig::DEFAULT.status_slots,
+                };
+                let arena_bytes = config.arena_bytes.unwrap_or((facts.memory_free_bytes / 2).min(ARENA_BYTES_MAX));
+                let (shards, fabric) = (config.shards, config.fabric);
+                let plan = Plan::Gpu { arena_bytes, shards, devices, device, fabric, returns: place.is_some() };
+                Setup { shape, plan }
+            }
+        }
+    }
+}
+
+/// Begins to start the process of one device, alone or at its seat in a group.
+pub(crate) fn begin_member(
+    launch: Launch,
+    wanted: &Wanted,
+    types: &[&'static TypeDescriptor],
+    member: usize,
+    seat: Option<Seat>,
+    clock: Arc<dyn Clock>,
+) -> Result<Starting, LaunchError> {
+    let chosen = wanted.clone();
+    begin(launch, wanted.kind(), types.to_vec(), move |hellos| chosen.setup(hellos, member), seat, clock)
+}
+
+/// For how long a device has shown the same time.
+#[derive(Debug, Default)]
+struct Silence {
+    shown_ns: u64,
+    looked_ns: u64,
+    silent_ns: u64,
+}
+
+/// A device process, from the agent's side.
+#[derive(Debug)]
+pub struct ProcessDevice {
+    /// Ends the process; before the memory goes.
+    held: Held,
+    map: Arc<SharedMap>,
+    hello: Hello,
+    ingress: IngressPort,
+    egress: EgressPort,
+    control: Sender,
+    status: Receiver,
+    images: Images,
+    to_restore: ImageSender,
+    captured: ImageReceiver,
+    /// Shards of which a capture or a restore has not been answered. The next of one waits for that ([`Full`]): images pass by rings of their own,
+    /// and each side has one place for a shard's.
+    transfers: BTreeSet<ShardId>,
+    routing: Routing,
+    clock: Arc<dyn Clock>,
+    lease: Lease,
+    stopping: bool,
+    stopped: bool,
+    lost: bool,
+    /// The device wrote what cannot be.
+    condemned: bool,
+    silence: Silence,
+    /// The last of its changes of code that were believed.
+    changes: Cell<CodeChanges>,
+    arena_bytes: u64,
+    fabric: Option<Fabric>,
+    /// What it was told of its peers and has not answered.
+    unanswered: usize,
+    events: VecDeque<Status>,
+}
+
+impl ProcessDevice {
+    /// Starts the process and waits until its device is ready. It is fenced until the first lease. `types` is the table that
+    /// [`Control::AddSet`] indexes; the process must have the same.
+    ///
+    /// # Errors
+    /// [`LaunchError`]; nothing is left behind then.
+    pub fn start(
+        launch: Launch,
+        wanted: &Wanted,
+        types: &[&'static TypeDescriptor],
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, LaunchError> {
+        Ok(Self::new(begin_member(launch, wanted, types, 0, None, clock.clone())?.finish()?, clock))
+    }
+
+    pub(crate) fn new(ready: Ready, clock: Arc<dyn Clock>) -> Self {
+        let Shaken { hello, plan, map, fabric } = ready.shaken;
+        let shape = *map.shape();
+        let geometry = shape.geometry();
+        Self {
+            held: ready.held,
+            hello,
+            ingress: IngressPort::new(&geometry, shape.host_ingress_slots),
+            egress: EgressPort::new(&geometry),
+            control: Sender::new(map.control()),
+            status: Receiver::new(map.status()),
+            images: Images::default(),
+            to_restore: ImageSender::new(map.to_restore()),
+            captured: ImageReceiver::new(map.captured()),
+            transfers: BTreeSet::new(),
+            routing: Routing::new(shape.workers),
+            lease: Lease::new(clock.clone()),
+            clock,
+            stopping: false,
+            stopped: false,
+            lost: false,
+            condemned: false,
+            silence: Silence::default(),
+            changes: Cell::default(),
+            arena_bytes: match plan {
+                Plan::Cpu { .. } => 0,
+                Plan::Gpu { arena_bytes, .. } => arena_bytes,
+            },
+            fabric,
+            unanswered: 0,
+            events: VecDeque::from([Status::Started { workers: shape.workers, layout_hash: LAYOUT_HASH }]),
+            map,
+        }
+    }
+
+    /// What the process said about its device.
+    #[must_use]
+    pub fn facts(&self) -> &Facts {
+        &self.hello.facts
+    }
+
+    /// Names of the types that this device runs.
+    pub fn runs(&self) -> impl Iterator<Item = &str> {
+        self.hello.types.iter().filter(|ty| ty.runs).map(|ty| ty.name.as_str())
+    }
+
+    /// Envelopes that may be outstanding at one worker.
+    #[must_use]
+    pub fn ingress_slots(&self) -> u32 {
+        self.map.shape().ingress_slots
+    }
+
+    /// Sizes of the memory that is shared with the process.
+    #[must_use]
+    pub fn shape(&self) -> &Shape {
+        self.map.shape()
+    }
+
+    /// The id of the process.
+    #[must_use]
+    pub fn pid(&self) -> i32 {
+        self.held.pid
+    }
+
+    /// Why the device is lost, if it is: what it wrote that cannot be, its last words, or how it ended.
+    #[must_use]
+    pub fn why_lost(&self) -> Option<String> {
+        self.is_lost().then(|| self.witness().why().unwrap_or_else(|| "it has ended".into()))
+    }
+
+    /// Who can say why the device was lost when this value is gone.
+    #[must_use]
+    pub fn witness(&self) -> Witness {
+        self.held.witness()
+    }
+
+    /// Bytes for actors' records; 0 where the host's memory is taken as it is needed.
+    #[must_use]
+    pub fn arena_bytes(&self) -> u64 {
+        self.arena_bytes
+    }
+
+    fn condemn(&mut self, what: &'static str) {
+        self.condemn_for(format!("it wrote {what} that cannot be"));
+    }
+
+    /// Whether the device wrote what cannot be, or has hung: nothing of the shared memory is believed any more. What a process wrote before
+    /// it ended is.
+    fn is_distrusted(&self) -> bool {
+        self.condemned || self.ingress.is_broken() || self.egress.is_broken()
+    }
+
+    fn is_lost(&self) -> bool {
+        self.lost || self.is_distrusted() || self.held.is_gone()
+    }
+
+    fn next_status(&mut self) -> Option<Status> {
+        let word = match self.status.pop() {
+            Ok(word) => word?,
+            Err(_) => {
+                self.condemn("a position in the ring of statuses");
+                return None;
+            }
+        };
+        let word: StatusWord = bytemuck::cast(word);
+        match Status::decode(&word) {
+            Ok(status) if self.routing.came(&status) => Some(status),
+            _ => {
+                self.condemn("a status");
+                None
+            }
+        }
+    }
+
+    /// Carries images on, both ways; tells a capture when its image is whole.
+    fn carry_images(&mut self) -> Result<Option<Status>, Broken> {
+        self.to_restore.poll()?;
+        let Some((word, image)) = self.captured.poll()? else { return Ok(None) };
+        match Status::decode(&bytemuck::cast(word)) {
+            Ok(status @ Status::Captured { shard, .. }) if self.transfers.remove(&shard) => {
+                self.images.put(shard, image);
+                Ok(Some(status))
+            }
+            _ => Err(Broken),
+        }
+    }
+
+    fn send(&mut self, control: Control) -> Result<(), Full> {
+        match self.control.push(&bytemuck::cast(control.encode())) {
+            Ok(true) => {
+                self.routing.sent(&control);
+                Ok(())
+            }
+            Ok(false) => Err(Full),
+            // Nothing more is taken: what is refused now is refused for good, and the loss is told.
+            Err(_) => {
+                self.condemn("a position in the ring of controls");
+                Err(Full)
+            }
+        }
+    }
+
+    fn state_event(&mut self) -> Option<Status> {
+        if self.ingress.is_broken() || self.egress.is_broken() {
+            self.condemn("a position in a ring of envelopes");
+        }
+        if self.is_lost() {
+            if self.stopping {
+                return (!std::mem::replace(&mut self.stopped, true)).then_some(Status::Stopped);
+            }
+            let first = !std::mem::replace(&mut self.lost, true);
+            return first.then_some(Status::WorkerLost { worker: WorkerIndex(0) });
+        }
+        if self.stopping { None } else { self.lease.poll() }
+    }
+}
+
+impl Member for ProcessDevice {
+    fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
+        !self.is_lost() && self.ingress.push(&*self.map, worker, envelope)
+    }
+
+    fn publish(&mut self) {
+        self.ingress.publish(&*self.map);
+    }
+
+    fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {
+        self.fabric.as_ref().map(|fabric| (fabric.file.as_fd(), fabric.bytes))
+    }
+
+    fn change_peer(&mut self, peer: usize, fabric: Option<(BorrowedFd<'_>, u64)>) {
+        let device = peer as u32;
+        let packet = fabric.map_or(Packet::Gone { device }, |(_, bytes)| Packet::Peer { device, bytes });
+        // A process that does not get it has ended, or is given up for not answering.
+        let _ = self.held.tell(&packet, fabric.map(|(file, _)| file));
+        self.unanswered += 1;
+    }
+
+    fn owes_answer(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    fn poll_answer(&mut self) -> Option<PeerAnswer> {
+        let left = self.unanswered.checked_sub(1)?;
+        self.held.take_answer().inspect(|_| self.unanswered = left)
+    }
+
+    fn condemn_for(&mut self, why: String) {
+        if !self.condemned {
+            self.condemned = true;
+            self.held.condemn(why);
+        }
+    }
+}
+
+#[inline]
+fn push(ingress: &mut IngressPort, map: &SharedMap, routing: &Routing, envelopes: &[Envelope]) -> usize {
+    let taken =
+        envelopes.iter().take_while(|envelope| ingress.push(map, routing.worker_of(envelope), envelope)).count();
+    ingress.publish(map);
+    taken
+}
+
+impl Device for ProcessDevice {
+    fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
+        if self.is_lost() { 0 } else { push(&mut self.ingress, &self.map, &self.routing, envelopes) }
+    }
+
+    fn ingress_worker(&self, envelope: &Envelope) -> WorkerIndex {
+        self.routing.worker_of(envelope)
+    }
+
+    fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize {
+        if self.is_distrusted() {
+            return 0;
+        }
+        self.egress.poll(&*self.map, envelopes)
+    }
+
+    fn egress_is_behind(&self) -> bool {
+        self.is_distrusted() || self.egress.is_behind()
+    }
+
+    fn submit(&mut self, control: Control) -> Result<(), Full> {
+        match control {
+            Control::Lease { deadline_ns } => self.lease.grant(&*self.map, deadline_ns),
+            Control::Pause | Control::Resume => self.lease.pause(&*self.map, control == Control::Pause),
+            Control::Stop => {
+                self.stopping = true;
+                port::set_stop(&*self.map, true);
+            }
+            Control::Capture { shard, .. } | Control::Restore { shard, .. } => {
+                if self.transfers.contains(&shard) || self.transfers.len() >= TRANSFERS_MAX {
+                    return Err(Full);
+                }
+                if let Control::Restore { digest, .. } = control
+                    && let Ok(image) = self.images.find(shard, digest)
+                {
+                    self.to_restore.waiting.push_back((bytemuck::cast(control.encode()), image));
+                } else {
+                    self.send(control)?;
+                }
+                self.transfers.insert(shard);
+            }
+            _ => self.send(control)?,
+        }
+        Ok(())
+    }
+
+    fn poll_status(&mut self) -> Option<Status> {
+        if let Some(event) = self.events.pop_front().or_else(|| self.egress.take_event()) {
+            return Some(event);
+        }
+        if !self.is_lost()
+            && let Some(status) = self.next_status()
+        {
+            self.stopped |= status == Status::Stopped;
+            if let Status::Restored { shard, .. } | Status::TransferFailed { shard, .. } = status {
+                self.transfers.remove(&shard);
+            }
+            return Some(status);
+        }
+        if !self.transfers.is_empty() && !self.is_lost() {
+            match self.carry_images() {
+                Ok(None) => {}
+                Ok(captured) => return captured,
+                Err(Broken) => self.condemn("an image"),
+            }
+        }
+        self.state_event()
+    }
+
+    fn counters(&self, worker: WorkerIndex) -> WorkerCounters {
+        if worker.0 >= self.workers() {
+            return WorkerCounters::default();
+        }
+        // Read before the other counters: whatever it acknowledges is in the egress ring already.
+        let ingress_done = self.ingress_done(worker);
+        self.map.ask_counters();
+        WorkerCounters { ingress_done, ..self.map.read_counters(worker) }
+    }
+
+    fn ingress_done(&self, worker: WorkerIndex) -> u64 {
+        if worker.0 >= self.workers() {
+            return 0;
+        }
+        if self.is_distrusted() { self.ingress.last_done(worker) } else { self.ingress.done(&*self.map, worker) }
+    }
+
+    fn workers(&self) -> u16 {
+        self.map.shape().workers
+    }
+
+    /// C9: a process that neither ends nor goes on, such as one whose driver does not come back, is given up.
+    fn check_workers(&mut self, now_ns: u64) {
+        let shown_ns = port::device_ns(&*self.map);
+        let Silence { looked_ns, silent_ns, .. } = self.silence;
+        let since_ns = now_ns.saturating_sub(looked_ns).min(LOOK_NS_MAX);
+        let is_silent = (shown_ns == self.silence.shown_ns || self.owes_answer()) && !self.stopping && !self.is_lost();
+        let silent_ns = if is_silent { silent_ns + since_ns } else { 0 };
+        self.silence = Silence { shown_ns, looked_ns: now_ns, silent_ns };
+        if silent_ns >= SILENT_NS_MAX {
+            self.condemn_for(format!("it has hung: no sign of it for {} s", SILENT_NS_MAX / 1_000_000_000));
+        }
+    }
+
+    fn images(&self) -> Images {
+        self.images.clone()
+    }
+
+    fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {
+        if self.is_lost() {
+            return None;
+        }
+        let Self { ingress, egress, map, routing, .. } = self;
+        Some((Box::new(|envelopes| push(ingress, map, routing, envelopes)), Box::new(|out| egress.poll(&**map, out))))
+    }
+
+    fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
+        self.map.ask_counters();
+        if self.is_distrusted() { BTreeMap::new() } else { self.map.read_actors() }
+    }
+
+    fn code_changes(&self) -> CodeChanges {
+        if !self.is_distrusted() {
+            self.changes.set(self.map.read_changes());
+        }
+        self.changes.get()
+    }
+}
+
+impl Drop for ProcessDevice {
+    fn drop(&mut self) {
+        port::set_stop(&*self.map, true);
+        // A kernel that runs while its process is torn down would be torn down with it; a moment is given to end in order.
+        let began_ns = self.clock.monotonic_ns();
+        self.stopping = true;
+        while !self.stopped && !self.is_lost() && self.clock.monotonic_ns() - began_ns < STOP_LIMIT_NS {
+            if self.next_status() == Some(Status::Stopped) {
+                self.stopped = true;
+            } else {
+                std::thread::park_timeout(Duration::from_micros(100));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handshake::tests::facts;
+
+    /// Found by a reader: a GPU with more than 256 GiB free was asked for more than it can number, and did not start.
+    #[test]
+    fn a_gpu_gets_half_of_its_free_memory_and_no_more_than_it_can_number() {
+        let arena_bytes = |memory_free_bytes| {
+            let facts = Facts { kind: Kind::Gpu, cores: 148, memory_free_bytes, ..facts() };
+            match Wanted::Gpu(GpuConfig::DEFAULT).setup(&[Hello::new(facts, &[], |_| true)], 0).plan {
+                Plan::Gpu { arena_bytes, .. } => arena_bytes,
+                Plan::Cpu { .. } => panic!("a plan for threads"),
+            }
+        };
+        assert_eq!([80 << 30, 280 << 30].map(arena_bytes), [40 << 30, (128 << 30) - 8192]);
+    }
+}
