@@ -1,6 +1,5 @@
 //! The parts of device code that also compile for the host, ring positions, stamps and the bell, agree with the contract's own
-//! (C3, C6), and positions carry a ring between two threads without a data race. Needs a C++ compiler; without one the tests say so
-//! and pass, unless `RINGFLEET_MUST_RUN` is set.
+//! (C3, C6), and positions carry a ring between two threads without a data race. Needs a C++ compiler with ThreadSanitizer.
 #![allow(missing_docs)]
 
 use std::fmt::Write as _;
@@ -112,7 +111,7 @@ int main() {
 }
 "#;
 
-fn compile(folder: &Path, program: &str, options: &[&str]) -> Option<PathBuf> {
+fn compile(folder: &Path, program: &str, options: &[&str]) -> PathBuf {
     std::fs::create_dir_all(folder).expect("the folder can be made");
     let wanted = ["base.cuh", "bell.cuh", "hlc.cuh", "keys.cuh", "restarts.cuh", "ring.cuh", "room.cuh", "shards.cuh"];
     for (name, text) in FILES.iter().filter(|(name, _)| wanted.contains(name)).chain([&ABI_HEADER]) {
@@ -138,19 +137,10 @@ fn compile(folder: &Path, program: &str, options: &[&str]) -> Option<PathBuf> {
         .arg(folder.join("main.cpp"))
         .output();
     match output {
-        Ok(output) if output.status.success() => Some(binary),
+        Ok(output) if output.status.success() => binary,
         Ok(output) => panic!("{}", String::from_utf8_lossy(&output.stderr)),
-        Err(error) => {
-            not_run(&format!("no C++ compiler: {error}"));
-            None
-        }
+        Err(error) => panic!("this test needs a C++ compiler: {error}"),
     }
-}
-
-/// Says why a test was not run; fails where it must run.
-fn not_run(why: &str) {
-    assert!(std::env::var_os("RINGFLEET_MUST_RUN").is_none(), "RINGFLEET_MUST_RUN is set: {why}");
-    println!("not run: {why}");
 }
 
 /// The sum that [`bell::check`] is, up to some word.
@@ -171,33 +161,20 @@ fn run_two_threads(binary: &Path) -> Vec<u64> {
 #[test]
 fn positions_carry_a_ring_between_two_threads() {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("two_threads");
-    let Some(binary) = compile(&folder, TWO_THREADS, &[]) else { return };
+    let binary = compile(&folder, TWO_THREADS, &[]);
     let counts = run_two_threads(&binary);
     assert!(counts[0] == 400_000 && counts[1] > 0, "{counts:?}");
 }
 
-/// Compiles with ThreadSanitizer, if the compiler and this machine have it.
-fn compile_checked(name: &str, program: &str) -> Option<PathBuf> {
+/// Compiles with ThreadSanitizer.
+fn compile_checked(name: &str, program: &str) -> PathBuf {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let sanitizer = ["-fsanitize=thread"];
-    std::fs::create_dir_all(&folder).expect("the folder can be made");
-    std::fs::write(folder.join("probe.cpp"), "int main() { return 0; }").expect("the folder is writable");
-    let probed = Command::new("c++")
-        .args(sanitizer)
-        .args(["-o", "probe", "probe.cpp"])
-        .current_dir(&folder)
-        .output()
-        .is_ok_and(|output| output.status.success());
-    if !probed || !Command::new(folder.join("probe")).status().is_ok_and(|status| status.success()) {
-        not_run("the C++ compiler has no ThreadSanitizer");
-        return None;
-    }
-    compile(&folder, program, &sanitizer)
+    compile(&folder, program, &["-fsanitize=thread"])
 }
 
 #[test]
 fn two_threads_have_no_data_race_on_a_ring() {
-    let Some(binary) = compile_checked("two_threads_checked", TWO_THREADS) else { return };
+    let binary = compile_checked("two_threads_checked", TWO_THREADS);
     let counts = run_two_threads(&binary);
     assert!(counts[0] == 400_000 && counts[1] > 0, "{counts:?}");
 }
@@ -206,7 +183,7 @@ fn two_threads_have_no_data_race_on_a_ring() {
 fn without_releases_two_threads_have_a_data_race_on_a_ring() {
     let relaxed = TWO_THREADS.replace("memory_order_release", "memory_order_relaxed");
     assert_ne!(relaxed, TWO_THREADS);
-    let Some(binary) = compile_checked("two_threads_racing", &relaxed) else { return };
+    let binary = compile_checked("two_threads_racing", &relaxed);
     let output = Command::new(binary).output().expect("the program runs");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.contains("data race"), "the sanitizer sees nothing: {errors}");
@@ -230,7 +207,7 @@ fn run_model(binary: &Path, arguments: &[u32]) -> Result<[u64; 4], String> {
 #[test]
 fn places_of_actors_that_have_stopped_are_given_to_others() {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("keys");
-    let Some(binary) = compile(&folder, KEYS, &[]) else { return };
+    let binary = compile(&folder, KEYS, &[]);
     for places in [4_u32, 8, 64, 1024, 8192] {
         for seed in 0..2 {
             let [taken, given_back, sweeps, refused] =
@@ -245,7 +222,7 @@ fn places_of_actors_that_have_stopped_are_given_to_others() {
 
 #[test]
 fn lanes_have_no_data_race_on_the_places_of_a_shard() {
-    let Some(binary) = compile_checked("keys_checked", KEYS) else { return };
+    let binary = compile_checked("keys_checked", KEYS);
     run_model(&binary, &[64, 200, 1]).expect("no data race");
 }
 
@@ -258,7 +235,7 @@ fn the_model_of_a_shard_notices_what_would_lose_actors() {
     ];
     for (at, (right, wrong, noticed)) in faults.into_iter().enumerate() {
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("keys_wrong_{at}"));
-        let Some(binary) = compile(&folder, &with_fault(KEYS, "keys.cuh", right, wrong), &[]) else { return };
+        let binary = compile(&folder, &with_fault(KEYS, "keys.cuh", right, wrong), &[]);
         let said = (0..20).find_map(|seed| run_model(&binary, &[64, 200, seed]).err()).unwrap_or_default();
         assert!(said.contains(noticed), "{wrong}: {said}");
     }
@@ -280,7 +257,7 @@ fn crowd(workers: u32, passes: u32, timers: u32) -> [u32; 6] {
 #[test]
 fn new_work_without_end_costs_no_message_between_actors() {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("room");
-    let Some(binary) = compile(&folder, ROOM, &[]) else { return };
+    let binary = compile(&folder, ROOM, &[]);
     for (workers, timers) in [(1, 0), (2, 0), (3, 0), (1, 1), (2, 1), (3, 1)] {
         let [run, _, lost, left] = run_model(&binary, &crowd(workers, 100, timers)).expect("four numbers");
         assert!(run > 1_000_000 && (lost, left) == (0, 0), "{workers} workers: {run} run, {lost} lost, {left} left");
@@ -293,7 +270,7 @@ fn new_work_without_end_costs_no_message_between_actors() {
 fn without_the_half_that_is_kept_for_actors_their_messages_are_lost() {
     let program = with_fault(ROOM, "room.cuh", "crowded ? spill.slots / 4 : spill.slots / 2", "crowded ? 0 : 0");
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("room_wrong");
-    let Some(binary) = compile(&folder, &program, &[]) else { return };
+    let binary = compile(&folder, &program, &[]);
     for timers in [0, 1] {
         let [_, _, lost, _] = run_model(&binary, &crowd(2, 100, timers)).expect("four numbers");
         assert!(lost > 0, "the model notices nothing");
@@ -421,7 +398,7 @@ impl Questions {
 
     fn check(&self, folder: &str) {
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(folder);
-        let Some(binary) = compile(&folder, PROGRAM, &[]) else { return };
+        let binary = compile(&folder, PROGRAM, &[]);
         let file = folder.join("input");
         std::fs::write(&file, &self.input).expect("the folder is writable");
         let output = Command::new(binary)

@@ -1,10 +1,8 @@
 //! The health port holds its bounds whatever connects to it (C9).
 
-mod common;
-
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use common::{LONG, run};
+use crate::common::{LONG, run};
 use ringfleet_env::Env;
 use ringfleet_node::http::{CONNECTIONS_MAX, HealthPort, REQUEST_BYTES_MAX};
 use ringfleet_node::shared::Shared;

@@ -1,13 +1,11 @@
 //! The end of an agent that is asked to stop.
 
-mod common;
-
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use common::{Cluster, Coordinator, LONG, run};
+use crate::common::{Cluster, Coordinator, LONG, run};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_node::Started;
 use ringfleet_proto::control::{ClockReading, Joined, NodeAnswer, NodeRequest, NodeView, RenewGranted};

@@ -1,10 +1,8 @@
 //! Links of two nodes over loopback.
 
-mod common;
-
 use std::{collections::BTreeSet, sync::Arc};
 
-use common::{Cluster, LONG, run};
+use crate::common::{Cluster, LONG, run};
 use ringfleet_abi::{Incarnation, NodeId};
 use ringfleet_env::Env;
 use ringfleet_link::{Alpn, Endpoint, Expect, Role, RoleSet};

@@ -1,7 +1,5 @@
 //! Membership against coordinators that behave badly on purpose.
 
-mod common;
-
 use std::{
     io,
     net::{SocketAddr, TcpListener, UdpSocket},
@@ -12,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use common::{Answer, Cluster, Coordinator, LONG, run};
+use crate::common::{Answer, Cluster, Coordinator, LONG, run};
 use ringfleet_abi::{DeviceIndex, SessionId};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{BoxFuture, Env, EnvParts, Net, UdpBinding};

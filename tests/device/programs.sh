@@ -19,8 +19,8 @@ build() {
     from="${CARGO_TARGET_DIR:-target}/tmp"
     # What earlier runs left may be of another generator.
     rm -f "$from"/*/counts "$to"/*/counts
-    RINGFLEET_MUST_RUN=1 cargo test -p ringfleet-program-tests --test differential || exit 1
-    RINGFLEET_MUST_RUN=1 cargo test -p ringfleet-actors --test device_code || exit 1
+    cargo test -p ringfleet-program-tests --features all-programs differential || exit 1
+    cargo test -p ringfleet-actors --test device_code || exit 1
     for folder in "$from"/*/; do
         if [[ -f "$folder/counts" ]]; then
             mkdir -p "$to/$(basename "$folder")"

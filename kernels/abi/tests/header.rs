@@ -65,13 +65,7 @@ fn c_and_cpp_compilers_lay_the_structs_out_as_rust_does() {
     );
     let c = compile(C11.0, C11.1, &twice).expect("a C compiler (cargo links with it)");
     assert_eq!(c, Ok(()));
-    match compile(CPP17.0, CPP17.1, &twice) {
-        Some(cpp) => assert_eq!(cpp, Ok(())),
-        None => {
-            assert!(std::env::var_os("RINGFLEET_MUST_RUN").is_none(), "RINGFLEET_MUST_RUN is set and there is no c++");
-            eprintln!("not run: the header as C++17, there is no c++ on this machine");
-        }
-    }
+    assert_eq!(compile(CPP17.0, CPP17.1, &twice).expect("this test needs a C++ compiler"), Ok(()));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! which are rustc's; `TRYBUILD=overwrite` writes them anew.
 
 #[test]
-fn errors_stand_at_the_users_text_and_say_what_to_write_instead() {
+#[ignore = "full tier: macros"]
+fn full_macros_errors_stand_at_the_users_text_and_say_what_to_write_instead() {
     trybuild::TestCases::new().compile_fail("tests/ui/*.rs");
 }

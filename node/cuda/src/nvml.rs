@@ -213,7 +213,7 @@ mod tests {
     /// A machine of three GPUs, made of the calls as `nvml.h` declares them: 0 and 1 at a switch, 2 with a bridge of two links to 0.
     #[test]
     fn gpus_are_asked_for_by_uuid_whatever_their_numbers() {
-        let Some(library) = stand_in::library("nvml", include_str!("stand_in/nvml.c")) else { return };
+        let library = stand_in::library("nvml", include_str!("stand_in/nvml.c"));
         let nvml = Nvml::open_as(&[library.to_str().expect("a path")]).expect("loaded");
         assert_eq!(nvml.release().as_deref(), Some("580.00"));
         assert_eq!([nvml.index("GPU-a"), nvml.index("GPU-b"), nvml.index("GPU-x")], [Some(2), Some(1), None]);

@@ -356,15 +356,15 @@ mod tests {
     use crate::stand_in;
 
     /// The library as the headers of 3.4.5 declare it, for one process; it refuses structs of another layout or version.
-    fn stand_in(name: &str, defines: &str) -> Option<Nvshmem> {
+    fn stand_in(name: &str, defines: &str) -> Nvshmem {
         let text = format!("{defines}\n{}", include_str!("stand_in/nvshmem.c"));
-        let library = stand_in::library(name, &text)?;
-        Some(Nvshmem::load_from(&[library]).expect("loaded"))
+        let library = stand_in::library(name, &text);
+        Nvshmem::load_from(&[library]).expect("loaded")
     }
 
     #[test]
     fn the_library_is_called_as_its_headers_declare_it() {
-        let Some(nvshmem) = stand_in("nvshmem_good", "") else { return };
+        let nvshmem = stand_in("nvshmem_good", "");
         assert_eq!(nvshmem.version, (3, 4, 5));
         let id = nvshmem.unique_id().expect("an id");
         let told = UniqueId::from_hex(&id.to_hex()).expect("the same");
@@ -380,17 +380,17 @@ mod tests {
     #[test]
     fn whatever_is_in_the_way_is_said() {
         let joined = |name: &str, defines: &str, bytes: u64| {
-            let nvshmem = stand_in(name, defines)?;
+            let nvshmem = stand_in(name, defines);
             let id = nvshmem.unique_id().expect("an id");
-            Some(nvshmem.join(&id, 1, 2, bytes).expect_err("refused").to_string())
+            nvshmem.join(&id, 1, 2, bytes).expect_err("refused").to_string()
         };
-        let Some(error) = joined("nvshmem_init", "#define INIT_ANSWERS 7", 4096) else { return };
+        let error = joined("nvshmem_init", "#define INIT_ANSWERS 7", 4096);
         assert!(error.starts_with("NVSHMEM: nvshmemx_hostlib_init_attr answers 7; "), "{error}");
-        let error = joined("nvshmem_pes", "#define PES 3", 4096).expect("a compiler");
+        let error = joined("nvshmem_pes", "#define PES 3", 4096);
         assert_eq!(error, "NVSHMEM: this is PE 1 of 2, and NVSHMEM says 1 of 3");
-        let error = joined("nvshmem_heap", "", 1 << 40).expect("a compiler");
+        let error = joined("nvshmem_heap", "", 1 << 40);
         assert_eq!(error, "NVSHMEM: its heap has no 1099511627776 bytes");
-        let bad = stand_in("nvshmem_id", "#define ID_ANSWERS 3").expect("a compiler");
+        let bad = stand_in("nvshmem_id", "#define ID_ANSWERS 3");
         assert_eq!(bad.unique_id().expect_err("refused").to_string(), "NVSHMEM: nvshmemx_get_uniqueid answers 3");
     }
 
@@ -403,7 +403,7 @@ mod tests {
         assert!(error.starts_with(said), "{error}");
         for (major, minor, fits) in [(3, 3, false), (2, 11, false), (4, 4, false), (3, 9, true)] {
             let text = format!("#define MAJOR {major}\n#define MINOR {minor}\n{}", include_str!("stand_in/nvshmem.c"));
-            let Some(library) = stand_in::library(&format!("nvshmem_{major}_{minor}"), &text) else { return };
+            let library = stand_in::library(&format!("nvshmem_{major}_{minor}"), &text);
             match Nvshmem::load_from(&[library]) {
                 Ok(nvshmem) => assert!(fits, "{:?}", nvshmem.version),
                 Err(error) => {
@@ -415,7 +415,7 @@ mod tests {
                 }
             }
         }
-        let other = stand_in::library("not_nvshmem", "int unrelated(void) { return 0; }").expect("a compiler");
+        let other = stand_in::library("not_nvshmem", "int unrelated(void) { return 0; }");
         let error = Nvshmem::load_from(&[other]).expect_err("another library").to_string();
         assert!(error.contains("does not say its version"), "{error}");
     }
@@ -432,21 +432,12 @@ mod tests {
 
     /// What is installed, where something is. Joining needs GPUs (`tests/cuda_group.rs`).
     #[test]
+    #[ignore = "needs NVSHMEM"]
     fn the_installed_library_gives_an_id() {
-        match Nvshmem::load() {
-            Ok(nvshmem) => {
-                let id = nvshmem.unique_id().expect("an id");
-                assert_eq!(UniqueId::from_hex(&id.to_hex()), Some(id), "it says the version that we ask for");
-                println!("NVSHMEM {:?}", nvshmem.version);
-            }
-            Err(error) => {
-                assert!(
-                    std::env::var_os("RINGFLEET_REQUIRE_NVSHMEM").is_none(),
-                    "RINGFLEET_REQUIRE_NVSHMEM is set: {error}"
-                );
-                println!("not run: {error}");
-            }
-        }
+        let nvshmem = Nvshmem::load().expect("this test needs NVSHMEM");
+        let id = nvshmem.unique_id().expect("an id");
+        assert_eq!(UniqueId::from_hex(&id.to_hex()), Some(id), "it says the version that we ask for");
+        println!("NVSHMEM {:?}", nvshmem.version);
     }
 
     #[test]

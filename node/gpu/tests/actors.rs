@@ -1,8 +1,6 @@
 //! What an actor's messages come to: replies, verdicts, dead letters, failure, restart, stop (C4, C7).
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use ringfleet_abi::{DeadReason, Envelope, Flags, KeySpace, RestartMode, SetId, Status, Verdict};
 use ringfleet_actor::{Fault, Message};
 use ringfleet_gpu::{CpuDeviceConfig, Device};

@@ -1,11 +1,9 @@
 //! Assignment, release, routes, lease and stop (C2, C3).
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::*;
+use crate::common::*;
 use ringfleet_abi::{
     Control, DeadReason, Envelope, Epoch, KeySpace, RouteTarget, SetId, ShardId, ShardIndex, Status, Verdict,
     WorkerIndex,

@@ -1,15 +1,13 @@
-//! The GPU device keeps what the CPU device keeps. Without a GPU these tests say so and pass; with `RINGFLEET_REQUIRE_GPU=1` they fail
-//! then.
+//! The GPU device keeps what the CPU device keeps.
 #![allow(clippy::disallowed_methods)] // Real time on a real GPU.
 
-#[path = "common/emulated.rs"]
-mod emulated;
+use crate::emulated;
 #[path = "cuda/hot.rs"]
 mod hot;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringfleet_abi::{
@@ -18,18 +16,15 @@ use ringfleet_abi::{
 };
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
+use ringfleet_gpu::cuda::CudaDevice;
 use ringfleet_gpu::cuda::compile::compile;
 use ringfleet_gpu::cuda::driver::Gpu;
 use ringfleet_gpu::cuda::memory_map::Capacity;
-use ringfleet_gpu::cuda::{CudaDevice, CudaError};
 use ringfleet_kernels::device_type::bench_types;
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Kind, Unit, Variant, shipped};
 
 const COUNTERS: SetId = SetId(5);
 const ECHOES: SetId = SetId(9);
-
-/// What needs all processors runs alone.
-static ALONE: Mutex<()> = Mutex::new(());
 
 /// How long anything may take.
 fn wait() -> Duration {
@@ -44,33 +39,22 @@ fn tag(types: &[DeviceType], name: &str) -> u32 {
     types.iter().find(|ty| ty.name == name).expect("a shipped type").tag()
 }
 
-fn start() -> Option<CudaDevice> {
+fn start() -> CudaDevice {
     start_with(|geometry| Geometry { spill_slots: 8192, ..geometry }, &shipped())
 }
 
-fn start_with(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType]) -> Option<CudaDevice> {
+fn start_with(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType]) -> CudaDevice {
     start_loaded(change, types, types.len())
 }
 
 /// With the code of the first `loaded` types.
-fn start_loaded(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType], loaded: usize) -> Option<CudaDevice> {
-    let gpu = match Gpu::open(0) {
-        Ok(gpu) => gpu,
-        Err(CudaError::Missing { library, hint }) if std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none() => {
-            println!("not run: {library} was not found; {hint}");
-            return None;
-        }
-        Err(error) if std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none() => {
-            println!("not run: {error}");
-            return None;
-        }
-        Err(error) => panic!("RINGFLEET_REQUIRE_GPU is set: {error}"),
-    };
+fn start_loaded(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType], loaded: usize) -> CudaDevice {
+    let gpu = Gpu::open(0).expect("this test needs a GPU");
     let geometry = change(Geometry::for_multiprocessors(gpu.multiprocessors));
     let capacity = Capacity { arena_bytes: 64 << 20, shards: 2048, host_ingress_slots: 1 << 14 };
     let cache = std::env::temp_dir().join("ringfleet-cubin");
     let clock = Arc::new(SystemClock);
-    Some(CudaDevice::start_with(gpu, geometry, types, loaded, &capacity, &cache, clock).expect("the device starts"))
+    CudaDevice::start_with(gpu, geometry, types, loaded, &capacity, &cache, clock).expect("the device starts")
 }
 
 fn lease(device: &mut CudaDevice, millis: u64) {
@@ -154,10 +138,11 @@ fn until(device: &CudaDevice, done: impl Fn(&WorkerCounters) -> bool) {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has() {
     const HOPS: SetId = SetId(3);
     const ACTORS: u32 = 4096;
-    let Some(mut device) = start_loaded(|geometry| geometry, &shipped(), 0) else { return };
+    let mut device = start_loaded(|geometry| geometry, &shipped(), 0);
     lease(&mut device, 300_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     deploy(&mut device, HOPS, "hop", KeySpace::Dense { count: u64::from(ACTORS) }, 300, 0);
@@ -214,10 +199,11 @@ fn a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has() {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn what_waits_for_the_egress_holds_back_the_acknowledgement_and_the_flush_of_routes() {
     const SLOTS: u64 = 64;
     let small = |geometry| Geometry { workers: 1, ingress_slots: 64, egress_slots: SLOTS as u32, ..geometry };
-    let Some(mut device) = start_with(small, &shipped()) else { return };
+    let mut device = start_with(small, &shipped());
     lease(&mut device, 60_000);
     deploy(&mut device, ECHOES, "echo", KeySpace::Dense { count: 100 }, 1, 0);
     // Asks of the wrong length: each is answered by a verdict, and nobody takes them.
@@ -248,10 +234,11 @@ fn what_waits_for_the_egress_holds_back_the_acknowledgement_and_the_flush_of_rou
 /// Asks with 1, 2, ... 512 under way at a time, to actors on all workers: some come to an idle worker alone, some beside others, and the host's
 /// memory is read while it is half filled. Each is answered once, with what it asked.
 #[test]
+#[ignore = "needs a GPU"]
 fn asks_a_few_at_a_time_are_answered_once_each() {
     const ACTORS: u64 = 100_000;
     const EACH: u32 = 400_000;
-    let Some(mut device) = start() else { return };
+    let mut device = start();
     lease(&mut device, 600_000);
     deploy(&mut device, ECHOES, "echo", KeySpace::Dense { count: ACTORS }, 300, 0);
     let mut number = 0_u32;
@@ -300,8 +287,9 @@ fn asks_a_few_at_a_time_are_answered_once_each() {
 
 /// Found by a reader: sets had their ids for places, and a device knew none above 1,023.
 #[test]
+#[ignore = "needs a GPU"]
 fn a_set_of_any_id_takes_the_place_of_one_that_is_gone() {
-    let Some(mut device) = start() else { return };
+    let mut device = start();
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     for set in [SetId(5), SetId(1024 + 5), SetId(ringfleet_abi::limits::SETS_MAX)] {
@@ -322,8 +310,9 @@ fn a_set_of_any_id_takes_the_place_of_one_that_is_gone() {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn a_gpu_answers_counts_refuses_and_obeys_its_lease() {
-    let Some(mut device) = start() else { return };
+    let mut device = start();
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     deploy(&mut device, ECHOES, "echo", KeySpace::Dense { count: 10_000 }, 300, 0);
@@ -502,10 +491,11 @@ fn dead(total: &WorkerCounters, reason: DeadReason) -> u64 {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_sheds() {
     let types = [alarm()];
     let small = |geometry| Geometry { spill_slots: 1024, egress_slots: 64, timer_slots: 96, ..geometry };
-    let Some(mut device) = start_with(small, &types) else { return };
+    let mut device = start_with(small, &types);
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     // A shard for each worker, ten actors in each.
@@ -589,22 +579,23 @@ fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_sheds() {
 }
 
 /// Two workers that have little room.
-fn start_small(types: &[DeviceType]) -> Option<CudaDevice> {
+fn start_small(types: &[DeviceType]) -> CudaDevice {
     let small = |geometry| Geometry { workers: 2, batch: 120, ring_slots: 64, spill_slots: 2048, ..geometry };
-    let mut device = start_with(small, types)?;
+    let mut device = start_with(small, types);
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
-    Some(device)
+    device
 }
 
 /// Found by a reader: clients could fill the spills, and then rings were read no more, and after 100 ms what actors had sent was thrown away.
 #[test]
+#[ignore = "needs a GPU"]
 fn clients_of_a_crowded_gpu_are_refused_and_its_actors_lose_nothing() {
     const HOPS: SetId = SetId(3);
     const ACTORS: u32 = 4096;
     let passed_on = emulated::sized(10_000, 30) as u32;
     let types: Vec<DeviceType> = shipped().into_iter().filter(|ty| ty.name == "hop").collect();
-    let Some(mut device) = start_small(&types) else { return };
+    let mut device = start_small(&types);
     let keys = KeySpace::Dense { count: ACTORS.into() };
     deploy_of(&mut device, &types, HOPS, "hop", keys, 8, 0, RestartMode::Stop, |_| ());
     let (mut pushed, mut out, began) = (0_u64, [Envelope::default(); 256], Instant::now());
@@ -666,13 +657,14 @@ fn ticker() -> DeviceType {
 
 /// Found by a reader: timers that were due took all room before any ring was read.
 #[test]
+#[ignore = "needs a GPU"]
 fn timers_of_a_crowded_gpu_leave_room_for_what_they_make_actors_send() {
     const TICKERS: SetId = SetId(3);
     const ACTORS: u64 = 4096;
     const TIMES: u32 = 50;
     const PASSES: u32 = 100;
     let types = [ticker()];
-    let Some(mut device) = start_small(&types) else { return };
+    let mut device = start_small(&types);
     let keys = KeySpace::Dense { count: ACTORS };
     deploy_of(&mut device, &types, TICKERS, "ticker", keys, 8, 0, RestartMode::Stop, |_| ());
     let body = [(TIMES - 1).to_le_bytes(), PASSES.to_le_bytes()].concat();
@@ -702,9 +694,10 @@ fn alarm_and_echo() -> Vec<DeviceType> {
 
 /// Found by a reader: places of hashed keys were never given back, so that a shard of four refused the ninth key that it ever saw.
 #[test]
+#[ignore = "needs a GPU"]
 fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
     let types = alarm_and_echo();
-    let Some(mut device) = start_with(|geometry| geometry, &types) else { return };
+    let mut device = start_with(|geometry| geometry, &types);
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     deploy_of(&mut device, &types, ALARMS, "alarm", KeySpace::Hashed, 1, 4, RestartMode::Stop, |_| ());
@@ -743,10 +736,11 @@ fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
 
 /// Found by a reader: whoever brought a new key to a full shard searched all of its table, one read after the other, for 90 ms.
 #[test]
+#[ignore = "needs a GPU"]
 fn a_full_shard_of_a_gpu_holds_up_nobody_else_of_its_worker() {
     const LIVING: u32 = 1 << 18;
     let types = alarm_and_echo();
-    let Some(mut device) = start_with(|geometry| geometry, &types) else { return };
+    let mut device = start_with(|geometry| geometry, &types);
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     deploy_of(&mut device, &types, ALARMS, "alarm", KeySpace::Hashed, 1, LIVING, RestartMode::Stop, |_| ());
@@ -861,11 +855,12 @@ impl Detour {
 const COUNTS: SetId = SetId(4);
 
 #[test]
+#[ignore = "needs a GPU"]
 fn routes_from_the_egress_to_workers_lose_and_reorder_nothing_under_load() {
     const AT_ONCE: u64 = 16;
     let each = emulated::sized(60_000, 4_000);
     let types = [count()];
-    let Some(mut device) = start_with(|geometry| Geometry { spill_slots: 16_384, ..geometry }, &types) else { return };
+    let mut device = start_with(|geometry| Geometry { spill_slots: 16_384, ..geometry }, &types);
     lease(&mut device, 300_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     let workers = device.workers();
@@ -931,10 +926,11 @@ fn routes_from_the_egress_to_workers_lose_and_reorder_nothing_under_load() {
 
 /// The kernel does without a GPU what it does with one, only slowly: those of these tests that are small.
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
 fn small_tests_hold_on_an_emulated_gpu() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     emulated::run(
         1,
+        module_path!(),
         &[
             "a_gpu_answers_counts_refuses_and_obeys_its_lease",
             "a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop",
@@ -948,10 +944,10 @@ fn small_tests_hold_on_an_emulated_gpu() {
     );
 }
 
-/// The device code compiles for every architecture. Needs NVRTC and no GPU; with `RINGFLEET_REQUIRE_NVRTC=1` it fails without.
+/// The device code compiles for every architecture. Needs NVRTC and no GPU.
 #[test]
-fn device_code_compiles_for_every_architecture() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+#[ignore = "full tier: archs"]
+fn full_archs_device_code_compiles_for_every_architecture() {
     let own = [alarm(), ticker(), count()].into_iter().chain(hot::wheel());
     let types: Vec<DeviceType> = shipped().into_iter().chain(bench_types()).chain(own).collect();
     let compiles_for = |major: u32| {
@@ -960,9 +956,6 @@ fn device_code_compiles_for_every_architecture() {
         let unit = Unit::new(&geometry, Arch { major, minor: 0 }, variant, &types).expect("a possible geometry");
         match compile(&unit) {
             Ok(cubin) => assert!(cubin.starts_with(b"\x7fELF"), "sm_{major}0"),
-            Err(CudaError::Missing { library, hint }) if std::env::var_os("RINGFLEET_REQUIRE_NVRTC").is_none() => {
-                println!("not run: {library} was not found; {hint}");
-            }
             Err(error) => panic!("sm_{major}0: {error}"),
         }
     };

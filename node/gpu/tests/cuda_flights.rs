@@ -1,5 +1,4 @@
-//! The `flights` actors on a GPU, from the text that runs on CPUs, give the tables of the serial computation. Without a GPU the test says
-//! so and passes; with `RINGFLEET_REQUIRE_GPU=1` it fails then.
+//! The `flights` actors on a GPU, from the text that runs on CPUs, give the tables of the serial computation.
 #![allow(clippy::disallowed_methods)] // Real time on a real GPU.
 
 use std::io::{BufRead, BufReader};
@@ -34,15 +33,8 @@ const AIRCRAFT: SetId = SetId(1);
 const AIRPORT: SetId = SetId(2);
 const CARRIER: SetId = SetId(3);
 
-fn start() -> Option<CudaDevice> {
-    let gpu = match Gpu::open(0) {
-        Ok(gpu) => gpu,
-        Err(error) => {
-            assert!(std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none(), "RINGFLEET_REQUIRE_GPU is set: {error}");
-            println!("not run: {error}");
-            return None;
-        }
-    };
+fn start() -> CudaDevice {
+    let gpu = Gpu::open(0).expect("this test needs a GPU");
     let types = device_types(&ringfleet_actors::types()).expect("shipped types have device code");
     let geometry = Geometry { spill_slots: 65_536, ..Geometry::for_multiprocessors(gpu.multiprocessors) };
     let capacity = Capacity { arena_bytes: 256 << 20, shards: 2048, host_ingress_slots: 1 << 14 };
@@ -51,7 +43,7 @@ fn start() -> Option<CudaDevice> {
     let device =
         CudaDevice::start(gpu, geometry, &types, &capacity, &cache, Arc::new(SystemClock)).expect("the device starts");
     println!("compiled, loaded and launched in {:.1} s", began.elapsed().as_secs_f64());
-    Some(device)
+    device
 }
 
 fn lease(device: &mut CudaDevice) {
@@ -124,8 +116,9 @@ impl Asks {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn the_flights_actors_say_on_a_gpu_what_the_serial_computation_says() {
-    let Some(mut device) = start() else { return };
+    let mut device = start();
     lease(&mut device);
     await_status(&mut device, |status| *status == Status::Unfenced);
     deploy(&mut device, AIRPORT, "flights.airport");
@@ -139,7 +132,7 @@ fn the_flights_actors_say_on_a_gpu_what_the_serial_computation_says() {
         std::fs::File::open(there).or_else(|_| std::fs::File::open(name)).expect("the data is in the repository");
     let lines = BufReader::new(flate2::read::GzDecoder::new(file)).split(b'\n').skip(1);
     let (mut names, mut serial, mut tells) = (Names::default(), Serial::new(), Vec::new());
-    for (at, line) in lines.enumerate() {
+    for (at, line) in lines.take(crate::emulated::sized(u64::MAX, 2_000) as usize).enumerate() {
         let line = line.expect("readable");
         let event = csv::parse(at as u64 + 2, &line).expect("a good line");
         names.note(&event);
@@ -194,4 +187,10 @@ fn the_flights_actors_say_on_a_gpu_what_the_serial_computation_says() {
     tables.rank();
     assert_eq!(tables.difference(&serial), None);
     println!("the tables are those of the serial computation");
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
+fn flights_on_an_emulated_gpu() {
+    crate::emulated::run(1, module_path!(), &["the_flights_actors_say_on_a_gpu_what_the_serial_computation_says"]);
 }

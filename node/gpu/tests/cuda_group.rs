@@ -1,13 +1,8 @@
-//! GPUs of one node that send to each other, each in a device process of its own, as one device. Without two GPUs that reach each other
-//! these tests say `not run` and pass; with `RINGFLEET_REQUIRE_GPUS=2` they fail then. Those over NVSHMEM need its host library, too, and fail
-//! without it if `RINGFLEET_REQUIRE_NVSHMEM` is set. The device processes are this test's executable, started again with a variable set.
+//! GPUs of one node that send to each other, each in a device process of its own, as one device.
+//! The device processes are this test's executable, started again with a variable set.
 #![cfg(target_os = "linux")]
 
-mod common;
-#[path = "common/emulated.rs"]
-mod emulated;
-#[path = "common/fault.rs"]
-mod fault;
+use crate::emulated;
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -15,8 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::processes::{PART, launch};
-use fault::{Fault, await_fault};
+use crate::common::processes::{PART, launch};
+use crate::fault::{Fault, await_fault};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
     ActorId, Control, DeadReason, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId,
@@ -27,7 +22,7 @@ use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::Town;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
-use ringfleet_gpu::cuda::compile::{compile, nvrtc_version};
+use ringfleet_gpu::cuda::compile::compile;
 use ringfleet_gpu::cuda::look::look;
 use ringfleet_gpu::cuda::nvshmem::Nvshmem;
 use ringfleet_gpu::cuda::types::device_types;
@@ -141,8 +136,9 @@ fn types() -> Vec<&'static TypeDescriptor> {
     ringfleet_actor::types![Player]
 }
 
-/// The main of the device processes. As a test it does nothing.
+/// The main of the device processes.
 #[test]
+#[ignore = "entry point of child processes"]
 fn as_a_started_process() {
     if std::env::var(PART).as_deref() != Ok("device") {
         return;
@@ -158,33 +154,21 @@ fn as_a_started_process() {
 }
 
 /// Ordinals of two GPUs that reach each other.
-fn two_gpus() -> Option<[u32; 2]> {
+fn two_gpus() -> [u32; 2] {
     let seen = look();
     let pair = seen.gpus.iter().find_map(|one| {
         let other = seen.gpus.iter().find(|other| one.peers.contains(&other.uuid))?;
         Some([one.ordinal, other.ordinal])
     });
-    if pair.is_none() || seen.nvrtc.is_err() {
-        let why = format!("{} GPUs, driver {:?}, nvrtc {:?}", seen.gpus.len(), seen.driver, seen.nvrtc);
-        let required = std::env::var("RINGFLEET_REQUIRE_GPUS").is_ok_and(|count| count.parse() != Ok(1_u32));
-        assert!(!required, "RINGFLEET_REQUIRE_GPUS is set: no two GPUs that reach each other: {why}");
-        println!("not run: no two GPUs that reach each other: {why}");
-        return None;
-    }
-    pair
+    pair.expect("this test needs two GPUs that reach each other")
 }
 
 /// Ordinals of two GPUs that reach each other, where the fabric can be used.
-fn two_gpus_over(fabric: GroupFabric) -> Option<[u32; 2]> {
-    let gpus = two_gpus()?;
-    if fabric == GroupFabric::Nvshmem
-        && let Err(error) = Nvshmem::load()
-    {
-        assert!(std::env::var_os("RINGFLEET_REQUIRE_NVSHMEM").is_none(), "RINGFLEET_REQUIRE_NVSHMEM is set: {error}");
-        println!("not run: {error}");
-        return None;
+fn two_gpus_over(fabric: GroupFabric) -> [u32; 2] {
+    if fabric == GroupFabric::Nvshmem {
+        Nvshmem::load().expect("this test needs NVSHMEM");
     }
-    Some(gpus)
+    two_gpus()
 }
 
 fn start(gpus: [u32; 2], fabric: GroupFabric) -> GroupDevice<ProcessDevice> {
@@ -193,7 +177,7 @@ fn start(gpus: [u32; 2], fabric: GroupFabric) -> GroupDevice<ProcessDevice> {
 
 /// With a fault it can be made to have one.
 fn launch_of(gpu: u32, fault: Option<&Fault>) -> Launch {
-    let mut launch = launch("device", Duration::from_secs(90));
+    let mut launch = launch(module_path!(), "device", Duration::from_secs(90));
     launch.env.extend(fault.map(Fault::variable));
     launch.env.push(("CUDA_MODULE_LOADING".into(), "EAGER".into()));
     launch.env.push((GPU.into(), gpu.to_string().into()));
@@ -288,17 +272,19 @@ fn scores(device: &mut GroupDevice<ProcessDevice>, keys: impl Iterator<Item = u3
 }
 
 #[test]
+#[ignore = "needs two GPUs"]
 fn actors_on_two_gpus_get_every_message_in_the_order_of_each_pair() {
     every_message_comes_in_the_order_of_its_pair(GroupFabric::Vmm);
 }
 
 #[test]
+#[ignore = "needs two GPUs and NVSHMEM"]
 fn actors_on_two_gpus_over_nvshmem_get_every_message_in_the_order_of_each_pair() {
     every_message_comes_in_the_order_of_its_pair(GroupFabric::Nvshmem);
 }
 
 fn every_message_comes_in_the_order_of_its_pair(fabric: GroupFabric) {
-    let Some(gpus) = two_gpus_over(fabric) else { return };
+    let gpus = two_gpus_over(fabric);
     let (actors, balls, ttl) =
         (emulated::sized(65_536, 1024) as u32, emulated::sized(8, 2), emulated::sized(1_999, 9) as u32);
     let began_ns = SystemClock.monotonic_ns();
@@ -365,9 +351,10 @@ fn end(device: &mut GroupDevice<ProcessDevice>, member: usize, fault: Option<&Fa
 
 /// With NVSHMEM the whole group ends with a member, whatever the survivor could still do; the next one has a heap of its own.
 #[test]
+#[ignore = "needs two GPUs and NVSHMEM"]
 fn a_killed_member_over_nvshmem_is_named_at_once_and_the_group_starts_again() {
     let (fabric, actors) = (GroupFabric::Nvshmem, 4_096);
-    let Some(gpus) = two_gpus_over(fabric) else { return };
+    let gpus = two_gpus_over(fabric);
     for member in [1, 0] {
         let mut device = start(gpus, fabric);
         deploy(&mut device, actors);
@@ -381,18 +368,20 @@ fn a_killed_member_over_nvshmem_is_named_at_once_and_the_group_starts_again() {
 }
 
 #[test]
+#[ignore = "needs two GPUs"]
 fn a_killed_member_costs_its_peer_nothing_and_comes_back() {
     members_go_and_come([None, None]);
 }
 
 #[test]
+#[ignore = "needs two GPUs"]
 fn a_member_that_writes_to_an_illegal_address_costs_its_peer_nothing_and_comes_back() {
     members_go_and_come([Some(Fault::new()), Some(Fault::new())]);
 }
 
 /// Each is lost in turn, while balls fly, its peer spills, and a commit waits for its markers.
 fn members_go_and_come(faults: [Option<Fault>; 2]) {
-    let Some(gpus) = two_gpus() else { return };
+    let gpus = two_gpus();
     let actors = 4_096;
     let device = &mut start_with([0, 1].map(|at| launch_of(gpus[at], faults[at].as_ref())), GroupFabric::Vmm);
     let (spare, keys, restart) = (SetId(SET.0 + 1), KeySpace::Dense { count: 2 }, RestartMode::Stop);
@@ -515,9 +504,11 @@ fn bring_back(device: &mut GroupDevice<ProcessDevice>, member: usize, gpu: u32, 
 
 /// Without two GPUs the kernels of a group do what they do with them, only slowly.
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
 fn groups_hold_on_two_emulated_gpus() {
     emulated::run(
         2,
+        module_path!(),
         &[
             "a_killed_member_costs_its_peer_nothing_and_comes_back",
             "a_member_that_writes_to_an_illegal_address_costs_its_peer_nothing_and_comes_back",
@@ -542,12 +533,8 @@ fn contrast_players_find_a_ball_that_is_not_the_next_of_its_lane() {
 }
 
 #[test]
-fn device_code_for_groups_compiles() {
-    if let Err(error) = nvrtc_version() {
-        assert!(std::env::var_os("RINGFLEET_REQUIRE_NVRTC").is_none(), "RINGFLEET_REQUIRE_NVRTC is set: {error}");
-        println!("not run: {error}");
-        return;
-    }
+#[ignore = "full tier: archs"]
+fn full_archs_device_code_for_groups_compiles() {
     let types = device_types(&types()).expect("it has device code");
     for devices in [2, 8] {
         let geometry = Geometry::for_group(132, devices);

@@ -1,20 +1,15 @@
-//! A GPU in a device process keeps what threads in one keep (`process.rs`). Without a GPU these tests say `not run` and pass; with
-//! `RINGFLEET_REQUIRE_GPU=1` they fail then. The device processes are this test's executable, started again with a variable set.
+//! A GPU in a device process keeps what threads in one keep (`process.rs`). The device processes are this test's executable, started again with a variable set.
 #![cfg(target_os = "linux")]
 
-mod common;
-#[path = "common/emulated.rs"]
-mod emulated;
-#[path = "common/fault.rs"]
-mod fault;
+use crate::emulated;
 
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::processes::*;
-use fault::{Fault, await_fault};
+use crate::common::processes::*;
+use crate::fault::{Fault, await_fault};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId, ShardId,
@@ -25,7 +20,6 @@ use ringfleet_actors::echo::{Ping, Pong};
 use ringfleet_actors::hop::Step;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
-use ringfleet_gpu::cuda::look::look;
 use ringfleet_gpu::cuda::port;
 use ringfleet_gpu::process::{GpuConfig, Launch, ProcessDevice, Role, Wanted, serve};
 use rustix::process::{Pid, Signal, kill_process};
@@ -43,21 +37,9 @@ fn cache() -> PathBuf {
     std::env::var_os(CACHE).map_or_else(|| std::env::temp_dir().join("ringfleet-cubin"), PathBuf::from)
 }
 
-/// Whether there is a GPU to test with.
-fn has_gpu() -> bool {
-    let seen = look();
-    let why = match (&seen.driver, &seen.nvrtc) {
-        (Err(why), _) | (_, Err(why)) => why.clone(),
-        _ if seen.gpus.is_empty() => "no GPU".to_owned(),
-        _ => return true,
-    };
-    assert!(std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none(), "RINGFLEET_REQUIRE_GPU is set: {why}");
-    println!("not run: {why}");
-    false
-}
-
-/// The main of the executables that the tests start. As a test it does nothing.
+/// The main of the executables that the tests start.
 #[test]
+#[ignore = "entry point of child processes"]
 fn as_a_started_process() {
     let Ok(part) = std::env::var(PART) else { return };
     let socket = || std::io::stdin().as_fd().try_clone_to_owned().expect("standard input");
@@ -76,7 +58,7 @@ fn as_a_started_process() {
 }
 
 fn a_launch(part: &str) -> Launch {
-    let mut launch = launch(part, Duration::from_secs(60));
+    let mut launch = launch(module_path!(), part, Duration::from_secs(60));
     launch.env.push(("CUDA_MODULE_LOADING".into(), "EAGER".into()));
     launch
 }
@@ -140,10 +122,8 @@ fn ask_all(device: &mut ProcessDevice) {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn a_gpu_answers_through_its_process_and_ends_in_order() {
-    if !has_gpu() {
-        return;
-    }
     let mut device = start();
     println!("{} workers of {}", device.workers(), device.facts().name);
     deploy(&mut device, "echo", 0);
@@ -158,10 +138,8 @@ fn a_gpu_answers_through_its_process_and_ends_in_order() {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn code_that_nobody_has_compiled_before_is_compiled_in_a_hurry_and_then_again() {
-    if !has_gpu() {
-        return;
-    }
     let cache = std::env::temp_dir().join(format!("ringfleet-cubin-{}", std::process::id()));
     let start = || {
         let mut launch = a_launch("device");
@@ -191,6 +169,7 @@ fn code_that_nobody_has_compiled_before_is_compiled_in_a_hurry_and_then_again() 
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn a_killed_gpu_process_is_noticed_within_50_ms_and_back_within_2_s() {
     is_noticed_and_back(Duration::from_millis(50), |device, _| {
         kill_process(Pid::from_raw(device.pid()).expect("a process"), Signal::KILL).expect("killed");
@@ -199,14 +178,12 @@ fn a_killed_gpu_process_is_noticed_within_50_ms_and_back_within_2_s() {
 
 /// The driver takes a tenth of a second to end a kernel that faults, and says so then.
 #[test]
+#[ignore = "needs a GPU"]
 fn a_gpu_that_writes_to_an_illegal_address_is_back_within_2_s() {
     is_noticed_and_back(Duration::from_secs(1), |_, fault| fault.inject());
 }
 
 fn is_noticed_and_back(limit: Duration, end: impl Fn(&ProcessDevice, &Fault)) {
-    if !has_gpu() {
-        return;
-    }
     for round in 0..3 {
         let fault = Fault::new();
         let mut launch = a_launch("device");
@@ -232,9 +209,11 @@ fn is_noticed_and_back(limit: Duration, end: impl Fn(&ProcessDevice, &Fault)) {
 
 /// Without a GPU its process ends and starts again as with one, only that the kernel is slow.
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
 fn processes_of_an_emulated_gpu_hold() {
     emulated::run(
         1,
+        module_path!(),
         &[
             "a_gpu_answers_through_its_process_and_ends_in_order",
             "a_gpu_that_writes_to_an_illegal_address_is_back_within_2_s",
@@ -280,10 +259,8 @@ fn be_an_agent() {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn starts_and_stops_of_gpu_processes_leak_nothing() {
-    if !has_gpu() {
-        return;
-    }
     let mut agent = TestAgent::start(a_launch("agent"), "start-and-stop");
     let held = agent.says("held");
     println!("{held}");
@@ -291,10 +268,8 @@ fn starts_and_stops_of_gpu_processes_leak_nothing() {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn a_stopped_agents_gpu_is_quiet_when_the_lease_is_over() {
-    if !has_gpu() {
-        return;
-    }
     let mut agent = TestAgent::start(a_launch("agent"), "lease");
     let shape = serde_json::from_str(&agent.says("shape")).expect("a shape");
     let spy = Spy::on(agent.id(), shape);

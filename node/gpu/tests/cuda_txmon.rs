@@ -1,5 +1,5 @@
 //! The `txmon` actors on a GPU, from the text that runs on CPUs, give the alerts of the serial computation for the whole of the built-in
-//! model. Without a GPU the test says so and passes; with `RINGFLEET_REQUIRE_GPU=1` it fails then.
+//! model.
 #![allow(clippy::disallowed_methods)] // Real time on a real GPU.
 
 #[path = "common/txmon.rs"]
@@ -23,15 +23,8 @@ use ringfleet_kernels::Geometry;
 /// For the whole test; nobody renews it.
 const LEASE_NS: u64 = 300_000_000_000;
 
-fn start() -> Option<CudaDevice> {
-    let gpu = match Gpu::open(0) {
-        Ok(gpu) => gpu,
-        Err(error) => {
-            assert!(std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none(), "RINGFLEET_REQUIRE_GPU is set: {error}");
-            println!("not run: {error}");
-            return None;
-        }
-    };
+fn start() -> CudaDevice {
+    let gpu = Gpu::open(0).expect("this test needs a GPU");
     let types = device_types(&ringfleet_actors::types()).expect("shipped types have device code");
     let geometry = Geometry::for_multiprocessors(gpu.multiprocessors);
     let capacity = Capacity { arena_bytes: 512 << 20, shards: 2048, host_ingress_slots: 1 << 14 };
@@ -40,11 +33,11 @@ fn start() -> Option<CudaDevice> {
     let device =
         CudaDevice::start(gpu, geometry, &types, &capacity, &cache, Arc::new(SystemClock)).expect("the device starts");
     println!("compiled, loaded and launched in {:.1} s", began.elapsed().as_secs_f64());
-    Some(device)
+    device
 }
 
 fn check(ledger: &Ledger) {
-    let Some(mut device) = start() else { return };
+    let mut device = start();
     let until_ns = SystemClock.monotonic_ns() + LEASE_NS;
     let mut rig = TxmonRig::new(&mut device, until_ns, |_: &mut CudaDevice| ());
     let results = rig.results(ledger);
@@ -55,11 +48,19 @@ fn check(ledger: &Ledger) {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn the_txmon_actors_say_on_a_gpu_what_the_serial_computation_says() {
     check(&Model::BUILT_IN.ledger());
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn accounts_that_send_all_that_they_can_come_out_right_on_a_gpu() {
     check(&web());
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
+fn txmon_on_an_emulated_gpu() {
+    crate::emulated::run(1, module_path!(), &["accounts_that_send_all_that_they_can_come_out_right_on_a_gpu"]);
 }

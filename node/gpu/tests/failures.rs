@@ -1,14 +1,12 @@
 //! What becomes of actors that fail, and what they draw: one scenario, on the CPU device stepped by hand and on a GPU, with the same
-//! numbers (C3, C6, C7). Without a GPU the test of it says so and passes; with `RINGFLEET_REQUIRE_GPU=1` it fails then.
+//! numbers (C3, C6, C7).
 #![allow(missing_docs)]
 #![allow(clippy::disallowed_methods)] // Real time on a real GPU.
-
-mod common;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::{Add, Break, Counter, Get, Pass, Total, WALL_MS};
+use crate::common::{Add, Break, Counter, Get, Pass, Total, WALL_MS};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
     ActorId, Control, DeadReason, Draws, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId,
@@ -417,15 +415,9 @@ fn a_failure_reaches_a_parent_on_another_node_as_a_message_does() {
 }
 
 #[test]
+#[ignore = "needs a GPU"]
 fn a_gpu_does_with_failed_actors_what_a_cpu_does() {
-    let gpu = match Gpu::open(0) {
-        Ok(gpu) => gpu,
-        Err(error) => {
-            assert!(std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none(), "RINGFLEET_REQUIRE_GPU is set: {error}");
-            println!("not run: {error}");
-            return;
-        }
-    };
+    let gpu = Gpu::open(0).expect("this test needs a GPU");
     let device_types = device_types(&types()).expect("types have device code");
     let geometry = Geometry { spill_slots: 8192, ..Geometry::for_multiprocessors(gpu.multiprocessors) };
     let capacity = Capacity { arena_bytes: 64 << 20, shards: 2048, host_ingress_slots: 1 << 14 };
@@ -446,4 +438,10 @@ fn a_gpu_does_with_failed_actors_what_a_cpu_does() {
     let mut cpu = on_cpu().0;
     scenario(&mut cpu);
     assert_eq!(bench.counted(), cpu.counted());
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
+fn failures_on_an_emulated_gpu() {
+    crate::emulated::run(1, module_path!(), &["a_gpu_does_with_failed_actors_what_a_cpu_does"]);
 }

@@ -1,9 +1,7 @@
 //! Order, conservation and freedom from deadlock where everything is full (C3, C7, C9). Every run is determined by its
 //! seed.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use proptest::prelude::*;
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::limits::{HOLD_MS_MAX, OVERLOAD_AFTER_MS};

@@ -55,8 +55,9 @@ fn all_types() -> Vec<&'static TypeDescriptor> {
     all
 }
 
-/// The main of the executables that the tests start. As a test it does nothing.
+/// The main of the executables that the tests start.
 #[test]
+#[ignore = "entry point of child processes"]
 fn as_a_started_process() {
     let Ok(part) = std::env::var(PART) else { return };
     let socket = || std::io::stdin().as_fd().try_clone_to_owned().expect("standard input");
@@ -72,7 +73,7 @@ fn as_a_started_process() {
 }
 
 fn a_launch(part: &str) -> Launch {
-    launch(part, Duration::from_secs(30))
+    launch(module_path!(), part, Duration::from_secs(30))
 }
 
 fn start(config: &CpuDeviceConfig) -> ProcessDevice {

@@ -1,11 +1,9 @@
 //! The same rules with real threads (C3, C7, C9). Waits are for conditions, with a deadline.
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::*;
+use crate::common::*;
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{Control, Envelope, KeySpace, SetId, Status, WorkerIndex};
 use ringfleet_actor::{Code, Ctx, Fault, KindDescriptor, Message, TypeDescriptor, Width};

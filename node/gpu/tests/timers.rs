@@ -1,8 +1,6 @@
 //! Timers of actors (C7, C9).
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use ringfleet_abi::{Control, DeadReason, Epoch, KeySpace, ShardId, ShardIndex, Status, Verdict, WorkerIndex};
 use ringfleet_actor::Fault;
 use ringfleet_gpu::{CpuDeviceConfig, Device};

@@ -3,15 +3,13 @@
 #![cfg(target_os = "linux")]
 #![allow(missing_docs)]
 
-mod common;
-#[path = "common/emulated.rs"]
-mod emulated;
+use crate::emulated;
 
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::processes::{Deadline, PART, launch};
+use crate::common::processes::{Deadline, PART, launch};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
     Control, DeadReason, Envelope, Epoch, Hlc, KeySpace, RestartMode, RouteTarget, SetId, ShardId, ShardIndex, Status,
@@ -124,8 +122,9 @@ fn types() -> Vec<&'static TypeDescriptor> {
     ringfleet_actor::types![Nomad]
 }
 
-/// The main of the device processes. As a test it does nothing.
+/// The main of the device processes.
 #[test]
+#[ignore = "entry point of child processes"]
 fn as_a_started_process() {
     let Ok(part) = std::env::var(PART) else { return };
     let cache = std::env::temp_dir().join("ringfleet-cubin");
@@ -143,7 +142,7 @@ fn threads() -> Box<dyn Device> {
 fn devices() -> Vec<Box<dyn Device>> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let launch = |part: &str| {
-        let mut launch = launch(part, Duration::from_secs(90));
+        let mut launch = launch(module_path!(), part, Duration::from_secs(90));
         launch.env.push(("CUDA_MODULE_LOADING".into(), "EAGER".into()));
         launch
     };
@@ -162,7 +161,6 @@ fn devices() -> Vec<Box<dyn Device>> {
         ([_, ..], Ok(_)) => devices.push(Box::new(process("0", Wanted::Gpu(config)))),
         _ => {
             assert!(std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none(), "RINGFLEET_REQUIRE_GPU is set: no GPU");
-            println!("not run on a GPU: driver {:?}, nvrtc {:?}", seen.driver, seen.nvrtc);
         }
     }
     devices
@@ -278,11 +276,13 @@ impl Rig {
     where
         Nomad: Handles<M>,
     {
-        self.push(&keys.iter().map(|key| common::tell::<Nomad, M>(self.shard.set, *key, message)).collect::<Vec<_>>());
+        self.push(
+            &keys.iter().map(|key| crate::common::tell::<Nomad, M>(self.shard.set, *key, message)).collect::<Vec<_>>(),
+        );
     }
 
     fn ask(&mut self, keys: &[u64]) -> Vec<Envelope> {
-        let ask = |(key, number): (&u64, u32)| common::ask::<Nomad, Get>(self.shard.set, *key, number, &Get {});
+        let ask = |(key, number): (&u64, u32)| crate::common::ask::<Nomad, Get>(self.shard.set, *key, number, &Get {});
         self.push(&keys.iter().zip(1..).map(ask).collect::<Vec<_>>());
         self.until("answers", |rig| rig.out.len() == keys.len());
         self.out.sort_by_key(|answer| answer.to_key);
@@ -341,7 +341,7 @@ fn an_actor_that_stopped_before_a_move_comes_back_above_its_last_stamp() {
     for (space, shards) in [(FEW, 2), (KeySpace::Hashed, 1)] {
         for mut rig in rigs(space, shards) {
             let hlc = Hlc::from_wall_ms(SystemClock.wall_ms() + 150).0;
-            rig.push(&[Envelope { hlc, ..common::tell::<Nomad, Quit>(rig.shard.set, 5, &Quit {}) }]);
+            rig.push(&[Envelope { hlc, ..crate::common::tell::<Nomad, Quit>(rig.shard.set, 5, &Quit {}) }]);
             let image = rig.capture().expect("captured");
             rig.restore(&image).expect("restored");
             assert!(rig.ask(&[5])[0].hlc > hlc, "C6: {space:?}");
@@ -367,7 +367,7 @@ fn timers_move_in_their_order_and_fire_once_for_the_life_that_set_them() {
     let mut images = Vec::new();
     for rig in &mut rigs {
         rig.tell(&[0, 4], &Later { digit: 9, delay_ms: 2 * HOUR_MS });
-        let later = |digit, delay_ms| common::tell::<Nomad, Later>(rig.shard.set, 4, &Later { digit, delay_ms });
+        let later = |digit, delay_ms| crate::common::tell::<Nomad, Later>(rig.shard.set, 4, &Later { digit, delay_ms });
         rig.push(&[later(2, HOUR_MS), later(3, HOUR_MS), later(1, HOUR_MS - 600_000), later(4, HOUR_MS)]);
         rig.tell(&[5, 6], &Later { digit: 7, delay_ms: HOUR_MS });
         rig.tell(&[5], &Quit {});
@@ -472,9 +472,9 @@ fn actors_of_a_released_shard_are_not_counted_any_more() {
 
 #[test]
 fn a_timer_that_has_fired_and_is_not_handled_yet_moves_too() {
-    use common::{COUNTERS, Counter, DigitLater};
-    let mut rig = common::Rig::new(&common::tiny(1), &[common::counters(FEW)]);
-    let later = |digit| common::tell::<Counter, _>(COUNTERS, 0, &DigitLater { digit, delay_ms: 10 * digit });
+    use crate::common::{COUNTERS, Counter, DigitLater};
+    let mut rig = crate::common::Rig::new(&crate::common::tiny(1), &[crate::common::counters(FEW)]);
+    let later = |digit| crate::common::tell::<Counter, _>(COUNTERS, 0, &DigitLater { digit, delay_ms: 10 * digit });
     rig.run(&[later(2), later(1)]);
     rig.advance_ms(10);
     rig.device.step_all();
@@ -495,9 +495,11 @@ fn a_timer_that_has_fired_and_is_not_handled_yet_moves_too() {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
 fn transfers_hold_on_two_emulated_gpus() {
     emulated::run(
         2,
+        module_path!(),
         &[
             "a_shard_that_moves_while_it_works_keeps_the_order_of_every_pair",
             "actors_of_a_released_shard_are_not_counted_any_more",

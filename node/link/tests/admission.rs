@@ -1,12 +1,9 @@
 //! Who gets a connection (C11). In every refusal the listener yields nothing, which is shown by the
 //! next arrival being a good one.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::{sync::Arc, time::Duration};
 
-use common::{LONG, Pair, ca, day, endpoint, hostile, run};
+use crate::common::{LONG, Pair, ca, day, endpoint, hostile, run};
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use ringfleet_env::{Clock, Env, ManualClock, OsDisk};
 use ringfleet_link::{

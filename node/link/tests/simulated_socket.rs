@@ -1,7 +1,4 @@
 //! The real protocol over a socket of our own making: what a simulator supplies.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -12,8 +9,8 @@ use std::{
     time::Duration,
 };
 
+use crate::common::{LONG, ca, day, run};
 use bytes::Bytes;
-use common::{LONG, ca, day, run};
 use ringfleet_env::{BoxFuture, Datagram, DatagramMeta, DatagramSocket, Env, EnvParts, Net, UdpBinding};
 use ringfleet_link::{Alpn, Endpoint, Expect, LinkConfig, Role, RoleSet};
 

@@ -1,12 +1,9 @@
 //! Frames and calls over a connection.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::{future::pending, time::Duration};
 
+use crate::common::{LONG, Pair, day, run};
 use bytes::Bytes;
-use common::{LONG, Pair, day, run};
 use ringfleet_link::{
     Alpn, CallError, CloseReason, Endpoint, Expect, FRAME_BYTES_MAX, FrameError, LANE_FRAME_BYTES_MAX, LanesError,
     LinkConfig, Role, RoleSet, code,
@@ -140,7 +137,7 @@ fn a_header_that_announces_too_much_is_refused_before_its_bytes_come() {
         let mut pair = Pair::new(&env);
         let identity = pair.identity(Role::Client, "app");
         let addr = pair.server.local_addr().unwrap();
-        let (_endpoint, near) = common::hostile(&identity, Alpn::Data, addr).await;
+        let (_endpoint, near) = crate::common::hostile(&identity, Alpn::Data, addr).await;
         let far = pair.listener.accept().await.unwrap();
         for bytes in [FRAME_BYTES_MAX + 1, u32::MAX as usize] {
             let (mut send, _recv) = near.open_bi().await.unwrap();
@@ -312,13 +309,13 @@ fn a_call_to_a_silent_peer_ends_at_its_deadline() {
 #[test]
 fn a_call_beyond_the_limit_of_streams_waits_and_is_known_to_be_unsent() {
     run(async |env| {
-        let authority = common::ca(&env);
+        let authority = crate::common::ca(&env);
         let config = LinkConfig { streams_max: 2, ..LinkConfig::LOOPBACK };
         let any = "127.0.0.1:0".parse().unwrap();
         let server =
             Endpoint::bind(&env, any, authority.issue(Role::Node, "server", day(&env)).unwrap(), config).unwrap();
         let mut listener = server.listen(&[(Alpn::Control, RoleSet::ALL)]).unwrap();
-        let client = common::endpoint(&env, authority.issue(Role::Node, "client", day(&env)).unwrap());
+        let client = crate::common::endpoint(&env, authority.issue(Role::Node, "client", day(&env)).unwrap());
         let addr = server.local_addr().unwrap();
         let near = client.connect(addr, Alpn::Control, Expect::role(Role::Node), LONG).await.unwrap();
         let _far = listener.accept().await.unwrap();

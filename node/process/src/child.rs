@@ -497,7 +497,7 @@ mod tests {
     /// Found by a reader: a process that its driver held was waited for for ever, and the shards of its device were never placed anew.
     #[test]
     fn a_process_that_does_not_end_though_it_was_killed_is_left_behind() {
-        let Some(driver) = stand_in::library("holds", include_str!("../../cuda/src/stand_in/holds.c")) else { return };
+        let driver = stand_in::library("holds", include_str!("../../cuda/src/stand_in/holds.c"));
         let script = format!("LD_PRELOAD={} exec sleep 1000", driver.display());
         let error = try_to_start(&script, Duration::from_secs(30)).to_string();
         assert!(error.ends_with("(it does not end though it was killed)"), "{error}");

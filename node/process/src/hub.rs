@@ -172,8 +172,9 @@ mod tests {
     /// What a started member does, its UUID and multiprocessors, and whom it reaches.
     const PART: &str = "RINGFLEET_TEST_MEMBER";
 
-    /// The main of the processes that these tests start. As a test it does nothing.
+    /// The main of the processes that these tests start.
     #[test]
+    #[ignore = "entry point of child processes"]
     fn as_a_member() {
         let Ok(part) = std::env::var(PART) else { return };
         let mut words = part.split(' ');
@@ -227,7 +228,7 @@ mod tests {
     fn try_fabric(parts: [&str; 2], limit: Duration, fabric: GroupFabric) -> Result<Vec<ProcessDevice>, GroupError> {
         let launch = |part: &str| Launch {
             program: std::env::current_exe().expect("the executable"),
-            args: ["--exact", "hub::tests::as_a_member", "--nocapture"].map(Into::into).into(),
+            args: ["--exact", "--ignored", "hub::tests::as_a_member", "--nocapture"].map(Into::into).into(),
             env: vec![(PART.into(), part.into())],
             limit,
         };

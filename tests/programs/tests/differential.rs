@@ -1,4 +1,4 @@
-//! More than a thousand random handlers do the same natively, as programs in the interpreter, and as device code compiled for the host:
+//! Random handlers do the same natively, as programs in the interpreter, and as device code compiled for the host:
 //! states, sends and faults, bit for bit.
 #![allow(missing_docs)]
 
@@ -16,14 +16,14 @@ const PART: usize = 8;
 fn random_handlers_do_the_same_everywhere() {
     let types = ringfleet_program_tests::types();
     let handlers: usize = types.iter().map(|ty| ty.kinds.len()).sum();
-    assert!(handlers >= 1_000, "{handlers} handlers");
+    assert!(handlers >= if cfg!(feature = "all-programs") { 1_000 } else { 64 }, "{handlers} handlers");
     let (mut handled, mut failed) = (0, 0);
     std::thread::scope(|scope| {
         let (first, second) = types.chunks(PART).enumerate().partition::<Vec<_>, _>(|(at, _)| at % 2 == 0);
         let run = |parts: Vec<(usize, &[_])>| {
-            let done = parts.into_iter().map(|(at, part)| {
-                compare(&format!("random_{at}"), part, 60 * part.len(), 7 + at as u64).unwrap_or_default()
-            });
+            let done = parts
+                .into_iter()
+                .map(|(at, part)| compare(&format!("random_{at}"), part, 60 * part.len(), 7 + at as u64));
             done.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
         };
         let other = scope.spawn(move || run(second));
@@ -31,8 +31,7 @@ fn random_handlers_do_the_same_everywhere() {
         (handled, failed) = (own.0 + other.0, own.1 + other.1);
     });
     println!("{handlers} handlers, {handled} messages handled, {failed} streams ended in a fault");
-    // Without a C++ compiler nothing was counted, which is said where that is found out.
-    assert!(handled == 0 || handled > 20_000, "most streams end at once: they say too little");
+    assert!(handled > 20 * handlers, "most streams end at once: they say too little");
 }
 
 /// What the page of the language lists, as it looks in the text of the generator.
@@ -76,6 +75,7 @@ const CONSTRUCTS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
+#[cfg_attr(not(feature = "all-programs"), ignore = "full tier: programs")]
 fn the_random_handlers_have_everything_that_the_language_has() {
     let text = include_str!(concat!(env!("OUT_DIR"), "/programs.rs"));
     for (of, list) in CONSTRUCTS {

@@ -1,8 +1,8 @@
-//! The device code of random handlers compiles. Without NVRTC the tests say so and pass; with `RINGFLEET_REQUIRE_NVRTC=1` they fail then.
+//! The device code of random handlers compiles.
 #![allow(missing_docs)]
 
 use ringfleet_gpu::cuda::CudaError;
-use ringfleet_gpu::cuda::compile::{compile, compile_to_ptx, nvrtc_version};
+use ringfleet_gpu::cuda::compile::{compile, compile_to_ptx};
 use ringfleet_gpu::cuda::types::device_types;
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
 
@@ -10,24 +10,11 @@ const HOPPER: Arch = Arch { major: 9, minor: 0 };
 /// Types per translation unit, of which two are compiled at a time.
 const PART: usize = 8;
 
-fn can_compile() -> bool {
-    match nvrtc_version() {
-        Ok(_) => true,
-        Err(error) => {
-            assert!(std::env::var_os("RINGFLEET_REQUIRE_NVRTC").is_none(), "RINGFLEET_REQUIRE_NVRTC is set: {error}");
-            println!("not run: {error}");
-            false
-        }
-    }
-}
-
 /// The kernel with two types, to the last step. The first calls functions of `math`. With all of them NVRTC would take a quarter of an hour;
 /// `tests/device/programs.sh` compiles them on a GPU.
 #[test]
-fn random_handlers_compile_for_hopper() {
-    if !can_compile() {
-        return;
-    }
+#[ignore = "full tier: archs"]
+fn full_archs_random_handlers_compile_for_hopper() {
     let geometry = Geometry::for_multiprocessors(132);
     let types = device_types(&ringfleet_program_tests::types()[..2]).expect("they are in the language");
     let unit = Unit::new(&geometry, HOPPER, Variant::default(), &types).expect("a possible geometry");
@@ -47,10 +34,8 @@ fn every_type() -> Vec<DeviceType> {
 }
 
 #[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn the_text_of_every_random_handler_compiles_to_ptx() {
-    if !can_compile() {
-        return;
-    }
     let types = every_type();
     let (first, second) = types.chunks(PART).enumerate().partition::<Vec<_>, _>(|(at, _)| at % 2 == 0);
     let run = |parts: Vec<(usize, &[DeviceType])>| {
@@ -65,11 +50,10 @@ fn the_text_of_every_random_handler_compiles_to_ptx() {
 }
 
 #[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn one_text_that_is_broken_is_told_with_its_line() {
-    if !can_compile() {
-        return;
-    }
-    let mut part = every_type().split_off(120);
+    let mut types = every_type();
+    let mut part = types.split_off(types.len() - PART);
     let broken = &mut part[5];
     let check = "u) return FAULT_OUT_OF_BOUNDS;";
     let at = broken.text.rfind(check).expect("some index is checked") + "u) ".len();

@@ -1,7 +1,6 @@
 //! Trace validation: what simulated clusters did is what `specs/Fence.tla` allows, and traces that were damaged are not.
 //!
-//! TLC decides. Like the other checks of the specifications this says `not run` where there is no Java or no TLC, and fails instead with
-//! `RINGFLEET_MUST_RUN=1`.
+//! TLC decides. It needs Java.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -36,15 +35,13 @@ fn trace(scenario: &str, seed: u64, mutant: Option<Mutant>, folder: &Path) -> Ve
     read(&std::fs::read_to_string(path).expect("the trace can be read")).expect("every line is one of a trace")
 }
 
-/// What TLC says of the modules in a folder: whether all is as it must be, and its words. `None`: it cannot run here.
-fn tlc(folder: &Path) -> Option<(bool, String)> {
+/// What TLC says of the modules in a folder: whether all is as it must be, and its words.
+fn tlc(folder: &Path) -> (bool, String) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../specs/check.sh");
     let output = Command::new("bash").arg(script).arg("--traces").arg(folder).output().expect("bash runs");
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     println!("{said}");
-    // What fetches the tool may have said why it could not.
-    let ran = !(output.status.success() && said.lines().any(|line| line.starts_with("specs: not run")));
-    ran.then(|| (output.status.success(), said))
+    (output.status.success(), said)
 }
 
 /// A way to damage the trace of a chain: what must not happen is put where it must not. `None` where the trace has no such place.
@@ -165,7 +162,8 @@ fn a_run_is_the_same_whether_its_trace_is_written_or_not() {
 }
 
 #[test]
-fn what_clusters_did_is_what_the_model_of_fences_allows_and_damaged_traces_are_not() {
+#[ignore = "full tier: specs"]
+fn full_specs_what_clusters_did_is_what_the_model_of_fences_allows_and_damaged_traces_are_not() {
     let folder = folder("fence");
     let (mut recorded, mut damaged) = (Vec::new(), Vec::<Behaviour>::new());
     for (scenario, seed) in SCENARIOS.into_iter().flat_map(|scenario| SEEDS.map(move |seed| (scenario, seed))) {
@@ -198,20 +196,19 @@ fn what_clusters_did_is_what_the_model_of_fences_allows_and_damaged_traces_are_n
     for (what, _) in DAMAGES {
         assert!(damaged.iter().any(|behaviour| behaviour.about.starts_with(what)), "no trace was damaged so: {what}");
     }
-    if let Some((accepted, said)) = tlc(&folder) {
-        assert!(accepted, "{said}");
-    }
+    let (accepted, said) = tlc(&folder);
+    assert!(accepted, "{said}");
 }
 
 /// A lease that does not run down while its process is paused, which is what a countdown would be.
 #[test]
-fn a_cluster_whose_clocks_stand_still_with_their_process_does_what_the_model_does_not_allow() {
+#[ignore = "full tier: specs"]
+fn full_specs_a_cluster_whose_clocks_stand_still_with_their_process_does_what_the_model_does_not_allow() {
     let folder = folder("fence-stopped");
     let steps = trace("leases", 3, Some(Mutant::StoppedClock), &folder);
     let recorded: Vec<Behaviour> =
         chains(&steps).iter().map(|chain| behaviour(&steps, chain, "stopped clocks")).collect();
     write(&folder, "Recorded", &recorded, false);
-    if let Some((accepted, said)) = tlc(&folder) {
-        assert!(!accepted && said.contains("Deadlock reached"), "{said}");
-    }
+    let (accepted, said) = tlc(&folder);
+    assert!(!accepted && said.contains("Deadlock reached"), "{said}");
 }

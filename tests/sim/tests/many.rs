@@ -1,4 +1,4 @@
-//! Many seeds, as every test run runs them: all scenarios, on all processors. More of them: `docs/testing.md`.
+//! All scenarios, on all processors: one seed each in the fast tier, many in the full tier. More of them: `docs/testing.md`.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,16 +50,24 @@ fn find_nothing(plans: impl Iterator<Item = Plan>, run: impl Fn(&Plan) -> std::i
 }
 
 #[test]
-fn clusters_over_lanes_keep_the_contract() {
+fn one_seed_of_every_scenario_keeps_the_contract() {
+    find_nothing(plans(Depth::T1, 1).take(SCENARIOS.len()), run);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_clusters_over_lanes_keep_the_contract() {
     find_nothing(plans(Depth::T1, 1).take(300).map(|plan| Plan { seconds: 120, ..plan }), run);
 }
 
 #[test]
-fn clusters_over_quic_keep_the_contract() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_clusters_over_quic_keep_the_contract() {
     find_nothing(plans(Depth::T2, 13).take(SCENARIOS.len()), run);
 }
 
 #[test]
-fn every_seed_repeats() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_every_seed_repeats() {
     find_nothing(plans(Depth::T2, 31).take(10).chain(plans(Depth::T1, 21).take(40)), run_twice);
 }

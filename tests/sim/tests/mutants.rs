@@ -30,17 +30,20 @@ fn is_found(mutant: Mutant, first: u64, labels: &[&str]) {
 }
 
 #[test]
-fn a_disk_that_forgets_syncs_is_found() {
+#[ignore = "full tier: mutants"]
+fn full_mutants_a_disk_that_forgets_syncs_is_found() {
     is_found(Mutant::ForgetfulDisk, 1, &["C1: "]);
 }
 
 #[test]
-fn a_disk_that_is_as_it_once_was_is_found() {
+#[ignore = "full tier: mutants"]
+fn full_mutants_a_disk_that_is_as_it_once_was_is_found() {
     // Our check, or in builds with debug assertions openraft's own, whichever a seed meets first.
     is_found(Mutant::OldDisk, 1, &["C1: leader completeness", "log reversion"]);
 }
 
 #[test]
-fn a_clock_that_stands_still_with_its_process_is_found() {
+#[ignore = "full tier: mutants"]
+fn full_mutants_a_clock_that_stands_still_with_its_process_is_found() {
     is_found(Mutant::StoppedClock, 1, &["C2: "]);
 }

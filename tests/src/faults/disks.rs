@@ -79,13 +79,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_takes_nothing_and_an_emptied_one_does() {
+    #[ignore = "full tier: faults"]
+    fn full_faults_a_full_disk_takes_nothing_and_an_emptied_one_does() {
         let folder = tempfile::tempdir().expect("a folder");
         let at = folder.path().join("disk");
-        let disk = match Disk::make(&at) {
-            Ok(disk) => disk,
-            Err(why) => return println!("not run: no file system can be mounted: {why:#}"),
-        };
+        let disk = Disk::make(&at).expect("this test needs root");
         let write = || fs::write(at.join("file"), "text");
         write().expect("room");
         disk.fill().expect("filled");

@@ -83,13 +83,15 @@ pub struct Options {
     pub loopback: bool,
     /// Every fault once, one after the other, instead of a plan by seed.
     pub each: bool,
+    /// Fail if this machine cannot inject every kind of fault, instead of leaving those out.
+    pub require_all: bool,
 }
 
 impl Options {
     /// 3 coordinators and 4 nodes, in namespaces if that is permitted.
     #[must_use]
     pub fn new(seed: u64, severity: Severity, span: Duration) -> Self {
-        Self { seed, severity, span, coordinators: 3, nodes: 4, loopback: false, each: false }
+        Self { seed, severity, span, coordinators: 3, nodes: 4, loopback: false, each: false, require_all: false }
     }
 }
 
@@ -102,6 +104,10 @@ pub async fn run(env: &Env, executable: &str, options: &Options) -> Result<Strin
     let (coordinators, nodes) = (names("c", options.coordinators), names("n", options.nodes));
     let machines = Machines::of(&[coordinators.clone(), nodes.clone()].concat(), options.loopback)?;
     let available = machines.available();
+    ensure!(
+        !options.require_all || available.len() == Facility::ALL.len(),
+        "some faults cannot be injected here (root is needed): {machines}"
+    );
     let plan = if options.each {
         Plan::of_each(options.seed, options.severity, &coordinators, &nodes, &available)
     } else {

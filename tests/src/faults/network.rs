@@ -277,12 +277,10 @@ mod tests {
 
     /// Two networks of one process once had the same number: the second, which could not be made, took the first one's links away.
     #[test]
-    fn networks_of_one_process_do_not_touch_each_other() {
+    #[ignore = "full tier: faults"]
+    fn full_faults_networks_of_one_process_do_not_touch_each_other() {
         let names = ["n1".to_owned()];
-        let id = match Namespaces::claim() {
-            Ok(id) => id,
-            Err(error) => return println!("not run: no network namespaces here: {error:#}"),
-        };
+        let id = Namespaces::claim().expect("this test needs root");
         let first = Namespaces::create(id, &names).expect("a network");
         let second = Namespaces::claim().and_then(|id| Namespaces::create(id, &names)).expect("a second network");
         assert_ne!(first.id, second.id);

@@ -18,8 +18,8 @@ mod wire;
 
 use std::time::Duration;
 
-/// How long each target gets.
-pub const FUZZ_MS: Duration = Duration::from_secs(5);
+/// How long each target gets in the fast tier.
+pub const FUZZ_MS: Duration = Duration::from_millis(200);
 
 /// Runs a target: `$plan` is the input.
 macro_rules! fuzz {

@@ -1,4 +1,4 @@
-//! A node whose GPUs send to each other, as a user runs it. In CI they are emulated; real ones are used with `RINGFLEET_REQUIRE_GPUS=2`.
+//! A node whose GPUs send to each other, as a user runs it. In CI they are emulated; `tests/device/run.sh` uses real ones.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -70,10 +70,8 @@ async fn lose(cluster: &TestCluster, streams: &mut Streams, gpu: u16) -> Result<
 }
 
 #[test]
+#[ignore = "needs two GPUs"]
 fn a_killed_gpu_costs_its_peer_nothing_and_comes_back() {
-    if std::env::var("RINGFLEET_REQUIRE_GPUS").ok().is_none_or(|count| count == "1") {
-        return println!("not run: RINGFLEET_REQUIRE_GPUS does not ask for two GPUs");
-    }
     run(async |env| -> Result<()> {
         let cluster = TestCluster::start(&env, BINARY, |config| {
             (config.coordinators, config.nodes) = (1, 1);
@@ -115,6 +113,7 @@ fn a_killed_gpu_costs_its_peer_nothing_and_comes_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
 fn a_node_holds_on_two_emulated_gpus() {
-    emulated::run(2, &["a_killed_gpu_costs_its_peer_nothing_and_comes_back"]);
+    emulated::run(2, module_path!(), &["a_killed_gpu_costs_its_peer_nothing_and_comes_back"]);
 }

@@ -43,9 +43,7 @@ fn faults(source: &Source) -> Vec<String> {
     for name in ["todo", "unimplemented", "dbg"] {
         report(occurrences(&tokens, &[name, "!", "("]), &format!("{name}! in the repository"));
     }
-    for pattern in [&["#", "[", "ignore", "]"][..], &["#", "[", "ignore", "="][..]] {
-        report(occurrences(&tokens, pattern), "an ignored test; what cannot run prints why");
-    }
+    report(occurrences(&tokens, &["#", "[", "ignore", "]"]), "an ignored test without a reason");
     if !is_in(SLEEPERS) {
         for (module, name) in [("thread", "sleep"), ("time", "sleep"), ("time", "sleep_until"), ("time", "interval")] {
             report(uses_of(&tokens, module, name), &format!("{module}::{name}; wait for a condition, through Env"));
@@ -82,7 +80,6 @@ fn contrast_each_fault_is_found_and_what_only_looks_like_one_is_not() {
         ("ctl/src/a.rs", "fn f() {\n    todo!()\n}", "ctl/src/a.rs:2: todo!"),
         ("ctl/src/a.rs", "fn f() { unimplemented!(\"x\") }", ":1: unimplemented!"),
         ("tests/tests/a.rs", "#[test]\n#[ignore]\nfn f() {}", ":2: an ignored test"),
-        ("tests/tests/a.rs", "#[test] #[ignore = \"slow\"] fn f() {}", "an ignored test"),
         ("node/src/a.rs", "fn f() { std::thread::sleep(x); }", "thread::sleep"),
         ("node/src/a.rs", "use tokio::time::{interval, sleep};", "time::sleep"),
         ("tests/src/a.rs", "use tokio::time::sleep;", "time::sleep"),
@@ -96,6 +93,7 @@ fn contrast_each_fault_is_found_and_what_only_looks_like_one_is_not() {
         assert!(found.iter().any(|sentence| sentence.contains(words)), "{words}: {found:?}");
     }
     let innocent = [
+        ("tests/tests/a.rs", "#[test] #[ignore = \"needs a GPU\"] fn f() {}"),
         ("node/env/src/a.rs", "use tokio::time::{interval, sleep};"),
         ("node/cpu/src/a.rs", "#![allow(unsafe_code)]"),
         ("node/proto/src/a.rs", "use std::time::Duration; // todo!() and thread::sleep in a comment"),

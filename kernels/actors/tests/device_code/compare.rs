@@ -4,7 +4,7 @@ use ringfleet_abi::{ActorId, Envelope, Flags, SetId};
 use ringfleet_actor::testing::{StateSlot, drive, drive_program};
 use ringfleet_actor::{FieldType, KindDescriptor, TypeDescriptor};
 
-use crate::host::{self, Stream};
+use super::host::{self, Stream};
 
 /// SplitMix64.
 pub struct Random(pub u64);
@@ -81,7 +81,7 @@ pub fn stream(random: &mut Random, ty: usize, kinds: &[KindDescriptor]) -> Strea
 }
 
 /// Compares all ways to run `types` on random streams; gives how many messages were handled and how many streams failed.
-pub fn compare(name: &str, types: &[&'static TypeDescriptor], streams: usize, seed: u64) -> Option<(usize, usize)> {
+pub fn compare(name: &str, types: &[&'static TypeDescriptor], streams: usize, seed: u64) -> (usize, usize) {
     let mut random = Random(seed);
     let streams: Vec<Stream> =
         (0..streams).map(|at| stream(&mut random, at % types.len(), types[at % types.len()].kinds)).collect();
@@ -89,18 +89,16 @@ pub fn compare(name: &str, types: &[&'static TypeDescriptor], streams: usize, se
 }
 
 /// As [`compare`], on these streams.
-pub fn compare_streams(name: &str, types: &[&'static TypeDescriptor], streams: &[Stream]) -> Option<(usize, usize)> {
+pub fn compare_streams(name: &str, types: &[&'static TypeDescriptor], streams: &[Stream]) -> (usize, usize) {
     let programs: Vec<_> = types
         .iter()
         .map(|ty| ty.program().unwrap_or_else(|error| panic!("{} has no program: {error}", ty.name)))
         .collect();
     let host = host::compile(name, &programs);
-    if let Some(host) = &host {
-        let handlers: usize = types.iter().map(|ty| ty.kinds.len()).sum();
-        let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
-        host.note(&format!("{} {handlers} {} {messages}\n", types.len(), streams.len()));
-    }
-    let on_host = host.map(|host| host.run(streams));
+    let handlers: usize = types.iter().map(|ty| ty.kinds.len()).sum();
+    let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
+    host.note(&format!("{} {handlers} {} {messages}\n", types.len(), streams.len()));
+    let on_host = host.run(streams);
     let (mut handled, mut failed) = (0, 0);
     for (at, stream) in streams.iter().enumerate() {
         let ty = types[stream.ty];
@@ -110,13 +108,11 @@ pub fn compare_streams(name: &str, types: &[&'static TypeDescriptor], streams: &
         let by_program = drive_program(&programs[stream.ty], state.bytes_mut(), &stream.envelopes).expect("verified");
         assert_eq!(by_program, effects, "{}, stream {at}", ty.name);
         assert_eq!(state.bytes(), native.bytes(), "{}, stream {at}", ty.name);
-        if let Some(on_host) = &on_host {
-            assert_eq!(on_host[at].0, effects, "{}, stream {at}", ty.name);
-            assert_eq!(&on_host[at].1[..ty.state_bytes], native.bytes(), "{}, stream {at}", ty.name);
-            assert!(on_host[at].1[ty.state_bytes..].iter().all(|byte| *byte == 0), "padding is not zero");
-        }
+        assert_eq!(on_host[at].0, effects, "{}, stream {at}", ty.name);
+        assert_eq!(&on_host[at].1[..ty.state_bytes], native.bytes(), "{}, stream {at}", ty.name);
+        assert!(on_host[at].1[ty.state_bytes..].iter().all(|byte| *byte == 0), "padding is not zero");
         handled += effects.handled;
         failed += usize::from(effects.failed.is_some());
     }
-    on_host.map(|_| (handled, failed))
+    (handled, failed)
 }

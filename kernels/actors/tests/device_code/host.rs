@@ -22,8 +22,8 @@ pub struct Host {
 /// Reads streams, runs them, writes what they did; also compiles for a GPU.
 const RUN: &str = include_str!("run.cu");
 
-/// Compiles the device code of these programs, `None` without a C++ compiler.
-pub fn compile(name: &str, programs: &[Program]) -> Option<Host> {
+/// Compiles the device code of these programs.
+pub fn compile(name: &str, programs: &[Program]) -> Host {
     let mut text = String::from("#include \"ops.cuh\"\n");
     let mut calls = String::new();
     let mut state_bytes = Vec::new();
@@ -37,11 +37,11 @@ pub fn compile(name: &str, programs: &[Program]) -> Option<Host> {
     let _ = writeln!(text, "#define RUN_TYPES{calls}");
     text += "#line 1 \"run.cu\"\n";
     text += RUN;
-    Some(Host { binary: compile_text(name, &text)?, state_bytes })
+    Host { binary: compile_text(name, &text), state_bytes }
 }
 
-/// Compiles a text that may include the operations and the `Ctx` of device code, `None` without a C++ compiler.
-pub fn compile_text(name: &str, text: &str) -> Option<PathBuf> {
+/// Compiles a text that may include the operations and the `Ctx` of device code.
+pub fn compile_text(name: &str, text: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::create_dir_all(&folder).expect("the folder can be made");
     let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).expect("the folder is writable");
@@ -61,13 +61,9 @@ pub fn compile_text(name: &str, text: &str) -> Option<PathBuf> {
         .arg("-lm")
         .output();
     match output {
-        Ok(output) if output.status.success() => Some(binary),
+        Ok(output) if output.status.success() => binary,
         Ok(output) => panic!("{}", String::from_utf8_lossy(&output.stderr)),
-        Err(error) => {
-            assert!(std::env::var_os("RINGFLEET_MUST_RUN").is_none(), "no C++ compiler: {error}");
-            println!("not run: no C++ compiler: {error}");
-            None
-        }
+        Err(error) => panic!("this test needs a C++ compiler: {error}"),
     }
 }
 

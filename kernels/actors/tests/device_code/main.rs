@@ -22,10 +22,9 @@ use ringfleet_actor::testing::{StateSlot, drive_program};
 #[test]
 fn shipped_actors_do_the_same_natively_as_programs_and_as_device_code() {
     let types = ringfleet_actors::types();
-    if let Some((handled, failed)) = compare("shipped", &types, 1_200, 42) {
-        println!("{handled} messages handled, {failed} streams ended in a fault");
-        assert!(handled > 5_000 && failed > 50, "{handled} handled, {failed} failed: the streams say too little");
-    }
+    let (handled, failed) = compare("shipped", &types, 1_200, 42);
+    println!("{handled} messages handled, {failed} streams ended in a fault");
+    assert!(handled > 5_000 && failed > 50, "{handled} handled, {failed} failed: the streams say too little");
 }
 
 /// Random messages fail the actors of `graph` early: these are the messages of a whole computation, with a hub of several blocks.
@@ -34,10 +33,9 @@ fn the_graph_actors_do_the_same_natively_as_programs_and_as_device_code_in_a_who
     let types = ringfleet_actors::types();
     let streams = graph::streams(&types);
     let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
-    if let Some((handled, failed)) = compare_streams("graph", &types, &streams) {
-        println!("{} actors, {handled} messages", streams.len());
-        assert_eq!((handled, failed), (messages, 0));
-    }
+    let (handled, failed) = compare_streams("graph", &types, &streams);
+    println!("{} actors, {handled} messages", streams.len());
+    assert_eq!((handled, failed), (messages, 0));
 }
 
 /// Asks for numbers.
@@ -90,10 +88,9 @@ impl Dice {
 
 #[test]
 fn random_numbers_are_the_same_natively_as_programs_and_as_device_code() {
-    if let Some((handled, failed)) = compare("random", &ringfleet_actor::types![Dice], 200, 7) {
-        println!("{handled} messages handled, {failed} streams ended in a fault");
-        assert!(handled > 1_000 && failed > 5, "{handled} handled, {failed} failed: the streams say too little");
-    }
+    let (handled, failed) = compare("random", &ringfleet_actor::types![Dice], 200, 7);
+    println!("{handled} messages handled, {failed} streams ended in a fault");
+    assert!(handled > 1_000 && failed > 5, "{handled} handled, {failed} failed: the streams say too little");
 }
 
 #[test]
@@ -110,7 +107,7 @@ fn the_generator_of_device_code_gives_the_known_answers_of_random123() {
                 for (u32 word : counter) std::printf("%08x ", word);
             }
         }"#;
-    let Some(binary) = host::compile_text("philox", &format!("#include \"ctx.cuh\"\n{main}")) else { return };
+    let binary = host::compile_text("philox", &format!("#include \"ctx.cuh\"\n{main}"));
     let output = std::process::Command::new(binary).output().expect("the program starts");
     let answers =
         "6627e8d5 e169c58d bc57ac4c 9b00dbd8 408f276d 41c83b0e a20bc7c6 6d5451fd d16cfe09 94fdcceb 5001e420 24126ea1 ";
@@ -123,44 +120,39 @@ fn the_txmon_actors_do_the_same_natively_as_programs_and_as_device_code_in_a_who
     let types = ringfleet_actors::types();
     let streams = txmon::streams(&types);
     let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
-    if let Some((handled, failed)) = compare_streams("txmon", &types, &streams) {
-        println!("{} actors, {handled} messages", streams.len());
-        assert_eq!((handled, failed), (messages, 0));
-    }
+    let (handled, failed) = compare_streams("txmon", &types, &streams);
+    println!("{} actors, {handled} messages", streams.len());
+    assert_eq!((handled, failed), (messages, 0));
 }
 
 #[test]
 fn enums_do_the_same_natively_as_programs_and_as_device_code() {
     let streams = enums::streams(&mut Random(5), 400);
     let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
-    if let Some((handled, failed)) = compare_streams("enums", &enums::types(), &streams) {
-        println!("{messages} messages, {handled} handled");
-        assert_eq!(failed, 0);
-        assert!(handled < messages && handled * 10 > messages * 8, "{handled} of {messages}: some were to be refused");
-    }
+    let (handled, failed) = compare_streams("enums", &enums::types(), &streams);
+    println!("{messages} messages, {handled} handled");
+    assert_eq!(failed, 0);
+    assert!(handled < messages && handled * 10 > messages * 8, "{handled} of {messages}: some were to be refused");
 }
 
 #[test]
 fn free_functions_do_the_same_natively_as_programs_and_as_device_code() {
-    if let Some((handled, failed)) = compare("functions", &functions::types(), 300, 11) {
-        println!("{handled} messages handled, {failed} streams ended in a fault");
-        assert!(handled > 1_000 && failed > 100, "{handled} handled, {failed} failed: the streams say too little");
-    }
+    let (handled, failed) = compare("functions", &functions::types(), 300, 11);
+    println!("{handled} messages handled, {failed} streams ended in a fault");
+    assert!(handled > 1_000 && failed > 100, "{handled} handled, {failed} failed: the streams say too little");
 }
 
 #[test]
 fn what_people_write_does_the_same_natively_as_programs_and_as_device_code() {
-    if let Some((handled, failed)) = compare("written", &written::types(), 1_000, 3) {
-        println!("{handled} messages handled, {failed} streams ended in a fault");
-        assert!(handled > 5_000 && failed > 50, "{handled} handled, {failed} failed: the streams say too little");
-    }
+    let (handled, failed) = compare("written", &written::types(), 1_000, 3);
+    println!("{handled} messages handled, {failed} streams ended in a fault");
+    assert!(handled > 5_000 && failed > 50, "{handled} handled, {failed} failed: the streams say too little");
 }
 
 #[test]
 fn absolute_values_written_by_hand_are_the_same_natively_as_programs_and_as_device_code() {
-    if let Some((handled, failed)) = compare("absolute", &types![absolute::Absolute], 200, 3) {
-        assert!(handled > 1_000 && failed == 0, "{handled} handled, {failed} failed: the streams say too little");
-    }
+    let (handled, failed) = compare("absolute", &types![absolute::Absolute], 200, 3);
+    assert!(handled > 1_000 && failed == 0, "{handled} handled, {failed} failed: the streams say too little");
 }
 
 #[test]
@@ -246,9 +238,8 @@ fn a_state_with_the_number_of_no_variant_is_refused_by_programs_and_device_code(
 fn transcendental_functions_do_the_same_natively_as_programs_and_as_device_code() {
     let types = math::types();
     let streams = math::streams(4_000);
-    if let Some((handled, failed)) = compare_streams("math", &types, &streams) {
-        assert_eq!((handled, failed), (4_000, 0));
-    }
+    let (handled, failed) = compare_streams("math", &types, &streams);
+    assert_eq!((handled, failed), (4_000, 0));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use ringfleet_abi::hash::fnv1a64;
 
@@ -22,14 +23,17 @@ pub fn sized(on_a_gpu: u64, emulated: u64) -> u64 {
     if std::env::var_os(GPUS).is_some() { emulated } else { on_a_gpu }
 }
 
-/// Runs these tests of this program in a process that finds `gpus` emulated GPUs. Needs x86-64 and a C++ compiler, and says so without; without
-/// the compiler it fails if `RINGFLEET_MUST_RUN` is set.
-pub fn run(gpus: u32, tests: &[&str]) {
-    let Some(folder) = library() else { return };
+/// Runs these tests of `module` (a `module_path!()`) in a process that finds `gpus` emulated GPUs. Needs x86-64 and a C++ compiler.
+pub fn run(gpus: u32, module: &str, tests: &[&str]) {
+    // An emulated GPU takes all cores.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let prefix = module.split_once("::").map(|(_binary, path)| format!("{path}::")).unwrap_or_default();
+    let folder = library();
     let program = std::env::current_exe().expect("this test has a file");
     let output = Command::new(program)
-        .args(["--exact", "--test-threads", "1"])
-        .args(tests)
+        .args(["--exact", "--include-ignored", "--test-threads", "1"])
+        .args(tests.iter().map(|test| format!("{prefix}{test}")))
         .env("LD_LIBRARY_PATH", &folder)
         // Device code that is compiled by another emulator is not found there.
         .env("TMPDIR", &folder)
@@ -45,16 +49,12 @@ pub fn run(gpus: u32, tests: &[&str]) {
 }
 
 /// The folder with the library under both names. It is made once.
-fn library() -> Option<PathBuf> {
-    if !cfg!(target_arch = "x86_64") {
-        println!("not run: GPUs are emulated on x86-64 only");
-        return None;
-    }
+fn library() -> PathBuf {
     let sources: String = FILES.iter().map(|(_, text)| *text).collect();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("emulator-{:016x}", fnv1a64(sources.as_bytes())));
     let (driver, compiler) = (folder.join("libcuda.so"), folder.join("libnvrtc.so"));
     if compiler.exists() {
-        return Some(folder);
+        return folder;
     }
     std::fs::create_dir_all(&folder).expect("the folder can be made");
     for (name, text) in FILES {
@@ -68,16 +68,9 @@ fn library() -> Option<PathBuf> {
     match output {
         Ok(output) if output.status.success() => {
             std::fs::copy(driver, compiler).expect("the folder is writable");
-            Some(folder)
+            folder
         }
         Ok(output) => panic!("{}", String::from_utf8_lossy(&output.stderr)),
-        Err(error) => {
-            assert!(
-                std::env::var_os("RINGFLEET_MUST_RUN").is_none(),
-                "RINGFLEET_MUST_RUN is set: no C++ compiler: {error}"
-            );
-            println!("not run: no C++ compiler: {error}");
-            None
-        }
+        Err(error) => panic!("this test needs a C++ compiler: {error}"),
     }
 }

@@ -1,14 +1,11 @@
 //! The `graph` application on any device: loads a graph, lets it be computed, and asks for the results.
 #![allow(dead_code, missing_docs, clippy::disallowed_methods)] // Real time, for limits.
 
-#[path = "rig.rs"]
-mod device_rig;
-
 use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use device_rig::{Rig, WAIT};
+use crate::device_rig::{Rig, WAIT};
 use ringfleet_abi::SetId;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Standing, StandingAsked, Start};

@@ -25,11 +25,13 @@ pub const PART: &str = "RINGFLEET_TEST_PART";
 /// What an agent is to do.
 const AGENT: &str = "RINGFLEET_TEST_AGENT";
 
-/// This executable's test `as_a_started_process`, as this part.
-pub fn launch(part: &str, limit: Duration) -> Launch {
+/// The test `as_a_started_process` of `module` (a `module_path!()`), as this part.
+pub fn launch(module: &str, part: &str, limit: Duration) -> Launch {
+    let path = format!("{module}::as_a_started_process");
+    let (_binary, test) = path.split_once("::").expect("a path");
     Launch {
         program: std::env::current_exe().expect("the executable"),
-        args: ["--exact", "as_a_started_process", "--nocapture"].map(Into::into).into(),
+        args: ["--exact", "--ignored", test, "--nocapture"].map(Into::into).into(),
         env: vec![(PART.into(), part.into())],
         limit,
     }

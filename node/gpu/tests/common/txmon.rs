@@ -1,13 +1,10 @@
 //! The `txmon` application on any device: posts a ledger, sweeps, and asks for the alerts.
 #![allow(dead_code, missing_docs, clippy::disallowed_methods)] // Real time, for what is printed.
 
-#[path = "rig.rs"]
-mod device_rig;
-
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use device_rig::Rig;
+use crate::device_rig::Rig;
 use ringfleet_abi::SetId;
 use ringfleet_actors::txmon::account::{AccountAsked, AccountReport};
 use ringfleet_actors::txmon::case::{Alert, AlertAsked, PAGE_ALERTS, places};

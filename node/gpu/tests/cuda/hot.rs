@@ -56,12 +56,13 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 
 /// C3, also where many messages for one actor are in one batch and what they make it send gets its places together.
 #[test]
+#[ignore = "needs a GPU"]
 fn what_a_hot_actor_sends_keeps_its_order_and_its_failure_comes_last() {
     const HUBS: u64 = 32;
     let each = emulated::sized(10_000, 300);
     let (hubs, spokes) = (SetId(8), SetId(6));
     let types = wheel();
-    let Some(mut device) = start_with(|geometry| Geometry { spill_slots: 8192, ..geometry }, &types) else { return };
+    let mut device = start_with(|geometry| Geometry { spill_slots: 8192, ..geometry }, &types);
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
     let (count, shards) = (2 * HUBS, 2 * HUBS as u16);

@@ -1,21 +1,10 @@
-//! Generated device code compiles. Without NVRTC these tests say so and pass; with `RINGFLEET_REQUIRE_NVRTC=1` they fail then.
+//! Generated device code compiles.
 
 use ringfleet_actor::prelude::*;
 use ringfleet_gpu::cuda::CudaError;
-use ringfleet_gpu::cuda::compile::{compile, compile_to_ptx, nvrtc_version};
+use ringfleet_gpu::cuda::compile::{compile, compile_to_ptx};
 use ringfleet_gpu::cuda::types::device_types;
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
-
-fn can_compile() -> bool {
-    match nvrtc_version() {
-        Ok(_) => true,
-        Err(error) => {
-            assert!(std::env::var_os("RINGFLEET_REQUIRE_NVRTC").is_none(), "RINGFLEET_REQUIRE_NVRTC is set: {error}");
-            println!("not run: {error}");
-            false
-        }
-    }
-}
 
 fn unit(types: &[DeviceType], major: u32) -> Unit {
     Unit::new(&Geometry::for_multiprocessors(132), Arch { major, minor: 0 }, Variant::default(), types)
@@ -27,24 +16,25 @@ fn shipped() -> Vec<DeviceType> {
 }
 
 fn compiles_for(major: u32) {
-    if can_compile() {
-        let cubin = compile(&unit(&shipped(), major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
-        assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
-    }
+    let cubin = compile(&unit(&shipped(), major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
+    assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
 }
 
 #[test]
-fn shipped_types_compile_for_ampere() {
+#[ignore = "full tier: archs"]
+fn full_archs_shipped_types_compile_for_ampere() {
     compiles_for(8);
 }
 
 #[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn shipped_types_compile_for_hopper() {
     compiles_for(9);
 }
 
 #[test]
-fn shipped_types_compile_for_blackwell() {
+#[ignore = "full tier: archs"]
+fn full_archs_shipped_types_compile_for_blackwell() {
     compiles_for(10);
 }
 
@@ -70,7 +60,8 @@ impl Dice {
 }
 
 #[test]
-fn types_that_draw_random_numbers_compile_for_every_architecture() {
+#[ignore = "full tier: archs"]
+fn full_archs_types_that_draw_random_numbers_compile_for_every_architecture() {
     let dice = device_types(&ringfleet_actor::types![Dice]).expect("it has device code");
     assert!(dice[0].draws && shipped().iter().all(|ty| !ty.draws));
     assert_eq!(
@@ -78,19 +69,15 @@ fn types_that_draw_random_numbers_compile_for_every_architecture() {
         (2, 2),
         "16 bytes of header, state and numbers each"
     );
-    if can_compile() {
-        for major in [8, 9, 10] {
-            let cubin = compile(&unit(&dice, major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
-            assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
-        }
+    for major in [8, 9, 10] {
+        let cubin = compile(&unit(&dice, major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
+        assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
     }
 }
 
 #[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn an_error_of_the_compiler_names_the_file_and_the_line_of_the_user() {
-    if !can_compile() {
-        return;
-    }
     let mut types = shipped();
     let counter = types.iter_mut().find(|ty| ty.name == "counter").expect("a shipped type");
     let whole = counter.text.clone();
@@ -107,10 +94,8 @@ mod absolute;
 
 /// The compiler takes PTX's `abs` for a number that is never negative, which it is for the least one.
 #[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn no_difference_becomes_an_absolute_value() {
-    if !can_compile() {
-        return;
-    }
     let geometry = Geometry::for_multiprocessors(132);
     let types = device_types(&ringfleet_actor::types![absolute::Absolute]).expect("they are in the language");
     let ptx = |types: &[DeviceType]| {
@@ -151,11 +136,10 @@ mod transcendental {
 }
 
 #[test]
-fn transcendental_functions_compile() {
-    if can_compile() {
-        let types = ringfleet_actor::types![transcendental::Functions];
-        let types = device_types(&types).expect("they are in the language");
-        let cubin = compile(&unit(&types, 9)).unwrap_or_else(|error| panic!("{error}"));
-        assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
-    }
+#[ignore = "full tier: archs"]
+fn full_archs_transcendental_functions_compile() {
+    let types = ringfleet_actor::types![transcendental::Functions];
+    let types = device_types(&types).expect("they are in the language");
+    let cubin = compile(&unit(&types, 9)).unwrap_or_else(|error| panic!("{error}"));
+    assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
 }

@@ -1,0 +1,17 @@
+//! Tests of GPU devices. Those that need a GPU are ignored by default: `tests/device/run.sh` runs them, and small ones also run on the emulator.
+
+mod common;
+mod cuda;
+mod cuda_flights;
+mod cuda_graph;
+mod cuda_group;
+mod cuda_process;
+mod cuda_txmon;
+#[path = "common/rig.rs"]
+mod device_rig;
+#[path = "common/emulated.rs"]
+mod emulated;
+mod failures;
+#[path = "common/fault.rs"]
+mod fault;
+mod transfer;

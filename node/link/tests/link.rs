@@ -1,0 +1,7 @@
+//! Integration tests of links.
+#![allow(clippy::unwrap_used, reason = "helpers of tests")]
+
+mod admission;
+mod common;
+mod simulated_socket;
+mod streams;

@@ -1,0 +1,8 @@
+//! Integration tests of the agent.
+
+mod common;
+mod http;
+mod leaving;
+mod links;
+mod membership;
+mod pump;

@@ -1,0 +1,5 @@
+//! Generated device code: compared with native code, and compiled by NVRTC.
+
+mod differential;
+mod nvrtc;
+mod nvrtc_shipped;
