@@ -3,13 +3,12 @@
 #   bash tests/device/run.sh            builds here and runs here: on a machine with a GPU
 #   bash tests/device/run.sh build DIR  builds stripped programs into DIR, to be carried to a machine with a GPU
 #   bash DIR/run.sh run [OUT]           runs the carried programs there; raw results go to OUT
-# RINGFLEET_REQUIRE_GPU=1 is set while it runs: what cannot run fails. What needs two GPUs fails without them if RINGFLEET_REQUIRE_GPUS=2 is
-# given, what needs NVSHMEM if RINGFLEET_REQUIRE_NVSHMEM=1 is.
+# It runs the tests that `cargo test` ignores for want of a GPU. What needs two GPUs or NVSHMEM is listed as not run where those are missing.
 set -uo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 
-tests=(cuda cuda_process cuda_group cuda_flights cuda_graph cuda_txmon failures transfer)
+tests=(on_gpu ringfleet_cuda)
 
 build() {
     local to="$1" repository profile=()
@@ -20,7 +19,7 @@ build() {
     [[ -n "${RINGFLEET_DEV_BUILD:-}" ]] || profile=(--release)
     cargo build "${profile[@]}" -p ringfleet --bin ringfleet --message-format=json |
         python3 "$here/artifacts.py" ringfleet "$to" || exit 1
-    cargo test "${profile[@]}" -p ringfleet-gpu "${tests[@]/#/--test=}" --no-run --message-format=json |
+    cargo test "${profile[@]}" -p ringfleet-gpu -p ringfleet-cuda --lib --test on_gpu --no-run --message-format=json |
         python3 "$here/artifacts.py" "$(IFS=, && echo "${tests[*]}")" "$to" || exit 1
     cargo build "${profile[@]}" -p ringfleet-gpu --example cuda_bench --message-format=json |
         python3 "$here/artifacts.py" cuda_bench "$to" || exit 1
@@ -65,30 +64,37 @@ run() {
     export XDG_CACHE_HOME="${XDG_CACHE_HOME:-$out/../cache}"
     { date -u; cat "$here/commit" 2>/dev/null; nvidia-smi -L; nvidia-smi --query-gpu=driver_version --format=csv,noheader; } >"$out/machine.txt" 2>&1
     step doctor timeout 30 "$here/ringfleet" doctor --devices gpu:0
-    local test gpus all=gpu:0
-    for test in "${tests[@]}"; do
-        step "$test" timeout 240 "$here/$test" --test-threads 1 --nocapture
-    done
+    local gpus all=gpu:0
+    local on_gpu=(timeout 500 "$here/on_gpu" --include-ignored --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
+    step tests "${on_gpu[@]}" --skip cuda_group::
     step bench timeout 180 "$here/ringfleet" bench device --devices gpu:0
     gpus=$(nvidia-smi -L | wc -l)
     if ((gpus > 1)); then
         all="gpu:$(seq -s, 0 $((gpus - 1)))"
+        step tests-group env RINGFLEET_REQUIRE_GPUS=2 "${on_gpu[@]}" cuda_group:: --skip nvshmem
         step bench-group timeout 180 "$here/ringfleet" bench device --devices "$all" --actors 131072,1048576,2097152,4194304,16777216
         # It starts the binary where it was built, so it is not carried.
         if [[ -n "${manifest:-}" ]]; then
-            step node-group env RINGFLEET_REQUIRE_GPUS=2 cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --nocapture a_killed_gpu
+            step node-group env RINGFLEET_REQUIRE_GPUS=2 cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_killed_gpu
         else
             rows+=("$(printf '%-28s not run: it needs the repository' node-group)")
         fi
         if [[ -n "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] || "$here/ringfleet" doctor --devices "$all" --fabric nvshmem >"$out/doctor-nvshmem.txt" 2>&1; then
             step bench-nvshmem timeout 180 "$here/ringfleet" bench device --devices "$all" --fabric nvshmem --actors 131072,2097152
+            step tests-nvshmem "${on_gpu[@]}" nvshmem
+            step library-nvshmem "$here/ringfleet_cuda" --ignored nvshmem
+        else
+            rows+=("$(printf '%-28s not run: NVSHMEM is not usable' tests-nvshmem)")
         fi
+    else
+        rows+=("$(printf '%-28s not run: it needs two GPUs' tests-group)")
     fi
     step bench-64m timeout 180 "$here/ringfleet" bench device --devices gpu:0 --actors 67108864
     # What order, HLC and counters cost; memcheck and racecheck.
     step kernel-alone timeout 600 sh "$here/cuda_bench.sh" "$here/cuda_bench"
     command -v compute-sanitizer >/dev/null || rows+=("$(printf '%-28s not run: it is not on the PATH' compute-sanitizer)")
     step bench-json timeout 120 "$here/ringfleet" bench device --devices gpu:0 --actors 131072,1048576 -o json
+    step demo-default timeout 180 "$here/ringfleet" demo
     step demo timeout 120 "$here/ringfleet" demo --nodes 1 --devices "$all"
     step demo-graph timeout 120 "$here/ringfleet" demo --app graph --nodes 1 --devices "$all"
     step demo-txmon timeout 120 "$here/ringfleet" demo --app txmon --nodes 1 --devices "$all"
