@@ -37,6 +37,7 @@ pub struct Metrics {
     purged_index: IntGauge,
     placement_index: IntGauge,
     voters: IntGauge,
+    rules: IntGauge,
     proposals: IntCounter,
     /// Messages of the Raft group from who is no coordinator.
     pub raft_denied: IntCounter,
@@ -124,6 +125,7 @@ impl Metrics {
                 "Last record that changed members, sets or shards.",
             )?,
             voters: gauge("ringfleet_coordinator_voters", "Coordinators that vote.")?,
+            rules: gauge("ringfleet_coordinator_rules_version", "Version of the cluster rules in effect.")?,
             proposals: counter(
                 "ringfleet_coordinator_proposals_total",
                 "Commands put into the log by this coordinator.",
@@ -172,6 +174,7 @@ impl Metrics {
             let state = group.published().state();
             let table = table.unwrap_or_else(|| LeaseTable::elected(state.lease_ms(), now_ns, std::iter::empty()));
             let counts = state.shard_counts(None, &Liveness { leases: &table, now_ns });
+            set(&self.rules, state.rules() as u64);
             set(&self.placement_index, state.view_index());
             let alive = state.alive().count() as u64;
             set(&self.members.with_label_values(&["alive"]), alive);

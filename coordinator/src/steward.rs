@@ -231,6 +231,9 @@ impl Steward {
         let (cluster, lease_ms) = self.first.clone();
         let named = self.group.published().state().cluster() == cluster;
         if !named {
+            if self.group.upgrade_rules().await.is_err() {
+                return false;
+            }
             let command = Command::plain(CommandBody::InitCluster { cluster, lease_ms });
             match self.group.propose(command, self.env.now() + PROPOSE_LIMIT).await {
                 Ok(Outcome::Refused(refusal)) => {

@@ -22,6 +22,7 @@ use std::{
 use bytes::Bytes;
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, CallError, Connection, Endpoint, Expect, Role};
+use ringfleet_proto::control::codec::exchange;
 use ringfleet_proto::control::{CoordinatorView, Failure, NodeAnswer, NodeReply, NodeRequest, decode, encode};
 use tokio::sync::{Mutex, Notify};
 
@@ -176,9 +177,11 @@ impl Coordinators {
             let turned = self.turned.notified();
             let Some(connection) = self.connection(deadline).await else { continue };
             let left = deadline.saturating_since(self.env.now());
+            let try_end = self.env.now() + left.min(try_limit);
+            let send = |request| connection.call(request, try_end.saturating_since(self.env.now()));
             let reply = tokio::select! {
                 biased;
-                reply = connection.call(make()?, left.min(try_limit)) => reply,
+                reply = exchange(make()?, send) => reply,
                 () = turned => continue,
             };
             match reply {

@@ -80,6 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_file_of_release_d847c48_loads() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/d847c48/node");
+        let known = Known::load(&Env::tokio(), &folder, "cpu-0").expect("readable");
+        assert_eq!((known.report.kind, known.report.workers), (DeviceKind::Cpu, 1));
+    }
+
+    #[test]
     fn what_was_written_comes_back_and_what_is_damaged_is_not_believed() {
         let (env, folder) = (Env::tokio(), tempfile::tempdir().expect("a folder"));
         let folder = folder.path().join("state");

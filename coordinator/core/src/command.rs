@@ -1,6 +1,8 @@
 //! What can be in the log, and what comes of it.
 
+use crate::rules::Rules;
 use ringfleet_abi::hash::fnv1a64;
+use ringfleet_proto::control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_proto::control::node::Released;
 use ringfleet_proto::control::{ActorSet, DeviceReport, Refusal, RefusalCode, Role, SetChange, TypeReport};
 
@@ -24,6 +26,11 @@ record! {
             cluster: String,
             /// How long a lease lasts.
             lease_ms: u32,
+        },
+        /// Apply later records by these rules. Proposed once every coordinator implements them.
+        SetRules {
+            /// The version.
+            rules: Rules,
         },
         /// A node becomes a member.
         Join {
@@ -161,8 +168,14 @@ impl From<Result<Outcome, Refusal>> for Outcome {
     }
 }
 
-/// The first two bytes of a command as bytes; the second is the version of the archive's layout.
-const RECORD_MAGIC: [u8; 2] = [b'C', 2];
+/// The first two bytes of a command as bytes; the second is the version of the encoding.
+const RECORD_MAGIC: [u8; 2] = [b'C', 3];
+/// The same in release d847c48.
+const ARCHIVE_MAGIC: [u8; 2] = [b'C', 2];
+
+fn with_header(magic: [u8; 2], body: &[u8]) -> Vec<u8> {
+    [&magic[..], &fnv1a64(body).to_le_bytes(), body].concat()
+}
 
 /// Why bytes are not a command.
 #[derive(Debug, thiserror::Error)]
@@ -184,12 +197,26 @@ impl Command {
     /// # Errors
     /// [`CommandError::Archive`].
     pub fn to_bytes(&self) -> Result<Vec<u8>, CommandError> {
-        let archive = rkyv::to_bytes::<rkyv::rancor::Error>(self).map_err(CommandError::Archive)?;
-        let mut bytes = Vec::with_capacity(RECORD_MAGIC.len() + size_of::<u64>() + archive.len());
-        bytes.extend_from_slice(&RECORD_MAGIC);
-        bytes.extend_from_slice(&fnv1a64(&archive).to_le_bytes());
-        bytes.extend_from_slice(&archive);
-        Ok(bytes)
+        let body = encoding::write(self, INFLATED_BYTES_MAX).map_err(CommandError::Archive)?;
+        Ok(with_header(RECORD_MAGIC, &body))
+    }
+
+    /// The command as release d847c48 writes it, for a log under [`Rules::V1`]. `None` if that would change its meaning.
+    ///
+    /// A join may lose its newer fields: the node then counts as one of that release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_archive(&self) -> Option<Vec<u8>> {
+        let bytes = with_header(ARCHIVE_MAGIC, &encoding::write_archive(Root::Command, self).ok()?);
+        let is_join = matches!(self.body, CommandBody::Join { .. });
+        (is_join || Self::from_bytes(&bytes).ok()? == *self).then_some(bytes)
+    }
+
+    /// Whether `bytes` are in the format of [`Self::to_archive`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_archive(bytes: &[u8]) -> bool {
+        bytes.starts_with(&ARCHIVE_MAGIC)
     }
 
     /// The command in `bytes`. Never panics, whatever they are.
@@ -199,14 +226,18 @@ impl Command {
     /// # Errors
     /// Every variant of [`CommandError`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CommandError> {
-        let rest = bytes.strip_prefix(&RECORD_MAGIC).ok_or(CommandError::Magic)?;
+        let rest =
+            bytes.strip_prefix(&RECORD_MAGIC).or(bytes.strip_prefix(&ARCHIVE_MAGIC)).ok_or(CommandError::Magic)?;
         let (digest, body) = rest.split_first_chunk().ok_or(CommandError::Damaged)?;
         if u64::from_le_bytes(*digest) != fnv1a64(body) {
             return Err(CommandError::Damaged);
         }
-        let mut archive: rkyv::util::AlignedVec = rkyv::util::AlignedVec::with_capacity(body.len());
-        archive.extend_from_slice(body);
-        rkyv::from_bytes::<Self, rkyv::rancor::Error>(&archive).map_err(CommandError::Archive)
+        let command = if Self::is_archive(bytes) {
+            encoding::read_archive(Root::Command, body)
+        } else {
+            encoding::read(body, INFLATED_BYTES_MAX)
+        };
+        command.map_err(CommandError::Archive)
     }
 
     /// A command that is idempotent by itself.
@@ -226,6 +257,7 @@ impl std::fmt::Display for Command {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.body {
             CommandBody::InitCluster { cluster, .. } => write!(f, "init_cluster {cluster}"),
+            CommandBody::SetRules { rules } => write!(f, "set_rules {rules:?}"),
             CommandBody::Join { name, .. } => write!(f, "join {name}"),
             CommandBody::MembersLost { incarnations } => write!(f, "members_lost {incarnations:?}"),
             CommandBody::PlacePending => f.write_str("place_pending"),

@@ -18,6 +18,7 @@ impl ClusterState {
         Self {
             cluster: self.cluster.clone(),
             lease_ms: self.lease_ms,
+            rules: self.rules,
             applied_index: 0,
             view_index: self.view_index,
             changes: Changes::default(),
@@ -40,6 +41,7 @@ impl ClusterState {
         let Self {
             cluster,
             lease_ms,
+            rules,
             applied_index: _,
             view_index,
             changes: _,
@@ -56,6 +58,7 @@ impl ClusterState {
         } = other;
         self.view_index == *view_index
             && self.lease_ms == *lease_ms
+            && self.rules == *rules
             && self.cluster == *cluster
             && (self.last_node, self.last_set) == (*last_node, *last_set)
             && self.shards == *shards

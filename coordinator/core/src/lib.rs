@@ -24,26 +24,23 @@
 //! | [`query`] | views, directories and lists |
 //! | [`leases`] | the leader's memory of leases; no part of the log |
 //! | [`clocks`] | the leader's memory of clocks; no part of the log (C6) |
+//! | [`rules`] | versions of what a record means |
 //! | [`snapshot`] | the state as bytes |
 //! | [`invariants`] | what holds after every record |
 //!
 //! Deliberately absent: clocks, randomness, I/O, and anything that the log does not determine. `leases` and `clocks` are
 //! pure too, but take the time as an argument and live outside [`ClusterState`].
 
-/// Derives what every record of the state needs: rkyv for the log and snapshots, serde to be shown.
+/// Derives what every record of the state needs. `docs/internals/formats.md` says how these types may change.
 macro_rules! record {
     ($($item:tt)*) => {
-        #[derive(
-            Clone, Debug, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, serde::Serialize, serde::Deserialize,
-        )]
+        #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
         $($item)*
     };
 }
 
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod changes;
 pub mod clocks;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod command;
 pub mod devices;
 pub mod gathering;
@@ -55,6 +52,7 @@ pub mod membership;
 pub mod operations;
 pub mod planner;
 pub mod query;
+pub mod rules;
 pub mod sessions;
 pub mod sets;
 pub mod shards;
@@ -68,6 +66,7 @@ pub use devices::DeviceState;
 pub use gathering::Gathering;
 pub use leases::{LeaseTable, NodeLiveness};
 pub use membership::{Member, MemberState};
+pub use rules::Rules;
 pub use sessions::{Session, Sessions};
 pub use sets::SetRecord;
 pub use shards::{Residence, ShardRecord};

@@ -5,6 +5,7 @@ use crate::command::{Command, CommandBody, Outcome};
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::membership::Member;
 use crate::operations::Operations;
+use crate::rules::Rules;
 use crate::sessions::Sessions;
 use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
@@ -18,6 +19,8 @@ record! {
         /// The cluster's name; empty until the first record.
         pub(crate) cluster: String,
         pub(crate) lease_ms: u32,
+        #[serde(default)]
+        pub(crate) rules: Rules,
         /// The last record applied.
         pub(crate) applied_index: u64,
         /// The last record that changed members, sets or shards: the placement index.
@@ -47,6 +50,7 @@ impl Default for ClusterState {
         Self {
             cluster: String::new(),
             lease_ms: LEASE_MS_DEFAULT,
+            rules: Rules::V1,
             applied_index: 0,
             view_index: 0,
             changes: Changes::default(),
@@ -79,7 +83,7 @@ impl ClusterState {
             return outcome;
         }
         let outcome = self.execute(index, &command.body);
-        self.operations.remember(index, operation, &command.body, outcome.clone());
+        self.operations.remember_under(self.rules, index, operation, &command.body, outcome.clone());
         outcome
     }
 
@@ -95,6 +99,7 @@ impl ClusterState {
     fn execute(&mut self, index: u64, body: &CommandBody) -> Outcome {
         match body {
             CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
+            CommandBody::SetRules { rules } => Ok(self.set_rules(*rules)),
             CommandBody::Join { name, boot, data_addr, http_addr, devices, types } => {
                 self.join(index, name, *boot, data_addr, http_addr, devices, types)
             }

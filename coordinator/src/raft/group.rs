@@ -5,7 +5,7 @@ use super::log::{BATCH_BYTES_MAX, LogStore, LogView, LogViewer};
 use super::machine::{Machine, Published};
 use super::network::Networks;
 use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, decode, encode};
-use super::types::{LogId, Record, Snapshot, Types, Vote};
+use super::types::{LogId, Snapshot, Types, Vote};
 use crate::config::{Peer, Timing};
 use crate::store::{Loaded, Store, Writer};
 use crate::transport::Transport;
@@ -72,6 +72,8 @@ pub enum ProposeError {
     Unavailable,
     /// It may have been executed, now or later.
     Unknown,
+    /// The rules in effect have no such command. Not executed.
+    UpgradeRequired,
     /// Larger than [`COMMAND_BYTES_MAX`]. Not executed.
     TooLarge {
         /// Its size.
@@ -293,17 +295,15 @@ impl Group {
     /// # Errors
     /// [`ProposeError`], by the deadline.
     pub async fn propose(&self, command: Command, deadline: Instant) -> Result<Outcome, ProposeError> {
-        let bytes = command.to_bytes().map_or(usize::MAX, |bytes| bytes.len());
-        if bytes > COMMAND_BYTES_MAX {
-            return Err(ProposeError::TooLarge { bytes });
-        }
         self.confirm(deadline).await.map_err(|e| match e {
             ReadError::NotLeader => ProposeError::NotLeader,
             ReadError::Unavailable => ProposeError::Unavailable,
         })?;
+        // After the confirmation: a new leader may not have applied the switch of the rules before it.
+        let record = self.record(&command)?;
         self.proposals.fetch_add(1, Ordering::Relaxed);
         // openraft's futures are of 4 KB and more: in a box they do not make those of all requests as large.
-        let write = Box::pin(self.raft.client_write(Record(command)));
+        let write = Box::pin(self.raft.client_write(record));
         match self.env.timeout_at(deadline, write).await {
             Ok(Ok(response)) => Ok(response.data),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Err(ProposeError::NotLeader),

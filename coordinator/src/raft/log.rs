@@ -4,14 +4,13 @@
 //! is read once, at the start. Order: every change goes through the one [`Writer`], so a vote, an append and a truncation
 //! reach the disk in the order in which openraft asked for them.
 
+use super::stored::{pack, unpack};
 use super::types::{Entry, LogId, Types, Vote};
-use crate::store::{Loaded, Write, Writer, seal};
+use crate::store::{Loaded, Write, Writer};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use ringfleet_abi::mutants::{Mutant, is_on};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
@@ -64,16 +63,6 @@ impl LogViewer {
 pub struct LogStore {
     memory: Arc<Mutex<Memory>>,
     writer: Writer,
-}
-
-/// What postcard makes of it, sealed.
-pub fn pack<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    postcard::to_stdvec(value).map(|payload| seal(&payload)).map_err(io::Error::other)
-}
-
-/// The value in an unsealed payload; the error is to follow the name of what it was.
-pub fn unpack<T: DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(payload).map_err(|e| format!("cannot be read: {e}"))
 }
 
 impl LogStore {

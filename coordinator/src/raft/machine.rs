@@ -3,16 +3,16 @@
 //! After a start the state is that of the last snapshot; what is committed beyond it is applied again as soon as the group
 //! tells this coordinator. No read sees the gap: all are behind a ReadIndex.
 
-use super::log::{pack, unpack};
+use super::stored::{pack, unpack};
 use super::types::{LogId, Membership, Snapshot, SnapshotMeta, Types};
 use crate::config::Peer;
-use crate::store::{Loaded, Write, Writer, seal};
+use crate::store::{Loaded, Write, Writer, seal_compatible};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use ringfleet_coordinator_core::{ClusterState, Outcome};
+use ringfleet_coordinator_core::{ClusterState, Outcome, snapshot};
 use ringfleet_env::Env;
 use ringfleet_proto::control::CoordinatorView;
 use std::io;
@@ -120,7 +120,7 @@ impl RaftStateMachine<Types> for Machine {
             let id = entry.log_id();
             let outcome = match entry.payload {
                 EntryPayload::Blank => Outcome::Done,
-                EntryPayload::Normal(record) => self.published.change(|state| state.apply(id.index, &record.0)),
+                EntryPayload::Normal(record) => self.published.change(|state| state.apply(id.index, &record.command)),
                 EntryPayload::Membership(membership) => {
                     let view = |(id, peer): (&u64, &Peer)| {
                         (*id, CoordinatorView { name: peer.name.clone(), addr: peer.addr.clone() })
@@ -191,5 +191,5 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
 fn write(meta: &SnapshotMeta, data: &Bytes) -> io::Result<Write> {
     let index = meta.last_log_id.map_or(0, |id| id.index);
-    Ok(Write::Snapshot { index, meta: pack(meta)?, data: seal(data) })
+    Ok(Write::Snapshot { index, meta: pack(meta)?, data: seal_compatible(data, snapshot::is_previous(data)) })
 }

@@ -209,6 +209,9 @@ impl Group {
         let answers = self.ask_members(limit).await;
         if self.leadership().leads {
             self.tend_log(&answers).await;
+            if let Err(error) = self.upgrade_rules().await {
+                tracing::debug!(?error, "cluster rules not switched; will retry");
+            }
         }
         answers.into_iter().map(|(who, clock)| (who.id, clock)).collect()
     }
@@ -286,6 +289,12 @@ impl Group {
                 "coordinator `{name}` does not answer at {addr}; start it there first, with an empty data folder and itself among its --peers"
             )));
         };
+        let rules = self.published().state().rules();
+        if self.implements(who.id, &peer, rules).await == Some(false) {
+            return Err(ChangeError::Refused(format!(
+                "coordinator `{name}` runs an older release that cannot read this cluster's log; upgrade it first"
+            )));
+        }
         let known = members.iter().find(|member| member.peer.name == name);
         match known {
             Some(member) if member.id != who.id => {

@@ -22,7 +22,9 @@ mod members;
 mod network;
 mod rpc;
 mod runtime;
+mod stored;
 mod types;
+mod upgrade;
 
 pub use group::{COMMAND_BYTES_MAX, Group, GroupError, GroupStatus, Leadership, ProposeError, ReadError, Standing};
 pub use log::LogView;

@@ -1,7 +1,7 @@
 //! Messages between coordinators: 8 bytes of header, then postcard.
 //!
 //! ```text
-//!   0..4 magic `RFR1`   4..6 version   6..8 zero   8.. body
+//!   0..4 magic `RFR1`   4..6 version   6..8 the newest rules that the sender implements   8.. body
 //! ```
 
 use super::types::{LogId, SnapshotMeta, Types, Vote};
@@ -10,13 +10,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
+use ringfleet_coordinator_core::Rules;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The first four bytes.
 pub const MAGIC: [u8; 4] = *b"RFR1";
-/// The version of the bodies, and of what the same records lead to (`core/src/tests/versions.rs` says when to raise it). Coordinators of one
-/// cluster run one version.
+/// The version of the bodies. The commands and snapshots in them carry versions of their own.
 pub const VERSION: u16 = 5;
 const HEADER_BYTES: usize = 8;
 
@@ -123,6 +123,12 @@ pub fn is_raft(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
+/// The newest rules that the sender of a message implements. Release d847c48 sends 0 and ignores the field.
+pub(super) fn newest_rules(message: &[u8]) -> u16 {
+    let field = message.first_chunk::<HEADER_BYTES>().map_or(0, |&[.., low, high]| u16::from_le_bytes([low, high]));
+    field.max(Rules::V1 as u16)
+}
+
 /// A request that only asks whether somebody is there.
 #[must_use]
 pub fn ping() -> Vec<u8> {
@@ -138,7 +144,7 @@ pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(256);
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&VERSION.to_le_bytes());
-    bytes.extend_from_slice(&[0; 2]);
+    bytes.extend_from_slice(&(Rules::NEWEST as u16).to_le_bytes());
     postcard::to_extend(message, bytes).map_err(|e| e.to_string())
 }
 

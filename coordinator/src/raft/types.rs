@@ -2,9 +2,8 @@
 
 use crate::config::Peer;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_coordinator_core::{Command, Outcome};
+use ringfleet_coordinator_core::{Command, CommandError, Outcome};
 use serde::de::Error as _;
-use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The async runtime of openraft.
@@ -23,17 +22,29 @@ openraft::declare_raft_types!(
 
 /// A command as it stands in the log and travels: its own checked bytes, whatever carries them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record(pub Command);
+pub struct Record {
+    /// What `bytes` decode to, also on the coordinator that proposed it.
+    pub command: Command,
+    /// As the leader encoded it. No replica encodes it again, so every log holds the same bytes.
+    pub(super) bytes: bytes::Bytes,
+}
+
+impl Record {
+    /// The record of an encoded command.
+    pub fn new(bytes: Vec<u8>) -> Result<Self, CommandError> {
+        Ok(Self { command: Command::from_bytes(&bytes)?, bytes: bytes.into() })
+    }
+}
 
 impl std::fmt::Display for Record {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
+        self.command.fmt(f)
     }
 }
 
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0.to_bytes().map_err(S::Error::custom)?)
+        serializer.serialize_bytes(&self.bytes)
     }
 }
 
@@ -48,11 +59,12 @@ impl<'de> Deserialize<'de> for Record {
             }
 
             fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Record, E> {
-                let mut command = Command::from_bytes(bytes).map_err(E::custom)?;
+                let mut record = Record::new(bytes.to_vec()).map_err(E::custom)?;
                 if is_on(Mutant::RecordChanged) {
-                    command.operation = None;
+                    record.command.operation = None;
+                    record.bytes = record.command.to_bytes().map_err(E::custom)?.into();
                 }
-                Ok(Record(command))
+                Ok(record)
             }
         }
         deserializer.deserialize_bytes(Bytes).map_err(D::Error::custom)

@@ -19,10 +19,11 @@ use crate::steward::Leases;
 use bytes::Bytes;
 use ringfleet_coordinator_core::{Command, Outcome};
 use ringfleet_env::{BoxFuture, Env, Instant};
+use ringfleet_proto::control::codec::is_previous;
 use ringfleet_proto::control::limits::{DEADLINE_MS_MAX, WATCH_WAIT_MS_MAX};
 use ringfleet_proto::control::{
-    AdminReply, AdminRequest, CodecError, ControlMessage, Failure, MessageKind, NodeReply, NodeRequest, RefusalCode,
-    Role, Verb, allowed, decode, encode, peek_kind,
+    AdminReply, AdminRequest, CodecError, ControlMessage, Failure, MessageKind, NodeReply, NodeRequest, Refusal,
+    RefusalCode, Role, Verb, allowed, decode, encode, peek_kind,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +77,7 @@ impl Service {
                 }
                 return self.group.handle(request).await.into();
             }
-            match peek_kind(request) {
+            let reply = match peek_kind(request) {
                 Ok(MessageKind::NodeRequest) => {
                     let result = match decode::<NodeRequest>(request) {
                         Ok(request) => match self.admit(caller, request.verb()) {
@@ -105,7 +106,8 @@ impl Service {
                     let failure = Failure::refused(RefusalCode::BadRequest, e.to_string());
                     reply::<AdminReply, _>(Err(failure))
                 }
-            }
+            };
+            if is_previous(request) { self.views.to_previous(&self.env, reply).await } else { reply }
         })
     }
 
@@ -148,6 +150,7 @@ impl Service {
                 let message = format!("{what}: timed out with an unknown outcome; retry with the same operation id");
                 Err(Failure::Unknown { message })
             }
+            Err(ProposeError::UpgradeRequired) => Err(Refusal::upgrade_required(what).into()),
             Err(ProposeError::TooLarge { bytes }) => {
                 Err(Failure::refused(RefusalCode::LimitExceeded, format!("{what}: {bytes} bytes are too large")))
             }

@@ -8,9 +8,10 @@ use crate::raft::Published;
 use bytes::Bytes;
 use ringfleet_coordinator_core::ClusterState;
 use ringfleet_env::Env;
+use ringfleet_proto::control::codec::to_previous;
 use ringfleet_proto::control::{
-    AdminAnswer, AdminReply, CodecError, ControlMessage, MessageKind, NodeAnswer, NodeReply, NodeView, ViewChange,
-    encode,
+    AdminAnswer, AdminReply, CodecError, ControlMessage, Failure, MessageKind, NodeAnswer, NodeReply, NodeView,
+    ViewChange, encode, peek_kind,
 };
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,6 +56,15 @@ impl From<News> for AdminReply {
     }
 }
 
+/// One encoded answer.
+#[derive(Debug)]
+struct Shared {
+    key: (MessageKind, u64),
+    bytes: Bytes,
+    /// The same in the previous control format, once a caller has needed it.
+    previous: Option<Bytes>,
+}
+
 /// The answers for the youngest placement index that somebody asked for.
 #[derive(Debug, Default)]
 struct Made {
@@ -62,7 +72,7 @@ struct Made {
     /// Of the view.
     digest: u64,
     /// By the kind of message and the index that is at hand, 0 for whole views; the oldest first.
-    answers: VecDeque<((MessageKind, u64), Bytes)>,
+    answers: VecDeque<Shared>,
 }
 
 impl Made {
@@ -71,7 +81,7 @@ impl Made {
     }
 
     fn find(&self, key: (MessageKind, u64)) -> Option<Bytes> {
-        self.answers.iter().find(|(of, _)| *of == key).map(|(_, bytes)| bytes.clone())
+        self.answers.iter().find(|shared| shared.key == key).map(|shared| shared.bytes.clone())
     }
 }
 
@@ -101,7 +111,36 @@ impl AsRef<[u8]> for UnderWay {
     }
 }
 
+/// A reply in the previous control format, or a refusal if it does not fit into that.
+fn transcode(reply: &[u8]) -> Bytes {
+    let refusal = |error| match peek_kind(reply)? {
+        MessageKind::NodeReply => encode(&NodeReply::Failed(super::too_long(&error))),
+        _ => encode(&AdminReply::Failed(super::too_long(&error))),
+    };
+    to_previous(reply).or_else(|error| to_previous(&refusal(error)?)).unwrap_or_default().into()
+}
+
 impl Views {
+    /// Transcodes a reply for a caller of the previous release. A shared answer is transcoded once, and a directory is throttled by its size
+    /// in that format, which has no compression.
+    pub(super) async fn to_previous(&self, env: &Env, reply: Bytes) -> Bytes {
+        let shared = {
+            let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+            let shared = made.answers.iter_mut().find(|shared| shared.bytes.as_ptr() == reply.as_ptr());
+            shared.map(|shared| (shared.key.0, shared.previous.get_or_insert_with(|| transcode(&reply)).clone()))
+        };
+        let Some((kind, previous)) = shared else { return transcode(&reply) };
+        if kind == MessageKind::NodeReply {
+            return previous;
+        }
+        // It may hold a permit of its own.
+        drop(reply);
+        self.room_for(env, previous).await.unwrap_or_else(|| {
+            let message = "too many clients are fetching the whole directory; try again".to_owned();
+            transcode(&encode(&AdminReply::Failed(Failure::Unavailable { message })).unwrap_or_default())
+        })
+    }
+
     /// Waits until the answer may be sent; `None` if too many long ones are under way.
     pub(super) async fn room_for(&self, env: &Env, answer: Bytes) -> Option<Bytes> {
         if answer.len() <= LONG_BYTES {
@@ -139,7 +178,7 @@ impl Views {
         if made.answers.len() == ANSWERS_MAX {
             made.answers.pop_front();
         }
-        made.answers.push_back((key, bytes.clone()));
+        made.answers.push_back(Shared { key, bytes: bytes.clone(), previous: None });
         Ok(bytes)
     }
 }

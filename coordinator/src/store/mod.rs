@@ -14,5 +14,6 @@ mod record;
 mod writer;
 
 pub use file::{Loaded, Owner, Store, StoreError, Write};
+pub(crate) use record::seal_compatible;
 pub use record::{RecordError, VERSION as RECORD_VERSION, seal, unseal};
 pub use writer::Writer;

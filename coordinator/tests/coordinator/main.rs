@@ -11,6 +11,7 @@ mod linked;
 mod members;
 mod memory;
 mod messages;
+mod released;
 mod slow_disk;
 mod standing;
 mod store;

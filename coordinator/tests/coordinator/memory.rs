@@ -32,6 +32,10 @@ pub struct Net {
     pub cut: Mutex<BTreeSet<String>>,
     /// Who hears nothing but the question who it is.
     pub deaf: Mutex<BTreeSet<String>>,
+    /// Coordinators whose replies announce no newer rules, like those of release d847c48.
+    pub older: Mutex<BTreeSet<String>>,
+    /// Added to every call.
+    pub round_trip: Mutex<Duration>,
 }
 
 #[derive(Debug)]
@@ -63,10 +67,21 @@ impl Transport for Wire {
                 return Err(TransportError::Unreachable { peer: peer.name.clone(), reason });
             };
             let caller = Caller { role: Role::Coordinator, name: self.own.clone() };
-            let reply = self.env.timeout(limit, service.handle(&caller, &request)).await;
+            let round_trip = *self.net.round_trip.lock().unwrap();
+            let call = async {
+                let mut reply = service.handle(&caller, &request).await.to_vec();
+                if self.net.older.lock().unwrap().contains(&peer.name) {
+                    reply[6..8].fill(0);
+                }
+                if !round_trip.is_zero() {
+                    self.env.sleep(round_trip).await;
+                }
+                reply
+            };
+            let reply = self.env.timeout(limit, call).await;
             let late = || TransportError::Late { peer: peer.name.clone(), limit };
             // The reply of one that was cut off meanwhile is lost.
-            reply.ok().filter(|_| !cut(&self.own) && !cut(&peer.name)).map(Vec::from).ok_or_else(late)
+            reply.ok().filter(|_| !cut(&self.own) && !cut(&peer.name)).ok_or_else(late)
         })
     }
 }
@@ -115,6 +130,7 @@ impl Node {
 }
 
 pub struct Cluster {
+    pub name: &'static str,
     pub env: Env,
     pub net: Arc<Net>,
     pub peers: Vec<Peer>,
@@ -134,6 +150,7 @@ impl Cluster {
         let peers = (1..=count).map(|at| Peer { name: format!("c{at}"), addr: format!("c{at}.test:7000") }).collect();
         let root = tempfile::tempdir().unwrap();
         let mut cluster = Self {
+            name: CLUSTER,
             env: env.clone(),
             net: Arc::default(),
             peers,
@@ -179,17 +196,17 @@ impl Cluster {
             Some(&ahead_ms) => self.env.with_clock(Arc::new(Skewed { ahead_ms })),
             None => self.env.clone(),
         };
-        let owner = Owner { cluster: CLUSTER.into(), name: name.into() };
+        let owner = Owner { cluster: self.name.into(), name: name.into() };
         let disk: Arc<dyn Disk> = Arc::new(SlowDisk { disk: env.disk(), sync_time: self.sync_time.clone() });
         let opened = Store::open(&disk, &self.folder(name), &owner, new_id(&env)).unwrap();
         let wire = Arc::new(Wire { env: env.clone(), own: name.into(), net: self.net.clone() });
         let peers = self.settings.entry(name.into()).or_insert_with(|| self.peers.clone());
-        let group = Group::start(&env, CLUSTER, name, peers, Timing::DEFAULTS, opened, wire).await.unwrap();
+        let group = Group::start(&env, self.name, name, peers, Timing::DEFAULTS, opened, wire).await.unwrap();
         let group = Arc::new(group);
         let leases = Arc::new(Leases::default());
         let service = Arc::new(Service {
             env: env.clone(),
-            cluster: CLUSTER.into(),
+            cluster: self.name.into(),
             group: group.clone(),
             leases: leases.clone(),
             metrics: Arc::new(Metrics::new().unwrap()),
@@ -197,7 +214,7 @@ impl Cluster {
         });
         self.net.services.lock().unwrap().insert(name.into(), Arc::downgrade(&service));
         let (fatal, told) = tokio::sync::watch::channel(None);
-        let first = (CLUSTER.to_owned(), LEASE_MS);
+        let first = (self.name.to_owned(), LEASE_MS);
         let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
         let steward = Steward { env: env.clone(), group, leases, first, fatal };
         let tasks = vec![
@@ -263,6 +280,15 @@ impl Cluster {
             self.env.sleep(Duration::from_millis(20)).await;
         }
         panic!("nobody answered");
+    }
+
+    /// Waits until `condition` holds.
+    pub async fn wait_until(&self, what: &str, condition: impl Fn() -> bool) {
+        let give_up = self.env.now() + PATIENCE;
+        while !condition() {
+            assert!(self.env.now() < give_up, "timed out waiting until {what}");
+            self.env.sleep(Duration::from_millis(10)).await;
+        }
     }
 
     fn reachable(&self) -> Vec<String> {

@@ -16,7 +16,8 @@ const HEADER_BYTES: usize = 8;
 fn append() -> Letter {
     let vote = Vote::new_committed(3, 1);
     let id = |index| LogId::new(vote.leader_id.to_committed(), index);
-    let record = Record(Command::operation(7, CommandBody::DeleteSet { set: "a".into() }));
+    let record =
+        Record::new(Command::operation(7, CommandBody::DeleteSet { set: "a".into() }).to_bytes().unwrap()).unwrap();
     let entries = vec![Entry::new_normal(id(5), record), Entry::new_blank(id(6))];
     let leader_commit = Some(id(4));
     let request = RaftRequest::Append(AppendEntriesRequest { vote, prev_log_id: Some(id(4)), entries, leader_commit });

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role};
+use ringfleet_proto::control::codec::exchange;
 use ringfleet_proto::control::{
     AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, Verb, decode, encode,
 };
@@ -198,7 +199,7 @@ impl Coordinators {
             Ok(bytes) => bytes,
             Err(error) => return local("writing the request", error),
         };
-        let reply = match connection.call(bytes, left).await {
+        let reply = match exchange(bytes.into(), |bytes| connection.call(bytes, deadline - self.env.now())).await {
             Ok(reply) => reply,
             Err(error) => {
                 progress.may_be_executed |= !error.is_unsent();

@@ -9,6 +9,7 @@ mod faults;
 mod fence;
 mod log;
 mod overload;
+mod released;
 mod roles;
 mod support;
 mod versions;

@@ -1,6 +1,7 @@
 //! Messages between coordinators and everybody: requests, replies, messages of the Raft group, identities.
 
 use ringfleet_link::{ClusterCa, PeerId, Role as LinkRole, Validity};
+use ringfleet_proto::control::codec::to_previous;
 use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
 use ringfleet_proto::control::{
     ActorSet, AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockReading, ClockSample, ControlMessage, DeviceKind,
@@ -150,7 +151,8 @@ fn admin_replies() -> Vec<AdminReply> {
 }
 
 fn seeds<M: ControlMessage>(messages: &[M]) -> Vec<Vec<u8>> {
-    messages.iter().map(|message| encode(message).expect("short")).collect()
+    let current = messages.iter().map(|message| encode(message).expect("short"));
+    current.flat_map(|bytes| to_previous(&bytes).into_iter().chain([bytes])).collect()
 }
 
 fn check<M: ControlMessage + PartialEq + std::fmt::Debug>(seeds: &[Vec<u8>], plan: &[u8]) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_coordinator::store::{Owner, Store, seal, unseal};
-use ringfleet_coordinator_core::{ClusterState, Command, CommandBody};
+use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, Rules};
 use ringfleet_env::{Disk, OsDisk};
 use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
 use ringfleet_proto::control::{ActorSet, DeviceKind, DeviceReport, Released, Role};
@@ -84,9 +84,11 @@ fn resealed(seeds: &[Vec<u8>], plan: &[u8], header_bytes: usize, digest: std::op
 
 #[test]
 fn records_of_the_log() {
-    let seeds: Vec<Vec<u8>> = commands().iter().map(|command| command.to_bytes().expect("short")).collect();
+    let current: Vec<Vec<u8>> = commands().iter().map(|command| command.to_bytes().expect("short")).collect();
+    let formats = [current, commands().iter().filter_map(Command::to_archive).collect()];
     let before = state();
     fuzz!(|plan| {
+        let seeds = formats[plan.len() % 2].clone();
         // As it comes, mostly stopped by the digest; then as if the digest were right.
         let bytes = feed(&seeds, plan);
         let _ = bounded(&bytes, PER_BYTE, || Command::from_bytes(&bytes).is_ok());
@@ -106,8 +108,14 @@ const RECORD_HEADER_BYTES: usize = 10;
 
 #[test]
 fn snapshots() {
-    let seeds = vec![state().to_snapshot().expect("small"), ClusterState::default().to_snapshot().expect("small")];
+    let formats = [Rules::V1, Rules::NEWEST].map(|rules| {
+        [state(), ClusterState::default()].map(|mut state| {
+            state.apply(100, &Command::plain(CommandBody::SetRules { rules }));
+            state.to_snapshot().expect("small")
+        })
+    });
     fuzz!(|plan| {
+        let seeds = formats[plan.len() % 2].clone();
         let bytes = feed(&seeds, plan);
         let _ = bounded(&bytes, PER_BYTE, || ClusterState::from_snapshot(&bytes).is_ok());
         let bytes = resealed(&seeds, plan, 16, 8..16);
@@ -124,7 +132,8 @@ fn records_on_disk() {
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
         if let Ok(payload) = bounded(&bytes, 1, || unseal(&bytes).map(<[u8]>::to_vec)) {
-            assert_eq!(seal(&payload), bytes);
+            assert!(matches!(bytes[0], 4 | 5), "a known version");
+            assert_eq!(seal(&payload)[1..], bytes[1..]);
         }
     });
 }

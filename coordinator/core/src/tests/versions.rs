@@ -1,8 +1,8 @@
 //! What coordinators make of the same records (C1, C2).
 
 use super::helpers::{Cluster, TYPES, both_types, document, join_body};
-use crate::snapshot::VERSION;
-use crate::{CommandBody, Outcome};
+use crate::snapshot::PREVIOUS_VERSION;
+use crate::{ClusterState, CommandBody, Outcome};
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_proto::control::{GpuReport, Keys, LinkReport};
@@ -73,13 +73,18 @@ fn coordinators_of_one_version_decide_the_same() {
             (8, _) => drop(cluster.delete(&set)),
             _ => cluster.release_all(),
         }
-        digest = fnv1a64(&[&u64::to_le_bytes(digest)[..], &cluster.state.to_snapshot().unwrap()].concat());
+        let snapshot = cluster.state.to_snapshot().unwrap();
+        assert_eq!(
+            ClusterState::from_snapshot(&snapshot).unwrap(),
+            cluster.state,
+            "newer fields stay at their defaults"
+        );
+        digest = fnv1a64(&[&u64::to_le_bytes(digest)[..], &snapshot].concat());
     }
     assert_eq!(
-        (VERSION, GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX, digest),
+        (PREVIOUS_VERSION, GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX, digest),
         (5, 48, 192, 3_104_234_802_989_436_888),
-        "C1, C2: the same records lead to another state than before. Coordinators of the two builds must not meet, in one group or on one disk: \
-         raise `VERSION` in coordinator/src/raft/rpc.rs, coordinator/src/store/record.rs and coordinator/core/src/snapshot.rs, and in \
-         docs/operate/upgrading.md, and write the new digest here. Versions that were never released need not be raised: then write the digest alone."
+        "C1, C2: under released rules the same records lead to another state than before. Keep the old behaviour, and put the new one \
+         behind a new version of `Rules` (docs/internals/formats.md)."
     );
 }

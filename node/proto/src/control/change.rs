@@ -7,7 +7,6 @@
 //! another one had a view of another past, as when coordinators were given older data, and fetches the whole view.
 
 use super::view::{CoordinatorView, MemberView, NodeView, SetView, ShardView};
-use ringfleet_abi::hash::fnv1a64;
 
 wire! {
     /// From one view to a younger one.
@@ -37,13 +36,6 @@ wire! {
 }
 
 impl NodeView {
-    /// Tells views apart: of their archived form, which is the same on every machine.
-    #[must_use]
-    pub fn digest(&self) -> u64 {
-        // Archiving plain data into memory has no way to fail.
-        rkyv::to_bytes::<rkyv::rancor::Error>(self).map_or(0, |bytes| fnv1a64(&bytes))
-    }
-
     /// The view that a change leads to from this one. `None`: it is no change of this one, and the whole view is needed.
     #[must_use]
     pub fn changed(&self, change: ViewChange) -> Option<Self> {

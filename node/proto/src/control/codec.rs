@@ -1,4 +1,4 @@
-//! The envelope of every control message: 16 bytes of header, then the body in rkyv's archived form.
+//! The envelope of every control message: 16 bytes of header, then the body.
 //!
 //! ```text
 //!   0..4   magic `RFC1`
@@ -7,21 +7,22 @@
 //!   8..12  body length in bytes
 //!   12..16 zero
 //! ```
-//! Decoding checks every byte that it follows (bytecheck) and allocates no more than the body's own size; bytes from
-//! outside never make it panic, which a property test tries.
+//! A coordinator reads [`VERSION`] and [`PREVIOUS_VERSION`] and replies in the version of the request. A caller sends [`VERSION`], and
+//! repeats the call if an older coordinator rejects it. No input makes decoding panic.
 
+use super::encoding::{self, INFLATED_BYTES_MAX, Root};
 use super::limits::CONTROL_BYTES_MAX;
-use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
-use rkyv::bytecheck::CheckBytes;
+use super::{AdminReply, AdminRequest, NodeReply, NodeRequest, Refusal};
 use rkyv::rancor::Error as RkyvError;
-use rkyv::ser::allocator::ArenaHandle;
-use rkyv::util::AlignedVec;
-use rkyv::{Archive, Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// The first four bytes of every control message.
 pub const MAGIC: [u8; 4] = *b"RFC1";
-/// The version of the bodies. Another one is refused; there is no negotiation below the link's own.
-pub const VERSION: u16 = 4;
+/// The version that this build sends: CBOR with field names.
+pub const VERSION: u16 = 5;
+/// The version of release d847c48: rkyv archives.
+pub const PREVIOUS_VERSION: u16 = 4;
 /// Bytes before the body.
 pub const HEADER_BYTES: usize = 16;
 
@@ -40,6 +41,15 @@ pub enum MessageKind {
 }
 
 impl MessageKind {
+    const fn root(self) -> Root {
+        match self {
+            Self::NodeRequest => Root::NodeRequest,
+            Self::NodeReply => Root::NodeReply,
+            Self::AdminRequest => Root::AdminRequest,
+            Self::AdminReply => Root::AdminReply,
+        }
+    }
+
     const fn from_code(code: u16) -> Option<Self> {
         match code {
             1 => Some(Self::NodeRequest),
@@ -69,7 +79,7 @@ pub enum CodecError {
         found: [u8; 4],
     },
     /// The sender speaks another version.
-    #[error("control message of format version {found}; this build reads version {VERSION}")]
+    #[error("control message of format version {found}; this build reads versions {PREVIOUS_VERSION} and {VERSION}")]
     Version {
         /// The version of the message.
         found: u16,
@@ -90,16 +100,13 @@ pub enum CodecError {
         /// The limit that applies.
         limit: usize,
     },
-    /// The body is not a valid archive.
+    /// The body cannot be encoded or decoded.
     #[error("reading the body of a control message")]
     Body(#[source] RkyvError),
 }
 
 /// A type that travels as the body of a control message.
-pub trait ControlMessage: Sized
-    + Archive<Archived: for<'a> CheckBytes<HighValidator<'a, RkyvError>> + Deserialize<Self, HighDeserializer<RkyvError>>>
-    + for<'a> Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, RkyvError>>
-{
+pub trait ControlMessage: Serialize + DeserializeOwned {
     /// The code in the header.
     const KIND: MessageKind;
 }
@@ -122,18 +129,21 @@ impl ControlMessage for super::AdminReply {
 /// # Errors
 /// [`CodecError::Length`] when the message is longer than [`CONTROL_BYTES_MAX`].
 pub fn encode<M: ControlMessage>(message: &M) -> Result<Vec<u8>, CodecError> {
-    let body = rkyv::to_bytes::<RkyvError>(message).map_err(CodecError::Body)?;
+    with_header(VERSION, M::KIND, &encoding::write(message, INFLATED_BYTES_MAX).map_err(CodecError::Body)?)
+}
+
+fn with_header(version: u16, kind: MessageKind, body: &[u8]) -> Result<Vec<u8>, CodecError> {
     let bytes = HEADER_BYTES + body.len();
     if bytes > CONTROL_BYTES_MAX {
         return Err(CodecError::Length { bytes, limit: CONTROL_BYTES_MAX });
     }
     let mut out = Vec::with_capacity(bytes);
     out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&VERSION.to_le_bytes());
-    out.extend_from_slice(&(M::KIND as u16).to_le_bytes());
+    out.extend_from_slice(&version.to_le_bytes());
+    out.extend_from_slice(&(kind as u16).to_le_bytes());
     out.extend_from_slice(&(body.len() as u32).to_le_bytes());
     out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(&body);
+    out.extend_from_slice(body);
     Ok(out)
 }
 
@@ -150,7 +160,7 @@ pub fn peek_kind(bytes: &[u8]) -> Result<MessageKind, CodecError> {
         return Err(CodecError::Magic { found: [m0, m1, m2, m3] });
     }
     let version = u16::from_le_bytes([v0, v1]);
-    if version != VERSION {
+    if version != VERSION && version != PREVIOUS_VERSION {
         return Err(CodecError::Version { found: version });
     }
     let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
@@ -176,10 +186,65 @@ pub fn decode<M: ControlMessage>(bytes: &[u8]) -> Result<M, CodecError> {
     if kind != M::KIND {
         return Err(CodecError::Kind { found: kind as u16, expected: Some(M::KIND) });
     }
-    // The archive wants alignment that a network buffer does not have.
-    let mut body: AlignedVec = AlignedVec::with_capacity(bytes.len() - HEADER_BYTES);
-    body.extend_from_slice(&bytes[HEADER_BYTES..]);
-    rkyv::from_bytes::<M, RkyvError>(&body).map_err(CodecError::Body)
+    let body = &bytes[HEADER_BYTES..];
+    let message = if is_previous(bytes) {
+        encoding::read_archive(kind.root(), body)
+    } else {
+        encoding::read(body, INFLATED_BYTES_MAX)
+    };
+    message.map_err(CodecError::Body)
+}
+
+/// Whether `bytes` begin with a header of [`PREVIOUS_VERSION`].
+#[doc(hidden)]
+#[must_use]
+pub fn is_previous(bytes: &[u8]) -> bool {
+    bytes.strip_prefix(&MAGIC).is_some_and(|rest| rest.starts_with(&PREVIOUS_VERSION.to_le_bytes()))
+}
+
+/// Transcodes a message to [`PREVIOUS_VERSION`], dropping newer fields. A newer variant is an error.
+#[doc(hidden)]
+pub fn to_previous(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
+    let kind = peek_kind(bytes)?;
+    let body = match kind {
+        MessageKind::NodeRequest => encoding::write_archive(kind.root(), &decode::<NodeRequest>(bytes)?),
+        MessageKind::NodeReply => encoding::write_archive(kind.root(), &decode::<NodeReply>(bytes)?),
+        MessageKind::AdminRequest => encoding::write_archive(kind.root(), &decode::<AdminRequest>(bytes)?),
+        MessageKind::AdminReply => encoding::write_archive(kind.root(), &decode::<AdminReply>(bytes)?),
+    };
+    with_header(PREVIOUS_VERSION, kind, &body.map_err(CodecError::Body)?)
+}
+
+/// Sends an encoded request through `send` and returns the reply.
+///
+/// A coordinator of [`PREVIOUS_VERSION`] rejects the request unexecuted, with a reply in its own version. The request is then sent again in
+/// that version. If that would change its meaning, the reply is an `upgrade_required` refusal.
+#[doc(hidden)]
+pub async fn exchange<B, E, F>(request: B, send: impl Fn(B) -> F) -> Result<B, E>
+where
+    B: AsRef<[u8]> + From<Vec<u8>> + Clone,
+    F: Future<Output = Result<B, E>>,
+{
+    let reply = send(request.clone()).await?;
+    if !is_previous(reply.as_ref()) {
+        return Ok(reply);
+    }
+    match fallback(request.as_ref()) {
+        Ok(previous) => send(previous.into()).await,
+        Err(refusal) => Ok(refusal.into()),
+    }
+}
+
+/// The request in [`PREVIOUS_VERSION`], or an encoded refusal. A node's report may lose fields; an operator's request may not.
+fn fallback(request: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
+    let previous = to_previous(request).ok();
+    let refusal = || Refusal::upgrade_required("the request").into();
+    match decode::<AdminRequest>(request) {
+        Ok(wanted) => previous
+            .filter(|bytes| decode::<AdminRequest>(bytes).is_ok_and(|sent| sent == wanted))
+            .ok_or_else(|| encode(&AdminReply::Failed(refusal())).unwrap_or_default()),
+        Err(_) => previous.ok_or_else(|| encode(&NodeReply::Failed(refusal())).unwrap_or_default()),
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 use super::super::*;
 use super::*;
+use ciborium::cbor;
 use proptest::prelude::*;
+use ringfleet_compat::control as frozen;
 
 fn join() -> NodeRequest {
     NodeRequest::Join {
@@ -112,21 +114,57 @@ fn each_wrong_header_has_its_own_error() {
 }
 
 #[test]
-fn the_bytes_are_little_endian_on_every_machine() {
+fn archives_are_little_endian_on_every_machine() {
     let bytes = encode(&NodeReply::Answer(NodeAnswer::Unchanged { index: 0x0102_0304_0506_0708 })).unwrap();
+    let bytes = to_previous(&bytes).unwrap();
     assert!(bytes.windows(8).any(|window| window == [8, 7, 6, 5, 4, 3, 2, 1]), "{bytes:02x?}");
 }
 
 #[test]
 fn what_is_in_a_view_takes_no_more_bytes_than_the_limits_say() {
-    assert!(size_of::<rkyv::Archived<ShardView>>() <= limits::SHARD_VIEW_BYTES);
-    assert!(size_of::<rkyv::Archived<crate::control::DeviceView>>() <= limits::DEVICE_VIEW_BYTES);
+    assert!(size_of::<rkyv::Archived<frozen::ShardView>>() <= limits::SHARD_VIEW_BYTES);
+    assert!(size_of::<rkyv::Archived<frozen::DeviceView>>() <= limits::DEVICE_VIEW_BYTES);
     // Devices of one member begin where their alignment wants it, behind the texts of any length.
-    let rest = align_of::<rkyv::Archived<crate::control::DeviceView>>();
-    assert!(size_of::<rkyv::Archived<crate::control::MemberView>>() + rest <= limits::MEMBER_VIEW_BYTES);
-    assert!(
-        size_of::<rkyv::Archived<crate::control::SetView>>() + 3 * limits::NAME_BYTES_MAX <= limits::SET_VIEW_BYTES
-    );
+    let rest = align_of::<rkyv::Archived<frozen::DeviceView>>();
+    assert!(size_of::<rkyv::Archived<frozen::MemberView>>() + rest <= limits::MEMBER_VIEW_BYTES);
+    assert!(size_of::<rkyv::Archived<frozen::SetView>>() + 3 * limits::NAME_BYTES_MAX <= limits::SET_VIEW_BYTES);
+}
+
+#[test]
+fn a_later_release_may_add_fields_and_refusal_codes() {
+    let later =
+        cbor!({ "Failed" => { "Refused" => { "code" => "later", "message" => "why", "retry" => [1, 2] } } })
+            .unwrap();
+    let bytes = with_body(MessageKind::AdminReply, &encoding::write(&later, 100).unwrap());
+    let expected = AdminReply::Failed(Failure::refused(RefusalCode::BadRequest, "why"));
+    assert_eq!(decode::<AdminReply>(&bytes).unwrap(), expected);
+    let newer = encode(&AdminReply::Failed(Failure::refused(RefusalCode::UpgradeRequired, "why"))).unwrap();
+    assert_eq!(decode::<AdminReply>(&to_previous(&newer).unwrap()).unwrap(), expected);
+}
+
+#[test]
+fn inflation_is_bounded() {
+    let text = "x".repeat(1 << 20);
+    let bytes = encoding::write(&text, 2 << 20).unwrap();
+    assert!(bytes.len() < 1 << 14);
+    assert_eq!(encoding::read::<String>(&bytes, 2 << 20).unwrap(), text);
+    assert!(encoding::read::<String>(&bytes, 1 << 20).is_err());
+    assert!(encoding::write(&text, 1 << 20).is_err());
+}
+
+#[test]
+fn a_request_is_repeated_for_an_older_coordinator() {
+    let answer = AdminReply::Answer(AdminAnswer::Unchanged { index: 3 });
+    let rejection = AdminReply::Failed(Failure::refused(RefusalCode::BadRequest, "version 5"));
+    let older = |request: Vec<u8>| {
+        assert_eq!(decode::<AdminRequest>(&request).unwrap(), apply());
+        std::future::ready(to_previous(&encode(if is_previous(&request) { &answer } else { &rejection }).unwrap()))
+    };
+    let call = std::pin::pin!(exchange(encode(&apply()).unwrap(), older));
+    let std::task::Poll::Ready(reply) = call.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())) else {
+        panic!()
+    };
+    assert_eq!(decode::<AdminReply>(&reply.unwrap()).unwrap(), answer);
 }
 
 /// The header of a message, its body replaced.
@@ -162,7 +200,7 @@ proptest! {
         damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
         cut in any::<prop::sample::Index>(),
     ) {
-        for good in [encode(&join()).unwrap(), encode(&view()).unwrap()] {
+        for good in [encode(&join()).unwrap(), encode(&view()).unwrap()].into_iter().flat_map(|m| [to_previous(&m).unwrap(), m]) {
             let mut bytes = good.clone();
             for (at, byte) in &damage {
                 let at = at.index(bytes.len());

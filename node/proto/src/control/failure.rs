@@ -71,6 +71,8 @@ refusal_codes! {
     WrongCluster = "wrong_cluster";
     /// The change of coordinators is not possible now.
     BadMembership = "bad_membership";
+    /// The request needs a newer release on every coordinator.
+    UpgradeRequired = "upgrade_required";
 }
 
 impl std::fmt::Display for RefusalCode {
@@ -83,13 +85,26 @@ wire! {
     /// A refusal: a code for programs, a sentence for people.
     pub struct Refusal {
         /// The code.
+        #[serde(deserialize_with = "known_code")]
         pub code: RefusalCode,
         /// What was asked, what is the case, and what to do.
         pub message: String,
     }
 }
 
+/// A code from a later release reads as `bad_request`; its message still reaches the user.
+fn known_code<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<RefusalCode, D::Error> {
+    ringfleet_compat::variant_or(deserializer, RefusalCode::BadRequest)
+}
+
 impl Refusal {
+    /// The refusal of a request that the cluster's oldest coordinator does not support.
+    #[must_use]
+    pub fn upgrade_required(what: impl std::fmt::Display) -> Self {
+        let message = format!("{what} uses a feature that an older coordinator lacks; upgrade every coordinator first");
+        Self::new(RefusalCode::UpgradeRequired, message)
+    }
+
     /// A refusal with this code and sentence.
     #[must_use]
     pub fn new(code: RefusalCode, message: impl Into<String>) -> Self {

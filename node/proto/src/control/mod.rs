@@ -28,28 +28,25 @@
 //! Ids are plain integers here, because these structs are the wire; the accessors give the newtypes of `ringfleet-abi`.
 //! Deliberately absent: anything on the message path.
 
-/// Derives what every struct and enum of this module needs: rkyv for the wire, serde for documents and `-o json`.
+/// Derives what every struct and enum of this module needs. `docs/internals/formats.md` says how these types may change.
 macro_rules! wire {
     ($($item:tt)*) => {
-        #[derive(
-            Clone, Debug, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, serde::Serialize, serde::Deserialize,
-        )]
+        #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
         $($item)*
     };
 }
 
 pub mod access;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod admin;
 pub mod change;
 pub mod clock;
 pub mod codec;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
+mod digest;
 pub mod document;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
+#[doc(hidden)]
+pub mod encoding;
 pub mod failure;
 pub mod limits;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod node;
 pub mod report;
 pub mod view;

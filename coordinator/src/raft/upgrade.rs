@@ -1,0 +1,56 @@
+//! Rolling upgrades: the log stays readable by the oldest coordinator until all of them run the new release.
+
+use super::group::{COMMAND_BYTES_MAX, Group, ProposeError};
+use super::rpc::{RaftReply, decode, newest_rules, ping};
+use super::types::Record;
+use crate::config::Peer;
+use futures_util::future::join_all;
+use ringfleet_coordinator_core::{Command, CommandBody, Rules};
+use std::time::Duration;
+
+/// How long a coordinator may take to say which rules it implements.
+const ANSWER_LIMIT: Duration = Duration::from_millis(500);
+/// How long the switch may take to commit.
+const SWITCH_LIMIT: Duration = Duration::from_secs(2);
+
+impl Group {
+    /// Encodes a command for the rules in effect.
+    pub(super) fn record(&self, command: &Command) -> Result<Record, ProposeError> {
+        let is_switch = matches!(command.body, CommandBody::SetRules { .. });
+        let too_large = |_| ProposeError::TooLarge { bytes: usize::MAX };
+        let bytes = if self.published().state().rules() == Rules::V1 && !is_switch {
+            command.to_archive().ok_or(ProposeError::UpgradeRequired)?
+        } else {
+            command.to_bytes().map_err(too_large)?
+        };
+        if bytes.len() > COMMAND_BYTES_MAX {
+            return Err(ProposeError::TooLarge { bytes: bytes.len() });
+        }
+        Record::new(bytes).map_err(too_large)
+    }
+
+    /// Whether the coordinator `id` implements `rules`. `None` if it does not answer.
+    pub(super) async fn implements(&self, id: u64, peer: &Peer, rules: Rules) -> Option<bool> {
+        let reply = self.transport.call(peer, ping(), ANSWER_LIMIT).await.ok()?;
+        matches!(decode(&reply), Ok(RaftReply::Pong(who)) if who.id == id).then(|| newest_rules(&reply) >= rules as u16)
+    }
+
+    /// Switches to the newest rules if every member implements them.
+    ///
+    /// A member that does not answer blocks the switch, except in a new cluster, which has no old release to stay compatible with.
+    pub(crate) async fn upgrade_rules(&self) -> Result<(), ProposeError> {
+        let rules = Rules::NEWEST;
+        if self.published().state().rules() >= rules {
+            return Ok(());
+        }
+        let is_new = self.published().state().cluster().is_empty();
+        let members = self.members();
+        let others = members.iter().filter(|member| member.id != self.id());
+        let answers = join_all(others.map(|member| self.implements(member.id, &member.peer, rules))).await;
+        if answers.iter().all(|answer| answer.unwrap_or(is_new)) && self.members() == members {
+            self.propose(Command::plain(CommandBody::SetRules { rules }), self.env.now() + SWITCH_LIMIT).await?;
+            tracing::info!(version = rules as u16, "switched to the newest cluster rules");
+        }
+        Ok(())
+    }
+}
