@@ -23,7 +23,7 @@ pub struct Peer {
 /// Times of the Raft group. A dead leader is missed after `election_ms_max` and a random time between the two bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Between heartbeats. Shorter finds a dead leader earlier and costs packets.
+    /// The interval between heartbeats, and their timeout: it must exceed the round trip between coordinators.
     pub heartbeat_ms: u64,
     /// The least random wait before standing for election, and how long a vote may take: a disk whose syncs take longer elects nobody.
     pub election_ms_min: u64,
@@ -36,7 +36,7 @@ pub struct Timing {
 impl Timing {
     /// A killed leader is replaced within 2 s on a busy machine of two cores (C10).
     pub const DEFAULTS: Self =
-        Self { heartbeat_ms: 100, election_ms_min: 400, election_ms_max: 500, snapshot_every: 2_000 };
+        Self { heartbeat_ms: 200, election_ms_min: 400, election_ms_max: 500, snapshot_every: 2_000 };
 }
 
 /// Settings of a coordinator. Each field says what it trades.

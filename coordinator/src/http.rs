@@ -1,6 +1,6 @@
 //! Health and metrics over HTTP.
 //!
-//! `/livez`: the process runs and its log can be written. `/readyz`: it also hears a leader, or leads with a quorum. `/metrics`: Prometheus.
+//! `/livez`: the process runs and its log can be written. `/readyz`: it has also caught up with a leader, or leads with a quorum. `/metrics`: Prometheus.
 //!
 //! C9: nobody has to prove who he is here, so what anybody can take is bounded ([`BoundedTcp`]), and refusals are counted.
 
@@ -64,8 +64,15 @@ async fn readyz(State(service): State<Arc<Service>>) -> (StatusCode, String) {
     match (leadership.failure, leadership.leader) {
         (Some(failure), _) => (StatusCode::SERVICE_UNAVAILABLE, format!("{failure}\n")),
         // Who led last is known for as long as nobody else does.
-        (None, Some(leader)) if !service.group.is_unheard(UNHEARD_MAX) => {
+        (None, Some(leader)) if service.group.is_caught_up(UNHEARD_MAX) => {
             (StatusCode::OK, format!("ok, {} leads\n", leader.name))
+        }
+        (None, Some(leader)) if !service.group.is_unheard(UNHEARD_MAX) => {
+            let applied = service.group.status().applied_index;
+            (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("catching up with {}; applied through record {applied}\n", leader.name),
+            )
         }
         (None, _) => {
             let why = service.group.waiting().unwrap_or_else(|| "no leader with a quorum is heard".to_owned());

@@ -146,6 +146,10 @@ impl Standing {
             let _ends = Ends { what: "watch over its place in the group", fatal: self.fatal.clone() };
             let mut told = String::new();
             loop {
+                if let Some(reason) = self.group.rolled_back.get() {
+                    self.fatal.send_replace(Some(reason.clone()));
+                    return;
+                }
                 // A leader without a quorum belongs to the group, too.
                 if !self.group.leadership().leads && self.group.is_unheard(UNHEARD_MAX) {
                     let others = self.group.ask_around(ANSWER_LIMIT).await;

@@ -4,10 +4,11 @@ use super::gate::{Gate, Round};
 use super::log::{BATCH_BYTES_MAX, LogStore, LogView, LogViewer};
 use super::machine::{Machine, Published};
 use super::network::Networks;
+use super::progress::CatchUp;
 use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, decode, encode};
 use super::types::{LogId, Snapshot, Types, Vote};
 use crate::config::{Peer, Timing};
-use crate::store::{Loaded, Store, Writer};
+use crate::store::{Loaded, Store, WeakWriter, Writer};
 use crate::transport::Transport;
 use bytes::Bytes;
 use openraft::alias::WatchReceiverOf;
@@ -19,7 +20,7 @@ use ringfleet_coordinator_core::{Command, Outcome};
 use ringfleet_env::{BoxFuture, Env, Instant, TaskHandle};
 use ringfleet_proto::control::{CoordinatorInfo, LeaderHint};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -132,6 +133,10 @@ pub struct Group {
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
     published: Arc<Published>,
     log: LogViewer,
+    pub(super) writer: WeakWriter,
+    pub(super) catch_up: Mutex<CatchUp>,
+    /// Why this coordinator must stop, if the leader found its log rolled back.
+    pub(crate) rolled_back: OnceLock<String>,
     gate: Arc<Gate>,
     pub(super) transport: Arc<dyn Transport>,
     /// This coordinator.
@@ -202,7 +207,7 @@ impl Group {
             };
             let (writer, writer_task) = Writer::start(env, store);
             let log = LogStore::new(&loaded, writer.clone()).map_err(GroupError::Data)?;
-            let machine = Machine::new(env, &loaded, writer).map_err(GroupError::Data)?;
+            let machine = Machine::new(env, &loaded, writer.clone()).map_err(GroupError::Data)?;
             let (published, viewer) = (machine.published(), log.viewer());
             let networks = Networks::new(transport.clone());
             let raft = Raft::new(id, raft_config(cluster, timing)?, networks, log, machine)
@@ -220,6 +225,9 @@ impl Group {
                 raft,
                 published,
                 log: viewer,
+                writer: writer.downgrade(),
+                catch_up: Mutex::default(),
+                rolled_back: OnceLock::new(),
                 gate,
                 transport,
                 own,
@@ -331,10 +339,19 @@ impl Group {
     }
 
     async fn answer(&self, request: RaftRequest) -> Result<RaftReply, String> {
+        if let Some(reason) = self.rolled_back.get() {
+            return Err(reason.clone());
+        }
         match request {
+            RaftRequest::RolledBack { index } => Err(self.stop_rolled_back(index).await),
             RaftRequest::Append(request) => {
                 self.heard_ns.store(self.env.monotonic_ns(), Ordering::Relaxed);
-                self.raft.append_entries(request).await.map(RaftReply::Append).map_err(|e| e.to_string())
+                let committed = request.leader_commit;
+                let response = self.raft.append_entries(request).await.map_err(|e| e.to_string())?;
+                if let Some(committed) = committed.filter(|_| response.is_success()) {
+                    self.hear_commit(committed.index);
+                }
+                Ok(RaftReply::Append(response))
             }
             RaftRequest::Vote(request) => self.raft.vote(request).await.map(RaftReply::Vote).map_err(|e| e.to_string()),
             RaftRequest::PreVote(request) => {

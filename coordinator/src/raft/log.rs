@@ -5,8 +5,8 @@
 //! reach the disk in the order in which openraft asked for them.
 
 use super::stored::{pack, unpack};
-use super::types::{Entry, LogId, Types, Vote};
-use crate::store::{Loaded, Write, Writer};
+use super::types::{Entry, LogId, SnapshotMeta, Types, Vote};
+use crate::store::{Loaded, REPLACE, Write, Writer};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
@@ -31,6 +31,22 @@ struct Memory {
     vote: Option<Vote>,
     purged: Option<LogId>,
     log: BTreeMap<u64, Stored>,
+}
+
+impl Memory {
+    /// Checks that the vote, the log and the snapshot that ends at `snapshot` belong together.
+    fn check(&self, snapshot: Option<LogId>) -> Result<(), String> {
+        let covered = snapshot.map_or(0, |id| id.index + 1);
+        let first = self.log.keys().next().copied().max(self.purged.map(|id| id.index + 1)).unwrap_or(0);
+        if first > covered {
+            return Err(format!("records {covered} to {} are in neither the snapshot nor the log", first - 1));
+        }
+        let term = self.log.values().next_back().map_or(0, |stored| stored.entry.log_id.leader_id.term);
+        if self.vote.map_or(0, |vote| vote.leader_id.term) < term && !is_on(Mutant::VoteInMemory) {
+            return Err(format!("the log reaches term {term}, but the vote of that term is missing"));
+        }
+        Ok(())
+    }
 }
 
 /// A look at a log, for checks from outside. The log stands still meanwhile.
@@ -85,6 +101,9 @@ impl LogStore {
             }
             memory.log.insert(*index, Stored { entry, bytes: payload.len() });
         }
+        let snapshot = loaded.snapshot.as_ref().map(|(meta, _)| unpack::<SnapshotMeta>(meta)).transpose();
+        let snapshot = snapshot.map_err(|e| format!("the snapshot's metadata {e}"))?.and_then(|meta| meta.last_log_id);
+        memory.check(snapshot).map_err(|reason| format!("the data folder is corrupt: {reason}; {REPLACE}"))?;
         Ok(Self { memory: Arc::new(Mutex::new(memory)), writer })
     }
 

@@ -20,6 +20,7 @@ mod log;
 mod machine;
 mod members;
 mod network;
+mod progress;
 mod rpc;
 mod runtime;
 mod stored;

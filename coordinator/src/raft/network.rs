@@ -5,9 +5,11 @@
 //! So a vote may take all the time that openraft gives it, and a candidate asks whether it may stand again (pre-vote) only when no request for
 //! its last vote is under way. Where disks are fast nothing is slower for it.
 
+use super::progress::Acknowledged;
 use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, decode, encode};
 use super::types::{Snapshot, Types, Vote};
 use crate::config::Peer;
+use crate::store::REPLACE;
 use crate::transport::Transport;
 use bytes::Bytes;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -27,17 +29,20 @@ use tokio::sync::RwLock;
 const PIECE_BYTES: usize = 512 << 10;
 /// How long one piece may take.
 const PIECE_LIMIT: Duration = Duration::from_secs(5);
+/// Heartbeat intervals that an append may take. It includes the transfer and the follower's sync.
+const APPEND_HEARTBEATS: u32 = 4;
 
 /// Makes a [`Network`] per coordinator.
 pub struct Networks {
     transport: Arc<dyn Transport>,
     votes: Arc<RwLock<()>>,
+    acknowledged: Arc<Acknowledged>,
 }
 
 impl Networks {
     /// Over this way to the others.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, votes: Arc::default() }
+        Self { transport, votes: Arc::default(), acknowledged: Arc::default() }
     }
 }
 
@@ -45,7 +50,14 @@ impl RaftNetworkFactory<Types> for Networks {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> Network {
-        Network { transport: self.transport.clone(), votes: self.votes.clone(), id: target, peer: node.clone() }
+        Network {
+            transport: self.transport.clone(),
+            votes: self.votes.clone(),
+            acknowledged: self.acknowledged.clone(),
+            rollback_logged: false,
+            id: target,
+            peer: node.clone(),
+        }
     }
 }
 
@@ -54,11 +66,24 @@ pub struct Network {
     transport: Arc<dyn Transport>,
     /// Read by everybody who asks for a vote, for as long as that takes.
     votes: Arc<RwLock<()>>,
+    acknowledged: Arc<Acknowledged>,
+    rollback_logged: bool,
     id: u64,
     peer: Peer,
 }
 
 impl Network {
+    /// Tells a follower that it has lost an acknowledged record. To openraft it is unreachable, so it counts towards no quorum.
+    async fn rolled_back(&mut self, index: u64) -> RPCError<Types> {
+        let reason = format!("coordinator `{}` has lost log record {index} after acknowledging it", self.peer.name);
+        if !std::mem::replace(&mut self.rollback_logged, true) {
+            tracing::error!("{reason}; {REPLACE}");
+        }
+        // If this is lost, the next heartbeat finds the same.
+        let _ = self.ask(RaftRequest::RolledBack { index }, PIECE_LIMIT).await;
+        RPCError::Unreachable(Unreachable::new(&AnyError::error(reason)))
+    }
+
     async fn ask(&self, request: RaftRequest, limit: Duration) -> Result<RaftReply, RPCError<Types>> {
         let bytes = encode(&Letter { to: self.id, request }).map_err(broken)?;
         // Unreachable makes openraft wait a little before it tries again, which suits every transport error.
@@ -104,10 +129,27 @@ impl RaftNetworkV2<Types> for Network {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        match self.ask(RaftRequest::Append(request), option.soft_ttl()).await? {
-            RaftReply::Append(response) => Ok(response),
-            _ => other_reply(),
+        let (vote, previous) = (request.vote, request.prev_log_id.map(|id| id.index));
+        let last = request.entries.last().map(|entry| entry.log_id.index).or(previous);
+        // Read before sending: another call may raise it while this one is rightly rejected.
+        let acknowledged = self.acknowledged.get(self.id, &vote);
+        // A heartbeat times out just before openraft would cancel it, so that the transport notices a dead connection.
+        let limit = if request.entries.is_empty() {
+            option.hard_ttl() * 19 / 20
+        } else {
+            option.hard_ttl() * APPEND_HEARTBEATS
+        };
+        let RaftReply::Append(response) = self.ask(RaftRequest::Append(request), limit).await? else {
+            return other_reply();
+        };
+        match (&response, previous, last) {
+            (AppendEntriesResponse::Success, _, Some(last)) => self.acknowledged.raise(self.id, &vote, last),
+            (AppendEntriesResponse::Conflict, Some(index), _) if previous <= acknowledged => {
+                return Err(self.rolled_back(index).await);
+            }
+            _ => {}
         }
+        Ok(response)
     }
 
     async fn vote(
@@ -165,7 +207,12 @@ impl RaftNetworkV2<Types> for Network {
                 reply = self.ask(piece, PIECE_LIMIT) => reply.map_err(streaming)?,
             };
             match reply {
-                RaftReply::Snapshot(response) => return Ok(response),
+                RaftReply::Snapshot(response) => {
+                    if let Some(last) = snapshot.meta.last_log_id.filter(|_| response.vote == vote) {
+                        self.acknowledged.raise(self.id, &vote, last.index);
+                    }
+                    return Ok(response);
+                }
                 RaftReply::PieceTaken if end < data.len() => offset = end,
                 _ => return other_reply().map_err(streaming),
             }

@@ -35,6 +35,12 @@ pub enum RaftRequest {
     TransferLeader(TransferLeaderRequest<Types>),
     /// Who are you?
     Ping,
+    /// The receiver has lost a record that it acknowledged, and must stop. Release d847c48 rejects this request.
+    #[doc(hidden)]
+    RolledBack {
+        /// The record.
+        index: u64,
+    },
 }
 
 /// A request with its address. A coordinator that lost its data has another number, and takes part in nothing that is not its own.

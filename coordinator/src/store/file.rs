@@ -1,6 +1,7 @@
 //! The redb file: opening, checking, writing.
 
 use super::backend::FileBackend;
+use super::commits::{self, CounterFile};
 use super::record::{RecordError, unseal};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use ringfleet_env::{Disk, DiskLock};
@@ -17,7 +18,13 @@ const VOTE: &str = "vote";
 const PURGED: &str = "purged";
 const SNAPSHOT_META: &str = "snapshot_meta";
 const SNAPSHOT_DATA: &str = "snapshot_data";
+const ROLLED_BACK: &str = "rolled_back";
 
+/// How to replace a coordinator whose data cannot be trusted.
+pub(crate) const REPLACE: &str =
+    "run `ringfleet coordinators remove`, empty the folder, start it, and run `ringfleet coordinators add`";
+
+const COUNTER_FILE: &str = "commits";
 const LOCK_FILE: &str = "lock";
 const OWNER_FILE: &str = "owner";
 const LOG_FILE: &str = "raft.redb";
@@ -64,7 +71,7 @@ pub enum StoreError {
         owner: Owner,
     },
     /// What it holds is not what was written.
-    #[error("{} is damaged: {reason}; run `ringfleet coordinators remove`, empty the folder, start it, and run `ringfleet coordinators add`", .file.display())]
+    #[error("{} is damaged: {reason}; {REPLACE}", .file.display())]
     Damaged {
         /// The file.
         file: PathBuf,
@@ -129,6 +136,9 @@ pub enum Write {
         /// What is remembered of it.
         mark: Vec<u8>,
     },
+    /// Mark the folder as one that has lost acknowledged records, with the reason. It cannot be opened again.
+    #[doc(hidden)]
+    RolledBack(Vec<u8>),
     /// Replace the snapshot.
     Snapshot {
         /// The last record it covers. One that covers less than its forerunner is passed over: a snapshot that was being
@@ -165,6 +175,7 @@ pub struct Loaded {
 pub struct Store {
     id: u64,
     database: Database,
+    counter: CounterFile,
     snapshot_index: AtomicU64,
     _lock: Box<dyn DiskLock>,
 }
@@ -200,15 +211,24 @@ impl Store {
             // Starting from nothing would forget votes, and with them that a term had its leader (C2).
             return Err(damaged("it is empty, and the folder has been used before".to_owned()));
         }
+        let counter = CounterFile(disk.open(&folder.join(COUNTER_FILE)).map_err(bad_folder)?);
+        let acknowledged = counter.read().map_err(bad_folder)?;
         disk.sync_dir(folder).map_err(bad_folder)?;
         // redb asserts some of what it reads; for bytes from outside that must be an error.
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let database = redb::Builder::new()
                 .set_cache_size(CACHE_BYTES)
+                .set_check_integrity_on_open(true)
                 .create_with_backend(FileBackend(file))
                 .map_err(Unread::of_redb)?;
-            create_tables(&database).map_err(Unread::of_redb)?;
+            let (written_by, commits) = create_tables(&database).map_err(Unread::of_redb)?.unwrap_or((id, 0));
+            if commits < acknowledged {
+                return Err(Unread::Damaged(format!("it holds {commits} of {acknowledged} acknowledged commits")));
+            }
             let loaded = load(&database)?;
+            if written_by != id || (known.is_none() && loaded != Loaded::default()) {
+                return Err(Unread::Damaged(format!("the file `{OWNER_FILE}` beside it is missing or has another id")));
+            }
             Ok((database, loaded))
         }));
         let (database, loaded) = match opened {
@@ -226,7 +246,7 @@ impl Store {
             );
             disk.write_atomic(&folder.join(OWNER_FILE), text.as_bytes()).map_err(bad_folder)?;
         }
-        Ok((Self { id, database, snapshot_index: AtomicU64::new(0), _lock: lock }, loaded))
+        Ok((Self { id, database, counter, snapshot_index: AtomicU64::new(0), _lock: lock }, loaded))
     }
 
     /// The number of this folder's coordinator in the group.
@@ -243,6 +263,11 @@ impl Store {
         self.transact(writes).map_err(|e| io::Error::other(format!("writing the log failed: {e}")))
     }
 
+    /// Makes the copy of the commit counter durable. Blocks.
+    pub(super) fn sync_counter(&self) -> io::Result<()> {
+        self.counter.0.sync()
+    }
+
     fn transact(&self, writes: &[Write]) -> Result<(), redb::Error> {
         // The default durability: `commit` returns after the disk's sync.
         let transaction = self.database.begin_write()?;
@@ -252,6 +277,7 @@ impl Store {
         for write in writes {
             match write {
                 Write::Vote(record) => in_meta.push((VOTE, record)),
+                Write::RolledBack(reason) => in_meta.push((ROLLED_BACK, reason)),
                 Write::Append(records) => in_log.push(LogChange::Append(records)),
                 Write::TruncateFrom(first) => in_log.push(LogChange::Remove(*first, u64::MAX)),
                 Write::Purge { through, mark } => {
@@ -287,8 +313,9 @@ impl Store {
                 }
             }
         }
+        let count = commits::increment(&transaction, self.id)?;
         transaction.commit()?;
-        Ok(())
+        Ok(self.counter.write(count)?)
     }
 }
 
@@ -321,12 +348,14 @@ fn read_owner(disk: &Arc<dyn Disk>, folder: &Path) -> Result<Option<(Owner, u64)
     }
 }
 
-fn create_tables(database: &Database) -> Result<(), redb::Error> {
+/// Returns [`commits::current`].
+fn create_tables(database: &Database) -> Result<Option<(u64, u64)>, redb::Error> {
     let transaction = database.begin_write()?;
     transaction.open_table(META)?;
     transaction.open_table(LOG)?;
+    let current = commits::current(&transaction)?;
     transaction.commit()?;
-    Ok(())
+    Ok(current)
 }
 
 fn load(database: &Database) -> Result<Loaded, Unread> {
@@ -339,7 +368,14 @@ fn load(database: &Database) -> Result<Loaded, Unread> {
         Ok(Some(payload.to_vec()))
     };
     let mut loaded = Loaded { vote: field(VOTE)?, purged: field(PURGED)?, ..Loaded::default() };
-    loaded.snapshot = field(SNAPSHOT_META)?.zip(field(SNAPSHOT_DATA)?);
+    if let Some(reason) = field(ROLLED_BACK)? {
+        return Err(Unread::Damaged(String::from_utf8_lossy(&reason).into_owned()));
+    }
+    let (of, data) = (field(SNAPSHOT_META)?, field(SNAPSHOT_DATA)?);
+    if of.is_some() != data.is_some() {
+        return Err(Unread::Damaged("half of its snapshot is missing".to_owned()));
+    }
+    loaded.snapshot = of.zip(data);
     for entry in log.iter().map_err(Unread::of_redb)? {
         let (index, record) = entry.map_err(Unread::of_redb)?;
         let index = index.value();

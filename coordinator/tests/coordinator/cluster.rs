@@ -69,6 +69,18 @@ fn a_killed_leader_is_replaced_where_every_sync_takes_a_quarter_of_a_second() {
 }
 
 #[test]
+fn coordinators_120_ms_apart_elect_read_and_write() {
+    with_cluster(3, |_, mut cluster| async move {
+        *cluster.net.round_trip.lock().unwrap() = Duration::from_millis(120);
+        assert_eq!(cluster.operate(1, AdminVerb::OpenSession).await, Ok(AdminAnswer::Session { session: 1 }));
+        let leader = cluster.leader().await;
+        cluster.kill(&leader).await;
+        assert_eq!(cluster.operate(2, AdminVerb::OpenSession).await, Ok(AdminAnswer::Session { session: 2 }));
+        assert_eq!(cluster.directory().await.coordinators.len(), 3);
+    });
+}
+
+#[test]
 fn a_restart_of_all_keeps_everything_with_and_without_a_snapshot() {
     with_cluster(3, |_, mut cluster| async move {
         cluster.join("n1", 1).await.unwrap();

@@ -7,6 +7,7 @@
 
 mod addresses;
 mod cluster;
+mod damage;
 mod linked;
 mod members;
 mod memory;

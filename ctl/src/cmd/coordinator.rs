@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use ringfleet_coordinator::{CoordinatorConfig, CoordinatorError, Peer};
+use ringfleet_coordinator::{CoordinatorConfig, CoordinatorError, Peer, Timing};
 use serde::Deserialize;
 
 use crate::app::App;
@@ -46,6 +46,9 @@ pub struct CoordinatorArgs {
     /// Duration of node leases; used only when the cluster is first created [default: 3000].
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u32>,
+    /// Raft heartbeat timeout, 50 to 2000; must exceed the round trip between coordinators. Failover takes about 5 times as long [default: 200].
+    #[arg(long, value_name = "MS")]
+    pub heartbeat_ms: Option<u64>,
     /// End when this process ends.
     #[arg(long, value_name = "PID", hide = true)]
     #[serde(skip)]
@@ -80,6 +83,20 @@ fn config(app: &App, flags: CoordinatorArgs) -> CtlResult<CoordinatorConfig> {
     config.http = flags.http.or(from_file.http);
     if let Some(lease_ms) = flags.lease_ms.or(from_file.lease_ms) {
         config.lease_ms = lease_ms;
+    }
+    if let Some(ms) = flags.heartbeat_ms.or(from_file.heartbeat_ms) {
+        if !(50..=2000).contains(&ms) {
+            return Err(CtlError::usage(attempt, format!("heartbeat_ms {ms} must be 50 to 2000")));
+        }
+        if ms > Timing::DEFAULTS.heartbeat_ms && u64::from(config.lease_ms) < 10 * ms {
+            let cause = format!(
+                "with heartbeat_ms {ms}, leases would end during a failover; set lease_ms to at least {}",
+                10 * ms
+            );
+            return Err(CtlError::usage(attempt, cause));
+        }
+        config.timing =
+            Timing { heartbeat_ms: ms, election_ms_min: 2 * ms, election_ms_max: 5 * ms / 2, ..config.timing };
     }
     config.check().map_err(|cause| CtlError::usage(attempt, cause))?;
     Ok(config)
