@@ -44,7 +44,7 @@ fn a_group_is_founded_by_the_first_name_when_all_have_answered_and_none_has_data
     let found = stand(&who(1, "c1"), &[said(who(2, "c2"))]);
     let Stand::Found(members) = found else { panic!("{found:?}") };
     assert_eq!(members.iter().map(|(id, peer)| (*id, peer.name.as_str())).collect::<Vec<_>>(), [(1, "c1"), (2, "c2")]);
-    assert!(waits(&stand(&who(2, "c2"), &[said(who(1, "c1"))]), "`c1` founds"));
+    assert!(waits(&stand(&who(2, "c2"), &[said(who(1, "c1"))]), "`c1` is bootstrapping"));
     assert!(waits(&stand(&who(1, "c1"), &[silent("c2")]), "waiting for c2"));
     let stranger = Introduction { started_with: vec!["c2".into()], ..who(2, "c2") };
     assert!(waits(&stand(&who(1, "c1"), &[said(stranger)]), "give all the same list"));
