@@ -80,6 +80,7 @@ impl Coordinators {
     /// A caller through `endpoint` of the coordinators at `addrs` (`host:port`, at least one).
     #[must_use]
     pub fn new(env: &Env, endpoint: Endpoint, addrs: &[String]) -> Self {
+        endpoint.prefetch(addrs);
         Self {
             env: env.clone(),
             endpoint,
@@ -95,7 +96,8 @@ impl Coordinators {
     /// only when none of these can be reached.
     pub fn learn(&self, coordinators: &[CoordinatorView]) {
         if !coordinators.is_empty() {
-            let addrs = coordinators.iter().map(|coordinator| coordinator.addr.clone()).collect();
+            let addrs: Vec<_> = coordinators.iter().map(|coordinator| coordinator.addr.clone()).collect();
+            self.endpoint.prefetch(self.configured.iter().chain(&addrs));
             *self.learned.lock().unwrap_or_else(PoisonError::into_inner) = addrs;
         }
     }

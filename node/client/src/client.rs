@@ -91,6 +91,13 @@ impl Client {
         &self.env
     }
 
+    /// Why nodes cannot be reached at present, one line per node: an expired certificate, say. Sessions keep redialling,
+    /// so look here for the cause when an ask or a flush times out.
+    #[must_use]
+    pub fn connection_errors(&self) -> Vec<String> {
+        self.endpoint.dial_errors()
+    }
+
     /// Asks whichever coordinator leads, following and trying again until `limit` has passed. Takes effect at most once.
     ///
     /// # Errors

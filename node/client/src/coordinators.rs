@@ -50,6 +50,8 @@ struct State {
     preferred: Option<String>,
     /// The addresses in the youngest directory.
     learned: Vec<String>,
+    /// The addresses of the nodes, by id.
+    nodes: HashMap<u32, String>,
     open: HashMap<String, Connection>,
 }
 
@@ -91,6 +93,24 @@ impl Coordinators {
         let mut addrs = self.lock().learned.clone();
         addrs.extend(self.configured.iter().filter(|addr| !addrs.contains(addr)).cloned().collect::<Vec<_>>());
         addrs
+    }
+
+    /// Keeps the names of all known coordinators and nodes resolved, so that a DNS outage blocks no later dial.
+    fn prefetch(&self, answer: &AdminAnswer) {
+        let mut state = self.lock();
+        let members = match answer {
+            AdminAnswer::Directory(directory) => {
+                state.nodes.clear();
+                &directory.members[..]
+            }
+            AdminAnswer::DirectoryChanged(change) => {
+                state.nodes.retain(|node, _| !change.members_gone.contains(node));
+                &change.members
+            }
+            _ => &[],
+        };
+        state.nodes.extend(members.iter().map(|member| (member.node, member.data_addr.clone())));
+        self.endpoint.prefetch(self.configured.iter().chain(&state.learned).chain(state.nodes.values()));
     }
 
     /// The answer to `verb`, from whoever leads, by `limit` from now.
@@ -219,6 +239,7 @@ impl Coordinators {
                 if !coordinators.is_empty() {
                     self.lock().learned = coordinators.iter().map(|coordinator| coordinator.addr.clone()).collect();
                 }
+                self.prefetch(&answer);
                 return Try::Final(Ok(answer));
             }
             Ok(AdminReply::Failed(failure)) => failure,

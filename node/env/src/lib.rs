@@ -51,3 +51,10 @@ pub use lanes::{Lane, LaneConnection, LaneEnd, LaneError, LaneHello, LaneLimits,
 pub use net::{Datagram, DatagramMeta, DatagramSocket, Net, UdpBinding};
 pub use os_disk::OsDisk;
 pub use random::{Random, SeededRandom};
+#[cfg(feature = "tokio")]
+#[doc(hidden)]
+pub use tokio_env::{UDP_BUFFER_BYTES, granted_udp_buffers};
+
+/// Log lines dropped because stderr was blocked. Process-wide, as stderr is: the logger counts, metrics pages read.
+#[doc(hidden)]
+pub static LOG_LINES_DROPPED: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);

@@ -22,7 +22,7 @@ const TIMER_WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Buffer asked for each way of a UDP socket: a burst that a reader has not yet fetched waits there,
 /// beyond it datagrams are lost and sent again.
-const UDP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+pub const UDP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// How long [`Env::run_tokio`] waits for blocking work at the end, before it lets the process go.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
@@ -129,6 +129,16 @@ impl Task for TokioTask {
             Err(_) => TaskEnd::Aborted,
         })
     }
+}
+
+/// The receive and send buffer sizes that the kernel grants a UDP socket that asks for `bytes` of each.
+pub fn granted_udp_buffers(bytes: usize) -> io::Result<[usize; 2]> {
+    use rustix::net::{AddressFamily, SocketType, socket, sockopt};
+    let socket = socket(AddressFamily::INET, SocketType::DGRAM, None)?;
+    sockopt::set_socket_recv_buffer_size(&socket, bytes)?;
+    sockopt::set_socket_send_buffer_size(&socket, bytes)?;
+    // Linux reports twice the size that was set (socket(7)).
+    Ok([sockopt::socket_recv_buffer_size(&socket)? / 2, sockopt::socket_send_buffer_size(&socket)? / 2])
 }
 
 /// The sockets of the operating system.

@@ -188,8 +188,8 @@ impl LinkConfig {
     }
 
     /// Quinn's settings of the whole endpoint.
-    pub(crate) fn endpoint(&self, env: &Env) -> EndpointConfig {
-        let mut config = crate::random::endpoint_config(env);
+    pub(crate) fn endpoint(&self, env: &Env, identity: &crate::Identity, addr: std::net::SocketAddr) -> EndpointConfig {
+        let mut config = crate::random::endpoint_config(env, identity, addr);
         let payload = config.max_udp_payload_size(self.mtu_bytes_max.max(MTU_BYTES_ETHERNET + 20));
         assert!(payload.is_ok(), "check() bounds the datagram size to what quinn takes");
         config

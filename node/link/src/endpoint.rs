@@ -22,8 +22,11 @@ use crate::{
     Alpn, ConnectError, Connection, Expect, Identity, LinkConfig, PeerId, RoleSet,
     connect_error::Dial,
     connection::{self, code},
+    health::DialErrors,
     lane_endpoint,
     random::{random_cid, token_key},
+    reload,
+    resolver::Resolver,
     runtime::{EnvRuntime, EnvWallTime},
     tls,
 };
@@ -103,6 +106,9 @@ pub(crate) struct Inner {
     alpns: Mutex<Vec<Alpn>>,
     pub(crate) admitted: AtomicU64,
     pub(crate) refused: AtomicU64,
+    pub(crate) resolver: Resolver,
+    pub(crate) dial_errors: DialErrors,
+    pub(crate) reload_error: Mutex<Option<String>>,
 }
 
 /// What carries the connections of an endpoint.
@@ -130,27 +136,38 @@ impl Endpoint {
             tracing::warn!(identity = %identity.peer(), "our certificate has expired, peers will refuse it");
         }
         let socket = env.bind_udp(addr).map_err(|e| BindError::of_socket(addr, e))?;
+        let reloads = identity.files.is_some() && matches!(socket, UdpBinding::Os(_));
         let transport = match socket {
             UdpBinding::Lanes(socket) => Transport::Lanes(socket),
             socket => {
                 let runtime = EnvRuntime::new(env.clone());
                 let quinn = EnvRuntime::socket(socket).and_then(|socket| {
-                    quinn::Endpoint::new_with_abstract_socket(config.endpoint(env), None, socket, Arc::new(runtime))
+                    quinn::Endpoint::new_with_abstract_socket(
+                        config.endpoint(env, &identity, addr),
+                        None,
+                        socket,
+                        Arc::new(runtime),
+                    )
                 });
                 Transport::Quic(quinn.map_err(|e| BindError::of_socket(addr, e))?)
             }
         };
-        Ok(Self {
-            inner: Arc::new(Inner {
-                env: env.clone(),
-                transport,
-                config,
-                identity: Mutex::new(Arc::new(identity)),
-                alpns: Mutex::default(),
-                admitted: AtomicU64::new(0),
-                refused: AtomicU64::new(0),
-            }),
-        })
+        let inner = Arc::new(Inner {
+            env: env.clone(),
+            transport,
+            config,
+            identity: Mutex::new(Arc::new(identity)),
+            alpns: Mutex::default(),
+            admitted: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            resolver: Resolver::default(),
+            dial_errors: DialErrors::default(),
+            reload_error: Mutex::default(),
+        });
+        if reloads {
+            env.spawn("reload-certificate", reload::watch_files(env.clone(), Arc::downgrade(&inner))).detach();
+        }
+        Ok(Self { inner })
     }
 
     /// The address it is bound to.
@@ -171,7 +188,7 @@ impl Endpoint {
         if current.peer() != identity.peer() {
             return Err(BindError::Identity(format!("it is of {} instead of {}", identity.peer(), current.peer())));
         }
-        let alpns = inner.alpns.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let alpns = inner.alpns.lock().unwrap_or_else(PoisonError::into_inner);
         if !alpns.is_empty() {
             match &inner.transport {
                 Transport::Quic(quinn) => quinn.set_server_config(Some(inner.server_config(&identity, &alpns)?)),
@@ -249,7 +266,8 @@ impl Endpoint {
     pub fn listen(&self, accept: &[(Alpn, RoleSet)]) -> Result<Listener, BindError> {
         let inner = &self.inner;
         let alpns: Vec<Alpn> = accept.iter().map(|(alpn, _)| *alpn).collect();
-        let identity = self.identity();
+        // Held to the end, so that a concurrent renewal is not overwritten with the old certificate.
+        let identity = inner.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let config = inner.server_config(&identity, &alpns)?;
         {
             let mut current = inner.alpns.lock().unwrap_or_else(PoisonError::into_inner);
@@ -357,12 +375,13 @@ impl fmt::Debug for Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
+        let mut alpns = self.inner.alpns.lock().unwrap_or_else(PoisonError::into_inner);
         // Dials find nobody here from now on; without this they would queue for nobody.
         match &self.inner.transport {
             Transport::Quic(quinn) => quinn.set_server_config(None),
             Transport::Lanes(socket) => socket.listen(None),
         }
-        self.inner.alpns.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        alpns.clear();
     }
 }
 

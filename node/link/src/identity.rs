@@ -1,6 +1,10 @@
 //! The cluster's certificate authority and the certificates it issues.
 
-use std::{fmt, io, path::Path, time::Duration};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -182,7 +186,11 @@ pub struct Identity {
     peer: PeerId,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    ca: CertificateDer<'static>,
+    roots: Vec<CertificateDer<'static>>,
+    /// The chain, key and CA files that it was loaded from.
+    pub(crate) files: Option<[PathBuf; 3]>,
+    pub(crate) chain_expiry_s: u64,
+    pub(crate) roots_expiry_s: u64,
     not_after_ms: u64,
     chain_pem: String,
     key_pem: String,
@@ -202,7 +210,10 @@ impl Clone for Identity {
             peer: self.peer.clone(),
             chain: self.chain.clone(),
             key: self.key.clone_key(),
-            ca: self.ca.clone(),
+            roots: self.roots.clone(),
+            files: self.files.clone(),
+            chain_expiry_s: self.chain_expiry_s,
+            roots_expiry_s: self.roots_expiry_s,
             not_after_ms: self.not_after_ms,
             chain_pem: self.chain_pem.clone(),
             key_pem: self.key_pem.clone(),
@@ -212,7 +223,7 @@ impl Clone for Identity {
 }
 
 impl Identity {
-    /// Takes a chain (own certificate first), its private key and the authority's certificate.
+    /// Takes a chain (own certificate first), its private key and one or more trusted CA certificates.
     ///
     /// Whether the authority signed the chain and whether it is valid now is for peers to judge.
     pub fn from_pem(chain_pem: &str, key_pem: &str, ca_pem: &str) -> Result<Self, IdentityError> {
@@ -233,11 +244,11 @@ impl Identity {
         let chain = certificates(chain_pem).map_err(content(chain_path, "certificate chain"))?;
         let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
             .map_err(|e| content(key_path, "private key")(e.to_string()))?;
-        let ca = one_certificate(ca_pem).map_err(content(ca_path, "certificate"))?;
+        let roots = certificates(ca_pem).map_err(content(ca_path, "certificate"))?;
+        let roots_expiry_s = first_expiry_s(&roots).map_err(content(ca_path, "certificate"))?;
         let peer = PeerId::of_certificate(&chain[0]).map_err(IdentityError::Certificate)?;
-        let (_, parsed) = X509Certificate::from_der(&chain[0])
-            .map_err(|e| content(chain_path, "certificate chain")(e.to_string()))?;
-        let not_after_ms = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0).saturating_mul(1000);
+        let expiry_s = |certificates| first_expiry_s(certificates).map_err(content(chain_path, "certificate chain"));
+        let (not_after_ms, chain_expiry_s) = (expiry_s(&chain[..1])?.saturating_mul(1000), expiry_s(&chain[..])?);
         rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &crate::tls::provider()).map_err(|e| {
             match e {
                 rustls::Error::InconsistentKeys(_) => IdentityError::KeyMismatch,
@@ -248,7 +259,10 @@ impl Identity {
             peer,
             chain,
             key,
-            ca,
+            roots,
+            files: None,
+            chain_expiry_s,
+            roots_expiry_s,
             not_after_ms,
             chain_pem: chain_pem.to_owned(),
             key_pem: key_pem.to_owned(),
@@ -275,8 +289,8 @@ impl Identity {
         self.key.clone_key()
     }
 
-    pub(crate) fn ca(&self) -> &CertificateDer<'static> {
-        &self.ca
+    pub(crate) fn roots(&self) -> &[CertificateDer<'static>] {
+        &self.roots
     }
 
     /// Writes `tls.crt`, `tls.key` (mode 0600) and `ca.crt` into a folder.
@@ -294,12 +308,13 @@ impl Identity {
         Self::load_files(disk, &paths[0], &paths[1], &paths[2])
     }
 
-    /// Reads an identity from three files.
+    /// Reads an identity from three files. An endpoint that uses it reloads them when they change.
     pub fn load_files(disk: &dyn Disk, chain: &Path, key: &Path, ca: &Path) -> Result<Self, IdentityError> {
         let chain_pem = read_text(disk, chain, "certificate chain")?;
         let key_pem = read_text(disk, key, "private key")?;
         let ca_pem = read_text(disk, ca, "certificate")?;
-        Self::parse(&chain_pem, &key_pem, &ca_pem, [chain, key, ca])
+        let identity = Self::parse(&chain_pem, &key_pem, &ca_pem, [chain, key, ca])?;
+        Ok(Self { files: Some([chain, key, ca].map(Path::to_owned)), ..identity })
     }
 }
 
@@ -323,7 +338,17 @@ fn content(path: &Path, what: &'static str) -> impl FnOnce(String) -> IdentityEr
 }
 
 fn read_text(disk: &dyn Disk, path: &Path, what: &'static str) -> Result<String, IdentityError> {
-    String::from_utf8(disk.read(path)?).map_err(|_| content(path, what)("it is not text".to_owned()))
+    let text = String::from_utf8(disk.read(path)?).map_err(|_| content(path, what)("it is not text".to_owned()))?;
+    // Files joined into a bundle may each start with a byte order mark or lack the final newline.
+    Ok(text.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN"))
+}
+
+/// Unix time at which the first of the certificates expires.
+fn first_expiry_s(certificates: &[CertificateDer<'_>]) -> Result<u64, String> {
+    certificates.iter().try_fold(u64::MAX, |first, certificate| {
+        let (_, parsed) = X509Certificate::from_der(certificate).map_err(|e| e.to_string())?;
+        Ok(first.min(u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0)))
+    })
 }
 
 /// At least one certificate.
@@ -336,7 +361,7 @@ fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
-/// Exactly one certificate: a second authority would be a second way in.
+/// Exactly one certificate.
 fn one_certificate(pem: &str) -> Result<CertificateDer<'static>, String> {
     let mut found = certificates(pem)?;
     match found.len() {

@@ -33,6 +33,7 @@
 //! coordinators), session tickets and 0-RTT, revocation lists (certificates are short-lived and
 //! renewed by [`Endpoint::renew_identity`]), names of DNS, and QUIC datagrams.
 
+mod address;
 mod alpn;
 mod call;
 mod config;
@@ -40,16 +41,20 @@ mod connect_error;
 mod connection;
 mod endpoint;
 mod frames;
+mod health;
 mod identity;
 mod lane_endpoint;
 mod lanes;
 mod names;
 mod peer;
 mod random;
+mod reload;
+mod resolver;
 mod role;
 mod runtime;
 mod tls;
 
+pub use address::check_dialable;
 pub use alpn::Alpn;
 pub use call::CallError;
 pub use config::{
@@ -59,6 +64,8 @@ pub use connect_error::ConnectError;
 pub use connection::{CloseReason, Connection, LinkStats, code};
 pub use endpoint::{BindError, Endpoint, EndpointStats, Listener};
 pub use frames::{FrameError, FrameReceiver, FrameSender};
+#[doc(hidden)]
+pub use health::{LinkHealth, LinkMonitor};
 pub use identity::{ClusterCa, Identity, IdentityError, Validity, file};
 pub use lanes::{Lanes, LanesError};
 pub use peer::{BadName, NAME_BYTES_MAX, PeerId, check_name};

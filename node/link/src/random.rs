@@ -1,10 +1,12 @@
 //! What quinn draws at random, drawn from the [`Env`].
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{ConnectionId, ConnectionIdGenerator, EndpointConfig, crypto::HandshakeTokenKey};
 use ring::{hkdf, hmac};
 use ringfleet_env::Env;
+
+use crate::Identity;
 
 /// Bytes of the identifier that a dialler gives to a connection at first.
 const FIRST_CID_BYTES: usize = 20;
@@ -12,10 +14,18 @@ const FIRST_CID_BYTES: usize = 20;
 const CID_BYTES: usize = 8;
 
 /// Settings of an endpoint with keys of its own.
-pub(crate) fn endpoint_config(env: &Env) -> EndpointConfig {
+///
+/// On a fixed port the stateless reset key is derived from the private key, so a restarted process resets its predecessor's
+/// connections at once. The address is mixed in because endpoints that share a key could reset each other's connections.
+pub(crate) fn endpoint_config(env: &Env, identity: &Identity, addr: SocketAddr) -> EndpointConfig {
     let (mut seed, mut reset_key) = ([0; 32], [0; 64]);
     env.fill_random(&mut seed);
     env.fill_random(&mut reset_key);
+    if addr.port() != 0 {
+        let secret = hmac::Key::new(hmac::HMAC_SHA512, identity.key().secret_der());
+        let context = format!("stateless reset {} {addr}", identity.peer());
+        reset_key.copy_from_slice(hmac::sign(&secret, context.as_bytes()).as_ref());
+    }
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset_key)));
     let env = env.clone();
     config.cid_generator(move || Box::new(ConnectionIds(env.clone())));

@@ -1,6 +1,6 @@
 //! TLS configurations and the judgement of certificates.
 //!
-//! TLS 1.3 only, both sides show a certificate, the cluster's authority is the only root. No
+//! TLS 1.3 only, both sides show a certificate, only the roots in the CA file are trusted. No
 //! tickets and no early data: every connection presents its certificate anew, and nothing can be
 //! replayed.
 //!
@@ -167,8 +167,25 @@ impl TimeProvider for EnvTime {
 
 fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, Error> {
     let mut roots = RootCertStore::empty();
-    roots.add(identity.ca().clone())?;
+    identity.roots().iter().try_for_each(|root| roots.add(root.clone()))?;
     Ok(Arc::new(roots))
+}
+
+/// Checks an identity's chain as a peer with the same roots would.
+pub(crate) fn verify_own(env: &Env, identity: &Identity) -> Result<(), CertificateFault> {
+    let verify = || {
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(env.wall_ms()));
+        let (leaf, intermediates) = identity.chain().split_first().ok_or(Error::NoCertificatesPresented)?;
+        let roots = roots(identity)?;
+        if identity.peer().role().listens() {
+            let (leaf, algorithms) =
+                (ParsedCertificate::try_from(leaf)?, provider().signature_verification_algorithms.all);
+            verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, now, algorithms)?;
+        }
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
+        verifier.map_err(|e| Error::General(e.to_string()))?.verify_client_cert(leaf, intermediates, now)
+    };
+    verify().map(drop).map_err(|error| CertificateFault::of(&error))
 }
 
 /// The configuration of a listener that speaks these protocols.

@@ -3,5 +3,6 @@
 
 mod admission;
 mod common;
+mod outages;
 mod simulated_socket;
 mod streams;
