@@ -60,6 +60,9 @@ async fn livez(State(service): State<Arc<Service>>) -> (StatusCode, String) {
 }
 
 async fn readyz(State(service): State<Arc<Service>>) -> (StatusCode, String) {
+    if let Some(problem) = service.metrics.link_health().and_then(|link| link.problem(service.env.wall_ms())) {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n"));
+    }
     let leadership = service.group.leadership();
     match (leadership.failure, leadership.leader) {
         (Some(failure), _) => (StatusCode::SERVICE_UNAVAILABLE, format!("{failure}\n")),

@@ -4,13 +4,14 @@ use crate::raft::Group;
 use crate::standing::UNHEARD_MAX;
 use crate::steward::Leases;
 use prometheus::{
-    Encoder, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
+    Encoder, Gauge, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
 };
 use ringfleet_coordinator_core::LeaseTable;
 use ringfleet_coordinator_core::query::Liveness;
+use ringfleet_link::{LinkHealth, LinkMonitor};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The counters and gauges of one coordinator.
 pub struct Metrics {
@@ -29,6 +30,12 @@ pub struct Metrics {
     pub quarantined_renewals: IntCounter,
     quarantined: IntGauge,
     clock_offset_ms: IntGauge,
+    clock_offset_seconds: Gauge,
+    pub(crate) endpoint: OnceLock<LinkMonitor>,
+    certificate_expiry: IntGaugeVec,
+    certificate_reload_failed: IntGauge,
+    dns_failures: IntCounter,
+    log_dropped: IntCounter,
     is_leader: IntGauge,
     term: IntGauge,
     last_index: IntGauge,
@@ -67,6 +74,14 @@ fn register<C: Collector + Clone + 'static>(
     let collector = collector?;
     registry.register(Box::new(collector.clone()))?;
     Ok(collector)
+}
+
+/// The histogram in which the Raft group records its commits: 250 us to 8 s.
+pub(crate) fn commit_duration() -> prometheus::Histogram {
+    let help = "Time from proposing a command until it is committed and applied.";
+    let options = prometheus::HistogramOpts::new("ringfleet_coordinator_commit_duration_seconds", help);
+    let buckets = (0..16).map(|power| f64::from(250 << power) / 1e6).collect();
+    prometheus::Histogram::with_opts(options.buckets(buckets)).expect("the name is valid and the buckets increase")
 }
 
 impl Metrics {
@@ -109,8 +124,27 @@ impl Metrics {
             )?,
             clock_offset_ms: gauge(
                 "ringfleet_coordinator_clock_offset_ms",
-                "The leader's wall clock minus the cluster median; 0 on followers or with too few samples.",
+                "Deprecated: use ringfleet_coordinator_clock_offset_seconds.",
             )?,
+            clock_offset_seconds: register(
+                &registry,
+                Gauge::new(
+                    "ringfleet_coordinator_clock_offset_seconds",
+                    "The leader's wall clock minus the cluster median; 0 on followers or with too few samples.",
+                ),
+            )?,
+            endpoint: OnceLock::new(),
+            certificate_expiry: gauges(
+                "ringfleet_certificate_expiry_timestamp_seconds",
+                "Unix time at which a certificate expires",
+                "certificate",
+            )?,
+            certificate_reload_failed: gauge(
+                "ringfleet_certificate_reload_failed",
+                "1 while the certificate files cannot be used",
+            )?,
+            dns_failures: counter("ringfleet_dns_failures_total", "Failed host name lookups")?,
+            log_dropped: counter("ringfleet_log_dropped_lines_total", "Log lines dropped because stderr was blocked")?,
             is_leader: gauge(
                 "ringfleet_coordinator_is_leader",
                 "Whether this coordinator leads and has a quorum: 1 or 0.",
@@ -149,6 +183,10 @@ impl Metrics {
         })
     }
 
+    pub(crate) fn link_health(&self) -> Option<LinkHealth> {
+        self.endpoint.get()?.health()
+    }
+
     /// Takes the figures of this moment and writes all in Prometheus' text format.
     ///
     /// # Errors
@@ -169,6 +207,14 @@ impl Metrics {
         raise(&self.http_refused_total, self.http_refused.load(Ordering::Relaxed));
         set(&self.leases, leases.len() as u64);
         self.clock_offset_ms.set(leases.own_clock_offset_ms(now_ns).unwrap_or(0));
+        self.clock_offset_seconds.set(self.clock_offset_ms.get() as f64 / 1e3);
+        raise(&self.log_dropped, ringfleet_env::LOG_LINES_DROPPED.load(Ordering::Relaxed));
+        if let Some(link) = self.link_health() {
+            set(&self.certificate_expiry.with_label_values(&["own"]), link.certificate_expiry_s);
+            set(&self.certificate_expiry.with_label_values(&["ca"]), link.ca_expiry_s);
+            set(&self.certificate_reload_failed, link.reload_error.is_some().into());
+            raise(&self.dns_failures, link.dns_failures);
+        }
         let table = leases.snapshot();
         {
             let state = group.published().state();
@@ -188,6 +234,7 @@ impl Metrics {
         }
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
+        TextEncoder::new().encode(&group.commit_duration.collect(), &mut text)?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 }

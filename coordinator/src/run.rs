@@ -121,6 +121,7 @@ impl Coordinator {
             let group = Arc::new(Group::start(&env, &cluster, &name, &peers, timing, opened, transport).await?);
             let leases = Arc::new(Leases::default());
             let metrics = Arc::new(Metrics::new().map_err(|e| CoordinatorError::Config(e.to_string()))?);
+            metrics.endpoint.get_or_init(|| endpoint.monitor());
             let service = Arc::new(Service {
                 env: env.clone(),
                 cluster: cluster.clone(),

@@ -12,7 +12,7 @@ use ringfleet_proto::control::{AdminAnswer, AdminVerb, RefusalCode, SetInfo};
 
 use crate::args::GlobalArgs;
 use crate::config::{self, ConfigFile, Context};
-use crate::error::{CtlError, CtlResult, chain};
+use crate::error::{CtlError, CtlResult, Exit, chain};
 
 /// What every verb is given.
 #[derive(Debug)]
@@ -41,6 +41,17 @@ impl App {
         let clients = std::mem::take(&mut *self.clients.lock().unwrap_or_else(PoisonError::into_inner));
         for client in clients {
             client.close(GOODBYE_LIMIT).await;
+        }
+    }
+
+    /// Adds why a node could not be reached, which a timeout alone does not say.
+    pub(crate) fn with_connection_error(&self, error: CtlError) -> CtlError {
+        let clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        match (error.exit, clients.iter().flat_map(Client::connection_errors).next()) {
+            (Exit::Refused | Exit::Unreachable, Some(cause)) => {
+                CtlError::new(error.exit, format!("{}; {cause}", error.text))
+            }
+            _ => error,
         }
     }
 

@@ -37,12 +37,14 @@ pub mod document;
 pub mod error;
 pub mod http;
 pub mod local;
+mod logging;
 pub mod message;
 pub mod metrics;
 pub mod out;
 pub mod proxy;
 pub mod settings;
 mod start;
+mod udp_buffers;
 
 pub use ringfleet_actor as actor;
 pub use ringfleet_actor::{TypeDescriptor, prelude, types};

@@ -1,20 +1,19 @@
 //! From the command line to an exit code.
 
-use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
 use clap::error::ErrorKind;
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_env::Env;
-use tracing_subscriber::EnvFilter;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::app::App;
-use crate::args::{Cli, GlobalArgs, LogFormat, Verb};
+use crate::args::{Cli, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult, Exit};
-use crate::local::LOG_DEFAULT;
+use crate::logging;
 
 /// Threads of the runtime, most: a node has threads of its own for its device and its membership.
 const THREADS_MAX: usize = 8;
@@ -30,14 +29,11 @@ pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
             _ => Err(usage(&error)),
         },
     };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // Nobody is left to be told when stderr is closed.
-            let _ = writeln!(std::io::stderr(), "error: {error}");
-            ExitCode::from(error.exit as u8)
-        }
+    if let Err(error) = &done {
+        logging::write_line(&format!("error: {error}"));
     }
+    logging::flush();
+    done.map_or_else(|error| ExitCode::from(error.exit as u8), |()| ExitCode::SUCCESS)
 }
 
 /// One line of clap's several.
@@ -57,13 +53,18 @@ fn execute(cli: Cli, types: Vec<&'static TypeDescriptor>) -> CtlResult {
         check_programs(&types)?;
     }
     let stays = matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_) | Verb::Device(_));
-    start_log(&cli.global, stays)?;
+    logging::start(&cli.global, stays)?;
+    if matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_)) {
+        logging::start_queue()?;
+    }
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     // The process of a device has no thread but this one until its device runs (`nvshmem_environment` in node/process/src/serve.rs).
     let threads = if matches!(cli.verb, Verb::Device(_)) { 1 } else { cores.clamp(2, THREADS_MAX) };
     let run = |env: Env| async move {
+        // Log rotation and closed terminals send SIGHUP. Certificates reload by themselves, so it is caught and ignored.
+        let _hangup = stays.then(|| signal(SignalKind::hangup()));
         let app = App::new(types, cli.global, env);
-        let done = dispatch(&app, cli.verb).await;
+        let done = dispatch(&app, cli.verb).await.map_err(|error| app.with_connection_error(error));
         app.close().await;
         done
     };
@@ -117,22 +118,6 @@ async fn dispatch(app: &App, verb: Verb) -> CtlResult {
         Verb::Completions(args) => cmd::completions::run(&args),
         Verb::Version => cmd::version::run(app),
     }
-}
-
-fn start_log(global: &GlobalArgs, stays: bool) -> CtlResult {
-    let filter = global.log.as_deref().unwrap_or(if stays { LOG_DEFAULT } else { "warn" });
-    let filter = EnvFilter::builder()
-        .parse(filter)
-        .map_err(|error| CtlError::usage(format!("reading the log filter `{filter}`"), error))?;
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // Or else a line that cannot be written is reported by `eprintln!`, which panics, as nothing can be written: a full disk under the
-    // log would end whatever task logs.
-    let log = log.log_internal_errors(false);
-    match global.log_format {
-        LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
-        LogFormat::Json => log.json().init(),
-    }
-    Ok(())
 }
 
 #[cfg(test)]

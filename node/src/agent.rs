@@ -620,6 +620,11 @@ impl Agent {
             snapshot.ledger = ledger;
             snapshot.shards_failed = shards_failed;
             snapshot.shards_detoured = shards_detoured;
+            snapshot.telemetry.collect_sets(&mut self.proto, self.view.as_deref());
+            for (at, seat) in self.seats.iter().enumerate() {
+                snapshot.telemetry.collect_device(&mut self.proto, at, &seat.places, seat.pump.as_ref());
+            }
+            snapshot.telemetry.update_skew(now, &devices);
             snapshot.devices = devices;
             snapshot.actors_by_set = actors;
             snapshot.code_changes = code_changes;
@@ -805,6 +810,7 @@ impl Agent {
             snapshot.egress_untaken = 0;
             snapshot.devices = Vec::new();
             snapshot.actors_by_set.clear();
+            snapshot.telemetry.reset_devices();
             (snapshot.shards_owned, snapshot.shards_failed, snapshot.shards_detoured) = (0, 0, 0);
             (snapshot.links_node, snapshot.links_client) = (0, 0);
             snapshot.link_versions.clear();

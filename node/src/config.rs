@@ -45,6 +45,37 @@ pub struct NodeConfig {
     pub versions: Versions,
 }
 
+/// Optional settings of an agent, for [`crate::run_with`]. Start from the default and set fields.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeOptions {
+    /// How finely `/metrics` reports workers.
+    pub metrics_detail: MetricsDetail,
+}
+
+/// How finely the metrics page reports workers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MetricsDetail {
+    /// One series per worker.
+    #[default]
+    Worker,
+    /// The workers of a device are summed, and the `worker` label is empty.
+    Device,
+}
+
+impl std::str::FromStr for MetricsDetail {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "worker" => Ok(Self::Worker),
+            "device" => Ok(Self::Device),
+            _ => Err("expected `worker` or `device`"),
+        }
+    }
+}
+
 /// One device of a node.
 #[derive(Clone, Debug)]
 pub enum DeviceConfig {

@@ -7,7 +7,8 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
-    Router, extract::State, http::StatusCode, http::header::CONTENT_TYPE, response::IntoResponse, routing::get,
+    Router, extract::State, http::StatusCode, http::Uri, http::header::CONTENT_TYPE, response::IntoResponse,
+    routing::get,
 };
 use ringfleet_env::{BoundedStream, BoundedTcp, Env};
 pub use ringfleet_env::{
@@ -96,8 +97,16 @@ async fn readyz(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
     }
 }
 
-async fn metrics(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
-    match crate::metrics::render(&shared.snapshot()) {
+async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri) -> impl IntoResponse {
+    let mut snapshot = shared.snapshot();
+    match uri.query().unwrap_or("").split('&').find_map(|pair| pair.strip_prefix("detail=")).map(str::parse) {
+        Some(Ok(detail)) => snapshot.metrics_detail = detail,
+        Some(Err(error)) => {
+            return (StatusCode::BAD_REQUEST, [(CONTENT_TYPE, "text/plain")], format!("detail: {error}\n"));
+        }
+        None => {}
+    }
+    match crate::metrics::render(&snapshot) {
         Ok(text) => (StatusCode::OK, [(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [(CONTENT_TYPE, "text/plain")], format!("{error}\n")),
     }

@@ -39,7 +39,8 @@ pub mod report;
 mod run;
 pub mod shared;
 mod sync;
+mod telemetry;
 
-pub use config::{DeviceConfig, NodeConfig};
+pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions};
 pub use error::NodeError;
-pub use run::{Started, run};
+pub use run::{Started, run, run_with};

@@ -29,6 +29,7 @@ use ringfleet_proto::control::{
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::coordinators::Coordinators;
+use crate::shared::Shared;
 
 /// Renewals within the length of one lease: five may be lost before the sixth must arrive.
 pub const RENEWALS_PER_LEASE: u32 = 6;
@@ -157,6 +158,11 @@ impl Membership {
     /// Starts renewing, watching and reporting for a member that has joined. Runs on the caller's executor.
     #[must_use]
     pub fn start(env: &Env, coordinators: Coordinators, joined: Joined) -> Self {
+        Self::start_for(env, coordinators, joined, None)
+    }
+
+    /// As [`Membership::start`], but the lease is renewed only while the loop of `agent` runs.
+    pub(crate) fn start_for(env: &Env, coordinators: Coordinators, joined: Joined, agent: Option<Arc<Shared>>) -> Self {
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
         let (view_tx, view) = watch::channel(None);
         let (report, report_rx) = watch::channel(Report::default());
@@ -171,7 +177,7 @@ impl Membership {
         let asking = Member { coordinators: apart, ..member.clone() };
         let (reports, reports_rx) = mpsc::channel(REPORTS_MAX);
         let tasks = vec![
-            env.spawn("renew", member.clone().renew()).abort_on_drop(),
+            env.spawn("renew", member.clone().renew(agent)).abort_on_drop(),
             env.spawn("watch-view", member.watch()).abort_on_drop(),
             env.spawn("report-released", asking.clone().report(reports_rx)).abort_on_drop(),
             env.spawn("node-requests", asking.serve(requests_rx, reports)).abort_on_drop(),
@@ -199,11 +205,24 @@ struct Member {
 }
 
 impl Member {
-    async fn renew(self) {
+    /// A stuck agent serves nothing, so its lease must lapse and let its shards fail over.
+    async fn wait_while_stuck(&self, agent: &Shared) {
+        let Some(cause) = agent.not_live() else { return };
+        tracing::error!(cause, "the agent is stuck; its lease is not renewed");
+        while agent.not_live().is_some() {
+            self.env.sleep(RETRY_AFTER).await;
+        }
+        tracing::warn!("the agent is running again");
+    }
+
+    async fn renew(self, agent: Option<Arc<Shared>>) {
         let lease = Duration::from_millis(u64::from(self.joined.lease_ms));
         let period = lease / RENEWALS_PER_LEASE;
         let (mut measured, mut number) = (None, 0);
         loop {
+            if let Some(agent) = &agent {
+                self.wait_while_stuck(agent).await;
+            }
             let (mut sent, mut sent_wall_ms) = (self.env.now(), 0);
             let make = || {
                 sent = self.env.now();

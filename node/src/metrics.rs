@@ -21,9 +21,13 @@
 //! message is accepted and handles when a reply is handed to its link). What is in flight is counted where it lies, not computed from
 //! the other side of the sum: otherwise the sum could not fail.
 
-use prometheus::{Encoder, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
+mod health;
+mod traffic;
+
+use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
 use ringfleet_abi::{DeadReason, LostReason, WorkerCounters};
 
+use crate::config::MetricsDetail;
 use crate::shared::Snapshot;
 
 type Result<T> = std::result::Result<T, prometheus::Error>;
@@ -37,8 +41,12 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     agent(&page, snapshot)?;
     ledger(&page, snapshot)?;
     workers(&page, snapshot)?;
+    health::render(&page, snapshot)?;
+    traffic::render(&page, snapshot)?;
+    let mut families = page.registry.gather();
+    families.extend(traffic::histograms(snapshot));
     let mut text = Vec::new();
-    TextEncoder::new().encode(&page.registry.gather(), &mut text)?;
+    TextEncoder::new().encode(&families, &mut text)?;
     String::from_utf8(text).map_err(|error| prometheus::Error::Msg(error.to_string()))
 }
 
@@ -57,6 +65,16 @@ impl Page {
         let gauge = IntGaugeVec::new(Opts::new(name, help), labels)?;
         self.registry.register(Box::new(gauge.clone()))?;
         Ok(gauge)
+    }
+
+    fn float_counter(&self, name: &str, help: &str, labels: &[&str]) -> Result<CounterVec> {
+        let counter = CounterVec::new(Opts::new(name, help), labels)?;
+        self.registry.register(Box::new(counter.clone())).map(|()| counter)
+    }
+
+    fn float_gauge(&self, name: &str, help: &str, labels: &[&str]) -> Result<GaugeVec> {
+        let gauge = GaugeVec::new(Opts::new(name, help), labels)?;
+        self.registry.register(Box::new(gauge.clone())).map(|()| gauge)
     }
 
     fn total(&self, name: &str, help: &str, value: u64) -> Result<()> {
@@ -80,7 +98,7 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
         .set(1);
     page.now(
         "ringfleet_node_lease_end_ns",
-        "End of the lease on this machine's monotonic clock",
+        "Deprecated: use ringfleet_node_lease_remaining_seconds",
         snapshot.lease_end.as_ns(),
     )?;
     page.now("ringfleet_node_view_index", "Placement index of the latest directory", snapshot.view_index)?;
@@ -111,7 +129,12 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
     let changes = page.counter("ringfleet_device_code_changes_total", "Kernel hot swaps", &["device"])?;
     let standstill = page.counter(
         "ringfleet_device_code_standstill_ns_total",
-        "Nanoseconds the device was paused for hot swaps",
+        "Deprecated: use ringfleet_device_code_standstill_seconds_total",
+        &["device"],
+    )?;
+    let standstill_seconds = page.float_counter(
+        "ringfleet_device_code_standstill_seconds_total",
+        "Time for which a device was paused to change its code",
         &["device"],
     )?;
     let hurried = page.gauge(
@@ -123,14 +146,15 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
         hurried.with_label_values(&[place.to_string()]).set(change.hurried.into());
         changes.with_label_values(&[place.to_string()]).inc_by(change.count);
         standstill.with_label_values(&[place.to_string()]).inc_by(change.standstill_ns);
+        standstill_seconds.with_label_values(&[place.to_string()]).inc_by(change.standstill_ns as f64 / 1e9);
     }
     let clock = snapshot.clock;
-    page.gauge("ringfleet_node_clock_offset_ms", "This node's wall clock minus the leader's", &[])?
+    page.gauge("ringfleet_node_clock_offset_ms", "Deprecated: use ringfleet_node_clock_offset_seconds", &[])?
         .with_label_values::<&str>(&[])
         .set(clock.offset_ms);
     page.now(
         "ringfleet_node_clock_error_ms",
-        "Error bound of the clock offset; 0 before the first measurement",
+        "Deprecated: use ringfleet_node_clock_error_seconds",
         clock.error_ms.into(),
     )?;
     let kept_out = clock.quarantine_ms.is_some() || snapshot.kept_out.is_some();
@@ -215,7 +239,7 @@ const WORKER_TOTALS: &[WorkerMetric] = &[
     ("ringfleet_worker_escalations_total", "Failures escalated to a parent set", |w| w.escalations),
     ("ringfleet_worker_overload_rounds_total", "Rounds in overload", |w| w.overload_rounds),
     ("ringfleet_worker_batches_total", "Rounds that handled a message", |w| w.batches),
-    ("ringfleet_worker_busy_ns_total", "Nanoseconds spent in rounds that handled a message", |w| w.busy_ns),
+    ("ringfleet_worker_busy_ns_total", "Deprecated: use ringfleet_worker_busy_seconds_total", |w| w.busy_ns),
     ("ringfleet_worker_stamps_ahead_total", "Timestamps rejected as too far ahead", |w| w.stamps_ahead),
     ("ringfleet_worker_timers_captured_total", "Timers that left in images of shards", |w| w.timers_captured),
     ("ringfleet_worker_timers_restored_total", "Timers that came in images of shards", |w| w.timers_restored),
@@ -228,10 +252,15 @@ const WORKER_GAUGES: &[WorkerMetric] = &[
 ];
 
 fn workers(page: &Page, snapshot: &Snapshot) -> Result<()> {
-    let devices = snapshot.devices_total();
+    let mut devices = snapshot.devices_total();
+    let per_device = snapshot.metrics_detail == MetricsDetail::Device;
+    for workers in devices.iter_mut().filter(|workers| per_device && !workers.is_empty()) {
+        workers.split_off(1).iter().for_each(|worker| workers[0].add(worker));
+    }
+    let label = move |worker: usize| if per_device { String::new() } else { worker.to_string() };
     let each = || {
-        devices.iter().enumerate().flat_map(|(device, workers)| {
-            workers.iter().enumerate().map(move |(worker, w)| ([device.to_string(), worker.to_string()], w))
+        devices.iter().enumerate().flat_map(move |(device, workers)| {
+            workers.iter().enumerate().map(move |(worker, w)| ([device.to_string(), label(worker)], w))
         })
     };
     for (name, help, value) in WORKER_TOTALS {
@@ -242,12 +271,18 @@ fn workers(page: &Page, snapshot: &Snapshot) -> Result<()> {
         let metric = page.gauge(name, help, &["device", "worker"])?;
         each().for_each(|(labels, worker)| metric.with_label_values(&labels).set(gauge(value(worker))));
     }
+    let busy = page.float_counter(
+        "ringfleet_worker_busy_seconds_total",
+        "Time spent handling messages",
+        &["device", "worker"],
+    )?;
+    each().for_each(|(labels, worker)| busy.with_label_values(&labels).inc_by(worker.busy_ns as f64 / 1e9));
     let stalled =
         page.gauge("ringfleet_worker_stalled", "1 while the worker is stuck in a round", &["device", "worker"])?;
     for (at, workers) in snapshot.devices.iter().enumerate() {
         for worker in 0..workers.len() {
             let is = snapshot.stalled.iter().any(|&(d, w)| (d, usize::from(w)) == (at, worker));
-            stalled.with_label_values(&[at.to_string(), worker.to_string()]).set(i64::from(is));
+            stalled.with_label_values(&[at.to_string(), label(worker)]).add(i64::from(is));
         }
     }
     let actors = page.gauge("ringfleet_set_actors", "Actors resident, of all workers together", &["set"])?;
@@ -314,6 +349,24 @@ mod tests {
     use ringfleet_gpu::CodeChanges;
 
     use super::*;
+
+    #[test]
+    fn device_detail_sums_the_workers_and_does_not_grow_with_them() {
+        let page = |workers, metrics_detail| {
+            let worker = WorkerCounters { handled: 3, busy_ns: 250_000_000, ..WorkerCounters::default() };
+            let (devices, stalled) = (vec![vec![worker; workers], Vec::new()], [(0, 0), (0, 1)].into());
+            render(&Snapshot { devices, stalled, metrics_detail, ..Snapshot::default() }).expect("a page")
+        };
+        let summed = page(64, MetricsDetail::Device);
+        for line in [
+            r#"ringfleet_messages_handled_total{by="actor",device="0",worker=""} 192"#,
+            r#"ringfleet_worker_busy_seconds_total{device="0",worker=""} 16"#,
+            r#"ringfleet_worker_stalled{device="0",worker=""} 2"#,
+        ] {
+            assert!(summed.lines().any(|shown| shown == line), "{line}\n{summed}");
+        }
+        assert_eq!(summed.lines().count(), page(1, MetricsDetail::Worker).lines().count());
+    }
 
     #[test]
     fn what_clients_take_back_does_not_lower_what_they_sent() {

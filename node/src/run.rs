@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
     agent::{Agent, AgentParts, Ended, Seat, device_index},
-    config::NodeConfig,
+    config::{NodeConfig, NodeOptions},
     coordinators::Coordinators,
     devices::{Devices, Handle, StartedDevice},
     error::NodeError,
@@ -65,13 +65,29 @@ pub fn run(
     started: impl FnOnce(Started) + Send + 'static,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> BoxFuture<'static, Result<(), NodeError>> {
+    run_with(env, config, NodeOptions::default(), types, started, stop)
+}
+
+/// [`run`] with optional settings.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with(
+    env: Env,
+    config: NodeConfig,
+    options: NodeOptions,
+    types: TypeRegistry,
+    started: impl FnOnce(Started) + Send + 'static,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, Result<(), NodeError>> {
     // In boxes: the body of an `async fn` is compiled wherever it is awaited, and this one is all of the agent.
-    Box::pin(run_boxed(env, config, types, Box::new(started), Box::pin(stop)))
+    Box::pin(run_boxed(env, config, options, types, Box::new(started), Box::pin(stop)))
 }
 
 async fn run_boxed(
     env: Env,
     config: NodeConfig,
+    options: NodeOptions,
     types: TypeRegistry,
     started: Box<dyn FnOnce(Started) + Send>,
     stop: BoxFuture<'static, ()>,
@@ -88,7 +104,11 @@ async fn run_boxed(
     let health = HealthPort::open(&env, config.http)?;
     let data = endpoint.local_addr().map_err(|error| NodeError::Bind { reason: error.to_string() })?;
     let http = health.addr();
+    ringfleet_link::check_dialable(config.advertise.as_ref().unwrap_or(&data.to_string()))
+        .map_err(|error| NodeError::Bind { reason: format!("the advertised address {error}") })?;
     let shared = Arc::new(Shared::new(&env, &config.name));
+    shared.monitor(&endpoint);
+    shared.update(|snapshot| snapshot.metrics_detail = options.metrics_detail);
     started(Started { data, http, shared: shared.clone() });
     tracing::info!(node = %config.name, %data, %http, "node started");
 
@@ -146,7 +166,8 @@ impl Control {
             keep_alive: CONTROL_KEEP_ALIVE,
             ..LinkConfig::for_addr(from.ip())
         };
-        let endpoint = Endpoint::bind(&self.env, from, identity, link_config);
+        let endpoint =
+            Endpoint::bind(&self.env, from, identity, link_config).inspect(|endpoint| shared.monitor(endpoint));
         // One for all incarnations: what was learned of the coordinators is not forgotten.
         let coordinators = endpoint.map(|endpoint| Coordinators::new(&self.env, endpoint, &self.config.coordinators));
         while let Some(join) = joins.recv().await {
@@ -184,7 +205,12 @@ impl Control {
         best.ok_or_else(|| Failure::Unavailable { message: "the leader's clock was not read".to_owned() })
     }
 
-    async fn join(&self, coordinators: Coordinators, join: &Join, shared: &Shared) -> Result<Membership, NodeError> {
+    async fn join(
+        &self,
+        coordinators: Coordinators,
+        join: &Join,
+        shared: &Arc<Shared>,
+    ) -> Result<Membership, NodeError> {
         let config = &self.config;
         let data_addr = config.advertise.clone().unwrap_or_else(|| self.data.to_string());
         let request = |clock| NodeRequest::Join {
@@ -208,7 +234,7 @@ impl Control {
             let last = match answer {
                 Ok(NodeAnswer::Joined(joined)) => {
                     shared.update(|snapshot| snapshot.kept_out = None);
-                    return Ok(self.member(coordinators, joined));
+                    return Ok(self.member(coordinators, joined, shared.clone()));
                 }
                 Ok(NodeAnswer::Clock(_)) => "the leader changed between measuring the clock and joining".to_owned(),
                 Ok(other) => format!("unexpected answer {other:?}"),
@@ -243,9 +269,9 @@ impl Control {
         }
     }
 
-    fn member(&self, coordinators: Coordinators, joined: Joined) -> Membership {
+    fn member(&self, coordinators: Coordinators, joined: Joined, shared: Arc<Shared>) -> Membership {
         tracing::info!(node = joined.node, incarnation = joined.incarnation, lease_ms = joined.lease_ms, "joined");
-        Membership::start(&self.env, coordinators, joined)
+        Membership::start_for(&self.env, coordinators, joined, Some(shared))
     }
 
     fn refused(&self, reason: String) -> NodeError {

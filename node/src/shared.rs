@@ -12,10 +12,13 @@ use std::{
 use ringfleet_abi::{LostReason, WorkerCounters};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::CodeChanges;
+use ringfleet_link::{Endpoint, LinkHealth, LinkMonitor};
 use ringfleet_proto::{DeviceAccount, Ledger};
 
+use crate::config::MetricsDetail;
 use crate::devices::DeviceHealth;
 use crate::membership::ClockState;
+use crate::telemetry::Telemetry;
 
 /// A loop that has not turned for so long counts as dead. It turns at least every [`crate::agent::TURN_MAX`].
 pub(crate) const TURN_OVERDUE: Duration = Duration::from_secs(5);
@@ -81,6 +84,16 @@ pub struct Snapshot {
     pub fenced_total: u64,
     /// Losses and suspicion of devices.
     pub device_health: DeviceHealth,
+    /// Whether `/readyz` answered 200 when the snapshot was taken.
+    pub ready: bool,
+    /// Time left of the lease when the snapshot was taken.
+    pub lease_left: Duration,
+    /// How finely the metrics page reports workers.
+    pub metrics_detail: MetricsDetail,
+    #[doc(hidden)]
+    pub link_health: Option<LinkHealth>,
+    #[doc(hidden)]
+    pub telemetry: Telemetry,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).
@@ -201,6 +214,7 @@ pub struct Shared {
     env: Env,
     snapshot: Mutex<Snapshot>,
     turned_at_ns: AtomicU64,
+    endpoints: Mutex<Vec<LinkMonitor>>,
     /// Connections to the health port that were refused or cut.
     pub http_refused: Arc<AtomicU64>,
     /// Links refused because there are too many, of nodes and of clients.
@@ -218,10 +232,26 @@ impl Shared {
             env: env.clone(),
             snapshot: Mutex::new(snapshot),
             turned_at_ns: AtomicU64::new(env.monotonic_ns()),
+            endpoints: Mutex::default(),
             http_refused: Arc::default(),
             links_refused: Default::default(),
             links_incompatible: Default::default(),
         }
+    }
+
+    /// Includes an endpoint in readiness and metrics.
+    pub(crate) fn monitor(&self, endpoint: &Endpoint) {
+        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner).push(endpoint.monitor());
+    }
+
+    /// The endpoints' health combined. They reload the same files, but not at the same instant.
+    pub(crate) fn link_health(&self) -> Option<LinkHealth> {
+        let endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        endpoints.iter().filter_map(LinkMonitor::health).reduce(|mut all, one| {
+            all.certificate_expiry_s = all.certificate_expiry_s.min(one.certificate_expiry_s);
+            all.dns_failures += one.dns_failures;
+            all
+        })
     }
 
     /// The loop has turned.
@@ -240,6 +270,9 @@ impl Shared {
         snapshot.http_refused = self.http_refused.load(Ordering::Relaxed);
         snapshot.links_refused = [0, 1].map(|at: usize| self.links_refused[at].load(Ordering::Relaxed));
         snapshot.links_incompatible = [0, 1].map(|at: usize| self.links_incompatible[at].load(Ordering::Relaxed));
+        snapshot.ready = self.not_ready().is_none();
+        snapshot.lease_left = snapshot.lease_end.saturating_since(self.env.now());
+        snapshot.link_health = self.link_health();
         snapshot
     }
 
@@ -255,7 +288,7 @@ impl Shared {
 
     /// Why the node is not ready, if it is not.
     pub fn not_ready(&self) -> Option<String> {
-        if let Some(why) = self.not_live() {
+        if let Some(why) = self.not_live().or_else(|| self.link_health()?.problem(self.env.wall_ms())) {
             return Some(why);
         }
         let snapshot = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);

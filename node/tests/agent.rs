@@ -2,6 +2,7 @@
 
 mod common;
 mod http;
+mod lease;
 mod leaving;
 mod links;
 mod membership;

@@ -152,6 +152,7 @@ pub struct Group {
     leadership: watch::Receiver<Leadership>,
     incoming: Mutex<Incoming>,
     proposals: AtomicU64,
+    pub(crate) commit_duration: prometheus::Histogram,
     writer_task: Mutex<Option<TaskHandle>>,
     /// Behind a lock only because a handle is not `Sync`.
     _tasks: Mutex<[TaskHandle; 2]>,
@@ -238,6 +239,7 @@ impl Group {
                 leadership,
                 incoming: Mutex::default(),
                 proposals: AtomicU64::new(0),
+                commit_duration: crate::metrics::commit_duration(),
                 writer_task: Mutex::new(Some(writer_task)),
                 _tasks: Mutex::new(tasks),
             })
@@ -312,8 +314,12 @@ impl Group {
         self.proposals.fetch_add(1, Ordering::Relaxed);
         // openraft's futures are of 4 KB and more: in a box they do not make those of all requests as large.
         let write = Box::pin(self.raft.client_write(record));
+        let proposed_at = self.env.now();
         match self.env.timeout_at(deadline, write).await {
-            Ok(Ok(response)) => Ok(response.data),
+            Ok(Ok(response)) => {
+                self.commit_duration.observe((self.env.now() - proposed_at).as_secs_f64());
+                Ok(response.data)
+            }
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Err(ProposeError::NotLeader),
             // Discarded by a new leader, or the group stopped: it may still have been committed.
             Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),

@@ -99,6 +99,8 @@ fn config(app: &App, flags: CoordinatorArgs) -> CtlResult<CoordinatorConfig> {
             Timing { heartbeat_ms: ms, election_ms_min: 2 * ms, election_ms_max: 5 * ms / 2, ..config.timing };
     }
     config.check().map_err(|cause| CtlError::usage(attempt, cause))?;
+    let dialable = config.peers.iter().try_for_each(|peer| ringfleet_link::check_dialable(&peer.addr));
+    dialable.map_err(|cause| CtlError::usage(attempt, format!("--peers {cause}")))?;
     Ok(config)
 }
 

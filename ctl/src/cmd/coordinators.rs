@@ -29,7 +29,11 @@ pub enum CoordinatorsVerb {
 
 fn host_port(text: &str) -> Result<String, String> {
     let fits = text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    if fits { Ok(text.to_owned()) } else { Err("expected HOST:PORT".to_owned()) }
+    if fits {
+        ringfleet_link::check_dialable(text).map(|()| text.to_owned())
+    } else {
+        Err("expected HOST:PORT".to_owned())
+    }
 }
 
 /// Changes the group, and prints it.

@@ -23,7 +23,8 @@ pub struct DoctorArgs {
 /// Carries the verb out.
 pub fn run(app: &App, args: &DoctorArgs) -> CtlResult {
     let asked = Asked { gpus: args.devices.gpus(), nvshmem: args.fabric == Fabric::Nvshmem };
-    let report = judge(&look(), &asked);
+    let mut report = judge(&look(), &asked);
+    report.findings.extend(crate::udp_buffers::check());
     out::print(app.global.output, &report, table)?;
     if report.is_well() {
         return Ok(());

@@ -8,7 +8,7 @@ use clap::Args;
 use ringfleet_actor::TypeRegistry;
 use ringfleet_gpu::config::CpuDeviceConfig;
 use ringfleet_gpu::process::GpuConfig;
-use ringfleet_node::{NodeConfig, NodeError};
+use ringfleet_node::{MetricsDetail, NodeConfig, NodeError, NodeOptions};
 use ringfleet_proto::wire::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 use serde::Deserialize;
 
@@ -35,6 +35,9 @@ pub struct NodeArgs {
     /// TCP address for /livez, /readyz and /metrics [default: the IP of --listen, with a free port].
     #[arg(long, value_name = "IP:PORT")]
     pub http: Option<SocketAddr>,
+    /// Export worker metrics per `worker`, or summed per `device` for far fewer series [default: worker].
+    #[arg(long, value_name = "LEVEL")]
+    pub metrics_detail: Option<MetricsDetail>,
     /// All coordinators, as comma-separated HOST:PORT.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub coordinators: Vec<String>,
@@ -123,10 +126,13 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
     if let Some(parent) = args.parent {
         settings::die_with_parent(parent)?;
     }
-    let config = config(app, args)?;
+    let (config, options) = config(app, args)?;
+    if let Some(finding) = crate::udp_buffers::check() {
+        tracing::warn!(granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
+    }
     let attempt = format!("running node {}", config.name);
     let types = TypeRegistry::new(app.types.iter().copied()).map_err(|error| CtlError::usage(&attempt, error))?;
-    let run = ringfleet_node::run(app.env.clone(), config, types, |_| {}, settings::asked_to_stop());
+    let run = ringfleet_node::run_with(app.env.clone(), config, options, types, |_| {}, settings::asked_to_stop());
     run.await.map_err(|error| {
         let exit = match &error {
             NodeError::Refused { .. } => Exit::Refused,
@@ -137,7 +143,7 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
     })
 }
 
-fn config(app: &App, flags: NodeArgs) -> CtlResult<NodeConfig> {
+fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOptions)> {
     let from_file: NodeArgs = settings::load(flags.file.as_deref())?;
     let attempt = "reading the settings";
     let files = IdentityFiles::merged(
@@ -153,6 +159,10 @@ fn config(app: &App, flags: NodeArgs) -> CtlResult<NodeConfig> {
     let coordinators = if flags.coordinators.is_empty() { from_file.coordinators } else { flags.coordinators };
     if coordinators.is_empty() {
         return Err(settings::missing("coordinators"));
+    }
+    for (flag, addrs) in [("--advertise", advertise.as_slice()), ("--coordinators", &coordinators)] {
+        let checked = addrs.iter().try_for_each(|addr| ringfleet_link::check_dialable(addr));
+        checked.map_err(|cause| CtlError::usage(attempt, format!("{flag} {cause}")))?;
     }
     let versions = match flags.protocol_newest.or(from_file.protocol_newest) {
         Some(newest) => Versions::up_to(newest).ok_or_else(|| {
@@ -188,7 +198,9 @@ fn config(app: &App, flags: NodeArgs) -> CtlResult<NodeConfig> {
     let devices = list.configs(&defaults, || usable_gpus(&defaults.program));
     let own_state = || settings::state_folder().map(|all| all.join(peer.cluster()).join(peer.name()));
     let state = flags.state.or(from_file.state).or_else(own_state);
-    Ok(NodeConfig {
+    let mut options = NodeOptions::default();
+    options.metrics_detail = flags.metrics_detail.or(from_file.metrics_detail).unwrap_or_default();
+    let config = NodeConfig {
         cluster: peer.cluster().to_owned(),
         name: peer.name().to_owned(),
         listen,
@@ -205,5 +217,6 @@ fn config(app: &App, flags: NodeArgs) -> CtlResult<NodeConfig> {
         actors_per_shard: flags.actors_per_shard.or(from_file.actors_per_shard).unwrap_or(NodeConfig::ACTORS_PER_SHARD),
         join_deadline: flags.join_deadline.or(from_file.join_deadline).unwrap_or(NodeConfig::JOIN_DEADLINE),
         versions,
-    })
+    };
+    Ok((config, options))
 }

@@ -125,6 +125,11 @@ pub trait Device: Send {
         BTreeMap::new()
     }
 
+    /// Messages handled since the device started, by set; empty for a device that does not count them by set.
+    fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        BTreeMap::new()
+    }
+
     /// How often the code that runs the actors was changed while they ran, and for how long they stood still for it, since the device started.
     /// Nothing changes where types are part of the program.
     fn code_changes(&self) -> CodeChanges {

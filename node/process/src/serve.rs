@@ -92,10 +92,20 @@ pub fn serve(
     if let Err(error) = &served
         && nvshmem::has_joined()
     {
-        let _ = writeln!(io::stderr(), "ringfleet device: {error}");
+        log(error);
     }
     nvshmem::leave(i32::from(served.is_err()));
     served
+}
+
+/// Writes a line to the agent's stderr, or drops it if the write would block.
+fn log(text: impl std::fmt::Display) {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    // A pipe that polls as writable takes 4,096 bytes without blocking, and a character has at most four.
+    let line = format!("ringfleet device: {:.1000}\n", text.to_string());
+    if poll(&mut [PollFd::new(&io::stderr(), PollFlags::OUT)], Some(&Timespec::default())) == Ok(1) {
+        let _ = io::stderr().write_all(line.as_bytes());
+    }
 }
 
 /// Says the last words. The agent listens to the first that it gets.
@@ -360,8 +370,7 @@ impl<E: Engine> Service<E> {
             self.map.counters_answer(wish);
         }
         if let Some(said) = self.engine.said() {
-            // Standard error is the agent's; if nobody reads it, nobody wants to know.
-            let _ = writeln!(io::stderr(), "ringfleet device: {said}");
+            log(said);
         }
         match self.engine.fault() {
             Some(fault) => Err(ServeError::Fault(fault)),

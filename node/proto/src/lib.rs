@@ -26,6 +26,8 @@ pub mod now;
 pub mod outbound;
 pub mod peer;
 pub mod table;
+#[doc(hidden)]
+pub mod telemetry;
 pub mod turns;
 pub mod wire;
 

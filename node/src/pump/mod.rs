@@ -115,6 +115,7 @@ struct Shared {
     from_device: Mutex<FromDevice>,
     counters: Mutex<Vec<WorkerCounters>>,
     actors: Mutex<BTreeMap<SetId, u64>>,
+    handled: Mutex<BTreeMap<SetId, u64>>,
     changes: Mutex<Vec<CodeChanges>>,
     /// Set by the agent with every hand-over, so that a pump about to sleep looks again.
     work_waits: AtomicBool,
@@ -190,6 +191,7 @@ impl Pump {
             from_device: Mutex::default(),
             counters: Mutex::new(vec![WorkerCounters::default(); usize::from(workers)]),
             actors: Mutex::default(),
+            handled: Mutex::default(),
             changes: Mutex::default(),
             work_waits: AtomicBool::new(false),
             pump: Mutex::default(),
@@ -302,6 +304,14 @@ impl Pump {
         match &self.runs {
             Runs::InTurns(pumping) => pumping.actors_by_set(),
             Runs::AsThread(_) => lock(&self.shared.actors).clone(),
+        }
+    }
+
+    /// Messages handled since the device started, by set.
+    pub fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        match &self.runs {
+            Runs::InTurns(pumping) => pumping.handled_by_set(),
+            Runs::AsThread(_) => lock(&self.shared.handled).clone(),
         }
     }
 

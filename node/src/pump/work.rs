@@ -401,6 +401,10 @@ impl Pumping {
         self.device.actors_by_set()
     }
 
+    pub(super) fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        self.device.handled_by_set()
+    }
+
     /// Changes of the device's code since it started, by member.
     pub(super) fn code_changes(&self) -> Vec<CodeChanges> {
         match &self.device {
@@ -413,6 +417,7 @@ impl Pumping {
         *lock(&self.shared.changes) = self.code_changes();
         *lock(&self.shared.counters) = self.counters();
         *lock(&self.shared.actors) = self.actors_by_set();
+        *lock(&self.shared.handled) = self.handled_by_set();
     }
 }
 

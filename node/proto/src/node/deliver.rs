@@ -154,6 +154,9 @@ impl NodeProto {
             let queue = &mut self.devices[device].workers[worker];
             match verdict {
                 Ok(()) => {
+                    if client && envelope.flags().has(Flags::ASK) {
+                        self.traffic.asked(now.mono_ns, shard.set.0, envelope.from_key);
+                    }
                     queue.push(envelope);
                     good += 1;
                 }
@@ -173,6 +176,9 @@ impl NodeProto {
             let queue = &mut self.devices[device].workers[worker];
             queue.book(What::Messages, slot, source, client, filter, next, good);
         }
+        let queue = &mut self.devices[device].workers[worker];
+        queue.timer.arrived(now.mono_ns, queue.accepted_total());
+        self.traffic.accepted(shard.set.0, client, count);
         self.inbound.accept(filter, count);
         self.pending_now += u64::from(count);
         if let Some(resident) = &mut self.residents[slot as usize] {

@@ -70,6 +70,7 @@ impl NodeProto {
     /// Hands an envelope to the link of the session that it is for. False if there is none.
     pub(super) fn reply(&mut self, envelope: &Envelope) -> bool {
         let Some((session, _)) = envelope.to().as_client() else { return false };
+        self.traffic.replied(self.now.mono_ns, envelope.to_key);
         let Some(&id) = self.clients.get(&session.0) else { return false };
         let Some(link) = self.links.get_mut(&id.0) else { return false };
         if link.replies.is_empty() {

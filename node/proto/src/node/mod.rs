@@ -43,6 +43,7 @@ mod egress;
 mod leaving;
 mod links;
 mod lost;
+mod measurements;
 mod residence;
 #[cfg(test)]
 mod tests;
@@ -74,6 +75,7 @@ use crate::now::Now;
 use crate::outbound::{Outbound, OutboundConfig};
 use crate::peer::{Lane, LinkId, Source};
 use crate::table::ShardTable;
+use crate::telemetry::TrafficMeter;
 use crate::wire::{Answer, AnswersWriter, Frame, WireError, decode, decode_at};
 
 /// The link of a node to itself: its own actors' messages for another of its devices.
@@ -226,6 +228,7 @@ pub struct NodeProto {
     now: Now,
     ledger: Ledger,
     pending_now: u64,
+    traffic: TrafficMeter,
 
     // Placement.
     view_index: u64,
@@ -291,6 +294,7 @@ impl NodeProto {
             now,
             ledger: Ledger::default(),
             pending_now: 0,
+            traffic: TrafficMeter::default(),
             view_index: 0,
             applied_index: 0,
             asked_index: 0,
@@ -412,6 +416,7 @@ impl NodeProto {
         let queue = &mut self.devices[usize::from(device.0)].workers[usize::from(worker.0)];
         let has_moved = queue.is_awaited() && queue.done_total() < done_total;
         queue.set_done(done_total);
+        queue.timer.finished(now.mono_ns, done_total);
         self.finish_done(device, worker);
         if has_moved {
             self.awaited_moved(device, worker);

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use ringfleet_abi::{DeadReason, Envelope};
 
 use crate::inbound::FilterId;
+use crate::telemetry::QueueTimer;
 
 /// What a run is made of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,7 @@ pub(super) struct WorkerQueue {
     pub shards: u32,
     /// Messages that it is done with and has not refused.
     pub messages_done: u64,
+    pub timer: QueueTimer,
     capacity: u64,
     pending: VecDeque<Envelope>,
     runs: VecDeque<QueuedRun>,
@@ -86,6 +88,7 @@ impl WorkerQueue {
         Self {
             shards: 0,
             messages_done: 0,
+            timer: QueueTimer::default(),
             capacity: u64::from(capacity),
             pending: VecDeque::new(),
             runs: VecDeque::new(),
@@ -98,6 +101,11 @@ impl WorkerQueue {
     /// Envelopes that wait here.
     pub fn pending(&self) -> usize {
         self.pending.len()
+    }
+
+    /// Envelopes that wait here or in the device.
+    pub fn depth(&self) -> u64 {
+        if self.runs.is_empty() { 0 } else { self.accepted_total() - self.done_total }
     }
 
     pub fn done_total(&self) -> u64 {
@@ -218,6 +226,7 @@ impl WorkerQueue {
     /// Takes out everything: no worker will be done with it any more.
     pub fn give_up(&mut self) -> VecDeque<QueuedRun> {
         self.pending.clear();
+        self.timer.truncate(self.done_total);
         std::mem::take(&mut self.runs)
     }
 
@@ -252,6 +261,7 @@ impl WorkerQueue {
         }
         self.runs = kept_runs;
         self.pending = kept;
+        self.timer.truncate(next);
         out
     }
 }

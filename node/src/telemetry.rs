@@ -1,0 +1,131 @@
+//! Accumulates per-set and per-device measurements across incarnations.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ringfleet_abi::{SetId, WorkerCounters};
+use ringfleet_env::Instant;
+use ringfleet_proto::{
+    NodeProto,
+    control::NodeView,
+    telemetry::{Histogram, SetTraffic},
+};
+
+use crate::{agent::device_index, pump::Pump};
+
+/// Worker skew is computed over windows of this length.
+const SKEW_WINDOW: Duration = Duration::from_secs(1);
+
+/// Measurements for the metrics page.
+#[derive(Clone, Debug, Default)]
+pub struct Telemetry {
+    /// The sets of the current view.
+    pub(crate) sets: BTreeMap<SetId, SetTelemetry>,
+    /// By the device's position in the configuration.
+    pub(crate) devices: BTreeMap<usize, DeviceTelemetry>,
+    view_index: u64,
+    window_end: Instant,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SetTelemetry {
+    pub name: String,
+    pub traffic: SetTraffic,
+    pub handled: u64,
+    /// The last count of each device. A restarted device counts from zero again.
+    last_handled: BTreeMap<usize, u64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DeviceTelemetry {
+    pub ingress_depth: u64,
+    pub queue_delay: Histogram,
+    pub worker_skew: f64,
+    /// Messages that each worker had handled when the window began.
+    window_start: Vec<u64>,
+}
+
+impl Telemetry {
+    /// Adds the traffic since the last call, and drops the series of deleted sets.
+    pub(crate) fn collect_sets(&mut self, proto: &mut NodeProto, view: Option<&NodeView>) {
+        if let Some(view) = view.filter(|view| view.index != self.view_index) {
+            self.view_index = view.index;
+            let mut known = std::mem::take(&mut self.sets);
+            for set in &view.sets {
+                let new = || SetTelemetry { name: set.name.clone(), ..SetTelemetry::default() };
+                self.sets.insert(SetId(set.set), known.remove(&SetId(set.set)).unwrap_or_else(new));
+            }
+        }
+        for (set, new) in proto.take_traffic() {
+            if let Some(SetTelemetry { traffic, .. }) = self.sets.get_mut(&SetId(set)) {
+                traffic.from_clients += new.from_clients;
+                traffic.from_nodes += new.from_nodes;
+                traffic.ask_duration.merge(&new.ask_duration);
+            }
+        }
+    }
+
+    /// Adds the measurements of the agent's device `at`, whose members have `places` in the configuration.
+    pub(crate) fn collect_device(&mut self, proto: &mut NodeProto, at: usize, places: &[usize], pump: Option<&Pump>) {
+        let mut queues = proto.take_queue_delays(device_index(at));
+        let workers = queues.len() / places.len();
+        for place in places {
+            let device = self.devices.entry(*place).or_default();
+            device.ingress_depth = 0;
+            for (depth, delay) in queues.by_ref().take(workers) {
+                device.ingress_depth += depth;
+                device.queue_delay.merge(&delay);
+            }
+        }
+        let Some(pump) = pump else {
+            return self.sets.values_mut().for_each(|set| _ = set.last_handled.remove(&at));
+        };
+        for (set, count) in pump.handled_by_set() {
+            if let Some(set) = self.sets.get_mut(&set) {
+                set.handled += count.saturating_sub(set.last_handled.insert(at, count).unwrap_or(0));
+            }
+        }
+    }
+
+    /// Recomputes each device's skew when a window has ended.
+    pub(crate) fn update_skew(&mut self, now: Instant, counters: &[Vec<WorkerCounters>]) {
+        if now < self.window_end {
+            return;
+        }
+        self.window_end = now + SKEW_WINDOW;
+        for (place, workers) in counters.iter().enumerate() {
+            let device = self.devices.entry(place).or_default();
+            device.window_start.resize(workers.len(), 0);
+            let (mut busiest, mut total) = (0, 0);
+            for (start, worker) in device.window_start.iter_mut().zip(workers) {
+                let handled = worker.handled.saturating_sub(std::mem::replace(start, worker.handled));
+                busiest = handled.max(busiest);
+                total += handled;
+            }
+            device.worker_skew = busiest as f64 * workers.len() as f64 / total.max(1) as f64;
+        }
+    }
+
+    /// The incarnation has ended: gauges fall to zero, and the next devices count from zero.
+    pub(crate) fn reset_devices(&mut self) {
+        self.sets.values_mut().for_each(|set| set.last_handled.clear());
+        for device in self.devices.values_mut() {
+            *device = DeviceTelemetry { queue_delay: device.queue_delay.clone(), ..DeviceTelemetry::default() };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skew_reflects_the_last_window_only() {
+        let mut telemetry = Telemetry::default();
+        let windows = [([9, 9, 9, 9], 1.0), ([109, 9, 9, 9], 4.0), ([119, 19, 9, 9], 2.0), ([119, 19, 9, 9], 0.0)];
+        for (window, (handled, skew)) in (0..).zip(windows) {
+            let workers = handled.map(|handled| WorkerCounters { handled, ..WorkerCounters::default() });
+            telemetry.update_skew(Instant::ZERO + SKEW_WINDOW * window, &[workers.to_vec()]);
+            assert_eq!(telemetry.devices[&0].worker_skew, skew);
+        }
+    }
+}
