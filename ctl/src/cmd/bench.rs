@@ -22,6 +22,8 @@ use crate::out::{self, Table, thousands};
 pub enum BenchVerb {
     /// Benchmark one device: throughput, latency, ingress and egress, capture and restore.
     Device(DeviceArgs),
+    /// Run transfers on the current cluster and check that no money is lost. Resets the accounts of the set `bank`.
+    Bank(super::bench_bank::BankArgs),
 }
 
 /// Arguments of `bench device`.
@@ -65,7 +67,9 @@ struct Outcome {
 
 /// Carries the verb out.
 pub fn run(app: &App, verb: &BenchVerb) -> CtlResult {
-    let BenchVerb::Device(args) = verb;
+    let BenchVerb::Device(args) = verb else {
+        return Err(CtlError::usage("running the bank", "it is asynchronous: call `bench_bank::run`"));
+    };
     let attempt = "measuring the device";
     let outcome = measure(app, args).map_err(|cause| CtlError::failed(attempt, cause))?;
     out::print(app.global.output, &outcome, table)?;

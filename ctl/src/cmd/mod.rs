@@ -4,6 +4,7 @@ pub mod actor;
 pub mod apply;
 pub mod ask;
 pub mod bench;
+pub mod bench_bank;
 pub mod ca;
 pub mod completions;
 pub mod config;

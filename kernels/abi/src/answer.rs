@@ -13,6 +13,9 @@ use crate::hlc::Hlc;
 use crate::ids::{SetId, ShardId, WorkerIndex};
 use crate::reason::Verdict;
 
+/// The `fault` of a [`Verdict::BadMessage`] for a message whose timestamp is too far ahead (C6). No handler fault has this code.
+pub const FAULT_STAMP_AHEAD: u32 = 0xFFFF;
+
 /// The payload of a verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C)]

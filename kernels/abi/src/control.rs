@@ -231,6 +231,21 @@ pub enum Control {
     Resume,
     /// Workers end between two batches. Nothing can be submitted afterwards.
     Stop,
+    /// The device's share of the node's queue memory (C9). At the limit workers stop taking input; they drop nothing. The first one turns on
+    /// [`crate::Status::Backlog`], [`crate::Status::Blocked`] and [`crate::Status::DeadLetters`]. May overtake other controls.
+    Budget {
+        /// Messages that the device may queue in addition to its fixed queues. May be less than it holds.
+        messages: u64,
+        /// Pending timers allowed in addition to the fixed capacity and one per resident actor.
+        timers: u64,
+        /// Whether timers that are due wait, as clients do under backpressure.
+        pause_timers: bool,
+    },
+    /// The budget is exhausted: dead-letters at least the newest quarter of the overflow that a set sent. May overtake other controls.
+    Shed {
+        /// The sending set.
+        set: SetId,
+    },
 }
 
 /// A control word that this version does not understand.
@@ -262,6 +277,8 @@ closed_list! {
     /// | route_commit | | | version |
     /// | lease | | | deadline in ns |
     /// | pause, resume, stop | | | |
+    /// | budget | | pause timers | messages, timers |
+    /// | shed | set | | |
     ControlOp {
         /// [`Control::AddSet`].
         AddSet = 1, "add_set";
@@ -287,6 +304,10 @@ closed_list! {
         Capture = 11, "capture";
         /// [`Control::Restore`].
         Restore = 12, "restore";
+        /// [`Control::Budget`].
+        Budget = 13, "budget";
+        /// [`Control::Shed`].
+        Shed = 14, "shed";
     }
 }
 
@@ -324,6 +345,8 @@ impl Control {
             Control::Pause => ControlOp::Pause,
             Control::Resume => ControlOp::Resume,
             Control::Stop => ControlOp::Stop,
+            Control::Budget { .. } => ControlOp::Budget,
+            Control::Shed { .. } => ControlOp::Shed,
         }
     }
 
@@ -367,7 +390,11 @@ impl Control {
                 let mode = mode | u64::from(parent) << 32;
                 word.words = [u64::from(tag), dense, count, u64::from(actors_per_shard), mode, counted, 0];
             }
-            Control::RemoveSet { set } => word.set = set.0,
+            Control::RemoveSet { set } | Control::Shed { set } => word.set = set.0,
+            Control::Budget { messages, timers, pause_timers } => {
+                word.small[0] = pause_timers.into();
+                word.words[..2].copy_from_slice(&[messages, timers]);
+            }
             Control::Assign { shard, epoch, worker } => {
                 word.set = shard.set.0;
                 word.small = [shard.index.0, worker.0];
@@ -440,6 +467,10 @@ impl Control {
             ControlOp::Pause => Control::Pause,
             ControlOp::Resume => Control::Resume,
             ControlOp::Stop => Control::Stop,
+            ControlOp::Budget => {
+                Control::Budget { messages: word.words[0], timers: word.words[1], pause_timers: first != 0 }
+            }
+            ControlOp::Shed => Control::Shed { set: set_of(word)? },
         })
     }
 }
@@ -474,7 +505,7 @@ fn worker_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 19] {
+    fn all() -> [Control; 21] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -505,6 +536,8 @@ mod tests {
             Control::Stop,
             Control::Capture { shard, epoch: Epoch(2) },
             Control::Restore { shard, epoch: Epoch(3), digest: u64::MAX },
+            Control::Budget { messages: u64::MAX, timers: 7, pause_timers: true },
+            Control::Shed { set: SetId(3) },
         ]
     }
 

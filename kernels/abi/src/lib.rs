@@ -56,4 +56,4 @@ pub use layout::LAYOUT_HASH;
 pub use random::Draws;
 pub use reason::{DeadReason, LostReason, Verdict};
 pub use ring::{Consumer, Producer, RingMemory};
-pub use status::{Status, StatusWord, TransferError, WorkerCounters};
+pub use status::{DeadLetters, Status, StatusWord, TransferError, WorkerCounters};

@@ -29,8 +29,10 @@ pub const RING_SLOTS_MAX: u32 = 1 << 20;
 pub const HLC_AHEAD_MS_MAX: u64 = 250;
 /// How long after its node's lease end an act may still be accepted (C2).
 pub const LEASE_GRACE_MS: u64 = 250;
-/// How long a spill may stand still before its worker consumes inputs without running them.
+/// How long a queue may stand still at its memory limit before it counts as blocked ([`crate::Status::Blocked`]).
 pub const OVERLOAD_AFTER_MS: u64 = 100;
+/// Messages that a device may queue in addition to its fixed queues until its first [`crate::Control::Budget`]: 1 GiB.
+pub const OVERFLOW_DEFAULT: u64 = 1 << 24;
 /// How long agents let workers hold messages for a shard ([`crate::RouteTarget::Hold`]). Then holds end.
 pub const HOLD_MS_MAX: u64 = 75;
 /// The longest delay of a timer: 24 days. A longer one fails the actor.

@@ -56,7 +56,7 @@ closed_list! {
         HandlerFailed = 4, "handler_failed";
         /// The table of the target's shard is full.
         ShardFull = 5, "shard_full";
-        /// The worker's spill stood still and it consumed inputs without running them; or the agent's memory for the target was full.
+        /// The node's queue memory was exhausted, and the sender's set held the most of it.
         Overloaded = 6, "overloaded";
         /// The shard is not resident where the message arrived, and the sender cannot be told to go elsewhere.
         NotResident = 7, "not_resident";
@@ -86,7 +86,7 @@ closed_list! {
         SetDeleted = 3, "set_deleted";
         /// The sender was fenced: its incarnation or its lease has ended.
         SenderFenced = 4, "sender_fenced";
-        /// The node gave up re-sending, its bounded memory for the target being too full for too long.
+        /// The shard has had no owner for too long; or, to a client, its node refused the message's timestamp (C6).
         Undeliverable = 5, "undeliverable";
     }
 }

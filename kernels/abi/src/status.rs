@@ -2,8 +2,9 @@
 
 use bytemuck::{Pod, Zeroable};
 
+use crate::envelope::Envelope;
 use crate::ids::{ActorId, Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
-use crate::limits::ENVELOPE_BYTES;
+use crate::limits::{ENVELOPE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::reason::{DeadReason, closed_list};
 
 /// An event of a device. Bounded: when nobody polls, events that can be derived again are merged, never lost silently.
@@ -97,6 +98,74 @@ pub enum Status {
         /// Which.
         worker: WorkerIndex,
     },
+    /// How much overflow a worker holds for one sending set (C9). A gauge, reported when it changes notably.
+    Backlog {
+        /// Who reports.
+        worker: WorkerIndex,
+        /// The sending set. [`SetId::CLIENT`]: replies and verdicts. [`SetId::NONE`]: the memory of timers beyond one per actor.
+        set: SetId,
+        /// In units of one message.
+        messages: u64,
+    },
+    /// A worker is at the limit of [`crate::Control::Budget`] and nothing has drained for [`crate::limits::OVERLOAD_AFTER_MS`]. Repeats.
+    Blocked {
+        /// Which.
+        worker: WorkerIndex,
+    },
+    /// Messages were dead-lettered since the last report.
+    DeadLetters(DeadLetters),
+}
+
+/// Dead letters of one set and reason, with one sample. `kind` and `hlc` are both 0 if there is no sample.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadLetters {
+    /// The target set; for `overloaded`, and where the target is no set, the sending set.
+    pub set: SetId,
+    /// Why.
+    pub reason: DeadReason,
+    /// How many.
+    pub count: u64,
+    /// The sample's actor in `set`.
+    pub key: u64,
+    /// The sample's message kind.
+    pub kind: u16,
+    /// The sample's timestamp.
+    pub hlc: u64,
+    /// Length of the sample's payload.
+    pub len: u8,
+    /// The sample's payload, zero beyond `len`.
+    pub payload: [u8; PAYLOAD_BYTES_MAX],
+}
+
+impl DeadLetters {
+    /// `count` dead letters, of which `sample` is one.
+    #[must_use]
+    pub fn of(sample: &Envelope, reason: DeadReason, count: u64) -> Self {
+        let by_sender = reason == DeadReason::Overloaded || matches!(SetId(sample.to_set), SetId::NONE | SetId::CLIENT);
+        let ActorId { set, key, .. } = if by_sender { sample.from() } else { sample.to() };
+        let (mut payload, len) = ([0; PAYLOAD_BYTES_MAX], sample.payload().len());
+        payload[..len].copy_from_slice(sample.payload());
+        Self { set, reason, count, key, kind: sample.kind, hlc: sample.hlc, len: len as u8, payload }
+    }
+
+    fn encode(&self) -> StatusWord {
+        let [a, b, c, d]: [u64; 4] = bytemuck::cast(self.payload);
+        StatusWord {
+            op: StatusOp::DeadLetters.code(),
+            set: self.set.0,
+            small: [self.reason.code() | u16::from(self.len) << 8, self.kind],
+            words: [self.count, self.key, self.hlc, a, b, c, d],
+        }
+    }
+
+    fn parse(word: &StatusWord) -> Option<Self> {
+        let [count, key, hlc, payload @ ..] = word.words;
+        let payload: [u8; PAYLOAD_BYTES_MAX] = bytemuck::cast(payload);
+        let [reason, len] = word.small[0].to_le_bytes();
+        let reason = DeadReason::from_code(reason.into())?;
+        let padded = payload.get(usize::from(len)..)?.iter().all(|byte| *byte == 0);
+        padded.then_some(Self { set: SetId(word.set), reason, count, key, kind: word.small[1], hlc, len, payload })
+    }
 }
 
 closed_list! {
@@ -151,7 +220,9 @@ closed_list! {
     /// | route_flushed | | | version |
     /// | actor_failed | set | fault's class, user's code | key |
     /// | fenced, unfenced, stopped | | | |
-    /// | worker_lost, worker_stalled, worker_resumed | | worker | |
+    /// | worker_lost, worker_stalled, worker_resumed, blocked | | worker | |
+    /// | backlog | set | worker | messages |
+    /// | dead_letters | set | reason and length << 8, kind | count, key, timestamp, payload |
     StatusOp {
         /// [`Status::Started`].
         Started = 1, "started";
@@ -183,6 +254,12 @@ closed_list! {
         Restored = 14, "restored";
         /// [`Status::TransferFailed`].
         TransferFailed = 15, "transfer_failed";
+        /// [`Status::Backlog`].
+        Backlog = 16, "backlog";
+        /// [`Status::Blocked`].
+        Blocked = 17, "blocked";
+        /// [`Status::DeadLetters`].
+        DeadLetters = 18, "dead_letters";
     }
 }
 
@@ -242,6 +319,11 @@ impl Status {
             Status::WorkerLost { worker } => plain(StatusOp::WorkerLost, worker.0, 0),
             Status::WorkerStalled { worker } => plain(StatusOp::WorkerStalled, worker.0, 0),
             Status::WorkerResumed { worker } => plain(StatusOp::WorkerResumed, worker.0, 0),
+            Status::Backlog { worker, set, messages } => {
+                StatusWord { set: set.0, ..plain(StatusOp::Backlog, worker.0, messages) }
+            }
+            Status::Blocked { worker } => plain(StatusOp::Blocked, worker.0, 0),
+            Status::DeadLetters(letters) => letters.encode(),
         }
     }
 
@@ -278,6 +360,9 @@ impl Status {
             StatusOp::WorkerLost => Status::WorkerLost { worker: WorkerIndex(first) },
             StatusOp::WorkerStalled => Status::WorkerStalled { worker: WorkerIndex(first) },
             StatusOp::WorkerResumed => Status::WorkerResumed { worker: WorkerIndex(first) },
+            StatusOp::Backlog => Status::Backlog { worker: WorkerIndex(first), set: SetId(word.set), messages: value },
+            StatusOp::Blocked => Status::Blocked { worker: WorkerIndex(first) },
+            StatusOp::DeadLetters => Status::DeadLetters(DeadLetters::parse(word)?),
         })
     }
 }
@@ -324,7 +409,7 @@ pub struct WorkerCounters {
     pub restarts: u64,
     /// Failures told to the actor of the same key in the parent set; each of them is a message sent.
     pub escalations: u64,
-    /// Rounds in which the worker was in overload: it consumed inputs without running them.
+    /// Rounds in which the worker shed messages or refused clients for lack of queue memory.
     pub overload_rounds: u64,
     /// Rounds that handled at least one message.
     pub batches: u64,
@@ -382,6 +467,8 @@ mod tests {
     #[test]
     fn every_status_survives_its_word_and_damaged_words_are_refused() {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
+        let sample =
+            Envelope::new(ActorId::new(SetId(1), 2), ActorId::new(SetId(3), 4), 5, crate::Flags::NONE, &[6; 9]);
         let all = [
             Status::Started { workers: 4, layout_hash: u64::MAX },
             Status::Assigned { shard, epoch: Epoch(5), worker: WorkerIndex(6) },
@@ -398,6 +485,9 @@ mod tests {
             Status::WorkerLost { worker: WorkerIndex(13) },
             Status::WorkerStalled { worker: WorkerIndex(14) },
             Status::WorkerResumed { worker: WorkerIndex(15) },
+            Status::Backlog { worker: WorkerIndex(16), set: SetId(17), messages: 18 },
+            Status::Blocked { worker: WorkerIndex(19) },
+            Status::DeadLetters(DeadLetters::of(&sample.expect("it fits"), DeadReason::ActorFailed, 20)),
         ];
         assert_eq!(all.len(), StatusOp::COUNT);
         for status in all {

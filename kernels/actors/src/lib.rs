@@ -5,12 +5,15 @@
 //! | [`echo`] | `echo`: the smallest one |
 //! | [`counter`] | `counter`: state, tells and asks |
 //! | [`hop`], [`hotspot`], [`roam`] | `hop`, `hotspot`, `roam`: the benchmarks |
+//! | [`bank`] | `bank`: transfers whose total must be conserved |
+//! | [`stress`] | `stress.fanin`, `stress.forktree`, `stress.multiplier`: bursts and overload |
 //! | [`flights`] | `flights.aircraft`, `flights.carrier`, `flights.airport`: a year of real flights |
 //! | [`graph`] | `graph.vertex`, `graph.block`, `graph.group`, `graph.rounds`: PageRank and components of a real graph |
 //! | [`txmon`] | `txmon.account`, `txmon.case`, `txmon.desk`: transaction monitoring |
 //!
 //! Deliberately absent: I/O. Streams, files and clients belong to those who run the actors.
 
+pub mod bank;
 pub mod counter;
 pub mod echo;
 pub mod flights;
@@ -18,6 +21,7 @@ pub mod graph;
 pub mod hop;
 pub mod hotspot;
 pub mod roam;
+pub mod stress;
 pub mod txmon;
 
 use ringfleet_actor::TypeDescriptor;
@@ -42,6 +46,10 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         txmon::account::Account,
         txmon::case::Case,
         txmon::desk::Desk,
+        bank::Account,
+        stress::FanIn,
+        stress::ForkTree,
+        stress::Multiplier,
     ]
 }
 

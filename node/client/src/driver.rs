@@ -570,15 +570,16 @@ impl Driver {
                     tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
                     // C3: that a tell was thrown away is no act of a shard, and its acknowledgement is taken.
                     let is_of_tell = |envelope: &Envelope| matches!(envelope.to().as_client(), Some((_, 0)));
-                    let refused = replies.envelopes().filter(is_of_tell).filter_map(|tell| tell.as_verdict()).count();
-                    self.shared.acknowledge(|counters| counters.refused += refused as u64);
+                    replies.envelopes().filter(is_of_tell).for_each(|answer| self.shared.report_failed(&answer));
                     return Ok(());
                 }
                 replies.envelopes().for_each(|envelope| self.handle_reply(now, envelope));
                 Ok(())
             }
             Frame::Goodbye(reason) => Err(format!("the node closed the link: {}", reason.name())),
-            Frame::Hello(_) | Frame::Deliver(_) => Err("a frame type that is invalid for clients".to_owned()),
+            Frame::Hello(_) | Frame::Deliver(_) | Frame::Pressure(_) => {
+                Err("a frame type that is invalid for clients".to_owned())
+            }
         }
     }
 
@@ -591,6 +592,9 @@ impl Driver {
             tracing::warn!(%stamp, "a reply's timestamp is too far ahead of the local clock");
         }
         let Some((_, number)) = envelope.to().as_client() else { return };
+        if number == 0 {
+            return self.shared.report_failed(&envelope);
+        }
         let end = if envelope.flags().has(Flags::CONTROL) {
             let Some((verdict, body)) = envelope.as_verdict() else { return };
             Err(match verdict {
@@ -602,11 +606,7 @@ impl Driver {
         } else {
             Ok(Reply::new(envelope))
         };
-        if number != 0 {
-            self.end_ask(number, end);
-        } else if end.is_err() {
-            self.shared.acknowledge(|counters| counters.refused += 1);
-        }
+        self.end_ask(number, end);
     }
 
     fn adopt(&mut self, now: Now, directory: &Directory) {

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use ringfleet_abi::{LostReason, SetId, ShardId, Verdict};
+use ringfleet_abi::{DeadReason, LostReason, SetId, ShardId, Verdict};
 use ringfleet_link::{BindError, ConnectError};
 use ringfleet_proto::control::Refusal;
 
@@ -88,7 +88,7 @@ pub enum TellError {
 /// Why messages may not have been handled although they were taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlushError {
-    /// Messages were reported lost since the last flush (C3).
+    /// Messages were reported lost since the last flush (C3). Tells refused for their timestamp count as `undeliverable`.
     #[error("{messages} messages were reported lost; first: channel to shard {}: {}", .first.shard, .first.reason)]
     Lost {
         /// How many.
@@ -115,6 +115,21 @@ pub struct ChannelLost {
     pub messages: u64,
     /// Why.
     pub reason: LostReason,
+}
+
+/// A tell that reached its node and became a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a tell to {actor} was not handled: {reason}{}", fault_text(*.fault))]
+#[non_exhaustive]
+pub struct FailedTell {
+    /// Its target.
+    pub actor: Asked,
+    /// Its message kind.
+    pub kind: u16,
+    /// Why.
+    pub reason: DeadReason,
+    /// The code of the fault if the handler failed, else 0.
+    pub fault: u32,
 }
 
 /// How an ask ended without an answer (C4): exactly one of three ways.

@@ -25,6 +25,7 @@ mod session;
 
 pub use client::{Client, ClientConfig};
 pub use error::{
-    AskError, Asked, CallError, ChannelLost, ClientError, FlushError, RefusedReason, TellError, UnknownReason,
+    AskError, Asked, CallError, ChannelLost, ClientError, FailedTell, FlushError, RefusedReason, TellError,
+    UnknownReason,
 };
 pub use session::{Counters, Reply, Session, Tell};

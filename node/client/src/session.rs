@@ -8,9 +8,13 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{ActorId, ActorKey, Envelope, Flags, KeySpace, SessionId, SetId};
+use ringfleet_abi::{
+    ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
+    VerdictBody,
+};
 use ringfleet_actor::{Actor, ActorRef, Handles, Message};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Endpoint;
@@ -20,7 +24,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use crate::coordinators::Coordinators;
 use crate::driver;
-use crate::error::{AskError, Asked, ChannelLost, FlushError, RefusedReason, TellError, UnknownReason};
+use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError, UnknownReason};
 
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
@@ -83,8 +87,8 @@ pub struct Counters {
     pub moved: u64,
     /// Times that a connection broke or could not be made.
     pub reconnects: u64,
-    /// Tells that their node threw away, as messages for a key that is not in their shard, or whose stamp is too far ahead of its clock (C6).
-    /// Of one whose handler failed, or whose actor had failed before, only an ask is told.
+    /// Tells that became dead letters: the handler failed, the actor had failed before, the message was malformed, or its timestamp was too
+    /// far ahead (C6). They count as `acked`, too. [`Session::poll_failed`] has the details.
     pub refused: u64,
 }
 
@@ -136,6 +140,7 @@ pub(crate) struct State {
     last_ask: u32,
     pub(crate) counters: Counters,
     lost: VecDeque<ChannelLost>,
+    failed: VecDeque<(ActorId, DeadReason, VerdictBody)>,
     /// Messages lost since the last flush, and the first report.
     lost_since_flush: u64,
     first_lost: Option<ChannelLost>,
@@ -291,7 +296,8 @@ impl Session {
     /// Waits until everything taken before has been handled (C3), at whatever moment nothing is outstanding.
     ///
     /// # Errors
-    /// [`FlushError`] if messages were lost since the last flush, or the session has ended.
+    /// [`FlushError`] if messages were lost or refused for their timestamp since the last flush, or the session has ended. A tell that
+    /// failed in its actor is no error here: see [`Session::poll_failed`].
     pub async fn flush(&self) -> Result<(), FlushError> {
         loop {
             let progress = self.shared.progress.notified();
@@ -318,6 +324,14 @@ impl Session {
     #[must_use]
     pub fn poll_lost(&self) -> Option<ChannelLost> {
         self.shared.lock().lost.pop_front()
+    }
+
+    /// The next tell that became a dead letter, if there is one. The latest 1,024 are kept; [`Counters::refused`] counts all.
+    #[must_use]
+    pub fn poll_failed(&self) -> Option<FailedTell> {
+        let (actor, reason, body) = self.shared.lock().failed.pop_front()?;
+        let fault = if reason == DeadReason::HandlerFailed { body.fault } else { 0 };
+        Some(FailedTell { actor: self.shared.asked(actor), kind: body.kind, reason, fault })
     }
 
     async fn queue_ask(
@@ -529,6 +543,36 @@ impl Shared {
     pub(crate) fn acknowledge(&self, count: impl FnOnce(&mut Counters)) {
         count(&mut self.lock().counters);
         self.progress.notify_waiters();
+    }
+
+    /// Records an answer to a tell, if it says that the tell was not handled.
+    pub(crate) fn report_failed(&self, answer: &Envelope) {
+        let Some((verdict, body)) = answer.as_verdict() else { return };
+        let reason = match verdict {
+            Verdict::ActorFailed => DeadReason::ActorFailed,
+            Verdict::HandlerFailed => DeadReason::HandlerFailed,
+            Verdict::NotResident => DeadReason::NotResident,
+            _ if body.fault == FAULT_STAMP_AHEAD => DeadReason::StampAhead,
+            _ => DeadReason::BadMessage,
+        };
+        let (actor, mut state) = (answer.from(), self.lock());
+        state.counters.refused += 1;
+        if state.failed.len() == LOST_EVENTS_MAX {
+            state.failed.pop_front();
+        }
+        state.failed.push_back((actor, reason, body));
+        // The other reasons are the application's own; this one is a loss.
+        if reason == DeadReason::StampAhead {
+            let index = state.route(actor.set).ok().and_then(|route| route.keys.shard_of(route.shards, actor.key));
+            let shard = ShardId::new(actor.set, index.unwrap_or_default());
+            state.lost_since_flush += 1;
+            state.first_lost.get_or_insert(ChannelLost {
+                shard,
+                after_seq: 0,
+                messages: 1,
+                reason: LostReason::Undeliverable,
+            });
+        }
     }
 
     /// Reports a lost channel.

@@ -236,6 +236,7 @@ fn build(
         workers: (0..workers).map(|_| WorkerPage::default()).collect(),
         driver: Parker::default(),
         images: Images::default(),
+        grant: Default::default(),
     });
     let types: Arc<[&'static TypeDescriptor]> = types.into();
     let mut outbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();

@@ -34,6 +34,7 @@ mod arena;
 mod counters;
 mod memory;
 mod outbound;
+mod overflow;
 mod parker;
 mod port;
 mod sets;

@@ -1,9 +1,9 @@
 //! A lane: a ring to somewhere, and the order-keeping spill in front of it (C3, C9).
 //!
 //! A worker has one lane per worker, itself included, and one to the host. A push never waits and never fails: what
-//! does not fit the ring is spilled. **Order**: once something is spilled, everything later for this ring goes behind
-//! it until the spill is drained from its front, so the ring always carries what was pushed in the order it was pushed;
-//! markers go through the same door. A full lane holds up no other.
+//! does not fit the ring is spilled. **Order**: once something is spilled, everything later for this ring goes through the
+//! spill, which keeps each sender's order. A marker enters the ring after everything that was pushed before it.
+//! A full lane holds up no other.
 //!
 //! Bounds: the worker takes an input only while everything that its handling may push has room in the spill budget it
 //! shares over its lanes. Markers stand outside the budget, there is at most one per lane: a newer marker replaces an
@@ -15,6 +15,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Producer};
 
 use crate::memory::HeapRing;
+use crate::overflow::{Overflow, Pages};
 
 /// What a push or a drain did, to be counted by the worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,43 +39,47 @@ pub(crate) enum Pushed {
 #[derive(Debug)]
 pub(crate) struct Lane {
     ring: Producer<HeapRing>,
-    spill: VecDeque<Envelope>,
-    /// Envelopes pushed since the start, and those of them still spilled: how far the lane is, for route flushes.
-    pushed: u64,
+    pub(crate) spill: Overflow,
+    /// A marker that waits for the spill's barrier.
+    marker: Option<Envelope>,
     /// Positions of spilled verdicts, oldest first (egress only).
     verdicts: VecDeque<u64>,
 }
 
 impl Lane {
     pub(crate) fn new(ring: Producer<HeapRing>) -> Self {
-        Self { ring, spill: VecDeque::new(), pushed: 0, verdicts: VecDeque::new() }
+        Self { ring, spill: Overflow::default(), marker: None, verdicts: VecDeque::new() }
     }
 
     /// Appends an envelope.
     #[inline]
-    pub(crate) fn push(&mut self, envelope: &Envelope) -> Pushed {
-        self.pushed += 1;
+    pub(crate) fn push(&mut self, envelope: &Envelope, pages: &mut Pages) -> Pushed {
         if (self.spill.is_empty() || is_on(Mutant::SpillOvertaken)) && self.ring.push(envelope) {
             return Pushed::Ring;
         }
-        self.push_spill(envelope);
+        self.push_spill(envelope, pages);
         Pushed::Spill
     }
 
-    #[cold]
-    fn push_spill(&mut self, envelope: &Envelope) {
-        if let Some((_, body)) = envelope.as_verdict() {
+    #[inline(never)]
+    fn push_spill(&mut self, envelope: &Envelope, pages: &mut Pages) {
+        if envelope.is_control()
+            && let Some((_, body)) = envelope.as_verdict()
+        {
             self.verdicts.push_back(body.position);
         }
-        self.spill.push_back(*envelope);
+        self.spill.push(envelope, pages);
     }
 
     /// Appends a marker, in place of an older one that has not left the spill.
     pub(crate) fn push_marker(&mut self, marker: &Envelope) {
-        self.spill.retain(|spilled| !spilled.is_marker());
-        if !(self.spill.is_empty() && self.ring.push(marker)) {
-            self.spill.push_back(*marker);
-        }
+        self.spill.set_barrier();
+        self.marker = Some(*marker);
+        self.pass_marker();
+    }
+
+    fn pass_marker(&mut self) -> bool {
+        self.marker.take_if(|marker| self.spill.is_past_barrier() && self.ring.push(marker)).is_some()
     }
 
     /// Whether a push would go into the ring.
@@ -85,46 +90,27 @@ impl Lane {
     /// Whether anything is spilled.
     #[inline]
     pub(crate) fn is_spilling(&self) -> bool {
-        !self.spill.is_empty()
+        !self.spill.is_empty() || self.marker.is_some()
     }
 
     /// Moves what fits from the spill to the ring, oldest first.
-    pub(crate) fn drain(&mut self) -> Drained {
-        let mut drained = Drained::default();
-        while let Some(envelope) = self.spill.front() {
-            if !self.ring.push(envelope) {
-                break;
-            }
-            drained.moved = true;
-            if !envelope.is_marker() {
-                drained.envelopes += 1;
-                drained.messages += u32::from(!envelope.is_control());
-                if envelope.is_control() {
-                    self.verdicts.pop_front();
-                }
-            }
-            self.spill.pop_front();
-        }
-        if self.spill.is_empty() && self.spill.capacity() > SPILL_KEPT {
-            // A burst is over: its memory goes back.
-            self.spill = VecDeque::new();
-        }
+    pub(crate) fn drain(&mut self, pages: &mut Pages) -> Drained {
+        // The marker goes first, or a spill that never empties would always take its slot.
+        let mut drained = Drained { moved: self.pass_marker(), ..Drained::default() };
+        self.spill.drain(pages, |envelope| {
+            let fits = self.ring.push(envelope);
+            drained.envelopes += u32::from(fits);
+            drained.messages += u32::from(fits && !envelope.is_control());
+            fits
+        });
+        self.verdicts.drain(..(drained.envelopes - drained.messages) as usize);
+        drained.moved |= self.pass_marker() || drained.envelopes > 0;
         drained
     }
 
     /// The ingress position of the oldest verdict that is still spilled.
     pub(crate) fn oldest_verdict(&self) -> Option<u64> {
         self.verdicts.front().copied()
-    }
-
-    /// How many envelopes have been pushed, markers not counted.
-    pub(crate) fn pushed(&self) -> u64 {
-        self.pushed
-    }
-
-    /// How many of them have left the spill.
-    pub(crate) fn passed(&self) -> u64 {
-        self.pushed - self.spill.iter().filter(|envelope| !envelope.is_marker()).count() as u64
     }
 
     /// Publishes what was written to the ring; says whether there was anything.
@@ -145,9 +131,6 @@ impl Lane {
     }
 }
 
-/// Envelopes for which an empty spill keeps memory.
-const SPILL_KEPT: usize = 1024;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -166,15 +149,15 @@ mod tests {
             let mut lane = Lane::new(producer);
             let (mut sent, mut got, mut spilled) = (0u64, 0u64, 0u64);
             for (pushes, takes) in steps {
-                spilled -= u64::from(lane.drain().messages);
+                spilled -= u64::from(lane.drain(&mut Pages::default()).messages);
                 for _ in 0..pushes {
-                    if lane.push(&message(sent)) == Pushed::Spill {
+                    if lane.push(&message(sent), &mut Pages::default()) == Pushed::Spill {
                         spilled += 1;
                     }
                     sent += 1;
                 }
                 lane.publish();
-                prop_assert_eq!(lane.passed(), sent - spilled);
+                prop_assert_eq!(lane.spill.lengths().map(|(_, len)| len).sum::<u64>(), spilled);
                 for _ in 0..takes {
                     if let Some(envelope) = consumer.pop() {
                         prop_assert_eq!(envelope.to_key, got);
@@ -183,7 +166,7 @@ mod tests {
                 }
             }
             while got < sent {
-                lane.drain();
+                lane.drain(&mut Pages::default());
                 lane.publish();
                 prop_assert_eq!(consumer.pop().map(|envelope| envelope.to_key), Some(got));
                 got += 1;
@@ -198,7 +181,7 @@ mod tests {
             while let Some(envelope) = consumer.pop() {
                 order.push(envelope.as_route_marker().map_or(envelope.to_key, |(_, version)| 100 + version));
             }
-            lane.drain();
+            lane.drain(&mut Pages::default());
         }
         order
     }
@@ -208,10 +191,10 @@ mod tests {
         let (producer, mut consumer) = HeapRing::ends(8).expect("memory");
         let mut lane = Lane::new(producer);
         for key in 0..9 {
-            lane.push(&message(key));
+            lane.push(&message(key), &mut Pages::default());
         }
         lane.push_marker(&Envelope::route_marker(WorkerIndex(0), 1));
-        lane.push(&message(9));
+        lane.push(&message(9), &mut Pages::default());
         lane.push_marker(&Envelope::route_marker(WorkerIndex(0), 2));
         assert_eq!(drain_all(&mut lane, &mut consumer), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 102]);
     }
@@ -221,7 +204,7 @@ mod tests {
         let (producer, mut consumer) = HeapRing::ends(8).expect("memory");
         let mut lane = Lane::new(producer);
         for key in 0..10 {
-            lane.push(&message(key));
+            lane.push(&message(key), &mut Pages::default());
         }
         lane.publish();
         assert_eq!(consumer.pop().map(|envelope| envelope.to_key), Some(0));

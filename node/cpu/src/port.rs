@@ -183,6 +183,16 @@ impl Port {
                 self.wake_all();
                 Ok(())
             }
+            Control::Budget { messages, timers, pause_timers } => {
+                self.page.grant.set(messages, timers, pause_timers);
+                self.wake_all();
+                Ok(())
+            }
+            Control::Shed { .. } => {
+                // A worker whose control ring is full misses it; the agent sheds again if that matters.
+                (0..self.workers()).for_each(|worker| _ = self.tell(worker, control));
+                Ok(())
+            }
             Control::Assign { shard, epoch, worker } => self.assign(shard, epoch, worker),
             Control::Release { shard, epoch } => self.release(shard, epoch),
             Control::Capture { shard, epoch } | Control::Restore { shard, epoch, .. } => match self.owner(shard) {

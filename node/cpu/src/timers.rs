@@ -18,6 +18,8 @@ use ringfleet_abi::Envelope;
 const LEVELS: usize = 6;
 const SLOTS: usize = 256;
 const NIL: u32 = u32::MAX;
+/// Timers for which an emptied wheel keeps memory.
+const NODES_KEPT: usize = 65536;
 
 /// A timer that is due, or dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +34,29 @@ pub(crate) struct Timer {
     pub(crate) envelope: Envelope,
 }
 
-#[derive(Debug)]
+/// A [`Timer`] without the envelope's alignment, which would double its size.
+#[derive(Clone, Copy, Debug)]
 struct Node {
-    timer: Timer,
+    due_ms: u64,
+    generation: u64,
+    envelope: [u64; 8],
+    shard: u32,
     next: u32,
+}
+
+impl Node {
+    fn of(Timer { due_ms, generation, shard, envelope }: Timer) -> Self {
+        Self { due_ms, generation, envelope: bytemuck::cast(envelope), shard, next: NIL }
+    }
+
+    fn timer(&self) -> Timer {
+        Timer {
+            due_ms: self.due_ms,
+            generation: self.generation,
+            shard: self.shard,
+            envelope: bytemuck::cast(self.envelope),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +74,7 @@ pub(crate) struct TimerWheel {
     nodes: Vec<Node>,
     free: u32,
     len: u32,
+    by_set: Vec<u32>,
     max: u32,
     queues: Box<[[Queue; SLOTS]; LEVELS]>,
     occupied: [[u64; SLOTS / 64]; LEVELS],
@@ -66,6 +88,7 @@ impl TimerWheel {
             nodes: Vec::new(),
             free: NIL,
             len: 0,
+            by_set: Vec::new(),
             max,
             queues: Box::new([[EMPTY; SLOTS]; LEVELS]),
             occupied: [[0; SLOTS / 64]; LEVELS],
@@ -78,6 +101,11 @@ impl TimerWheel {
         self.len
     }
 
+    /// Timers of one set.
+    pub(crate) fn len_of(&self, set: u16) -> u32 {
+        self.by_set.get(usize::from(set)).copied().unwrap_or(0)
+    }
+
     /// Timers that still fit.
     #[inline]
     pub(crate) fn room(&self) -> u32 {
@@ -88,14 +116,17 @@ impl TimerWheel {
     pub(crate) fn set(&mut self, timer: Timer) {
         assert!(self.len < self.max, "C9: a timer beyond the wheel's bound");
         let node = if self.free == NIL {
-            self.nodes.push(Node { timer, next: NIL });
+            self.nodes.push(Node::of(timer));
             (self.nodes.len() - 1) as u32
         } else {
             let node = self.free;
             self.free = self.nodes[node as usize].next;
-            self.nodes[node as usize] = Node { timer, next: NIL };
+            self.nodes[node as usize] = Node::of(timer);
             node
         };
+        let set = usize::from(timer.envelope.to_set);
+        self.by_set.resize(self.by_set.len().max(set + 1), 0);
+        self.by_set[set] += 1;
         self.len += 1;
         self.enter(node);
     }
@@ -119,12 +150,13 @@ impl TimerWheel {
             self.now_ms = self.now_ms.max(start);
             if level == 0 {
                 let node = self.queues[0][slot].first;
-                let Node { timer, next } = self.nodes[node as usize];
+                let (timer, next) = (self.nodes[node as usize].timer(), self.nodes[node as usize].next);
                 self.queues[0][slot].first = next;
                 if next == NIL {
                     self.vacate(0, slot);
                 }
                 self.release(node);
+                self.compact();
                 return Some(timer);
             }
             let mut node = self.queues[level][slot].first;
@@ -137,11 +169,21 @@ impl TimerWheel {
         }
     }
 
-    /// Drops the timers of a shard and returns how many there were.
-    pub(crate) fn drop_shard(&mut self, shard: u32) -> u32 {
-        let mut dropped = 0;
-        self.take_shard(shard, |_| dropped += 1);
-        dropped
+    /// Gives memory back once three quarters of it are unused.
+    fn compact(&mut self) {
+        if self.nodes.len() <= NODES_KEPT || self.len as usize > self.nodes.len() / 4 {
+            return;
+        }
+        let old = std::mem::replace(&mut self.nodes, Vec::with_capacity(self.len as usize));
+        self.free = NIL;
+        for (level, slot) in (0..LEVELS * SLOTS).map(|at| (at / SLOTS, at % SLOTS)) {
+            let mut node = std::mem::replace(&mut self.queues[level][slot], EMPTY).first;
+            while node != NIL {
+                self.nodes.push(Node { next: NIL, ..old[node as usize] });
+                self.append(level, slot, self.nodes.len() as u32 - 1);
+                node = old[node as usize].next;
+            }
+        }
     }
 
     /// Takes the timers of a shard out; those of equal times in the order they were set.
@@ -155,8 +197,8 @@ impl TimerWheel {
                 self.vacate(level, slot);
                 while node != NIL {
                     let next = std::mem::replace(&mut self.nodes[node as usize].next, NIL);
-                    if self.nodes[node as usize].timer.shard == shard {
-                        take(self.nodes[node as usize].timer);
+                    if self.nodes[node as usize].shard == shard {
+                        take(self.nodes[node as usize].timer());
                         self.release(node);
                     } else {
                         self.append(level, slot, node);
@@ -165,9 +207,11 @@ impl TimerWheel {
                 }
             }
         }
+        self.compact();
     }
 
     fn release(&mut self, node: u32) {
+        self.by_set[usize::from(self.nodes[node as usize].timer().envelope.to_set)] -= 1;
         self.nodes[node as usize].next = self.free;
         self.free = node;
         self.len -= 1;
@@ -175,7 +219,7 @@ impl TimerWheel {
 
     fn enter(&mut self, node: u32) {
         // What is late is due now.
-        let due = self.nodes[node as usize].timer.due_ms.max(self.now_ms);
+        let due = self.nodes[node as usize].due_ms.max(self.now_ms);
         let differs = due ^ self.now_ms;
         let level = if differs == 0 { 0 } else { (differs.ilog2() / 8) as usize };
         // A clock of 64 bits of nanoseconds stays below 2^45 ms and a delay below 2^32, so six bytes hold every time.
@@ -255,7 +299,9 @@ mod tests {
                 if shift == 3 {
                     let before = model.len();
                     model.retain(|(.., shard)| *shard != 1);
-                    prop_assert_eq!(wheel.drop_shard(1) as usize, before - model.len());
+                    let mut taken = 0;
+                    wheel.take_shard(1, |_| taken += 1);
+                    prop_assert_eq!(taken, before - model.len());
                 }
                 let mut due: Vec<_> = model.iter().filter(|(due, ..)| *due <= now).copied().collect();
                 due.sort_by_key(|(due, name, _)| (*due, *name));
@@ -268,6 +314,14 @@ mod tests {
                 prop_assert_eq!(wheel.len() as usize, model.len());
             }
         }
+    }
+
+    #[test]
+    fn a_wheel_that_empties_gives_memory_back_and_keeps_its_order() {
+        let mut wheel = TimerWheel::new(u32::MAX, 0);
+        (0..300_000).for_each(|name| wheel.set(timer(name / 7, name, 0)));
+        assert!(std::iter::from_fn(|| wheel.pop_due(1 << 20)).map(|timer| timer.generation).eq(0..300_000));
+        assert!(wheel.nodes.capacity() <= NODES_KEPT && wheel.len_of(0) == 0);
     }
 
     #[test]

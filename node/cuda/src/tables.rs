@@ -195,6 +195,8 @@ impl Tables {
             | Control::Lease { .. }
             | Control::Pause
             | Control::Resume
+            | Control::Budget { .. }
+            | Control::Shed { .. }
             | Control::Stop => Ok(()),
         }
     }

@@ -19,14 +19,13 @@ pub struct CpuDeviceConfig {
     /// Slots of the status ring of a worker, a power of two. While it is nearly full the worker carries out no
     /// controls, and failures of actors are only counted.
     pub status_slots: u32,
-    /// Envelopes that one worker may hold because their ring is full. Inputs are taken only while all they may send has
-    /// room here, those of clients only up to half of it. Without room for 100 ms clients are refused as busy; where nothing leaves a
-    /// full spill for so long, the worker sheds what actors send.
+    /// Envelopes that one worker may always hold because their ring is full. More come out of the device's
+    /// [`ringfleet_abi::Control::Budget`].
     pub spill_slots: u32,
     /// Messages that a worker handles before it publishes what they sent. Larger batches cost latency, smaller ones
     /// rate.
     pub batch: u32,
-    /// Timers pending in one worker. One more fails the actor that set it.
+    /// Timers that one worker may always hold in addition to one per actor. More come out of the device's budget.
     pub timers_max: u32,
     /// How long an idle worker spins before it sleeps. Longer costs a core, shorter costs a wake-up (about 50 µs) in
     /// the next message's way.

@@ -89,13 +89,13 @@ fn messages_that_nobody_can_handle_are_dead_lettered_with_their_reason_and_asks_
     assert_eq!(rig.device.total().stamps_ahead, 1);
     assert_eq!(rig.device.total().actors_now, 0, "none of them activates an actor");
     rig.out.clear();
-    // The same as tells: dead letters, no answers.
+    // The same as tells: their client hears of them, too.
     let tells = [wrong_kind, no_key, no_set].map(|mut envelope| {
         envelope.set_flags(Flags::NONE);
         envelope
     });
     rig.run(&tells);
-    assert_eq!(rig.out, []);
+    assert_eq!(rig.out.iter().map(verdict_of).collect::<Vec<_>>(), [Verdict::BadMessage; 3]);
     assert_eq!(rig.device.total().dead_total(), 9);
     rig.check_conservation();
 }

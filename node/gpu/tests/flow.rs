@@ -80,7 +80,7 @@ fn per_pair_order_holds_through_full_rings_whatever_the_schedule() {
     for seed in 0..12 {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 65536, ..tiny(3) };
-        let mut rig = Rig::new(&config, &peers());
+        let mut rig = Rig::without_budget(&config, &peers());
         for _ in 0..6 {
             rig.push(&[spark(dice.below(PEERS), dice.below(u64::MAX), 5)]);
         }
@@ -108,7 +108,7 @@ fn per_pair_order_holds_while_messages_for_some_shards_are_held() {
     for seed in 0..12 {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 65536, ..tiny(3) };
-        let mut rig = Rig::new(&config, &peers());
+        let mut rig = Rig::without_budget(&config, &peers());
         let mut held = 0;
         for version in 2..80 {
             rig.push(&[spark(dice.below(PEERS), dice.below(u64::MAX), 4)]);
@@ -137,9 +137,9 @@ fn per_pair_order_holds_while_messages_for_some_shards_are_held() {
 
 /// A worker that held something once waited for longer than the others, which shed meanwhile what they could not send to it.
 #[test]
-fn no_worker_sheds_because_of_a_hold_that_is_not_too_long() {
+fn no_worker_sheds_because_of_a_hold() {
     let config = CpuDeviceConfig { spill_slots: 80, ..tiny(2) };
-    let mut rig = Rig::new(&config, &[counters(KeySpace::Dense { count: 8 })]);
+    let mut rig = Rig::without_budget(&config, &[counters(KeySpace::Dense { count: 8 })]);
     let held = ShardId::new(COUNTERS, ShardIndex(2));
     rig.device.submit(Control::Route { shard: held, target: RouteTarget::Hold }).expect("room");
     rig.device.submit(Control::RouteCommit { version: 2 }).expect("room");
@@ -159,7 +159,13 @@ fn no_worker_sheds_because_of_a_hold_that_is_not_too_long() {
         [0, 1].map(|worker| rig.device.counters(WorkerIndex(worker)).dead_total())
     };
     assert_eq!(shed_after(HOLD_MS_MAX), [0, 0], "C9");
-    assert!(shed_after(2 * OVERLOAD_AFTER_MS)[0] > 0, "C9: no hold lasts so long, so something is wrong");
+    assert_eq!(shed_after(600 * OVERLOAD_AFTER_MS), [0, 0], "C9: time alone drops nothing");
+    assert!(rig.saw(Status::Blocked { worker: WorkerIndex(0) }));
+    rig.grant(1000, 0);
+    rig.device.submit(Control::Route { shard: held, target: RouteTarget::Worker(WorkerIndex(0)) }).expect("room");
+    rig.device.submit(Control::RouteCommit { version: 3 }).expect("room");
+    rig.settle();
+    assert_eq!((rig.device.total().in_flight(), rig.device.total().dead_total()), (0, 0));
 }
 
 #[test]
@@ -168,7 +174,7 @@ fn overload_ends_every_jam_and_only_leaves_gaps_that_are_counted() {
     for seed in 0..12 {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 80, ..tiny(2) };
-        let mut rig = Rig::new(&config, &peers());
+        let mut rig = Rig::without_budget(&config, &peers());
         for _ in 0..6 {
             rig.push(&[spark(dice.below(PEERS), dice.below(u64::MAX), 6)]);
         }
@@ -185,6 +191,49 @@ fn overload_ends_every_jam_and_only_leaves_gaps_that_are_counted() {
     assert!(shed > 0);
 }
 
+#[test]
+fn cycles_of_full_queues_grow_and_lose_nothing_while_budget_remains() {
+    let mut rig = Rig::new(&CpuDeviceConfig { spill_slots: 80, ..tiny(2) }, &peers());
+    rig.grant(1 << 20, 0);
+    rig.push(&[spark(1, 1, 9)]);
+    while rig.device.step_all() {
+        rig.drain();
+        rig.advance_ms(10);
+    }
+    let gauges = rig.statuses.iter().filter_map(|status| match status {
+        Status::Backlog { worker: WorkerIndex(0), set: PEERS_NEAR, messages } => Some(*messages),
+        _ => None,
+    });
+    let gauges: Vec<u64> = gauges.collect();
+    assert!(gauges.iter().max() > Some(&10_000) && gauges.last() == Some(&0));
+    let sums = reports(&mut rig);
+    assert_eq!((sums.received, sums.gaps, rig.device.total().dead_total()), ((1 << 20) / 3, 0, 0));
+}
+
+#[test]
+fn a_grant_bounds_the_overflow_and_shedding_spares_other_sets() {
+    let [near, far] = peers();
+    let mut rig = Rig::new(&CpuDeviceConfig { spill_slots: 80, ..tiny(2) }, &[near, far, counters(KeySpace::Hashed)]);
+    rig.grant(1000, 0);
+    rig.run(&[spark(1, 1, 30)]);
+    assert!((1000..=1000 + 4 * 80).contains(&rig.device.total().spill_now), "{:?}", rig.device.total());
+    for key in 0..20 {
+        rig.push(&[from_afar(key, &Pass { to: 99, amount: 1 })]);
+    }
+    for set in [PEERS_NEAR, PEERS_FAR].repeat(20) {
+        rig.device.submit(Control::Shed { set }).expect("room");
+        rig.settle();
+        rig.check_conservation();
+    }
+    rig.grant(3000, 0);
+    assert_eq!(rig.total(99), (20, 20));
+    let reported = rig.statuses.iter().map(|status| match status {
+        Status::DeadLetters(letters) if letters.set != COUNTERS => letters.count,
+        _ => 0,
+    });
+    assert_eq!(reported.sum::<u64>(), rig.device.total().dead_total());
+}
+
 /// Found by cutting links of real processes: a burst from clients filled the spill with what their actors had sent to each other in the
 /// same worker. Nothing could leave it, as its ring was full too, and after 100 ms thousands of messages were shed.
 #[test]
@@ -192,7 +241,7 @@ fn what_clients_send_never_takes_the_room_of_what_actors_send_each_other() {
     const SPARKS: u64 = 3000;
     for workers in 1..=3 {
         let config = CpuDeviceConfig { spill_slots: 80, ..tiny(workers) };
-        let mut rig = Rig::new(&config, &peers());
+        let mut rig = Rig::without_budget(&config, &peers());
         let mut dice = Dice(u64::from(workers));
         let mut next = spark(dice.below(PEERS), dice.below(u64::MAX), 1);
         let mut pushed = 0;
@@ -230,7 +279,7 @@ fn from_afar<M: Message>(key: u64, message: &M) -> Envelope {
 /// A device of two workers; the first has spilled so many messages for the second, which does not run.
 fn crowded(spill_slots: u32, spilled: u64) -> Rig {
     let config = CpuDeviceConfig { spill_slots, egress_slots: 8, ..tiny(2) };
-    let mut rig = Rig::new(&config, &[counters(KeySpace::Dense { count: 64 })]);
+    let mut rig = Rig::without_budget(&config, &[counters(KeySpace::Dense { count: 64 })]);
     while rig.device.total().spill_now < spilled {
         rig.push(&[from_afar(0, &Pass { to: FAR, amount: 1 })]);
         rig.device.step(WorkerIndex(0));
@@ -323,7 +372,7 @@ fn clients_hear_that_a_worker_is_busy_also_while_its_spill_moves() {
 fn timers_that_are_due_at_once_leave_room_for_what_they_make_actors_send() {
     const TIMERS: u64 = 2000;
     let config = CpuDeviceConfig { spill_slots: 80, timers_max: 4096, ..tiny(1) };
-    let mut rig = Rig::new(&config, &[counters(KeySpace::Dense { count: 64 })]);
+    let mut rig = Rig::without_budget(&config, &[counters(KeySpace::Dense { count: 64 })]);
     for _ in 0..TIMERS {
         rig.run(&[tell::<Counter, _>(COUNTERS, 0, &PassLater { to: 1, delay_ms: 50 })]);
     }
@@ -362,7 +411,7 @@ fn nothing_of_a_session_overtakes_through_refusals_and_gates() {
     for seed in 0..20 {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 80, ingress_slots: 1024, ..tiny(2) };
-        let mut rig = Rig::new(&config, &peers());
+        let mut rig = Rig::without_budget(&config, &peers());
         // Sender 1 of peer 0 is played by the session: its packets must arrive as 1, 2, 3, ... without gap.
         const LAST: u32 = 300;
         let packet = |seq| tell::<Peer, _>(PEERS_NEAR, 0, &Packet { from: 1, seed: 0, seq, ttl: 0 });
@@ -464,7 +513,7 @@ proptest! {
     fn conservation_holds_after_every_step(acts in acts(), spill in 70..400u32) {
         let config = CpuDeviceConfig { spill_slots: spill, ..tiny(3) };
         let [near, far] = peers();
-        let mut rig = Rig::new(&config, &[near, far, counters(KeySpace::Hashed)]);
+        let mut rig = Rig::without_budget(&config, &[near, far, counters(KeySpace::Hashed)]);
         for act in acts {
             match act {
                 Act::Spark(to, seed) => {

@@ -100,7 +100,7 @@ fn per_pair_order_and_every_message_survive_threads_and_full_rings() {
 }
 
 #[test]
-fn jams_of_threads_come_free_by_overload() {
+fn jams_of_threads_come_free_by_growing() {
     let config = CpuDeviceConfig { spill_slots: 70, ..tiny(2) };
     let mut live = Live::new(&config, &types(), &peers());
     let sparks: Vec<Envelope> = (0..16u64)
@@ -109,7 +109,7 @@ fn jams_of_threads_come_free_by_overload() {
     live.push(&sparks);
     live.rest(16);
     let total = live.device.total();
-    assert_eq!(total.failures, 0, "order held for what was handled");
+    assert_eq!((total.failures, total.handled), (0, 16 * 21845), "all were handled, in order");
     assert!(total.spilled > 0 && total.handled > 0);
     check_conservation(&live.device);
 }

@@ -35,16 +35,37 @@ fn a_timer_too_many_fails_the_actor_and_sets_none() {
     for key in 0..40 {
         rig.run(&[tell::<Counter, _>(COUNTERS, key, &Later { amount: 1, delay_ms: 1000, times: 8 })]);
     }
-    assert!(before <= 64 && rig.device.total().timers_now == 64);
+    let most = 64 + rig.device.total().actors_now;
+    assert!(before <= 64 && (most - 14..=most).contains(&rig.device.total().timers_now));
     let failed = rig.device.total().failures;
     assert!(failed > 0);
-    let answer = rig.ask::<Counter, _>(COUNTERS, 999, &Later { amount: 1, delay_ms: 1, times: 1 });
+    let answer = rig.ask::<Counter, _>(COUNTERS, 4001, &Later { amount: 1, delay_ms: 1, times: 8 });
     let (verdict, body) = answer.as_verdict().expect("a verdict");
     assert_eq!((verdict, body.fault), (Verdict::HandlerFailed, Fault::TimerFull.code()));
     rig.check_conservation();
     rig.advance_ms(2000);
     rig.settle();
     assert_eq!(rig.device.total().in_flight(), 0);
+}
+
+#[test]
+fn every_actor_can_hold_a_timer_and_more_come_out_of_the_budget() {
+    const ACTORS: u64 = 200_000;
+    let set = SetSpec { actors_per_shard: 1 << 16, ..counters(KeySpace::Dense { count: ACTORS }) };
+    let mut rig = Rig::without_budget(&CpuDeviceConfig { timers_max: 0, ..CpuDeviceConfig::DEFAULT }, &[set]);
+    let later = Later { amount: 1, delay_ms: 1000, times: 1 };
+    let tells: Vec<_> = (0..ACTORS).map(|key| tell::<Counter, _>(COUNTERS, key, &later)).collect();
+    tells.chunks(4096).for_each(|tells| rig.run(tells));
+    rig.grant(0, 1000);
+    rig.run(&tells[..1001]);
+    assert_eq!((rig.device.total().timers_now, rig.device.total().failures), (ACTORS + 1000, 1));
+    rig.device.submit(Control::Budget { messages: 0, timers: 0, pause_timers: true }).expect("room");
+    rig.advance_ms(2000);
+    rig.settle();
+    assert_eq!(rig.device.total().timers_now, ACTORS + 1000, "they wait under backpressure");
+    rig.grant(0, 0);
+    rig.settle();
+    assert_eq!((rig.total(0), rig.total(ACTORS - 1), rig.device.total().in_flight()), ((2, 2), (1, 1), 0));
 }
 
 #[test]

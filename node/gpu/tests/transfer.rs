@@ -407,8 +407,8 @@ fn what_is_refused_says_why_and_loses_nothing() {
             (image.bytes()[1..].to_vec().into(), TransferError::Damaged),
             (Builder::new(of_another_layout).finish(&[]), TransferError::Mismatch),
             (ahead.finish(&[]), TransferError::StampAhead),
-            (with_timers(THREADS.timers_max as usize), TransferError::NoRoom),
-            (with_timers(THREADS.timers_max as usize + 1), TransferError::NoRoom),
+            (with_timers(THREADS.timers_max as usize + 2), TransferError::NoRoom),
+            (with_timers(THREADS.timers_max as usize + 3), TransferError::NoRoom),
         ] {
             assert_eq!((rig.restore(&wrong), rig.sum(4)), (Err(why), Err(Verdict::NotResident)));
         }

@@ -443,7 +443,12 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                 self.images.put(shard, self.member(member)?.images().take(shard)?);
                 return Some(status);
             }
-            Status::Restored { .. }
+            Status::Backlog { worker, set, messages } => {
+                Status::Backlog { worker: self.number(member, worker), set, messages }
+            }
+            Status::Blocked { worker } => Status::Blocked { worker: self.number(member, worker) },
+            Status::DeadLetters(_)
+            | Status::Restored { .. }
             | Status::TransferFailed { .. }
             | Status::AssignFailed { .. }
             | Status::Released { .. }

@@ -24,14 +24,19 @@ pub const OUTBOUND_TOTAL_MAX: usize = 1 << 20;
 pub const PEER_WINDOW: usize = 32 << 10;
 /// Most envelopes that the shell takes from devices at a time; the sender keeps room for as many beyond every bound.
 pub const EGRESS_RESERVE: usize = 8 << 10;
-/// How long egress waits for a channel at its bound before further messages to it are dead-lettered `overloaded`.
+/// How long egress may stand still under an exhausted memory budget before the node sheds.
 pub const OVERLOADED_AFTER_MS: u64 = ringfleet_abi::limits::OVERLOAD_AFTER_MS;
-/// How long a channel may stay at its bound, or a node's backlog above half of one while nothing of the channel is handled, before the
-/// channel is given up as `undeliverable`.
+/// How long a channel to a shard without an owner may hold clients up before it is given up as `undeliverable`.
 pub const UNDELIVERABLE_AFTER_MS: u64 = 30_000;
-/// Envelopes that a node keeps for a channel that it has given up, until one of them is handled. Beyond it they are dead-lettered
-/// `overloaded`, so that a shard that nobody runs does not fill the backlog again.
+/// Envelopes that a node keeps for a channel that it has given up, until its shard has an owner. Further ones are reported lost.
 pub const GIVEN_UP_CHANNEL_MAX: usize = 16;
+
+/// A node's queue memory until it is told another: 1 GiB.
+pub const QUEUE_BYTES_DEFAULT: u64 = 1 << 30;
+/// Messages that one set may have queued on a node before its clients wait; less if that is over an eighth of the budget.
+pub const SET_BACKLOG_MAX: u64 = 1 << 20;
+/// How long after it was last shed a set counts as a runaway: it is shed without delay, and holds up no other set's clients.
+pub const RUNAWAY_MS: u64 = 10_000;
 
 /// How long a hold ([`ringfleet_abi::RouteTarget::Hold`]) goes on while nothing is handled of what it waits for. Then it ends.
 pub const HOLD_STILL_MS: u64 = 25;

@@ -7,7 +7,7 @@
 //!
 //! Both queues are bounded (C9): ingress by the agent, which never has more outstanding than the device's ingress rings hold;
 //! events by [`EGRESS_BACKLOG_MAX`], beyond which the pump leaves envelopes in the device's egress rings, whose workers then
-//! spill and, in the end, answer `Busy`.
+//! overflow into the memory budget.
 //!
 //! **Acknowledgement order (C3).** A worker publishes its verdicts to egress before it advances `ingress_done`. The pump reads
 //! `ingress_done` first, then takes from egress until [`Device::poll_egress`] has given less than there was room for, so that all
@@ -107,6 +107,14 @@ struct ToDevice {
 struct FromDevice {
     events: VecDeque<DeviceEvent>,
     egress_waiting: usize,
+    /// Flow-control statuses. They overtake `events`, because the agent needs them most when it takes no egress.
+    urgent: Vec<Status>,
+}
+
+impl FromDevice {
+    fn len(&self) -> usize {
+        self.events.len() + self.urgent.len()
+    }
 }
 
 #[derive(Debug)]
@@ -269,6 +277,7 @@ impl Pump {
     pub fn take_events(&self, egress_room: usize, into: &mut Vec<DeviceEvent>) {
         let mut from = lock(&self.shared.from_device);
         let was_full = from.egress_waiting >= EGRESS_BACKLOG_MAX;
+        into.extend(from.urgent.drain(..).map(DeviceEvent::Status));
         let mut room = egress_room;
         while let Some(event) = from.events.front() {
             if let DeviceEvent::Egress(batch) = event {
@@ -288,7 +297,7 @@ impl Pump {
 
     /// Whether events wait.
     pub fn has_events(&self) -> bool {
-        !lock(&self.shared.from_device).events.is_empty()
+        lock(&self.shared.from_device).len() > 0
     }
 
     /// The counters of every worker; those of a device whose pump has a thread are a few milliseconds old while it is busy.

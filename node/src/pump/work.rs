@@ -267,7 +267,12 @@ impl Pumping {
         for _ in 0..waiting {
             let Some(order) = self.orders.pop_front() else { break };
             // C10: a lease passes those for which there is no room, as that may come only under the lease: it takes workers that act to flush routes.
-            let waits = full && !matches!(order, Order::Control(Control::Lease { .. }));
+            // The same goes for memory.
+            let waits = full
+                && !matches!(
+                    order,
+                    Order::Control(Control::Lease { .. } | Control::Budget { .. } | Control::Shed { .. })
+                );
             let left = if waits { Some(order) } else { self.carry_out(order) };
             full |= left.is_some();
             self.orders.extend(left);
@@ -357,13 +362,16 @@ impl Pumping {
             }
         }
         // A full backlog of egress does not hold up status: a device that is being stopped says so while nobody takes its egress.
-        while (self.stop_by.is_some() || lock(&self.shared.from_device).events.len() < EVENTS_MAX)
+        while (self.stop_by.is_some() || lock(&self.shared.from_device).len() < EVENTS_MAX)
             && let Some(status) = self.device.poll_status()
         {
             self.ended |= status == Status::Stopped;
             progress = true;
             match status {
                 Status::RouteFlushed { version } => self.flushed = self.flushed.max(Some(version)),
+                Status::Backlog { .. } | Status::Blocked { .. } | Status::DeadLetters(_) => {
+                    lock(&self.shared.from_device).urgent.push(status)
+                }
                 Status::WorkerLost { worker } => {
                     let event = self.remove_member(worker).unwrap_or(DeviceEvent::Status(status));
                     lock(&self.shared.from_device).events.push_back(event);

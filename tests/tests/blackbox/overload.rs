@@ -8,7 +8,7 @@ use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use crate::support::{BINARY, run};
 
 #[test]
-fn tiny_rings_and_cycles_spill_and_overload_but_keep_order_and_the_sum() {
+fn tiny_rings_and_cycles_overflow_in_order_and_drop_nothing() {
     run(async |env| -> Result<()> {
         let small = [
             "--ring-slots",
@@ -40,17 +40,10 @@ fn tiny_rings_and_cycles_spill_and_overload_but_keep_order_and_the_sum() {
         session.flush().await?;
         let sum = cluster.conserved().await?;
         let spilled = cluster.metric("ringfleet_worker_spilled_total").await?;
-        // Whoever meets the full queue first gives up: a worker in overload, or the agent whose bound for other nodes is reached.
-        let overload_rounds = cluster.metric("ringfleet_worker_overload_rounds_total").await?;
-        let overloaded = cluster.dead_lettered("overloaded").await?;
-        println!("{sum:?}, spilled {spilled}, rounds in overload {overload_rounds}, overloaded {overloaded}");
         let between = cluster.metric("ringfleet_agent_node_in_total").await?;
         ensure!(between > 0, "no cycle went across nodes");
         ensure!(spilled > 0, "nothing was spilled");
-        ensure!(overload_rounds > 0, "no worker was in overload");
-        ensure!(overloaded > 0, "nothing was dead-lettered as overloaded");
-        ensure!(overloaded == sum.dead_lettered, "{overloaded} overloaded of {sum:?}");
-        ensure!(sum.lost == 0, "{sum:?}");
+        ensure!(sum.dead_lettered == 0 && sum.lost == 0, "{sum:?}");
         let mut all = Tally { caught: 0, thrown: 0, disordered: 0 };
         for key in 0..PLAYERS {
             let ping: Tally = session.ask_of(Player::in_set(PING, key), &ReadTally {}, PATIENCE).await?;

@@ -3,8 +3,8 @@
 use ringfleet_abi::control::ControlWord;
 use ringfleet_abi::status::StatusWord;
 use ringfleet_abi::{
-    ActorId, Control, Epoch, KeySpace, RestartMode, RouteTarget, SetId, ShardId, ShardIndex, Status, TransferError,
-    WorkerIndex,
+    ActorId, Control, DeadLetters, DeadReason, Envelope, Epoch, KeySpace, RestartMode, RouteTarget, SetId, ShardId,
+    ShardIndex, Status, TransferError, WorkerIndex,
 };
 
 use crate::{bounded, feed, fuzz};
@@ -46,6 +46,8 @@ fn control_words() {
         Control::RouteCommit { version: 4 },
         Control::Lease { deadline_ns: 5 },
         Control::Stop,
+        Control::Budget { messages: 6, timers: 7, pause_timers: true },
+        Control::Shed { set: SetId(1) },
     ]);
     let seeds: Vec<Vec<u8>> = controls.iter().map(|control| bytemuck::bytes_of(&control.encode()).to_vec()).collect();
     fuzz!(|plan| {
@@ -75,6 +77,9 @@ fn status_words() {
         Status::WorkerLost { worker },
         Status::WorkerStalled { worker },
         Status::WorkerResumed { worker },
+        Status::Backlog { worker, set: SetId(1), messages: 9 },
+        Status::Blocked { worker },
+        Status::DeadLetters(DeadLetters::of(&Envelope::gate_marker(shard), DeadReason::BadMessage, 10)),
     ];
     let seeds: Vec<Vec<u8>> = statuses.iter().map(|status| bytemuck::bytes_of(&status.encode()).to_vec()).collect();
     fuzz!(|plan| {

@@ -52,6 +52,10 @@ pub fn frames() -> Vec<Vec<u8>> {
         }
     }
     let mut bytes = Vec::new();
+    ringfleet_proto::wire::Pressure { all: true, sets: [(SetId(1), true), (SetId(2), false)].into() }
+        .encode(&mut bytes);
+    all.push(bytes);
+    let mut bytes = Vec::new();
     RepliesWriter::new(&mut bytes, SessionId(9), 5).envelope(&envelope(3));
     all.push(bytes);
     let mut bytes = Vec::new();
@@ -83,6 +87,7 @@ fn again(frame: &Frame<'_>) -> Vec<u8> {
     match frame {
         Frame::Hello(hello) => encode_hello(hello, &mut bytes),
         Frame::Goodbye(reason) => encode_goodbye(*reason, &mut bytes),
+        Frame::Pressure(frame) => frame.pressure().encode(&mut bytes),
         Frame::Deliver(deliver) => {
             let mut writer = DeliverWriter::new(&mut bytes, &deliver.header);
             for run in deliver.runs() {

@@ -35,6 +35,8 @@ mod cpu;
 mod memory;
 #[path = "../../../node/cpu/src/outbound.rs"]
 mod outbound;
+#[path = "../../../node/cpu/src/overflow.rs"]
+mod overflow;
 #[path = "../../../node/cpu/src/parker.rs"]
 mod parker;
 #[path = "../../../node/device/src/pass.rs"]

@@ -1,10 +1,9 @@
-//! What becomes of messages that are not handled: refusals and gates, dead letters, verdicts, and what overload sheds
-//! (C3, C4, C7, C9).
+//! What becomes of messages that are not handled: refusals and gates, dead letters, and verdicts (C3, C4, C7, C9).
 
+use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::{Consumer, DeadReason, Envelope, Flags, Hlc, Verdict, VerdictBody};
 
 use super::Core;
-use super::execute::FIRED;
 use crate::memory::HeapRing;
 
 /// Where a message came from.
@@ -16,44 +15,6 @@ pub(super) enum Origin {
 }
 
 impl Core {
-    /// Overload: dead-letters what other workers sent. Markers are no messages and are noted.
-    pub(super) fn shed_ring(&mut self, input: &mut Consumer<HeapRing>, count: u32) -> u32 {
-        for at in 0..count {
-            let envelope = input.peek_ref(at);
-            if self.take_marker(envelope) {
-                continue;
-            }
-            self.out.counters.ring_in += 1;
-            if envelope.flags().has(FIRED) && self.next_fired().is_none() {
-                continue;
-            }
-            self.out.dead(DeadReason::Overloaded);
-        }
-        input.release(count);
-        count
-    }
-
-    /// Overload: refuses what clients sent, dead-letters the rest, as long as verdicts have a place.
-    pub(super) fn shed_ingress(&mut self, input: &mut Consumer<HeapRing>, count: u32) -> u32 {
-        let mut done = 0;
-        while done < count && self.out.has_room_for_verdict() {
-            let envelope = input.peek_ref(done);
-            let origin = self.next_origin();
-            if envelope.is_control() {
-                self.open_gate(envelope);
-            } else if envelope.from_client() && self.is_resident(envelope) {
-                self.refuse(envelope, origin, Verdict::Busy);
-            } else {
-                self.out.counters.ingress_in += 1;
-                let reason = self.whereabouts(envelope).err().unwrap_or(DeadReason::Overloaded);
-                self.dead_letter(envelope, origin, reason, 0);
-            }
-            done += 1;
-        }
-        input.release(done);
-        done
-    }
-
     /// There has been no room for clients for long: refuses what they sent as long as the egress ring has room, so that what other nodes'
     /// actors sent behind it is handled. Says how many of the first `count` envelopes were taken.
     pub(super) fn run_ingress_of_actors(&mut self, input: &mut Consumer<HeapRing>, count: u32) -> u32 {
@@ -119,12 +80,11 @@ impl Core {
         self.verdict(envelope, origin, verdict, 0);
     }
 
-    /// Ends a message that is not handled; a client that asked is told, and one whose stamp is refused.
+    /// Ends a message that is not handled; a client that sent it is told.
     #[cold]
     pub(super) fn dead_letter(&mut self, envelope: &Envelope, origin: Origin, reason: DeadReason, fault: u32) {
-        self.out.dead(reason);
-        let is_told = envelope.flags().has(Flags::ASK) || reason == DeadReason::StampAhead;
-        if origin == Origin::Ring || !envelope.from_client() || !is_told {
+        self.out.dead(envelope, reason);
+        if origin == Origin::Ring || !envelope.from_client() {
             return;
         }
         let verdict = match reason {
@@ -133,7 +93,12 @@ impl Core {
             DeadReason::NotResident => Verdict::NotResident,
             _ => Verdict::BadMessage,
         };
-        self.verdict(envelope, origin, verdict, fault);
+        self.verdict(
+            envelope,
+            origin,
+            verdict,
+            if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { fault },
+        );
     }
 
     pub(super) fn verdict(&mut self, envelope: &Envelope, origin: Origin, verdict: Verdict, fault: u32) {

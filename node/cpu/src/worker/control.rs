@@ -47,6 +47,7 @@ impl Worker {
                 self.answer_transfer(captured.unwrap_or_else(|why| Status::TransferFailed { shard, epoch, why }));
             }
             Control::Restore { shard, epoch, digest } => {
+                self.draw_budget();
                 let image = self.page.images.find(shard, digest);
                 let answer = match image.and_then(|image| self.core.restore(shard, epoch, image, self.clock.wall_ms()))
                 {
@@ -57,8 +58,9 @@ impl Worker {
             }
             Control::Route { shard, target } => self.core.sets.stage_route(shard, target),
             Control::RouteCommit { version } => self.adopt_routes(version),
-            // The host's port writes the lease into the shared page, where a worker sees it in the midst of a batch.
-            Control::Lease { .. } => {}
+            // The host's port writes these into the shared page, where a worker sees a lease in the midst of a batch.
+            Control::Lease { .. } | Control::Budget { .. } => {}
+            Control::Shed { set } => self.shed(set),
             Control::Pause => self.paused = true,
             Control::Resume => self.paused = false,
             Control::Stop => self.ended = true,
@@ -79,7 +81,7 @@ impl Worker {
         }
         self.routes.adopted = version.max(self.routes.adopted);
         let egress = self.core.out.egress as usize;
-        self.routes.egress_pushed = self.core.out.lanes[egress].pushed();
+        self.core.out.lanes[egress].spill.set_barrier();
         let marker = Envelope::route_marker(WorkerIndex(self.core.index), version);
         for lane in &mut self.core.out.lanes[..workers as usize] {
             lane.push_marker(&marker);
@@ -125,8 +127,7 @@ impl Core {
             self.out.counters.actors_now -= u64::from(resident.live);
             entry.count_actors(-i64::from(resident.live));
             resident.dissolve(&mut entry.arena);
-            let dropped = self.timers.drop_shard(shard.pack());
-            self.out.counters.dead[DeadReason::ActorGone as usize] += u64::from(dropped);
+            self.timers.take_shard(shard.pack(), |timer| self.out.dead(&timer.envelope, DeadReason::ActorGone));
         }
     }
 
@@ -136,6 +137,15 @@ impl Core {
         assert!(pushed, "C9: a control is taken only while its answer has room");
         self.status.publish();
         self.driver_news = true;
+    }
+
+    /// Reports unless that would take the room kept for answers to controls.
+    pub(super) fn try_report(&mut self, status: Status) -> bool {
+        let fits = self.status.free() > STATUS_RESERVE.max(self.status.capacity() / 4);
+        if fits {
+            self.report(status);
+        }
+        fits
     }
 
     /// Reports a failed actor, unless the status ring is half full: then it is only counted.

@@ -89,23 +89,23 @@ impl Core {
         input.release(count);
     }
 
-    /// Fires due timers into the own lane while less than `spill` is spilled; says whether any.
-    pub(super) fn fire_timers(&mut self, most: u32, spill: u32) -> bool {
-        if self.timers.len() == 0 {
+    /// Fires at most `most` due timers into the own lane; says whether any.
+    pub(super) fn fire_timers(&mut self, most: u64) -> bool {
+        if most == 0 {
             return false;
         }
         let now_ms = self.now_ns / NS_PER_MS;
         let mut fired = 0;
-        while fired < most && self.out.spill_used < spill {
+        while fired < most {
             let Some(timer) = self.timers.pop_due(now_ms) else { break };
             fired += 1;
             if self.timer_target(&timer).is_none() {
-                self.out.dead(DeadReason::ActorGone);
+                self.out.dead(&timer.envelope, DeadReason::ActorGone);
                 continue;
             }
             let mut envelope = timer.envelope;
             envelope.set_flags(envelope.flags().with(FIRED));
-            self.fired.push_back(Some(timer));
+            self.fired.entry(envelope.from_set).or_default().push_back(Some(timer));
             self.out.push(self.index, &envelope);
         }
         fired > 0
@@ -296,7 +296,9 @@ impl Core {
         let sends = self.sends.len();
         // The stamps of the sends are the actor's too: its next handling comes after them.
         header.set_hlc(hlc + sends as u64);
-        if self.timers.room() < sends as u32 && self.timers_sent() > self.timers.room() {
+        if u64::from(self.timers.len()) + sends as u64 > self.timers_max
+            && !self.has_room_for_timers(envelope.to_set, self.timers_sent().into(), 0)
+        {
             return self.fail(envelope, slot, ty, origin, Fault::TimerFull);
         }
         self.out.counters.handled += 1;
@@ -325,7 +327,7 @@ impl Core {
                         envelope.to_set = set;
                         self.out.send(&self.sets, envelope);
                     }
-                    None => self.out.dead(DeadReason::NoSuchSet),
+                    None => self.out.dead(envelope, DeadReason::NoSuchSet),
                 },
                 Target::Set(_) => self.out.send(&self.sets, envelope),
                 Target::Timer { delay_ms } => {
@@ -401,7 +403,7 @@ impl Core {
                 told.to_set = set;
                 self.out.send(&self.sets, &told);
             }
-            None => self.out.dead(DeadReason::NoSuchSet),
+            None => self.out.dead(&told, DeadReason::NoSuchSet),
         }
     }
 
@@ -432,18 +434,23 @@ impl Core {
         self.out.counters.ring_in += 1;
         if !envelope.flags().has(FIRED) {
             // Nothing else with the flag control is sent between workers.
-            return self.out.dead(DeadReason::BadMessage);
+            return self.out.dead(envelope, DeadReason::BadMessage);
         }
-        let Some(timer) = self.next_fired() else { return };
+        let Some(timer) = self.next_fired(envelope.from_set) else { return };
         match self.timer_target(&timer).zip(self.sets.get(envelope.to_set).and_then(|entry| entry.ty)) {
             Some((slot, ty)) => self.handle(&timer.envelope, slot, ty, Origin::Ring),
-            None => self.out.dead(DeadReason::ActorGone),
+            None => self.out.dead(envelope, DeadReason::ActorGone),
         }
     }
 
     /// The timer of the flagged slot that is taken from the own lane, unless it has been captured.
-    pub(super) fn next_fired(&mut self) -> Option<Timer> {
-        let fired = self.fired.pop_front().expect("C3: every flagged slot of the own lane has its entry, in order");
+    fn next_fired(&mut self, set: u16) -> Option<Timer> {
+        let fired = self
+            .fired
+            .entry(set)
+            .or_default()
+            .pop_front()
+            .expect("C3: every flagged slot of the own lane has its entry, in order");
         self.out.counters.timers_captured += u64::from(fired.is_none());
         fired
     }
@@ -466,8 +473,10 @@ impl Outbox {
         if envelope.to_set == SetId::CLIENT.0 {
             return self.send_to_client(envelope);
         }
-        let Some(entry) = sets.get(envelope.to_set) else { return self.dead(DeadReason::NoSuchSet) };
-        let Some(index) = entry.map.shard_of(envelope.to_key) else { return self.dead(DeadReason::NoSuchKey) };
+        let Some(entry) = sets.get(envelope.to_set) else { return self.dead(envelope, DeadReason::NoSuchSet) };
+        let Some(index) = entry.map.shard_of(envelope.to_key) else {
+            return self.dead(envelope, DeadReason::NoSuchKey);
+        };
         let lane = entry.routes[index.0 as usize];
         self.push(lane, envelope);
         if let Some(lane) = self.lanes.get(lane as usize) {
@@ -479,19 +488,21 @@ impl Outbox {
     /// been adopted: nothing has been sent by them yet, so nothing overtakes it (C3).
     pub(super) fn release_held(&mut self, sets: &SetTable) -> bool {
         let mut held = std::mem::take(&mut self.held);
-        let before = held.len();
-        held.retain(|envelope| {
-            let stays = sets.holds(envelope);
-            if !stays {
+        let (mut turn, mut released) = (Vec::new(), false);
+        while held.drain_turn(&mut self.pages, |envelope| {
+            turn.push(*envelope);
+            true
+        }) {
+            for envelope in turn.drain(..) {
+                if sets.holds(&envelope) {
+                    self.held.push(&envelope, &mut self.pages);
+                    continue;
+                }
                 self.counters.spill_now -= 1;
                 self.spill_used -= 1;
-                self.send(sets, envelope);
+                self.send(sets, &envelope);
+                released = true;
             }
-            stays
-        });
-        let released = held.len() < before;
-        if !held.is_empty() {
-            self.held = held;
         }
         released
     }
@@ -499,7 +510,7 @@ impl Outbox {
     fn send_to_client(&mut self, envelope: &Envelope) {
         // Ask number 0 is a tell: nobody waits for an answer.
         if envelope.to_key as u32 == 0 {
-            return self.dead(DeadReason::NoReplyTo);
+            return self.dead(envelope, DeadReason::NoReplyTo);
         }
         self.push(self.egress, envelope);
     }

@@ -25,20 +25,15 @@
 //! order, whatever is full. A timer that fires takes the own lane like any message.
 //!
 //! **C9, no deadlock.** A worker takes n inputs only while n times what one handling may push has room in its spill. So
-//! no push fails and nobody waits inside a handling. New work, which is what clients send and timers that are due, has half of the spill:
-//! the other half is for what accepted messages make actors send each other, here and on other nodes. Else a burst from clients could
-//! fill spill and rings with messages to this very worker, or to one that has done the same, and nobody could empty them. Two clocks say
-//! what happens where that is not enough, each after [`OVERLOAD_AFTER_MS`](ringfleet_abi::limits::OVERLOAD_AFTER_MS):
+//! no push fails and nobody waits inside a handling. The spill grows from the device's grant (`budget`), so cycles of full rings keep
+//! moving. Once the grant is used up, new work (clients and due timers) leaves the last half of the fixed spill to what actors send each
+//! other, and two timeouts of [`OVERLOAD_AFTER_MS`](ringfleet_abi::limits::OVERLOAD_AFTER_MS) apply:
 //!
-//! * There has been no room for clients for so long: their messages are refused, which closes their shard's gate, as long as the egress
-//!   ring takes the refusals; those of other nodes' actors behind them run, and timers have three quarters of the spill.
-//! * The spill is too full for any input and nothing leaves it: every input is consumed without running it until something leaves.
-//!   Messages of actors are dead-lettered `overloaded`. Two workers whose full rings face each other thus free each other's ring. However
-//!   large a spill is, actors that answer each message with several more can fill it.
+//! * No room for clients: their messages are refused, which closes their shard's gate, as long as the egress ring takes the refusals.
+//!   Those of other nodes' actors behind them run, and timers get another quarter of the fixed spill.
+//! * No room for any input, and nothing drains: the worker reports that it is blocked. It drops messages only when the agent says so.
 //!
-//! Time in which the worker did not run counts for neither. Messages for a shard whose route is not said yet
-//! ([`RouteTarget::Hold`](ringfleet_abi::RouteTarget::Hold)) are held in the spill, which may thus stand still without overload, as may those
-//! of workers that send to this one. Holds end before either clock has run out.
+//! Time in which the worker did not run counts for neither.
 //!
 //! **C6.** Device now is read once per round and never goes back. A handling is stamped max(actor, message, now) + 1, its
 //! k-th send that + k, and the actor goes on after its last send, so (from, hlc) names a message. What comes through the
@@ -50,23 +45,26 @@
 //! `refused`.
 
 mod answer;
+mod budget;
 mod control;
 mod execute;
 mod round;
 mod transfer;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use ringfleet_abi::{Consumer, DeadReason, Envelope, Producer, WorkerCounters};
+use ringfleet_abi::{Consumer, DeadLetters, DeadReason, Envelope, Producer, SetId, WorkerCounters};
 use ringfleet_actor::{SendBuffer, TypeDescriptor};
 use ringfleet_env::Clock;
 
+use self::budget::{Budget, Grant};
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
 use crate::image::Images;
 use crate::memory::HeapRing;
 use crate::outbound::{Lane, Pushed};
+use crate::overflow::{Overflow, Pages};
 use crate::parker::Parker;
 use crate::sets::{LANE_HOLD, LANE_NONE, LaneIndex, SetCounts, SetTable};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64};
@@ -110,6 +108,7 @@ pub(crate) struct DevicePage {
     /// Where the device's driver sleeps.
     pub(crate) driver: Parker,
     pub(crate) images: Images,
+    pub(crate) grant: Grant,
 }
 
 /// How a round ended.
@@ -168,6 +167,7 @@ pub(crate) struct Worker {
     /// How long it has been too full for what clients send.
     crowded_ns: u64,
     routes: RouteState,
+    budget: Budget,
 }
 
 /// Which route tables this worker knows to be flushed.
@@ -176,8 +176,6 @@ struct RouteState {
     adopted: u64,
     /// Newest marker from each worker.
     received: Vec<u64>,
-    /// Envelopes that had been pushed to the egress when the table was adopted.
-    egress_pushed: u64,
     flushed: u64,
 }
 
@@ -189,8 +187,10 @@ struct Core {
     out: Outbox,
     sends: Box<SendBuffer>,
     timers: TimerWheel,
-    /// Timers that fired and lie in the own lane, in its order; `None`: it has left in an image.
-    fired: VecDeque<Option<Timer>>,
+    /// Timers that fired and lie in the own lane, by set and in its order; `None`: it has left in an image.
+    fired: BTreeMap<u16, VecDeque<Option<Timer>>>,
+    /// Timers allowed in this round, in addition to one per actor.
+    timers_max: u64,
     status: Producer<HeapRing>,
     /// Envelopes taken from the ingress.
     ingress_taken: u64,
@@ -213,10 +213,14 @@ struct Outbox {
     lanes: Vec<Lane>,
     egress: LaneIndex,
     /// Messages that wait for a route, in the order sent.
-    held: VecDeque<Envelope>,
-    spill_max: u32,
+    held: Overflow,
+    pages: Pages,
+    /// Dead letters that are not reported yet.
+    dead: BTreeMap<(SetId, DeadReason), DeadLetters>,
+    /// The limit of `spill_used` in this round.
+    spill_max: u64,
     /// Envelopes in spills and held, markers not counted.
-    spill_used: u32,
+    spill_used: u64,
     counters: WorkerCounters,
 }
 
@@ -227,7 +231,7 @@ impl Outbox {
         if lane >= LANE_HOLD {
             return self.push_nowhere(lane, envelope);
         }
-        match self.lanes[lane as usize].push(envelope) {
+        match self.lanes[lane as usize].push(envelope, &mut self.pages) {
             Pushed::Ring if lane == self.egress => self.counters.egress_out += 1,
             Pushed::Ring => self.counters.ring_out += 1,
             Pushed::Spill => self.count_spilled(),
@@ -244,27 +248,17 @@ impl Outbox {
     #[cold]
     fn push_nowhere(&mut self, lane: LaneIndex, envelope: &Envelope) {
         if lane == LANE_NONE {
-            return self.dead(DeadReason::NoSuchSet);
+            return self.dead(envelope, DeadReason::NoSuchSet);
         }
-        self.held.push_back(*envelope);
+        self.held.push(envelope, &mut self.pages);
         self.count_spilled();
     }
 
     /// Sends a verdict to the host. It is no message (C7).
     fn push_verdict(&mut self, verdict: &Envelope) {
-        if self.lanes[self.egress as usize].push(verdict) == Pushed::Spill {
+        if self.lanes[self.egress as usize].push(verdict, &mut self.pages) == Pushed::Spill {
             self.spill_used += 1;
         }
-    }
-
-    /// Whether a verdict has a place.
-    fn has_room_for_verdict(&mut self) -> bool {
-        self.spill_used < self.spill_max || self.lanes[self.egress as usize].has_room()
-    }
-
-    #[inline]
-    fn dead(&mut self, reason: DeadReason) {
-        self.counters.dead[reason as usize] += 1;
     }
 
     /// Moves what fits from the spills to the rings; says whether anything moved.
@@ -274,9 +268,9 @@ impl Outbox {
             if !lane.is_spilling() {
                 continue;
             }
-            let drained = lane.drain();
+            let drained = lane.drain(&mut self.pages);
             moved |= drained.moved;
-            self.spill_used -= drained.envelopes;
+            self.spill_used -= u64::from(drained.envelopes);
             self.counters.spill_now -= u64::from(drained.messages);
             if at == self.egress as usize {
                 self.counters.egress_out += u64::from(drained.messages);
@@ -305,8 +299,10 @@ impl Worker {
         let out = Outbox {
             lanes,
             egress: config.workers,
-            held: VecDeque::new(),
-            spill_max: config.spill_slots,
+            held: Overflow::default(),
+            pages: Pages::default(),
+            dead: BTreeMap::new(),
+            spill_max: config.spill_slots.into(),
             spill_used: 0,
             counters: WorkerCounters::default(),
         };
@@ -315,8 +311,9 @@ impl Worker {
             sets: SetTable::default(),
             out,
             sends: Box::default(),
-            timers: TimerWheel::new(config.timers_max, now_ns / NS_PER_MS),
-            fired: VecDeque::new(),
+            timers: TimerWheel::new(u32::MAX, now_ns / NS_PER_MS),
+            fired: BTreeMap::new(),
+            timers_max: config.timers_max.into(),
             status: rings.status,
             ingress_taken: 0,
             now_hlc: 0,
@@ -344,7 +341,8 @@ impl Worker {
             rounds: 0,
             stalled_ns: 0,
             crowded_ns: 0,
-            routes: RouteState { adopted: 0, received: vec![0; config.workers as usize], egress_pushed: 0, flushed: 0 },
+            budget: Budget::new(config.spill_slots, config.timers_max),
+            routes: RouteState { adopted: 0, received: vec![0; config.workers as usize], flushed: 0 },
         }
     }
 

@@ -14,7 +14,7 @@ use crate::parker::publish_fence;
 /// not been overloaded for a second, its peers may have stood still with it.
 const STALL_STEP_NS_MAX: u64 = 10 * NS_PER_MS;
 
-const OVERLOAD_NS: u64 = OVERLOAD_AFTER_MS * NS_PER_MS;
+pub(super) const OVERLOAD_NS: u64 = OVERLOAD_AFTER_MS * NS_PER_MS;
 
 /// Whose an input is.
 #[derive(Clone, Copy)]
@@ -64,10 +64,8 @@ impl Worker {
         self.core.hlc_max = wall.saturating_add(Hlc::from_wall_ms(HLC_AHEAD_MS_MAX + 1).0 - 1);
 
         let moved = self.core.out.drain();
-        // A timer is new work, too, and has the same half of the spill; it cannot be refused, so after a while it has half of the rest.
-        let spill_max = self.core.out.spill_max;
-        let spill = if self.is_crowded_for_long() { spill_max - spill_max / 4 } else { spill_max / 2 };
-        let fired = self.core.fire_timers(self.batch, spill);
+        self.draw_budget();
+        let fired = self.core.fire_timers(self.timer_quota());
         self.note_stall(moved, since_last_ns);
         let taken = self.take_batch();
         self.note_markers();
@@ -76,20 +74,35 @@ impl Worker {
         if did && !self.publish(taken, now_ns) {
             return Round::Idle { until_ns: u64::MAX };
         }
+        self.report_flow();
         if did { Round::Worked } else { self.resting() }
     }
 
-    /// Inputs of which there is room for all that they may send; of clients' only while that leaves half of the spill to what actors send
-    /// each other.
+    /// Inputs of which there is room for all that they may send; of clients' only while that leaves half of the fixed spill to what
+    /// actors send each other.
     fn quota(&self, from: From) -> u32 {
-        let out = &self.core.out;
+        let (out, base) = (&self.core.out, self.budget.spill_base);
         // One handling pushes at most its sends and one verdict.
-        let each = self.core.sets.max_sends() + 1;
+        let each = u64::from(self.core.sets.max_sends()) + 1;
         let kept = match from {
             From::Actors => 0,
-            From::Clients => (out.spill_max / 2).min(out.spill_max.saturating_sub(each)),
+            From::Clients => (base / 2).min(base.saturating_sub(each)),
         };
-        (out.spill_max.saturating_sub(kept + out.spill_used) / each).min(self.batch)
+        (out.spill_max.saturating_sub(kept + out.spill_used) / each).min(self.batch.into()) as u32
+    }
+
+    /// Timers that may fire now. They are new work like clients' messages, but cannot be refused, so after a while they get more room.
+    fn timer_quota(&self) -> u64 {
+        if self.budget.pause_timers || self.core.timers.len() == 0 {
+            return 0;
+        }
+        let (out, base) = (&self.core.out, self.budget.spill_base);
+        let kept = if self.is_crowded_for_long() { base / 4 } else { base / 2 };
+        let fired: usize = self.core.fired.values().map(|timers| timers.len()).sum();
+        out.spill_max
+            .saturating_sub(kept + out.spill_used)
+            .min(base.saturating_sub(fired as u64))
+            .min(self.batch.into())
     }
 
     /// Notes for how long there has been no room for clients, and for how long none for anybody while nothing left the spill.
@@ -105,23 +118,16 @@ impl Worker {
         self.crowded_ns >= OVERLOAD_NS
     }
 
-    /// Takes inputs and handles them: a batch at most, and only as many as have room. In overload those without room are consumed
-    /// without running them. Says how many were consumed.
+    /// Takes inputs and handles them: a batch at most, and only as many as have room. Says how many were consumed.
     fn take_batch(&mut self) -> u32 {
         let sources = self.inputs.len();
         let (refused, crowded) = (self.core.out.counters.refused, self.is_crowded_for_long());
-        let (mut taken, mut shed) = (0, 0);
+        let mut taken = 0;
         for turn in 0..sources {
             let at = (self.first + turn) % sources;
             let is_ingress = at + 1 == sources;
             let quota = self.quota(From::Actors);
             let input = &mut self.inputs[at];
-            if quota == 0 && self.stalled_ns >= OVERLOAD_NS {
-                let count = input.poll().min(self.batch);
-                shed +=
-                    if is_ingress { self.core.shed_ingress(input, count) } else { self.core.shed_ring(input, count) };
-                continue;
-            }
             let most = quota.min(self.batch - taken);
             let count = if most == 0 { 0 } else { input.poll().min(most) };
             if count == 0 {
@@ -139,10 +145,9 @@ impl Worker {
             };
         }
         self.first = (self.first + 1) % sources;
-        // A round without inputs shed nothing and does not make the worker busy.
-        let overload = shed > 0 || (crowded && self.core.out.counters.refused > refused);
+        let overload = crowded && self.core.out.counters.refused > refused;
         self.core.out.counters.overload_rounds += u64::from(overload);
-        taken + shed
+        taken
     }
 
     /// How many of the first `count` envelopes of the ingress come before the first message of a client that has no room.
@@ -242,7 +247,7 @@ impl Worker {
             return;
         }
         let egress = &self.core.out.lanes[self.core.out.egress as usize];
-        if egress.is_spilling() && egress.passed() < routes.egress_pushed {
+        if !egress.spill.is_past_barrier() {
             return;
         }
         routes.flushed = oldest;
@@ -254,11 +259,17 @@ impl Worker {
 
     fn resting(&self) -> Round {
         let out = &self.core.out;
-        if out.lanes.iter().any(|lane| lane.is_spilling()) {
+        if out.lanes.iter().any(|lane| lane.is_spilling()) || self.quota(From::Clients) == 0 {
             return Round::Blocked;
         }
-        let timer_ns = self.core.timers.next_ms().map_or(u64::MAX, |ms| ms.saturating_mul(NS_PER_MS));
-        Round::Idle { until_ns: timer_ns.min(if has_fence() { self.lease_seen_ns } else { u64::MAX }) }
+        let timer_ns = self
+            .core
+            .timers
+            .next_ms()
+            .filter(|_| self.timer_quota() > 0)
+            .map_or(u64::MAX, |ms| ms.saturating_mul(NS_PER_MS));
+        let due_ns = timer_ns.min(self.report_due_ns().unwrap_or(u64::MAX));
+        Round::Idle { until_ns: due_ns.min(if has_fence() { self.lease_seen_ns } else { u64::MAX }) }
     }
 
     /// Whether something has arrived that the last round did not see.
@@ -267,6 +278,7 @@ impl Worker {
         if page.stop.load(Ordering::Acquire)
             || page.lease_ns.load(Ordering::Acquire) != self.lease_seen_ns
             || self.control.poll() > 0
+            || (self.running && !self.paused && self.has_new_grant())
         {
             return true;
         }

@@ -43,7 +43,8 @@ impl Core {
     /// Those that have fired and lie in the own lane come first. They are counted when their slots are taken from there (C7).
     fn capture_timers(&mut self, shard: ShardId) -> Vec<PendingTimer> {
         let is_of_shard = |timer: &mut Timer| timer.shard == shard.pack();
-        let fired: Vec<Timer> = self.fired.iter_mut().filter_map(|fired| fired.take_if(is_of_shard)).collect();
+        let fired: Vec<Timer> =
+            self.fired.values_mut().flatten().filter_map(|fired| fired.take_if(is_of_shard)).collect();
         let mut waiting = Vec::new();
         self.timers.take_shard(shard.pack(), |timer| waiting.push(timer));
         waiting.sort_by_key(|timer| timer.due_ms);
@@ -70,10 +71,12 @@ impl Core {
             return Err(TransferError::NotEmpty);
         }
         self.close(shard, epoch);
+        let fits =
+            self.has_room_for_timers(shard.set.0, contents.timers().len() as u64, contents.actors().count() as u64);
         let entry = self.sets.get_mut(shard.set.0).ok_or(TransferError::NotResident)?;
         self.residences += 1;
         let mut open = entry.empty_shard(shard.index, epoch).residence(self.residences);
-        if contents.timers().len() > self.timers.room() as usize || fill(&mut open, entry, ty, &contents).is_err() {
+        if !fits || fill(&mut open, entry, ty, &contents).is_err() {
             open.dissolve(&mut entry.arena);
             return Err(TransferError::NoRoom);
         }

@@ -320,6 +320,17 @@ impl Rig {
         rig
     }
 
+    /// A device that has only its fixed queues.
+    pub fn without_budget(config: &CpuDeviceConfig, sets: &[SetSpec]) -> Self {
+        let mut rig = Self::new(config, sets);
+        rig.grant(0, 0);
+        rig
+    }
+
+    pub fn grant(&mut self, messages: u64, timers: u64) {
+        self.device.submit(Control::Budget { messages, timers, pause_timers: false }).expect("room");
+    }
+
     /// Steps and drains until nothing is left to do.
     pub fn settle(&mut self) {
         for _ in 0..1_000_000 {
@@ -332,7 +343,7 @@ impl Rig {
         panic!("the device did not come to rest: {:?}", self.device.total());
     }
 
-    /// As [`Rig::settle`], and lets time pass until workers that face each other's full rings have come free.
+    /// As [`Rig::settle`], and sheds as an agent would whenever a worker says that it is blocked.
     pub fn settle_jams(&mut self) {
         for _ in 0..100_000 {
             self.settle();
@@ -340,6 +351,11 @@ impl Rig {
                 return;
             }
             self.advance_ms(10);
+            if self.statuses.extract_if(.., |status| matches!(status, Status::Blocked { .. })).count() > 0 {
+                for set in [COUNTERS, PEERS_NEAR, PEERS_FAR] {
+                    self.device.submit(Control::Shed { set }).expect("room");
+                }
+            }
         }
         panic!("the device stays jammed: {:?}", self.device.total());
     }
@@ -395,7 +411,7 @@ impl Rig {
         for worker in 0..self.device.workers() {
             let counters = self.device.counters(WorkerIndex(worker));
             assert!(counters.spill_now <= u64::from(config.spill_slots), "C9: {counters:?}");
-            assert!(counters.timers_now <= u64::from(config.timers_max), "C9: {counters:?}");
+            assert!(counters.timers_now <= u64::from(config.timers_max) + counters.activations, "C9: {counters:?}");
         }
     }
 

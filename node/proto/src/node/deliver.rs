@@ -9,17 +9,19 @@
 //!   set not in the view                  ChannelLost(SetDeleted)
 //!   shard not resident at that epoch     Moved with the epoch and node of the view
 //!   being assigned or opened             Busy
-//!   client: backlog above half           Busy                               (admission)
+//!   client: backpressure on the set      Busy                               (admission)
 //!   client: gate of the shard closed     Busy                               (a device refused before)
 //!   worker's queue at its bound          Busy
 //!   otherwise                            the filter decides
 //! ```
 
+use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
-    DeadReason, Envelope, Flags, Hlc, KeySpace, LostReason, NodeId, SessionId, SetId, ShardId, Verdict, VerdictBody,
+    DeadLetters, DeadReason, Envelope, Flags, Hlc, KeySpace, LostReason, NodeId, SessionId, SetId, ShardId, Verdict,
+    VerdictBody,
 };
 
 use super::residence::{Placed, State};
@@ -94,7 +96,6 @@ impl NodeProto {
         let fenced = matches!(header.source, Source::Node(incarnation) if !self.live.contains_key(&incarnation.0));
         let late = !header.source.is_client() && header.lease_end_ms.saturating_add(LEASE_GRACE_MS) < now.wall_ms;
         let late = late && !is_on(Mutant::LateFrameTaken);
-        let congested = header.source.is_client() && self.outbound.is_congested();
         if let Source::Node(incarnation) = header.source {
             tracing::trace!(
                 target: "fence",
@@ -111,13 +112,13 @@ impl NodeProto {
             } else if late {
                 self.busy(source, &run);
             } else {
-                self.deliver_run(now, source, header.source, congested, &run);
+                self.deliver_run(now, source, header.source, &run);
             }
         }
         !fenced
     }
 
-    fn deliver_run(&mut self, now: Now, source: u32, of: Source, congested: bool, run: &Run<'_>) {
+    fn deliver_run(&mut self, now: Now, source: u32, of: Source, run: &Run<'_>) {
         let shard = run.header.shard;
         let Some(placed) = self.placement.of(shard).copied() else {
             return self.lost(source, run, LostReason::SetDeleted);
@@ -136,7 +137,7 @@ impl NodeProto {
         let (device, worker) = (usize::from(resident.device.0), usize::from(resident.worker.0));
         let client = of.is_client();
         let full = self.devices[device].workers[worker].pending() >= self.config.pending_worker_max;
-        if full || client && (congested || resident.gate_until.is_some()) {
+        if full || client && (self.flow.refuses(shard.set) || resident.gate_until.is_some()) {
             return self.busy(source, run);
         }
         let (filter, skip) = match self.inbound.admit(source, &run.header) {
@@ -168,7 +169,7 @@ impl NodeProto {
                     queue.book(What::Dead(reason), slot, source, client, filter, next, 1);
                     next += 1;
                     good = 0;
-                    self.tell_dead(now, &envelope);
+                    self.tell_dead(now, &envelope, reason);
                 }
             }
         }
@@ -196,9 +197,11 @@ impl NodeProto {
     }
 
     /// Tells a client that its message is not one.
-    fn tell_dead(&mut self, now: Now, envelope: &Envelope) {
+    fn tell_dead(&mut self, now: Now, envelope: &Envelope, reason: DeadReason) {
+        self.flow.note_dead(DeadLetters::of(envelope, reason, 1));
         if envelope.from_client() {
-            let body = VerdictBody { position: u64::MAX, fault: 0, worker: u16::MAX, kind: envelope.kind };
+            let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { 0 };
+            let body = VerdictBody { position: u64::MAX, fault, worker: u16::MAX, kind: envelope.kind };
             let answer = Envelope::verdict(envelope, Verdict::BadMessage, body, Hlc::from_wall_ms(now.wall_ms));
             self.reply(&answer);
         }

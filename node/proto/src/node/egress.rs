@@ -1,6 +1,6 @@
 //! Messages that come out of devices: to other nodes, to clients, verdicts (C3, C4, C7).
 
-use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, LostReason, SetId, Verdict};
+use ringfleet_abi::{DeadLetters, DeadReason, DeviceIndex, Envelope, LostReason, SetId, Verdict};
 
 use super::NodeProto;
 use super::deliver::shard_of;
@@ -22,16 +22,16 @@ impl NodeProto {
             if self.reply(envelope) {
                 self.ledger.replies_out += 1;
             } else {
-                self.dead(DeadReason::ClientGone);
+                self.dead(envelope, DeadReason::ClientGone);
             }
             return;
         }
         let set = SetId(envelope.to_set);
         let Some(entry) = self.sets.get(usize::from(set.0)).copied().flatten() else {
-            return self.dead(DeadReason::NoSuchSet);
+            return self.dead(envelope, DeadReason::NoSuchSet);
         };
         let Some(shard) = shard_of(set, entry.keys, entry.shards, envelope.to_key) else {
-            return self.dead(DeadReason::NoSuchKey);
+            return self.dead(envelope, DeadReason::NoSuchKey);
         };
         let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
         let resident = slot.and_then(|slot| self.residents[slot as usize].as_ref());
@@ -42,16 +42,17 @@ impl NodeProto {
         }
         // C9: what its peers sent to a lost member through rings comes here now, at their rate. It must not hold up what they send to others.
         if !self.outbound.is_nearly_empty() && self.is_lost_in(device, shard) {
-            return self.dead(DeadReason::DeviceLost);
+            return self.dead(envelope, DeadReason::DeviceLost);
         }
         match self.outbound.enqueue_egress(shard, envelope) {
             Ok(()) => {}
-            Err(EnqueueError::NoRoom) => self.dead(DeadReason::Overloaded),
-            Err(EnqueueError::NoSuchShard) => self.dead(DeadReason::NoSuchSet),
+            Err(EnqueueError::NoRoom) => self.ledger.lost[LostReason::Undeliverable as usize] += 1,
+            Err(EnqueueError::NoSuchShard) => self.dead(envelope, DeadReason::NoSuchSet),
         }
     }
 
-    fn dead(&mut self, reason: DeadReason) {
+    fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
+        self.flow.note_dead(DeadLetters::of(envelope, reason, 1));
         self.ledger.dead[reason as usize] += 1;
     }
 

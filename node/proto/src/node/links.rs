@@ -79,6 +79,7 @@ impl NodeProto {
                 }
                 self.nodes.insert(incarnation.0, link);
                 self.outbound.peer_up(now, incarnation);
+                self.flow.stale = true;
                 if let Some(dial) = self.dials.get_mut(&incarnation.0) {
                     dial.at_ns = None;
                     dial.pause_ms = 0;
@@ -111,6 +112,7 @@ impl NodeProto {
                     self.nodes.remove(&incarnation.0);
                     self.inbound.set_link(Source::Node(incarnation), None);
                     self.outbound.peer_down(incarnation);
+                    self.flow.stale = true;
                     if let Some(dial) = self.dials.get_mut(&incarnation.0) {
                         dial.pause(now);
                     }

@@ -169,6 +169,7 @@ impl NodeProto {
         assert!(!member.here, "C2: only a device that was lost comes back");
         (member.here, member.generation) = (true, member.generation + 1);
         member.report_ns.get_or_insert(now.mono_ns);
+        self.reset_flow(device, self.members[at].workers.clone());
         self.report_left();
     }
 
@@ -192,6 +193,7 @@ impl NodeProto {
     fn vacate(&mut self, member: usize) {
         assert!(self.members[member].here, "C2: a device is lost once");
         (self.members[member].here, self.members[member].report_ns) = (false, None);
+        self.reset_flow(self.members[member].device, self.members[member].workers.clone());
         self.give_up_pending(member, LostReason::ShardRestarted);
         let Self { inbound, resident_of, residents, .. } = self;
         let resident = |shard| resident_of.of(shard).and_then(|slot| residents[slot.checked_sub(1)? as usize]);

@@ -31,8 +31,7 @@
 //! has been refused, not handled; (d) what is accepted afterwards lies behind the marker, and filters have gone back to n - 1,
 //! so it begins with n. Messages of actors pass the gate; for them the device has dead letters, not refusals.
 //!
-//! **What a client may flood.** A client's messages are accepted only while the backlog to other nodes is below half of its
-//! bounds; the other half takes what accepted work still sends. So a link that is cut for a second fills agents, not devices.
+//! **What a client may flood.** A client's messages are accepted only while no node asks for backpressure on their set (`flow`).
 //!
 //! Deliberately absent: payloads in controls, per-message timers, ordering between different senders, and any retry of
 //! replies: a reply whose client has no link here is a dead letter, its ask ends as Unknown at its deadline (C4).
@@ -40,6 +39,7 @@
 mod deliver;
 mod detours;
 mod egress;
+mod flow;
 mod leaving;
 mod links;
 mod lost;
@@ -58,6 +58,8 @@ use ringfleet_abi::{
 };
 
 use self::detours::Detours;
+pub use self::flow::FlowReport;
+use self::flow::{DeviceFlow, Flow};
 use self::leaving::Leaving;
 use self::links::{Dial, Link};
 pub use self::lost::DeviceAccount;
@@ -173,6 +175,7 @@ struct DevicePort {
     /// What it was given and has given.
     account: DeviceAccount,
     workers: Vec<WorkerQueue>,
+    flow: DeviceFlow,
     routes: ShardTable<RouteTarget>,
     /// Sets whose routes it has not been told yet.
     new_sets: Vec<SetId>,
@@ -201,6 +204,7 @@ impl DevicePort {
             here: true,
             account: DeviceAccount::default(),
             workers: (0..config.workers).map(|_| WorkerQueue::new(config.ingress_capacity)).collect(),
+            flow: DeviceFlow::default(),
             routes: ShardTable::default(),
             new_sets: Vec::new(),
             assigning: 0,
@@ -252,6 +256,7 @@ pub struct NodeProto {
     fenced_for_ever: bool,
 
     // Messages.
+    flow: Flow,
     inbound: Inbound,
     outbound: Outbound,
 
@@ -310,6 +315,7 @@ impl NodeProto {
             lease_end_ns: 0,
             lease_end_wall_ms: 0,
             fenced_for_ever: false,
+            flow: Flow::new(),
             inbound,
             outbound,
             links: IdMap::default(),
@@ -355,7 +361,9 @@ impl NodeProto {
     /// A device has said something.
     pub fn handle_status(&mut self, now: Now, device: DeviceIndex, status: Status) {
         self.now = now;
-        self.status(now, device, status);
+        if !self.flow_status(device, status) {
+            self.status(now, device, status);
+        }
     }
 
     /// The lease lasts until then, on both clocks (C2). The first one makes the node begin.
@@ -401,6 +409,7 @@ impl NodeProto {
         for envelope in envelopes {
             self.egress(device, envelope);
         }
+        self.regulate();
     }
 
     /// How many envelopes may be taken from the egress of all devices now.
@@ -474,6 +483,10 @@ impl NodeProto {
                 }
                 Ok(())
             }
+            (Lane::Answers, Frame::Pressure(frame)) if !peer.source().is_client() => {
+                self.flow.heard(id, frame.pressure());
+                Ok(())
+            }
             (Lane::Answers, Frame::Answers(answers)) => {
                 let crate::peer::PeerIdentity::Node { incarnation, .. } = peer else {
                     return Err(ProtocolError::WrongLane);
@@ -518,6 +531,7 @@ impl NodeProto {
         self.outbound.handle_timeout(now);
         if !self.is_fenced(now) {
             self.outbound.relieve(now);
+            self.regulate();
         }
         self.inbound.expire(now.mono_ns);
         self.report_left();
@@ -532,7 +546,8 @@ impl NodeProto {
         // Nothing is sent or answered while the lease is over, so nothing of that is due either.
         let fenced = self.is_fenced(self.now);
         let acks = (self.inbound.has_due() && !fenced).then(|| self.ack_due_ns());
-        let relief = if fenced { None } else { self.outbound.relief_due_ns() };
+        let relief =
+            if fenced { None } else { self.outbound.relief_due_ns().into_iter().chain(self.flow.tick_ns).min() };
         let dials = self.dials.values().filter_map(Dial::due_ns).min();
         let held = if self.held_links == 0 { None } else { self.links.values().filter_map(Link::held_until_ns).min() };
         let (left, detours) = (self.left_due_ns(), self.detours_due_ns());
@@ -544,6 +559,7 @@ impl NodeProto {
     pub fn poll_action(&mut self, now: Now) -> Option<Action> {
         self.now = now;
         loop {
+            self.regulate();
             if let Some(action) = self.actions.pop_front() {
                 return Some(action);
             }

@@ -405,6 +405,9 @@ impl NodeProto {
             | Status::WorkerLost { .. }
             | Status::WorkerStalled { .. }
             | Status::WorkerResumed { .. }
+            | Status::Backlog { .. }
+            | Status::Blocked { .. }
+            | Status::DeadLetters(_)
             | Status::Stopped => {}
         }
         self.now = now;

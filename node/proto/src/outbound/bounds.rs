@@ -1,11 +1,16 @@
 //! What a source may keep, and what happens at each bound (C9).
 
-use ringfleet_abi::{Incarnation, LostReason, ShardId};
+use std::collections::BTreeMap;
+
+use ringfleet_abi::{DeadLetters, DeadReason, Incarnation, LostReason, SetId, ShardId};
 
 use super::Outbound;
 use super::channel::Channel;
-use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX, OVERLOADED_AFTER_MS, UNDELIVERABLE_AFTER_MS};
+use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX, UNDELIVERABLE_AFTER_MS};
 use crate::now::{NS_PER_MS, Now};
+
+/// Messages sampled to attribute a backlog to its sending sets.
+const SAMPLES: usize = 127;
 
 impl Outbound {
     /// Envelopes that the channel takes now: the least of what channel, peer and total have left.
@@ -26,18 +31,64 @@ impl Outbound {
 
     /// How many envelopes may be taken from devices now: 0, or [`EGRESS_RESERVE`].
     #[must_use]
-    pub fn can_take_egress(&self, now: Now) -> usize {
-        let waits =
-            |since: Option<u64>| since.is_some_and(|since| now.mono_ns < since + OVERLOADED_AFTER_MS * NS_PER_MS);
-        let full = self.at_bound > 0
-            && (waits(self.total_full_since)
-                || self.full.iter().any(|&slot| waits(self.channels[slot as usize].full_since))
-                || self.peers.iter().any(|peer| waits(peer.full_since)));
-        if full { 0 } else { EGRESS_RESERVE }
+    pub fn can_take_egress(&self, _now: Now) -> usize {
+        if self.total >= self.egress_limit { 0 } else { EGRESS_RESERVE }
     }
 
-    /// Whether some backlog is above half of its bound: new work of clients is refused then, so that the other half can take
-    /// what the work already accepted still sends (C9).
+    /// Messages in all channels.
+    pub(crate) fn len(&self) -> usize {
+        self.total
+    }
+
+    /// Egress stops while `limit` messages are kept. `pressured`: clients wait for this node.
+    pub(crate) fn set_egress_limit(&mut self, limit: usize, pressured: bool) {
+        (self.egress_limit, self.pressured) = (limit, pressured);
+    }
+
+    /// The messages that are not sent yet, by sending set; windows bound the sent ones. The sum is exact. Its split is sampled, which
+    /// keeps the accounting off the message path.
+    pub(crate) fn unsent_by_set(&self) -> BTreeMap<SetId, u64> {
+        let mut left: usize = self.channels.iter().map(|channel| channel.len() - channel.unexecuted()).sum();
+        let stride = left.div_ceil(SAMPLES) | 1;
+        let (mut sets, mut at) = (BTreeMap::new(), 0);
+        for channel in &self.channels {
+            at += channel.unexecuted();
+            while let Some(envelope) = channel.unacked.get(at) {
+                *sets.entry(SetId(envelope.from_set)).or_default() += stride.min(left) as u64;
+                left = left.saturating_sub(stride);
+                at += stride;
+            }
+            at -= channel.len();
+        }
+        sets
+    }
+
+    /// Drops up to a quarter of each channel's unsent messages: the newest that `set` sent. No peer knows their sequence numbers.
+    pub(crate) fn shed(&mut self, set: SetId) -> Option<DeadLetters> {
+        let (mut sample, mut count) = (None, 0);
+        for slot in 0..self.channels.len() as u32 {
+            let channel = &mut self.channels[slot as usize];
+            let (before, sent) = (channel.len(), channel.unexecuted());
+            let queue = &mut channel.unacked;
+            let doomed = (sent..before).rev().filter(|&at| queue[at].from_set == set.0);
+            let Some(first) = doomed.take((before - sent).div_ceil(4)).last() else { continue };
+            sample = Some(queue[first]);
+            let mut kept = first;
+            for at in first..before {
+                if queue[at].from_set != set.0 {
+                    queue[kept] = queue[at];
+                    kept += 1;
+                }
+            }
+            queue.truncate(kept);
+            channel.shrink();
+            count += (before - kept) as u64;
+            self.removed(slot, (before - kept) as u64);
+        }
+        sample.map(|sample| DeadLetters::of(&sample, DeadReason::Overloaded, count))
+    }
+
+    /// Whether some backlog is above half of its bound. Clients of the set that sent most of it wait then (C9).
     #[must_use]
     pub fn is_congested(&self) -> bool {
         self.half_full > 0
@@ -50,11 +101,10 @@ impl Outbound {
         self.total * 4 < self.config.channel_max
     }
 
-    /// Gives up what has congested a node for too long: while clients are refused, a channel that leads nowhere may never come to its
-    /// full bound.
+    /// Gives up channels that have held clients up for too long and whose shard has no owner. Others wait for as long as it takes.
     pub(crate) fn relieve(&mut self, now: Now) {
         self.now = now;
-        if !self.is_congested() {
+        if !self.is_congested() && !self.pressured {
             self.congested_since = None;
             return;
         }
@@ -65,7 +115,7 @@ impl Outbound {
         self.congested_since = Some(now.mono_ns);
         for slot in 0..self.channels.len() as u32 {
             let channel = &self.channels[slot as usize];
-            if channel.len() > GIVEN_UP_CHANNEL_MAX && late(channel.waits_since_ns) {
+            if channel.len() > GIVEN_UP_CHANNEL_MAX && late(channel.waits_since_ns) && !self.has_owner(channel.shard) {
                 self.give_up_channel(slot);
             }
         }
@@ -73,7 +123,7 @@ impl Outbound {
 
     /// When [`Outbound::relieve`] has something to do, in monotonic ns; at once where it has to note that congestion began or ended.
     pub(crate) fn relief_due_ns(&self) -> Option<u64> {
-        match (self.is_congested(), self.congested_since) {
+        match (self.is_congested() || self.pressured, self.congested_since) {
             (false, None) => None,
             (true, Some(since)) => Some(since + UNDELIVERABLE_AFTER_MS * NS_PER_MS),
             _ => Some(self.now.mono_ns),
@@ -103,10 +153,9 @@ impl Outbound {
         self.weigh(slot);
     }
 
-    /// Notes which bounds of a channel, its peer and the total are reached now.
+    /// Notes whether a channel is above half of its bound.
     #[inline]
     pub(super) fn weigh(&mut self, slot: u32) {
-        let now_ns = self.now.mono_ns;
         let config = &self.config;
         let channel = &mut self.channels[slot as usize];
         let half = channel.len() * 2 > config.channel_max;
@@ -114,52 +163,15 @@ impl Outbound {
             channel.half_full = half;
             self.half_full = if half { self.half_full + 1 } else { self.half_full - 1 };
         }
-        if mark(&mut channel.full_since, channel.unacked.len() >= config.channel_max, now_ns, &mut self.at_bound) {
-            if channel.full_since.is_some() {
-                self.full.push(slot);
-            } else {
-                self.full.retain(|&full| full != slot);
-            }
-        }
-        if let Some(target) = channel.target {
-            let peer = self.peers.of_mut(target.peer);
-            mark(&mut peer.full_since, peer.queued >= config.peer_max, now_ns, &mut self.at_bound);
-        }
-        mark(&mut self.total_full_since, self.total >= config.total_max, now_ns, &mut self.at_bound);
     }
 
-    pub(super) fn refuses_egress(&self, slot: u32) -> bool {
+    pub(super) fn is_undeliverable(&self, slot: u32) -> bool {
         let channel = &self.channels[slot as usize];
-        if channel.given_up && channel.len() >= GIVEN_UP_CHANNEL_MAX {
-            return true;
-        }
-        if self.at_bound == 0 {
-            return false;
-        }
-        let overloaded =
-            |since: Option<u64>| since.is_some_and(|since| self.now.mono_ns >= since + OVERLOADED_AFTER_MS * NS_PER_MS);
-        let peer = channel.target.map(|target| self.peers.of(target.peer));
-        let over = |len: usize, max: usize| len >= max + 2 * EGRESS_RESERVE;
-        overloaded(channel.full_since)
-            || overloaded(self.total_full_since)
-            || peer.is_some_and(|peer| overloaded(peer.full_since) || over(peer.queued, self.config.peer_max))
-            || over(channel.len(), self.config.channel_max)
-            || over(self.total, self.config.total_max)
+        channel.given_up && channel.len() >= GIVEN_UP_CHANNEL_MAX && !self.has_owner(channel.shard)
     }
-}
 
-/// Notes whether a bound is reached; returns whether that changed.
-#[inline]
-pub(super) fn mark(since: &mut Option<u64>, reached: bool, now_ns: u64, at_bound: &mut u32) -> bool {
-    if reached == since.is_some() {
-        return false;
+    /// Whether a live node has the shard, whether or not it takes messages now.
+    fn has_owner(&self, shard: ShardId) -> bool {
+        self.routes.of(shard).is_some_and(|route| self.peers.find(Incarnation(route.incarnation)).is_some())
     }
-    if reached {
-        *since = Some(now_ns);
-        *at_bound += 1;
-    } else {
-        *since = None;
-        *at_bound -= 1;
-    }
-    true
 }

@@ -30,6 +30,8 @@ use crate::wire::RunHeader;
 
 /// Envelopes of memory that an emptied channel may keep.
 const IDLE_CAPACITY: usize = 1024;
+/// A longer queue keeps its capacity close to its length, because the memory budget counts lengths.
+const LONG: usize = 8192;
 
 /// Where a channel's messages go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,8 +84,6 @@ pub(super) struct Channel {
     pub backoff_ms: u64,
     /// Whether it stands in its peer's list of channels with something to send.
     pub listed: bool,
-    /// Since when it is at its bound, in monotonic ns.
-    pub full_since: Option<u64>,
     /// Whether it is above half of its bound.
     pub half_full: bool,
     /// Since when it has waited for something of it to be handled, in monotonic ns.
@@ -111,7 +111,6 @@ impl Channel {
             gate: Gate::Open,
             backoff_ms: 0,
             listed: false,
-            full_since: None,
             half_full: false,
             waits_since_ns: 0,
             given_up: false,
@@ -121,6 +120,22 @@ impl Channel {
 
     pub fn len(&self) -> usize {
         self.unacked.len()
+    }
+
+    #[inline]
+    pub fn push(&mut self, envelope: &Envelope) {
+        if self.len() == self.unacked.capacity() && self.len() >= LONG {
+            self.unacked.reserve_exact(self.len() / 2);
+        }
+        self.unacked.push_back(*envelope);
+    }
+
+    /// Gives back the memory of a burst.
+    pub fn shrink(&mut self) {
+        let (len, capacity) = (self.len(), self.unacked.capacity());
+        if (len == 0 && capacity > IDLE_CAPACITY) || (capacity > LONG && len < capacity / 3) {
+            self.unacked.shrink_to(len + len / 2);
+        }
     }
 
     /// Sequence of the last kept message, or base - 1.
@@ -162,9 +177,7 @@ impl Channel {
         self.unacked.drain(..count as usize);
         self.base += count;
         self.carried_through = self.carried_through.max(self.base - 1);
-        if self.unacked.is_empty() && self.unacked.capacity() > IDLE_CAPACITY {
-            self.unacked = VecDeque::new();
-        }
+        self.shrink();
         self.check();
         Some(count)
     }
@@ -211,6 +224,7 @@ impl Channel {
     pub fn break_at(&mut self, lost_through: u64, generation: u32) -> Vec<Envelope> {
         let count = (lost_through.min(self.end()) + 1).saturating_sub(self.base);
         let lost = self.unacked.drain(..count as usize).collect();
+        self.shrink();
         self.generation = generation;
         self.base = 1;
         self.sent_through = 0;

@@ -75,7 +75,8 @@ impl Outbound {
     pub(crate) fn is_waiting(&self, mark: &Mark) -> bool {
         let Some(slot) = self.slot_of(mark) else { return false };
         let channel = &self.channels[slot as usize];
-        channel.generation == mark.generation && channel.base <= mark.seq
+        // Shedding may have left the channel shorter than the mark.
+        channel.generation == mark.generation && channel.base <= mark.seq.min(channel.end())
     }
 
     /// Whether somebody runs the shard for which the marked message is.

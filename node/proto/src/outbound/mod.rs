@@ -17,15 +17,12 @@
 //! empty, filters included, so the sender breaks the channel itself when the view shows a higher epoch: what may have been
 //! executed at the old residence is reported lost, the rest goes to the new one as a new generation.
 //!
-//! **Bounds.** `room` is the least of what channel, peer and total have left. An agent cannot refuse what its device has
-//! already handed over, so [`Outbound::enqueue_egress`] takes up to [`crate::limits::EGRESS_RESERVE`] more than the bounds, and
-//! [`Outbound::can_take_egress`] stops the device as soon as one bound is reached. Two agents that are stopped by each other's
-//! backlog would wait for ever, so after [`OVERLOADED_AFTER_MS`] at a bound egress flows again and messages for what is full
-//! are refused (`overloaded`, as a device does it).
+//! **Bounds.** A client's `room` is the least of what channel, peer and total have left. For a node these bounds only start backpressure
+//! ([`Outbound::is_congested`]): its channels grow until their share of the memory budget is used, and then [`Outbound::can_take_egress`]
+//! stops the devices.
 //!
-//! **Clients are not refused for ever.** A node refuses clients while some backlog is above half of its bound. A shard that nobody
-//! runs would keep it there, so after [`UNDELIVERABLE_AFTER_MS`] `Outbound::relieve` gives up the channels of which nothing was
-//! handled for as long. They take next to nothing until something is.
+//! **Clients are not refused for ever.** A shard without an owner would keep the backpressure on, so after
+//! [`crate::limits::UNDELIVERABLE_AFTER_MS`] its channel is given up. It takes next to nothing until the shard has an owner.
 //!
 //! Deliberately absent: a clock (`now` is an argument), per-message timers, and re-ordering by priority.
 
@@ -48,8 +45,8 @@ use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, ShardId};
 
 use self::channel::{Channel, Gate};
 use self::peers::Peers;
-use crate::limits::{FRAME_ENVELOPES_MAX, GENERATION_MAX, OVERLOADED_AFTER_MS, UNDELIVERABLE_AFTER_MS};
-use crate::now::{NS_PER_MS, Now};
+use crate::limits::{FRAME_ENVELOPES_MAX, GENERATION_MAX};
+use crate::now::Now;
 use crate::peer::Source;
 use crate::table::ShardTable;
 use crate::wire::{Answer, DeliverHeader, DeliverWriter};
@@ -80,11 +77,10 @@ pub struct Outbound {
     /// The highest generation of any channel.
     generation: u32,
     total: usize,
-    total_full_since: Option<u64>,
-    /// Channels at their bound.
-    full: Vec<u32>,
-    /// How many bounds are reached: of channels, of peers, of the total.
-    at_bound: u32,
+    /// Egress stops at this `total`.
+    egress_limit: usize,
+    /// Whether clients wait for this node.
+    pressured: bool,
     /// Channels above half of their bound.
     half_full: u32,
     /// Since when the backlog is congested, or since channels were last given up for it, in monotonic ns.
@@ -112,9 +108,8 @@ impl Outbound {
             peers: Peers::default(),
             generation: 1,
             total: 0,
-            total_full_since: None,
-            full: Vec::new(),
-            at_bound: 0,
+            egress_limit: config.total_max,
+            pressured: false,
             half_full: 0,
             congested_since: None,
             paused: Vec::new(),
@@ -179,11 +174,11 @@ impl Outbound {
     /// Appends a message that a device has handed over already.
     ///
     /// # Errors
-    /// `NoRoom` if the message must be dead-lettered `overloaded`.
+    /// `NoRoom` if the channel was given up as undeliverable.
     #[inline]
     pub fn enqueue_egress(&mut self, shard: ShardId, envelope: &Envelope) -> Result<(), EnqueueError> {
         let slot = self.channel_of(shard)?;
-        if self.refuses_egress(slot) {
+        if self.is_undeliverable(slot) {
             return Err(EnqueueError::NoRoom);
         }
         self.push(slot, envelope);
@@ -312,38 +307,18 @@ impl Outbound {
         self.events.pop_front()
     }
 
-    /// Time has passed: pauses end, channels that were full for too long are given up.
+    /// Time has passed: pauses end.
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         if now.mono_ns >= self.paused_next {
             self.end_pauses(now.mono_ns);
-        }
-        let limit = UNDELIVERABLE_AFTER_MS * NS_PER_MS;
-        let late = |since: Option<u64>| since.is_some_and(|since| now.mono_ns >= since + limit);
-        while let Some(&slot) = self.full.iter().find(|&&slot| late(self.channels[slot as usize].full_since)) {
-            self.give_up_channel(slot);
         }
     }
 
     /// When [`Outbound::handle_timeout`] has something to do, in monotonic ns.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<u64> {
-        // A bound that is reached is looked at again when egress may flow, and when the channel is to be given up.
-        let mut next = self.paused_next;
-        let mut at_bound = |since: Option<u64>| {
-            let Some(since) = since else { return };
-            let overloaded = since + OVERLOADED_AFTER_MS * NS_PER_MS;
-            let late = since + UNDELIVERABLE_AFTER_MS * NS_PER_MS;
-            next = next.min(if self.now.mono_ns < overloaded {
-                overloaded
-            } else {
-                late.max(self.now.mono_ns + NS_PER_MS)
-            });
-        };
-        at_bound(self.total_full_since);
-        self.full.iter().for_each(|&slot| at_bound(self.channels[slot as usize].full_since));
-        self.peers.iter().for_each(|peer| at_bound(peer.full_since));
-        (next != u64::MAX).then_some(next)
+        (self.paused_next != u64::MAX).then_some(self.paused_next)
     }
 
     /// Gives everything up: the source is fenced or ends. Returns how many messages were reported lost.
@@ -402,7 +377,7 @@ impl Outbound {
         if index == 0 {
             channel.waits_since_ns = self.now.mono_ns;
         }
-        channel.unacked.push_back(*envelope);
+        channel.push(envelope);
         self.total += 1;
         if let Some(target) = channel.target {
             self.peers.of_mut(target.peer).queued += 1;

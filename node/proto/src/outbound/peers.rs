@@ -15,8 +15,6 @@ pub(super) struct Peer {
     pub in_transit: usize,
     /// Envelopes kept for it.
     pub queued: usize,
-    /// Since when `queued` is at its bound, in monotonic ns.
-    pub full_since: Option<u64>,
     /// Channels with something to send, in turn.
     pub ready: VecDeque<u32>,
     /// Whether it stands in the list of peers with something to send.

@@ -3,7 +3,6 @@
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, LostReason, NodeId, ShardId};
 
-use super::bounds::mark;
 use super::channel::{Gate, Target};
 use super::{Outbound, Route};
 use crate::control::NodeView;
@@ -146,7 +145,6 @@ impl Outbound {
                 peer.ready.retain(|&ready| ready != slot);
             }
             peer.queued -= self.channels[slot as usize].len();
-            mark(&mut peer.full_since, peer.queued >= self.config.peer_max, self.now.mono_ns, &mut self.at_bound);
         }
     }
 
@@ -163,7 +161,6 @@ impl Outbound {
             channel.target = Some(Target { peer, epoch: route.epoch });
             let peer = self.peers.of_mut(peer);
             peer.queued += channel.len();
-            mark(&mut peer.full_since, peer.queued >= self.config.peer_max, self.now.mono_ns, &mut self.at_bound);
         }
         if let Gate::Moved { view_index, epoch } = channel.gate
             && (self.view_index > view_index || route.epoch >= epoch)

@@ -3,7 +3,9 @@ use ringfleet_abi::{NodeId, SessionId, SetId, ShardIndex};
 use super::*;
 use crate::control::view::{DeviceView, MemberView, SetState, SetView, ShardState, ShardView};
 use crate::control::{Durability, FailureView, Keys, NodeView};
+use crate::limits::UNDELIVERABLE_AFTER_MS;
 use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX};
+use crate::now::NS_PER_MS;
 use crate::wire::{Frame, RunHeader, decode};
 
 const A: Incarnation = Incarnation(1);
@@ -289,22 +291,36 @@ fn every_bound_is_kept() {
 }
 
 #[test]
-fn egress_stops_at_a_bound_and_flows_again_when_the_bound_stays() {
-    let config = OutboundConfig { channel_max: 4, peer_max: 100, total_max: 100, peer_window: 100 };
+fn egress_stops_at_its_limit_and_no_wait_loses_what_has_an_owner() {
+    let config = OutboundConfig { channel_max: 4, peer_max: 10, total_max: 100, peer_window: 100 };
     let mut outbound = client(config);
-    assert_eq!(outbound.can_take_egress(at_ms(1)), EGRESS_RESERVE);
-    outbound.set_now(at_ms(1));
-    for key in 0..6 {
-        outbound.enqueue_egress(shard(0), &message(key)).expect("the reserve takes it");
+    for key in 0..100 {
+        assert_eq!(outbound.can_take_egress(at_ms(1)), EGRESS_RESERVE);
+        outbound.enqueue_egress(shard(0), &message(key)).expect("the channel grows");
     }
-    assert_eq!(outbound.can_take_egress(at_ms(50)), 0);
-    outbound.set_now(at_ms(101));
-    assert_eq!(outbound.can_take_egress(at_ms(101)), EGRESS_RESERVE);
-    assert_eq!(outbound.enqueue_egress(shard(0), &message(9)), Err(EnqueueError::NoRoom), "overloaded");
-    outbound.enqueue_egress(shard(1), &message(9)).expect("others are not concerned");
-    outbound.handle_timeout(at_ms(UNDELIVERABLE_AFTER_MS + 1));
-    assert_eq!(outbound.stats().lost[LostReason::Undeliverable as usize], 6);
-    assert_eq!(outbound.stats().queued_now, 1);
+    for ms in (0..4).map(|times| times * UNDELIVERABLE_AFTER_MS) {
+        outbound.handle_timeout(at_ms(ms));
+        outbound.relieve(at_ms(ms));
+        assert_eq!((outbound.can_take_egress(at_ms(ms)), outbound.stats().queued_now), (0, 100));
+    }
+    outbound.set_egress_limit(101, false);
+    assert_eq!(outbound.can_take_egress(at_ms(1)), EGRESS_RESERVE);
+}
+
+#[test]
+fn shedding_takes_the_newest_unsent_messages_of_one_set() {
+    let mut outbound = client(OutboundConfig::default());
+    for key in 0..12 {
+        let envelope = Envelope { from_set: 1 + key as u16 % 2, ..message(key) };
+        outbound.enqueue_egress(shard(0), &envelope).expect("room");
+        if key == 3 {
+            sent(&mut outbound);
+        }
+    }
+    assert_eq!(outbound.unsent_by_set(), [(SetId(1), 4), (SetId(2), 4)].into());
+    assert_eq!(outbound.shed(SetId(1)).map(|letters| letters.count), Some(2));
+    assert_eq!(sent(&mut outbound)[0].2, [4, 5, 6, 7, 9, 11]);
+    assert_eq!(outbound.shed(SetId(1)), None, "what was sent may have been executed");
 }
 
 #[test]

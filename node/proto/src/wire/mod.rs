@@ -7,6 +7,7 @@
 //! | `Hello` | answers, the first of each direction | 48 |
 //! | `Deliver` | data | 32 + runs x 32 + envelopes x 64 |
 //! | `Answers` | answers | 24 + answers x 40 |
+//! | `Pressure`, since version 3 | answers | 8 + sets x 4 |
 //! | `Replies` | answers | 24 + envelopes x 64 |
 //! | `Goodbye` | answers | 8 |
 //! | `ShortAnswers`, since version 2 | answers | 16 + acknowledgements x 24 + other answers x 40 |
@@ -22,6 +23,7 @@
 mod answer;
 mod deliver;
 mod hello;
+pub(crate) mod pressure;
 mod replies;
 #[cfg(test)]
 mod tests;
@@ -34,6 +36,7 @@ pub use deliver::{
     DELIVER_HEADER_BYTES, Deliver, DeliverHeader, DeliverWriter, RUN_HEADER_BYTES, Run, RunHeader, Runs,
 };
 pub use hello::{HELLO_BYTES, Hello, MAGIC, encode_goodbye, encode_hello};
+pub use pressure::{Pressure, PressureFrame};
 pub use replies::{REPLIES_HEADER_BYTES, Replies, RepliesWriter};
 pub use versions::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 
@@ -59,6 +62,8 @@ pub enum Frame<'a> {
     Deliver(Deliver<'a>),
     /// Acknowledgements and refusals.
     Answers(Answers<'a>),
+    /// Backpressure, between nodes.
+    Pressure(PressureFrame<'a>),
     /// Replies and verdicts to a client.
     Replies(Replies<'a>),
     /// The peer closes the link.
@@ -134,6 +139,9 @@ impl WireError {
 /// # Errors
 /// [`WireError`] if the bytes are not exactly one frame, or if that version has none of its kind.
 pub fn decode_at(version: u16, bytes: &[u8]) -> Result<Frame<'_>, WireError> {
+    if version < pressure::PRESSURE_SINCE && bytes.len() >= 8 && u16_at(bytes, 0) == pressure::KIND_PRESSURE {
+        return Err(WireError::TooNew { kind: pressure::KIND_PRESSURE, version });
+    }
     if version < versions::SHORT_ANSWERS_SINCE && bytes.len() >= 8 && u16_at(bytes, 0) == KIND_SHORT_ANSWERS {
         return Err(WireError::TooNew { kind: KIND_SHORT_ANSWERS, version });
     }
@@ -152,6 +160,7 @@ pub fn decode(bytes: &[u8]) -> Result<Frame<'_>, WireError> {
         KIND_HELLO => hello::decode(bytes).map(Frame::Hello),
         KIND_DELIVER => deliver::decode(bytes).map(Frame::Deliver),
         KIND_ANSWERS => answer::decode(bytes).map(Frame::Answers),
+        pressure::KIND_PRESSURE => pressure::decode(bytes).map(Frame::Pressure),
         KIND_REPLIES => replies::decode(bytes).map(Frame::Replies),
         KIND_GOODBYE => hello::decode_goodbye(bytes).map(Frame::Goodbye),
         KIND_SHORT_ANSWERS => answer::decode_short(bytes).map(Frame::Answers),

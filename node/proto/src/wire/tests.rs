@@ -76,6 +76,7 @@ fn every_frame() -> Vec<Vec<u8>> {
 fn walk(frame: &Frame<'_>) -> usize {
     match frame {
         Frame::Deliver(deliver) => deliver.runs().map(|run| run.envelopes(1).len() + 1).sum(),
+        Frame::Pressure(frame) => frame.pressure().sets.len(),
         Frame::Answers(answers) => answers.iter().count(),
         Frame::Replies(replies) => replies.envelopes().len(),
         Frame::Hello(_) | Frame::Goodbye(_) => 1,

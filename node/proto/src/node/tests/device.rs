@@ -188,7 +188,7 @@ impl Device {
                 let ends = self.workers.iter().map(|worker| worker.ring_taken + worker.ring.len() as u64).collect();
                 self.flushing = Some((version, ends));
             }
-            Control::Pause | Control::Resume | Control::Stop => {}
+            Control::Pause | Control::Resume | Control::Stop | Control::Budget { .. } | Control::Shed { .. } => {}
         }
     }
 

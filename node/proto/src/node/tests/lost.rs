@@ -319,6 +319,7 @@ fn a_lost_member_is_reported_after_its_peers_have_closed_their_rings_and_they_ke
     rig.proto.handle_ingress_done(at_ms(4), group, WorkerIndex(0), 5);
     rig.wait(1_000);
     let away = |set| Control::Route { shard: ShardId::new(SetId(set), ShardIndex(1)), target: RouteTarget::Egress };
+    assert!(matches!(rig.controls[0].pop(), Some(Control::Budget { .. })), "the others share its grant");
     assert_eq!(rig.controls[0], [away(1), away(2), Control::RouteCommit { version: 2 }]);
     let ledger = rig.proto.ledger();
     assert_eq!((ledger.ingress_done, ledger.lost_total(), ledger.pending_now), (7, 3, 0));

@@ -1,0 +1,305 @@
+//! Flow control: the node's memory budget, backpressure and load shedding (C9). See `docs/internals/flow-control.md`.
+//!
+//! ```text
+//!   devices --Backlog, Blocked--> use by sending set <-- unsent messages in channels
+//!       a set above its limit     its clients get Busy, on every node
+//!       half of the budget        all clients get Busy and timers wait, on every node
+//!       the whole budget          devices and egress wait; if nothing drains, the largest set is shed
+//! ```
+//! Messages between actors are never refused for pressure, so backpressure cannot deadlock.
+
+use std::collections::BTreeMap;
+
+use ringfleet_abi::limits::ENVELOPE_BYTES;
+use ringfleet_abi::{Control, DeadLetters, DeadReason, DeviceIndex, SetId, Status, WorkerIndex};
+
+use super::NodeProto;
+use crate::action::Action;
+use crate::limits::{EGRESS_RESERVE, OVERLOADED_AFTER_MS, QUEUE_BYTES_DEFAULT, RUNAWAY_MS, SET_BACKLOG_MAX};
+use crate::now::NS_PER_MS;
+use crate::peer::{Lane, LinkId};
+use crate::wire::pressure::{PRESSURE_SETS_MAX, PRESSURE_SINCE, Pressure};
+
+const MESSAGE_BYTES: u64 = ENVELOPE_BYTES as u64;
+/// The memory of a pending timer, in messages.
+const TIMER_COST: u64 = 2;
+/// Between two evaluations while the node is under pressure. It sheds at most once in this time.
+const TICK_MS: u64 = 5;
+/// No device holds more; a gauge beyond it is corrupt and must not overflow a sum.
+const GAUGE_MAX: u64 = 1 << 36;
+
+/// What flow control shows to operators.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct FlowReport {
+    /// The budget.
+    pub budget_bytes: u64,
+    /// How much of it is in use.
+    pub used_bytes: u64,
+    /// The most that was ever in use.
+    pub peak_bytes: u64,
+    /// Queued messages by sending set.
+    pub backlog: BTreeMap<SetId, u64>,
+    /// Whose clients wait at this node, whichever node asked for it.
+    pub pressure: Pressure,
+    /// Dead letters since the last report.
+    pub dead: Vec<DeadLetters>,
+}
+
+/// One device's part.
+#[derive(Debug, Default)]
+pub(super) struct DeviceFlow {
+    backlog: BTreeMap<(WorkerIndex, SetId), u64>,
+    /// The last grant, and whether it paused timers.
+    granted: Option<(u64, bool)>,
+    /// Reported since the last evaluation.
+    blocked: bool,
+}
+
+impl DeviceFlow {
+    /// Queued messages. A blocked device has used up its grant, whatever its gauges say.
+    fn used(&self) -> u64 {
+        let gauges = self.backlog.iter().filter(|((_, set), _)| *set != SetId::NONE).map(|(_, messages)| messages);
+        gauges.sum::<u64>().max(self.granted.filter(|_| self.blocked).map_or(0, |(messages, _)| messages))
+    }
+}
+
+/// The node's part. Amounts are in messages.
+#[derive(Debug, Default)]
+pub(super) struct Flow {
+    budget: u64,
+    used: u64,
+    peak: u64,
+    backlog: BTreeMap<SetId, u64>,
+    /// Sets shed here lately, and until when that is remembered.
+    runaways: BTreeMap<SetId, u64>,
+    own: Pressure,
+    /// By link to another node: what it was last told, and what it last said.
+    peers: BTreeMap<LinkId, (Pressure, Pressure)>,
+    /// The union of `own` and the peers'.
+    cluster: Pressure,
+    /// Something has changed since the last evaluation.
+    pub stale: bool,
+    /// The length of all channels at the last evaluation.
+    outbound_seen: usize,
+    pub tick_ns: Option<u64>,
+    shed_after_ns: u64,
+    /// Ticks for which egress was stopped and nothing was acknowledged. Not a time, so that a paused process does not count.
+    still_ticks: u64,
+    handled_seen: u64,
+    dead: BTreeMap<(SetId, DeadReason), DeadLetters>,
+}
+
+impl Flow {
+    pub fn new() -> Self {
+        Self { budget: QUEUE_BYTES_DEFAULT / MESSAGE_BYTES, stale: true, ..Self::default() }
+    }
+
+    /// Whether clients of this set get `Busy`.
+    pub fn refuses(&self, set: SetId) -> bool {
+        self.cluster.all || self.cluster.sets.contains_key(&set)
+    }
+
+    pub fn note_dead(&mut self, letters: DeadLetters) {
+        let entry = self.dead.entry((letters.set, letters.reason)).or_insert(DeadLetters { count: 0, ..letters });
+        *entry = DeadLetters { count: entry.count.saturating_add(letters.count), ..letters };
+    }
+
+    pub fn heard(&mut self, link: LinkId, pressure: Pressure) {
+        self.peers.entry(link).or_default().1 = pressure;
+        self.stale = true;
+    }
+
+    /// The backpressure that this node's queues call for. `queues` is the budget less timers; `slow` has congested a link.
+    fn pressure(&self, queues: u64, slow: Option<SetId>) -> Pressure {
+        // Hysteresis: pressure ends a quarter below where it began.
+        let above = |used: u64, limit: u64, was: bool| used > if was { limit - limit / 4 } else { limit };
+        let (mut sets, mut healthy) = (BTreeMap::new(), 0);
+        for (&set, &messages) in &self.backlog {
+            let shedding = self.runaways.contains_key(&set);
+            if !shedding && !self.peers.values().any(|(_, said)| said.sets.get(&set) == Some(&true)) {
+                healthy += messages;
+            }
+            if above(messages, SET_BACKLOG_MAX.min(queues / 8), self.own.sets.contains_key(&set)) || slow == Some(set) {
+                sets.insert(set, shedding);
+            }
+        }
+        let all = above(healthy, queues / 2, self.own.all) || sets.len() > PRESSURE_SETS_MAX;
+        Pressure { all, sets: sets.into_iter().take(PRESSURE_SETS_MAX).collect() }
+    }
+}
+
+/// The actor set with the most queued messages.
+fn largest(backlog: &BTreeMap<SetId, u64>) -> Option<SetId> {
+    backlog.iter().filter(|(set, _)| **set != SetId::CLIENT).max_by_key(|(_, messages)| **messages).map(|(set, _)| *set)
+}
+
+impl NodeProto {
+    /// Sets the memory budget that devices and channels share for queued messages and timers (C9).
+    pub fn set_queue_memory(&mut self, bytes: u64) {
+        self.flow.budget = (bytes / MESSAGE_BYTES).clamp(1, GAUGE_MAX);
+        self.devices.iter_mut().for_each(|device| device.flow.granted = None);
+        self.flow.stale = true;
+    }
+
+    /// The state of flow control, with the dead letters since the last call.
+    #[doc(hidden)]
+    pub fn take_flow_report(&mut self) -> FlowReport {
+        let flow = &mut self.flow;
+        FlowReport {
+            budget_bytes: flow.budget * MESSAGE_BYTES,
+            used_bytes: flow.used.saturating_mul(MESSAGE_BYTES),
+            peak_bytes: flow.peak.saturating_mul(MESSAGE_BYTES),
+            backlog: flow.backlog.clone(),
+            pressure: flow.cluster.clone(),
+            dead: std::mem::take(&mut flow.dead).into_values().collect(),
+        }
+    }
+
+    /// Takes a status if it is about flow control.
+    pub(super) fn flow_status(&mut self, device: DeviceIndex, status: Status) -> bool {
+        let device = &mut self.devices[usize::from(device.0)].flow;
+        match status {
+            Status::Backlog { worker, set, messages: 0 } => _ = device.backlog.remove(&(worker, set)),
+            Status::Backlog { worker, set, messages } => {
+                _ = device.backlog.insert((worker, set), messages.min(GAUGE_MAX))
+            }
+            Status::Blocked { .. } => device.blocked = true,
+            Status::DeadLetters(letters) => self.flow.note_dead(letters),
+            _ => return false,
+        }
+        self.flow.stale = true;
+        true
+    }
+
+    /// These workers were lost or are new: they hold nothing and know no grant.
+    pub(super) fn reset_flow(&mut self, device: DeviceIndex, workers: std::ops::Range<u16>) {
+        let device = &mut self.devices[usize::from(device.0)].flow;
+        device.backlog.retain(|(worker, _), _| !workers.contains(&worker.0));
+        device.granted = None;
+        self.flow.stale = true;
+    }
+
+    /// Evaluates the budget if anything has changed notably.
+    pub(super) fn regulate(&mut self) {
+        if self.is_fenced(self.now) {
+            return;
+        }
+        let (flow, len) = (&mut self.flow, self.outbound.len());
+        let stopped = self.outbound.can_take_egress(self.now) == 0;
+        if flow.tick_ns.take_if(|tick_ns| *tick_ns <= self.now.mono_ns).is_some() {
+            let handled = self.outbound.stats().handled;
+            let still = std::mem::replace(&mut flow.handled_seen, handled) == handled && stopped;
+            flow.still_ticks = if still { flow.still_ticks + 1 } else { 0 };
+            flow.stale = true;
+        }
+        let step = (flow.budget as usize / 32).min(self.config.outbound.channel_max / 8);
+        let moved = len.abs_diff(flow.outbound_seen);
+        if flow.stale || moved > step || (moved > 0 && (stopped || len == 0)) {
+            self.evaluate();
+        }
+    }
+
+    fn evaluate(&mut self) {
+        let now_ns = self.now.mono_ns;
+        let mut backlog = self.outbound.unsent_by_set();
+        let unsent: u64 = backlog.values().sum();
+        let slow = largest(&backlog).filter(|_| self.outbound.is_congested());
+        for (&(_, set), messages) in self.devices.iter().flat_map(|device| &device.flow.backlog) {
+            *backlog.entry(set).or_default() += messages;
+        }
+        let flow = &mut self.flow;
+        let timers = backlog.remove(&SetId::NONE).unwrap_or(0).min(flow.budget / 2);
+        let queues = flow.budget - timers;
+        let used = unsent + self.devices.iter().map(|device| device.flow.used()).sum::<u64>();
+        (flow.backlog, flow.used, flow.peak) = (backlog, used + timers, flow.peak.max(used + timers));
+        flow.runaways.retain(|_, until_ns| *until_ns > now_ns);
+        let stuck =
+            flow.still_ticks * TICK_MS >= OVERLOADED_AFTER_MS || self.devices.iter().any(|device| device.flow.blocked);
+        if used >= queues
+            && now_ns >= flow.shed_after_ns
+            && let Some(set) = largest(&flow.backlog).filter(|set| stuck || flow.runaways.contains_key(set))
+        {
+            self.shed(set);
+            return self.evaluate();
+        }
+        flow.own = flow.pressure(queues, slow);
+        self.share_pressure();
+        self.grant(queues, used, unsent);
+        let flow = &mut self.flow;
+        (flow.stale, flow.outbound_seen) = (false, self.outbound.len());
+        if flow.own != Pressure::default() || used >= queues {
+            flow.tick_ns.get_or_insert(now_ns + TICK_MS * NS_PER_MS);
+        } else {
+            flow.still_ticks = 0;
+        }
+    }
+
+    /// Each holder may keep what it has and take an equal share of what is free; in an overdrawn budget all shrink in proportion.
+    fn grant(&mut self, queues: u64, used: u64, unsent: u64) {
+        let devices = self.devices.len() as u64;
+        let share = queues.saturating_sub(used).div_ceil(devices + 1);
+        let grant = |held: u64| (u128::from(held) * u128::from(queues) / u128::from(used.max(queues))) as u64 + share;
+        // The reserve lets replies and acknowledgements out while devices hold the whole budget.
+        let limit = self.outbound.len() - unsent as usize
+            + grant(unsent) as usize
+            + EGRESS_RESERVE.min(queues as usize / 8 + 1);
+        self.outbound.set_egress_limit(limit, self.flow.own != Pressure::default());
+        let (timers, pause_timers) = (self.flow.budget / 2 / TIMER_COST / devices.max(1), self.flow.cluster.all);
+        for at in 0..self.devices.len() {
+            let device = &mut self.devices[at].flow;
+            let messages = grant(device.used());
+            device.blocked = false;
+            if device.granted.is_none_or(|(last, paused)| paused != pause_timers || last.abs_diff(messages) > share / 4)
+            {
+                device.granted = Some((messages, pause_timers));
+                self.submit(DeviceIndex(at as u16), Control::Budget { messages, timers, pause_timers });
+            }
+        }
+    }
+
+    fn shed(&mut self, set: SetId) {
+        self.flow.runaways.insert(set, self.now.mono_ns + RUNAWAY_MS * NS_PER_MS);
+        (self.flow.shed_after_ns, self.flow.still_ticks) = (self.now.mono_ns + TICK_MS * NS_PER_MS, 0);
+        if let Some(letters) = self.outbound.shed(set) {
+            self.ledger.dead[DeadReason::Overloaded as usize] += letters.count;
+            self.flow.note_dead(letters);
+        }
+        for at in 0..self.devices.len() {
+            let device = &mut self.devices[at].flow;
+            device.blocked = false;
+            let mut holds = false;
+            // Anticipates the device's next report, so that one exhaustion sheds once.
+            for (_, messages) in device.backlog.iter_mut().filter(|((_, of), _)| *of == set) {
+                *messages -= *messages / 4;
+                holds = true;
+            }
+            if holds {
+                self.submit(DeviceIndex(at as u16), Control::Shed { set });
+            }
+        }
+    }
+
+    /// Tells other nodes what they do not know yet, and merges what they said. A peer's pressure ends with its link.
+    fn share_pressure(&mut self) {
+        let Self { flow, links, nodes, actions, .. } = self;
+        flow.peers.retain(|link, _| links.contains_key(&link.0));
+        for link in nodes.values().filter(|link| links.get(&link.0).is_some_and(|link| link.version >= PRESSURE_SINCE))
+        {
+            flow.peers.entry(*link).or_default();
+        }
+        flow.cluster.clone_from(&flow.own);
+        for (&link, (told, said)) in &mut flow.peers {
+            if *told != flow.own {
+                told.clone_from(&flow.own);
+                let mut frame = Vec::new();
+                told.encode(&mut frame);
+                actions.push_back(Action::Send { link, lane: Lane::Answers, frame });
+            }
+            flow.cluster.all |= said.all;
+            for (&set, &shedding) in &said.sets {
+                *flow.cluster.sets.entry(set).or_default() |= shedding;
+            }
+        }
+    }
+}
