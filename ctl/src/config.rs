@@ -105,15 +105,12 @@ pub fn default_path() -> CtlResult<PathBuf> {
 impl ConfigFile {
     /// The file at `path`; a missing one is empty.
     pub fn load(path: &Path) -> CtlResult<Self> {
-        let text = match fs::read_to_string(path) {
+        let text = match fs::read(path).and_then(|bytes| crate::yaml::decode(&bytes)) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(CtlError::usage(format!("reading {}", path.display()), error)),
         };
-        if text.trim().is_empty() {
-            return Ok(Self::default());
-        }
-        serde_yaml_ng::from_str(&text).map_err(|error| CtlError::usage(format!("reading {}", path.display()), error))
+        Ok(crate::yaml::single(&path.display().to_string(), &text)?.unwrap_or_default())
     }
 
     /// Writes the file at `path` as a whole, for its owner only: a reader sees the old one or the new one.

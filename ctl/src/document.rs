@@ -1,11 +1,16 @@
 //! Documents: YAML text to actor sets. Every error names the file, the line and the field.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use ringfleet_proto::control::ActorSet;
+use ringfleet_proto::control::document::Metadata;
+use ringfleet_proto::control::{ActorSet, SetSpec};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::error::{CtlError, CtlResult};
+use crate::yaml;
 
 /// Bytes of one file of documents. A longer one is not read.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -27,68 +32,89 @@ pub fn read(file: &str) -> CtlResult<Vec<Located>> {
 
 /// Name and contents of a file; `-` is stdin.
 pub fn read_text(file: &str) -> CtlResult<(String, String)> {
-    let mut text = String::new();
+    let mut contents = Vec::new();
     let (name, read) = if file == "-" {
-        ("stdin".to_owned(), std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
+        ("stdin".to_owned(), std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut contents))
     } else {
         let open = std::fs::File::open(Path::new(file));
-        (file.to_owned(), open.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)))
+        (file.to_owned(), open.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut contents)))
     };
     let bytes = read.map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
     if bytes as u64 > FILE_BYTES_MAX {
         return Err(CtlError::usage(format!("reading {name}"), format!("longer than {FILE_BYTES_MAX} bytes")));
     }
+    let text = yaml::decode(&contents).map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
     Ok((name, text))
 }
 
 /// The actor sets in `text`, which stands in the file `name`.
 pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
     let mut sets = Vec::new();
-    // Documents are cut at their separators first: the YAML library counts lines per stream, and a
-    // broken document must not hide where the next begins.
-    for (first_line, part) in documents(text) {
-        let is_empty = part.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
-        if is_empty {
-            continue;
+    let mut namespaces = BTreeMap::new();
+    yaml::for_each_document(name, text, |document| {
+        let place = document.place();
+        let manifests = match document.field("kind") {
+            Some("List" | "ActorSetList") => document.parse::<List>()?.items,
+            _ => vec![document.parse()?],
+        };
+        for Manifest { api_version, kind, metadata: ObjectMeta { name, namespace, .. }, spec, .. } in manifests {
+            if let Some(namespace) = namespace
+                && let Some(other) = namespaces.insert(name.clone(), namespace.clone())
+                && other != namespace
+            {
+                let cause = format!(
+                    "set {name:?} is in namespaces {other:?} and {namespace:?}; a cluster has one set per name"
+                );
+                return Err(CtlError::usage(place, cause));
+            }
+            let set = ActorSet { api_version, kind, metadata: Metadata { name }, spec };
+            sets.push(Located { place: place.clone(), set });
         }
-        let set = parse_one(&part).map_err(|error| {
-            let line = error.location().map_or(first_line, |at| first_line + at.line() - 1);
-            CtlError::usage(format!("{name}:{line}"), without_location(&error))
-        })?;
-        sets.push(Located { place: format!("{name}:{first_line}"), set });
-    }
+        Ok(())
+    })?;
     if sets.is_empty() {
         return Err(CtlError::usage(format!("reading {name}"), "no document in it"));
     }
     Ok(sets)
 }
 
-fn parse_one(text: &str) -> Result<ActorSet, serde_yaml_ng::Error> {
-    // `keys: {dense: {count: 8}}` instead of YAML's own `!dense` tags.
-    serde_yaml_ng::with::singleton_map_recursive::deserialize(serde_yaml_ng::Deserializer::from_str(text))
+/// An actor set as `kubectl` accepts and prints it.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "an ActorSet manifest")]
+struct Manifest {
+    api_version: String,
+    kind: String,
+    metadata: ObjectMeta,
+    spec: SetSpec,
+    #[serde(rename = "status")]
+    _status: Option<IgnoredAny>,
 }
 
-/// The parts between `---` lines, each with the number of its first line.
-fn documents(text: &str) -> Vec<(usize, String)> {
-    let mut parts = vec![(1, String::new())];
-    for (at, line) in text.lines().enumerate() {
-        if line.trim_end() == "---" {
-            parts.push((at + 2, String::new()));
-        } else if let Some((_, part)) = parts.last_mut() {
-            part.push_str(line);
-            part.push('\n');
-        }
-    }
-    parts
+/// Kubernetes object metadata. Only the name is sent to the coordinators.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "a map with a name")]
+#[expect(dead_code, reason = "the fields are listed so that a misspelt or misplaced one is still an error")]
+struct ObjectMeta {
+    name: String,
+    namespace: Option<String>,
+    labels: Option<BTreeMap<String, String>>,
+    annotations: Option<BTreeMap<String, String>>,
+    uid: Option<IgnoredAny>,
+    resource_version: Option<IgnoredAny>,
+    generation: Option<IgnoredAny>,
+    generate_name: Option<IgnoredAny>,
+    creation_timestamp: Option<IgnoredAny>,
+    deletion_timestamp: Option<IgnoredAny>,
+    deletion_grace_period_seconds: Option<IgnoredAny>,
+    finalizers: Option<IgnoredAny>,
+    owner_references: Option<IgnoredAny>,
+    managed_fields: Option<IgnoredAny>,
 }
 
-/// The message without the place, which counts from the document's first line and not the file's.
-fn without_location(error: &serde_yaml_ng::Error) -> String {
-    let text = error.to_string();
-    match text.rfind(" at line ") {
-        Some(at) => text[..at].to_owned(),
-        None => text,
-    }
+/// The output of `kubectl get actorsets -o yaml`.
+#[derive(Deserialize)]
+struct List {
+    items: Vec<Manifest>,
 }
 
 #[cfg(test)]
@@ -112,6 +138,22 @@ mod tests {
         assert_eq!((sets[0].set.spec.shards, sets[0].set.spec.keys), (256, Keys::Hashed));
         assert_eq!((sets[1].set.spec.workers, sets[1].set.spec.keys), (Some(4), Keys::Dense { count: 12 }));
         assert_eq!(sets[1].place, "f:10");
+    }
+
+    #[test]
+    fn kubernetes_metadata_status_and_lists_are_accepted() {
+        let item = |namespace: &str| {
+            format!(
+                "{{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, spec: {{type: t, shards: null}}, status: {{setId: 1}}, \
+                 metadata: {{name: a, namespace: {namespace}, labels: {{a.io/b: c}}, annotations: {{d: e}}, uid: x}}}}"
+            )
+        };
+        let text = format!("{}\n--- # list\nkind: List\nitems: [{}]\n", item("prod"), item("prod"));
+        let sets: Vec<_> = parse("f", &text).expect("valid").into_iter().map(|found| found.set).collect();
+        assert_eq!(sets, [ActorSet::new("a", "t"), ActorSet::new("a", "t")]);
+        let error = error_of(&format!("{}\n---\n{}", item("prod"), item("test")));
+        assert!(error.starts_with(r#"sets.yaml:3: set "a" is in namespaces "prod" and "test""#), "{error}");
+        assert!(error_of(&item("prod, shards: 4")).contains("metadata: unknown field `shards`"));
     }
 
     #[test]

@@ -45,6 +45,7 @@ pub mod proxy;
 pub mod settings;
 mod start;
 mod udp_buffers;
+mod yaml;
 
 pub use ringfleet_actor as actor;
 pub use ringfleet_actor::{TypeDescriptor, prelude, types};

@@ -14,15 +14,7 @@ use crate::error::{CtlError, CtlResult, chain};
 pub fn load<T: DeserializeOwned + Default>(path: Option<&Path>) -> CtlResult<T> {
     let Some(path) = path else { return Ok(T::default()) };
     let (name, text) = read_text(&path.display().to_string())?;
-    if text.trim().is_empty() {
-        return Ok(T::default());
-    }
-    serde_yaml_ng::from_str(&text).map_err(|error| {
-        let place = error.location().map_or_else(|| name.clone(), |at| format!("{name}:{}", at.line()));
-        let text = error.to_string();
-        let cause = text.rfind(" at line ").map_or(text.as_str(), |at| &text[..at]).to_owned();
-        CtlError::usage(place, cause)
-    })
+    Ok(crate::yaml::single(&name, &text)?.unwrap_or_default())
 }
 
 /// Where an identity's files are: a folder of `tls.crt`, `tls.key` and `ca.crt`, or each by itself.

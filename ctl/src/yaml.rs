@@ -1,0 +1,250 @@
+//! The YAML reader for manifests, settings and contexts.
+//!
+//! It adds what the library leaves to its caller: byte order marks, UTF-16, merge keys (`<<`), keys without a value,
+//! which take their default, and errors of the form `file:line: field: cause`.
+
+use std::fmt;
+use std::io;
+
+use serde::de::{self, Deserialize, DeserializeOwned, DeserializeSeed, IgnoredAny, Visitor};
+use serde_yaml_ng::with::singleton_map_recursive;
+use serde_yaml_ng::{Deserializer, Error, Value};
+
+use crate::error::{CtlError, CtlResult};
+
+/// Decodes UTF-8, or UTF-16 as PowerShell writes it, and drops a leading byte order mark.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let invalid = |cause: String| io::Error::new(io::ErrorKind::InvalidData, cause);
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
+        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| invalid("invalid UTF-16; save the file as UTF-8".into()))
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
+        _ => str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
+            let line = bytes[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
+            invalid(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
+        })?,
+    };
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Reads the only document of the file `name`; `None` if the file is empty or all comments.
+pub fn single<T: DeserializeOwned>(name: &str, text: &str) -> CtlResult<Option<T>> {
+    let mut found = None;
+    for_each_document(name, text, |document| {
+        if found.is_some() {
+            return Err(CtlError::usage(document.place(), "a second document; this file takes only one"));
+        }
+        found = Some(document.parse()?);
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// Calls `visit` with each non-empty document of the file `name`, up to the first error.
+pub fn for_each_document(name: &str, text: &str, mut visit: impl FnMut(Document) -> CtlResult) -> CtlResult {
+    // Concatenated files have a byte order mark before each document.
+    let text: String = text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect();
+    // The library reads a document only once, so each use gets its own pass.
+    let pass = || Deserializer::from_str(&text);
+    for (((source, untyped), spelling), start) in pass().zip(pass()).zip(pass()).zip(pass()) {
+        let tree = Value::deserialize(untyped).and_then(|mut tree| {
+            KeepSpelling(&mut tree).deserialize(spelling)?;
+            Ok(tree)
+        });
+        if !matches!(tree, Ok(Value::Null)) {
+            // A document is not a unit, and the error says where it starts.
+            let line = <()>::deserialize(start).err().and_then(|error| error.location()).map_or(1, |at| at.line());
+            visit(Document { name, line, source, tree })?;
+        }
+    }
+    Ok(())
+}
+
+/// One document of a file.
+pub struct Document<'a> {
+    name: &'a str,
+    line: usize,
+    source: Deserializer<'a>,
+    tree: Result<Value, Error>,
+}
+
+impl Document<'_> {
+    /// `file:line` of the document's first value.
+    pub fn place(&self) -> String {
+        format!("{}:{}", self.name, self.line)
+    }
+
+    /// The string under a top-level key.
+    pub fn field(&self, key: &str) -> Option<&str> {
+        self.tree.as_ref().ok()?.get(key)?.as_str()
+    }
+
+    /// Deserializes the document. Enums are written as maps, `{dense: {count: 8}}`, not as tags.
+    pub fn parse<T: DeserializeOwned>(self) -> CtlResult<T> {
+        let start = self.place();
+        let located = |error: &Error| {
+            let line = error.location().map_or(self.line, |at| at.line());
+            CtlError::usage(format!("{}:{line}", self.name), cause(error))
+        };
+        let as_written: Result<T, Error> = singleton_map_recursive::deserialize(self.source);
+        let mut tree = match self.tree {
+            Ok(tree) => tree,
+            Err(syntax) => {
+                return as_written
+                    .map_err(|typed| located(if cause(&typed).contains("`<<`") { &syntax } else { &typed }));
+            }
+        };
+        let written = tree.clone();
+        merge(&mut tree).map_err(|error| located(&error))?;
+        drop_nulls(&mut tree);
+        if tree == written {
+            return as_written.map_err(|error| located(&error));
+        }
+        // Through text again, because only that deserializer names the field in its errors.
+        let normalized = serde_yaml_ng::to_string(&tree)
+            .and_then(|text| singleton_map_recursive::deserialize(Deserializer::from_str(&text)));
+        match (normalized, as_written) {
+            (Ok(value), _) | (_, Ok(value)) => Ok(value),
+            (Err(error), Err(exact)) if cause(&error) == cause(&exact) => Err(located(&exact)),
+            (Err(error), Err(_)) => Err(CtlError::usage(start, cause(&error))),
+        }
+    }
+}
+
+/// The message without its trailing position.
+fn cause(error: &Error) -> String {
+    let text = error.to_string();
+    text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause).to_owned()
+}
+
+fn children(value: &mut Value) -> Vec<&mut Value> {
+    match value {
+        Value::Mapping(map) => map.values_mut().collect(),
+        Value::Sequence(items) => items.iter_mut().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Resolves merge keys from the inside out: the library misses one in a map that is itself merged.
+fn merge(value: &mut Value) -> Result<(), Error> {
+    children(value).into_iter().try_for_each(merge)?;
+    if value.get("<<").is_some() { value.apply_merge() } else { Ok(()) }
+}
+
+fn drop_nulls(value: &mut Value) {
+    if let Value::Mapping(map) = value {
+        map.retain(|_, value| !value.is_null());
+    }
+    children(value).into_iter().for_each(drop_nulls);
+}
+
+/// Replaces numbers that would be written back differently by their source text, so that `name: 1.10` does not become `1.1`.
+struct KeepSpelling<'a>(&'a mut Value);
+
+impl<'de> DeserializeSeed<'de> for KeepSpelling<'_> {
+    type Value = ();
+
+    fn deserialize<D: de::Deserializer<'de>>(self, source: D) -> Result<(), D::Error> {
+        match &*self.0 {
+            Value::Mapping(_) | Value::Sequence(_) => source.deserialize_any(self),
+            Value::Number(number) => {
+                let spelling = String::deserialize(source)?;
+                if spelling != number.to_string() {
+                    *self.0 = Value::String(spelling);
+                }
+                Ok(())
+            }
+            _ => IgnoredAny::deserialize(source).map(drop),
+        }
+    }
+}
+
+impl<'de> Visitor<'de> for KeepSpelling<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        f.write_str("a map or a list")
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        children(self.0).into_iter().try_for_each(|child| {
+            map.next_key::<IgnoredAny>()?;
+            map.next_value_seed(KeepSpelling(child))
+        })
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        children(self.0).into_iter().try_for_each(|child| list.next_element_seed(KeepSpelling(child)).map(drop))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, Default, PartialEq, serde::Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct Sample {
+        name: String,
+        count: u32,
+        peers: Vec<String>,
+    }
+
+    fn read(text: &str) -> Result<Option<Sample>, String> {
+        single("f", text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn equivalent_spellings_give_the_same_value() {
+        for text in [
+            "name: 1.10\ncount: 3\n",
+            "\u{feff}name: 1.10\r\ncount: 3\r\n",
+            "%YAML 1.2\n--- # settings\nname: 1.10\ncount: 0x3\n...\n",
+            "---\n# nothing\n---\n\u{feff}name: 1.10\ncount: 3\n---\n",
+            "--- {name: 1.10, count: 3, peers: null}",
+            "<<: {name: 1.10, count: 9}\ncount: 3\n",
+            "<<: [{<<: {name: 1.10}}, {<<: {count: 3, peers: [a]}}]\npeers:\n",
+        ] {
+            assert_eq!(read(text), Ok(Some(Sample { name: "1.10".into(), count: 3, peers: vec![] })), "{text}");
+        }
+    }
+
+    #[test]
+    fn empty_values_and_files_take_defaults() {
+        assert_eq!(read("name: ~\ncount:\n"), Ok(Some(Sample::default())));
+        for text in ["", "# comment\n", "---\n...\n"] {
+            assert_eq!(read(text), Ok(None), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_and_the_real_cause() {
+        for (text, expected) in [
+            ("peers:\ncount: many\n", "f:2: count: invalid type"),
+            ("# comment\n<<: {count: many}\n", "f:2: count: invalid type"),
+            ("<<: 3\n", "f:1: expected a mapping"),
+            ("<<: *missing\n", "f:1: unknown anchor"),
+            ("count: 1\ncount: 2\n", "f:1: duplicate field `count`"),
+            ("count: 1\n---\ncount: 2\n", "f:3: a second document"),
+        ] {
+            let error = read(text).expect_err(text);
+            assert!(error.starts_with(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn utf16_is_decoded_and_other_encodings_are_refused() {
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            for text in ["\u{feff}a: é\n", "a: é\n"] {
+                let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+                assert_eq!(decode(&bytes).unwrap(), "a: é\n");
+                assert!(decode(&bytes[..5]).is_err());
+            }
+        }
+        assert!(decode(b"a: 1\n# caf\xe9\n").unwrap_err().to_string().starts_with("line 2 is not valid UTF-8"));
+    }
+}
