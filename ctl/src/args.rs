@@ -87,6 +87,8 @@ pub enum Verb {
     Coordinators(cmd::coordinators::CoordinatorsVerb),
     /// Create or update actor sets from manifests.
     Apply(cmd::apply::ApplyArgs),
+    /// Print actor sets as manifests for `ringfleet apply` or `kubectl apply`.
+    Export(cmd::export::ExportArgs),
     /// List nodes, coordinators, sets, shards or actors.
     #[command(subcommand)]
     Get(cmd::get::GetVerb),

@@ -16,6 +16,7 @@ pub mod describe;
 pub mod dev;
 pub mod device;
 pub mod doctor;
+pub mod export;
 pub mod get;
 pub mod get_devices;
 pub mod node;

@@ -1,0 +1,78 @@
+//! `ringfleet export [SET...]`
+
+use clap::Args;
+use ringfleet_proto::control::{ActorSet, SetState};
+use serde_json::json;
+
+use crate::app::App;
+use crate::cmd::get;
+use crate::error::{CtlError, CtlResult};
+use crate::out::{self, Format};
+
+/// Arguments of `export`.
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    /// Sets to export [default: all].
+    #[arg(value_name = "SET")]
+    sets: Vec<String>,
+}
+
+/// Prints manifests that `ringfleet apply` and `kubectl apply` accept.
+pub async fn run(app: &App, args: &ExportArgs) -> CtlResult {
+    let sets = get::sets(&app.cluster()?).await?;
+    let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.document);
+    out::write_text(&render(app.global.output, &select(active.collect(), &args.sets)?)?)
+}
+
+/// The named sets, or all, each after the sets that it refers to.
+fn select(mut sets: Vec<ActorSet>, names: &[String]) -> CtlResult<Vec<ActorSet>> {
+    let has = |sets: &[ActorSet], name: &str| sets.iter().any(|set| set.metadata.name == name);
+    if let Some(name) = names.iter().find(|name| !has(&sets, name)) {
+        return Err(CtlError::refused(format!("exporting {name:?}"), "no such set; see `ringfleet get sets`"));
+    }
+    sets.retain(|set| names.is_empty() || names.contains(&set.metadata.name));
+    let mut ordered = Vec::new();
+    while !sets.is_empty() {
+        let next = sets.iter().position(|set| !references(set).any(|name| has(&sets, name)));
+        ordered.push(sets.remove(next.unwrap_or(0)));
+    }
+    Ok(ordered)
+}
+
+/// The sets that must exist before `set` can be applied.
+fn references(set: &ActorSet) -> impl Iterator<Item = &str> {
+    set.spec.on_failure.iter().filter_map(|policy| policy.parent.as_deref())
+}
+
+fn render(format: Format, sets: &[ActorSet]) -> CtlResult<String> {
+    if format == Format::Json {
+        return Ok(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": sets})));
+    }
+    // Through JSON, so that enums become maps and not YAML tags.
+    let documents: Result<Vec<_>, _> = sets.iter().map(|set| serde_yaml_ng::to_string(&json!(set))).collect();
+    Ok(documents.map_err(|error| CtlError::failed("writing the manifests", error))?.join("---\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Vec<ActorSet> {
+        crate::document::parse("f", text).expect("valid").into_iter().map(|found| found.set).collect()
+    }
+
+    #[test]
+    fn an_export_reads_back_unchanged_with_parents_first() {
+        let head = "---\napiVersion: ringfleet.io/v1alpha1\nkind: ActorSet\n";
+        let sets = parse(&format!(
+            "{head}metadata: {{name: child}}\nspec: {{type: t, on_failure: {{policy: escalate, parent: '1.10'}}}}\n\
+             {head}metadata: {{name: '1.10'}}\nspec: {{type: t, workers: 3, keys: {{dense: {{count: 8}}}}}}\n"
+        ));
+        for format in [Format::Table, Format::Json] {
+            let text = render(format, &select(sets.clone(), &[]).unwrap()).unwrap();
+            assert_eq!(parse(&text), [sets[1].clone(), sets[0].clone()]);
+        }
+        assert_eq!(select(sets.clone(), &["child".into()]).unwrap(), sets[..1]);
+        assert!(select(sets, &["other".into()]).unwrap_err().text.contains("no such set"));
+    }
+}
