@@ -1,0 +1,110 @@
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: actorsets.ringfleet.io
+spec:
+  group: ringfleet.io
+  scope: Namespaced
+  names: {kind: ActorSet, listKind: ActorSetList, plural: actorsets, singular: actorset, shortNames: [aset]}
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+        scale: {specReplicasPath: .spec.workers, statusReplicasPath: .status.workers}
+      additionalPrinterColumns:
+        - {name: Type, type: string, jsonPath: .spec.type}
+        - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
+        - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
+        - {name: Shards, type: integer, jsonPath: .status.shards}
+        - {name: Serving, type: integer, jsonPath: .status.readyShards}
+        - {name: Workers, type: integer, jsonPath: .status.workers}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+        - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
+      schema:
+        openAPIV3Schema:
+          description: A deployed population of one actor type. Deleting it deletes the actors and their state.
+          type: object
+          required: [spec]
+          properties:
+            apiVersion: {type: string}
+            kind: {type: string}
+            metadata:
+              type: object
+              properties:
+                name: {type: string, maxLength: 63}
+            spec:
+              type: object
+              required: [type]
+              properties:
+                type:
+                  description: Actor type, as listed by `ringfleet actor list`. Fixed once the set exists.
+                  type: string
+                  pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$"
+                # A structural schema cannot express "string or object", so the controller checks this field.
+                keys:
+                  description: "`hashed` (default) for any 64-bit key, or `{dense: {count: N}}` for 0 to N - 1. Fixed."
+                  x-kubernetes-preserve-unknown-fields: true
+                shards:
+                  description: Number of shards, 256 by default. Fixed.
+                  type: integer
+                  minimum: 1
+                  maximum: 4096
+                workers:
+                  description: Most workers that the set may occupy, all by default. `kubectl scale` sets it.
+                  type: integer
+                  minimum: 1
+                  maximum: 4294967295
+                placement:
+                  description: Where shards may run.
+                  type: object
+                  properties:
+                    nodes:
+                      description: Names of the only node pods to use; empty for any.
+                      type: array
+                      maxItems: 256
+                      items: {type: string}
+                durability:
+                  description: What survives the loss of a node. Only `volatile` is supported.
+                  type: string
+                  enum: [volatile, snapshot, journal]
+                restart:
+                  description: What happens to a failed actor in a set without `on_failure`.
+                  type: string
+                  enum: [stop, restart]
+                on_failure:
+                  description: Supervision policy. Fixed.
+                  type: object
+                  required: [policy]
+                  properties:
+                    policy: {type: string, enum: [stop, restart, escalate]}
+                    max_restarts: {type: integer, minimum: 1, maximum: 65535, description: Restarts per actor and window.}
+                    window_ms: {type: integer, minimum: 1, maximum: 4294967295, description: Length of the window.}
+                    parent: {type: string, description: Set that failures escalate to.}
+                tenant:
+                  description: Only `default` is supported.
+                  type: string
+            status:
+              type: object
+              properties:
+                observedGeneration: {type: integer}
+                setId: {type: integer, minimum: 0, maximum: 65535, description: The set that this resource owns.}
+                shards: {type: integer, minimum: 0, maximum: 65535}
+                readyShards: {type: integer, minimum: 0, description: Shards that accept messages.}
+                workers: {type: integer, minimum: 0, description: Workers that own a shard.}
+                conditions:
+                  description: "`Applied`: the coordinators accepted the spec. `Ready`: all shards accept messages too."
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status, reason, message, lastTransitionTime]
+                    properties:
+                      type: {type: string}
+                      status: {type: string, enum: ["True", "False", Unknown]}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer}
+                      lastTransitionTime: {type: string, format: date-time}

@@ -1,0 +1,152 @@
+//! The watch loop for ActorSet resources, and their finalizer.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::runtime::controller::{self, Action, Controller};
+use kube::runtime::watcher;
+use kube::{Api, ResourceExt};
+use ringfleet_client::{CallError, Client, ClientConfig};
+use ringfleet_env::Env;
+use ringfleet_link::Identity;
+use ringfleet_proto::control::{self, AdminAnswer, AdminVerb, RefusalCode, SetInfo};
+use serde_json::json;
+
+use crate::reconcile::{self, Cluster};
+use crate::resource::{ActorSet, Observation, Status};
+
+const FINALIZER: &str = "ringfleet.io/actor-set";
+/// How often a ready set is checked for drift.
+const RESYNC: Duration = Duration::from_secs(30);
+/// How often any other set is checked.
+const RETRY: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(20);
+/// Delay before a changed resource is reconciled. It bounds the rate at which status updates retrigger the loop.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+/// Resources reconciled at once; the others wait.
+const CONCURRENCY: u16 = 8;
+
+#[derive(clap::Args)]
+pub struct Args {
+    /// Coordinator addresses as HOST:PORT, separated by commas.
+    #[arg(long, required = true, value_delimiter = ',', value_name = "LIST")]
+    coordinators: Vec<String>,
+    /// Folder with tls.crt, tls.key and ca.crt of the role `operator`.
+    #[arg(long, value_name = "FOLDER")]
+    identity: PathBuf,
+}
+
+struct Context {
+    env: Env,
+    api: Api<ActorSet>,
+    args: Args,
+}
+
+/// Reconciles until the process is stopped.
+pub async fn run(env: Env, kube: kube::Client, args: Args) {
+    let api = Api::default_namespaced(kube);
+    Controller::new(api.clone(), watcher::Config::default())
+        .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
+        .run(reconcile_one, |_, _, _| Action::requeue(RETRY), Arc::new(Context { env, api, args }))
+        .for_each(|result| async {
+            match result {
+                Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
+                Err(error) => tracing::warn!("{:#}", anyhow::Error::new(error)),
+            }
+        })
+        .await;
+}
+
+async fn reconcile_one(resource: Arc<ActorSet>, context: Arc<Context>) -> kube::Result<Action> {
+    let (api, now_ms) = (&context.api, context.env.wall_ms());
+    let status = match (resource.metadata.deletion_timestamp.is_some(), has_finalizer(&resource)) {
+        (false, false) => return set_finalizer(api, &resource, true).await,
+        (false, true) => reconcile::apply(&*context, &resource, now_ms).await,
+        (true, true) => match reconcile::delete(&*context, &resource, now_ms).await {
+            Some(status) => status,
+            None => return set_finalizer(api, &resource, false).await,
+        },
+        (true, false) => return Ok(Action::await_change()),
+    };
+    if resource.status.as_ref() != Some(&status) {
+        write_status(api, &resource, &status).await?;
+    }
+    Ok(Action::requeue(if status.is_ready() { RESYNC } else { RETRY }))
+}
+
+/// Lets every ActorSet be deleted without a controller.
+pub async fn remove_finalizers(env: &Env, kube: kube::Client) -> kube::Result<()> {
+    let api = Api::<ActorSet>::default_namespaced(kube);
+    for resource in api.list(&ListParams::default()).await?.into_iter().filter(has_finalizer) {
+        let mut status = Status { observed_generation: resource.metadata.generation, ..Status::default() };
+        status
+            .set_conditions(Observation::new(Some(false), "Uninstalled", "the cluster was uninstalled"), env.wall_ms());
+        set_finalizer(&api, &write_status(&api, &resource, &status).await?, false).await?;
+    }
+    Ok(())
+}
+
+fn has_finalizer(resource: &ActorSet) -> bool {
+    resource.finalizers().iter().any(|name| name == FINALIZER)
+}
+
+async fn set_finalizer(api: &Api<ActorSet>, resource: &ActorSet, present: bool) -> kube::Result<Action> {
+    let others = resource.finalizers().iter().map(String::as_str).filter(|name| *name != FINALIZER);
+    let finalizers: Vec<_> = others.chain(present.then_some(FINALIZER)).collect();
+    // The version makes the patch fail if another controller has changed the list.
+    let patch = json!({"metadata": {"resourceVersion": resource.resource_version(), "finalizers": finalizers}});
+    api.patch(&resource.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await?;
+    Ok(Action::await_change())
+}
+
+async fn write_status(api: &Api<ActorSet>, resource: &ActorSet, status: &Status) -> kube::Result<ActorSet> {
+    let name = resource.name_any();
+    if let Some(ready) = status.conditions.last() {
+        tracing::info!(set = name, reason = ready.reason, detail = ready.message, "status changed");
+    }
+    api.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({"status": status}))).await
+}
+
+impl Context {
+    /// Calls are rare, so each has its own client and thereby the newest certificate.
+    async fn call(&self, verb: AdminVerb) -> Result<AdminAnswer, CallError> {
+        let connect = || -> anyhow::Result<Client> {
+            let identity = Identity::load(&*self.env.disk(), &self.args.identity)?;
+            Ok(Client::new(&self.env, ClientConfig::new(self.args.coordinators.clone(), identity))?)
+        };
+        let client = connect().map_err(|error| CallError::Local(format!("{error:#}")))?;
+        let answer = client.call(verb, CALL_TIMEOUT).await;
+        client.close(CLOSE_TIMEOUT).await;
+        answer
+    }
+}
+
+impl Cluster for Context {
+    async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError> {
+        match self.call(AdminVerb::DescribeSet { name: name.to_owned() }).await {
+            Ok(AdminAnswer::SetDetail(detail)) => Ok(Some(detail.info)),
+            Ok(_) => Err(unexpected_answer()),
+            Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UnknownSet => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn apply(&self, document: control::ActorSet) -> Result<u16, CallError> {
+        match self.call(AdminVerb::Apply { document }).await? {
+            AdminAnswer::Set { set, .. } => Ok(set),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), CallError> {
+        self.call(AdminVerb::Delete { set: name.to_owned() }).await.map(drop)
+    }
+}
+
+fn unexpected_answer() -> CallError {
+    CallError::Local("the coordinator sent an answer of the wrong kind".into())
+}

@@ -1,1 +1,0 @@
-//! Kubernetes controller for `ActorSet` resources.

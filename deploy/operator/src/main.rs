@@ -1,0 +1,48 @@
+//! Ringfleet's Kubernetes components. The Helm chart runs each subcommand under a service account of its own.
+
+mod certificates;
+mod controller;
+mod issuer;
+mod reconcile;
+mod resource;
+
+use clap::Parser;
+use ringfleet_env::Env;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::EnvFilter;
+
+/// Kubernetes components of Ringfleet. Each works in the namespace of its service account or kubeconfig context.
+#[derive(Parser)]
+#[command(version)]
+enum Command {
+    /// Keep the cluster's actor sets in line with the ActorSet resources.
+    Controller(controller::Args),
+    /// Issue and renew the certificates of the chart's pods.
+    Issuer(issuer::Args),
+    /// Remove the finalizer from every ActorSet, after the cluster has been uninstalled.
+    Cleanup,
+}
+
+fn main() -> anyhow::Result<()> {
+    let command = Command::parse();
+    let filter = EnvFilter::try_from_env("RINGFLEET_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr).init();
+    Env::run_tokio(2, |env| async move {
+        // Process 1 of a container ignores SIGTERM unless it handles it.
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            result = run(env, command) => result,
+            _ = terminate.recv() => Ok(()),
+        }
+    })?
+}
+
+async fn run(env: Env, command: Command) -> anyhow::Result<()> {
+    let kube = kube::Client::try_default().await?;
+    match command {
+        Command::Controller(args) => controller::run(env, kube, args).await,
+        Command::Issuer(args) => issuer::run(env, kube, args).await,
+        Command::Cleanup => controller::remove_finalizers(&env, kube).await?,
+    }
+    Ok(())
+}

@@ -1,0 +1,187 @@
+//! What the controller asks of the coordinators for one resource, and the status that results.
+
+use kube::ResourceExt;
+use ringfleet_client::CallError;
+use ringfleet_proto::control::{self, SetInfo, SetState};
+
+use crate::resource::{ActorSet, Observation, Status};
+
+/// The coordinators' calls on actor sets.
+pub trait Cluster {
+    async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError>;
+    /// Returns the id of the set.
+    async fn apply(&self, manifest: control::ActorSet) -> Result<u16, CallError>;
+    async fn delete(&self, name: &str) -> Result<(), CallError>;
+}
+
+/// Creates, adopts or updates the resource's set.
+pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> Status {
+    let mut status = resource.next_status();
+    let applied = match resource.manifest() {
+        Err(error) => Observation::new(Some(false), "InvalidSpec", error),
+        Ok(manifest) => match synchronize(cluster, manifest, &mut status).await {
+            Ok(()) => Observation::new(Some(true), "Applied", "the coordinators have accepted the spec"),
+            Err(error) => failure(&error),
+        },
+    };
+    status.set_conditions(applied, now_ms);
+    status
+}
+
+async fn synchronize(
+    cluster: &impl Cluster,
+    manifest: control::ActorSet,
+    status: &mut Status,
+) -> Result<(), CallError> {
+    let name = manifest.metadata.name.clone();
+    let current = cluster.describe(&name).await?;
+    status.set_counts(current.as_ref());
+    match current {
+        // Every apply is a Raft write, so a periodic check must not make one.
+        Some(set) if is_current(&set, manifest.clone()) => status.set_id = Some(set.set),
+        _ => {
+            status.set_id = Some(cluster.apply(manifest).await?);
+            let set = cluster.describe(&name).await?;
+            status.set_counts(Some(&set.ok_or_else(|| CallError::Local("the set was deleted meanwhile".into()))?));
+        }
+    }
+    Ok(())
+}
+
+fn is_current(set: &SetInfo, mut manifest: control::ActorSet) -> bool {
+    // A manifest without `workers` keeps the value that the set was last scaled to.
+    manifest.spec.workers = manifest.spec.workers.or(set.document.spec.workers);
+    set.state != SetState::Deleting && set.document == manifest
+}
+
+/// Deletes the resource's set. Returns the status to show meanwhile, or `None` once the set is gone.
+pub async fn delete(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> Option<Status> {
+    let mut status = resource.next_status();
+    // A refused resource owns nothing: a set of the same name, and its state, are somebody else's.
+    let owned = status.set_id?;
+    let name = resource.name_any();
+    let requested = match cluster.describe(&name).await {
+        Ok(set) => match set.filter(|set| set.set == owned)?.state {
+            SetState::Deleting => Ok(()),
+            _ => cluster.delete(&name).await,
+        },
+        Err(error) => Err(error),
+    };
+    let deleting = |()| Observation::new(Some(false), "Deleting", "nodes are releasing the shards");
+    status.set_conditions(requested.map_or_else(|error| failure(&error), deleting), now_ms);
+    Some(status)
+}
+
+fn failure(error: &CallError) -> Observation {
+    match error {
+        CallError::Refused(refusal) => Observation::new(Some(false), &format!("{:?}", refusal.code), &refusal.message),
+        _ => Observation::new(None, "ClusterUnavailable", error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::{Cell, RefCell};
+
+    use futures_util::FutureExt;
+    use ringfleet_proto::control::{Refusal, RefusalCode};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::resource::Spec;
+
+    /// Coordinators with room for one set, whose shard count is fixed.
+    #[derive(Default)]
+    struct Fake {
+        set: RefCell<Option<SetInfo>>,
+        writes: Cell<u32>,
+        down: Cell<bool>,
+    }
+
+    impl Cluster for Fake {
+        async fn describe(&self, _: &str) -> Result<Option<SetInfo>, CallError> {
+            if self.down.get() {
+                return Err(CallError::Unavailable { message: "no quorum".into() });
+            }
+            Ok(self.set.borrow().clone())
+        }
+
+        async fn apply(&self, manifest: control::ActorSet) -> Result<u16, CallError> {
+            if self.set.borrow().as_ref().is_some_and(|set| set.document.spec.shards != manifest.spec.shards) {
+                return Err(CallError::Refused(Refusal::new(RefusalCode::FieldFixed, "shards is fixed")));
+            }
+            let set = json!({"set": 7, "document": manifest, "state": SetState::Active, "pending": 0, "resident": 0,
+                "releasing": 0, "in_effect": 0, "workers_used": 0, "code_hash": 0, "layout_hash": 0});
+            self.set.replace(Some(serde_json::from_value(set).unwrap()));
+            self.writes.update(|writes| writes + 1);
+            Ok(7)
+        }
+
+        async fn delete(&self, _: &str) -> Result<(), CallError> {
+            self.edit(|set| set.state = SetState::Deleting);
+            self.writes.update(|writes| writes + 1);
+            Ok(())
+        }
+    }
+
+    impl Fake {
+        fn edit(&self, change: impl FnOnce(&mut SetInfo)) {
+            change(self.set.borrow_mut().as_mut().unwrap());
+        }
+
+        /// Reconciles at `second`; returns status, reason and transition time of `Ready`.
+        fn step(&self, resource: &mut ActorSet, second: u64) -> String {
+            let status = apply(self, resource, second * 1000).now_or_never().unwrap();
+            let ready = &resource.status.insert(status).conditions[1];
+            format!("{} {} {}", ready.status, ready.reason, ready.last_transition_time.0.as_second())
+        }
+
+        fn finalizes(&self, resource: &ActorSet) -> bool {
+            delete(self, resource, 0).now_or_never().unwrap().is_none()
+        }
+    }
+
+    fn resource(shards: impl Into<Value>) -> ActorSet {
+        ActorSet::new("a", Spec(json!({"type": "t", "shards": shards.into()})))
+    }
+
+    #[test]
+    fn conditions_follow_the_set_and_only_drift_causes_a_write() {
+        let (cluster, mut resource) = (Fake::default(), resource(4));
+        assert_eq!(cluster.step(&mut resource, 1), "False ShardsPending 1");
+        cluster.edit(|set| (set.in_effect, set.document.spec.workers) = (4, Some(2)));
+        assert_eq!(cluster.step(&mut resource, 2), "True Serving 2");
+        assert_eq!(cluster.step(&mut resource, 3), "True Serving 2");
+        assert_eq!(cluster.writes.get(), 1);
+        cluster.edit(|set| set.document.spec.restart = control::Restart::Restart);
+        cluster.step(&mut resource, 4);
+        assert_eq!(cluster.writes.get(), 2);
+        cluster.down.set(true);
+        assert_eq!(cluster.step(&mut resource, 5), "Unknown ClusterUnavailable 5");
+    }
+
+    #[test]
+    fn the_finalizer_stays_until_the_set_is_known_to_be_gone() {
+        let (cluster, mut resource) = (Fake::default(), resource(4));
+        cluster.step(&mut resource, 1);
+        assert!(!cluster.finalizes(&resource) && !cluster.finalizes(&resource));
+        assert_eq!(cluster.writes.get(), 2, "one apply and one delete");
+        cluster.set.take();
+        cluster.down.set(true);
+        assert!(!cluster.finalizes(&resource));
+        cluster.down.set(false);
+        assert!(cluster.finalizes(&resource));
+    }
+
+    #[test]
+    fn deleting_a_resource_spares_a_set_that_it_does_not_own() {
+        let (cluster, mut former) = (Fake::default(), resource(4));
+        cluster.step(&mut former, 1);
+        cluster.edit(|set| set.set = 8);
+        let (mut refused, mut invalid) = (resource(5), resource("many"));
+        assert_eq!(cluster.step(&mut refused, 1), "False FieldFixed 1");
+        assert_eq!(cluster.step(&mut invalid, 1), "False InvalidSpec 1");
+        assert!([former, refused, invalid].iter().all(|resource| cluster.finalizes(resource)));
+        assert_eq!(cluster.writes.get(), 1);
+    }
+}
