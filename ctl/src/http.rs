@@ -1,70 +1,75 @@
 //! One HTTP GET, for the `/metrics` and `/readyz` pages of our own processes. No redirects, no TLS, no keep-alive.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{Either, join, select};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Bytes;
+use hyper::header::{CONNECTION, HOST};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
 use ringfleet_env::Env;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::error::{CtlError, CtlResult};
+use crate::error::{CtlError, CtlResult, chain};
 
 /// Bytes of a page. A longer one is an error.
-const PAGE_BYTES_MAX: u64 = 16 << 20;
+const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// The body of `http://<addr><path>`, if the answer is 200.
-pub async fn get(env: &Env, addr: &str, path: &str, patience: Duration) -> CtlResult<String> {
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The body of `http://<addr><path>`, if the status is 200.
+pub async fn get(env: &Env, addr: &str, path: &str, timeout: Duration) -> CtlResult<String> {
     let attempt = format!("reading http://{addr}{path}");
     let fetch = async {
-        let mut stream = TcpStream::connect(addr).await?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        let mut reply = Vec::new();
-        stream.take(PAGE_BYTES_MAX).read_to_end(&mut reply).await?;
-        Ok::<_, std::io::Error>(reply)
+        let stream = TcpStream::connect(addr).await.map_err(|error| CtlError::unreachable(&attempt, error))?;
+        exchange(stream, addr, path).await.map_err(|error| match error.source() {
+            Some(cause) if cause.is::<std::io::Error>() => CtlError::unreachable(&attempt, chain(&*error)),
+            _ => CtlError::failed(&attempt, chain(&*error)),
+        })
     };
-    let reply = match env.timeout(patience, fetch).await {
-        Ok(Ok(reply)) => reply,
-        Ok(Err(error)) => return Err(CtlError::unreachable(attempt, error)),
-        Err(elapsed) => return Err(CtlError::unreachable(attempt, elapsed)),
-    };
-    body(&reply).map_err(|cause| CtlError::failed(attempt, cause))
+    env.timeout(timeout, fetch).await.map_err(|elapsed| CtlError::unreachable(&attempt, elapsed))?
 }
 
-/// The body of a whole reply.
+async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, host: &str, path: &str) -> Result<String, BoxError> {
+    let request = Request::get(path).header(HOST, host).header(CONNECTION, "close").body(Empty::<Bytes>::new())?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let page = pin!(async {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let bytes = Limited::new(body, PAGE_BYTES_MAX).collect().await?.to_bytes();
+        let text = String::from_utf8_lossy(&bytes);
+        match head.status {
+            StatusCode::OK => Ok(text.into_owned()),
+            status => Err(format!("status {}: {}", status.as_u16(), text.lines().next().unwrap_or("")).into()),
+        }
+    });
+    // The connection is polled here, not spawned, so that a timeout closes the socket. Its errors reach `page`.
+    match select(page, connection).await {
+        Either::Left((page, _)) => page,
+        Either::Right((_, page)) => page.await,
+    }
+}
+
+/// The body of a complete HTTP response, decoded as [`get`] does.
 ///
 /// # Errors
-/// What is wrong with the reply, or its status if that is not 200.
+/// What is wrong with the response, or its status if that is not 200.
 pub fn body(reply: &[u8]) -> Result<String, String> {
-    let end = reply.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("the answer is cut short")?;
-    let (head, body) = (String::from_utf8_lossy(&reply[..end]), &reply[end + 4..]);
-    let text = String::from_utf8_lossy(body);
-    let status = head.split_whitespace().nth(1).unwrap_or("");
-    if status != "200" {
-        return Err(format!("status {status}: {}", text.lines().next().unwrap_or("")));
-    }
-    let header = |name: &str| {
-        let line = head.lines().find(|line| line.split(':').next().is_some_and(|key| key.eq_ignore_ascii_case(name)));
-        line.and_then(|line| line.split_once(':')).map(|(_, value)| value.trim().to_ascii_lowercase())
+    let (client, mut server) = tokio::io::duplex(usize::MAX);
+    let serve = async move {
+        // hyper rejects a response that arrives before its request.
+        server.read_u8().await?;
+        server.write_all(reply).await
     };
-    if header("transfer-encoding").is_some_and(|value| value.contains("chunked")) {
-        return dechunk(&text).ok_or_else(|| "the chunks of the answer are cut short".to_owned());
-    }
-    match header("content-length").and_then(|value| value.parse::<usize>().ok()) {
-        Some(bytes) if body.len() < bytes => Err(format!("the answer is cut short: {} of {bytes} bytes", body.len())),
-        _ => Ok(text.into_owned()),
-    }
-}
-
-fn dechunk(mut rest: &str) -> Option<String> {
-    let mut whole = String::new();
+    // Both ends are in memory, so polling alone makes progress.
+    let mut both = pin!(tokio::task::unconstrained(join(exchange(client, "localhost", "/"), serve)));
     loop {
-        let (size, after) = rest.split_once("\r\n")?;
-        let size = usize::from_str_radix(size.split(';').next()?.trim(), 16).ok()?;
-        if size == 0 {
-            return Some(whole);
+        if let Some((page, _)) = both.as_mut().now_or_never() {
+            return page.map_err(|error| chain(&*error));
         }
-        whole.push_str(after.get(..size)?);
-        rest = after.get(size..)?.strip_prefix("\r\n")?;
     }
 }
 
@@ -80,6 +85,13 @@ mod tests {
         assert_eq!(body(b"HTTP/1.1 503 No\r\n\r\nnot joined").unwrap_err(), "status 503: not joined");
         assert!(body(b"HTTP/1.1 200").is_err());
         let short = body(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nhi").unwrap_err();
-        assert_eq!(short, "the answer is cut short: 2 of 3 bytes");
+        assert_eq!(short, "error reading a body from connection: end of file before message length reached");
+    }
+
+    #[test]
+    fn an_oversized_page_is_an_error_and_not_truncated() {
+        let mut reply = b"HTTP/1.1 200 OK\r\n\r\n".to_vec();
+        reply.extend_from_slice(&vec![b'x'; PAGE_BYTES_MAX + 1]);
+        assert_eq!(body(&reply).map(|page| page.len()), Err("length limit exceeded".to_owned()));
     }
 }

@@ -2,6 +2,13 @@
 
 use std::time::Duration;
 
+use nom::IResult;
+use nom::branch::alt;
+use nom::bytes::complete::{escaped_transform, is_not, tag};
+use nom::character::complete::{char, space0};
+use nom::combinator::{opt, value};
+use nom::multi::many0;
+use nom::sequence::{delimited, pair, separated_pair};
 use serde::Serialize;
 
 /// How long the pages of a cluster must say the same to be taken for its state: what each shows may be a turn of a resting agent old.
@@ -52,28 +59,20 @@ impl Metrics {
     }
 }
 
+// The prometheus-parse crate is not used because it splits label values at commas and equals signs.
 fn sample(line: &str) -> Option<Sample> {
-    let (head, rest) = match line.find('{') {
-        Some(open) => {
-            let close = line.rfind('}')?;
-            (line.get(..open)?, (line.get(open + 1..close)?, line.get(close + 1..)?))
-        }
-        None => {
-            let (name, value) = line.split_once(' ')?;
-            (name, ("", value))
-        }
-    };
-    let (labels, value) = rest;
-    let value = value.split_whitespace().next()?.parse().ok()?;
-    // Our label values have no commas and no escapes.
-    let labels = labels
-        .split(',')
-        .filter_map(|pair| {
-            let (name, value) = pair.split_once('=')?;
-            Some((name.trim().to_owned(), value.trim().trim_matches('"').to_owned()))
-        })
-        .collect();
-    Some(Sample { name: head.to_owned(), labels, value })
+    let (rest, (name, labels)) = pair(is_not("{ \t"), opt(delimited(char('{'), many0(label), char('}'))))(line).ok()?;
+    let value = rest.split_whitespace().next()?.parse().ok()?;
+    Some(Sample { name: name.to_owned(), labels: labels.unwrap_or_default(), value })
+}
+
+/// `name="value"` and the comma after it, if any.
+fn label(input: &str) -> IResult<&str, (String, String)> {
+    let escape = alt((tag("\\"), tag("\""), value("\n", char('n'))));
+    let quoted = delimited(char('"'), opt(escaped_transform(is_not("\\\""), '\\', escape)), char('"'));
+    let assignment = separated_pair(is_not("=} "), delimited(space0, char('='), space0), quoted);
+    let (rest, (name, text)) = delimited(space0, assignment, pair(space0, opt(char(','))))(input)?;
+    Ok((rest, (name.to_owned(), text.unwrap_or_default())))
 }
 
 /// The conservation sum (C7) over the pages of all nodes: sent + again = handled + in flight + dead-lettered + lost, each side as the
@@ -162,6 +161,15 @@ mod tests {
         let labels: Vec<_> = page.named("ringfleet_messages_sent_total").map(|sample| sample.label("worker")).collect();
         assert_eq!(labels, [Some("0"), Some("1"), None]);
         assert!(!page.has("ringfleet_other"));
+    }
+
+    #[test]
+    fn label_values_may_contain_separators_and_escapes() {
+        let page = Metrics::parse(r#"a{x="1,y=2}",empty="", z="\"\\\n",} 3 1700000000"#);
+        let sample = page.named("a").next().expect("one sample");
+        let labels = ["x", "y", "empty", "z"].map(|name| sample.label(name));
+        assert_eq!((labels, sample.value), ([Some("1,y=2}"), None, Some(""), Some("\"\\\n")], 3.0));
+        assert_eq!(Metrics::parse("a{} 2\na{x=\"unclosed} 5").sum("a"), 2);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, Write};
 
+use comfy_table::{CellAlignment, presets};
 use serde::Serialize;
 
 use crate::error::{CtlError, CtlResult};
@@ -41,24 +42,16 @@ impl Table {
 
     /// Aligned text. Columns whose cells are all numbers are aligned to the right.
     pub fn render(&self) -> String {
-        let columns = self.headings.len();
-        let width =
-            |at: usize| self.rows.iter().chain([&self.headings]).map(|row| row[at].chars().count()).max().unwrap_or(0);
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        let numeric: Vec<bool> = (0..columns).map(|at| self.is_numeric(at)).collect();
-        let mut text = String::new();
-        for row in [&self.headings].into_iter().chain(&self.rows) {
-            let mut line = String::new();
-            for (at, cell) in row.iter().enumerate() {
-                let pad = " ".repeat(widths[at] - cell.chars().count());
-                let gap = if at == 0 { "" } else { "  " };
-                line += gap;
-                line += &if numeric[at] { pad + cell } else { cell.clone() + &pad };
+        let mut table = comfy_table::Table::new();
+        table.load_preset(presets::NOTHING).set_header(&self.headings);
+        table.add_rows(self.rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell))));
+        for (at, column) in table.column_iter_mut().enumerate() {
+            column.set_padding((0, 2));
+            if self.is_numeric(at) {
+                column.set_cell_alignment(CellAlignment::Right);
             }
-            text += line.trim_end();
-            text.push('\n');
         }
-        text
+        table.trim_fmt() + "\n"
     }
 
     fn is_numeric(&self, at: usize) -> bool {
@@ -67,6 +60,11 @@ impl Table {
         };
         !self.rows.is_empty() && self.rows.iter().all(|row| number(&row[at]))
     }
+}
+
+/// Keeps a cell on one line, and keeps its text from being interpreted by the terminal.
+fn escape_controls(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 /// `name: value` lines, aligned.
@@ -129,6 +127,14 @@ mod tests {
         table.row(["a".to_owned(), "256".to_owned()]);
         table.row(["flights".to_owned(), "8".to_owned()]);
         assert_eq!(table.render(), "NAME     SHARDS\na           256\nflights       8\n");
+    }
+
+    #[test]
+    fn tables_align_wide_characters_and_escape_control_characters() {
+        let mut table = Table::new(&["NAME", "N"]);
+        table.row(["東京".to_owned(), "1".to_owned()]);
+        table.row(["\x1b\n".to_owned(), "2".to_owned()]);
+        assert_eq!(table.render(), "NAME      N\n東京      1\n\\u{1b}\\n  2\n");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 mod measure;
 mod rig;
 
+use hdrhistogram::Histogram;
 use serde::Serialize;
 
 pub use measure::{Plan, run};
@@ -44,9 +45,14 @@ impl Row {
 
     /// Of times in microseconds, in any order.
     #[must_use]
-    pub fn times(what: &str, actors: Option<u64>, mut times_us: Vec<f64>, check: String) -> Self {
-        times_us.sort_by(f64::total_cmp);
-        let at = |part: f64| times_us.get(((times_us.len() as f64 - 1.0) * part).max(0.0) as usize).copied();
+    pub fn times(what: &str, actors: Option<u64>, times_us: Vec<f64>, check: String) -> Self {
+        // Steps of 10 ns, the precision of the report, up to one minute.
+        const STEPS_PER_US: f64 = 100.0;
+        let mut steps = Histogram::<u32>::new_with_max(6_000_000_000, 5).expect("constant, valid bounds");
+        for time_us in &times_us {
+            steps.saturating_record((time_us * STEPS_PER_US).round() as u64);
+        }
+        let at = |quantile| (!steps.is_empty()).then(|| steps.value_at_quantile(quantile) as f64 / STEPS_PER_US);
         let (p50_us, p99_us) = (at(0.5), at(0.99));
         Self { what: what.into(), actors, count: times_us.len() as u64, per_second: None, p50_us, p99_us, check }
     }

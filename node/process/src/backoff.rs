@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_env::Instant;
 
 /// The pause before the first new start. It doubles with every fault that follows within [`CALM_AFTER`] of the one before.
@@ -53,7 +54,7 @@ impl Faults {
     fn fault_of(&mut self, idle: Instant, now: Instant) -> Verdict {
         self.total += 1;
         let calm = self.last.is_none_or(|last| idle - last >= CALM_AFTER);
-        self.pause = if calm { PAUSE_FIRST } else { (self.pause * 2).min(PAUSE_MAX) };
+        self.pause = if calm { PAUSE_FIRST } else { Backoff::new(PAUSE_FIRST, PAUSE_MAX).after(self.pause) };
         self.last = Some(now);
         self.recent.push_back(now);
         // Only as many as decide are kept.
@@ -109,7 +110,7 @@ mod tests {
         assert_eq!((faults.fault(at(121)), faults.total()), (Verdict::Suspect, 5));
     }
 
-    /// Found by a reader: a GPU that hung while it started, for the 90 s that each start may take, was never suspect, and kept the others
+    /// Regression: a GPU that hung while it started, for the 90 s that each start may take, was never suspect, and kept the others
     /// of its node out for good.
     #[test]
     fn starts_that_take_longer_than_a_minute_to_fail_make_a_device_suspect() {

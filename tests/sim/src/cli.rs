@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use clap::Parser;
 use ringfleet_env::{Clock, SystemClock};
 
 use crate::exec::{current_host, current_ns, lock};
@@ -19,29 +20,65 @@ use crate::run::{Depth, Plan, Report, run, run_twice};
 use crate::scenario::{SCENARIOS, by_name};
 use crate::world::name_of;
 
-const USAGE: &str = "\
-sim: runs a whole cluster in one thread and virtual time
-
-  --seed S         the first seed (default 1)
-  --seeds N        how many seeds from there (default 1)
-  --scenario X     which cluster and faults (default coordinators)
-  --depth D        t1: frames over simulated lanes, fast; t2 (default): real QUIC and TLS over simulated datagrams
-  --seconds N      virtual seconds of faults (default: the scenario's)
-  --jobs N         threads, each with a run of its own (default 1)
-  --mutant M       something is wrong on purpose; the run must find it (--list names them)
-  --power          runs every mutant of this build (or the one of --mutant) in the scenario that is to find it, until it is
-                   found --seeds times, and prints a row each
-  --twice          runs every seed twice and compares the traces
-  --trace FILE     writes the events of the run as lines of JSON (one seed)
-  --every-step     with --trace: also every poll, packet and change of a disk
-  --ledger FILE    appends a line of JSON for every run
-  --full           goes on with the campaign of 20,000 seeds at t1, 1,000 at t2 and 1,000 pairs over all scenarios, from where
-                   the ledger ends; needs --ledger and --commit
-  --minutes M      with --full: begins no run after this many minutes
-  --summary FILE   says what the runs of a ledger came to
-  --commit C       the commit that the ledger names
-  --log FILTER     writes the code's own log, with virtual time and host, such as --log info or --log quinn=trace
-  --list           the scenarios";
+/// Runs a whole cluster in one thread and virtual time.
+#[derive(Debug, Parser)]
+#[command(name = "sim", no_binary_name = true, args_override_self = true)]
+struct Flags {
+    /// First seed.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of consecutive seeds.
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// Cluster and faults; see --list.
+    #[arg(long, default_value = "coordinators")]
+    scenario: String,
+    /// t1: simulated ordered streams, faster. t2: real QUIC and TLS over simulated datagrams.
+    #[arg(long, default_value = "t2")]
+    depth: String,
+    /// Virtual seconds of faults, instead of the scenario's.
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// Runs to execute in parallel.
+    #[arg(long, default_value_t = 1)]
+    jobs: u64,
+    /// Enable a deliberate bug that the run must find; see --list.
+    #[arg(long)]
+    mutant: Option<String>,
+    /// Search for every mutant, or for --mutant, until it is found --seeds times.
+    #[arg(long)]
+    power: bool,
+    /// Run every seed twice and compare the traces.
+    #[arg(long)]
+    twice: bool,
+    /// Write the events of a single run as JSON lines.
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
+    /// With --trace: also write every poll, packet and disk change.
+    #[arg(long)]
+    every_step: bool,
+    /// Append a JSON line for every run.
+    #[arg(long, value_name = "FILE")]
+    ledger: Option<PathBuf>,
+    /// Resume the long campaign over all scenarios; needs --ledger and --commit.
+    #[arg(long)]
+    full: bool,
+    /// With --full: start no run after this many minutes.
+    #[arg(long)]
+    minutes: Option<u64>,
+    /// Summarise a ledger.
+    #[arg(long, value_name = "FILE")]
+    summary: Option<PathBuf>,
+    /// Commit to record in the ledger.
+    #[arg(long, default_value_t, hide_default_value = true)]
+    commit: String,
+    /// Print the cluster's log with virtual time and host, such as `info` or `quinn=trace`.
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
+    /// List the scenarios and mutants.
+    #[arg(long)]
+    list: bool,
+}
 
 /// For `say!`.
 pub(crate) fn say(line: std::fmt::Arguments<'_>) {
@@ -81,61 +118,54 @@ struct Args {
     commit: String,
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Option<Args>, String> {
-    let (mut seed, mut seeds, mut jobs, mut seconds) = (1, 1, 1, None);
-    let (mut scenario, mut depth) = ("coordinators".to_owned(), Depth::T2);
-    let (mut twice, mut every_step) = (false, false);
-    let (mut power, mut full, mut minutes, mut summary) = (false, false, None, None);
-    let (mut trace, mut ledger, mut commit, mut mutant) = (None, None, String::new(), None);
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
-        let number = |text: String| text.parse::<u64>().map_err(|_| format!("`{text}` is not a number"));
-        match word.as_str() {
-            "--seed" => seed = number(value()?)?,
-            "--seeds" => seeds = number(value()?)?,
-            "--jobs" => jobs = number(value()?)?.clamp(1, 64),
-            "--seconds" => seconds = Some(number(value()?)?),
-            "--scenario" => scenario = value()?,
-            "--depth" => {
-                let name = value()?;
-                depth = Depth::by_name(&name).ok_or_else(|| format!("depth `{name}` is neither t1 nor t2"))?;
-            }
-            "--mutant" => {
-                let name = value()?;
-                let found = Mutant::by_name(&name);
-                let found = found.ok_or_else(|| format!("no mutant `{name}`; --list names them"))?;
-                if !found.is_built() {
-                    return Err(format!("mutant `{name}` is in builds with --features mutants only"));
-                }
-                mutant = Some(found);
-            }
-            "--twice" => twice = true,
-            "--power" => power = true,
-            "--full" => full = true,
-            "--minutes" => minutes = Some(number(value()?)?),
-            "--summary" => summary = Some(PathBuf::from(value()?)),
-            "--every-step" => every_step = true,
-            "--trace" => trace = Some(PathBuf::from(value()?)),
-            "--ledger" => ledger = Some(PathBuf::from(value()?)),
-            "--commit" => commit = value()?,
-            "--log" => log_to_stderr(&value()?)?,
-            "--list" => {
-                for scenario in SCENARIOS {
-                    say!("{:<14}{}", scenario.name, scenario.about);
-                }
-                for entry in MUTANTS {
-                    let missing = if entry.mutant.is_built() { "" } else { " (not in this build: --features mutants)" };
-                    say!("{:<26}mutant, {}, for scenario {}{missing}", entry.name, entry.clause, entry.scenario);
-                }
-                return Ok(None);
-            }
-            "--help" | "-h" => {
-                say!("{USAGE}");
-                return Ok(None);
-            }
-            other => return Err(format!("`{other}` is not known")),
-        }
+fn list() {
+    for scenario in SCENARIOS {
+        say!("{:<14}{}", scenario.name, scenario.about);
     }
+    for entry in MUTANTS {
+        let missing = if entry.mutant.is_built() { "" } else { " (not in this build: --features mutants)" };
+        say!("{:<26}mutant, {}, for scenario {}{missing}", entry.name, entry.clause, entry.scenario);
+    }
+}
+
+fn built_mutant(name: &str) -> Result<Mutant, String> {
+    let found = Mutant::by_name(name).ok_or_else(|| format!("no mutant `{name}`; --list names them"))?;
+    if found.is_built() { Ok(found) } else { Err(format!("mutant `{name}` is in builds with --features mutants only")) }
+}
+
+fn parse(words: impl Iterator<Item = String>) -> Result<Option<Args>, String> {
+    let flags = match Flags::try_parse_from(words) {
+        Ok(flags) => flags,
+        Err(help) if !help.use_stderr() => {
+            say!("{help}");
+            return Ok(None);
+        }
+        Err(error) => return Err(error.to_string().lines().next().unwrap_or_default().replacen("error: ", "", 1)),
+    };
+    if flags.list {
+        list();
+        return Ok(None);
+    }
+    flags.log.as_deref().map(log_to_stderr).transpose()?;
+    let depth = Depth::by_name(&flags.depth).ok_or_else(|| format!("depth `{}` is neither t1 nor t2", flags.depth))?;
+    let mutant = flags.mutant.as_deref().map(built_mutant).transpose()?;
+    let jobs = flags.jobs.clamp(1, 64);
+    let Flags {
+        seed,
+        seeds,
+        scenario,
+        seconds,
+        power,
+        twice,
+        trace,
+        every_step,
+        ledger,
+        full,
+        minutes,
+        summary,
+        commit,
+        ..
+    } = flags;
     let scenario = by_name(&scenario).ok_or_else(|| format!("no scenario `{scenario}`; --list names them"))?;
     let seconds = seconds.unwrap_or(scenario.seconds);
     if trace.is_some() && seeds > 1 {
@@ -161,7 +191,7 @@ pub fn main() -> ExitCode {
         Ok(Some(args)) => args,
         Ok(None) => return ExitCode::SUCCESS,
         Err(why) => {
-            eprintln!("sim: {why}\n\n{USAGE}");
+            eprintln!("sim: {why} (see --help)");
             return ExitCode::from(2);
         }
     };
@@ -313,18 +343,18 @@ mod tests {
         assert_eq!((args.plan.seed, args.seeds, args.jobs, args.twice), (7, 3, 2, true));
         assert_eq!(args.plan.scenario.name, "crashes");
         for (line, why) in [
-            ("--seed", "--seed needs a value"),
-            ("--seed x", "`x` is not a number"),
+            ("--seed", "a value is required for '--seed"),
+            ("--seed x", "invalid value 'x' for '--seed"),
             ("--scenario none", "no scenario `none`"),
             ("--mutant none", "no mutant `none`"),
             ("--depth t9", "depth `t9`"),
             ("--seeds 2 --trace f", "--trace is of one seed"),
-            ("--loud", "`--loud` is not known"),
+            ("--loud", "unexpected argument '--loud'"),
             ("--full --commit abc", "--full needs --ledger"),
             ("--minutes 5", "--minutes is for --full"),
             ("--mutant forgetful-disk --ledger f", "--ledger is for what the code does"),
             ("--full --ledger f", "--full needs --ledger FILE, which says what is done, and --commit C"),
-            ("--full --minutes soon", "`soon` is not a number"),
+            ("--full --minutes soon", "invalid value 'soon' for '--minutes"),
         ] {
             let told = parsed(line).unwrap_err();
             assert!(told.starts_with(why), "{told}");
