@@ -95,7 +95,7 @@ pub fn devices_of_nodes(devices: &str, nodes: u16) -> CtlResult<Vec<String>> {
 }
 
 fn part(text: &str) -> Result<Part, String> {
-    let wrong = || format!("`{text}` is none of auto, cpu:N, gpu:0,1, process:cpu:N");
+    let wrong = || format!("`{text}` is not one of auto, cpu:N, gpu:0,1, process:cpu:N");
     let workers = |count: Option<&str>| match count {
         None => Ok(None),
         Some(count) => match count.parse() {
@@ -384,13 +384,13 @@ mod tests {
     #[test]
     fn what_is_no_list_is_said() {
         for (text, why) in [
-            ("", "none of auto"),
-            ("gpu", "none of auto"),
+            ("", "not one of auto"),
+            ("gpu", "not one of auto"),
             ("gpu:", "not a GPU ordinal"),
             ("gpu:0,0", "named twice"),
             ("cpu:0", "not a worker count"),
-            ("process:gpu:0", "none of auto"),
-            ("auto:1", "none of auto"),
+            ("process:gpu:0", "not one of auto"),
+            ("auto:1", "not one of auto"),
         ] {
             let error = text.parse::<DeviceList>().expect_err(text);
             assert!(error.contains(why), "{text}: {error}");

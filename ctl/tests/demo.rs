@@ -27,23 +27,23 @@ fn demonstrate(arguments: &str, expected: &str, checks: &[&str]) {
         .expect("the binary starts");
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{stderr}");
-    let (tables, sum) = stdout.split_once("CONSERVATION (C7), all nodes\n").expect("the sum is last");
+    let (tables, sum) = stdout.split_once("MESSAGE ACCOUNTING, all nodes\n").expect("the sum is last");
     assert_eq!(tables, expected, "{stdout}");
     assert!(sum.contains(" + in flight 0 + dead-lettered 0 + lost 0"), "{sum}");
-    for check in checks.iter().chain(&["the conservation sum is exact (C7)"]) {
+    for check in checks.iter().chain(&["every message is accounted for"]) {
         assert!(stderr.lines().any(|line| line.starts_with("  ok ") && line.contains(check)), "{check}: {stderr}");
     }
 }
 
 #[test]
 fn a_small_graph_is_computed_by_a_cluster_and_every_check_holds() {
-    let checks = ["every round was closed", "bit for bit", "in floating point"];
+    let checks = ["every round completed", "bit for bit", "in floating point"];
     demonstrate("demo --app graph --input small-graph.tsv --nodes 2 --coordinators 1", GRAPH, &checks);
 }
 
 #[test]
 fn a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
-    let checks = ["every trace has ended", "are those of the serial computation"];
+    let checks = ["every trace completed", "match a serial computation"];
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1", LEDGER, &checks);
 }
 

@@ -129,7 +129,7 @@ fn a_reader_that_goes_away_is_no_error() {
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
-/// Found by a reader: without a GPU it never ended. More messages were in flight than threads take, and nobody looked for those that were refused.
+/// Regression: without a GPU it never ended. More messages were in flight than threads take, and nobody looked for those that were refused.
 #[test]
 fn a_device_of_threads_is_measured_to_the_end() {
     let home = tempfile::tempdir().expect("a folder");
@@ -147,7 +147,7 @@ fn a_share_of_remote_messages_is_measured_where_there_is_another_worker() {
     assert!(shown.starts_with("exit 1\n") && shown.contains("needs two workers"), "{shown}");
 }
 
-/// Found by a reader: the context was current, and the verb panicked because it could not say so.
+/// Regression: the context was current, and the verb panicked because it could not say so.
 #[test]
 fn a_verb_that_cannot_say_what_it_did_has_done_it() {
     let home = tempfile::tempdir().expect("a folder");

@@ -374,7 +374,7 @@ impl Links {
         };
         slots.clone().try_acquire_owned().map_err(|_| {
             refused.fetch_add(1, Ordering::Relaxed);
-            format!("this node has as many links of {what} as it may have")
+            format!("this node has reached its connection limit for {what}")
         })
     }
 

@@ -312,7 +312,7 @@ fn one_client_too_many_is_refused_and_counted_until_another_goes() {
         };
         let first = dial(1).await.expect("the first has a place");
         let refused = dial(2).await.expect_err("there is no second place");
-        assert!(refused.contains("as many links of clients as it may have"), "{refused}");
+        assert!(refused.contains("connection limit for clients"), "{refused}");
         assert_eq!(shared.snapshot().links_refused, [0, 1]);
         let link = env.timeout(LONG, events.recv()).await.expect("in time").expect("links live");
         assert!(matches!(&link, LinkEvent::Up(_)), "{link:?}");

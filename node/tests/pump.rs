@@ -307,7 +307,7 @@ fn steady_egress_does_not_hold_up_acknowledgements() {
     assert_eq!(stop(running.pump), ringfleet_env::TaskEnd::Completed);
 }
 
-/// Found by a reader: GPUs that form one device flush routes only under a lease, and that waited behind what waited for the flush.
+/// Regression: GPUs that form one device flush routes only under a lease, and that waited behind what waited for the flush.
 #[test]
 fn a_lease_passes_controls_that_the_device_has_no_room_for() {
     let running = start_with(Env::tokio(), false, Box::new(|_| None));

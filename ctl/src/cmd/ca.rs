@@ -72,7 +72,7 @@ pub fn run(app: &App, verb: &CaVerb) -> CtlResult {
 
 fn create(app: &App, args: &CreateArgs) -> CtlResult {
     let (cluster, folder) = (&args.cluster, &args.place.dir);
-    let attempt = format!("making the CA of cluster {cluster}");
+    let attempt = format!("creating the CA of cluster {cluster}");
     let ca = ClusterCa::create(cluster, validity(app, args.days)).map_err(|error| failure(&attempt, &error))?;
     refuse_existing(&attempt, [file::CA_KEY, file::CA_CERTIFICATE].map(|name| folder.join(name)))?;
     ca.save(&*app.env.disk(), folder).map_err(|error| failure(&attempt, &error))?;

@@ -209,7 +209,7 @@ async fn down(app: &App, args: &DownArgs) -> CtlResult {
     let folder = folder(&args.place)?;
     let _lock = folder.is_dir().then(|| lock(attempt, &folder)).transpose()?;
     let Some(mut cluster) = LocalCluster::open(&app.env, &folder)? else {
-        return Err(CtlError::failed(attempt, format!("there is none in {}", folder.display())));
+        return Err(CtlError::failed(attempt, format!("no cluster in {}", folder.display())));
     };
     let killed = cluster.stop_all(STOP_PATIENCE.max(app.global.deadline)).await?;
     for name in killed {
@@ -238,8 +238,8 @@ async fn status(app: &App, args: &WhereArgs) -> CtlResult {
     match LocalCluster::open(&app.env, &folder)? {
         Some(mut cluster) => print_rows(app, &mut cluster).await,
         None => {
-            let cause = format!("there is none in {}; `ringfleet dev up` makes one", folder.display());
-            Err(CtlError::failed("looking at the local cluster", cause))
+            let cause = format!("no cluster in {}; create one with `ringfleet dev up`", folder.display());
+            Err(CtlError::failed("inspecting the local cluster", cause))
         }
     }
 }
@@ -379,7 +379,7 @@ mod tests {
             for other in ["--coordinators 1", "--nodes 5", "--workers 3", "--devices cpu:3", "--lease-ms 900"] {
                 let error = dev(&env, &format!("up {other}"), &folder).await.expect_err("refused");
                 let flag = other.split(' ').next().expect("the flag");
-                assert!(error.exit == Exit::Usage && error.text.contains(&format!("another {flag}; ")), "{error}");
+                assert!(error.exit == Exit::Usage && error.text.contains(&format!("a different {flag}; ")), "{error}");
             }
             let same = parsed("up --coordinators 3 --nodes 1 --workers 2 --devices cpu --lease-ms 3000", &folder);
             let Verb::Dev(DevVerb::Up(same)) = same.verb else { unreachable!("it says dev up") };

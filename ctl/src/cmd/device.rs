@@ -89,7 +89,7 @@ pub fn run(app: &App, verb: &DeviceVerb) -> CtlResult {
 }
 
 fn serve_device(app: &App, args: &RunArgs) -> CtlResult {
-    let attempt = "being a device process";
+    let attempt = "running the device process";
     let role = match args.kind {
         DeviceKind::Cpu => Role::Cpu,
         DeviceKind::Gpu => {

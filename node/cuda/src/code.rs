@@ -173,7 +173,7 @@ impl Code {
         let error = match thread.join() {
             Ok(Ok((cubin, hurried))) => return Some(Ok(Made { types, cubin, hurried })),
             Ok(Err(error)) => error,
-            Err(_) => CudaError::Compile { log: "the thread that compiles has panicked".into() },
+            Err(_) => CudaError::Compile { log: "the compiler thread panicked".into() },
         };
         let given_up = self.fail(&types);
         Some(Err(NotMade { error: (improves || !given_up.is_empty()).then_some(error), given_up }))

@@ -299,7 +299,7 @@ impl Nvshmem {
             }
             let code = init(INIT_WITH_UNIQUEID, &raw mut attr);
             if code != 0 {
-                let where_to = "what it says of that is on the standard error of the agent";
+                let where_to = "see the agent's standard error for details";
                 return Err(failed(format!("nvshmemx_hostlib_init_attr answers {code}; {where_to}")));
             }
             let (mine, all) = (my_pe(), n_pes());

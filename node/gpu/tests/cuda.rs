@@ -285,7 +285,7 @@ fn asks_a_few_at_a_time_are_answered_once_each() {
     assert_eq!((total.handled, total.dead_total(), total.in_flight()), (u64::from(number), 0, 0), "{total:?}");
 }
 
-/// Found by a reader: sets had their ids for places, and a device knew none above 1,023.
+/// Regression: sets had their ids for places, and a device knew none above 1,023.
 #[test]
 #[ignore = "needs a GPU"]
 fn a_set_of_any_id_takes_the_place_of_one_that_is_gone() {
@@ -587,7 +587,7 @@ fn start_small(types: &[DeviceType]) -> CudaDevice {
     device
 }
 
-/// Found by a reader: clients could fill the spills, and then rings were read no more, and after 100 ms what actors had sent was thrown away.
+/// Regression: clients could fill the spills, and then rings were read no more, and after 100 ms what actors had sent was thrown away.
 #[test]
 #[ignore = "needs a GPU"]
 fn clients_of_a_crowded_gpu_are_refused_and_its_actors_lose_nothing() {
@@ -655,7 +655,7 @@ fn ticker() -> DeviceType {
     }
 }
 
-/// Found by a reader: timers that were due took all room before any ring was read.
+/// Regression: timers that were due took all room before any ring was read.
 #[test]
 #[ignore = "needs a GPU"]
 fn timers_of_a_crowded_gpu_leave_room_for_what_they_make_actors_send() {
@@ -692,7 +692,7 @@ fn alarm_and_echo() -> Vec<DeviceType> {
     shipped().into_iter().filter(|ty| ty.name == "echo").chain([alarm()]).collect()
 }
 
-/// Found by a reader: places of hashed keys were never given back, so that a shard of four refused the ninth key that it ever saw.
+/// Regression: places of hashed keys were never given back, so that a shard of four refused the ninth key that it ever saw.
 #[test]
 #[ignore = "needs a GPU"]
 fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
@@ -734,7 +734,7 @@ fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
     assert_eq!(verdicts.collect::<Vec<_>>(), wanted, "as on a CPU; the gate is closed behind the first");
 }
 
-/// Found by a reader: whoever brought a new key to a full shard searched all of its table, one read after the other, for 90 ms.
+/// Regression: whoever brought a new key to a full shard searched all of its table, one read after the other, for 90 ms.
 #[test]
 #[ignore = "needs a GPU"]
 fn a_full_shard_of_a_gpu_holds_up_nobody_else_of_its_worker() {

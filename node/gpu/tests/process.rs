@@ -177,7 +177,7 @@ fn order_and_stamps_hold_between_actors_behind_the_process() {
     assert_eq!((total.failures, total.dead_total(), total.in_flight()), (0, 0, 0), "{total:?}");
 }
 
-/// Found by a reader: what was handled was not acknowledged as long as the agent found its rings full.
+/// Regression: what was handled was not acknowledged as long as the agent found its rings full.
 #[test]
 fn what_is_handled_is_acknowledged_though_workers_send_more_than_the_agent_takes() {
     let mut device = start(&tiny(1));
@@ -256,7 +256,7 @@ fn kill(device: &ProcessDevice) {
     kill_process(Pid::from_raw(device.pid()).expect("a process"), Signal::KILL).expect("killed");
 }
 
-/// Found by a reader: a device process that neither ended nor went on was taken for a healthy one for ever.
+/// Regression: a device process that neither ended nor went on was taken for a healthy one for ever.
 #[test]
 fn a_device_process_that_hangs_is_given_up_after_a_while_and_a_quiet_one_is_not() {
     let mut device = start(&tiny(1));
@@ -280,7 +280,7 @@ fn a_device_process_that_hangs_is_given_up_after_a_while_and_a_quiet_one_is_not(
     assert_eq!(device.why_lost(), None);
     look(&mut device, 2);
     await_status(&mut device, Status::WorkerLost { worker: WorkerIndex(0) });
-    assert!(device.why_lost().expect("lost").contains("it has hung"));
+    assert!(device.why_lost().expect("lost").contains("it hung"));
     kill(&device);
 }
 
@@ -307,7 +307,7 @@ fn a_device_that_takes_back_what_it_is_done_with_is_lost_and_its_totals_never_fa
     assert_eq!(device.push_ingress(&adds[..1]), 0);
     await_status(&mut device, Status::WorkerLost { worker: WorkerIndex(0) });
     let why = device.why_lost().expect("lost");
-    assert!(why.contains("a position in a ring of envelopes that cannot be"), "{why}");
+    assert!(why.contains("corrupted a position in a ring of envelopes"), "{why}");
     kill(&device);
 }
 
@@ -456,5 +456,5 @@ fn what_does_not_fit_is_refused_with_a_clear_line() {
     let wanted = Wanted::Cpu(CpuDeviceConfig { ring_slots: 3, ..tiny(1) });
     let error = ProcessDevice::start(a_launch("device"), &wanted, &all_types(), Arc::new(SystemClock));
     let error = error.expect_err("an impossible size").to_string();
-    assert!(error.contains("gave up: starting the device: ") && error.contains("`ring_slots` is 3"), "{error}");
+    assert!(error.contains("failed: starting the device: ") && error.contains("`ring_slots` is 3"), "{error}");
 }

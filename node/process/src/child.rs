@@ -68,7 +68,7 @@ pub enum LaunchError {
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     /// It gave up, in its own words.
-    #[error("the device process gave up: {0}")]
+    #[error("the device process failed: {0}")]
     Fault(String),
     /// It ended without a word.
     #[error("the device process ended before it was ready ({0})")]
@@ -89,7 +89,7 @@ pub enum LaunchError {
         uuid: String,
     },
     /// It said something else than it had to.
-    #[error("the device process does not keep to the handshake")]
+    #[error("the device process violated the handshake protocol")]
     Confused,
     /// Sizes that are not possible.
     #[error("`{field}` of the shared memory is {value}")]
@@ -352,7 +352,7 @@ fn end_within_limit(child: &mut Child, clock: &dyn Clock) -> String {
 /// Kills the process and says how it ended.
 fn kill(child: &mut Child, clock: &dyn Clock) -> String {
     let _ = child.kill();
-    await_end(child, clock).unwrap_or_else(|| "it does not end though it was killed".into())
+    await_end(child, clock).unwrap_or_else(|| "it did not exit after SIGKILL".into())
 }
 
 /// How the process ended, if it does within [`END_LIMIT`].
@@ -473,7 +473,7 @@ mod tests {
         start(&script, Duration::from_secs(30)).expect("ready").held
     }
 
-    /// Found by a reader: the peers of a GPU that had faulted waited until its driver had taken it down.
+    /// Regression: the peers of a GPU that had faulted waited until its driver had taken it down.
     #[test]
     fn a_process_is_gone_with_its_last_words() {
         let held = ready(r#"printf '{"fault":"illegal address"}' >&0; exec cat"#);
@@ -494,13 +494,13 @@ mod tests {
         assert_eq!(error.to_string(), "the device process ended before it was ready (signal: 9 (SIGKILL))");
     }
 
-    /// Found by a reader: a process that its driver held was waited for for ever, and the shards of its device were never placed anew.
+    /// Regression: a process that its driver held was waited for for ever, and the shards of its device were never placed anew.
     #[test]
     fn a_process_that_does_not_end_though_it_was_killed_is_left_behind() {
         let driver = stand_in::library("holds", include_str!("../../cuda/src/stand_in/holds.c"));
         let script = format!("LD_PRELOAD={} exec sleep 1000", driver.display());
         let error = try_to_start(&script, Duration::from_secs(30)).to_string();
-        assert!(error.ends_with("(it does not end though it was killed)"), "{error}");
+        assert!(error.ends_with("(it did not exit after SIGKILL)"), "{error}");
         let held = ready(&script);
         let witness = held.witness();
         drop(held);
@@ -517,7 +517,7 @@ mod tests {
     fn the_limit_of_a_launch_is_for_the_whole_handshake() {
         let error = try_to_start("sleep 0.3; printf %s \"$HELLO\" >&0; exec sleep 1000", Duration::from_secs(1));
         let error = error.to_string();
-        assert!(error.starts_with("listening to the device process: nothing was said for "), "{error}");
+        assert!(error.starts_with("listening to the device process: no response for "), "{error}");
         assert!(!error.ends_with(" 1s"), "the whole limit again after the first packet: {error}");
     }
 }

@@ -303,7 +303,7 @@ impl ProcessDevice {
     }
 
     fn condemn(&mut self, what: &'static str) {
-        self.condemn_for(format!("it wrote {what} that cannot be"));
+        self.condemn_for(format!("it corrupted {what}"));
     }
 
     /// Whether the device wrote what cannot be, or has hung: nothing of the shared memory is believed any more. What a process wrote before
@@ -522,7 +522,7 @@ impl Device for ProcessDevice {
         let silent_ns = if is_silent { silent_ns + since_ns } else { 0 };
         self.silence = Silence { shown_ns, looked_ns: now_ns, silent_ns };
         if silent_ns >= SILENT_NS_MAX {
-            self.condemn_for(format!("it has hung: no sign of it for {} s", SILENT_NS_MAX / 1_000_000_000));
+            self.condemn_for(format!("it hung: no heartbeat for {} s", SILENT_NS_MAX / 1_000_000_000));
         }
     }
 
@@ -572,7 +572,7 @@ mod tests {
     use super::*;
     use crate::handshake::tests::facts;
 
-    /// Found by a reader: a GPU with more than 256 GiB free was asked for more than it can number, and did not start.
+    /// Regression: a GPU with more than 256 GiB free was asked for more than it can number, and did not start.
     #[test]
     fn a_gpu_gets_half_of_its_free_memory_and_no_more_than_it_can_number() {
         let arena_bytes = |memory_free_bytes| {

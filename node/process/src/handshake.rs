@@ -229,7 +229,7 @@ pub enum Mismatch {
         theirs: u32,
     },
     /// Another contract.
-    #[error("the device process ({version}) was built from contract {theirs:#018x}, this agent from {ours:#018x}")]
+    #[error("the device process ({version}) has ABI hash {theirs:#018x}, this agent {ours:#018x}")]
     Layout {
         /// Its build.
         version: String,
@@ -375,7 +375,7 @@ pub(crate) fn await_packet(
             return receive(socket.as_fd());
         }
         if clock.now() >= until {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, format!("nothing was said for {limit:?}")));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response for {limit:?}")));
         }
     }
 }
@@ -423,8 +423,8 @@ pub(crate) mod tests {
         assert_eq!(good.check(Kind::Cpu, &[]), Ok(()));
         let text = |hello: Hello| hello.check(Kind::Cpu, &[]).expect_err("a mismatch").to_string();
         assert!(text(Hello { protocol: 9, ..good.clone() }).contains("speaks protocol 9"));
-        assert!(text(Hello { layout_hash: 1, ..good.clone() }).contains("contract 0x0000000000000001"));
-        assert!(text(Hello { pages_hash: 2, ..good.clone() }).contains("contract 0x0000000000000002"));
+        assert!(text(Hello { layout_hash: 1, ..good.clone() }).contains("ABI hash 0x0000000000000001"));
+        assert!(text(Hello { pages_hash: 2, ..good.clone() }).contains("ABI hash 0x0000000000000002"));
         let types = vec![KnownType { name: "x".into(), code_hash: 1, runs: true }];
         assert!(text(Hello { types, ..good.clone() }).contains("1 of them, this agent has 0"));
         assert!(good.check(Kind::Gpu, &[]).expect_err("another kind").to_string().contains("Gpu was asked for"));

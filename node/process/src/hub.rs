@@ -261,12 +261,12 @@ mod tests {
         let error = refused(["ends a 7 b", "works b 5 a"]);
         assert!(error.member == 0 && error.to_string().contains("exit status: 3"), "{error}");
         let error = refused(["fails a 7 b", "works b 5 a"]);
-        assert_eq!((error.member, error.source.to_string()), (0, "the device process gave up: no memory".into()));
+        assert_eq!((error.member, error.source.to_string()), (0, "the device process failed: no memory".into()));
     }
 
     #[test]
     fn one_that_fails_ends_all_and_is_named() {
-        assert_eq!(refused(["works a 7 b", "fails b 7 a"]), (1, "the device process gave up: no memory".into()));
+        assert_eq!(refused(["works a 7 b", "fails b 7 a"]), (1, "the device process failed: no memory".into()));
         let (member, text) = refused(["ends a 7 b", "works b 7 a"]);
         assert_eq!((member, text.contains("exit status: 3")), (0, true), "{text}");
     }
@@ -280,6 +280,6 @@ mod tests {
     #[test]
     fn nobody_waits_for_ever_for_one_that_is_silent() {
         let error = try_group(["works a 7 b", "silent b 7 a"], Duration::from_secs(1)).expect_err("refused");
-        assert!(error.to_string().contains("nothing was said for "), "{error}");
+        assert!(error.to_string().contains("no response for "), "{error}");
     }
 }

@@ -105,7 +105,7 @@ impl GpuEngine {
         match self.engine.poll_code() {
             Ok(None) => {}
             Ok(Some(Ok(said))) => self.said = Some(said),
-            Ok(Some(Err(error))) => self.said = Some(format!("device code could not be made: {error}")),
+            Ok(Some(Err(error))) => self.said = Some(format!("compiling device code failed: {error}")),
             Err(error) => self.note(Err(error)),
         }
         let advanced = self.engine.advance();
@@ -195,7 +195,7 @@ impl Engine for GpuEngine {
                     // The kernel sees the word as soon as the agent writes it, this loop once a round.
                     self.stopping = Words::read(&*self.map).stop;
                     if !self.stopping {
-                        self.failed = Some("the kernel has ended by itself".into());
+                        self.failed = Some("the kernel exited unexpectedly".into());
                     }
                 }
                 Ok(_) => {}

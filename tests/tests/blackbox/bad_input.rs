@@ -141,7 +141,7 @@ fn a_tell_says_so_if_its_handler_fails_or_its_actor_had_failed_before() {
     });
 }
 
-/// Found by a reader: the wait for stdin counted against the deadline, and what came late was refused.
+/// Regression: the wait for stdin counted against the deadline, and what came late was refused.
 #[test]
 fn a_message_from_stdin_may_take_longer_than_the_deadline() {
     run(async |env| -> Result<()> {

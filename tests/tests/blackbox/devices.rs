@@ -68,7 +68,7 @@ fn actors_in_device_processes_keep_order_and_lose_nothing() {
     });
 }
 
-/// Found by a reader: nobody noticed a device process that hung, and when its node was stopped it ended as failed, without a word to the
+/// Regression: nobody noticed a device process that hung, and when its node was stopped it ended as failed, without a word to the
 /// coordinators.
 #[test]
 fn a_device_process_that_hangs_is_replaced_and_does_not_keep_its_node_from_leaving() {
@@ -302,7 +302,7 @@ fn a_killed_device_comes_back_and_one_that_dies_twice_waits_until_it_is_cleared(
     });
 }
 
-/// Found by a reader: an old agent started the new program, refused it, and took its healthy device for a suspect one.
+/// Regression: an old agent started the new program, refused it, and took its healthy device for a suspect one.
 #[test]
 fn a_device_that_is_lost_after_the_binary_was_replaced_comes_back() {
     run(async |env| -> Result<()> {

@@ -52,7 +52,7 @@ async fn placed(cluster: &TestCluster) -> Result<Vec<usize>> {
     Ok(counts.into_values().collect())
 }
 
-/// Found by a reader: the first node that was back after a restart of everything had every shard, and the others none.
+/// Regression: the first node that was back after a restart of everything had every shard, and the others none.
 #[test]
 fn nodes_of_a_cluster_that_starts_again_share_its_shards_also_when_one_stays_away() {
     run(async |env| -> Result<()> {

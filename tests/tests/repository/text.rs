@@ -119,10 +119,12 @@ pub fn file(path: &str) -> Source {
     Source { path: path.to_owned(), text }
 }
 
-/// The pages for people: those of the root and of `docs/`.
+/// The pages for people: those of the root, of `specs/` and anywhere below `docs/`.
 pub fn documents() -> Vec<Source> {
     let mut found = Vec::new();
-    for folder in [root(), root().join("docs")] {
+    let mut folders = vec![root(), root().join("docs"), root().join("specs")];
+    walk(&root().join("docs"), &mut |path| folders.extend(path.is_dir().then(|| path.to_owned())));
+    for folder in folders {
         let entries = fs::read_dir(&folder).unwrap_or_else(|error| panic!("reading {}: {error}", folder.display()));
         let paths = entries.map(|entry| below_root(&entry.expect("an entry of a readable folder").path()));
         found.extend(paths.filter(|path| path.ends_with(".md")).map(|path| file(&path)));

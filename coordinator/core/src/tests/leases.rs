@@ -66,7 +66,7 @@ fn a_confirmation_that_is_seen_late_dates_nothing_back() {
     assert!(table.touch(2000 * MS + IN_TOUCH_NS).is_zero());
 }
 
-/// Found by a reader: a leader whose confirmations took half a second each never declared anybody lost, as none of that time counted.
+/// Regression: a leader whose confirmations took half a second each never declared anybody lost, as none of that time counted.
 #[test]
 fn a_leader_that_is_slow_declares_the_dead_lost_all_the_same() {
     let mut table = LeaseTable::elected(3000, 0, [1].into_iter());

@@ -91,7 +91,7 @@ fn new_code_with_the_same_layout_takes_over_when_the_old_is_gone() {
     assert_eq!(change(cluster.apply(document("a", "t", 8))), SetChange::Unchanged);
 }
 
-/// Found by a reader: after a rolling upgrade all sets were without a home until each was applied again.
+/// Regression: after a rolling upgrade all sets were without a home until each was applied again.
 #[test]
 fn a_rolling_upgrade_leaves_every_set_with_a_home() {
     let mut cluster = Cluster::new();

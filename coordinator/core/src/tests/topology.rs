@@ -134,7 +134,7 @@ fn a_device_gets_no_shard_that_its_memory_has_certainly_no_room_for() {
     assert_eq!(on(&cluster, other, 4), 10);
 }
 
-/// Found by a reader: the shards of a set that no worker of a GPU could own were placed there all the same, and nobody ever reached them.
+/// Regression: the shards of a set that no worker of a GPU could own were placed there all the same, and nobody ever reached them.
 #[test]
 fn a_worker_of_a_gpu_gets_no_more_shards_than_it_can_own() {
     let mut cluster = Cluster::new();
@@ -154,7 +154,7 @@ fn a_worker_of_a_gpu_gets_no_more_shards_than_it_can_own() {
     assert_eq!(cluster.counts(second).values().copied().max(), Some(164));
 }
 
-/// Found by a reader: a GPU knows so many sets, and the shards of one more were placed there all the same.
+/// Regression: a GPU knows so many sets, and the shards of one more were placed there all the same.
 #[test]
 fn a_gpu_gets_shards_of_the_oldest_sets_only_and_others_when_one_of_these_is_gone() {
     let mut cluster = Cluster::new();

@@ -220,8 +220,8 @@ async fn judge<A: Application>(told: A::Told, stage: &Stage<'_>, pages: &[String
     A::judge(told, stage, checks).await?;
 
     let sum = wait_quiet(stage.env, pages).await?;
-    out::write_text(&format!("CONSERVATION (C7), all nodes\n{sum}\n"))?;
-    checks.check("the conservation sum is exact (C7)", sum.holds() && sum.in_flight == 0, || format!("{sum:?}"));
+    out::write_text(&format!("MESSAGE ACCOUNTING, all nodes\n{sum}\n"))?;
+    checks.check("every message is accounted for", sum.holds() && sum.in_flight == 0, || format!("{sum:?}"));
     let clean = sum.dead_lettered == 0 && sum.lost == 0;
     checks.check("nothing was dead-lettered or lost between actors", clean, || format!("{sum:?}"));
     Ok(())

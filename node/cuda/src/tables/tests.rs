@@ -145,7 +145,7 @@ fn a_hold_ends_in_the_table_in_use_while_its_commit_is_under_way() {
     assert!(matches!(&writes[..], [TableWrite::Routes(0, routes)] if wanted(routes)), "{writes:?}");
 }
 
-/// Found by a reader: the next set got the places of a removed one, and by its old routes first messages went to the host and were
+/// Regression: the next set got the places of a removed one, and by its old routes first messages went to the host and were
 /// overtaken there. Also, a device knew no set whose id was above 1,023.
 #[test]
 fn the_routes_of_a_removed_set_are_gone_from_the_table_in_use() {
@@ -180,7 +180,7 @@ fn the_routes_of_a_removed_set_are_gone_from_the_table_in_use() {
     assert!(matches!(tables.poll(|_| u32::MAX >> 2, |_| 0), Some(Status::Assigned { .. })));
 }
 
-/// Found by a reader: without the removed tag those behind it were moved up while workers looked for them, and messages to sets that were
+/// Regression: without the removed tag those behind it were moved up while workers looked for them, and messages to sets that were
 /// there ended as `no_such_set`.
 #[test]
 fn the_tags_of_other_sets_stay_where_they_are_when_one_is_removed() {

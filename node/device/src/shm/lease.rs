@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(offset(), TRUE_OFFSET_NS + 30_000_000);
     }
 
-    /// Found by a reader: the offset was only ever raised, so a device was ahead for good after its clock had been, and other nodes took
+    /// Regression: the offset was only ever raised, so a device was ahead for good after its clock had been, and other nodes took
     /// nothing from it.
     #[test]
     fn a_device_follows_the_clock_back_and_is_no_further_ahead_than_wall_time_is_exact() {

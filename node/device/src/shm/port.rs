@@ -563,7 +563,7 @@ mod tests {
         assert_eq!((port.poll(&map, &mut out), port.is_broken()), (0, true), "it was level: it went back");
     }
 
-    /// Found by a reader: the first workers' rings filled every poll, the others' stood still, and nothing was ever acknowledged.
+    /// Regression: the first workers' rings filled every poll, the others' stood still, and nothing was ever acknowledged.
     #[test]
     fn every_worker_has_its_share_and_a_pass_ends_though_the_rings_are_always_full() {
         let map = SharedMap::create(SHAPE).expect("memory");

@@ -15,7 +15,7 @@ const SLOTS_AT: usize = 256 / 8;
 
 /// The other side has written a position that cannot be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a position in shared memory that cannot be")]
+#[error("an invalid ring position in shared memory")]
 pub struct Broken;
 
 /// A slot.

@@ -460,7 +460,7 @@ fn a_member_that_a_peer_cannot_reach_is_lost_and_the_peer_goes_on() {
     assert_eq!(says(&mut group, 0, flushed), Some(flushed));
 }
 
-/// Found by a reader: it was given up, which made a healthy GPU suspect.
+/// Regression: it was given up, which made a healthy GPU suspect.
 #[test]
 fn a_member_that_cannot_reach_a_peer_which_is_lost_meanwhile_stays() {
     let mut group = halved(&[]);
@@ -472,7 +472,7 @@ fn a_member_that_cannot_reach_a_peer_which_is_lost_meanwhile_stays() {
     assert_eq!(group.at(1).controls, [add_set()]);
 }
 
-/// Found by a reader: the end of the hold waited for the return, and workers whose spills were full shed.
+/// Regression: the end of the hold waited for the return, and workers whose spills were full shed.
 #[test]
 fn no_member_is_taken_in_during_a_hold() {
     let mut group = halved(&[]);

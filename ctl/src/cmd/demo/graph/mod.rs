@@ -81,7 +81,7 @@ impl Application for Graph {
     }
 
     async fn judge(told: Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
-        let what = "every round was closed: no message of it was lost";
+        let what = "every round completed without message loss";
         checks.check(what, told.stalled.is_none(), || told.stalled.clone().unwrap_or_default());
         if told.stalled.is_some() {
             return Ok(());

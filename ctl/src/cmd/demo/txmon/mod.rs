@@ -71,7 +71,7 @@ impl Application for Txmon {
     }
 
     async fn judge(told: Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
-        let what = "every trace has ended: no message of it was lost";
+        let what = "every trace completed without message loss";
         checks.check(what, told.stalled.is_none(), || told.stalled.clone().unwrap_or_default());
         if told.stalled.is_some() {
             return Ok(());
@@ -80,7 +80,7 @@ impl Application for Txmon {
         out::write_text(&results.tables(&told.ledger).to_string())?;
         let difference = results.difference(&serial::results(&told.ledger));
         let same = difference.is_none();
-        let what = "alerts and accounts are those of the serial computation";
+        let what = "alerts and accounts match a serial computation";
         checks.check(what, same, || difference.unwrap_or_default());
         Ok(())
     }

@@ -336,7 +336,7 @@ fn a_lost_member_is_reported_after_its_peers_have_closed_their_rings_and_they_ke
     assert!(rig.controls[0].contains(&Control::Assign { shard: shard(1), epoch: Epoch(2), worker: WorkerIndex(1) }));
 }
 
-/// Found by a reader: it filled the agent, which then took nothing from any GPU and refused all clients.
+/// Regression: it filled the agent, which then took nothing from any GPU and refused all clients.
 #[test]
 fn what_peers_go_on_sending_to_a_lost_member_holds_up_nothing_else() {
     let (mut rig, group) = (Rig::in_groups_of(2), DeviceIndex(0));
