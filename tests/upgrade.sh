@@ -97,7 +97,7 @@ ready 1
 node 6 "$old"
 check "an old node joins"
 
-# Nodes that joined under the old rules cannot hand their actors over.
+# Nodes of release d847c48 cannot hand their actors over, so each step counts in a new set.
 for n in 4 5 6; do
     node "$n" "$new"
     counters=after$n total=0

@@ -305,7 +305,7 @@ impl Group {
             }
             Some(member) if member.voter && member.peer.addr == addr => return Ok(false),
             Some(_) => {}
-            None if who.initialized => {
+            None if who.initialized && !self.is_from_interrupted_add(&who) => {
                 return Err(ChangeError::Refused(format!(
                     "the data folder of coordinator `{name}` at {addr} has been used; start it with an empty one"
                 )));
@@ -339,6 +339,14 @@ impl Group {
             tracing::info!(name, addr, id = who.id, "coordinator promoted to voter");
         }
         Ok(true)
+    }
+
+    /// Whether a non-member has its data from an `add` that was never committed: a leader replicates to a learner at once, and may be deposed
+    /// before anyone else has the record. Such a coordinator knows members of this group, and has missed no membership change that could have
+    /// removed it. Its log and vote are intact, so it can be added like any follower that fell behind.
+    fn is_from_interrupted_add(&self, who: &Introduction) -> bool {
+        let own = self.introduction();
+        who.members_index >= own.members_index && who.members.iter().any(|member| own.members.contains(member))
     }
 
     /// Whether a learner acknowledges, by the deadline, what is in the log now.

@@ -2,12 +2,15 @@
 
 use super::cluster::{code, with_cluster};
 use crate::memory::{Cluster, PATIENCE, renew};
-use openraft::raft::VoteRequest;
-use ringfleet_coordinator::raft::inside::Vote;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::vote::RaftLeaderId;
+use openraft::{EntryPayload, Membership};
+use ringfleet_coordinator::raft::inside::{Entry, LogId, Vote};
 use ringfleet_coordinator::raft::{Letter, RaftReply, RaftRequest, decode, encode};
 use ringfleet_proto::control::{
     AdminAnswer, AdminRequest, AdminVerb, CoordinatorInfo, Failure, NodeAnswer, RefusalCode, Role,
 };
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 fn add(name: &str) -> AdminVerb {
@@ -245,5 +248,38 @@ fn a_group_is_founded_only_when_all_of_its_first_members_are_there() {
         cluster.boot("c2").await;
         cluster.leader().await;
         assert_eq!(cluster.directory().await.coordinators.len(), 3);
+    });
+}
+
+/// Found by `sim --seed 2026122598 --scenario coordinators` at d847c48: the repeated `add` was refused for ever, as the folder was not empty.
+#[test]
+fn an_add_that_a_deposed_leader_began_can_be_repeated_but_data_of_another_group_is_refused() {
+    with_cluster(3, |_, mut cluster| async move {
+        let leader = cluster.nodes[&cluster.leader().await].group().clone();
+        for (name, id_offset) in [("c4", 1), ("c5", 0)] {
+            cluster.boot_new(name).await;
+            let learner = cluster.nodes[name].group();
+            let mut peers: BTreeMap<_, _> =
+                leader.members().into_iter().map(|member| (member.id + id_offset, member.peer)).collect();
+            let voters = vec![peers.keys().copied().collect()];
+            let entry = |index, peers| Entry {
+                log_id: LogId::new(Vote::new(0, 0).leader_id.to_committed(), index),
+                payload: EntryPayload::Membership(Membership::new(voters.clone(), peers).unwrap()),
+            };
+            let founded = entry(0, peers.clone());
+            peers.insert(learner.id(), cluster.peers.last().unwrap().clone());
+            // Only the learner has the record that adds it.
+            let entries = vec![founded, entry(1, peers)];
+            let vote = Vote::new_committed(leader.status().term, leader.id());
+            let request =
+                RaftRequest::Append(AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: None });
+            learner.handle(&encode(&Letter { to: learner.id(), request }).unwrap()).await;
+            cluster.wait_until("it has data", || learner.introduction().members_index == 1).await;
+        }
+        assert!(refused(cluster.operate(1, add("c4")).await).contains("has been used"));
+        let Ok(AdminAnswer::CoordinatorsChanged { coordinators, .. }) = cluster.operate(2, add("c5")).await else {
+            panic!("c5 is refused")
+        };
+        assert_eq!(voters(&coordinators), ["c1", "c2", "c3", "c5"]);
     });
 }

@@ -133,8 +133,7 @@ fn what_is_in_a_view_takes_no_more_bytes_than_the_limits_say() {
 #[test]
 fn a_later_release_may_add_fields_and_refusal_codes() {
     let later =
-        cbor!({ "Failed" => { "Refused" => { "code" => "later", "message" => "why", "retry" => [1, 2] } } })
-            .unwrap();
+        cbor!({ "Failed" => { "Refused" => { "code" => "later", "message" => "why", "retry" => [1, 2] } } }).unwrap();
     let bytes = with_body(MessageKind::AdminReply, &encoding::write(&later, 100).unwrap());
     let expected = AdminReply::Failed(Failure::refused(RefusalCode::BadRequest, "why"));
     assert_eq!(decode::<AdminReply>(&bytes).unwrap(), expected);
