@@ -25,6 +25,11 @@ RF_FN void read_page(const Params &p, Shared &s) {
     const DevicePage *page = device_of(p);
     const u32 stop = load_relaxed(&page->stop), tables = load_relaxed(&page->tables_version);
     const u64 lease_ns = load_relaxed(&page->lease_deadline_ns), offset_ns = load_relaxed(&page->wall_offset_ns);
+    if (TIMER_SENDS != 0) {
+        const u32 extra = load_relaxed(&pool_of(p)->timers_extra), paused = load_relaxed(&pool_of(p)->timers_paused);
+        s.timers_extra = extra;
+        s.timers_paused = paused;
+    }
     s.stop = stop;
     s.tables_wanted = tables;
     s.lease_ns = lease_ns;
@@ -37,8 +42,8 @@ RF_FN void read_page(const Params &p, Shared &s) {
 
 // Whether the worker is in no state that a single warp does not know. Read behind a barrier, with nothing unpublished.
 RF_FN bool is_plain(const Shared &s) {
-    return s.stop == 0 && s.tables_wanted == s.tables_version && s.now_ns < s.lease_ns && s.spill_live == 0 &&
-           s.overload == 0 && s.sweep == NONE && !timers_are_due(s);
+    return s.stop == 0 && s.tables_wanted == s.tables_version && s.now_ns < s.lease_ns && all_waiting(s) == 0 &&
+           s.crowded == 0 && s.sweep == NONE && !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
 }
 
 static constexpr u32 LANE_RINGS = (INBOUND + 31) / 32; // of a lane: ring k * 32 + lane
@@ -50,7 +55,8 @@ RF_FN void begin_alone(Shared &s, u32 end) {
     if (threadIdx.x == 0) {
         s.batch = end;
         s.egress_used = 0;
-        s.spill_moved_ns = s.roomy_ns = s.now_ns;
+        s.roomy_ns = s.now_ns;
+        check_timer_room(s);
         s.hot_next = 0;
         open_round(s);
     }

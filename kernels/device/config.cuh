@@ -18,7 +18,8 @@ static constexpr u32 SPILL_SLOTS = RF_SPILL_SLOTS;     // of a worker
 static constexpr u32 SPILL_PAGE = RF_SPILL_PAGE;       // positions of a page of the spill
 static constexpr u32 SPILL_PAGES = RF_SPILL_PAGES;     // of a worker
 static constexpr u32 SPILL_TABLE = RF_SPILL_TABLE;     // pages that one ring may span
-static constexpr u32 TIMER_SLOTS = RF_TIMER_SLOTS;     // timers pending in a worker
+static constexpr u32 TIMER_SLOTS = RF_TIMER_SLOTS;     // fixed timer slots of a worker
+static constexpr u32 TIMER_SENDS = RF_TIMER_SENDS;     // timers that one handler of this build may set
 static constexpr u32 MAX_SENDS = RF_MAX_SENDS;         // of any type in this build
 
 static constexpr u32 INBOUND = PEERS + 1;  // rings into a worker: of every worker (itself too), of the router

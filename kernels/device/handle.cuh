@@ -25,7 +25,7 @@ RF_SLOW void take_control(const Params &p, Shared &s, u32 me, u32 j) {
 }
 
 // What is not for an actor, or may not run. False: message `j` is to be handled.
-RF_FN bool set_aside(const Params &p, Shared &s, u32 me, u32 j, u32 overload) {
+RF_FN bool set_aside(const Params &p, Shared &s, u32 me, u32 j) {
     u32 dead = RINGFLEET_DEAD_OVERLOADED;
     if (s.bucket[j] == NONE16) {
         if (s.record[j] == IS_CONTROL) {
@@ -33,8 +33,6 @@ RF_FN bool set_aside(const Params &p, Shared &s, u32 me, u32 j, u32 overload) {
             return true;
         }
         dead = s.record[j] - NO_RECORD;
-    } else if (overload != RUNS_ALL && (overload == RUNS_NOTHING || is_of_client(s, j))) {
-        close_gate(s, j);
     } else if (s.gates == 0 || !behind_a_refusal(s, j)) {
         return false;
     }
@@ -44,7 +42,7 @@ RF_FN bool set_aside(const Params &p, Shared &s, u32 me, u32 j, u32 overload) {
 
 // Finds out what is to be done with message `j`: flags in `bucket`, and the second of each bucket in `later`. What is put aside
 // stays in its chain, for others follow it.
-RF_FN void rank_message(const Params &p, Shared &s, u32 me, u32 j, u32 overload, bool hot) {
+RF_FN void rank_message(const Params &p, Shared &s, u32 me, u32 j, bool hot) {
     const u32 bucket = s.bucket[j];
     u32 flags = 0;
 #if RF_ORDER
@@ -67,14 +65,14 @@ RF_FN void rank_message(const Params &p, Shared &s, u32 me, u32 j, u32 overload,
 #else
     if (bucket != NONE16 && s.bucket_head[bucket] != j) flags = NOT_FIRST;
 #endif
-    if (set_aside(p, s, me, j, overload)) flags |= ASIDE;
+    if (set_aside(p, s, me, j)) flags |= ASIDE;
     if (bucket != NONE16) s.bucket[j] = (u16)(bucket | flags);
 }
 
 // Ranks the whole batch before anything of it is handled, and begins with its hot actors.
-RF_SLOW void rank_batch(const Params &p, Shared &s, u32 me, Team team, u32 overload) {
+RF_SLOW void rank_batch(const Params &p, Shared &s, u32 me, Team team) {
 #pragma unroll 1
-    for (u32 j = threadIdx.x; j < s.batch; j += team.size) rank_message(p, s, me, j, overload, true);
+    for (u32 j = threadIdx.x; j < s.batch; j += team.size) rank_message(p, s, me, j, true);
     team.sync();
     run_hot(p, s, me, team);
 }
@@ -84,10 +82,10 @@ RF_SLOW void rank_batch(const Params &p, Shared &s, u32 me, Team team, u32 overl
 //
 // Where some actors got many messages in the last batch, this one is ranked before anything is handled: then those of such an actor begin
 // in pass 0, beside all others, and not behind them. A warp handles them (hot.cuh); where many actors are hot, or of other types, a thread.
-RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team, u32 overload) {
+RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
     Tally tally = {};
     const bool hot = s.hot != 0 && !team.is_alone();
-    if (hot) rank_batch(p, s, me, team, overload);
+    if (hot) rank_batch(p, s, me, team);
 #pragma unroll 1
     for (u32 pass = 0; pass < 2; pass++) {
         const u32 end = pass == 0 ? s.batch : s.later_count;
@@ -99,7 +97,7 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team, u32 overl
             u32 j = pass == 0 ? at : s.later[at];
             bool chain = pass != 0 || !RF_ORDER;
             if (pass == 0) {
-                if (!hot) rank_message(p, s, me, j, overload, false);
+                if (!hot) rank_message(p, s, me, j, false);
                 const u32 flags = s.bucket[j];
                 if (flags & FIRST_OF_MANY && flags != NONE16) chain = true;
                 else if (flags & (NOT_FIRST | ASIDE)) continue;
@@ -165,6 +163,7 @@ RF_FN void add_round(Shared &s) {
     c[RF_COUNTER(batch_sizes) + min(31 - __clz(s.batch), RINGFLEET_BATCH_BUCKETS - 1)]++;
     c[RF_COUNTER(busy_ns)] += s.ended_ns - s.round_began_ns;
     s.timers_take = 0;
+    settle_timers(s);
 }
 
 // The counters' page (C7). One warp, behind close_round().
@@ -175,5 +174,10 @@ RF_FN void write_counters(const Params &p, Shared &s, u32 me) {
         s.counters[i] = value;
         s.counts[i] = 0;
         page[i] = value;
+    }
+    for (u32 i = threadIdx.x & 31; i < SETS_KNOWN; i += 32) {
+        if (s.set_handled[i] == 0) continue;
+        atomicAdd(reinterpret_cast<unsigned long long *>(p.handled) + s.set_place[i], (unsigned long long)s.set_handled[i]);
+        s.set_handled[i] = 0;
     }
 }

@@ -156,7 +156,8 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u3
             const u32 ring = ring_of(p, s, out, set_index, set);
             const u32 same = __match_any_sync(lanes, ring), first = __ffs(same) - 1;
             if (ring >= NO_RECORD) {
-                count(s, RF_COUNTER(dead) + (ring - NO_RECORD));
+                const Envelope copy = out.envelope;
+                dead_letter(p, s, copy.to_set, ring - NO_RECORD, copy);
             } else {
                 u32 position = lane == first ? atomicAdd(&s.out_tail[ring], __popc(same)) : 0;
                 position = __shfl_sync(same, position, first) + __popc(same & ((1u << lane) - 1));
@@ -176,6 +177,7 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u3
     tally.to_rings = __reduce_add_sync(~0u, tally.to_rings);
     if (lane == 0) {
         atomicAdd(&s.handled, tally.handled);
+        count_handled(s, set, tally.handled);
         atomicAdd(&s.sent, tally.sent);
         atomicAdd(&s.to_rings, tally.to_rings);
     }

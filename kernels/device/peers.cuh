@@ -49,11 +49,11 @@ RF_SLOW void meet_peers(const Params &p, Shared &s, u32 me, u32 absent_before) {
         if (waits && s.markers == 0) s.flush_due = s.tables_version;
     }
     // As if the receivers took a ring's worth each time. C9: it ends when nothing moves.
-    for (u32 waiting = 0; s.spill_live != 0 && s.spill_live != waiting;) {
-        waiting = s.spill_live;
-        if (closed) s.out_head[ring] = s.out_tail[ring] - s.out_waiting[ring];
+    for (u32 waiting = 0; all_waiting(s) != 0 && all_waiting(s) != waiting;) {
+        waiting = all_waiting(s);
+        if (closed) s.out_head[ring] = overflow_front(s, ring);
         __syncthreads();
-        drain_spill(p, s, me);
+        drain_waiting(p, s, me);
     }
     if (closed) s.out_tail[ring] = s.out_published[ring] = s.out_head[ring] = load_peer(&heads_of(p, me)[ring]);
     __syncthreads();

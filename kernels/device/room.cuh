@@ -1,21 +1,14 @@
 // How many inputs a worker takes in a round (C9). Also compiled for the host, and tried there by a model.
 //
 // Nobody waits within a batch: an input is taken only while all that it may send has room in the spill. New work, which is what clients
-// send and timers that are due, has half of the spill. The other half is for what it makes actors send each other: else new work could
-// fill rings and spill with messages that nobody could take any more. The rules are those of node/cpu/src/worker/mod.rs, and so are
-// the two clocks of what happens where they are not enough, OVERLOAD_NS each:
-//
-//   no room for new work                   clients' messages are refused, and those of other nodes' actors behind them run, as long as the
-//                                          ring to the host takes the refusals; timers have three quarters of the spill
-//   no room for anything, nothing leaves   every input is consumed without running it, until something leaves
-//
-// The second is still possible where actors answer each message with several, and where more than two workers are kept busy for long by
-// messages that are passed on hundreds of times: spills may then fill in a circle, each with messages for the next.
+// send and timers that are due, has half of the spill. The other half is for what it makes actors send each other, so a short
+// burst waits in the ingress ring. A worker that has had no room for new work for CROWDED_NS is crowded, and takes new work again: the
+// ingress also carries other nodes' messages and other sets' clients. Its spill then overflows (overflow.cuh), and the agent holds
+// back the clients that cause the backlog.
 #pragma once
 #include "base.cuh"
 
-// What a worker does with its inputs.
-static constexpr u32 RUNS_ALL = 0, REFUSES_CLIENTS = 1, RUNS_NOTHING = 2;
+static constexpr u64 CROWDED_NS = 100000000;
 
 // Sizes of a worker's spill: its slots, those among them that are kept for markers, and how many an input may fill.
 struct SpillSizes {
@@ -33,4 +26,9 @@ RF_FN constexpr u32 room_for_new_work(const SpillSizes &spill, u32 free, bool cr
     const u32 part = crowded ? spill.slots / 4 : spill.slots / 2, most = spill.slots - spill.markers - spill.each;
     const u32 kept = part < most ? part : most;
     return free > kept ? (room_for_inputs(spill, free - kept) + 1) / 2 : 0;
+}
+
+// Whether the spill is so full that batches get small: less than an eighth of it is free.
+RF_FN constexpr bool needs_eviction(const SpillSizes &spill, u32 free) {
+    return free < spill.markers + spill.each + (spill.slots - spill.markers - spill.each) / 8;
 }

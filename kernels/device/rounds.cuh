@@ -2,7 +2,7 @@
 #pragma once
 #include "bell_lanes.cuh"
 #include "run.cuh"
-#include "spill.cuh"
+#include "shed.cuh"
 #include "transfer.cuh"
 
 // A worker of any device of the node: where its side of a ring lies. Rings and the tails of what is sent to a worker lie in the
@@ -142,10 +142,10 @@ RF_FN u32 exchange_positions(const Params &p, Shared &s, u32 me, u32 ring, bool 
         if (out_head != s.out_head[t]) {
             s.out_head[t] = out_head;
             const u32 waiting = s.out_waiting[t], tail = s.out_tail[t];
-            if (waiting != 0) {
+            if ((waiting | s.out_overflow[t]) != 0) {
                 s.spill_ready = 1;
                 const u32 end = ring_published_tail(tail, out_head, outbound_slots(t));
-                if (end - (tail - waiting) > s.out_linked[t]) s.spill_link = 1;
+                if ((int32_t)(end - (tail - waiting)) > (int32_t)s.out_linked[t]) s.spill_link = 1;
             }
         }
     }
@@ -242,20 +242,21 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     __syncthreads();
     const u32 gates = s.later_count;
 #pragma unroll 1
-    for (u32 i = t; i < SETS_KNOWN; i += THREADS) s.set_known[i] = 0;
+    for (u32 i = t; i < SETS_KNOWN; i += THREADS) s.set_known[i] = s.set_handled[i] = 0;
 #pragma unroll 1
     for (u32 i = t; i < SHARDS_KNOWN; i += THREADS) s.shards[i].index = NONE;
     if (t == 0) {
         s.tables_version = version;
         s.sweep = NONE; // known shards change places; the next new actor notices anew
         s.swept = 0;
-        // Shards come and go with their actors: they are counted anew.
-        s.counters[RF_COUNTER(actors_now)] = s.counts[RF_COUNTER(actors_now)] = 0;
     }
     // Acquire: pairs with the router's release of the version; the tables that it stands for may be read.
     fence_gpu();
     __syncthreads();
     transfer_shard(p, s, me);
+    // Shards come and go with their actors: they are counted anew.
+    if (t == 0) s.counters[RF_COUNTER(actors_now)] = s.counts[RF_COUNTER(actors_now)] = 0;
+    __syncthreads();
     if (t == 0) s.held_to = routes_of(p, s)[p.routes_len] == RINGFLEET_TARGET_HOLD ? HELD : EGRESS;
 #pragma unroll 1
     for (u32 i = t; i < p.routes_len && i < ROUTES_KNOWN; i += THREADS) s.routes[i] = routes_of(p, s)[i];
@@ -287,7 +288,9 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
 #pragma unroll 1
         for (u32 tries = 0; tries < SETS_KNOWN && atomicCAS(&s.set_known[at], 0, entry.id) != 0; tries++)
             at = (at + 1) & (SETS_KNOWN - 1);
-        if (s.set_known[at] == entry.id) s.sets[at] = entry;
+        if (s.set_known[at] != entry.id) continue;
+        s.sets[at] = entry;
+        s.set_place[at] = i;
     }
     __syncthreads();
     drop_lost_timers(p, s, me);
@@ -304,7 +307,8 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         }
     }
     __syncthreads();
-    if (s.out_waiting[HELD] != 0) release_held(p, s, me);
+    shed_overflow(p, s, me);
+    if ((s.out_waiting[HELD] | s.out_overflow[HELD]) != 0) release_held(p, s, me);
     // What was sent to the host by the old routes lies before this.
     if (((version ^ before) & 1) != 0 && t == 0) s.flush_tail = s.out_tail[EGRESS];
     if (((version ^ before) & 1) != 0)

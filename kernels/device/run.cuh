@@ -48,6 +48,8 @@ RF_SLOW void count_activation(const Params &p, Shared &s, const SetEntry &set, u
     count_live(p, set, key, 1);
 }
 
+RF_FN void count_handled(Shared &s, const SetEntry &set, u32 by) { atomicAdd(&s.set_handled[(u32)(&set - s.sets)], by); }
+
 RF_FN u32 verdict_for(u32 dead) {
     switch (dead) {
     case RINGFLEET_DEAD_SHARD_FULL: return RINGFLEET_VERDICT_SHARD_FULL;
@@ -60,7 +62,7 @@ RF_FN u32 verdict_for(u32 dead) {
 }
 
 // Message `j` is not handled. A client's that was not executed and may be sent again is refused: it was never accepted, and the
-// client is told. Anything else is a dead letter; a client that asked is told, and one whose stamp is too far ahead.
+// client is told. Anything else is a dead letter; a client that sent it is told, too.
 RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u32 fault) {
     s.record[j] = NONE;
     const Head m = head_of(s, j);
@@ -70,11 +72,12 @@ RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u32 fault
         count(s, RF_COUNTER(refused));
         count(s, RF_COUNTER(ingress_in), ~0u); // the sender still owns it
     } else {
-        count(s, RF_COUNTER(dead) + dead);
+        Envelope sample;
+        stage_load(s, j, sample);
+        dead_letter(p, s, m.to_set, dead, sample);
     }
     if (dead == RINGFLEET_DEAD_STAMP_AHEAD) count(s, RF_COUNTER(stamps_ahead));
-    if (client && (refused || dead == RINGFLEET_DEAD_STAMP_AHEAD || m.bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_ASK))
-        answer_verdict(p, s, me, j, verdict_for(dead), fault);
+    if (client) answer_verdict(p, s, me, j, verdict_for(dead), dead == RINGFLEET_DEAD_STAMP_AHEAD ? RINGFLEET_FAULT_STAMP_AHEAD : fault);
 }
 
 // The actor of this key has failed for good: the actor of the same key in the parent set is told to fail, too. That is a message like
@@ -167,11 +170,11 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         ctx.tag = set.tag;
         u32 fault = A::handle(r.state, m, ctx);
         if (fault == FAULT_NONE) fault = ctx.fault;
-        u32 timers_at = 0;
-        if (fault == FAULT_NONE && ctx.timers != 0 && !reserve_timers(s, ctx.timers, timers_at)) fault = FAULT_TIMER_FULL;
         const bool child_failed = fault == FAULT_BAD_MESSAGE && is_child_failed(m);
         if (child_failed) fault = FAULT_CHILD_FAILED;
         if (dormant && fault != FAULT_BAD_MESSAGE) count_activation(p, s, set, m.to_key);
+        u32 timers_at = 0;
+        if (fault == FAULT_NONE && ctx.timers != 0 && !reserve_timers(s, ctx.timers, timers_at)) fault = FAULT_TIMER_FULL;
         if (fault != FAULT_NONE) {
             // A message that no handler takes leaves the actor as it was, and activates none; any other fault fails it.
             u32 dead = RINGFLEET_DEAD_BAD_MESSAGE;
@@ -194,6 +197,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
                     // It has done what it was sent for.
                     s.record[this_one] = NONE;
                     tally.handled++;
+                    count_handled(s, set, 1);
                     continue;
                 }
             }
@@ -203,6 +207,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         // Above the stamps of what it sent, so that the next handling's are new.
         r.header.hlc = (hlc + ctx.sends) | (ctx.stopped ? RECORD_STOPPED : 0);
         tally.handled++;
+        count_handled(s, set, 1);
         tally.sent += ctx.sends;
         s.record[this_one] = NONE;
         if (m.from_set == RINGFLEET_SET_CLIENT && flags_of(m) & RINGFLEET_FLAG_ASK && !ctx.replied)
@@ -213,7 +218,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
             Outgoing &out = ctx.out[A::MAX_SENDS == 1 ? 0 : k];
             if (out.how == TO_TIMER) {
                 const Envelope copy = out.envelope; // so that what was sent stays in registers
-                set_timer(p, s, me, timers_at--, copy, out.detail, r.header.generation);
+                set_timer(p, s, me, timers_at++, copy, out.detail, r.header.generation);
                 continue;
             }
             const u32 place = place_of(p, s, me, out, set_index, set, tally);

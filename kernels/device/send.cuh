@@ -1,7 +1,7 @@
 // Sending: where a message goes, and the place that is reserved for it (C3, C9).
 #pragma once
 #include "ctx.cuh"
-#include "resolve.cuh"
+#include "dead_letters.cuh"
 #include "ring.cuh"
 
 RF_FN const u16 *routes_of(const Params &p, const Shared &s) {
@@ -113,7 +113,8 @@ RF_FN void count_place(Shared &s, u32 ring, u32 place, Tally &tally) {
 RF_FN u32 place_of(const Params &p, Shared &s, u32 me, Outgoing &o, u32 own_set, const SetEntry &own, Tally &tally) {
     const u32 ring = ring_of(p, s, o, own_set, own);
     if (ring >= NO_RECORD) {
-        count(s, RF_COUNTER(dead) + (ring - NO_RECORD));
+        const Envelope copy = o.envelope; // so that what was sent stays in registers
+        dead_letter(p, s, copy.to_set, ring - NO_RECORD, copy);
         return NONE;
     }
     const u32 place = reserve(p, s, me, ring);

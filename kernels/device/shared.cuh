@@ -55,6 +55,8 @@ struct Shared {
     u16 after[BATCH];         // the next of the same bucket, in order
     SetEntry sets[SETS_KNOWN];
     u32 set_known[SETS_KNOWN]; // ids; 0: empty
+    u32 set_place[SETS_KNOWN];   // index in the host's table of sets
+    u32 set_handled[SETS_KNOWN]; // in this round
     KnownShard shards[SHARDS_KNOWN];
     u16 routes[ROUTES_KNOWN];
     u32 in_head[INBOUND];     // consumed
@@ -66,23 +68,29 @@ struct Shared {
     u32 out_published[OUTBOUND];
     u32 out_waiting[SPILL_RINGS]; // in the spill
     u32 out_linked[SPILL_RINGS];  // of these, in pages
+    u32 out_overflow[SPILL_RINGS]; // in the overflow queue, before those in the spill
     u64 out_base[OUTBOUND];   // slots of the ring
     u64 counters[COUNTERS];
     u32 counts[COUNTERS]; // since they were last added up
-    u64 now_hlc, limit_hlc, lease_ns, wall_offset_ns, now_ns, round_began_ns, spill_moved_ns, roomy_ns, ingress_told;
+    u64 now_hlc, limit_hlc, lease_ns, wall_offset_ns, now_ns, round_began_ns, roomy_ns, ingress_told;
     u64 ingress_noted; // may be told when the egress ring is published up to noted_tail; 0: nothing waits for that
     u64 ended_ns;
     u64 timers_next_ms; // when the first timer is due, or before
-    u64 timers_set;     // so far: numbers them
+    u64 timers_set;     // base of the numbers of new timers
     u32 ready[SCAN_WARPS];
     u32 batch, later_count, spill_live, spill_fresh, spill_free, spill_free_pages, spill_ready, tables_version, tables_wanted, stop;
-    u32 handled, sent, to_rings, egress_used, may_publish, gates, overload, left_dirty, rounds;
+    u32 handled, sent, to_rings, egress_used, may_publish, gates, crowded, left_dirty, rounds;
     u32 taken_in; // of the ingress, in this round
     u32 held_to;    // where messages for held shards go: HELD, or EGRESS when the holds of this table are over
     u32 spill_link; // somewhere more has room than is in pages (spill.cuh)
     u32 hot, hot_next; // buckets with many messages: in the last batch, if any this one is ranked first; in this one
     u32 hot_buckets;   // those that a warp handles each: a message of each lies at the end of `later`, from there down
-    u32 timers_free, timers_high, timers_take, timers_due;
+    u32 timers_used, timers_high, timers_take, timer_pages;
+    u32 timers_fit;                  // every timer that this batch can set is within the limit
+    u32 timers_extra, timers_paused; // from the host's budget
+    u32 overflow_live;               // in all overflow queues
+    u32 shed_order;                  // the last that was carried out
+    u32 scratch;                     // for steps between batches
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
     u32 markers, markers_of[DEVICES]; // route markers sent less those received, signed: in all, and by device of a group
     u32 noted_tail, flush_tail; // of the egress
@@ -90,7 +98,7 @@ struct Shared {
     u64 phase[8];
 };
 
-static_assert(sizeof(Shared) <= 227 * 1024, "C9: shared memory of a block");
+static_assert(sizeof(Shared) <= RF_SHARED_BYTES, "Geometry::shared_bytes is an upper bound");
 
 // What a lane counts in registers.
 struct Tally {

@@ -21,6 +21,30 @@ RF_FN u32 *spill_page(const Params &p, u32 me, u32 page) {
 }
 RF_FN u32 *free_pages_of(const Params &p, u32 me) { return reinterpret_cast<u32 *>(p.spill_free_pages) + (u64)me * SPILL_PAGES; }
 
+RF_FN u32 spilled_slot(const Params &p, u32 me, u32 ring, u32 position) {
+    return spill_page(p, me, page_at(p, me, ring, position))[position & (SPILL_PAGE - 1)];
+}
+
+// Removes the oldest `removed` positions of a ring, all linked, and frees the pages that this empties. One warp.
+RF_FN void unlink_spilled(const Params &p, Shared &s, u32 me, u32 ring, u32 removed) {
+    const u32 lane = threadIdx.x & 31, first = s.out_tail[ring] - s.out_waiting[ring], linked = s.out_linked[ring];
+    const u32 end = first + removed, pages = removed == 0 ? 0 : ring_pages(first, end, SPILL_PAGE);
+    __syncwarp();
+#pragma unroll 1
+    for (u32 k = lane; k < pages; k += 32) {
+        const u32 at = (first / SPILL_PAGE + k) * SPILL_PAGE;
+        if (removed != linked && !is_past(end, at + SPILL_PAGE)) continue;
+        u16 &page = page_at(p, me, ring, at);
+        free_pages_of(p, me)[atomicAdd(&s.spill_free_pages, 1)] = page;
+        page = NONE16;
+    }
+    if (lane == 0) {
+        s.out_waiting[ring] -= removed;
+        s.out_linked[ring] -= removed;
+    }
+    __syncwarp();
+}
+
 // Before the first launch.
 RF_SLOW void clear_spill(const Params &p, Shared &s, u32 me) {
 #pragma unroll 1
@@ -102,10 +126,7 @@ RF_FN void drain_list(const Params &p, Shared &s, u32 me) {
         if (keep) list[atomicAdd(&s.spill_fresh, 1)] = entry;
         __syncthreads();
     }
-    if (threadIdx.x == 0) {
-        if (s.spill_fresh != waiting) s.spill_moved_ns = s.now_ns;
-        s.spill_live = s.spill_fresh;
-    }
+    if (threadIdx.x == 0) s.spill_live = s.spill_fresh;
     __syncthreads();
 }
 
@@ -127,37 +148,24 @@ RF_SLOW void drain_spill(const Params &p, Shared &s, u32 me) {
     if (threadIdx.x == 0) s.spill_ready = s.spill_link = 0;
 #pragma unroll 1
     for (u32 ring = threadIdx.x >> 5; ring < OUTBOUND; ring += WARPS) {
-        const u32 waiting = s.out_waiting[ring], linked = s.out_linked[ring];
-        if (waiting == 0) continue;
+        const u32 waiting = s.out_waiting[ring];
+        if (waiting == 0 || s.out_overflow[ring] != 0) continue;
         const u32 tail = s.out_tail[ring], first = tail - waiting;
         const u32 end = ring_published_tail(tail, s.out_head[ring], outbound_slots(ring)), count_moved = end - first;
         u32 messages = 0;
 #pragma unroll 1
         for (u32 k = lane >> 2; k < count_moved; k += 8) {
-            const u32 at = first + k, slot = spill_page(p, me, page_at(p, me, ring, at))[at & (SPILL_PAGE - 1)];
+            const u32 at = first + k, slot = spilled_slot(p, me, ring, at);
             messages += move_spilled(p, s, me, ring, at, slot, q);
             if (q == 0) free_slots[atomicAdd(&s.spill_free, 1)] = slot;
         }
         __syncwarp();
         messages = __reduce_add_sync(~0u, messages);
-        // Pages of which nothing is left. What waits still, and is in none, may go by the list.
-        const u32 pages = ring_pages(first, end, SPILL_PAGE);
-#pragma unroll 1
-        for (u32 k = lane; count_moved != 0 && k < pages; k += 32) {
-            const u32 at = (first / SPILL_PAGE + k) * SPILL_PAGE;
-            if (count_moved != linked && !is_past(end, at + SPILL_PAGE)) continue;
-            u16 &page = page_at(p, me, ring, at);
-            free_pages_of(p, me)[atomicAdd(&s.spill_free_pages, 1)] = page;
-            page = NONE16;
-        }
-        __syncwarp();
+        unlink_spilled(p, s, me, ring, count_moved);
         if (lane == 0 && count_moved != 0) {
-            s.out_waiting[ring] = waiting - count_moved;
-            s.out_linked[ring] -= count_moved;
             count(s, RF_COUNTER(spill_now), ~messages + 1);
             count(s, ring == EGRESS ? RF_COUNTER(egress_out) : RF_COUNTER(ring_out), messages);
             atomicSub(&s.spill_live, count_moved);
-            s.spill_moved_ns = s.now_ns;
             if (ring == EGRESS) s.egress_used = 1;
         }
     }
@@ -167,29 +175,25 @@ RF_SLOW void drain_spill(const Params &p, Shared &s, u32 me) {
 // Nothing has room in HELD before 2^31 messages were held.
 RF_FN void keep_held(Shared &s) { s.out_head[HELD] = s.out_tail[HELD] + (1u << 31); }
 
-// Gives positions in their rings to what was held, by routes that have just been learned and before anything is sent by them (C3). Uniform
-// over the block, between two batches.
-RF_SLOW void release_held(const Params &p, Shared &s, u32 me) {
+// The ring of a held message by the current routes, or NO_RECORD + why there is none.
+RF_FN u32 reroute(const Params &p, const Shared &s, const Envelope &e) {
+    const SetEntry *set = set_of(s, e.to_set);
+    return set == nullptr ? NO_RECORD + RINGFLEET_DEAD_NO_SUCH_SET : route_of(p, s, *set, e.to_key);
+}
+
+// The spill's part of release_held() in overflow.cuh: gives new positions to the oldest `count_held` held messages.
+RF_SLOW void reroute_spilled(const Params &p, Shared &s, u32 me, u32 count_held) {
     link_spill(p, s, me);
     uint2 *list = spill_fresh_of(p, me);
     const Envelope *messages = reinterpret_cast<const Envelope *>(spill_of(p, me));
-    const u32 count_held = s.out_waiting[HELD], first = s.out_tail[HELD] - count_held, t = threadIdx.x;
+    const u32 first = s.out_tail[HELD] - s.out_waiting[HELD], t = threadIdx.x;
 #pragma unroll 1
     for (u32 k = t; k < count_held; k += THREADS) {
-        const u32 at = first + k, slot = spill_page(p, me, page_at(p, me, HELD, at))[at & (SPILL_PAGE - 1)];
-        const SetEntry *set = set_of(s, messages[slot].to_set);
-        const u32 nowhere = NO_RECORD + RINGFLEET_DEAD_NO_SUCH_SET;
-        list[k] = make_uint2(slot, set == nullptr ? nowhere : route_of(p, s, *set, messages[slot].to_key));
+        const u32 slot = spilled_slot(p, me, HELD, first + k);
+        list[k] = make_uint2(slot, reroute(p, s, messages[slot]));
     }
     __syncthreads();
-#pragma unroll 1
-    for (u32 k = t; k < ring_pages(first, first + count_held, SPILL_PAGE); k += THREADS) {
-        u16 &page = page_at(p, me, HELD, (first / SPILL_PAGE + k) * SPILL_PAGE);
-        free_pages_of(p, me)[atomicAdd(&s.spill_free_pages, 1)] = page;
-        page = NONE16;
-    }
-    if (t == 0) s.out_waiting[HELD] = s.out_linked[HELD] = 0;
-    __syncthreads();
+    if (t < 32) unlink_spilled(p, s, me, HELD, count_held);
     // One warp, so that positions follow the order.
     u32 kept = 0;
 #pragma unroll 1
@@ -209,7 +213,7 @@ RF_SLOW void release_held(const Params &p, Shared &s, u32 me) {
         if (ring < NO_RECORD) {
             list[kept + __popc(goes & below)] = make_uint2(entry.x << 10 | ring, position);
         } else if (there) {
-            count(s, RF_COUNTER(dead) + (ring - NO_RECORD));
+            dead_letter(p, s, messages[entry.x].to_set, ring - NO_RECORD, messages[entry.x]);
             count(s, RF_COUNTER(spill_now), ~0u);
             spill_free_of(p, me)[atomicAdd(&s.spill_free, 1)] = entry.x;
             atomicSub(&s.spill_live, 1);
@@ -220,10 +224,7 @@ RF_SLOW void release_held(const Params &p, Shared &s, u32 me) {
     if (t == 0) {
         s.spill_fresh = kept;
         s.spill_link = 1;
-        s.spill_moved_ns = s.now_ns;
         keep_held(s);
     }
     __syncthreads();
-    // What has room is written before it is published.
-    drain_spill(p, s, me);
 }

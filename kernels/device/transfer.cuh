@@ -11,28 +11,25 @@
 
 RF_FN MovedTimer *timers_of(Transfer &transfer) { return reinterpret_cast<MovedTimer *>(&transfer + 1); }
 
-RF_FN void copy_message(void *to, const void *from) {
-    for (u32 q = 0; q < 4; q++) static_cast<uint4 *>(to)[q] = static_cast<const uint4 *>(from)[q];
-}
-
 // In no order: the host sorts them.
 RF_FN void take_timers(const Params &p, Shared &s, u32 me, Transfer &transfer) {
     const SetEntry &set = sets_of(p)[transfer.set_place];
     if (threadIdx.x == 0) transfer.now_ms = s.now_ns / 1000000;
 #pragma unroll 1
     for (u32 slot = threadIdx.x; slot < s.timers_high; slot += THREADS) {
-        const TimerKey key = timer_keys_of(p, me)[slot];
-        const Envelope &message = timer_message(p, me, slot);
+        const Timer &timer = timer_at(p, me, slot);
+        const Envelope message = message_of(timer);
         u32 shard;
-        if (key.due_ms == 0 || message.to_set != set.id || !shard_of(set, message.to_key, mix64(message.to_key), shard)) continue;
+        if (timer.due_ms == 0 || message.to_set != set.id || !shard_of(set, message.to_key, mix64(message.to_key), shard)) continue;
         if (set.route_base + shard != transfer.shard) continue;
         MovedTimer &moved = timers_of(transfer)[atomicAdd(&transfer.timers, 1)];
         copy_message(moved.envelope, &message);
-        moved.due_ms = key.due_ms;
-        moved.number = key.number;
+        moved.due_ms = timer.due_ms;
+        moved.number = timer.number;
         free_timer(p, s, me, slot);
         count(s, RF_COUNTER(timers_captured));
     }
+    rebuild_timers(p, s, me);
 }
 
 // There is room for them. They are numbered in the host's order.
@@ -40,30 +37,34 @@ RF_FN void give_timers(const Params &p, Shared &s, u32 me, Transfer &transfer) {
 #pragma unroll 1
     for (u32 k = threadIdx.x; k < transfer.timers; k += THREADS) {
         const MovedTimer &moved = timers_of(transfer)[k];
-        const u32 slot = timer_free_of(p, me)[s.timers_free - 1 - k];
-        copy_message(timer_messages_of(p, me) + (u64)slot * 4, moved.envelope);
-        arm_timer(p, s, me, slot, (u32)moved.due_ms, s.timers_set + k);
+        const u32 index = s.timers_used + k;
+        arm_timer(p, s, me, index, moved.envelope, (u32)moved.due_ms, s.timers_set + index);
         count(s, RF_COUNTER(timers_restored));
     }
     __syncthreads();
     if (threadIdx.x == 0) {
-        s.timers_free -= transfer.timers;
-        s.timers_set += transfer.timers;
+        s.timers_used += transfer.timers;
+        settle_timers(s);
     }
 }
 
-// One thread: closes or opens the shard, if that is ordered and possible. Gives the op that was carried out, or 0.
-RF_FN u32 take_order(const Params &p, const Shared &s, u32 me, Transfer &transfer) {
+// One thread: the op that is ordered of this worker, or 0.
+RF_FN u32 take_order(u32 me, Transfer &transfer) {
     const u32 order = load_system(&transfer.order), op = order >> 16;
     if (op == 0 || (order & 0xffff) != me) return 0;
     // Acquire: the host's copies before the order, of the transfer and of records, had ended when it wrote this word.
     fence_system();
     store_system(&transfer.order, 0u);
+    return op;
+}
+
+// One thread: closes or opens the shard, if that is possible. Gives the op that was carried out, or 0.
+RF_FN u32 carry_out(const Params &p, const Shared &s, u32 me, Transfer &transfer, u32 op) {
     u32 *owner = &reinterpret_cast<ShardEntry *>(p.shards)[transfer.shard].worker;
     u32 *live = reinterpret_cast<u32 *>(p.live) + transfer.shard;
     const bool is_possible = op == TRANSFER_TAKE    ? load_relaxed(owner) == me
                              : op == TRANSFER_CLOSE ? load_relaxed(live) == 0
-                                                    : transfer.timers <= s.timers_free;
+                                                    : transfer.timers == 0 || s.timers_used + transfer.timers <= timer_limit(s, transfer.actors);
     if (!is_possible) return 0;
     store_relaxed(owner, op == TRANSFER_GIVE ? me : NONE);
     store_relaxed(live, transfer.actors);
@@ -74,7 +75,11 @@ RF_FN u32 take_order(const Params &p, const Shared &s, u32 me, Transfer &transfe
 // Uniform over the block, before the worker reads which shards it has. The release of `tables_seen` publishes what is written here.
 RF_SLOW void transfer_shard(const Params &p, Shared &s, u32 me) {
     Transfer &transfer = *reinterpret_cast<Transfer *>(p.transfer);
-    if (threadIdx.x == 0) s.later_count = take_order(p, s, me, transfer);
+    if (threadIdx.x == 0) s.scratch = take_order(me, transfer);
+    __syncthreads();
+    const u32 op = s.scratch;
+    if (op == TRANSFER_GIVE) grow_timers(p, s, me, transfer.timers);
+    if (threadIdx.x == 0) s.later_count = op == 0 ? 0 : carry_out(p, s, me, transfer, op);
     __syncthreads();
     if (s.later_count == TRANSFER_TAKE) take_timers(p, s, me, transfer);
     if (s.later_count == TRANSFER_GIVE) give_timers(p, s, me, transfer);

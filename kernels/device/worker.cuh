@@ -18,8 +18,8 @@
 // Words that a worker keeps from one launch to the next: spill, timers, then these. Whatever has been taken, handled or promised stays so,
 // published or not: a kernel may end while its lease is over.
 static constexpr u32 SAVE_GATES = 7, SAVE_MARKERS = 8, SAVE_ABSENT = 9, SAVE_FLUSH_TAIL = 10, SAVE_FLUSH_DUE = 11, SAVE_TABLES = 12,
-                     SAVE_PAGES = 13, SAVE_HELD = 14;
-static constexpr u32 SAVE_TAILS = 16, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
+                     SAVE_PAGES = 13, SAVE_HELD = 14, SAVE_SHED = 17, SAVE_OVERFLOW = 18;
+static constexpr u32 SAVE_TAILS = 20, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
 static constexpr u32 SAVE_MARKERS_OF = SAVE_CLOSED + RF_SHARDS_MAX;
 static_assert(SAVE_MARKERS_OF + DEVICES <= RF_SAVE_WORDS, "what is kept has room");
 
@@ -47,6 +47,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.counts[i] = 0;
         s.counters[i] = (reinterpret_cast<const u64 *>(p.counters) + me * (RF_COUNTERS_STRIDE / 8))[i];
     }
+    for (u32 i = threadIdx.x; i < SPILL_RINGS; i += THREADS) s.out_overflow[i] = queue_of(p, me, i).saved_messages;
     if (!again) clear_spill(p, s, me);
     // Of a ring that begins anew positions come again. No ring: what no ring could ring is not added up at every poll.
     if (threadIdx.x < BELL_CHUNKS) store_system_16(bell_at(p, own_peer(p, me)) + threadIdx.x, make_uint4(0, NONE, 0, 0));
@@ -60,7 +61,9 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.out_tail[HELD] = save[SAVE_HELD];
         s.out_waiting[HELD] = s.out_linked[HELD] = save[SAVE_HELD + 1];
         keep_held(s);
-        s.spill_ready = s.spill_live != 0;
+        s.overflow_live = save[SAVE_OVERFLOW];
+        s.shed_order = save[SAVE_SHED];
+        s.spill_ready = all_waiting(s) != 0;
         s.egress_used = again; // what was written before this launch is published by this one
         s.may_publish = 0;
         s.ingress_told = load_system(&host_of(p)->ingress_done[me]);
@@ -74,9 +77,9 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.markers = save[SAVE_MARKERS];
         for (u32 i = 0; i < DEVICES; i++) s.markers_of[i] = save[SAVE_MARKERS_OF + i];
         s.gates = 0;
-        s.overload = s.spill_link = s.left_dirty = s.rounds = s.hot = s.hot_next = 0;
+        s.crowded = s.spill_link = s.left_dirty = s.rounds = s.hot = s.hot_next = 0;
         s.batch = 0;
-        s.now_ns = s.spill_moved_ns = s.roomy_ns = timer_ns();
+        s.now_ns = s.roomy_ns = timer_ns();
         for (u32 i = 0; i < 8; i++) s.phase[i] = 0;
     }
     __syncthreads();
@@ -85,7 +88,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         count_given(p, s, -1);
     }
     // Heads have moved since the kernel before; markers come behind what waits.
-    if (s.spill_live != 0) drain_spill(p, s, me);
+    drain_waiting(p, s, me);
     learn_tables(p, s, me);
 #pragma unroll 1
     for (u32 i = threadIdx.x; again && i < save[SAVE_GATES]; i += THREADS) {
@@ -101,6 +104,7 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
     u32 *save = reinterpret_cast<u32 *>(p.saves) + me * RF_SAVE_WORDS;
     if (DEVICES > 1) count_given(p, s, 1);
     link_spill(p, s, me);
+    for (u32 i = threadIdx.x; i < SPILL_RINGS; i += THREADS) queue_of(p, me, i).saved_messages = s.out_overflow[i];
     for (u32 i = threadIdx.x; i < OUTBOUND; i += THREADS) {
         save[SAVE_WAITING + i] = s.out_waiting[i];
         save[SAVE_TAILS + i] = s.out_tail[i];
@@ -127,23 +131,19 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
         save[SAVE_PAGES] = s.spill_free_pages;
         save[SAVE_HELD] = s.out_tail[HELD];
         save[SAVE_HELD + 1] = s.out_waiting[HELD];
+        save[SAVE_OVERFLOW] = s.overflow_live;
+        save[SAVE_SHED] = s.shed_order;
         save_timers(s, save);
         for (u32 i = 0; i < 8; i++) reinterpret_cast<u64 *>(p.profile)[me * 8 + i] = s.phase[i];
         atomicAdd(&device_of(p)->ended, 1);
     }
 }
 
-static constexpr u64 OVERLOAD_NS = (u64)RINGFLEET_OVERLOAD_AFTER_MS * 1000000;
 static constexpr u32 OTHERS = INBOUND - 1; // rings that take turns
 static constexpr u32 STEP = OTHERS > 37 ? 37 : OTHERS > 1 ? 1 : 0;
 
-// What may be taken of the ingress. Where clients are refused, only while the refusals have room: in the ring to the host, or, if nothing
-// is run, in the spill, which has no better use then.
-RF_FN u32 room_for_ingress(const Shared &s) {
-    if (s.overload == RUNS_ALL) return room_for_new_work(SPILL, s.spill_free, false);
-    const u32 used = s.out_tail[EGRESS] - s.out_head[EGRESS], room = used < EGRESS_SLOTS ? EGRESS_SLOTS - used : 0;
-    return s.overload == REFUSES_CLIENTS ? room : max(room, s.spill_free > PEERS ? s.spill_free - PEERS : 0);
-}
+// Free slots of the spill as new work sees them: eviction makes room only for what actors send.
+RF_FN u32 free_for_new_work(const Shared &s) { return s.spill_free - min(s.spill_free, s.overflow_live); }
 
 RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
     start_worker(p, s, me);
@@ -155,7 +155,6 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
     bool dirty = true, parked = false;
     Team team = {THREADS};
     while (true) {
-        u32 overload = RUNS_ALL;
         if (team.is_alone()) {
             Found found = {round, false};
             if (!dirty) found = stage_alone(p, s, me, round);
@@ -186,8 +185,10 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 threadIdx.x - 1 + start >= OTHERS ? threadIdx.x - 1 + start - OTHERS : threadIdx.x - 1 + start;
             const u32 ring = threadIdx.x == 0 ? own : turn < own ? turn : turn + 1;
             u32 ready = exchange_positions(p, s, me, ring, dirty);
-            overload = s.overload;
-            if (ring == INGRESS) ready = min(ready, room_for_ingress(s));
+            const bool crowded = s.crowded != 0;
+            if (ring == INGRESS && !crowded) ready = min(ready, room_for_new_work(SPILL, free_for_new_work(s), false));
+            // An actor that keeps sending to its own worker must not starve the other rings.
+            if (threadIdx.x == 0 && round % 4 == 0) ready = min(ready, min(BATCH, room_for_inputs(SPILL, s.spill_free)) / 2);
             if (threadIdx.x == THREADS - 1) read_page(p, s);
             const u32 before = scan_ready(s, ready);
             const bool published = s.may_publish != 0;
@@ -204,23 +205,20 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             }
             // C2: past the lease a worker keeps everything and does nothing.
             const bool leased = s.now_ns < s.lease_ns;
-            const bool spilled = s.spill_live != 0, drain = s.spill_ready != 0, learn = s.tables_wanted != s.tables_version;
-            const u32 room = room_for_inputs(SPILL, s.spill_free);
-            const u32 limit = !leased ? 0 : overload == RUNS_NOTHING ? BATCH : min(BATCH, room);
-            const u32 timers = min(limit, room_for_new_work(SPILL, s.spill_free, overload != RUNS_ALL));
-            const bool due = timers != 0 && overload != RUNS_NOTHING && timers_are_due(s);
+            const bool drain = s.spill_ready != 0, learn = s.tables_wanted != s.tables_version;
+            const bool evict = leased && needs_eviction(SPILL, s.spill_free);
+            const u32 unclaimed = free_for_new_work(s);
             if (threadIdx.x == 0) {
                 if (published) s.egress_used = 0;
                 s.may_publish = leased;
                 open_round(s);
                 s.hot = s.hot_next;
                 s.hot_next = 0;
-                if (!spilled || !leased || room != 0) s.spill_moved_ns = s.now_ns;
-                if (!leased || room_for_new_work(SPILL, s.spill_free, false) != 0) s.roomy_ns = s.now_ns;
+                if (!leased || room_for_new_work(SPILL, unclaimed, false) != 0) s.roomy_ns = s.now_ns;
             }
             // Before tables are learned, whose markers would else take room that belongs to what waits (spill.cuh).
             if (drain) {
-                drain_spill(p, s, me);
+                drain_waiting(p, s, me);
                 dirty = true;
             }
             if (learn) {
@@ -228,23 +226,29 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 dirty = true;
             }
             if (leased && s.sweep != NONE) sweep_shard(p, s);
-            if (due) fire_timers(p, s, me, timers);
+            if (evict) evict_spill(p, s, me, false);
+            if (timers_should_grow(s)) grow_timers(p, s, me, TIMER_HEADROOM);
+            else if (timers_should_shrink(s)) rebuild_timers(p, s, me);
+            const u32 limit = leased ? min(min(BATCH, room_for_timers(s)), room_for_inputs(SPILL, s.spill_free)) : 0;
+            if (timers_are_due(s)) {
+                const u32 timers = min(limit, max(room_for_new_work(SPILL, unclaimed, crowded), crowded ? limit / 16 + 1 : 0));
+                if (timers != 0) fire_timers(p, s, me, timers);
+            }
             const u32 end = share_batch(s, ring, ready, before, s.timers_take, limit);
             if (threadIdx.x == 0) {
                 s.batch = end;
                 // C2: emptying the memory of new shards takes time.
-                if (end == 0 && (drain || learn)) s.may_publish = timer_ns() < s.lease_ns;
-                const bool stands = s.now_ns - s.spill_moved_ns > OVERLOAD_NS;
-                const bool crowded = s.now_ns - s.roomy_ns > OVERLOAD_NS;
-                s.overload = !leased ? RUNS_ALL : stands ? RUNS_NOTHING : crowded ? REFUSES_CLIENTS : RUNS_ALL;
+                if (end == 0 && (drain || learn || evict)) s.may_publish = timer_ns() < s.lease_ns;
+                s.crowded = s.now_ns - s.roomy_ns > CROWDED_NS;
+                check_timer_room(s);
             }
             __syncthreads();
             if (end == 0) {
-                if (drain || learn) {
+                if (drain || learn || evict) {
                     if (threadIdx.x >= THREADS - 32) write_counters(p, s, me);
                     __syncthreads();
                 }
-                if (!leased) pause_ns(500);
+                if (limit == 0) pause_ns(500);
                 RF_PHASE(6);
                 continue;
             }
@@ -252,8 +256,6 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         dirty = true;
         RF_PHASE(1);
         if (!team.is_alone()) {
-            const bool refuses = overload == REFUSES_CLIENTS && s.in_take[INGRESS] != 0;
-            if (threadIdx.x == 0 && (refuses || overload == RUNS_NOTHING)) count(s, RF_COUNTER(overload_rounds));
             stage_batch(p, s, me);
             __syncthreads();
         }
@@ -261,7 +263,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         resolve_batch(p, s, team);
         team.sync();
         RF_PHASE(3);
-        handle_batch(p, s, me, team, overload);
+        handle_batch(p, s, me, team);
         RF_PHASE(4);
         if (team.is_alone()) {
             if (threadIdx.x == 0) close_round(s);

@@ -98,6 +98,11 @@ impl DeviceType {
         self.max_sends <= 1 && self.state_bytes <= 64 && !self.draws
     }
 
+    /// Whether the text may call `Ctx::after`. A false positive only reserves timer slots that stay unused.
+    pub(crate) fn may_set_timers(&self) -> bool {
+        self.text.contains("after(") || self.text.contains("after<")
+    }
+
     /// The namespace of the type at `index` of a build.
     #[must_use]
     pub fn namespace(index: usize) -> String {

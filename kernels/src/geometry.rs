@@ -24,7 +24,7 @@ pub struct Geometry {
     pub egress_slots: u32,
     /// Messages that one worker may hold because their ring is full. Inputs are taken only while all they may send has room here.
     pub spill_slots: u32,
-    /// Timers that may be pending in one worker. One more fails the actor that sets it.
+    /// Fixed timer slots of one worker. Further timers are stored in the page pool.
     pub timer_slots: u32,
 }
 
@@ -66,6 +66,31 @@ impl Geometry {
         let most = WORKERS_MAX as u32 / each.devices;
         let workers = if each.workers < most { each.workers } else { most };
         Self { workers, ..each }
+    }
+
+    /// An upper bound of the shared memory that a block needs, in bytes. The device code asserts it.
+    #[must_use]
+    pub const fn shared_bytes(&self) -> u32 {
+        // Sets, shards, routes, counters and single words.
+        const FIXED: u32 = 22 << 10;
+        FIXED + 76 * self.batch + 4 * self.buckets + 48 * self.spill_rings()
+    }
+
+    /// Reduces the batch until a block fits into `limit` bytes of shared memory. Returns `None` if the smallest batch does not fit.
+    #[must_use]
+    pub const fn fit_shared_memory(mut self, limit: u32) -> Option<Self> {
+        const STEP: u32 = 128;
+        while self.shared_bytes() > limit {
+            // Between batches, a worker lists its shards in an array of the batch.
+            if self.batch < SHARDS_PER_WORKER_MAX + STEP {
+                return None;
+            }
+            self.batch -= STEP;
+            if self.buckets >= 4 * self.batch {
+                self.buckets /= 2;
+            }
+        }
+        Some(self)
     }
 
     /// Workers of all devices together.
@@ -149,7 +174,7 @@ impl Geometry {
     /// Words that a worker keeps from one launch to the next.
     #[must_use]
     pub const fn save_words(&self) -> u32 {
-        (16 + 3 * (self.peers() + 1) + SHARDS_PER_WORKER_MAX + self.devices).div_ceil(32) * 32
+        (20 + 3 * (self.peers() + 1) + SHARDS_PER_WORKER_MAX + self.devices).div_ceil(32) * 32
     }
 }
 
@@ -157,6 +182,8 @@ impl Geometry {
 pub const DEVICES_MAX: u32 = 8;
 /// Spilled positions in a page.
 pub const SPILL_PAGE: u32 = 64;
+/// Bytes of a page of the pool for overflow queues and timers.
+pub const POOL_PAGE_BYTES: u32 = 16 << 10;
 /// Bytes between the counters of two workers.
 pub const COUNTERS_STRIDE: u32 = 512;
 

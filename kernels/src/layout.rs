@@ -117,11 +117,11 @@ device_structs! {
         spill_free_pages: u64,
         /// Stacks of free slots.
         spill_free: u64,
-        /// When timers are due, and their numbers.
+        /// Roots and inboxes of the heaps that order timers, one for each thread.
         timer_keys: u64,
-        /// What timers tell.
+        /// The fixed [`Timer`] slots.
         timer_messages: u64,
-        /// Stacks of free timers.
+        /// Unused.
         timer_free: u64,
         /// What workers keep from one launch to the next.
         saves: u64,
@@ -155,6 +155,104 @@ device_structs! {
         peer_tails: [u64; DEVICES],
         /// `heads` of each.
         peer_heads: [u64; DEVICES],
+        /// Pages for overflow queues and timers (`device/pool.cuh`).
+        pool: u64,
+        /// [`PoolHeader`].
+        pool_header: u64,
+        /// A u32 for each page: whether it is in use, and its successor.
+        pool_links: u64,
+        /// [`OverflowQueue`] by worker and ring.
+        overflow_queues: u64,
+        /// Messages in overflow queues, u32 by the id of the sending set.
+        backlog: u64,
+        /// The pages that hold a worker's timers, `timer_pages_max` u32 for each worker.
+        timer_pages: u64,
+        /// [`DeadLetterCell`] by set slot and reason, with a last row for unknown sets.
+        dead_letters: u64,
+        /// Handled messages, u64 by set slot.
+        handled: u64,
+        /// Pages of the pool.
+        pool_pages: u32,
+        /// Pages that may be in use at once; less than `pool_pages`.
+        pool_pages_usable: u32,
+        /// Queues stop growing when so many pages are in use. The rest is a reserve for timers and rerouting.
+        pool_pages_queued: u32,
+        /// Pages that the timers of all workers may use.
+        pool_pages_timers: u32,
+        /// Pages that the timers of one worker may use.
+        timer_pages_max: u32,
+        /// Must be 0.
+        pool_spare: [u32; 3],
+    }
+
+    /// Limits and use of the page pool. The host writes the first cache line, workers the second. Event counters wrap.
+    struct PoolHeader align(128) {
+        /// Host: messages that all overflow queues may hold.
+        message_limit: u32,
+        /// Host: timers that each worker may hold beyond its fixed slots and one per actor.
+        timers_extra: u32,
+        /// Host: not 0: due timers wait.
+        timers_paused: u32,
+        /// Host: sequence number << 16 | id of the set to shed. Workers read it when they adopt new tables.
+        shed_order: u32,
+        /// Must be 0.
+        host_spare: [u32; 28],
+        /// Messages in overflow queues.
+        messages: u32,
+        /// Pages in use.
+        pages: u32,
+        /// Those of them that hold timers.
+        timer_pages: u32,
+        /// Counts page allocations.
+        allocations: u32,
+        /// Counts moves from an overflow queue to its ring.
+        drains: u32,
+        /// Counts rounds in which a worker could take no input because its queues could not grow.
+        stalls: u32,
+        /// Counts changes of the dead-letter cells.
+        dead_letter_events: u32,
+        /// Must be 0.
+        spare: [u32; 25],
+    }
+
+    /// A linked list of pool pages (`device/overflow.cuh`).
+    struct OverflowQueue align(4) {
+        /// The page of the oldest message.
+        first_page: u32,
+        /// The page of the newest message.
+        last_page: u32,
+        /// Its length when the last kernel ended.
+        saved_messages: u32,
+    }
+
+    /// A timer slot (`device/timer_store.cuh`).
+    struct Timer align(16) {
+        /// The message; `from_key` holds the actor's generation.
+        envelope: [u64; 8],
+        /// In device time; 0: the slot is free.
+        due_ms: u64,
+        /// Orders timers of equal times.
+        number: u64,
+        /// Its first child in the heap.
+        child: u32,
+        /// Its next sibling in the heap or inbox.
+        sibling: u32,
+        /// An entry of the stack of free slots; unrelated to this timer.
+        free_slot: u32,
+        /// Padding.
+        spare: u32,
+    }
+
+    /// The dead letters of one set and reason.
+    struct DeadLetterCell align(16) {
+        /// One of the messages.
+        sample: [u64; 8],
+        /// How many there were since the device started.
+        count: u64,
+        /// Not 0: a worker has begun to write the sample. The host clears it together with `complete`.
+        claimed: u32,
+        /// Not 0: the sample is written.
+        complete: u32,
     }
 
     /// A set, as workers see it.

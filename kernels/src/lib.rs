@@ -12,6 +12,8 @@
 //! | `ctx`, `run`, `timers` | what a handler sees; handling one message; messages that wait for their time |
 //! | `transfer` | a worker's part of capture and restore |
 //! | `send`, `spill` | routes, places in rings, messages that found no room |
+//! | `pool`, `overflow`, `timer_store` | pages that all workers share; the queues and timers that grow in them |
+//! | `shed`, `dead_letters` | shedding a set's backlog; dead letters by set and reason |
 //! | `rounds`, `handle` | the parts of a worker's round |
 //! | `alone`, `worker` | the round of a worker with little to do, and that of the whole block |
 //! | `router` | the block that reads host memory |

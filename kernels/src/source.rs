@@ -2,12 +2,13 @@
 
 use std::fmt::Write;
 
+use ringfleet_abi::DeadReason;
 use ringfleet_abi::hash::fnv1a64;
 
 use crate::device_type::DeviceType;
 use crate::geometry::{
-    COUNTERS_STRIDE, DEVICES_MAX, Geometry, GeometryError, SETS_PER_DEVICE_MAX, SHARDS_PER_WORKER_MAX, SPILL_PAGE,
-    TAG_SLOTS,
+    COUNTERS_STRIDE, DEVICES_MAX, Geometry, GeometryError, POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX, SHARDS_PER_WORKER_MAX,
+    SPILL_PAGE, TAG_SLOTS,
 };
 use crate::layout;
 
@@ -94,6 +95,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "bench_seed.cuh",
     "config.cuh",
     "ctx.cuh",
+    "dead_letters.cuh",
     "handle.cuh",
     "hlc.cuh",
     "hot.cuh",
@@ -101,7 +103,9 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "keys.cuh",
     "memory.cuh",
     "ops.cuh",
+    "overflow.cuh",
     "peers.cuh",
+    "pool.cuh",
     "resolve.cuh",
     "restarts.cuh",
     "ring.cuh",
@@ -112,8 +116,10 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "send.cuh",
     "shards.cuh",
     "shared.cuh",
+    "shed.cuh",
     "spill.cuh",
     "team.cuh",
+    "timer_store.cuh",
     "timers.cuh",
     "transfer.cuh",
     "worker.cuh",
@@ -148,7 +154,8 @@ impl Unit {
         }
         // A handling that fails sends a verdict, an event and an escalation: one more than `MAX_SENDS`.
         let max_sends = types.iter().map(|ty| ty.max_sends).max().unwrap_or(1).max(2);
-        Ok(Self { main, headers, options: options(geometry, arch.option(), variant, max_sends) })
+        let timer_sends = types.iter().filter(|ty| ty.may_set_timers()).map(|ty| ty.max_sends).max().unwrap_or(0);
+        Ok(Self { main, headers, options: options(geometry, arch.option(), variant, max_sends, timer_sends) })
     }
 
     /// The unit in which nothing is but these types, each called by a kernel of its own, `handle_INDEX`: what shows whether their text compiles, to
@@ -170,7 +177,7 @@ impl Unit {
                  memcpy(out, &ctx, sizeof(ctx));\n}}"
             );
         }
-        let mut options = options(geometry, arch.virtual_option(), Variant::default(), 2);
+        let mut options = options(geometry, arch.virtual_option(), Variant::default(), 2, 0);
         options.push(IN_A_HURRY.into());
         Ok(Self { main, headers, options })
     }
@@ -196,7 +203,7 @@ impl Unit {
     }
 }
 
-fn options(geometry: &Geometry, arch: String, variant: Variant, max_sends: u32) -> Vec<String> {
+fn options(geometry: &Geometry, arch: String, variant: Variant, max_sends: u32, timer_sends: u32) -> Vec<String> {
     let g = geometry;
     let mut options = vec![arch, "-std=c++17".into(), "-default-device".into(), "-lineinfo".into()];
     // Types of Rust have integers of 128 bits; no operation may become part of another (kernels/device/ops.cuh says so too).
@@ -216,6 +223,10 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, max_sends: u32) 
         ("SPILL_PAGES", g.spill_pages()),
         ("SPILL_TABLE", g.spill_table()),
         ("TIMER_SLOTS", g.timer_slots),
+        ("TIMER_SENDS", timer_sends),
+        ("POOL_PAGE_BYTES", POOL_PAGE_BYTES),
+        ("DEAD_REASONS", DeadReason::COUNT as u32),
+        ("SHARED_BYTES", g.shared_bytes()),
         ("SHARDS_MAX", SHARDS_PER_WORKER_MAX),
         ("SETS_MAX", SETS_PER_DEVICE_MAX),
         ("TAG_SLOTS", TAG_SLOTS as u32),

@@ -9,7 +9,7 @@ folder="$(cd "$sources/../../../.." && pwd)/target/emulator"
 mkdir -p "$folder"
 cp "$sources"/{gpu.h,memory.cuh} "$folder/"
 c++ -std=gnu++17 -O1 -fPIC -shared -pthread -o "$folder/libcuda.so" "$sources/library.cpp"
-cp "$folder/libcuda.so" "$folder/libnvrtc.so"
+cp "$folder/libcuda.so" "$folder/libnvrtc.so.13"
 # What was compiled by another emulator is not found there.
 rm -rf "$folder/tmp"
 mkdir "$folder/tmp"

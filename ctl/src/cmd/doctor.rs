@@ -1,8 +1,8 @@
 //! `ringfleet doctor`: what this machine has for GPUs, what is missing, and how to get it.
 
 use clap::Args;
-use ringfleet_gpu::cuda::doctor::{Asked, Report, State, judge};
-use ringfleet_gpu::cuda::look::look;
+use ringfleet_gpu::cuda::doctor::{Asked, Report, State};
+use ringfleet_gpu::cuda::look::diagnose;
 
 use crate::app::App;
 use crate::devices::{DeviceList, Fabric};
@@ -23,7 +23,7 @@ pub struct DoctorArgs {
 /// Carries the verb out.
 pub fn run(app: &App, args: &DoctorArgs) -> CtlResult {
     let asked = Asked { gpus: args.devices.gpus(), nvshmem: args.fabric == Fabric::Nvshmem };
-    let mut report = judge(&look(), &asked);
+    let mut report = diagnose(&asked).map_err(|error| CtlError::failed("checking this machine", error))?;
     report.findings.extend(crate::udp_buffers::check());
     out::print(app.global.output, &report, table)?;
     if report.is_well() {

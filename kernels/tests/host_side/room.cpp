@@ -1,6 +1,7 @@
 // Workers whose actors pass messages on to each other, while clients bring new ones without pause, and timers if wanted.
 // Arguments: workers, inputs of a round, slots of a ring, slots of a spill, how often a message is passed on, 1 with timers.
-// Prints: inputs that were run, clients' that were refused, messages that were lost, messages that are left.
+// Prints: inputs that were run, clients' that were refused, messages that a blocked worker had to set aside, messages that are left.
+// The model has no overflow queues: it shows that the fixed spill suffices if the agent refuses the clients of a crowded worker.
 #include <cstdio>
 #include <cstdlib>
 #include <deque>
@@ -8,7 +9,8 @@
 #include "room.cuh"
 
 static const u32 BUSY = 30000; // rounds with new work
-static const u64 ROUND_NS = 10000, OVERLOAD_NS = 100000000;
+static const u64 ROUND_NS = 10000, OVERLOAD_NS = CROWDED_NS;
+static const u32 RUNS_ALL = 0, REFUSES_CLIENTS = 1, RUNS_NOTHING = 2;
 
 struct Worker {
     // By receiver, how often each message is still passed on: the first of them lie in the ring, the others in the spill.

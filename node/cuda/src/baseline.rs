@@ -3,13 +3,13 @@
 
 use std::ptr;
 
-use cudarc::driver::sys;
 use ringfleet_env::Clock;
 use ringfleet_kernels::{Arch, Unit};
 
 use super::compile::compile;
 use super::driver::{Gpu, Module, Stream, check};
 use super::error::CudaError;
+use super::sys;
 
 /// Launches before the timed ones, and the timed ones.
 const WARM_UP: usize = 500;

@@ -5,18 +5,19 @@ use std::ffi::CString;
 use std::path::Path;
 use std::ptr;
 
-use cudarc::nvrtc::sys;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_kernels::Unit;
 use ringfleet_kernels::source::MAIN_NAME;
 
+use super::doctor::DRIVER_MIN;
 use super::error::CudaError;
+use super::sys;
 
-fn check(call: &'static str, result: sys::nvrtcResult) -> Result<(), CudaError> {
-    if result == sys::nvrtcResult::NVRTC_SUCCESS {
+fn check(call: &'static str, result: u32) -> Result<(), CudaError> {
+    if result == sys::SUCCESS {
         return Ok(());
     }
-    Err(CudaError::Driver { call, code: result as u32, text: format!("{result:?}") })
+    Err(CudaError::Driver { call, code: result, text: "NVRTC error".into() })
 }
 
 fn c_strings<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<CString>, CudaError> {
@@ -32,8 +33,7 @@ fn c_strings<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<CString>, C
 /// # Errors
 /// [`CudaError::Missing`] without NVRTC.
 pub fn nvrtc_version() -> Result<(u32, u32), CudaError> {
-    // SAFETY: only looks for the library.
-    if !unsafe { sys::is_culib_present() } {
+    if sys::NVRTC.is_none() {
         return Err(CudaError::Missing {
             library: "libnvrtc.so",
             hint: "it comes with the CUDA toolkit, version 13.0",
@@ -43,6 +43,13 @@ pub fn nvrtc_version() -> Result<(u32, u32), CudaError> {
     // SAFETY: pointers to locals.
     check("nvrtcVersion", unsafe { sys::nvrtcVersion(&raw mut major, &raw mut minor) })?;
     Ok((major as u32, minor as u32))
+}
+
+/// The path of the NVRTC library that this process has loaded.
+pub(crate) fn nvrtc_file() -> Option<String> {
+    let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
+    let line = maps.lines().find(|line| line.contains("/libnvrtc.so"))?;
+    Some(line[line.find('/')?..].to_owned())
 }
 
 /// Compiles the unit.
@@ -66,7 +73,13 @@ pub fn compile_to_ptx(unit: &Unit) -> Result<String, CudaError> {
 type Take = unsafe fn(sys::nvrtcProgram) -> Result<Vec<u8>, CudaError>;
 
 fn compile_to(unit: &Unit, take: Take) -> Result<Vec<u8>, CudaError> {
-    nvrtc_version()?;
+    let (major, minor) = nvrtc_version()?;
+    if major < DRIVER_MIN.0 {
+        let file = nvrtc_file().unwrap_or_else(|| "NVRTC".into());
+        return Err(CudaError::unsupported(format!(
+            "{file} is version {major}.{minor}; put libnvrtc.so.13 on the library path"
+        )));
+    }
     let main = c_strings([unit.main.as_str(), MAIN_NAME].into_iter())?;
     let texts = c_strings(unit.headers.iter().map(|(_, text)| text.as_str()))?;
     let names = c_strings(unit.headers.iter().map(|(name, _)| name.as_str()))?;
@@ -89,7 +102,7 @@ fn compile_to(unit: &Unit, take: Take) -> Result<Vec<u8>, CudaError> {
             ),
         )?;
         let compiled = sys::nvrtcCompileProgram(program, options.len() as i32, options.as_ptr());
-        let result = if compiled == sys::nvrtcResult::NVRTC_SUCCESS { take(program) } else { Err(log_of(program)) };
+        let result = if compiled == sys::SUCCESS { take(program) } else { Err(log_of(program)) };
         let _ = sys::nvrtcDestroyProgram(&raw mut program);
         result
     }
@@ -127,7 +140,7 @@ unsafe fn log_of(program: sys::nvrtcProgram) -> CudaError {
     let mut bytes = 0;
     // SAFETY: the buffer has the size that NVRTC asks for.
     let log = unsafe {
-        if sys::nvrtcGetProgramLogSize(program, &raw mut bytes) != sys::nvrtcResult::NVRTC_SUCCESS {
+        if sys::nvrtcGetProgramLogSize(program, &raw mut bytes) != sys::SUCCESS {
             return CudaError::Compile { log: "no log".into() };
         }
         let mut log = vec![0_u8; bytes];

@@ -203,6 +203,10 @@ impl Device for CudaDevice {
         self.engine.actors_by_set().unwrap_or_default()
     }
 
+    fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        self.engine.handled_by_set().unwrap_or_default()
+    }
+
     fn code_changes(&self) -> CodeChanges {
         self.engine.changes
     }

@@ -10,26 +10,28 @@ use std::ptr;
 use std::sync::Arc;
 
 use bytemuck::Pod;
-use cudarc::driver::sys;
 
+use super::doctor::{CAPABILITY_MIN, DRIVER_MIN};
 use super::error::CudaError;
+use super::fitness::Fitness;
+use super::sys;
 use ringfleet_device::host_memory::HostPart;
 use ringfleet_device::shm::shared::SharedMap;
 
-pub(crate) fn check(call: &'static str, result: sys::CUresult) -> Result<(), CudaError> {
-    if result == sys::CUresult::CUDA_SUCCESS {
+pub(crate) fn check(call: &'static str, result: u32) -> Result<(), CudaError> {
+    if result == sys::SUCCESS {
         return Ok(());
     }
     let mut text = ptr::null();
     // SAFETY: the driver is loaded (we just called it) and answers with a static string or leaves the pointer null.
     let text = unsafe {
-        if sys::cuGetErrorString(result, &raw mut text) == sys::CUresult::CUDA_SUCCESS && !text.is_null() {
+        if sys::cuGetErrorString(result, &raw mut text) == sys::SUCCESS && !text.is_null() {
             CStr::from_ptr(text).to_string_lossy().into_owned()
         } else {
             String::from("unknown error")
         }
     };
-    Err(CudaError::Driver { call, code: result as u32, text })
+    Err(CudaError::Driver { call, code: result, text })
 }
 
 /// One GPU with its context, shared by everything that lives in it.
@@ -37,6 +39,7 @@ pub(crate) fn check(call: &'static str, result: sys::CUresult) -> Result<(), Cud
 pub struct Gpu {
     device: sys::CUdevice,
     context: sys::CUcontext,
+    pub(crate) fitness: Fitness,
     /// Its name.
     pub name: String,
     /// Multiprocessors.
@@ -69,11 +72,7 @@ impl Gpu {
             let mut name = [0; 128];
             check("cuDeviceGetName", sys::cuDeviceGetName(name.as_mut_ptr(), name.len() as i32, device))?;
             let name = CStr::from_ptr(name.as_ptr()).to_string_lossy().into_owned();
-            let attribute = |attribute| {
-                let mut value = 0;
-                check("cuDeviceGetAttribute", sys::cuDeviceGetAttribute(&raw mut value, attribute, device))?;
-                Ok::<u32, CudaError>(value as u32)
-            };
+            let attribute = |which| attribute(device, which);
             use sys::CUdevice_attribute::{
                 CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR, CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR,
                 CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT,
@@ -85,10 +84,21 @@ impl Gpu {
             );
             let mut version = 0;
             check("cuDriverGetVersion", sys::cuDriverGetVersion(&raw mut version))?;
+            check_versions(version as u32, capability)?;
+            let fitness = Fitness::of(device)?;
             let mut context = ptr::null_mut();
             check("cuDevicePrimaryCtxRetain", sys::cuDevicePrimaryCtxRetain(&raw mut context, device))?;
             let uuid = uuid_of(device)?;
-            let gpu = Self { device, context, name, multiprocessors, capability, driver_version: version as u32, uuid };
+            let gpu = Self {
+                device,
+                context,
+                fitness,
+                name,
+                multiprocessors,
+                capability,
+                driver_version: version as u32,
+                uuid,
+            };
             gpu.make_current()?;
             Ok(Arc::new(gpu))
         }
@@ -102,7 +112,7 @@ impl Gpu {
         self.make_current()?;
         // SAFETY: both contexts are retained by their values.
         match unsafe { sys::cuCtxEnablePeerAccess(other.context, 0) } {
-            sys::CUresult::CUDA_ERROR_PEER_ACCESS_ALREADY_ENABLED => Ok(()),
+            sys::PEER_ACCESS_ALREADY_ENABLED => Ok(()),
             result => check("cuCtxEnablePeerAccess", result),
         }
     }
@@ -130,6 +140,12 @@ impl Gpu {
         Ok((total as u64, free as u64))
     }
 
+    /// What makes a persistent kernel risky on this GPU: a display watchdog or MPS.
+    #[must_use]
+    pub fn warning(&self) -> Option<&'static str> {
+        self.fitness.warning()
+    }
+
     /// UUIDs of the other GPUs that this process sees and whose memory this one can reach.
     ///
     /// # Errors
@@ -139,13 +155,32 @@ impl Gpu {
     }
 }
 
+fn check_versions(driver: u32, capability: (u32, u32)) -> Result<(), CudaError> {
+    let (major, minor) = (driver / 1000, driver % 1000 / 10);
+    if (major, minor) < DRIVER_MIN {
+        let text = format!("the driver supports CUDA {major}.{minor}; install release 580 or later for CUDA 13");
+        return Err(CudaError::unsupported(text));
+    }
+    if capability < CAPABILITY_MIN {
+        let (major, minor) = capability;
+        return Err(CudaError::unsupported(format!("compute capability is {major}.{minor}; 8.0 or later is needed")));
+    }
+    Ok(())
+}
+
+pub(crate) fn attribute(device: sys::CUdevice, which: sys::CUdevice_attribute) -> Result<u32, CudaError> {
+    let mut value = 0;
+    // SAFETY: a pointer to a local.
+    check("cuDeviceGetAttribute", unsafe { sys::cuDeviceGetAttribute(&raw mut value, which, device) })?;
+    Ok(value as u32)
+}
+
 /// Loads and initialises the driver.
 ///
 /// # Errors
 /// [`CudaError::Missing`] without a driver; its own words otherwise.
 pub fn initialise() -> Result<(), CudaError> {
-    // SAFETY: only looks for the library.
-    if !unsafe { sys::is_culib_present() } {
+    if sys::DRIVER.is_none() {
         return Err(CudaError::Missing { library: "libcuda.so", hint: "it comes with the NVIDIA driver" });
     }
     // SAFETY: no arguments that point anywhere.
@@ -592,7 +627,7 @@ impl Stream {
     pub fn is_idle(&self) -> Result<bool, CudaError> {
         // SAFETY: as above.
         match unsafe { sys::cuStreamQuery(self.stream) } {
-            sys::CUresult::CUDA_ERROR_NOT_READY => Ok(false),
+            sys::NOT_READY => Ok(false),
             result => check("cuStreamQuery", result).map(|()| true),
         }
     }

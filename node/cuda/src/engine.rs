@@ -16,6 +16,7 @@ use ringfleet_kernels::{DeviceType, Geometry, Variant};
 use super::code::{Code, Made, NotMade, Place};
 use super::driver::Gpu;
 use super::error::CudaError;
+use super::flow::{Budget, Flow};
 use super::kernel::Resident;
 use super::memory_map::Capacity;
 use super::tables::{TableWrite, Tables};
@@ -40,6 +41,7 @@ pub struct CudaEngine {
     pub(crate) tables: Tables,
     pub transfers: Transfers,
     code: Code,
+    flow: Flow,
     /// How often its code was changed while it ran.
     pub changes: CodeChanges,
     pub(crate) clock: Arc<dyn Clock>,
@@ -76,7 +78,8 @@ impl CudaEngine {
         tables.load(code.loaded());
         tables.set_absent(resident.memory.params.absent);
         let transfers = Transfers::new(types);
-        let mut engine = Self { tables, transfers, code, changes: CodeChanges::default(), clock, resident };
+        let mut engine =
+            Self { tables, transfers, code, flow: Flow::default(), changes: CodeChanges::default(), clock, resident };
         engine.announce()?;
         engine.resident.launch()?;
         engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;
@@ -110,6 +113,14 @@ impl CudaEngine {
                 // What is made meanwhile is waited for by assignments only.
                 let type_index = Some(ty).filter(|ty| self.want(*ty));
                 Control::AddSet { set, tag, type_index, keys, shards, actors_per_shard, restart }
+            }
+            Control::Budget { messages, timers, pause_timers } => {
+                self.flow.set_budget(Budget { messages, timers, pause_timers });
+                return Ok(());
+            }
+            Control::Shed { set } => {
+                self.flow.shed(set);
+                return Ok(());
             }
             other => other,
         };
@@ -247,6 +258,7 @@ impl CudaEngine {
 
     /// Carries on with the controls that were taken.
     pub fn advance(&mut self) -> Result<(), CudaError> {
+        self.flow.step(&self.resident, &mut self.tables, self.clock.monotonic_ns())?;
         self.transfers.step(&self.resident, &mut self.tables, &*self.clock)?;
         self.announce()
     }
@@ -259,6 +271,10 @@ impl CudaEngine {
             match write {
                 TableWrite::Set(place, entry) => {
                     memory.sets.write(usize::from(place) * size_of::<SetEntry>(), &[entry], copy)?;
+                    if entry.shards == 0 {
+                        // The next set in this slot counts from 0.
+                        memory.pool.handled.write(usize::from(place) * 8, &[0_u64], copy)?;
+                    }
                 }
                 TableWrite::Shards(index, entries) => {
                     memory.shards.write(index as usize * size_of::<ShardEntry>(), &entries, copy)?;
@@ -284,9 +300,17 @@ impl CudaEngine {
         Ok(self.tables.actors_by_set(&counts))
     }
 
+    /// Messages handled since each set was added.
+    pub fn handled_by_set(&self) -> Result<BTreeMap<SetId, u64>, CudaError> {
+        let handled = &self.resident.memory.pool.handled;
+        let mut counts = vec![0_u64; handled.bytes() / 8];
+        handled.read(0, &mut counts, &self.resident.copy)?;
+        Ok(self.tables.set_slots().map(|(set, slot)| (set, counts[slot])).collect())
+    }
+
     /// The next thing that the workers have carried out.
     pub fn poll_tables(&mut self) -> Option<Status> {
-        if let Some(answer) = self.transfers.poll_answer() {
+        if let Some(answer) = self.transfers.poll_answer().or_else(|| self.flow.poll_status()) {
             return Some(answer);
         }
         let memory = &self.resident.memory;

@@ -89,3 +89,10 @@ pub enum CudaError {
         millis: u64,
     },
 }
+
+impl CudaError {
+    /// The GPU, driver or compiler does not meet a requirement.
+    pub(crate) fn unsupported(text: String) -> Self {
+        Self::Driver { call: "the GPU requirements check", code: super::sys::NOT_SUPPORTED, text }
+    }
+}

@@ -63,7 +63,8 @@ pub struct Resident {
 }
 
 impl Resident {
-    /// Compiles and loads the types, and allocates all memory. Nothing runs yet.
+    /// Compiles and loads the types, and allocates all memory. Nothing runs yet. The batch is reduced if the GPU has too
+    /// little shared memory for it.
     ///
     /// # Errors
     /// Whatever is missing or does not fit.
@@ -91,6 +92,8 @@ impl Resident {
         cache: &Path,
         shared: Option<&Arc<SharedMap>>,
     ) -> Result<Self, CudaError> {
+        geometry.check()?;
+        let geometry = gpu.fitness.fit(geometry)?;
         let unit = unit_of(&gpu, &geometry, variant, types)?;
         // Without types it has no actors to run, and is replaced as soon as there are some.
         let unit = if types.is_empty() { unit.in_a_hurry() } else { unit };

@@ -13,6 +13,8 @@
 //! | [`peers`] | GPUs that send to each other |
 //! | `tables`, `ranges` | sets, shards, routes and memory as the host keeps them: no driver call, tested without a GPU |
 //! | `transfer`, `records` | capture and restore, beside the running kernel |
+//! | `pool`, `flow`, `dead_letters` | memory for overflow and timers; its budget; reports of dead letters |
+//! | `sys`, `fitness` | entry points of driver and NVRTC; whether a GPU suits the kernel |
 //! | [`types`] | the device code of actor types |
 //! | [`look`], [`doctor`] | what a machine has, without making a context; what is missing |
 //! | [`nvshmem`] | the other way to the same: a heap that NVSHMEM makes |
@@ -38,13 +40,18 @@ pub mod peers;
 pub mod types;
 
 mod code;
+mod dead_letters;
 #[doc(hidden)]
 pub mod engine;
+mod fitness;
+mod flow;
 mod nvml;
+mod pool;
 mod ranges;
 mod records;
 #[cfg(test)]
 pub(crate) mod stand_in;
+mod sys;
 mod tables;
 mod transfer;
 

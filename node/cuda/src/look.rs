@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::ffi::CStr;
 
-use cudarc::driver::sys;
 use libloading::Library;
 use serde::{Deserialize, Serialize};
 
-use super::compile::nvrtc_version;
-use super::driver::{check, device_count, initialise, uuid_of};
+use super::compile::{nvrtc_file, nvrtc_version};
+use super::doctor::{Asked, Report, judge};
+use super::driver::{attribute, check, device_count, initialise, uuid_of};
 use super::error::CudaError;
+use super::fitness::Fitness;
 use super::nvml::Nvml;
 use super::nvshmem::Nvshmem;
+use super::sys;
 
 /// A GPU, without a context in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +87,27 @@ pub fn look() -> Seen {
     }
 }
 
+/// The report of `ringfleet doctor`: [`judge`] of [`look`], plus each GPU's shared memory, watchdog and MPS, and the path of NVRTC.
+///
+/// # Errors
+/// The driver's, if it lists a GPU and then cannot describe it.
+pub fn diagnose(asked: &Asked) -> Result<Report, CudaError> {
+    let seen = look();
+    let mut report = judge(&seen, asked);
+    for gpu in &seen.gpus {
+        let mut device = 0;
+        // SAFETY: a pointer to a local.
+        check("cuDeviceGet", unsafe { sys::cuDeviceGet(&raw mut device, gpu.ordinal as i32) })?;
+        Fitness::of(device)?.judge(gpu.ordinal, gpu.multiprocessors, asked, &mut report);
+    }
+    if let Some(file) = nvrtc_file()
+        && let Some(finding) = report.findings.iter_mut().find(|finding| finding.what == "nvrtc")
+    {
+        finding.seen += &format!(", {file}");
+    }
+    Ok(report)
+}
+
 pub(super) fn open_any(names: &[&str]) -> Result<Library, String> {
     let mut last = String::new();
     for name in names {
@@ -136,12 +159,7 @@ fn see_gpu(ordinal: u32, nvml: Option<&Nvml>) -> Result<GpuSeen, CudaError> {
         check("cuDeviceGetName", sys::cuDeviceGetName(name.as_mut_ptr(), name.len() as i32, device))?;
         CStr::from_ptr(name.as_ptr()).to_string_lossy().into_owned()
     };
-    let attribute = |attribute| {
-        let mut value = 0;
-        // SAFETY: a pointer to a local.
-        check("cuDeviceGetAttribute", unsafe { sys::cuDeviceGetAttribute(&raw mut value, attribute, device) })?;
-        Ok::<u32, CudaError>(value as u32)
-    };
+    let attribute = |which| attribute(device, which);
     let uuid = uuid_of(device)?;
     Ok(GpuSeen {
         ordinal,

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use ringfleet_abi::Envelope;
 use ringfleet_kernels::Geometry;
 use ringfleet_kernels::geometry::{COUNTERS_STRIDE, SETS_PER_DEVICE_MAX, SPILL_PAGE, TAG_SLOTS};
-use ringfleet_kernels::layout::{DevicePage, HostPage, MovedTimer, Params, SetEntry, ShardEntry, Transfer};
+use ringfleet_kernels::layout::{DevicePage, HostPage, MovedTimer, Params, SetEntry, ShardEntry, Timer, Transfer};
 
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
 use super::error::CudaError;
+use super::pool::Pool;
 use ringfleet_device::host_memory::{HostMemory, HostPart};
 use ringfleet_device::shm::shared::SharedMap;
 
@@ -84,6 +85,7 @@ pub struct MemoryMap {
     pub host_dest: PinnedMemory,
     /// The workers' rings to the host.
     pub egress: PinnedMemory,
+    pub(crate) pool: Pool,
     _rest: Vec<DeviceMemory>,
 }
 
@@ -144,9 +146,8 @@ impl MemoryMap {
         let spill_free_pages = device(workers * geometry.spill_pages() as usize * 4)?;
         let spill_free = device(spill_slots * 4)?;
         let timer_slots = workers * geometry.timer_slots as usize;
-        let timer_keys = device(timer_slots * 16)?;
-        let timer_messages = device(timer_slots * slot)?;
-        let timer_free = device(timer_slots * 4)?;
+        let timer_keys = device(workers * geometry.threads as usize * 8)?;
+        let timer_messages = device(timer_slots * size_of::<Timer>())?;
         let saves = device(workers * geometry.save_words() as usize * 4)?;
         let arena = shareable(usize::try_from(capacity.arena_bytes).unwrap_or(usize::MAX))?;
         let sets = device(SETS_PER_DEVICE_MAX as usize * size_of::<SetEntry>())?;
@@ -156,7 +157,8 @@ impl MemoryMap {
         let tags = device(TAG_SLOTS * 8)?;
         let counters = device(workers * COUNTERS_STRIDE as usize)?;
         let profile = device(workers * 64)?;
-        let transfer = device(size_of::<Transfer>() + geometry.timer_slots as usize * size_of::<MovedTimer>())?;
+        let pool = Pool::new(gpu, geometry, capacity.arena_bytes)?;
+        let transfer = device(size_of::<Transfer>() + pool.worker_timers * size_of::<MovedTimer>())?;
         let device_page = device(size_of::<DevicePage>())?;
         let [host_page, host_ingress, host_dest, egress] = match shared {
             Some(map) => {
@@ -193,7 +195,6 @@ impl MemoryMap {
             spill_free: spill_free.address(),
             timer_keys: timer_keys.address(),
             timer_messages: timer_messages.address(),
-            timer_free: timer_free.address(),
             saves: saves.address(),
             counters: counters.address(),
             device_page: device_page.address(),
@@ -202,10 +203,10 @@ impl MemoryMap {
             transfer: transfer.address(),
             routes_len: capacity.shards,
             host_ingress_slots: capacity.host_ingress_slots,
-            ..Params::default()
+            ..pool.params
         };
         let mut rest = vec![ingress, spill, spill_fresh, spill_pages, spill_table, spill_free_pages, spill_free, saves];
-        rest.extend([timer_keys, timer_messages, timer_free]);
+        rest.extend([timer_keys, timer_messages]);
         Ok(Self {
             params,
             arena,
@@ -225,6 +226,7 @@ impl MemoryMap {
             host_ingress,
             host_dest,
             egress,
+            pool,
             _rest: rest,
         })
     }

@@ -242,6 +242,11 @@ impl Tables {
         })
     }
 
+    /// Each set with its slot in the device's tables.
+    pub(crate) fn set_slots(&self) -> impl Iterator<Item = (SetId, usize)> {
+        self.sets.iter().map(|(id, set)| (*id, usize::from(set.place)))
+    }
+
     /// Whether one more set has a place.
     pub(crate) fn has_place(&self) -> bool {
         self.sets.len() < SETS_PER_DEVICE_MAX as usize

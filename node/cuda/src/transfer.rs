@@ -157,7 +157,7 @@ impl Transfers {
                 Err(why) => failed(why),
             },
             Stage::Closing(_) if done == 0 => failed(TransferError::NotEmpty),
-            Stage::Closing(contents) if contents.timers().len() > gpu.geometry.timer_slots as usize => {
+            Stage::Closing(contents) if contents.timers().len() > gpu.memory.pool.worker_timers => {
                 failed(TransferError::NoRoom)
             }
             Stage::Closing(contents) => {

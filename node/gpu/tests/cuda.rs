@@ -2,8 +2,12 @@
 #![allow(clippy::disallowed_methods)] // Real time on a real GPU.
 
 use crate::emulated;
+#[path = "cuda/hardware.rs"]
+mod hardware;
 #[path = "cuda/hot.rs"]
 mod hot;
+#[path = "cuda/overflow.rs"]
+mod overflow;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -49,9 +53,18 @@ fn start_with(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType]) -> Cu
 
 /// With the code of the first `loaded` types.
 fn start_loaded(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType], loaded: usize) -> CudaDevice {
+    start_sized(change, types, loaded, 64 << 20)
+}
+
+fn start_sized(
+    change: impl Fn(Geometry) -> Geometry,
+    types: &[DeviceType],
+    loaded: usize,
+    arena_bytes: u64,
+) -> CudaDevice {
     let gpu = Gpu::open(0).expect("this test needs a GPU");
     let geometry = change(Geometry::for_multiprocessors(gpu.multiprocessors));
-    let capacity = Capacity { arena_bytes: 64 << 20, shards: 2048, host_ingress_slots: 1 << 14 };
+    let capacity = Capacity { arena_bytes, shards: 2048, host_ingress_slots: 1 << 14 };
     let cache = std::env::temp_dir().join("ringfleet-cubin");
     let clock = Arc::new(SystemClock);
     CudaDevice::start_with(gpu, geometry, types, loaded, &capacity, &cache, clock).expect("the device starts")
@@ -340,10 +353,11 @@ fn a_gpu_answers_counts_refuses_and_obeys_its_lease() {
     let add = |n, amount: i64| message(n, COUNTERS, 1, kind("Add"), Flags::NONE, &amount.to_le_bytes());
     let read = |n| message(n, COUNTERS, 1, kind("Read"), Flags::ASK, &[]);
     assert_eq!(device.push_ingress(&[add(1, 40), add(2, 2), read(3), add(4, i64::MAX), read(5)]), 5);
-    // Who told is not answered, but the host hears that the actor has failed.
-    let answers = egress(&mut device, 2);
+    // The tell that fails it gets a verdict, and the host hears that the actor has failed.
+    let answers = egress(&mut device, 3);
     assert_eq!(answers[0].payload[..8], 42_i64.to_le_bytes());
-    assert_eq!(answers[1].as_verdict().map(|verdict| verdict.0), Some(Verdict::ActorFailed));
+    assert_eq!(answers[1].as_verdict().map(|verdict| verdict.0), Some(Verdict::HandlerFailed));
+    assert_eq!(answers[2].as_verdict().map(|verdict| verdict.0), Some(Verdict::ActorFailed));
     let failed = Status::ActorFailed { actor: ActorId::new(COUNTERS, 1), fault: 2 };
     await_status(&mut device, |status| *status == failed);
 
@@ -492,9 +506,9 @@ fn dead(total: &WorkerCounters, reason: DeadReason) -> u64 {
 
 #[test]
 #[ignore = "needs a GPU"]
-fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_sheds() {
+fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_overflows() {
     let types = [alarm()];
-    let small = |geometry| Geometry { spill_slots: 1024, egress_slots: 64, timer_slots: 96, ..geometry };
+    let small = |geometry| Geometry { spill_slots: 1024, egress_slots: 64, timer_slots: 87, ..geometry };
     let mut device = start_with(small, &types);
     lease(&mut device, 60_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
@@ -530,19 +544,14 @@ fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_sheds() {
     let total = await_total(&device, |total| dead(total, DeadReason::ActorGone) == 3 && total.timers_now == 0);
     assert_eq!((total.in_flight(), total.resting()), (0, 0), "{total:?}");
 
-    // The wheel of worker 0 holds 96 timers.
+    // Worker 0 holds 96 timers: its fixed slots, and one for each of its nine actors.
     let full: Vec<Envelope> = (0..25).map(|n| set_timers(n % 5, 3_600_000, 4, 9)).collect();
     push_all(&mut device, &full);
-    let mut none = [Envelope::default(); 4];
-    let began = Instant::now();
-    while !matches!(device.poll_status(), Some(Status::ActorFailed { fault: 8, .. })) {
-        // Events come with what leaves the device.
-        assert_eq!(device.poll_egress(&mut none), 0);
-        assert!(began.elapsed() < wait(), "no such status in time");
-    }
+    assert!(matches!(egress(&mut device, 1)[0].as_verdict(), Some((Verdict::HandlerFailed, _))));
+    await_status(&mut device, |status| matches!(status, Status::ActorFailed { fault: 8, .. }));
     await_total(&device, |total| total.timers_now == 96 && total.failures == 1);
 
-    // Nobody takes what actors of worker 1 send to another node: ring and spill fill, and after a while it runs nothing more.
+    // Nobody takes what actors of worker 1 send to another node: ring and spill fill, and the rest overflows.
     let last = ShardId::new(ALARMS, ShardIndex(workers - 1));
     device.submit(Control::Route { shard: last, target: RouteTarget::Egress }).expect("room");
     device.submit(Control::RouteCommit { version: 100 }).expect("no commit is under way");
@@ -552,30 +561,15 @@ fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_sheds() {
         message(0, ALARMS, 20 + n % 10, kind("Relay"), Flags::NONE, &body)
     };
     push_all(&mut device, &(0..2000).map(relay).collect::<Vec<_>>());
-    await_total(&device, |total| dead(total, DeadReason::Overloaded) > 0 && total.overload_rounds > 0);
-    // Clients are refused, all that come behind the first, too (C3).
+    await_total(&device, |total| total.spill_now == 2000 - 64 && total.ring_out == total.ring_in);
+    // Answers to clients queue behind it.
     let ask = |n| message(n, ALARMS, 10, kind("Asked"), Flags::ASK, &[]);
     push_all(&mut device, &(1..=50).map(ask).collect::<Vec<_>>());
-    await_total(&device, |total| total.refused > 0);
-    let (mut sent, mut busy, began, mut out) = (0, 0, Instant::now(), [Envelope::default(); 256]);
-    while (sent + dead(&device.total(), DeadReason::Overloaded), busy) != (2000, 50) {
-        let taken = device.poll_egress(&mut out);
-        for envelope in &out[..taken] {
-            match envelope.as_verdict() {
-                Some((verdict, _)) => busy += u64::from(verdict == Verdict::Busy),
-                None => sent += u64::from(envelope.kind == kind("Ring")),
-            }
-        }
-        assert!(began.elapsed() < wait(), "{sent} sent, {busy} busy: {:?}", device.total());
-    }
-    assert!(sent > 800, "{sent} of 2000 found room in a spill of 1024");
-    // The gate stays closed until the marker comes (C3).
-    push_all(&mut device, &[ask(1)]);
-    assert!(matches!(egress(&mut device, 1)[0].as_verdict(), Some((Verdict::Busy, _))));
-    push_all(&mut device, &[Envelope::gate_marker(ShardId::new(ALARMS, ShardIndex(1))), ask(2)]);
-    assert_eq!(egress(&mut device, 1)[0].kind, kind("Rung"));
+    let kinds: Vec<u16> = egress(&mut device, 2050).iter().map(|envelope| envelope.kind).collect();
+    let count_of = |name| kinds.iter().filter(|it| **it == kind(name)).count();
+    assert_eq!((count_of("Ring"), count_of("Rung")), (2000, 50));
     let total = await_total(&device, |total| total.in_flight() == 96);
-    assert_eq!((total.resting(), total.refused), (96, 51), "{total:?}");
+    assert_eq!((total.resting(), total.refused, dead(&total, DeadReason::Overloaded)), (96, 0, 0), "{total:?}");
 }
 
 /// Two workers that have little room.
@@ -590,7 +584,7 @@ fn start_small(types: &[DeviceType]) -> CudaDevice {
 /// Regression: clients could fill the spills, and then rings were read no more, and after 100 ms what actors had sent was thrown away.
 #[test]
 #[ignore = "needs a GPU"]
-fn clients_of_a_crowded_gpu_are_refused_and_its_actors_lose_nothing() {
+fn clients_of_a_crowded_gpu_wait_and_its_actors_lose_nothing() {
     const HOPS: SetId = SetId(3);
     const ACTORS: u32 = 4096;
     let passed_on = emulated::sized(10_000, 30) as u32;
@@ -599,23 +593,23 @@ fn clients_of_a_crowded_gpu_are_refused_and_its_actors_lose_nothing() {
     let keys = KeySpace::Dense { count: ACTORS.into() };
     deploy_of(&mut device, &types, HOPS, "hop", keys, 8, 0, RestartMode::Stop, |_| ());
     let (mut pushed, mut out, began) = (0_u64, [Envelope::default(); 256], Instant::now());
-    while device.total().refused == 0 {
+    // More than both spills hold.
+    while device.total().spill_now <= 2 * 2048 {
         let step = |n: u64| {
             let body = [&n.to_le_bytes()[..], &ACTORS.to_le_bytes(), &passed_on.to_le_bytes()].concat();
             message(0, HOPS, n % u64::from(ACTORS), kind("Step"), Flags::NONE, &body)
         };
         pushed += device.push_ingress(&(pushed..pushed + 64).map(step).collect::<Vec<_>>()) as u64;
         device.poll_egress(&mut out);
-        assert!(began.elapsed() < wait(), "C9: clients are neither served nor refused: {:?}", device.total());
+        assert!(began.elapsed() < wait(), "C9: clients are not served: {:?}", device.total());
     }
-    // Refusals have to be taken, or the ingress stands still.
     while device.total().ingress_done < pushed || device.total().in_flight() != 0 {
         device.poll_egress(&mut out);
         assert!(began.elapsed() < 4 * wait(), "{pushed} pushed: {:?}", device.total());
     }
     let total = device.total();
     assert_eq!(total.dead_total(), 0, "C9: messages of actors were thrown away: {total:?}");
-    assert_eq!(total.handled, (pushed - total.refused) * u64::from(passed_on + 1), "{total:?}");
+    assert_eq!(total.handled, pushed * u64::from(passed_on + 1), "{total:?}");
 }
 
 /// Sets itself a timer again and again, and each time sends a message that is passed on.
@@ -680,7 +674,7 @@ fn timers_of_a_crowded_gpu_leave_room_for_what_they_make_actors_send() {
     let total = device.total();
     assert_eq!(total.dead_total(), 0, "C9: messages of actors were thrown away: {total:?}");
     let each = u64::from(TIMES) * u64::from(PASSES + 1);
-    assert_eq!(total.handled, (ACTORS - total.refused) * each, "{total:?}");
+    assert_eq!(total.handled, ACTORS * each, "{total:?}");
 }
 
 fn alarm_of(actor: u64, name: &'static str, ask: u32) -> Envelope {
@@ -718,6 +712,9 @@ fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
         run(&mut device, &[alarm_of(key, "Unheard", 0)]);
     }
     let total = await_total(&device, |total| dead(total, DeadReason::BadMessage) == 100);
+    assert!(
+        egress(&mut device, 100).iter().all(|answer| matches!(answer.as_verdict(), Some((Verdict::BadMessage, _))))
+    );
     assert_eq!(total.actors_now, 0, "{total:?}");
     // The actor's next life, in whatever place, hears no timer of the former one.
     run(&mut device, &[alarm_of(500, "Asked", 1)]);
@@ -935,9 +932,9 @@ fn small_tests_hold_on_an_emulated_gpu() {
             "a_gpu_answers_counts_refuses_and_obeys_its_lease",
             "a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop",
             "a_set_of_any_id_takes_the_place_of_one_that_is_gone",
-            "clients_of_a_crowded_gpu_are_refused_and_its_actors_lose_nothing",
+            "clients_of_a_crowded_gpu_wait_and_its_actors_lose_nothing",
             "routes_from_the_egress_to_workers_lose_and_reorder_nothing_under_load",
-            "timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_sheds",
+            "timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_overflows",
             "hot::what_a_hot_actor_sends_keeps_its_order_and_its_failure_comes_last",
             "what_waits_for_the_egress_holds_back_the_acknowledgement_and_the_flush_of_routes",
         ],

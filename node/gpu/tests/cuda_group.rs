@@ -321,6 +321,7 @@ fn every_message_comes_in_the_order_of_its_pair(fabric: GroupFabric) {
     wait(&mut device, "actors by set", |device| {
         (device.actors_by_set() == BTreeMap::from([(SET, u64::from(actors))])).then_some(())
     });
+    wait(&mut device, "handled by set", |device| (device.handled_by_set()[&SET] == total.handled).then_some(()));
     let changes = device.code_changes();
     println!("code: {changes:?}");
     assert!(changes.count >= 2 && changes.standstill_ns > 0, "each of them took the players in while it ran");
@@ -465,6 +466,41 @@ fn members_go_and_come(faults: [Option<Fault>; 2]) {
         taken += u64::from(actors);
         assert_eq!(quiet(device, taken + untaken).dead_total(), total.dead_total());
     }
+}
+
+#[test]
+#[ignore = "needs two GPUs"]
+fn overflow_for_a_lost_member_is_counted_as_lost_and_its_memory_returned() {
+    let (device, actors) = (&mut start(two_gpus(), GroupFabric::Vmm), 4_096);
+    deploy(device, actors);
+    submit(device, Control::Budget { messages: 1 << 24, timers: 0, pause_timers: false });
+    let lost = end(device, 0, None);
+    let survivors = device.workers_of(1);
+    let mut balls = serves(actors, 1, u32::MAX);
+    balls.retain(|ball| survivors.contains(&device.ingress_worker(ball).0));
+    let mut served = 0;
+    let reporter = wait(device, "a backlog", |device| {
+        served += device.push_ingress(&balls[served % balls.len()..]);
+        if let Status::Backlog { worker, set: SET, .. } = device.poll_status()? { Some(worker) } else { None }
+    });
+    assert_eq!((reporter.0, device.total().dead_total()), (survivors.start, 0));
+
+    assert_eq!(device.remove(lost), Some(0));
+    device.vacate(0, 0);
+    let (mut taken, mut closed, mut returned, mut out) = (0, None, false, vec![Envelope::default(); 4096]);
+    wait(device, "every ball to be lost or to come out", |device| {
+        taken += device.poll_egress(&mut out) as u64;
+        returned |= matches!(device.poll_status(), Some(Status::Backlog { messages: 0, .. }));
+        closed = closed.take().or_else(|| device.poll_closed());
+        (closed.as_ref()?.dead + taken == served as u64 && returned).then_some(())
+    });
+    quiet(device, taken);
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_group_overflows() {
+    emulated::run(2, module_path!(), &["overflow_for_a_lost_member_is_counted_as_lost_and_its_memory_returned"]);
 }
 
 fn handled_by(device: &GroupDevice<ProcessDevice>, member: usize) -> u64 {

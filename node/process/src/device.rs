@@ -543,6 +543,11 @@ impl Device for ProcessDevice {
         if self.is_distrusted() { BTreeMap::new() } else { self.map.read_actors() }
     }
 
+    fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        self.map.ask_counters();
+        if self.is_distrusted() { BTreeMap::new() } else { self.map.read_handled() }
+    }
+
     fn code_changes(&self) -> CodeChanges {
         if !self.is_distrusted() {
             self.changes.set(self.map.read_changes());

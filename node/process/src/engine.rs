@@ -203,6 +203,7 @@ impl Engine for CpuEngine {
             let worker = WorkerIndex(worker);
             self.map.write_counters(worker, &self.device.counters(worker));
         }
+        self.map.write_handled(&self.device.handled_by_set());
         self.map.write_actors(&self.device.actors_by_set());
     }
 

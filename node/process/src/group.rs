@@ -27,6 +27,7 @@
 //!   the group up, or lets it go on without that member until it is back ([`members`]).
 
 mod account;
+mod budget;
 pub mod members;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -42,6 +43,7 @@ use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 
 use self::account::{Account, Estate};
+use self::budget::Budgets;
 pub use self::members::Closed;
 use self::members::{Joining, Known, Lost};
 use super::child::{Launch, LaunchError};
@@ -158,6 +160,7 @@ pub struct GroupDevice<M: ?Sized> {
     coming: VecDeque<(usize, Box<M>)>,
     joining: Option<Joining>,
     known: Known,
+    budgets: Budgets,
     /// Workers of each member.
     each: u16,
     routing: Routing,
@@ -205,6 +208,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             coming: VecDeque::new(),
             joining: None,
             known: Known::default(),
+            budgets: Budgets::default(),
             each,
             routing: Routing::new(workers),
             images: Images::default(),
@@ -443,9 +447,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                 self.images.put(shard, self.member(member)?.images().take(shard)?);
                 return Some(status);
             }
-            Status::Backlog { worker, set, messages } => {
-                Status::Backlog { worker: self.number(member, worker), set, messages }
-            }
+            Status::Backlog { worker, set, messages } => self.note_backlog(self.number(member, worker), set, messages),
             Status::Blocked { worker } => Status::Blocked { worker: self.number(member, worker) },
             Status::DeadLetters(_)
             | Status::Restored { .. }
@@ -523,6 +525,10 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
                 self.known.note(control);
                 self.members_mut().try_for_each(|member| member.submit(control))
             }
+            Control::Budget { .. } | Control::Shed { .. } => {
+                self.submit_flow(control);
+                Ok(())
+            }
             _ if self.held.len() + self.events.len() >= HELD_MAX => Err(Full),
             _ => {
                 self.held.push_back(Held::Control(control));
@@ -534,6 +540,7 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
 
     fn poll_status(&mut self) -> Option<Status> {
         self.give();
+        self.give_flow();
         if let Some(event) = self.events.pop_front() {
             return Some(event);
         }
@@ -573,11 +580,11 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
-        let mut all = BTreeMap::new();
-        for (set, actors) in self.members().flat_map(Device::actors_by_set) {
-            *all.entry(set).or_default() += actors;
-        }
-        all
+        sum_by_set(self.members().flat_map(Device::actors_by_set))
+    }
+
+    fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        sum_by_set(self.members().flat_map(Device::handled_by_set))
     }
 
     fn code_changes(&self) -> CodeChanges {
@@ -600,6 +607,14 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
     fn watch(&mut self, waker: &Waker) {
         self.members_mut().for_each(|member| member.watch(waker));
     }
+}
+
+fn sum_by_set(counts: impl Iterator<Item = (SetId, u64)>) -> BTreeMap<SetId, u64> {
+    let mut all = BTreeMap::new();
+    for (set, count) in counts {
+        *all.entry(set).or_default() += count;
+    }
+    all
 }
 
 #[cfg(test)]

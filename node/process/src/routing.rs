@@ -90,6 +90,8 @@ impl Routing {
         match *status {
             Status::Assigned { worker, .. }
             | Status::WorkerLost { worker }
+            | Status::Backlog { worker, .. }
+            | Status::Blocked { worker }
             | Status::WorkerStalled { worker }
             | Status::WorkerResumed { worker } => worker.0 < self.workers,
             Status::AssignFailed { shard, epoch } => {

@@ -1,6 +1,6 @@
 //! The main of a device process.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
@@ -41,6 +41,8 @@ const SLEEP_FIRST: Duration = Duration::from_micros(30);
 const SLEEP_MAX: Duration = Duration::from_millis(1);
 /// Controls taken in one round.
 const CONTROLS_PER_ROUND: usize = 256;
+/// Controls that wait for room in the device. Further ones stay in the ring.
+const WAITING_MAX: usize = 1 << 18;
 
 /// What a device process is to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,6 +164,9 @@ fn serve_device(
         Role::Gpu { ordinal, cache } => {
             let wrong = |error: CudaError| ServeError::Start(error.to_string());
             let gpu = Gpu::open(*ordinal).map_err(wrong)?;
+            if let Some(warning) = gpu.warning() {
+                log(format_args!("warning: {warning}"));
+            }
             let hello = Hello::new(facts(&gpu).map_err(wrong)?, types, |ty| device_code(ty).is_some());
             let Some((setup, map)) = shake_hands(socket, hello, GROUP_LIMIT, &*clock)? else { return Ok(()) };
             let Plan::Gpu { arena_bytes, shards, devices, device, fabric, returns } = setup.plan else {
@@ -281,8 +286,8 @@ struct Service<E> {
     map: Arc<SharedMap>,
     control: Receiver,
     status: Sender,
-    /// A control that the device had no room for; those behind it wait.
-    waiting: Option<Control>,
+    /// A control that the device had no room for, and those behind it.
+    waiting: VecDeque<Control>,
     to_restore: ImageReceiver,
     captured: ImageSender,
     /// A restore whose image has come, and that the device has not taken.
@@ -293,8 +298,16 @@ struct Service<E> {
 pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) -> Result<(), ServeError> {
     let (control, status) = (Receiver::new(map.control()), Sender::new(map.status()));
     let (to_restore, captured) = (ImageReceiver::new(map.to_restore()), ImageSender::new(map.captured()));
-    let mut service =
-        Service { engine, map: map.clone(), control, status, waiting: None, to_restore, captured, restore: None };
+    let mut service = Service {
+        engine,
+        map: map.clone(),
+        control,
+        status,
+        waiting: VecDeque::new(),
+        to_restore,
+        captured,
+        restore: None,
+    };
     send(socket.as_fd(), &Packet::Ready, None).map_err(ServeError::Agent)?;
     let (mut idle, mut rounds, mut sleep) = (0_u32, 0_u32, SLEEP_FIRST);
     loop {
@@ -343,7 +356,7 @@ impl<E: Engine> Service<E> {
         // First: controls that were sent before what these words say are in the ring.
         let words = Words::read(&*self.map);
         let mut moved = self.take_controls()? | self.take_image()?;
-        if self.waiting.is_none() {
+        if self.waiting.is_empty() {
             moved |= self.engine.carry(words).map_err(broken)?;
         }
         while self.status.has_room().map_err(broken)? {
@@ -398,18 +411,17 @@ impl<E: Engine> Service<E> {
     fn take_controls(&mut self) -> Result<bool, ServeError> {
         let wrong = || ServeError::Fault("the agent wrote a control that cannot be".into());
         let mut moved = false;
-        for _ in 0..CONTROLS_PER_ROUND {
-            let control = match self.waiting.take() {
-                Some(control) => control,
-                None => {
-                    let Some(word) = self.control.pop().map_err(|_| wrong())? else { break };
-                    Control::decode(&bytemuck::cast::<_, ControlWord>(word)).map_err(|_| wrong())?
-                }
-            };
-            if self.engine.submit(control).is_err() {
-                self.waiting = Some(control);
-                break;
+        for _ in 0..CONTROLS_PER_ROUND.min(WAITING_MAX - self.waiting.len()) {
+            let Some(word) = self.control.pop().map_err(|_| wrong())? else { break };
+            let control = Control::decode(&bytemuck::cast::<_, ControlWord>(word)).map_err(|_| wrong())?;
+            // A route commit may be waiting for the room that these make (C9).
+            let overtakes = matches!(control, Control::Budget { .. } | Control::Shed { .. });
+            if !overtakes || self.engine.submit(control).is_err() {
+                self.waiting.push_back(control);
             }
+            moved = true;
+        }
+        while self.waiting.pop_front_if(|control| self.engine.submit(*control).is_ok()).is_some() {
             moved = true;
         }
         Ok(moved)

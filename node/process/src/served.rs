@@ -167,6 +167,8 @@ impl Engine for GpuEngine {
             Ok(actors) => self.map.write_actors(&actors),
             Err(error) => self.note(Err(error)),
         }
+        let handled = self.engine.handled_by_set().map(|handled| self.map.write_handled(&handled));
+        self.note(handled);
         self.map.write_changes(&self.engine.changes);
     }
 

@@ -230,19 +230,40 @@ impl SharedMap {
     /// or goes, and whoever reads meanwhile may miss one, for one look. Of more than [`SETS_COUNTED`] sets those with the highest ids are left out.
     #[doc(hidden)]
     pub fn write_actors(&self, actors: &BTreeMap<SetId, u64>) {
-        let most = (1 << ACTORS_BITS) - 1;
-        let entry = |(set, count): (&SetId, &u64)| u64::from(set.0) << ACTORS_BITS | (*count).min(most);
-        let entries = actors.iter().filter(|(set, _)| set.0 != 0).map(entry).chain(std::iter::repeat(0));
+        self.write_by_set(0, actors);
+    }
+
+    /// Device process: handled messages by set, modulo 2^48.
+    #[doc(hidden)]
+    pub fn write_handled(&self, handled: &BTreeMap<SetId, u64>) {
+        self.write_by_set(SETS_COUNTED, handled);
+    }
+
+    fn write_by_set(&self, first: usize, counts: &BTreeMap<SetId, u64>) {
+        let mask = (1 << ACTORS_BITS) - 1;
+        let entry = |(set, count): (&SetId, &u64)| u64::from(set.0) << ACTORS_BITS | count & mask;
+        let entries = counts.iter().filter(|(set, _)| set.0 != 0).map(entry).chain(std::iter::repeat(0));
         for (at, entry) in entries.take(SETS_COUNTED).enumerate() {
-            self.actors(at).store(entry, Ordering::Relaxed);
+            self.actors(first + at).store(entry, Ordering::Relaxed);
         }
     }
 
-    /// Agent: the last copy of it.
+    /// Agent: the last copy of the actors by set.
     #[must_use]
     pub fn read_actors(&self) -> BTreeMap<SetId, u64> {
+        self.read_by_set(0)
+    }
+
+    /// Agent: the last copy of the handled messages by set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_handled(&self) -> BTreeMap<SetId, u64> {
+        self.read_by_set(SETS_COUNTED)
+    }
+
+    fn read_by_set(&self, first: usize) -> BTreeMap<SetId, u64> {
         let entries =
-            (0..SETS_COUNTED).map(|at| self.actors(at).load(Ordering::Relaxed)).take_while(|entry| *entry != 0);
+            (0..SETS_COUNTED).map(|at| self.actors(first + at).load(Ordering::Relaxed)).take_while(|entry| *entry != 0);
         entries.map(|entry| (SetId((entry >> ACTORS_BITS) as u16), entry & ((1 << ACTORS_BITS) - 1))).collect()
     }
 
@@ -316,7 +337,9 @@ mod tests {
             assert_eq!(ours.read_actors(), actors(counts));
         }
         let many: BTreeMap<_, _> = (1..=600).map(|set| (SetId(set), u64::from(set))).collect();
+        theirs.write_handled(&actors(&[(7, (1 << 48) + 9)]));
         theirs.write_actors(&many);
+        assert_eq!(ours.read_handled(), actors(&[(7, 9)]));
         assert_eq!(ours.read_actors().len(), SETS_COUNTED, "no more than there is room for");
         let changes = CodeChanges { count: 3, standstill_ns: 1 << 40, hurried: true };
         theirs.write_changes(&changes);

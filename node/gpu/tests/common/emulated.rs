@@ -52,7 +52,7 @@ pub fn run(gpus: u32, module: &str, tests: &[&str]) {
 fn library() -> PathBuf {
     let sources: String = FILES.iter().map(|(_, text)| *text).collect();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("emulator-{:016x}", fnv1a64(sources.as_bytes())));
-    let (driver, compiler) = (folder.join("libcuda.so"), folder.join("libnvrtc.so"));
+    let (driver, compiler) = (folder.join("libcuda.so"), folder.join("libnvrtc.so.13"));
     if compiler.exists() {
         return folder;
     }

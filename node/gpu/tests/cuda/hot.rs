@@ -89,9 +89,10 @@ fn what_a_hot_actor_sends_keeps_its_order_and_its_failure_comes_last() {
     let asks: Vec<Envelope> =
         (0..count).map(|spoke| message(spoke as u32 + 1, spokes, spoke, kind("Asked"), Flags::ASK, &[])).collect();
     push_all(&mut device, &asks);
-    for answer in egress(&mut device, asks.len() + HUBS as usize) {
+    for answer in egress(&mut device, asks.len() + 2 * HUBS as usize) {
         if answer.from_set == hubs.0 {
-            assert!(matches!(answer.as_verdict(), Some((Verdict::NoReply, _))), "{answer:?}");
+            let (verdict, body) = answer.as_verdict().expect("a verdict");
+            assert_eq!(verdict, if body.kind == kind("Break") { Verdict::HandlerFailed } else { Verdict::NoReply });
         } else if answer.from_key < HUBS {
             assert!(matches!(answer.as_verdict(), Some((Verdict::ActorFailed, _))), "{answer:?}");
         } else {

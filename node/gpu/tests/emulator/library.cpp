@@ -24,8 +24,15 @@ typedef std::string Text;
 
 namespace {
 
-enum Result { OK = 0, NO_MEMORY = 2, NO_DEVICE = 101, BAD_IMAGE = 200, NOT_FOUND = 500, NOT_READY = 600 };
-enum Attribute { MULTIPROCESSORS = 16, CAPABILITY_MAJOR = 75, CAPABILITY_MINOR = 76 };
+enum Result { OK = 0, INVALID = 1, NO_MEMORY = 2, BAD_IMAGE = 200, NOT_FOUND = 500, NOT_READY = 600 };
+enum Attribute { MULTIPROCESSORS = 16, CAPABILITY_MAJOR = 75, WATCHDOG = 17, SHARED_BYTES = 97, SHAREABLE = 103, MPS = 133 };
+// For a missing device: a code that no released driver has, as a newer driver may return.
+constexpr int NO_DEVICE = 54321;
+
+// GPUs from the third on are unusual, for tests of `doctor`.
+enum Unusual { SMALL_GPU = 2, DISPLAY_GPU, MPS_GPU, TINY_GPU, OLD_GPU };
+int shared_bytes(int device) { return (device == SMALL_GPU ? 99 : device == TINY_GPU ? 32 : 227) << 10; }
+thread_local int current_device = 0;
 
 constexpr int BLOCKS = 4; // that a GPU holds at once: three workers and the router
 constexpr size_t MEMORY_BYTES = 4ull << 30;
@@ -151,7 +158,7 @@ int map(Address *to, size_t bytes, int access) {
 extern "C" {
 
 int nvrtcVersion(int *major, int *minor) {
-    *major = 99, *minor = 0;
+    *major = 13, *minor = 99;
     return OK;
 }
 int nvrtcCreateProgram(Program **to, const char *main, const char *, int count, const char *const *texts,
@@ -221,8 +228,16 @@ int cuDeviceGetName(char *to, int bytes, int) {
     std::snprintf(to, (size_t)bytes, "emulated GPU");
     return OK;
 }
-int cuDeviceGetAttribute(int *to, int what, int) {
-    *to = what == MULTIPROCESSORS ? BLOCKS : what == CAPABILITY_MAJOR ? 9 : 0;
+int cuDeviceGetAttribute(int *to, int what, int device) {
+    switch (what) {
+    case MULTIPROCESSORS: *to = BLOCKS; break;
+    case CAPABILITY_MAJOR: *to = device == OLD_GPU ? 7 : 9; break;
+    case WATCHDOG: *to = device == DISPLAY_GPU; break;
+    case SHARED_BYTES: *to = shared_bytes(device); break;
+    case SHAREABLE: *to = 1; break;
+    case MPS: *to = device == MPS_GPU; break;
+    default: *to = 0;
+    }
     return OK;
 }
 int cuDeviceGetUuid_v2(char *to, int device) {
@@ -243,7 +258,10 @@ int cuDevicePrimaryCtxRetain(void **context, int device) {
     return OK;
 }
 int cuDevicePrimaryCtxRelease_v2(int) { return OK; }
-int cuCtxSetCurrent(void *) { return OK; }
+int cuCtxSetCurrent(void *context) {
+    current_device = (int)(size_t)context - 1;
+    return OK;
+}
 int cuCtxEnablePeerAccess(void *, unsigned) { return OK; }
 int cuCtxSynchronize() { return OK; }
 
@@ -384,7 +402,7 @@ int cuModuleGetFunction(Function **to, void *module, const char *name) {
     *to = new Function{(void *(*)(void **))pack, (void (*)(void *, Size, Size, Size))run, (void (*)(void *))drop};
     return pack != nullptr ? OK : NOT_FOUND;
 }
-int cuFuncSetAttribute(Function *, int, int) { return OK; }
+int cuFuncSetAttribute(Function *, int, int bytes) { return bytes <= shared_bytes(current_device) ? OK : INVALID; }
 int cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int, size_t) {
     *blocks = 1;
     return OK;

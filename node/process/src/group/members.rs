@@ -12,7 +12,7 @@
 //! * C3: peers keep their actors, and all that these send each other. What they had sent to the member is lost with it, what they send there
 //!   later goes to egress: nothing older is left that it could overtake.
 //! * C9: a route commit that is under way waits for the member's markers, and controls for that commit. So peers are told beside the controls.
-//!   Until then what is for the member fills their spills; if those are full for 100 ms they shed, as behind any receiver that stands still.
+//!   Until then what is for the member waits in their spills and overflow queues.
 //!
 //! **Return.** The new member runs with all rings closed. No commit is under way while they are opened, and no control is given, so nobody
 //! writes into them: no route leads there, it has no actors, and there are no markers. Peers come first, because a kernel that starts reads
@@ -105,6 +105,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
         // Never refused. A kernel that has outlived its process obeys, too.
         let _ = device.submit(Control::Stop);
         self.accounts[member].close(&*device, &mut self.estate);
+        self.forget_budget(member);
         self.fenced[member] = false;
         self.joining.take_if(|joining| joining.member == member);
         self.lost.push(Lost { member, device, vacated: false });

@@ -537,3 +537,28 @@ fn a_capture_at_a_member_that_was_removed_is_answered() {
     let refused = Status::TransferFailed { shard, epoch, why: TransferError::NotResident };
     assert!(std::iter::from_fn(|| group.poll_status()).any(|status| status == refused));
 }
+
+#[test]
+fn the_budget_follows_the_backlog_and_overtakes_a_waiting_commit() {
+    let mut group = group();
+    let budget = |messages, timers| Control::Budget { messages, timers, pause_timers: false };
+    let last = |group: &mut GroupDevice<Scripted>| [0, 1].map(|member| *group.at(member).controls.last().expect("one"));
+    let backlog = |worker, messages| Status::Backlog { worker: WorkerIndex(worker), set: SET, messages };
+    for control in [Control::RouteCommit { version: 1 }, Control::RouteCommit { version: 2 }, budget(1000, 10)] {
+        group.submit(control).expect("room");
+    }
+    assert_eq!(last(&mut group), [budget(500, 5); 2]);
+
+    group.at(1).says.push_back(backlog(0, 500));
+    assert_eq!((group.poll_status(), group.poll_status()), (Some(backlog(EACH, 500)), None));
+    assert_eq!(last(&mut group), [budget(250, 5), budget(750, 5)]);
+
+    group.at(1).room = 0;
+    group.submit(Control::Shed { set: SET }).expect("never refused");
+    group.at(1).room = 9;
+    assert_eq!((group.poll_status(), last(&mut group)), (None, [Control::Shed { set: SET }; 2]));
+
+    assert_eq!(group.remove(WorkerIndex(EACH)), Some(1));
+    assert_eq!(group.poll_status(), Some(backlog(EACH, 0)));
+    assert_eq!(group.at(0).controls.last(), Some(&budget(1000, 10)));
+}

@@ -1,0 +1,77 @@
+//! The kernel fits every supported GPU, and unsuitable ones are reported.
+
+use ringfleet_gpu::cuda::doctor::{Asked, State};
+use ringfleet_gpu::cuda::look::diagnose;
+
+use super::*;
+
+/// Compute capability, the most multiprocessors of a model, and KiB of shared memory per block.
+const SUPPORTED: [((u32, u32), u32, u32); 6] = [
+    ((8, 0), 108, 163),
+    ((8, 6), 84, 99),
+    ((8, 9), 142, 99),
+    ((9, 0), 132, 227),
+    ((10, 0), 148, 227),
+    ((12, 0), 188, 99),
+];
+
+#[test]
+fn every_supported_gpu_has_a_geometry_alone_and_in_groups() {
+    let batches = SUPPORTED.map(|(_, multiprocessors, kib)| {
+        [1, 2, 4, 8].map(|devices| {
+            let geometry = Geometry::for_group(multiprocessors, devices).fit_shared_memory(kib << 10).expect("it fits");
+            assert!(geometry.check().is_ok() && geometry.shared_bytes() <= kib << 10, "{geometry:?}");
+            geometry.batch
+        })
+    });
+    assert_eq!(batches.map(|batches| batches[0]), [1536, 768, 768, 1920, 1920, 768]);
+    assert_eq!(Geometry::for_multiprocessors(40).fit_shared_memory(32 << 10), None);
+}
+
+/// The device code asserts that it needs no more than [`Geometry::shared_bytes`]. Needs NVRTC and no GPU.
+#[test]
+#[ignore = "full tier: archs"]
+fn full_archs_the_kernel_fits_the_shared_memory_of_every_architecture() {
+    for ((major, minor), multiprocessors, kib) in SUPPORTED {
+        for devices in [1, 8] {
+            let geometry = Geometry::for_group(multiprocessors, devices).fit_shared_memory(kib << 10).expect("it fits");
+            let unit = Unit::new(&geometry, Arch { major, minor }, Variant::default(), &[overflow::stream("main")]);
+            let compiled = compile(&unit.expect("possible").in_a_hurry());
+            assert!(compiled.is_ok(), "sm_{major}{minor}, {devices} devices: {compiled:?}");
+        }
+    }
+}
+
+/// Emulated GPUs from the third on are unusual: see `tests/emulator/library.cpp`.
+#[test]
+#[ignore = "entry point of child processes"]
+fn unusual_gpus() {
+    if emulated::sized(0, 1) == 0 {
+        return;
+    }
+    let report = diagnose(&Asked { gpus: (0..6).collect(), nvshmem: false }).expect("a report");
+    let finding = |what: &str| report.findings.iter().find(|finding| finding.what == what).expect("a finding");
+    assert_eq!(report.usable, [0, 1, 2]);
+    assert!(finding("nvrtc").seen.ends_with("/libnvrtc.so.13"), "{report:?}");
+    for (gpu, state, cause) in
+        [("gpu 3", State::Warning, "watchdog"), ("gpu 4", State::Warning, "MPS"), ("gpu 5", State::Missing, "32 KiB")]
+    {
+        assert!(finding(gpu).state == state && finding(gpu).hint.contains(cause), "{:?}", finding(gpu));
+    }
+    let capacity = Capacity { arena_bytes: 1 << 20, shards: 16, host_ingress_slots: 64 };
+    let start = |ordinal| {
+        let (geometry, cache) = (Geometry::for_multiprocessors(4), std::env::temp_dir().join("ringfleet-cubin"));
+        CudaDevice::start(Gpu::open(ordinal)?, geometry, &[], &capacity, &cache, Arc::new(SystemClock))
+    };
+    start(2).expect("the kernel starts with 99 KiB");
+    for (ordinal, cause) in [(5, "32 KiB of shared memory"), (6, "compute capability is 7.0"), (7, "(54321)")] {
+        let error = start(ordinal).expect_err("it is refused").to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
+fn small_gpus_start_and_unsuitable_ones_are_reported() {
+    emulated::run(7, module_path!(), &["unusual_gpus"]);
+}
