@@ -1,5 +1,6 @@
 //! `--devices`: what a node runs its actors on.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use ringfleet_gpu::CpuDeviceConfig;
+use ringfleet_gpu::cuda::look::GpuSeen;
 use ringfleet_gpu::process::{GpuConfig, GroupFabric, Launch, Wanted};
 use ringfleet_node::DeviceConfig;
 
@@ -253,7 +255,11 @@ pub fn usable_gpus(program: &Path) -> Vec<u32> {
 }
 
 /// What `doctor` says, if it does within `limit`; a driver that hangs may keep it for ever.
-fn ask_doctor(mut doctor: Command, limit: Duration) -> Result<Vec<u32>, String> {
+fn ask_doctor(doctor: Command, limit: Duration) -> Result<Vec<u32>, String> {
+    doctor_report(doctor, limit).map(|report| report.usable)
+}
+
+fn doctor_report(mut doctor: Command, limit: Duration) -> Result<Doctor, String> {
     let doctor = doctor.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = doctor.spawn().map_err(|error| format!("starting it: {error}"))?;
     let stdout = child.stdout.take();
@@ -273,14 +279,23 @@ fn ask_doctor(mut doctor: Command, limit: Duration) -> Result<Vec<u32>, String> 
     std::thread::spawn(move || drop(child.wait()));
     let text = heard.map_err(|_| format!("no answer within {limit:?}; it was killed"))?;
     let text = text.map_err(|error| format!("reading its output: {error}"))?;
-    let report: Doctor = serde_json::from_slice(&text).map_err(|error| format!("invalid report: {error}"))?;
-    Ok(report.usable)
+    serde_json::from_slice(&text).map_err(|error| format!("invalid report: {error}"))
 }
 
 /// What `auto` wants to know of doctor's report.
 #[derive(serde::Deserialize)]
 struct Doctor {
     usable: Vec<u32>,
+    #[serde(default)]
+    gpus: Vec<GpuSeen>,
+}
+
+/// The UUID of each visible GPU by device name. `None` if `doctor` fails or sees no GPU.
+pub(crate) fn gpu_uuids() -> Option<BTreeMap<String, String>> {
+    let mut doctor = Command::new(OWN_PROGRAM);
+    doctor.args(["doctor", "-o", "json"]);
+    let gpus = doctor_report(doctor, DOCTOR_LIMIT).ok()?.gpus;
+    (!gpus.is_empty()).then(|| gpus.into_iter().map(|gpu| (format!("gpu-{}", gpu.ordinal), gpu.uuid)).collect())
 }
 
 #[cfg(test)]

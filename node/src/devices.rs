@@ -258,6 +258,7 @@ impl Devices {
             match self.starter.start_processes(now, index + started.len()).await {
                 Ok(devices) => {
                     self.ran.extend(now.iter().map(|process| process.name.clone()));
+                    self.record_gpus(now, &devices);
                     if let ([alone], [(device, _)]) = (now, &devices[..]) {
                         let name = alone.name.clone();
                         self.know(name, device);
@@ -288,6 +289,15 @@ impl Devices {
                     // A pause may follow, and starting takes its time.
                     self.show(shared);
                 }
+            }
+        }
+    }
+
+    fn record_gpus(&self, processes: &[Process], devices: &[Started]) {
+        let Some(folder) = &self.state else { return };
+        for (process, gpu) in processes.iter().zip(devices.iter().flat_map(|(device, _)| &device.report.gpus)) {
+            if let Err(error) = crate::gpu_identity::record(&self.env, folder, &process.name, &gpu.uuid) {
+                tracing::warn!(device = %process.name, %error, "cannot save the GPU's UUID");
             }
         }
     }
@@ -571,7 +581,7 @@ fn names_of(config: &DeviceConfig) -> Vec<String> {
     processes_of(config).into_iter().map(|process| process.name).collect()
 }
 
-fn mark_path(folder: &Path, name: &str) -> PathBuf {
+pub(crate) fn mark_path(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{MARK}{name}"))
 }
 

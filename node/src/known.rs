@@ -64,7 +64,7 @@ impl Known {
     }
 }
 
-fn path_of(folder: &Path, device: &str) -> PathBuf {
+pub(crate) fn path_of(folder: &Path, device: &str) -> PathBuf {
     folder.join(format!("{KNOWN}{device}.json"))
 }
 

@@ -28,6 +28,8 @@ pub mod coordinators;
 pub mod devices;
 pub mod error;
 pub mod faults;
+#[doc(hidden)]
+pub mod gpu_identity;
 pub mod http;
 pub mod keeper;
 mod known;

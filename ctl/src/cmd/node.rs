@@ -130,6 +130,11 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
     if let Some(finding) = crate::udp_buffers::check() {
         tracing::warn!(granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }
+    if let Some(state) = &config.state
+        && let Err(error) = ringfleet_node::gpu_identity::follow(&app.env, state, crate::devices::gpu_uuids)
+    {
+        tracing::warn!(%error, "cannot match the suspect markers to the GPUs");
+    }
     let attempt = format!("running node {}", config.name);
     let types = TypeRegistry::new(app.types.iter().copied()).map_err(|error| CtlError::usage(&attempt, error))?;
     let run = ringfleet_node::run_with(app.env.clone(), config, options, types, |_| {}, settings::asked_to_stop());
