@@ -1,5 +1,9 @@
 //! Metrics of a coordinator. Every name begins with `ringfleet_coordinator_`.
 
+mod migrations;
+
+use migrations::MigrationMetrics;
+
 use crate::raft::Group;
 use crate::standing::UNHEARD_MAX;
 use crate::steward::Leases;
@@ -58,6 +62,7 @@ pub struct Metrics {
     shards: IntGaugeVec,
     leases: IntGauge,
     sessions: IntGauge,
+    pub(crate) migrations: MigrationMetrics,
 }
 
 impl fmt::Debug for Metrics {
@@ -179,6 +184,7 @@ impl Metrics {
             shards: gauges("ringfleet_coordinator_shards", "Shards by state.", "state")?,
             leases: gauge("ringfleet_coordinator_leases", "Leases tracked by the leader.")?,
             sessions: gauge("ringfleet_coordinator_sessions", "Open client sessions.")?,
+            migrations: MigrationMetrics::new(&registry)?,
             registry,
         })
     }
@@ -225,6 +231,7 @@ impl Metrics {
             let alive = state.alive().count() as u64;
             set(&self.members.with_label_values(&["alive"]), alive);
             set(&self.members.with_label_values(&["gone"]), state.members().count() as u64 - alive);
+            set(&self.migrations.active, state.migration_views().len() as u64);
             set(&self.sets, state.sets().count() as u64);
             set(&self.sessions, state.sessions().len() as u64);
             set(&self.quarantined, state.alive().filter(|member| member.quarantine_ms.is_some()).count() as u64);

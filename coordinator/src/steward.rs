@@ -67,6 +67,8 @@ pub enum Grant {
 pub struct Leases {
     /// The term in which the table was taken, and the table.
     table: Mutex<Option<(u64, LeaseTable)>>,
+    /// The leader's other memory: timers and load figures for moving shards.
+    pub(crate) balancing: crate::service::Balancing,
 }
 
 impl Leases {

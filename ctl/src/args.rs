@@ -101,6 +101,18 @@ pub enum Verb {
     Ask(cmd::ask::AskArgs),
     /// Change how many workers a set may occupy.
     Scale(cmd::scale::ScaleArgs),
+    /// Move a running shard to another node, device or worker.
+    #[command(subcommand)]
+    Move(cmd::migrate::move_shard::MoveVerb),
+    /// Move all shards off a node or device.
+    #[command(subcommand)]
+    Drain(cmd::migrate::drain::DrainVerb),
+    /// Place no more shards on a node or device.
+    Cordon(cmd::migrate::drain::CordonArgs),
+    /// Undo `cordon` or `drain`.
+    Uncordon(cmd::migrate::drain::CordonArgs),
+    /// Even out shards over workers.
+    Rebalance(cmd::migrate::rebalance::RebalanceArgs),
     /// Delete a set with all its actors.
     Delete(cmd::delete::DeleteArgs),
     /// Summarise the cluster's state.

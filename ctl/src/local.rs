@@ -13,10 +13,13 @@
 //! it ends. They must be started from the thread that lives longest (the kernel means the thread): [`LocalCluster`] starts them
 //! on the thread that polls it.
 
+mod nodes;
+
 use std::fmt;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -514,15 +517,15 @@ impl LocalCluster {
     /// Waits until every process says that it is ready. Fails at once when one of them ends, with the last line of its log.
     pub async fn wait_ready(&mut self, deadline: Instant) -> CtlResult {
         for at in 0..self.processes.len() {
-            self.wait_ready_at(at, deadline).await?;
+            self.wait_ready_at(at, 0..self.processes.len(), deadline).await?;
         }
         Ok(())
     }
 
-    async fn wait_ready_at(&mut self, at: usize, deadline: Instant) -> CtlResult {
+    async fn wait_ready_at(&mut self, at: usize, needed: Range<usize>, deadline: Instant) -> CtlResult {
         loop {
             // A process that ended will never be ready, also if it is not the one waited for.
-            for other in 0..self.processes.len() {
+            for other in needed.clone() {
                 if !self.is_running_at(other) {
                     let process = &self.processes[other];
                     let cause = format!("it exited: {} (log: {})", last_line(&process.log), process.log.display());
@@ -601,7 +604,7 @@ fn issue(env: &Env, folder: &Path, cluster: &str, names: &[(Kind, String)]) -> R
 
 /// Ports that systems do not give to sockets which ask for any: those begin at 32768, or above. So between the picking of a port and
 /// its use, or while the process that has it is restarted, nobody gets it by chance.
-const PORTS: std::ops::Range<u16> = 12_000..32_000;
+const PORTS: Range<u16> = 12_000..32_000;
 
 /// Free ports of the loopback interface, each once in this process.
 struct Ports {

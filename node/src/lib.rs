@@ -42,6 +42,7 @@ mod run;
 pub mod shared;
 mod sync;
 mod telemetry;
+mod usage;
 
 pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions};
 pub use error::NodeError;

@@ -23,8 +23,8 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::{
-    ClockReading, ClockSample, Failure, Joined, Load, NodeAnswer, NodeRequest, NodeView, RefusalCode, Released,
-    SessionIdentity,
+    ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
+    RefusalCode, Released, SessionIdentity,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -45,6 +45,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const REQUESTS_MAX: usize = 1024;
 /// Reports that wait while one is being made; each has all shards that were released since the one before.
 const REPORTS_MAX: usize = 1024;
+/// Waiting reports that are taken at once.
+const BATCH_MAX: usize = 256;
 
 /// A lease as the agent needs it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,6 +84,8 @@ pub struct DeviceChange {
 enum Told {
     Released(Vec<Released>),
     Device(DeviceChange),
+    Migrations(Vec<MigrationReport>),
+    Failed(Vec<Released>),
 }
 
 /// What the agent asks of the coordinator.
@@ -103,6 +107,15 @@ pub enum Request {
     Leave {
         /// Told when done.
         answer: oneshot::Sender<()>,
+    },
+    /// Progress of migrations. Repeated until it is heard, after everything reported before it.
+    Migrations(Vec<MigrationReport>),
+    /// No device could take these shards. Repeated until it is heard.
+    ShardsFailed(Vec<Released>),
+    /// Move all shards away from this incarnation. Repeat it to follow the progress.
+    Drain {
+        /// Where the answer goes.
+        answer: oneshot::Sender<Result<DrainStatus, Failure>>,
     },
 }
 
@@ -356,6 +369,19 @@ impl Member {
                 Request::Device(change) => {
                     let _ = reports.send(Told::Device(change)).await;
                 }
+                Request::Migrations(events) => {
+                    let _ = reports.send(Told::Migrations(events)).await;
+                }
+                Request::ShardsFailed(shards) => {
+                    let _ = reports.send(Told::Failed(shards)).await;
+                }
+                Request::Drain { answer } => {
+                    let member = self.clone();
+                    let ask = async move {
+                        let _ = answer.send(member.drain().await);
+                    };
+                    self.env.spawn("drain", ask).detach();
+                }
                 Request::Session { session, answer } => {
                     let member = self.clone();
                     // Look-ups do not wait for each other: a client at the door must not wait for a report.
@@ -383,17 +409,33 @@ impl Member {
     /// Reports one thing after the other, beside everything else: nobody waits for a report.
     async fn report(self, mut reports: mpsc::Receiver<Told>) {
         let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
-        while let Some(told) = reports.recv().await {
-            let requests: Vec<NodeRequest> = match told {
-                Told::Released(shards) => shards
-                    .chunks(ringfleet_proto::control::limits::RELEASED_MAX)
-                    .map(|chunk| NodeRequest::ReportReleased { incarnation, shards: chunk.to_vec(), deadline_ms })
-                    .collect(),
-                Told::Device(DeviceChange { device, generation, up }) => {
-                    vec![NodeRequest::ReportDevice { incarnation, device: device.0, generation, up, deadline_ms }]
+        let mut waiting = Vec::new();
+        while reports.recv_many(&mut waiting, BATCH_MAX).await > 0 {
+            // Reports that queued up during the last call share one log record.
+            waiting.dedup_by(|later, earlier| {
+                match (earlier, later) {
+                    (Told::Migrations(all), Told::Migrations(more)) => all.append(more),
+                    (Told::Failed(all), Told::Failed(more)) => all.append(more),
+                    _ => return false,
+                }
+                true
+            });
+            let requests_for = |told| -> Vec<NodeRequest> {
+                match told {
+                    Told::Migrations(reports) => {
+                        vec![NodeRequest::ReportMigrations { incarnation, reports, deadline_ms }]
+                    }
+                    Told::Failed(shards) => vec![NodeRequest::ReportFailed { incarnation, shards, deadline_ms }],
+                    Told::Released(shards) => shards
+                        .chunks(ringfleet_proto::control::limits::RELEASED_MAX)
+                        .map(|chunk| NodeRequest::ReportReleased { incarnation, shards: chunk.to_vec(), deadline_ms })
+                        .collect(),
+                    Told::Device(DeviceChange { device, generation, up }) => {
+                        vec![NodeRequest::ReportDevice { incarnation, device: device.0, generation, up, deadline_ms }]
+                    }
                 }
             };
-            for request in requests {
+            for request in waiting.drain(..).flat_map(requests_for) {
                 if !self.report_until_heard(&request).await {
                     return;
                 }
@@ -415,6 +457,15 @@ impl Member {
             self.env.sleep(RETRY_AFTER).await;
         }
         true
+    }
+
+    async fn drain(&self) -> Result<DrainStatus, Failure> {
+        let request =
+            NodeRequest::Drain { incarnation: self.joined.incarnation, deadline_ms: millis(REQUEST_DEADLINE) };
+        match self.coordinators.call(&request, REQUEST_DEADLINE).await? {
+            NodeAnswer::Draining(status) => Ok(status),
+            other => Err(Failure::Unknown { message: format!("unexpected answer to a drain: {other:?}") }),
+        }
     }
 
     async fn look_up(&self, session: SessionId) -> Result<SessionIdentity, Failure> {

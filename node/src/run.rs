@@ -7,11 +7,14 @@ use ringfleet_env::{BoxFuture, Env};
 use ringfleet_link::{Alpn, Endpoint, Identity, LinkConfig, Role, RoleSet, code};
 use ringfleet_proto::{
     DeviceConfig as ProtoDevice, NodeConfig as ProtoConfig, NodeProto, Now, OutboundConfig,
-    control::{ClockSample, DeviceReport, Failure, Joined, NodeAnswer, NodeRequest, RefusalCode, TypeReport},
+    control::{
+        ClockSample, DeviceReport, Failure, Joined, NodeAnswer, NodeProfile, NodeRequest, RefusalCode, TypeReport,
+    },
     limits,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::usage::{self, Reporter};
 use crate::{
     agent::{Agent, AgentParts, Ended, Seat, device_index},
     config::{NodeConfig, NodeOptions},
@@ -113,7 +116,8 @@ async fn run_boxed(
     tracing::info!(node = %config.name, %data, %http, "node started");
 
     let (joins, joins_rx) = mpsc::channel(1);
-    let control = Control { env: env.clone(), config: config.clone(), data, http };
+    let control =
+        Control { env: env.clone(), config: config.clone(), data, http, profile: usage::profile(&config, &types) };
     let control = control.run(load()?, health, shared.clone(), joins_rx);
     let _control = env.spawn_on_own_thread("membership", control).map_err(NodeError::Thread)?.abort_on_drop();
 
@@ -154,6 +158,7 @@ struct Control {
     config: NodeConfig,
     data: SocketAddr,
     http: SocketAddr,
+    profile: NodeProfile,
 }
 
 impl Control {
@@ -170,11 +175,23 @@ impl Control {
             Endpoint::bind(&self.env, from, identity, link_config).inspect(|endpoint| shared.monitor(endpoint));
         // One for all incarnations: what was learned of the coordinators is not forgotten.
         let coordinators = endpoint.map(|endpoint| Coordinators::new(&self.env, endpoint, &self.config.coordinators));
+        let mut reporting = None;
         while let Some(join) = joins.recv().await {
+            drop(reporting.take());
             let joined = match &coordinators {
                 Ok(coordinators) => self.join(coordinators.clone(), &join, &shared).await,
                 Err(error) => Err(NodeError::Bind { reason: error.to_string() }),
             };
+            if let (Ok(coordinators), Ok(member)) = (&coordinators, &joined) {
+                let reporter = Reporter {
+                    env: self.env.clone(),
+                    coordinators: coordinators.clone(),
+                    incarnation: member.incarnation.0,
+                    profile: self.profile.clone(),
+                    shared: shared.clone(),
+                };
+                reporting = Some(reporter.start().await);
+            }
             // The agent has gone if nobody listens.
             let _ = join.answer.send(joined);
         }

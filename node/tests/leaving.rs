@@ -21,8 +21,14 @@ fn a_leaving_node_is_not_ready_at_once_and_live_and_gives_its_shards_up_when_the
         let coordinator = Coordinator::start(&cluster, "c1", move |request| {
             let clock = ClockReading { coordinator: 5, wall_ms: clock.wall_ms(), held_us: 0, base_ms: None };
             async move {
-                let view =
-                    || NodeView { index: 1, coordinators: vec![], members: vec![], sets: vec![], shards: vec![] };
+                let view = || NodeView {
+                    index: 1,
+                    coordinators: vec![],
+                    members: vec![],
+                    sets: vec![],
+                    shards: vec![],
+                    migrations: Vec::new(),
+                };
                 Some(Ok(match request {
                     NodeRequest::ReadClock => NodeAnswer::Clock(clock),
                     NodeRequest::Join { .. } => {

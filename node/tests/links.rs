@@ -59,6 +59,7 @@ impl Node {
             members: (1..=3).map(member).collect(),
             sets: Vec::new(),
             shards: Vec::new(),
+            migrations: Vec::new(),
         };
         let (view_tx, view) = watch::channel(Some(Arc::new(view)));
         let (requests, requests_rx) = mpsc::channel(8);

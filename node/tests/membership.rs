@@ -34,7 +34,14 @@ fn granted() -> Answer {
 }
 
 fn view(index: u64) -> NodeView {
-    NodeView { index, coordinators: Vec::new(), members: Vec::new(), sets: Vec::new(), shards: Vec::new() }
+    NodeView {
+        index,
+        coordinators: Vec::new(),
+        members: Vec::new(),
+        sets: Vec::new(),
+        shards: Vec::new(),
+        migrations: Vec::new(),
+    }
 }
 
 /// A coordinator that leads: grants leases and has one view.

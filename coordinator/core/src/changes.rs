@@ -29,6 +29,7 @@ record! {
         Set(u16),
         /// By packed shard id.
         Shard(u32),
+        Migrations,
     }
 }
 
@@ -85,6 +86,7 @@ impl ClusterState {
         for part in parts {
             match part {
                 Part::Coordinators => change.coordinators = Some(self.coordinator_views()),
+                Part::Migrations => change.migrations = Some(self.migration_views()),
                 Part::Member(node) => match self.members.get(&node).filter(|member| member.is_alive()) {
                     Some(member) => change.members.push(member_view(member)),
                     None => change.members_gone.push(node),

@@ -1,10 +1,13 @@
 //! What can be in the log, and what comes of it.
 
+use crate::placement::PlacementCommand;
 use crate::rules::Rules;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_proto::control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{ActorSet, DeviceReport, Refusal, RefusalCode, Role, SetChange, TypeReport};
+use ringfleet_proto::control::{
+    ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport,
+};
 
 record! {
     /// One record of the log.
@@ -120,6 +123,15 @@ record! {
             /// Which.
             session: u32,
         },
+        /// `ApplySet` with a placement policy.
+        ApplySetWithPolicy {
+            /// The document.
+            document: ActorSet,
+            /// The policy.
+            policy: PlacementPolicy,
+        },
+        /// Migrations, cordons and rebalancing.
+        Placement(PlacementCommand),
     }
 }
 
@@ -151,6 +163,11 @@ record! {
         },
         /// Nothing changed, for this reason.
         Refused(Refusal),
+        /// A migration has started.
+        Migration {
+            /// Its id.
+            id: u64,
+        },
     }
 }
 
@@ -266,7 +283,10 @@ impl std::fmt::Display for Command {
             }
             CommandBody::Quarantine { incarnation, offset_ms: None } => write!(f, "let {incarnation} go"),
             CommandBody::Leave { incarnation } => write!(f, "leave {incarnation}"),
-            CommandBody::ApplySet { document } => write!(f, "apply_set {}", document.metadata.name),
+            CommandBody::Placement(command) => f.write_str(command.name()),
+            CommandBody::ApplySet { document } | CommandBody::ApplySetWithPolicy { document, .. } => {
+                write!(f, "apply_set {}", document.metadata.name)
+            }
             CommandBody::ScaleSet { set, workers, .. } => write!(f, "scale_set {set} to {workers}"),
             CommandBody::DeleteSet { set } => write!(f, "delete_set {set}"),
             CommandBody::ShardsReleased { incarnation, shards } => {
@@ -290,6 +310,7 @@ impl std::fmt::Display for Outcome {
             Outcome::Joined { node, incarnation } => write!(f, "joined as node {node}, incarnation {incarnation}"),
             Outcome::Set { set, change, .. } => write!(f, "set {set} {change:?}"),
             Outcome::Session { session } => write!(f, "session {session}"),
+            Outcome::Migration { id } => write!(f, "migration {id}"),
             Outcome::Refused(refusal) => refusal.fmt(f),
         }
     }

@@ -71,6 +71,9 @@ impl ClusterState {
         if before.up {
             self.orphan_shards(index, |owner| owner.incarnation == incarnation && owner.device == device);
         }
+        if up {
+            self.capacity_added(index);
+        }
         self.place_pending(index);
         Ok(Outcome::Done)
     }

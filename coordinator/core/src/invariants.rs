@@ -32,6 +32,8 @@ impl ClusterState {
             shards: self.shards.clone(),
             sessions: Sessions::default(),
             operations: Operations::default(),
+            migrations: self.migrations.clone(),
+            shards_lost: self.shards_lost,
         }
     }
 
@@ -55,6 +57,8 @@ impl ClusterState {
             shards,
             sessions: _,
             operations: _,
+            migrations,
+            shards_lost,
         } = other;
         self.view_index == *view_index
             && self.lease_ms == *lease_ms
@@ -62,6 +66,8 @@ impl ClusterState {
             && self.cluster == *cluster
             && (self.last_node, self.last_set) == (*last_node, *last_set)
             && self.shards == *shards
+            && self.migrations == *migrations
+            && self.shards_lost == *shards_lost
             && self.sets == *sets
             && self.members == *members
             && self.gathering == *gathering
@@ -89,6 +95,7 @@ impl ClusterState {
     /// The sentence that does not hold, with its contract label.
     pub fn check(&self) -> Result<(), String> {
         self.check_members()?;
+        self.check_migrations()?;
         for (shard, record) in self.shards() {
             let context = || format!("shard {shard}: {record:?}");
             let Some(set) = self.sets.get(&shard.set.0) else {
@@ -119,7 +126,8 @@ impl ClusterState {
             let carries = report.is_some_and(|r| (r.code_hash, r.layout_hash) == (set.code_hash, set.layout_hash));
             let placement = &set.document.spec.placement.nodes;
             let placed = placement.is_empty() || placement.contains(&member.name);
-            if record.state == ShardState::Resident && !placed {
+            // With live migration, placement and worker limit are goals that shards move towards.
+            if record.state == ShardState::Resident && !placed && !set.placement.live {
                 return Err(format!("C1: an owner that the set's placement does not name, {}", context()));
             }
             if member.node != owner.node || owner.worker >= workers || !carries {
@@ -160,7 +168,7 @@ impl ClusterState {
                 .filter(|(_, record)| record.state == ShardState::Resident)
                 .filter_map(|(_, record)| record.owner)
                 .collect();
-            if used.len() > set.bound() as usize {
+            if used.len() > set.bound() as usize && !set.placement.live {
                 return Err(format!("C9: set {} occupies {} workers of {}", set.name(), used.len(), set.bound()));
             }
         }

@@ -18,6 +18,8 @@
 //! | [`changes`] | which parts of the view changed last |
 //! | `loads` | what the workers own, of all sets |
 //! | [`planner`] | which worker a shard goes to, which shards move when a set is scaled |
+//! | `placement` | policies, cordons, drains and rebalancing |
+//! | `migrations` | the state machine of live migration (C8) |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`sessions`] | client sessions and whose they are (C11) |
 //! | [`validate`] | what a document and a report must be like |
@@ -49,7 +51,10 @@ pub mod leases;
 pub mod limits;
 mod loads;
 pub mod membership;
+mod migrations;
 pub mod operations;
+#[doc(hidden)]
+pub mod placement;
 pub mod planner;
 pub mod query;
 pub mod rules;

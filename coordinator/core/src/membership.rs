@@ -14,6 +14,7 @@ use crate::changes::Part;
 use crate::command::Outcome;
 use crate::devices::DeviceState;
 use crate::limits::GONE_KEPT;
+use crate::placement::NodePlacement;
 use crate::state::ClusterState;
 use crate::validate;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -61,6 +62,8 @@ record! {
         pub device_states: Vec<DeviceState>,
         /// Its actor types.
         pub types: Vec<TypeReport>,
+        #[serde(default)]
+        pub(crate) placement: NodePlacement,
     }
 }
 
@@ -135,6 +138,7 @@ impl ClusterState {
             Some(member) if is_on(Mutant::IncarnationReused) => member.incarnation,
             _ => index,
         };
+        let placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
         self.members.insert(
             node,
             Member {
@@ -150,6 +154,7 @@ impl ClusterState {
                 devices: devices.to_vec(),
                 device_states: vec![DeviceState::joined(index); devices.len()],
                 types: types.to_vec(),
+                placement,
             },
         );
         self.note(index, Part::Member(node));

@@ -202,6 +202,22 @@ pub fn place(
     fill(slots, resident, (First::Room, &BTreeMap::new()), bound, pending, coming)
 }
 
+/// As [`place`], for shards of which some already run on the workers in `movable`: as many as possible stay there.
+pub(crate) fn arrange(
+    slots: &[Slot],
+    fixed: &BTreeMap<Residence, u32>,
+    movable: &BTreeMap<Residence, u32>,
+    bound: u32,
+    shards: usize,
+    coming: usize,
+) -> Vec<Residence> {
+    let staying = fill(slots, fixed, (First::Owners, movable), bound, shards, coming);
+    if staying.len() == shards || movable.is_empty() {
+        return staying;
+    }
+    std::cmp::max_by_key(fill(slots, fixed, (First::Room, movable), bound, shards, coming), staying, Vec::len)
+}
+
 /// Where shards go if some workers already own shards that they may keep: what they keep is placed there again. For [`place`] nobody does.
 fn fill(
     slots: &[Slot],

@@ -92,6 +92,7 @@ pub(crate) fn shard_view(shard: ShardId, record: &ShardRecord) -> ShardView {
         incarnation: owner.map_or(0, |owner| owner.incarnation),
         epoch: record.epoch,
         since_index: record.since_index,
+        moves: record.moves,
     }
 }
 
@@ -101,6 +102,7 @@ impl ClusterState {
     pub fn node_view(&self) -> NodeView {
         NodeView {
             index: self.view_index,
+            migrations: self.migration_views(),
             coordinators: self.coordinator_views(),
             members: self.alive().map(member_view).collect(),
             sets: self.sets.values().map(set_view).collect(),
@@ -169,6 +171,8 @@ impl ClusterState {
             clock_error_ms: clock.error_ms,
             quarantined: member.is_alive() && member.quarantine_ms.is_some(),
             load: known.map_or(Load::default(), |node| node.load),
+            cordons: member.placement.cordons.clone(),
+            stopping: member.is_alive() && member.placement.stopping,
         }
     }
 
@@ -210,6 +214,9 @@ impl ClusterState {
             releasing: counts.releasing,
             in_effect: counts.in_effect,
             workers_used: workers.len() as u32,
+            policy: record.placement.policy.clone(),
+            moving: 0,
+            placement_problem: None,
             code_hash: record.code_hash,
             layout_hash: record.layout_hash,
         }
@@ -218,7 +225,9 @@ impl ClusterState {
     /// All sets, by id.
     #[must_use]
     pub fn set_infos(&self, live: &Liveness<'_>) -> Vec<SetInfo> {
-        self.sets.values().map(|record| self.set_info(record, live)).collect()
+        let mut infos: Vec<_> = self.sets.values().map(|record| self.set_info(record, live)).collect();
+        self.add_placement_status(&mut infos);
+        infos
     }
 
     /// One set in full.
@@ -227,11 +236,9 @@ impl ClusterState {
     /// `unknown_set`.
     pub fn set_detail(&self, name: &str, live: &Liveness<'_>) -> Result<SetDetail, Refusal> {
         let record = self.set_named(name).ok_or_else(|| self.no_set(name))?;
-        Ok(SetDetail {
-            info: self.set_info(record, live),
-            layout: record.layout.clone(),
-            shards: self.shard_views(Some(name))?,
-        })
+        let mut info = self.set_info(record, live);
+        self.add_placement_status(std::slice::from_mut(&mut info));
+        Ok(SetDetail { info, layout: record.layout.clone(), shards: self.shard_views(Some(name))? })
     }
 
     /// The actor types that live nodes report, one entry per code and layout.

@@ -9,7 +9,9 @@ use crate::changes::Part;
 use crate::command::Outcome;
 use crate::loads::Loads;
 use crate::membership::Member;
+use crate::placement::SetPlacement;
 use crate::planner;
+use crate::rules::Rules;
 use crate::shards::{Residence, ShardRecord};
 use crate::state::ClusterState;
 use crate::validate;
@@ -18,7 +20,7 @@ use ringfleet_abi::limits::SETS_MAX;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_proto::control::limits::{SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
 use ringfleet_proto::control::{
-    ActorSet, Placement, Refusal, RefusalCode, SetChange, SetSpec, SetState, ShardState, TypeReport,
+    ActorSet, Placement, PlacementPolicy, Refusal, RefusalCode, SetChange, SetSpec, SetState, ShardState, TypeReport,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +43,8 @@ record! {
         pub state: SetState,
         /// The record that created it.
         pub since_index: u64,
+        #[serde(default)]
+        pub(crate) placement: SetPlacement,
     }
 }
 
@@ -59,12 +63,18 @@ impl SetRecord {
 }
 
 impl ClusterState {
-    pub(crate) fn apply_set(&mut self, index: u64, document: &ActorSet) -> Result<Outcome, Refusal> {
+    pub(crate) fn apply_set(
+        &mut self,
+        index: u64,
+        document: &ActorSet,
+        policy: &PlacementPolicy,
+    ) -> Result<Outcome, Refusal> {
         validate::document(document)?;
         self.check_placement(document)?;
+        self.check_policy(document, policy)?;
         match self.set_named(&document.metadata.name).map(|record| record.set) {
-            Some(set) => self.change_set(index, set, document),
-            None => self.create_set(index, document),
+            Some(set) => self.change_set(index, set, document, policy),
+            None => self.create_set(index, document, policy),
         }
     }
 
@@ -79,7 +89,7 @@ impl ClusterState {
         }
     }
 
-    fn create_set(&mut self, index: u64, document: &ActorSet) -> Result<Outcome, Refusal> {
+    fn create_set(&mut self, index: u64, document: &ActorSet, policy: &PlacementPolicy) -> Result<Outcome, Refusal> {
         let (name, spec) = (&document.metadata.name, &document.spec);
         let tag = fnv1a32(name.as_bytes());
         if let Some(other) = self.sets.values().find(|record| record.tag == tag) {
@@ -114,6 +124,7 @@ impl ClusterState {
             layout: report.layout.clone(),
             state: SetState::Active,
             since_index: index,
+            placement: SetPlacement { policy: policy.clone(), ..SetPlacement::default() },
         };
         let set = record.set;
         self.last_set = set;
@@ -153,7 +164,13 @@ impl ClusterState {
         Ok(())
     }
 
-    fn change_set(&mut self, index: u64, set: u16, document: &ActorSet) -> Result<Outcome, Refusal> {
+    fn change_set(
+        &mut self,
+        index: u64,
+        set: u16,
+        document: &ActorSet,
+        policy: &PlacementPolicy,
+    ) -> Result<Outcome, Refusal> {
         let Some(old) = self.sets.get(&set).cloned() else { panic!("C1: set {set} was just found") };
         if old.state == SetState::Deleting {
             let message = format!("set `{}` is being deleted; apply it again when it is gone", old.name());
@@ -163,14 +180,24 @@ impl ClusterState {
         let mut new = old.clone();
         let workers = document.spec.workers.or(old.document.spec.workers);
         new.document = document.clone();
-        new.document.spec.workers = workers;
+        new.document.spec.workers = workers.filter(|_| policy.colocate_with.is_none());
+        new.placement.policy = policy.clone();
         self.rebind(&mut new)?;
         if new == old {
             return Ok(Outcome::Set { set, change: SetChange::Unchanged, index });
         }
         let moves_shards = new.bound() != old.bound() || new.document.spec.placement != old.document.spec.placement;
+        let layout = |policy: &PlacementPolicy| (policy.device, policy.strategy, policy.colocate_with.clone());
+        let new_policy = layout(policy) != layout(&old.placement.policy);
         self.sets.insert(set, new);
-        if moves_shards && let Err(refusal) = self.plan(set, false, "use `scale` with discard_state") {
+        let checked = if (moves_shards || new_policy) && self.is_movable(SetId(set)) {
+            self.request_rescale(index, set).map(drop)
+        } else if moves_shards {
+            self.plan(set, false, "use `scale` with discard_state").map(drop)
+        } else {
+            Ok(())
+        };
+        if let Err(refusal) = checked {
             self.sets.insert(set, old);
             return Err(refusal);
         }
@@ -221,9 +248,19 @@ impl ClusterState {
         }
         let set = self.active_set(name)?;
         let Some(record) = self.sets.get_mut(&set) else { panic!("C1: set {set} was just found") };
+        if let Some(other) = &record.placement.policy.colocate_with {
+            let message = format!("set `{name}` uses the workers of `{other}`; scale that set");
+            return Err(Refusal::new(RefusalCode::BadRequest, message));
+        }
         let before = record.document.spec.workers.replace(workers);
-        let releases = match self.plan(set, discard_state, "agree with discard_state (ctl: --discard-state)") {
-            Ok(releases) => releases,
+        let planned = if !discard_state && self.is_movable(SetId(set)) {
+            self.request_rescale(index, set).map(|migrates| (Vec::new(), migrates))
+        } else {
+            self.plan(set, discard_state, "agree with discard_state (ctl: --discard-state)")
+                .map(|releases| (releases, false))
+        };
+        let (releases, migrates) = match planned {
+            Ok(planned) => planned,
             Err(refusal) => {
                 if let Some(record) = self.sets.get_mut(&set) {
                     record.document.spec.workers = before;
@@ -235,7 +272,7 @@ impl ClusterState {
             self.release(index, shard);
         }
         self.place_pending(index);
-        let same = before == Some(workers) && releases.is_empty();
+        let same = before == Some(workers) && releases.is_empty() && !migrates;
         let change = if same { SetChange::Unchanged } else { SetChange::Changed };
         Ok(Outcome::Set { set, change, index })
     }
@@ -275,6 +312,9 @@ impl ClusterState {
         if self.gathering.is_some() {
             return;
         }
+        if self.rules() >= Rules::V2 {
+            return self.place_by_policy(index);
+        }
         let active: Vec<u16> =
             self.sets.values().filter(|record| record.state == SetState::Active).map(|record| record.set).collect();
         // Made for the first set that needs it, and kept: hundreds may have lost shards at once.
@@ -312,7 +352,7 @@ impl ClusterState {
     }
 
     /// C10: a set whose code nobody carries any more, as after a rolling upgrade, is bound to that of its nodes, if they agree.
-    fn take_over(&mut self, index: u64, set: u16) -> Option<SetRecord> {
+    pub(crate) fn take_over(&mut self, index: u64, set: u16) -> Option<SetRecord> {
         let old = self.sets.get(&set)?;
         let mut new = old.clone();
         self.rebind(&mut new).ok()?;
@@ -350,7 +390,7 @@ impl ClusterState {
     }
 
     /// Shards that stay with their owner, as far as is planned.
-    fn resident(&self, set: SetId) -> impl Iterator<Item = (ShardId, Residence)> {
+    pub(crate) fn resident(&self, set: SetId) -> impl Iterator<Item = (ShardId, Residence)> {
         self.shards_of(set)
             .filter(|(_, record)| record.state == ShardState::Resident)
             .filter_map(|(shard, record)| record.owner.map(|owner| (shard, owner)))
@@ -392,7 +432,7 @@ impl ClusterState {
         }
     }
 
-    fn active_set(&self, name: &str) -> Result<u16, Refusal> {
+    pub(crate) fn active_set(&self, name: &str) -> Result<u16, Refusal> {
         match self.set_named(name) {
             Some(record) if record.state == SetState::Active => Ok(record.set),
             Some(_) => Err(Refusal::new(RefusalCode::SetDeleting, format!("set `{name}` is being deleted"))),
@@ -448,7 +488,7 @@ fn check_fixed(old: &ActorSet, new: &ActorSet) -> Result<(), Refusal> {
 }
 
 /// The first of them: a refusal is kept with its operation, and a cluster may have thousands of nodes.
-fn list(names: BTreeSet<&str>) -> String {
+pub(crate) fn list(names: BTreeSet<&str>) -> String {
     const NAMED: usize = 20;
     if names.is_empty() {
         return "none".to_owned();

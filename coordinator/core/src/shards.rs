@@ -13,6 +13,8 @@
 
 use crate::changes::Part;
 use crate::command::Outcome;
+use crate::placement::Move;
+use crate::rules::Rules;
 use crate::state::ClusterState;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Epoch, SetId, ShardId, ShardIndex};
@@ -47,13 +49,16 @@ record! {
         pub epoch: u64,
         /// The record at which this residence, or the lack of it, began.
         pub since_index: u64,
+        /// Live migrations since it last started empty.
+        #[serde(default)]
+        pub moves: u32,
     }
 }
 
 impl ShardRecord {
     /// A shard that was never resident.
     pub(crate) const fn new(index: u64) -> Self {
-        Self { state: ShardState::Pending, owner: None, epoch: Epoch::NONE.0, since_index: index }
+        Self { state: ShardState::Pending, owner: None, epoch: Epoch::NONE.0, since_index: index, moves: 0 }
     }
 }
 
@@ -73,8 +78,24 @@ impl ClusterState {
                 Epoch(record.epoch).next().0
             },
             since_index: index,
+            moves: 0,
         };
         self.note(index, Part::Shard(shard.pack()));
+    }
+
+    /// Commits a migration (C8): the target owns the shard, with its state, from the next epoch on.
+    pub(crate) fn hand_over(&mut self, index: u64, plan: &Move) {
+        assert!(self.is_at_source(plan), "C8: shard {} left its source before the commit", plan.shard_id());
+        let moves = self.shards[&plan.shard].moves.saturating_add(1);
+        self.vacate(index, plan.shard_id());
+        self.settle(index, plan.shard_id(), plan.target);
+        self.shards.entry(plan.shard).and_modify(|record| record.moves = moves);
+    }
+
+    /// How many resident shards have lost their state with their node or device.
+    #[must_use]
+    pub const fn shards_lost(&self) -> u64 {
+        self.shards_lost
     }
 
     /// Asks the owner of a resident shard to flush and release it.
@@ -88,10 +109,11 @@ impl ClusterState {
     }
 
     /// Takes the owner away from a shard; removes the shard if its set is being deleted, and the set with its last shard.
-    fn vacate(&mut self, index: u64, shard: ShardId) {
+    pub(crate) fn vacate(&mut self, index: u64, shard: ShardId) {
         if self.sets.get(&shard.set.0).is_some_and(|set| set.state == SetState::Active) {
             if let Some(record) = self.shards.get_mut(&shard.pack()) {
-                *record = ShardRecord { state: ShardState::Pending, owner: None, since_index: index, ..*record };
+                *record =
+                    ShardRecord { state: ShardState::Pending, owner: None, since_index: index, moves: 0, ..*record };
             }
             self.note(index, Part::Shard(shard.pack()));
             return;
@@ -121,6 +143,8 @@ impl ClusterState {
             orphans.pop();
         }
         for shard in orphans {
+            self.shards_lost +=
+                u64::from(self.rules() >= Rules::V2 && self.shards[&shard.pack()].state == ShardState::Resident);
             self.vacate(index, shard);
         }
     }

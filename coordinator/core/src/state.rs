@@ -4,13 +4,14 @@ use crate::changes::{Changes, Part};
 use crate::command::{Command, CommandBody, Outcome};
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::membership::Member;
+use crate::migrations::Migrations;
 use crate::operations::Operations;
 use crate::rules::Rules;
 use crate::sessions::Sessions;
 use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_proto::control::{CoordinatorView, Refusal, RefusalCode};
+use ringfleet_proto::control::{CoordinatorView, PlacementPolicy, Refusal, RefusalCode};
 use std::collections::BTreeMap;
 
 record! {
@@ -42,6 +43,11 @@ record! {
         pub(crate) shards: BTreeMap<u32, ShardRecord>,
         pub(crate) sessions: Sessions,
         pub(crate) operations: Operations,
+        #[serde(default)]
+        pub(crate) migrations: Migrations,
+        /// Resident shards whose state went with their node or device.
+        #[serde(default)]
+        pub(crate) shards_lost: u64,
     }
 }
 
@@ -64,6 +70,8 @@ impl Default for ClusterState {
             shards: BTreeMap::new(),
             sessions: Sessions::default(),
             operations: Operations::default(),
+            migrations: Migrations::default(),
+            shards_lost: 0,
         }
     }
 }
@@ -97,7 +105,7 @@ impl ClusterState {
     }
 
     fn execute(&mut self, index: u64, body: &CommandBody) -> Outcome {
-        match body {
+        let outcome = match body {
             CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
             CommandBody::SetRules { rules } => Ok(self.set_rules(*rules)),
             CommandBody::Join { name, boot, data_addr, http_addr, devices, types } => {
@@ -107,7 +115,9 @@ impl ClusterState {
             CommandBody::PlacePending => Ok(self.end_gathering(index)),
             CommandBody::Quarantine { incarnation, offset_ms } => Ok(self.quarantine(index, *incarnation, *offset_ms)),
             CommandBody::Leave { incarnation } => Ok(self.leave(index, *incarnation)),
-            CommandBody::ApplySet { document } => self.apply_set(index, document),
+            CommandBody::ApplySet { document } => self.apply_set(index, document, &PlacementPolicy::default()),
+            CommandBody::ApplySetWithPolicy { document, policy } => self.apply_set(index, document, policy),
+            CommandBody::Placement(command) => self.execute_placement(index, command),
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.scale_set(index, set, *workers, *discard_state)
             }
@@ -119,8 +129,9 @@ impl ClusterState {
             CommandBody::OpenSession { role, name } => self.open_session(*role, name),
             CommandBody::KeepSession { session } => self.keep_session(*session),
             CommandBody::CloseSession { session } => Ok(self.close_session(*session)),
-        }
-        .into()
+        };
+        self.sweep_migrations(index);
+        outcome.into()
     }
 
     fn init_cluster(&mut self, cluster: &str, lease_ms: u32) -> Result<Outcome, Refusal> {

@@ -1,11 +1,14 @@
 mod changes;
 mod clocks;
 mod devices;
+mod fleet;
 mod gathering;
 mod helpers;
 mod histories;
 mod leases;
 mod membership;
+mod migrations;
+mod placement;
 mod planner;
 mod scaling;
 mod sessions;

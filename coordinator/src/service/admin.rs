@@ -23,6 +23,12 @@ impl Service {
             AdminVerb::Scale { set, workers, discard_state } => {
                 self.write(operation, CommandBody::ScaleSet { set, workers, discard_state }, deadline).await
             }
+            AdminVerb::ApplyWithPolicy { document, policy } => {
+                self.write(operation, CommandBody::ApplySetWithPolicy { document, policy }, deadline).await
+            }
+            AdminVerb::MoveShard { set, index, to } => self.move_shard(operation, set, index, to, deadline).await,
+            AdminVerb::Cordon { node, device, mode } => self.cordon(operation, node, device, mode, deadline).await,
+            AdminVerb::Rebalance { set, dry_run: false } => self.rebalance(operation, set, deadline).await,
             AdminVerb::Delete { set } => self.write(operation, CommandBody::DeleteSet { set }, deadline).await,
             AdminVerb::OpenSession => {
                 let body = CommandBody::OpenSession { role: caller.role, name: caller.name.clone() };
@@ -124,6 +130,9 @@ impl Service {
             AdminVerb::DescribeSet { name } => Ok(AdminAnswer::SetDetail(Box::new(state.set_detail(&name, &live)?))),
             AdminVerb::DescribeNode { name } => Ok(state.node_detail(&name, &live)?),
             AdminVerb::Coordinators => Ok(AdminAnswer::Coordinators(self.group.coordinators())),
+            AdminVerb::Migrations { id } => Ok(AdminAnswer::Migrations(state.migration_infos(id)?)),
+            AdminVerb::DrainStatus { node, device } => Ok(AdminAnswer::Drain(state.drain_status(&node, device)?)),
+            AdminVerb::Rebalance { set, .. } => Ok(state.rebalance_plan(set.as_deref())?),
             AdminVerb::Status => Ok(self.status(&state, &live)),
             other => Err(Failure::Unknown { message: format!("{} is not a read", other.verb()) }),
         }

@@ -8,8 +8,10 @@
 
 mod admin;
 mod node;
+mod placement;
 mod views;
 
+pub(crate) use placement::Balancing;
 use views::News;
 pub use views::Views;
 

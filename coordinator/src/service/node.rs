@@ -6,6 +6,7 @@ use crate::steward::Grant;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, SessionId};
 use ringfleet_coordinator_core::leases::Renewal;
+use ringfleet_coordinator_core::placement::PlacementCommand;
 use ringfleet_coordinator_core::sessions::unknown_session;
 use ringfleet_coordinator_core::{Command, CommandBody, Outcome};
 use ringfleet_env::Instant;
@@ -88,6 +89,21 @@ impl Service {
                 let body = CommandBody::Leave { incarnation };
                 self.act(caller, incarnation, body, self.deadline(deadline_ms)).await
             }
+            NodeRequest::ReportMigrations { incarnation, reports, deadline_ms } => {
+                self.migrations_reported(caller, incarnation, reports, self.deadline(deadline_ms)).await
+            }
+            NodeRequest::ReportFailed { incarnation, shards, deadline_ms } => {
+                let body = CommandBody::Placement(PlacementCommand::ShardsFailed { incarnation, shards });
+                self.act(caller, incarnation, body, self.deadline(deadline_ms)).await
+            }
+            NodeRequest::ReportProfile { incarnation, profile, deadline_ms } => {
+                let body = CommandBody::Placement(PlacementCommand::Profile { incarnation, profile });
+                self.act(caller, incarnation, body, self.deadline(deadline_ms)).await
+            }
+            NodeRequest::ReportUsage { incarnation, usage } => self.usage_reported(caller, incarnation, usage),
+            NodeRequest::Drain { incarnation, deadline_ms } => {
+                self.drain_caller(caller, incarnation, self.deadline(deadline_ms)).await
+            }
             NodeRequest::LookupSession { incarnation, session, deadline_ms } => {
                 self.confirm(self.deadline(deadline_ms), "lookup_session").await?;
                 self.own(caller, incarnation)?;
@@ -122,7 +138,7 @@ impl Service {
     }
 
     /// The incarnation is alive and is the caller's own (C11).
-    fn own(&self, caller: &Caller, incarnation: u64) -> Result<(), Failure> {
+    pub(super) fn own(&self, caller: &Caller, incarnation: u64) -> Result<(), Failure> {
         let state = self.group.published().state();
         match state.live(Incarnation(incarnation)) {
             Some(member) if member.name == caller.name => Ok(()),

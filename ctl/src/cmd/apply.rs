@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, SetChange, SetState};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy, SetChange, SetState};
 use serde::Serialize;
 
 use crate::app::{App, Cluster, unexpected};
+use crate::cmd::migrate::rebalance::wait_moved;
 use crate::document;
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::out;
 
 /// Between two looks at whether a set is in effect.
 const POLL: Duration = Duration::from_millis(50);
+/// How long the shards of a changed set may take to migrate.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Arguments of `apply`.
 #[derive(Debug, Args)]
@@ -44,10 +47,11 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
     for file in &args.file {
         documents.extend(document::read(file)?);
     }
-    let cluster = app.cluster()?;
+    let mut cluster = app.cluster()?;
     let mut done = Vec::new();
     let mut ended = Ok(());
     for document in documents {
+        cluster.deadline = app.env.now() + app.global.deadline;
         match apply(&cluster, document.set, &document.place, !args.no_wait).await {
             Ok(applied) => done.push(applied),
             Err(error) => {
@@ -71,16 +75,38 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
 
 /// Applies one document, which stands at `place`, and, if `wait`, waits until every shard takes messages.
 pub async fn apply(cluster: &Cluster, document: ActorSet, place: &str, wait: bool) -> CtlResult<Applied> {
+    apply_with_policy(cluster, document, PlacementPolicy::default(), place, wait).await
+}
+
+/// [`apply`] with a placement policy.
+pub async fn apply_with_policy(
+    cluster: &Cluster,
+    document: ActorSet,
+    policy: PlacementPolicy,
+    place: &str,
+    wait: bool,
+) -> CtlResult<Applied> {
     let name = document.metadata.name.clone();
     let attempt = format!("applying {name} ({place})");
-    let (set, change) = match cluster.call(&attempt, AdminVerb::Apply { document }).await? {
+    let (set, change) = match cluster.call(&attempt, AdminVerb::apply(document, policy)).await? {
         AdminAnswer::Set { set, change, .. } => (set, change),
         other => return Err(unexpected(&attempt, &other)),
     };
     if wait {
-        wait_in_effect(cluster, &name).await.map_err(|error| error.during(attempt))?;
+        wait_placed(cluster, &name, change).await.map_err(|error| error.during(attempt))?;
     }
     Ok(Applied { name, set, change, in_effect: wait })
+}
+
+/// Waits for the migrations that a change causes, which do not count against the deadline, and then until every shard takes messages.
+pub(crate) async fn wait_placed(cluster: &Cluster, name: &str, change: SetChange) -> CtlResult {
+    let left = cluster.time_left();
+    if change == SetChange::Changed {
+        wait_moved(cluster, &format!("migrating {name}"), Some(name), MOVE_TIMEOUT).await?;
+    }
+    let cluster =
+        Cluster { client: cluster.client.clone(), env: cluster.env.clone(), deadline: cluster.env.now() + left };
+    wait_in_effect(&cluster, name).await
 }
 
 /// Waits until every shard of the set takes messages.
@@ -97,8 +123,9 @@ pub async fn wait_in_effect(cluster: &Cluster, name: &str) -> CtlResult {
         if info.in_effect == shards && info.releasing == 0 {
             return Ok(());
         }
-        if cluster.time_left() <= POLL {
+        if cluster.time_left() <= 4 * POLL {
             let state = format!("{} of {shards} shards are ready, {} have no worker", info.in_effect, info.pending);
+            let state = info.placement_problem.iter().fold(state, |state, problem| format!("{state}: {problem}"));
             return Err(CtlError::unreachable(attempt, format!("{state} (the manifest is applied)")));
         }
         cluster.env.sleep(POLL).await;

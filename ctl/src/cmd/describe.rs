@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::app::{App, unexpected};
 use crate::cmd::get::{ShardRow, directory, node_words, shards_table};
 use crate::cmd::get_devices;
+use crate::cmd::migrate::show;
 use crate::cmd::status::failed_shards;
 use crate::error::CtlResult;
 use crate::out::{self, thousands};
@@ -30,6 +31,11 @@ pub enum DescribeVerb {
         /// Name of the actor type.
         name: String,
     },
+    /// A migration: its phase, size and pause.
+    Migration {
+        /// Its id, as `get migrations` lists it.
+        id: u64,
+    },
 }
 
 /// Describes.
@@ -37,6 +43,7 @@ pub async fn run(app: &App, verb: &DescribeVerb) -> CtlResult {
     match verb {
         DescribeVerb::Set { name } => set(app, name).await,
         DescribeVerb::Node { name } => node(app, name).await,
+        DescribeVerb::Migration { id } => show::describe(app, *id).await,
         DescribeVerb::Type { name } => crate::cmd::actor::show(app, name, false).await,
     }
 }
@@ -76,6 +83,9 @@ fn set_page(detail: &SetDetail) -> String {
         ("shards", shards),
         ("workers", format!("{workers} ({} used)", info.workers_used)),
         ("placement", nodes),
+        ("policy", show::policy(info)),
+        ("moving", info.moving.to_string()),
+        ("blocked by", info.placement_problem.clone().unwrap_or_else(|| "-".to_owned())),
         ("durability", word(json!(spec.durability))),
         ("on failure", on_failure(spec)),
         ("tenant", spec.tenant.clone()),

@@ -1,5 +1,7 @@
 //! `ringfleet dev up|down|status`: a local cluster of real processes that stays.
 
+mod nodes;
+
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,6 +39,12 @@ pub enum DevVerb {
     Down(DownArgs),
     /// Show the cluster's processes.
     Status(WhereArgs),
+    /// Start one more node.
+    AddNode(nodes::AddArgs),
+    /// Drain a node and restart it with this executable.
+    RestartNode(nodes::StopArgs),
+    /// Drain a node, stop it and delete its files.
+    RemoveNode(nodes::StopArgs),
 }
 
 /// Where it is.
@@ -88,6 +96,9 @@ pub async fn run(app: &App, verb: &DevVerb) -> CtlResult {
         DevVerb::Up(args) => up(app, args).await,
         DevVerb::Down(args) => down(app, args).await,
         DevVerb::Status(args) => status(app, args).await,
+        DevVerb::AddNode(args) => nodes::add(app, args).await,
+        DevVerb::RestartNode(args) => nodes::stop(app, args, true).await,
+        DevVerb::RemoveNode(args) => nodes::stop(app, args, false).await,
     }
 }
 

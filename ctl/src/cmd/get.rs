@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::app::{App, Cluster, unexpected};
 use crate::cmd::get_devices;
+use crate::cmd::migrate::show;
 use crate::error::{CtlError, CtlResult};
 use crate::http;
 use crate::metrics::Metrics;
@@ -44,6 +45,9 @@ pub enum GetVerb {
         /// Only nodes that hold shards of this set.
         set: Option<String>,
     },
+    /// Migrations in progress and the last 256 finished ones.
+    #[command(alias = "migration")]
+    Migrations,
 }
 
 /// Lists.
@@ -60,6 +64,7 @@ pub async fn run(app: &App, verb: &GetVerb) -> CtlResult {
         GetVerb::Shards { set } => {
             out::print(format, &shard_rows(&cluster, set.as_deref()).await?, |rows| shards_table(rows))
         }
+        GetVerb::Migrations => out::print(format, &show::list(&cluster).await?, |all| show::table(all)),
         GetVerb::Actors { set } => {
             out::print(format, &actor_rows(&cluster, set.as_deref()).await?, |rows| actors_table(rows))
         }
@@ -116,14 +121,15 @@ pub fn node_state(state: NodeState) -> &'static str {
 
 /// What a node is doing, in words, with what is wrong with it.
 pub fn node_words(node: &NodeInfo) -> String {
-    if node.quarantined {
+    let state = if node.quarantined {
         format!("quarantined (clock {:+} ms)", node.clock_offset_ms)
     } else if node.state == NodeState::Alive && !node.devices_lost.is_empty() {
         let lost: Vec<String> = node.devices_lost.iter().map(u16::to_string).collect();
         format!("alive (lost device {})", lost.join(", "))
     } else {
         node_state(node.state).to_owned()
-    }
+    };
+    state + &show::node_suffix(node)
 }
 
 /// The words of a shard's state.
@@ -176,7 +182,8 @@ pub fn coordinators_table(coordinators: &[CoordinatorInfo]) -> String {
 }
 
 fn sets_table(sets: &[SetInfo]) -> String {
-    let mut table = Table::new(&["NAME", "TYPE", "STATE", "SHARDS", "IN EFFECT", "PENDING", "WORKERS", "USED"]);
+    let mut table =
+        Table::new(&["NAME", "TYPE", "STATE", "SHARDS", "IN EFFECT", "PENDING", "WORKERS", "USED", "MOVING"]);
     for info in sets {
         let spec = &info.document.spec;
         let state = match info.state {
@@ -192,6 +199,7 @@ fn sets_table(sets: &[SetInfo]) -> String {
             info.pending.to_string(),
             spec.workers.map_or_else(|| "all".to_owned(), |workers| workers.to_string()),
             info.workers_used.to_string(),
+            info.moving.to_string(),
         ]);
     }
     table.render()
@@ -356,6 +364,8 @@ mod tests {
             clock_error_ms: 2,
             quarantined: true,
             load: ringfleet_proto::control::Load::default(),
+            cordons: Vec::new(),
+            stopping: false,
         };
         let expected = "\
 NAME  STATE                         ADDRESS        WORKERS  SHARDS  ACTORS  HANDLED  LEASE

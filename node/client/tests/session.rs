@@ -289,6 +289,7 @@ fn directory(node: &FakeNode) -> Directory {
         incarnation: 3,
         epoch: 1,
         since_index: 4,
+        moves: 0,
     };
     Directory {
         index: 5,
@@ -316,6 +317,7 @@ fn directory(node: &FakeNode) -> Directory {
             state: SetState::Active,
         }],
         shards: (0..SHARDS).map(shard).collect(),
+        migrations: Vec::new(),
     }
 }
 

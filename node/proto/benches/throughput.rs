@@ -61,6 +61,7 @@ fn view() -> NodeView {
         incarnation: set.into(),
         epoch: 1,
         since_index: 10,
+        moves: 0,
     };
     let shards = (1..=2).flat_map(|of| (0..SHARDS).map(move |index| shard(of, index))).collect();
     NodeView {
@@ -69,6 +70,7 @@ fn view() -> NodeView {
         members: vec![member(1), member(2)],
         sets: vec![set(1), set(2)],
         shards,
+        migrations: Vec::new(),
     }
 }
 

@@ -124,8 +124,9 @@ fn node_replies() -> Vec<NodeReply> {
 }
 
 fn change() -> ViewChange {
-    let NodeView { index, coordinators, members, sets, shards } = view();
+    let NodeView { index, coordinators, members, sets, shards, migrations } = view();
     ViewChange {
+        migrations: Some(migrations),
         from_index: index - 1,
         index,
         digest: 7,

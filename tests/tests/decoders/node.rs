@@ -63,6 +63,7 @@ pub fn view() -> NodeView {
         incarnation: u64::from(set),
         epoch: 1,
         since_index: 10,
+        moves: 0,
     };
     NodeView {
         index: 10,
@@ -70,6 +71,7 @@ pub fn view() -> NodeView {
         members: vec![member(1), member(2)],
         sets: vec![set(1), set(2)],
         shards: [1, 2].into_iter().flat_map(|set| (0..SHARDS).map(move |index| shard(set, index))).collect(),
+        migrations: Vec::new(),
     }
 }
 

@@ -13,7 +13,7 @@ use ringfleet_proto::control::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Devices of one GPU each; `links` are pairs of devices with NVLinks between them.
-fn gpus(workers: &[u16], memory_bytes: u64, links: &[(u16, u16)]) -> Vec<DeviceReport> {
+pub fn gpus(workers: &[u16], memory_bytes: u64, links: &[(u16, u16)]) -> Vec<DeviceReport> {
     let device = |(at, workers): (usize, &u16)| {
         let at = at as u16;
         let ends = links.iter().filter_map(|&(a, b)| if a == at { Some(b) } else { (b == at).then_some(a) });

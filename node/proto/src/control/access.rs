@@ -133,6 +133,12 @@ access_table! {
     Ask             "ask"               [0 0 1 0 1];
     /// List actors by node and worker: the ctl asks for `nodes`, then reads the open metrics page of each.
     Actors          "actors"            [0 0 0 1 1];
+    /// Report migrations, failed shards, load and the node's profile.
+    ReportPlacement "report_placement"  [0 1 0 0 0];
+    /// Move shards: move, cordon, drain, rebalance.
+    Migrate         "migrate"           [0 0 0 0 1];
+    /// List migrations, follow a drain, preview a rebalance.
+    Migrations      "migrations"        [0 0 0 1 1];
 }
 
 impl std::fmt::Display for Verb {
@@ -159,7 +165,11 @@ impl NodeRequest {
             NodeRequest::ReportReleased { .. } => Verb::ReportReleased,
             NodeRequest::ReportDevice { .. } => Verb::ReportDevice,
             NodeRequest::LookupSession { .. } => Verb::LookupSession,
-            NodeRequest::Leave { .. } => Verb::Leave,
+            NodeRequest::Leave { .. } | NodeRequest::Drain { .. } => Verb::Leave,
+            NodeRequest::ReportMigrations { .. }
+            | NodeRequest::ReportFailed { .. }
+            | NodeRequest::ReportProfile { .. }
+            | NodeRequest::ReportUsage { .. } => Verb::ReportPlacement,
         }
     }
 }
@@ -169,7 +179,11 @@ impl AdminVerb {
     #[must_use]
     pub const fn verb(&self) -> Verb {
         match self {
-            AdminVerb::Apply { .. } => Verb::Apply,
+            AdminVerb::Apply { .. } | AdminVerb::ApplyWithPolicy { .. } => Verb::Apply,
+            AdminVerb::Migrations { .. }
+            | AdminVerb::DrainStatus { .. }
+            | AdminVerb::Rebalance { dry_run: true, .. } => Verb::Migrations,
+            AdminVerb::MoveShard { .. } | AdminVerb::Cordon { .. } | AdminVerb::Rebalance { .. } => Verb::Migrate,
             AdminVerb::Scale { .. } => Verb::Scale,
             AdminVerb::Delete { .. } => Verb::Delete,
             AdminVerb::Nodes => Verb::Nodes,

@@ -4,9 +4,10 @@ use super::*;
 use Verb::*;
 
 const COORDINATOR: &[Verb] = &[Raft];
-const NODE: &[Verb] = &[Join, Renew, ReadClock, WatchView, ReportReleased, ReportDevice, LookupSession, Leave, Deliver];
+const NODE: &[Verb] =
+    &[Join, Renew, ReadClock, WatchView, ReportReleased, ReportDevice, LookupSession, Leave, Deliver, ReportPlacement];
 const CLIENT: &[Verb] = &[Types, Directory, OpenSession, KeepSession, CloseSession, Tell, Ask];
-const VIEWER: &[Verb] = &[Nodes, Coordinators, Sets, Shards, Types, Describe, Directory, Status, Actors];
+const VIEWER: &[Verb] = &[Nodes, Coordinators, Sets, Shards, Types, Describe, Directory, Status, Actors, Migrations];
 const OPERATOR: &[Verb] = &[
     Apply,
     Scale,
@@ -27,6 +28,8 @@ const OPERATOR: &[Verb] = &[
     Tell,
     Ask,
     Actors,
+    Migrate,
+    Migrations,
 ];
 
 #[test]
@@ -52,7 +55,7 @@ fn a_role_is_found_by_the_word_in_its_certificate() {
 
 #[test]
 fn only_operators_change_sets_and_coordinators() {
-    for verb in [Apply, Scale, Delete, AddCoordinator, RemoveCoordinator] {
+    for verb in [Apply, Scale, Delete, AddCoordinator, RemoveCoordinator, Migrate] {
         assert_eq!(Role::ALL.into_iter().filter(|&role| allowed(role, verb)).collect::<Vec<_>>(), [Role::Operator]);
     }
 }

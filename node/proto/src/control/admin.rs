@@ -3,7 +3,11 @@
 use super::change::ViewChange;
 use super::document::ActorSet;
 use super::failure::Failure;
+use super::migration::DrainStatus;
 use super::node::Load;
+use super::placement::{
+    Cordon, CordonMode, Destination, Manifest, MigrationInfo, MoveInfo, PlacementPolicy, is_default,
+};
 use super::report::{DeviceReport, TypeReport};
 use super::view::{Directory, SetState, ShardView};
 
@@ -33,7 +37,7 @@ wire! {
             set: String,
             /// The new bound.
             workers: u32,
-            /// Agree that moved shards of a volatile set start empty.
+            /// Start moved shards empty instead of migrating them.
             discard_state: bool,
         },
         /// Delete a set with all its actors.
@@ -97,6 +101,58 @@ wire! {
             /// The session.
             session: u32,
         },
+        /// `Apply` with a placement policy; plain `Apply` means the default policy.
+        ApplyWithPolicy {
+            /// The document.
+            document: ActorSet,
+            /// The policy.
+            policy: PlacementPolicy,
+        },
+        /// Start the migration of one shard.
+        MoveShard {
+            /// Its set.
+            set: String,
+            /// Its index.
+            index: u16,
+            /// Where it goes.
+            to: Destination,
+        },
+        /// Cordon, drain or uncordon.
+        Cordon {
+            /// The node.
+            node: String,
+            /// Its device; absent: the whole node.
+            device: Option<u16>,
+            /// Absent: uncordon.
+            mode: Option<CordonMode>,
+        },
+        /// How far a drain has come.
+        DrainStatus {
+            /// The node.
+            node: String,
+            /// Its device; absent: the whole node.
+            device: Option<u16>,
+        },
+        /// Even out shards over workers.
+        Rebalance {
+            /// The set; absent: all.
+            set: Option<String>,
+            /// Only list the moves.
+            dry_run: bool,
+        },
+        /// Current and recent migrations.
+        Migrations {
+            /// Only this one.
+            id: Option<u64>,
+        },
+    }
+}
+
+impl AdminVerb {
+    /// The request that applies a set. With the default policy it is one that coordinators of every version accept.
+    #[must_use]
+    pub fn apply(document: ActorSet, policy: PlacementPolicy) -> Self {
+        if is_default(&policy) { Self::Apply { document } } else { Self::ApplyWithPolicy { document, policy } }
     }
 }
 
@@ -165,6 +221,12 @@ wire! {
         pub quarantined: bool,
         /// What it is carrying.
         pub load: Load,
+        /// Cordons on it and its devices.
+        #[serde(default)]
+        pub cordons: Vec<Cordon>,
+        /// Whether it is draining itself before it stops.
+        #[serde(default)]
+        pub stopping: bool,
     }
 }
 
@@ -209,6 +271,23 @@ wire! {
         pub code_hash: u64,
         /// The type's state layout.
         pub layout_hash: u64,
+        /// Its placement policy.
+        #[serde(default)]
+        pub policy: PlacementPolicy,
+        /// Shards that are migrating or queued to.
+        #[serde(default)]
+        pub moving: u32,
+        /// Why shards are pending, or cannot move although they should.
+        #[serde(default)]
+        pub placement_problem: Option<String>,
+    }
+}
+
+impl SetInfo {
+    /// The manifest that describes the set as it is.
+    #[must_use]
+    pub fn manifest(&self) -> Manifest {
+        self.document.clone().with_policy(self.policy.clone())
     }
 }
 
@@ -326,6 +405,17 @@ wire! {
         },
         /// To `Status`.
         Status(ClusterStatus),
+        /// To `Migrations` and `MoveShard`.
+        Migrations(Vec<MigrationInfo>),
+        /// To `Cordon` and `DrainStatus`.
+        Drain(DrainStatus),
+        /// To `Rebalance`.
+        Plan {
+            /// The first 2,048 moves.
+            moves: Vec<MoveInfo>,
+            /// How many there are.
+            total: u32,
+        },
     }
 }
 

@@ -70,7 +70,9 @@ fn view() -> NodeReply {
             incarnation: 4,
             epoch: 1,
             since_index: 9,
+            moves: 0,
         }],
+        migrations: Vec::new(),
     }))
 }
 

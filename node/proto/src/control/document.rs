@@ -28,9 +28,10 @@ pub const KIND: &str = "ActorSet";
 pub const TENANT_DEFAULT: &str = "default";
 
 wire! {
-    /// A deployed population of one actor type.
+    /// A deployed population of one actor type. [`Manifest`](super::Manifest) is the form that also has a placement policy.
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
-    pub struct ActorSet {
+    #[serde(bound(deserialize = "P: serde::Deserialize<'de> + Default"))]
+    pub struct ActorSet<P = Placement> {
         /// [`API_VERSION`].
         pub api_version: String,
         /// [`KIND`].
@@ -38,7 +39,7 @@ wire! {
         /// Its name.
         pub metadata: Metadata,
         /// What is wanted.
-        pub spec: SetSpec,
+        pub spec: SetSpec<P>,
     }
 }
 
@@ -54,7 +55,7 @@ wire! {
 wire! {
     /// What is wanted of a set.
     #[serde(deny_unknown_fields)]
-    pub struct SetSpec {
+    pub struct SetSpec<P = Placement> {
         /// The actor type.
         #[serde(rename = "type")]
         pub actor_type: String,
@@ -69,7 +70,7 @@ wire! {
         pub workers: Option<u32>,
         /// Where it may live.
         #[serde(default)]
-        pub placement: Placement,
+        pub placement: P,
         /// What survives a loss (C5).
         #[serde(default)]
         pub durability: Durability,

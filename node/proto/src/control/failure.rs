@@ -73,6 +73,18 @@ refusal_codes! {
     BadMembership = "bad_membership";
     /// The request needs a newer release on every coordinator.
     UpgradeRequired = "upgrade_required";
+    /// The target of a move has no room.
+    TargetFull = "target_full";
+    /// The target of a move is cordoned, stopping, quarantined or down.
+    TargetClosed = "target_closed";
+    /// The target of a move cannot run the set, or the set's placement excludes it.
+    TargetIncompatible = "target_incompatible";
+    /// Shards would have to move, and no device can take them.
+    NoTarget = "no_target";
+    /// The shard is being migrated.
+    ShardMoving = "shard_moving";
+    /// No current or recent migration has this id.
+    UnknownMigration = "unknown_migration";
 }
 
 impl std::fmt::Display for RefusalCode {

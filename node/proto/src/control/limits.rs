@@ -33,6 +33,8 @@ pub const MEMBERS_MAX: usize = 1024;
 pub const MEMBERS_VIEW_BYTES_MAX: usize = 176 << 10;
 /// Shards in one report of released shards. A longer report is refused.
 pub const RELEASED_MAX: usize = 8192;
+/// Migrations in progress in the cluster. One more `move shard` is refused; other moves wait.
+pub const MIGRATIONS_MAX: usize = 64;
 /// The longest wait of a long poll. A longer one is cut to this.
 pub const WATCH_WAIT_MS_MAX: u32 = 30_000;
 /// The longest deadline of a request. A longer one is cut to this.

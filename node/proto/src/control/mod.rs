@@ -21,6 +21,8 @@
 //! | [`change`] | what changed between two views |
 //! | [`report`] | what a node says of itself: devices, actor types |
 //! | [`document`] | the actor-set document |
+//! | [`placement`] | placement policies and requests to move shards |
+//! | [`migration`] | phases and reports of live migration |
 //! | [`failure`] | the closed list of reasons for a refusal |
 //! | [`access`] | the one table of roles x verbs (C11) |
 //! | [`limits`] | bounds of names and lists (C9) |
@@ -47,7 +49,9 @@ pub mod document;
 pub mod encoding;
 pub mod failure;
 pub mod limits;
+pub mod migration;
 pub mod node;
+pub mod placement;
 pub mod report;
 pub mod view;
 
@@ -61,7 +65,12 @@ pub use clock::{ClockReading, ClockSample};
 pub use codec::{CodecError, ControlMessage, MessageKind, decode, encode, peek_kind};
 pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, SetSpec};
 pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};
+pub use migration::{DrainStatus, Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 pub use node::{Joined, Load, NodeAnswer, NodeReply, NodeRequest, Released, RenewGranted, SessionIdentity};
+pub use placement::{
+    Cordon, CordonMode, Destination, DeviceChoice, Manifest, MigrationInfo, MigrationStats, MoveCause, MoveInfo,
+    NodeProfile, PlacementPolicy, PlacementSpec, RebalanceMode, SetUsage, Strategy, Usage,
+};
 pub use report::{DeviceKind, DeviceReport, FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TypeReport};
 pub use view::{
     CoordinatorView, DeviceView, Directory, FailureView, Fence, MemberView, NodeView, SetState, SetView, ShardState,

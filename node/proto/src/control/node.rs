@@ -33,6 +33,8 @@ use super::Role;
 use super::change::ViewChange;
 use super::clock::{ClockReading, ClockSample};
 use super::failure::Failure;
+use super::migration::{DrainStatus, MigrationReport};
+use super::placement::{NodeProfile, Usage};
 use super::report::{DeviceReport, TypeReport};
 use super::view::NodeView;
 
@@ -118,6 +120,47 @@ wire! {
         },
         /// Leave for good: no shard is executed any more.
         Leave {
+            /// Who.
+            incarnation: u64,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// Progress of migrations that this node is an end of.
+        ReportMigrations {
+            /// Who.
+            incarnation: u64,
+            /// The events, in order.
+            reports: Vec<MigrationReport>,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// The devices could not take these shards; place them elsewhere.
+        ReportFailed {
+            /// Who.
+            incarnation: u64,
+            /// Which, with the epochs that never began.
+            shards: Vec<Released>,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// Sent once after joining. It is separate because a cluster accepts it only when all coordinators are upgraded.
+        ReportProfile {
+            /// Who.
+            incarnation: u64,
+            /// The profile.
+            profile: NodeProfile,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// Load figures for automatic rebalancing. Only the leader keeps them.
+        ReportUsage {
+            /// Who.
+            incarnation: u64,
+            /// The figures.
+            usage: Usage,
+        },
+        /// Move all shards away from this incarnation. Repeat it to follow the progress.
+        Drain {
             /// Who.
             incarnation: u64,
             /// How long to wait for the answer.
@@ -236,6 +279,8 @@ wire! {
         },
         /// To a look-up.
         Session(SessionIdentity),
+        /// To a drain.
+        Draining(DrainStatus),
     }
 }
 

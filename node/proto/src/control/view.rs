@@ -12,6 +12,7 @@
 
 use super::document::{Durability, Keys, SetSpec, restart_mode};
 use super::limits::{DEVICE_VIEW_BYTES, MEMBER_VIEW_BYTES};
+use super::migration::MigrationView;
 use ringfleet_abi::{
     DeviceIndex, Epoch, Incarnation, NodeId, RestartBudget, RestartMode, SetId, ShardId, ShardIndex, WorkerIndex,
 };
@@ -192,6 +193,9 @@ wire! {
         pub epoch: u64,
         /// The log index at which this residence, or the lack of it, began.
         pub since_index: u64,
+        /// Live migrations since the shard last started empty: its state has existed since epoch `epoch - moves`.
+        #[serde(default)]
+        pub moves: u32,
     }
 }
 
@@ -242,6 +246,9 @@ wire! {
         pub sets: Vec<SetView>,
         /// Every shard of every set, by set and index.
         pub shards: Vec<ShardView>,
+        /// Migrations in progress, by id.
+        #[serde(default)]
+        pub migrations: Vec<MigrationView>,
     }
 }
 

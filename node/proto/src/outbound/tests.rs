@@ -50,9 +50,17 @@ fn view(index: u64, owner: Incarnation, epoch: u64, members: &[Incarnation]) -> 
             incarnation: owner.0,
             epoch,
             since_index: index,
+            moves: 0,
         })
         .collect();
-    NodeView { index, coordinators: vec![], members: members.iter().map(member).collect(), sets: vec![set], shards }
+    NodeView {
+        index,
+        coordinators: vec![],
+        members: members.iter().map(member).collect(),
+        sets: vec![set],
+        shards,
+        migrations: Vec::new(),
+    }
 }
 
 fn at_ms(ms: u64) -> Now {

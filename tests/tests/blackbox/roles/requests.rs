@@ -88,6 +88,14 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
         Verb::KeepSession => admin(vec![AdminVerb::KeepSession { session: about.session }]),
         Verb::CloseSession => admin(vec![AdminVerb::CloseSession { session: about.session }]),
         Verb::Status => admin(vec![AdminVerb::Status]),
+        Verb::ReportPlacement => node(NodeRequest::ReportMigrations { incarnation, reports: Vec::new(), deadline_ms }),
+        Verb::Migrate => admin(vec![
+            AdminVerb::Cordon { node: "n1".into(), device: None, mode: None },
+            AdminVerb::Rebalance { set: None, dry_run: false },
+        ]),
+        Verb::Migrations => {
+            admin(vec![AdminVerb::Migrations { id: None }, AdminVerb::Rebalance { set: None, dry_run: true }])
+        }
         Verb::Deliver | Verb::Tell | Verb::Ask | Verb::Actors => Ok(Vec::new()),
     }
 }

@@ -224,10 +224,18 @@ impl Net {
                     incarnation: incarnation(at),
                     epoch: 1,
                     since_index: 10,
+                    moves: 0,
                 });
             }
         }
-        let view = NodeView { index: 10, coordinators: vec![], members, sets: vec![set(1), set(2)], shards };
+        let view = NodeView {
+            index: 10,
+            coordinators: vec![],
+            members,
+            sets: vec![set(1), set(2)],
+            shards,
+            migrations: Vec::new(),
+        };
         let now = Now::new(0, WALL_BASE_MS);
         let nodes = (0..shape.nodes)
             .map(|at| {
@@ -378,6 +386,7 @@ impl Net {
                 incarnation: self.nodes[at].incarnation,
                 epoch: 1,
                 since_index: self.view.index,
+                moves: 0,
             });
         }
         self.spread_view();

@@ -1,0 +1,145 @@
+//! The leader's part of migration: it starts queued moves within the concurrency limits, and keeps the timeouts.
+//!
+//! Time is an argument, in nanoseconds of one monotonic clock. Nothing here is stored; a new leader starts its timers again.
+
+use super::skew::Measurements;
+use super::{Inventory, Move, PlacementCommand};
+use crate::sets::SetRecord;
+use crate::state::ClusterState;
+use ringfleet_proto::control::limits::MIGRATIONS_MAX;
+use ringfleet_proto::control::{MigrationPhase, MoveCause, Usage};
+use std::collections::BTreeMap;
+
+pub(super) const SECOND_NS: u64 = 1_000_000_000;
+/// Queued moves that run at once in the cluster. The rest of [`MIGRATIONS_MAX`] is left for `move shard`.
+const CLUSTER_MOVES_MAX: usize = MIGRATIONS_MAX * 3 / 4;
+/// Migrations that one node takes part in at once. It holds an image in memory for each.
+const NODE_MOVES_MAX: usize = 8;
+/// The same for moves that nobody waits for.
+const NODE_AUTOMATIC_MOVES_MAX: usize = 2;
+/// How long no capacity must have been added before shards move to it, so that nodes that start together cause one rebalance.
+const SETTLE_NS: u64 = 3 * SECOND_NS;
+/// How long a migration may stay in a phase before the commit.
+const PHASE_TIMEOUT_NS: u64 = 60 * SECOND_NS;
+/// Added to that for each byte of the image: about 16 MiB/s.
+const TIMEOUT_NS_PER_BYTE: u64 = 60;
+/// How long a device that failed to take a set is avoided.
+const RETRY_NS: u64 = 30 * SECOND_NS;
+
+/// When each of some conditions was first seen.
+#[derive(Debug)]
+pub(super) struct Timers<K>(BTreeMap<K, u64>);
+
+impl<K> Default for Timers<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord + Copy> Timers<K> {
+    /// Takes the conditions that hold now, and returns each with how long it has held.
+    pub(super) fn ages(&mut self, now_ns: u64, keys: impl Iterator<Item = K>) -> impl Iterator<Item = (K, u64)> {
+        self.0 = keys.map(|key| (key, self.0.get(&key).copied().unwrap_or(now_ns))).collect();
+        self.0.iter().map(move |(&key, &since_ns)| (key, now_ns.saturating_sub(since_ns)))
+    }
+}
+
+/// Decides what the leader proposes.
+#[derive(Debug, Default)]
+pub struct Balancer {
+    phases: Timers<(u64, MigrationPhase)>,
+    image_bytes: BTreeMap<u64, u64>,
+    failures: Timers<u64>,
+    capacity: Timers<u64>,
+    measurements: Measurements,
+    /// The applied index for which planning found nothing to do, and whether new capacity had settled then.
+    idle_at: Option<(u64, bool)>,
+}
+
+impl Balancer {
+    /// Extends the timeout of a migration whose source has captured an image of this size.
+    pub fn captured(&mut self, id: u64, bytes: u64) {
+        self.image_bytes.insert(id, bytes);
+    }
+
+    /// Takes a node's load report.
+    pub fn measured(&mut self, now_ns: u64, incarnation: u64, usage: Usage) {
+        self.measurements.record(now_ns, incarnation, usage);
+    }
+
+    /// The next command to propose, if any. Call it again after every change of the state, and several times a second.
+    pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
+        let active = &state.migrations.active;
+        self.image_bytes.retain(|id, _| active.contains_key(id));
+        let phases =
+            active.values().filter(|active| !active.is_decided()).map(|active| (active.info.id, active.info.phase));
+        let extra_ns = |id| self.image_bytes.get(&id).map_or(0, |bytes| bytes.saturating_mul(TIMEOUT_NS_PER_BYTE));
+        let late = self
+            .phases
+            .ages(now_ns, phases)
+            .filter(|&((id, _), age)| age.saturating_sub(extra_ns(id)) >= PHASE_TIMEOUT_NS);
+        let ids: Vec<u64> = late.map(|((id, _), _)| id).collect();
+        if !ids.is_empty() {
+            return Some(PlacementCommand::TimedOut { ids });
+        }
+        let failures = state.alive().flat_map(|member| &member.placement.failures).map(|failure| failure.index);
+        if let Some((as_of, _)) = self.failures.ages(now_ns, failures).filter(|&(_, age)| age >= RETRY_NS).last() {
+            return Some(PlacementCommand::Retry { as_of });
+        }
+        self.measurements.expire(now_ns);
+        let added = state.sets().filter_map(|set| set.placement.new_capacity);
+        let settled = self.capacity.ages(now_ns, added).all(|(_, age)| age >= SETTLE_NS);
+        let at = Some((state.applied_index, settled));
+        if self.idle_at != at {
+            if let Some(command) = self.plan(state, settled) {
+                return Some(command);
+            }
+            self.idle_at = at;
+        }
+        self.measurements.relieve(state, now_ns).map(|plan| PlacementCommand::Start { moves: vec![plan] })
+    }
+
+    fn plan(&self, state: &ClusterState, settled: bool) -> Option<PlacementCommand> {
+        let is_due = |set: &SetRecord| settled && set.placement.new_capacity.is_some();
+        let mut inventory = None;
+        let (mut queue, mut balanced) = (Vec::new(), Vec::new());
+        for set in state.sets_in_planning_order().into_iter().filter(|set| is_due(set) || state.is_unsettled(set)) {
+            let chatty = self.measurements.exceeds_links(set.set);
+            let automatic = (is_due(set) && set.rebalances() && !chatty).then_some(MoveCause::Capacity);
+            let inventory = inventory.get_or_insert_with(|| Inventory::of(state));
+            let moves = inventory.plan(set, set.requested().or(automatic), chatty).moves;
+            if moves.is_empty() && state.migrations_of_set(set.set) == 0 && (is_due(set) || set.requested().is_some()) {
+                balanced.push(set.set);
+            }
+            queue.extend(moves);
+        }
+        let moves = if queue.is_empty() { queue } else { within_limits(state, queue) };
+        if !moves.is_empty() {
+            return Some(PlacementCommand::Start { moves });
+        }
+        (!balanced.is_empty()).then_some(PlacementCommand::Balanced { sets: balanced, as_of: state.applied_index })
+    }
+}
+
+/// The moves of `queue` that may start now. Shards that must leave go first.
+fn within_limits(state: &ClusterState, mut queue: Vec<Move>) -> Vec<Move> {
+    for plan in queue.iter_mut().filter(|plan| plan.cause == MoveCause::Capacity) {
+        if state.evicts(&state.sets[&plan.shard_id().set.0], state.source_of(plan)) {
+            plan.cause = MoveCause::Drain;
+        }
+    }
+    queue.sort_by_key(|plan| plan.cause != MoveCause::Drain);
+    let mut running: Vec<[u32; 2]> =
+        state.migrations.active.values().map(|active| [active.source.node, active.plan.target.node]).collect();
+    let mut inventory = Inventory::of(state);
+    queue.retain(|plan| {
+        let limit = if plan.cause == MoveCause::Capacity { NODE_AUTOMATIC_MOVES_MAX } else { NODE_MOVES_MAX };
+        let ends = [state.source_of(plan).node, plan.target.node];
+        let starts = running.len() < CLUSTER_MOVES_MAX
+            && ends.iter().all(|node| running.iter().filter(|other| other.contains(node)).count() < limit)
+            && inventory.admit(plan);
+        running.extend(starts.then_some(ends));
+        starts
+    });
+    queue
+}

@@ -1,0 +1,160 @@
+//! Why a device may not take shards of a set, and what an operator can do about it.
+
+use super::TargetFailure;
+use crate::membership::Member;
+use crate::sets::{SetRecord, allows};
+use crate::shards::Residence;
+use crate::state::ClusterState;
+use ringfleet_abi::SetId;
+use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
+use ringfleet_proto::control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode};
+
+/// Failed migrations in a row after which a device is excluded for a set, until the leader allows a retry.
+const FAILURES_MAX: u32 = 3;
+
+/// What keeps a shard from a device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle<'a> {
+    Down,
+    NotListed,
+    WrongKind,
+    Stopping,
+    Cordoned(CordonMode),
+    OtherCode,
+    TooManySets,
+    Quarantined,
+    Failed(&'a str),
+    CannotMigrate,
+    NoMemory { needed: u64, free: u64 },
+    WorkersFull,
+}
+
+impl Obstacle<'_> {
+    /// Whether shards that are there must leave.
+    pub(crate) const fn evicts(self) -> bool {
+        matches!(self, Self::NotListed | Self::WrongKind | Self::Stopping | Self::Cordoned(CordonMode::Drain))
+    }
+
+    /// Whether a migration on its way there is aborted. Another shard's failure is no reason to.
+    pub(crate) const fn aborts(self) -> bool {
+        !matches!(self, Self::Failed(_))
+    }
+
+    pub(crate) const fn code(self) -> RefusalCode {
+        match self {
+            Self::Down | Self::Stopping | Self::Cordoned(_) | Self::Quarantined | Self::Failed(_) => {
+                RefusalCode::TargetClosed
+            }
+            Self::NotListed | Self::WrongKind | Self::OtherCode | Self::CannotMigrate => {
+                RefusalCode::TargetIncompatible
+            }
+            Self::TooManySets | Self::NoMemory { .. } | Self::WorkersFull => RefusalCode::TargetFull,
+        }
+    }
+
+    /// The reason, with its remedy in parentheses.
+    pub(crate) fn explain(self, member: &Member, device: u16) -> String {
+        let node = &member.name;
+        match self {
+            Self::Down => format!("{node}/{device} is down (see the node's log)"),
+            Self::NotListed => format!("{node} is not in the set's placement.nodes (add it to the manifest)"),
+            Self::WrongKind => format!("{node}/{device} is the wrong kind of device (change placement.device)"),
+            Self::Stopping => format!("{node} is stopping (wait until it has restarted)"),
+            Self::Cordoned(_) => {
+                let whole = member.placement.cordons.iter().any(|cordon| cordon.device.is_none());
+                let name = if whole { node.clone() } else { format!("{node}/{device}") };
+                format!("{name} is cordoned (run `ringfleet uncordon {name}`)")
+            }
+            Self::OtherCode => {
+                format!("{node} has no compatible build of the actor type (compare `ringfleet describe type`)")
+            }
+            Self::TooManySets => {
+                format!("GPUs hold only the {GPU_SETS_MAX} oldest sets (delete one, or add a CPU node)")
+            }
+            Self::Quarantined => format!("{node} is quarantined (correct its clock)"),
+            Self::Failed(reason) => {
+                format!("{node}/{device} failed to take a shard: {reason} (`ringfleet uncordon {node}` retries now)")
+            }
+            Self::CannotMigrate => format!("{node} does not support live migration (upgrade it)"),
+            Self::NoMemory { needed, free } => format!(
+                "{node}/{device} has {} KiB free and a shard needs {} KiB (move shards off it, or give it more memory)",
+                free >> 10,
+                needed.div_ceil(1 << 10)
+            ),
+            Self::WorkersFull => {
+                format!("a worker of {node}/{device} holds at most {GPU_WORKER_SHARDS_MAX} shards (move shards off it)")
+            }
+        }
+    }
+}
+
+/// Whether the node's build can run the set's actors.
+fn carries_type(set: &SetRecord, member: &Member) -> bool {
+    let report = member.actor_type(&set.document.spec.actor_type);
+    report.is_some_and(|report| (report.code_hash, report.layout_hash) == (set.code_hash, set.layout_hash))
+}
+
+impl ClusterState {
+    /// What keeps new shards of the set from a device, room aside. Obstacles that evict are found first.
+    pub(crate) fn obstacle<'a>(&self, set: &SetRecord, member: &'a Member, device: u16) -> Option<Obstacle<'a>> {
+        let Some(report) = member.devices.get(usize::from(device)).filter(|_| member.is_up(device)) else {
+            return Some(Obstacle::Down);
+        };
+        let cordons = member.placement.cordons.iter().filter(|cordon| cordon.device.is_none_or(|only| only == device));
+        let sets_max = report.kind.sets_max();
+        Some(if !allows(&set.document.spec.placement, member) {
+            Obstacle::NotListed
+        } else if let (DeviceChoice::Gpu, DeviceKind::Cpu) | (DeviceChoice::Cpu, DeviceKind::Gpu) =
+            (set.placement.policy.device, report.kind)
+        {
+            Obstacle::WrongKind
+        } else if member.placement.stopping {
+            Obstacle::Stopping
+        } else if let Some(mode) = cordons.map(|cordon| cordon.mode).max() {
+            Obstacle::Cordoned(mode)
+        } else if !carries_type(set, member) {
+            Obstacle::OtherCode
+        } else if self.sets.len() > sets_max && self.sets.range(..set.set).nth(sets_max - 1).is_some() {
+            Obstacle::TooManySets
+        } else if member.quarantine_ms.is_some() {
+            Obstacle::Quarantined
+        } else {
+            let failure =
+                member.placement.failures.iter().find(|failure| (failure.device, failure.set) == (device, set.set));
+            Obstacle::Failed(&failure.filter(|failure| failure.count >= FAILURES_MAX)?.reason)
+        })
+    }
+
+    /// Whether shards of the set must leave this worker.
+    pub(super) fn evicts(&self, set: &SetRecord, worker: Residence) -> bool {
+        self.obstacle(set, &self.members[&worker.node], worker.device).is_some_and(Obstacle::evicts)
+    }
+
+    pub(super) fn can_migrate(&self, worker: Residence) -> bool {
+        self.members[&worker.node].placement.profile.can_migrate
+    }
+
+    /// Whether the set has resident shards, and all their nodes support live migration.
+    pub(crate) fn is_movable(&self, set: SetId) -> bool {
+        let mut resident = self.resident(set).peekable();
+        resident.peek().is_some() && resident.all(|(_, owner)| self.can_migrate(owner))
+    }
+
+    /// Counts a failure of `target` to take a shard. With `exclude`, one is enough to look elsewhere.
+    pub(crate) fn note_failure(&mut self, index: u64, target: Residence, set: SetId, reason: &str, exclude: bool) {
+        let before = self.forget_failures(target, set);
+        let count = if exclude { FAILURES_MAX } else { before + 1 };
+        if let Some(member) = self.members.get_mut(&target.node) {
+            let failure = TargetFailure { device: target.device, set: set.0, count, index, reason: reason.to_owned() };
+            member.placement.failures.push(failure);
+        }
+    }
+
+    /// Resets the count of failures, and returns it.
+    pub(crate) fn forget_failures(&mut self, target: Residence, set: SetId) -> u32 {
+        let Some(member) = self.members.get_mut(&target.node) else { return 0 };
+        let failures = &mut member.placement.failures;
+        let found = failures.iter().position(|failure| (failure.device, failure.set) == (target.device, set.0));
+        found.map_or(0, |at| failures.remove(at).count)
+    }
+}

@@ -1,0 +1,189 @@
+//! Memory and shards of every device that is up. A moving shard takes memory at both ends.
+
+use super::Move;
+use super::eligibility::Obstacle;
+use crate::membership::Member;
+use crate::planner;
+use crate::sets::SetRecord;
+use crate::shards::Residence;
+use crate::state::ClusterState;
+use ringfleet_abi::KeySpace;
+use ringfleet_abi::control::GPU_WORKER_SHARDS_MAX;
+use ringfleet_proto::control::{DeviceKind, DeviceReport, FailureView, ShardState};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Bytes of its arena that a GPU reserves for one shard; `extended` records count restarts or random draws.
+///
+/// This is the layout of `ringfleet_kernels::Record`, repeated because replaying a log must not depend on the kernels of the build that
+/// replays it. A test compares the two.
+#[must_use]
+pub fn gpu_shard_bytes(keys: KeySpace, shards: u16, state_bytes: u32, extended: bool, actors_per_shard: u32) -> u64 {
+    const UNIT_BYTES: u64 = 32;
+    let record = (u64::from(state_bytes) + if extended { 32 } else { 16 }).div_ceil(UNIT_BYTES);
+    let units = match keys {
+        KeySpace::Dense { .. } => record.saturating_mul(keys.keys_per_shard(shards).saturating_add(1)),
+        KeySpace::Hashed => {
+            let places = (2 * u64::from(actors_per_shard.max(2))).next_power_of_two();
+            record * (places + 2) + 1 + places / 4
+        }
+    };
+    units.saturating_mul(UNIT_BYTES)
+}
+
+/// One device.
+pub(super) struct Device<'a> {
+    pub(super) member: &'a Member,
+    pub(super) report: &'a DeviceReport,
+    /// The first device of its NVLink island.
+    pub(super) island: u16,
+    used_bytes: u64,
+    /// Shards that each worker holds now, both ends of migrations included.
+    held: Vec<u32>,
+    /// Shards that each worker will own when the migrations have committed.
+    pub(super) planned: Vec<u32>,
+    /// The sum of `planned`.
+    pub(super) total: u64,
+    /// The workers in the order of `planned`.
+    pub(super) emptiest: BTreeSet<(u32, u16)>,
+}
+
+impl<'a> Device<'a> {
+    fn empty(member: &'a Member, report: &'a DeviceReport, island: u16) -> Self {
+        let held = vec![0; usize::from(report.workers)];
+        let emptiest = (0..report.workers).map(|worker| (0, worker)).collect();
+        Self { member, report, island, used_bytes: 0, planned: held.clone(), held, total: 0, emptiest }
+    }
+
+    pub(super) const fn worker(&self, worker: u16) -> Residence {
+        Residence { node: self.member.node, device: self.report.index, worker, incarnation: self.member.incarnation }
+    }
+
+    fn shard_bytes(&self, set: &SetRecord) -> u64 {
+        let (spec, profile) = (&set.document.spec, &self.member.placement.profile);
+        let state_bytes = self.member.actor_type(&spec.actor_type).map_or(0, |report| report.state_bytes);
+        let keys = KeySpace::from(spec.keys);
+        match self.report.kind {
+            DeviceKind::Cpu => keys.keys_per_shard(spec.shards).saturating_mul(state_bytes.into()),
+            DeviceKind::Gpu => {
+                let extended = FailureView::of(spec).mode().budget().is_counted()
+                    || profile.random_types.contains(&spec.actor_type);
+                gpu_shard_bytes(keys, spec.shards, state_bytes, extended, profile.actors_per_shard)
+            }
+        }
+    }
+
+    const fn free_bytes(&self) -> u64 {
+        self.report.memory_bytes.saturating_sub(self.used_bytes)
+    }
+
+    /// How many more shards of the set fit in its memory; `u32::MAX`: no limit.
+    pub(super) fn room(&self, set: &SetRecord) -> u32 {
+        let shards = self.free_bytes().checked_div(self.shard_bytes(set)).filter(|_| self.report.memory_bytes > 0);
+        shards.and_then(|shards| u32::try_from(shards).ok()).unwrap_or(u32::MAX)
+    }
+
+    /// How many more shards a worker can hold.
+    pub(super) fn worker_room(&self, worker: u16) -> u32 {
+        match self.report.kind {
+            DeviceKind::Cpu => u32::MAX,
+            DeviceKind::Gpu => GPU_WORKER_SHARDS_MAX.saturating_sub(self.held[usize::from(worker)]),
+        }
+    }
+}
+
+/// The devices of a state. Planning updates it, so that each set sees the plans for those before it.
+pub(crate) struct Inventory<'a> {
+    pub(super) state: &'a ClusterState,
+    /// By node and index.
+    pub(super) devices: BTreeMap<(u32, u16), Device<'a>>,
+    /// Where each resident shard will be, by packed id.
+    pub(super) homes: BTreeMap<u32, Residence>,
+}
+
+impl<'a> Inventory<'a> {
+    pub(crate) fn of(state: &'a ClusterState) -> Self {
+        let mut inventory = Self { state, devices: BTreeMap::new(), homes: BTreeMap::new() };
+        for member in state.alive() {
+            let devices = member.devices.iter().zip(planner::islands(&member.devices));
+            for (report, island) in devices.filter(|(report, _)| member.is_up(report.index)) {
+                inventory.devices.insert((member.node, report.index), Device::empty(member, report, island));
+            }
+        }
+        for (shard, record) in state.shards() {
+            let Some(owner) = record.owner else { continue };
+            inventory.reserve(&state.sets[&shard.set.0], owner);
+            if record.state == ShardState::Resident {
+                inventory.set_home(shard.pack(), owner);
+            }
+        }
+        for migration in state.migrations.active.values() {
+            let plan = &migration.plan;
+            let Some(set) = state.sets.get(&plan.shard_id().set.0) else { continue };
+            inventory.reserve(set, migration.spare_end());
+            // Within the record that loses an end, the migration is not aborted yet.
+            if !migration.is_decided() && state.is_at_source(plan) && inventory.device(plan.target).is_some() {
+                inventory.set_home(plan.shard, plan.target);
+            }
+        }
+        inventory
+    }
+
+    pub(super) fn device(&self, worker: Residence) -> Option<&Device<'a>> {
+        let device = self.devices.get(&(worker.node, worker.device))?;
+        (device.member.incarnation == worker.incarnation && worker.worker < device.report.workers).then_some(device)
+    }
+
+    fn device_mut(&mut self, worker: Residence) -> Option<&mut Device<'a>> {
+        self.device(worker)?;
+        self.devices.get_mut(&(worker.node, worker.device))
+    }
+
+    /// Takes room for one shard.
+    pub(super) fn reserve(&mut self, set: &SetRecord, worker: Residence) {
+        if let Some(device) = self.device_mut(worker) {
+            device.used_bytes = device.used_bytes.saturating_add(device.shard_bytes(set));
+            device.held[usize::from(worker.worker)] += 1;
+        }
+    }
+
+    pub(super) fn set_home(&mut self, shard: u32, home: Residence) {
+        let before = self.homes.insert(shard, home);
+        for (worker, change) in before.map(|worker| (worker, -1)).into_iter().chain([(home, 1)]) {
+            let Some(device) = self.device_mut(worker) else { continue };
+            let count = &mut device.planned[usize::from(worker.worker)];
+            device.emptiest.remove(&(*count, worker.worker));
+            *count = count.saturating_add_signed(change);
+            device.emptiest.insert((*count, worker.worker));
+            device.total = device.total.saturating_add_signed(change.into());
+        }
+    }
+
+    /// What keeps one more shard of the set from a worker; `live`: by migration.
+    pub(super) fn obstacle(&self, set: &SetRecord, worker: Residence, live: bool) -> Option<Obstacle<'a>> {
+        let Some(device) = self.device(worker) else { return Some(Obstacle::Down) };
+        self.state.obstacle(set, device.member, worker.device).or_else(|| {
+            if live && !self.state.can_migrate(worker) {
+                Some(Obstacle::CannotMigrate)
+            } else if device.room(set) == 0 {
+                Some(Obstacle::NoMemory { needed: device.shard_bytes(set), free: device.free_bytes() })
+            } else {
+                (device.worker_room(worker.worker) == 0).then_some(Obstacle::WorkersFull)
+            }
+        })
+    }
+
+    /// Whether the move can start now. If so, its room is reserved.
+    pub(crate) fn admit(&mut self, plan: &Move) -> bool {
+        let state = self.state;
+        if !state.is_at_source(plan) || state.migration_of(plan.shard_id()).is_some() {
+            return false;
+        }
+        let (set, source) = (&state.sets[&plan.shard_id().set.0], state.source_of(plan));
+        let possible =
+            source != plan.target && state.can_migrate(source) && self.obstacle(set, plan.target, true).is_none();
+        if possible {
+            self.reserve(set, plan.target);
+        }
+        possible
+    }
+}

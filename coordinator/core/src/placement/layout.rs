@@ -1,0 +1,291 @@
+//! A worker for each shard, by the set's policy.
+//!
+//! Devices are sorted into tiers: GPUs before CPUs, and under `pack` one node after the other. A tier gets only the shards that the tiers
+//! before it have no room for. Within a tier [`planner`] balances shards over workers.
+
+use super::inventory::Device;
+use super::{Inventory, Move};
+use crate::planner::{self, Slot};
+use crate::sets::SetRecord;
+use crate::shards::Residence;
+use crate::state::ClusterState;
+use ringfleet_abi::{SetId, ShardId, ShardIndex};
+use ringfleet_proto::control::{DeviceKind, MoveCause, SetState, ShardState, Strategy};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Shards of one set by worker.
+pub(super) type Counts = BTreeMap<Residence, u32>;
+
+pub(super) fn count(workers: impl IntoIterator<Item = Residence>) -> Counts {
+    let mut counts = Counts::new();
+    workers.into_iter().for_each(|worker| *counts.entry(worker).or_default() += 1);
+    counts
+}
+
+/// How shards come to their workers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Pending shards start empty; the others stay.
+    Start,
+    /// Some shards migrate; the others stay.
+    Evacuate,
+    /// Any shard may migrate.
+    Rebalance,
+}
+
+/// What should happen to a set.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) moves: Vec<Move>,
+    /// The worker of each shard that must leave and cannot.
+    pub(super) stuck: Vec<Residence>,
+}
+
+impl Inventory<'_> {
+    /// The resident shards of a set, and where they will be.
+    pub(super) fn homes_of(&self, set: &SetRecord) -> impl Iterator<Item = (u32, Residence)> {
+        let shard = |index| ShardId::new(SetId(set.set), ShardIndex(index)).pack();
+        self.homes.range(shard(0)..=shard(u16::MAX)).map(|(&shard, &home)| (shard, home))
+    }
+
+    /// Counts the shards that need not leave their workers.
+    pub(super) fn staying(&self, set: &SetRecord) -> Counts {
+        let mut counts = count(self.homes_of(set).map(|(_, home)| home));
+        counts.retain(|&worker, _| !self.state.evicts(set, worker));
+        counts
+    }
+
+    /// The workers of a device that have shards of the set, and up to `wanted` of its emptiest others.
+    fn slots(&self, set: &SetRecord, device: &Device<'_>, staying: &Counts, wanted: usize, mode: Mode) -> Vec<Slot> {
+        let own = staying.range(device.worker(0)..=device.worker(u16::MAX));
+        let own_total: u32 = own.clone().map(|(_, count)| count).sum();
+        let closed = self.state.obstacle(set, device.member, device.report.index).is_some()
+            || (mode != Mode::Start && !device.member.placement.profile.can_migrate);
+        let room = device.room(set).saturating_add(if mode == Mode::Rebalance { own_total } else { 0 });
+        let crowd = ((device.total - u64::from(own_total)) << 16) / u64::from(device.report.workers);
+        // A set whose worker limit fits in one GPU stays together on it. Any other uses all GPUs of the node.
+        let island = if set.bound() <= device.report.workers.into() { device.island } else { device.report.index };
+        let unused = device.emptiest.iter().map(|&(_, worker)| (device.worker(worker), 0));
+        let unused = unused.filter(|(worker, _)| !staying.contains_key(worker));
+        let unused = unused.take(if closed { 0 } else { wanted.min(room as usize) });
+        let slot = |(worker, own): (Residence, u32)| {
+            let others = device.planned[usize::from(worker.worker)] - own;
+            let most = device.worker_room(worker.worker).saturating_add(own);
+            Slot { worker, others, crowd, island, room, most, closed }
+        };
+        own.map(|(&worker, &count)| (worker, count)).chain(unused).map(slot).collect()
+    }
+
+    /// Workers for `wanted` shards; fewer if there is no room for all.
+    fn choose(&self, set: &SetRecord, wanted: usize, mode: Mode, pack: bool) -> Vec<Residence> {
+        if wanted == 0 {
+            return Vec::new();
+        }
+        let pack = pack || set.placement.policy.strategy == Strategy::Pack;
+        let staying = self.staying(set);
+        let mut tiers: BTreeMap<(bool, u32), Vec<Slot>> = BTreeMap::new();
+        for device in self.devices.values() {
+            let tier = (device.report.kind == DeviceKind::Cpu, if pack { device.member.node } else { 0 });
+            tiers.entry(tier).or_default().extend(self.slots(
+                set,
+                device,
+                &staying,
+                wanted.min(set.bound() as usize),
+                mode,
+            ));
+        }
+        let none = Counts::new();
+        let (fixed, movable) = if mode == Mode::Rebalance { (&none, &staying) } else { (&staying, &none) };
+        let coming =
+            self.state.shards_of(SetId(set.set)).filter(|(_, shard)| shard.state == ShardState::Releasing).count();
+        let fill = |slots: &[Slot], fixed: &Counts, wanted| {
+            planner::arrange(slots, fixed, movable, set.bound(), wanted, coming)
+        };
+        let mut tiers: Vec<_> = tiers.into_iter().collect();
+        if pack {
+            tiers.sort_by_cached_key(|((is_cpu, _), slots)| {
+                let own: u32 = slots.iter().filter_map(|slot| staying.get(&slot.worker)).sum();
+                (
+                    *is_cpu,
+                    Reverse(fill(slots, fixed, wanted).len()),
+                    Reverse(own),
+                    slots.iter().map(|slot| slot.crowd).min(),
+                )
+            });
+        }
+        let (mut chosen, mut taken) = (Vec::new(), fixed.clone());
+        for (_, slots) in &tiers {
+            for worker in fill(slots, &taken, wanted - chosen.len()) {
+                *taken.entry(worker).or_default() += 1;
+                chosen.push(worker);
+            }
+            if chosen.len() == wanted {
+                return chosen;
+            }
+        }
+        // The first tiers may have used up the worker limit. A home for every shard matters more than the preference.
+        let all: Vec<Slot> = tiers.into_iter().flat_map(|(_, slots)| slots).collect();
+        std::cmp::max_by_key(fill(&all, fixed, wanted), chosen, Vec::len)
+    }
+
+    /// Sends those of `shards` that can go there to the worker with the same keys of the set that this one is co-located with.
+    fn follow(&mut self, set: &SetRecord, shards: &[u32], live: bool) -> BTreeMap<u32, Residence> {
+        let mut followed = BTreeMap::new();
+        for &shard in shards {
+            let Some(&home) = self.state.partner(set, shard).and_then(|partner| self.homes.get(&partner)) else {
+                continue;
+            };
+            if self.homes.get(&shard) != Some(&home) && self.obstacle(set, home, live).is_none() {
+                self.assign(set, shard, home);
+                followed.insert(shard, home);
+            }
+        }
+        followed
+    }
+
+    fn assign(&mut self, set: &SetRecord, shard: u32, worker: Residence) {
+        self.reserve(set, worker);
+        self.set_home(shard, worker);
+    }
+
+    /// Assigns as many of `shards` as there is room for.
+    fn place(&mut self, set: &SetRecord, mut shards: Vec<u32>, mode: Mode, pack: bool) -> BTreeMap<u32, Residence> {
+        let mut placed = self.follow(set, &shards, mode != Mode::Start);
+        shards.retain(|shard| !placed.contains_key(shard));
+        for (worker, shard) in self.choose(set, shards.len(), mode, pack).into_iter().zip(shards) {
+            self.assign(set, shard, worker);
+            placed.insert(shard, worker);
+        }
+        placed
+    }
+
+    /// Whether all resident shards of the set have room within its policy and worker limit.
+    pub(super) fn fits(&self, set: &SetRecord) -> bool {
+        let total = self.homes_of(set).count();
+        self.choose(set, total, Mode::Rebalance, false).len() == total
+    }
+
+    /// The fewest moves that balance the set.
+    fn rebalance(&mut self, set: &SetRecord) -> BTreeMap<u32, Residence> {
+        let mut homes: Vec<_> = self.homes_of(set).collect();
+        let chosen = self.choose(set, homes.len(), Mode::Rebalance, false);
+        if chosen.len() < homes.len() {
+            return BTreeMap::new();
+        }
+        let mut quota = count(chosen);
+        self.use_emptier_workers(set, &mut quota);
+        // Shards on their way to a worker have the first claim on it.
+        homes.sort_by_cached_key(|&(shard, _)| self.state.migration_of(ShardId::unpack(shard)).is_none());
+        homes.retain(|(_, home)| match quota.get_mut(home) {
+            Some(left @ 1..) => {
+                *left -= 1;
+                false
+            }
+            _ => true,
+        });
+        let targets = quota.into_iter().flat_map(|(worker, left)| std::iter::repeat_n(worker, left as usize));
+        let mut moved = BTreeMap::new();
+        for ((shard, home), target) in homes.into_iter().zip(targets) {
+            if self.state.can_migrate(home) && self.obstacle(set, target, true).is_none() {
+                self.assign(set, shard, target);
+                moved.insert(shard, target);
+            }
+        }
+        moved
+    }
+
+    /// Balances across sets: a shard that is its set's only one on a worker goes to an unused worker with fewer shards of other sets.
+    fn use_emptier_workers(&self, set: &SetRecord, quota: &mut Counts) {
+        if set.placement.policy.strategy == Strategy::Pack {
+            return;
+        }
+        let staying = self.staying(set);
+        for kind in [DeviceKind::Gpu, DeviceKind::Cpu] {
+            let devices = self.devices.values().filter(|device| device.report.kind == kind);
+            let mut slots: Vec<_> =
+                devices.flat_map(|device| self.slots(set, device, &staying, quota.len(), Mode::Evacuate)).collect();
+            slots.sort_by_key(|slot| (slot.others, slot.worker.worker));
+            let is_single =
+                |slot: &&Slot| [&*quota, &staying].iter().all(|counts| counts.get(&slot.worker) == Some(&1));
+            let is_unused = |slot: &&Slot| !quota.contains_key(&slot.worker) && !staying.contains_key(&slot.worker);
+            let pairs = slots.iter().rev().filter(is_single).zip(slots.iter().filter(is_unused));
+            let pairs: Vec<_> = pairs.take_while(|(from, to)| to.others < from.others).collect();
+            for (from, to) in pairs {
+                quota.remove(&from.worker);
+                quota.insert(to.worker, 1);
+            }
+        }
+    }
+
+    /// Plans the moves that the set needs, and a rebalance if there is a cause for one. `pack` keeps evicted shards together.
+    pub(super) fn plan(&mut self, set: &SetRecord, rebalance: Option<MoveCause>, pack: bool) -> Plan {
+        let state = self.state;
+        let mut plan = Plan::default();
+        let mut add = |moved: BTreeMap<u32, Residence>, cause| {
+            let planned = |(shard, target)| Move { shard, epoch: state.shards[&shard].epoch, target, cause };
+            plan.moves.extend(moved.into_iter().map(planned));
+        };
+        let movable = |inventory: &Self, only_evicted: bool| -> Vec<u32> {
+            let may_go = |home| state.can_migrate(home) && (!only_evicted || state.evicts(set, home));
+            inventory.homes_of(set).filter(|&(_, home)| may_go(home)).map(|(shard, _)| shard).collect()
+        };
+        let over_limit = self.staying(set).len() > set.bound() as usize;
+        let rebalance = rebalance.or(over_limit.then_some(MoveCause::Scale));
+        if state.colocated_with(set).is_some() {
+            if rebalance.is_some() || set.rebalances() {
+                add(self.follow(set, &movable(self, false), true), MoveCause::Colocation);
+            }
+        } else if let Some(cause) = rebalance {
+            add(self.rebalance(set), cause);
+        }
+        add(self.place(set, movable(self, true), Mode::Evacuate, pack), MoveCause::Drain);
+        plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| state.evicts(set, home)).collect();
+        plan
+    }
+}
+
+impl ClusterState {
+    /// The active sets, each after the one that it is co-located with.
+    pub(super) fn sets_in_planning_order(&self) -> Vec<&SetRecord> {
+        let mut sets: Vec<_> = self.sets().filter(|set| set.state == SetState::Active).collect();
+        sets.sort_by_key(|set| set.placement.policy.colocate_with.is_some());
+        sets
+    }
+
+    pub(super) fn colocated_with(&self, set: &SetRecord) -> Option<&SetRecord> {
+        self.set_named(set.placement.policy.colocate_with.as_ref()?).filter(|other| other.state == SetState::Active)
+    }
+
+    /// The shard that `shard` follows. Shards are ranges of keys or of their hashes, so it is the one at the same fraction.
+    pub(super) fn partner(&self, set: &SetRecord, shard: u32) -> Option<u32> {
+        let other = self.colocated_with(set)?;
+        let index = u32::from(ShardId::unpack(shard).index.0) * u32::from(other.document.spec.shards)
+            / u32::from(set.document.spec.shards);
+        Some(ShardId::new(SetId(other.set), ShardIndex(index as u16)).pack())
+    }
+
+    /// Gives every pending shard a worker, where there is one.
+    pub(crate) fn place_by_policy(&mut self, index: u64) {
+        let mut pending: BTreeMap<u16, Vec<u32>> = BTreeMap::new();
+        for (shard, _) in self.shards().filter(|(_, record)| record.state == ShardState::Pending) {
+            pending.entry(shard.set.0).or_default().push(shard.pack());
+        }
+        if pending.is_empty() {
+            return;
+        }
+        for &set in pending.keys() {
+            self.take_over(index, set);
+        }
+        let mut inventory = Inventory::of(self);
+        let mut placed = Vec::new();
+        for set in self.sets_in_planning_order() {
+            if let Some(shards) = pending.remove(&set.set) {
+                placed.extend(inventory.place(set, shards, Mode::Start, false));
+            }
+        }
+        for (shard, owner) in placed {
+            self.settle(index, ShardId::unpack(shard), owner);
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Placement policies, the operator's requests to move shards, and what nodes report for the planner.
+
+use super::document::{ActorSet, Placement, SetSpec};
+use super::migration::MigrationPhase;
+use std::fmt;
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+wire! {
+    /// The kind of device that a set runs on.
+    #[derive(Copy, Default)]
+    #[serde(rename_all = "lowercase")]
+    pub enum DeviceChoice {
+        /// GPUs; CPUs take only the shards that no GPU has room for.
+        #[default]
+        Auto,
+        /// GPUs only.
+        Gpu,
+        /// CPUs only.
+        Cpu,
+    }
+}
+
+wire! {
+    /// How a set's shards are distributed.
+    #[derive(Copy, Default)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Strategy {
+        /// Evenly over all eligible workers.
+        #[default]
+        Spread,
+        /// On as few nodes as have room.
+        Pack,
+    }
+}
+
+wire! {
+    /// Whether a set's shards move without being asked to.
+    #[derive(Copy, Default)]
+    #[serde(rename_all = "lowercase")]
+    pub enum RebalanceMode {
+        /// When capacity is added, and on lasting load skew.
+        #[default]
+        Auto,
+        /// Only on a command or a drain.
+        Manual,
+    }
+}
+
+wire! {
+    /// The fields of `spec.placement` besides `nodes`.
+    #[derive(Default)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct PlacementPolicy {
+        /// The kind of device.
+        pub device: DeviceChoice,
+        /// Spread or pack.
+        pub strategy: Strategy,
+        /// A set whose workers this one follows, shard by shard.
+        pub colocate_with: Option<String>,
+        /// Whether shards move automatically.
+        pub rebalance: RebalanceMode,
+    }
+}
+
+wire! {
+    /// `spec.placement` as a manifest writes it: [`Placement`] and [`PlacementPolicy`] in one map.
+    #[derive(Default)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct PlacementSpec {
+        nodes: Vec<String>,
+        #[serde(skip_serializing_if = "is_default")]
+        device: DeviceChoice,
+        #[serde(skip_serializing_if = "is_default")]
+        strategy: Strategy,
+        #[serde(skip_serializing_if = "is_default")]
+        colocate_with: Option<String>,
+        #[serde(skip_serializing_if = "is_default")]
+        rebalance: RebalanceMode,
+    }
+}
+
+/// An actor set with its placement policy, in the shape of a manifest file.
+pub type Manifest = ActorSet<PlacementSpec>;
+
+impl Manifest {
+    /// The two parts that [`AdminVerb::apply`](super::AdminVerb::apply) takes.
+    #[must_use]
+    pub fn split(mut self) -> (ActorSet, PlacementPolicy) {
+        let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } =
+            std::mem::take(&mut self.spec.placement);
+        (with_placement(self, Placement { nodes }), PlacementPolicy { device, strategy, colocate_with, rebalance })
+    }
+}
+
+impl ActorSet {
+    /// The manifest of this set under `policy`.
+    #[must_use]
+    pub fn with_policy(mut self, policy: PlacementPolicy) -> Manifest {
+        let PlacementPolicy { device, strategy, colocate_with, rebalance } = policy;
+        let nodes = std::mem::take(&mut self.spec.placement.nodes);
+        with_placement(self, PlacementSpec { nodes, device, strategy, colocate_with, rebalance })
+    }
+}
+
+fn with_placement<A, B>(set: ActorSet<A>, placement: B) -> ActorSet<B> {
+    let SetSpec { actor_type, keys, shards, workers, placement: _, durability, restart, on_failure, tenant } = set.spec;
+    let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
+    ActorSet { api_version: set.api_version, kind: set.kind, metadata: set.metadata, spec }
+}
+
+wire! {
+    /// A node by name, optionally narrowed to a device and a worker: `NODE[/DEVICE[/WORKER]]`.
+    pub struct Destination {
+        /// The node.
+        pub node: String,
+        /// The device's index; absent: any.
+        pub device: Option<u16>,
+        /// The worker's index; absent: any.
+        pub worker: Option<u16>,
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.node)?;
+        self.device.iter().chain(&self.worker).try_for_each(|index| write!(f, "/{index}"))
+    }
+}
+
+wire! {
+    /// How a node or device is closed to shards.
+    #[derive(Copy, PartialOrd, Ord)]
+    #[serde(rename_all = "lowercase")]
+    pub enum CordonMode {
+        /// It keeps its shards and gets no more.
+        Cordon,
+        /// Its shards move away, too.
+        Drain,
+    }
+}
+
+wire! {
+    /// An operator's cordon. It outlasts restarts of the node.
+    #[derive(Copy)]
+    pub struct Cordon {
+        /// The device; absent: the whole node.
+        pub device: Option<u16>,
+        /// Cordoned or drained.
+        pub mode: CordonMode,
+    }
+}
+
+wire! {
+    /// Why a shard moves.
+    #[derive(Copy)]
+    #[serde(rename_all = "lowercase")]
+    pub enum MoveCause {
+        /// `move shard`.
+        Move,
+        /// Its device is drained, or its node is stopping.
+        Drain,
+        /// The set's worker limit or placement changed.
+        Scale,
+        /// `rebalance`.
+        Rebalance,
+        /// A node or device joined, returned or was uncordoned.
+        Capacity,
+        /// Lasting load skew.
+        Load,
+        /// It follows the set that it is co-located with.
+        Colocation,
+    }
+}
+
+wire! {
+    /// A move, with names instead of ids.
+    pub struct MoveInfo {
+        /// The shard's set.
+        pub set: String,
+        /// The shard's index.
+        pub index: u16,
+        /// The source worker.
+        pub from: Destination,
+        /// The target worker.
+        pub to: Destination,
+        /// Why it moves.
+        pub cause: MoveCause,
+    }
+}
+
+wire! {
+    /// What the two ends measured of a migration; 0 until reported.
+    #[derive(Copy, Default)]
+    #[serde(default)]
+    pub struct MigrationStats {
+        /// Size of the image.
+        pub bytes: u64,
+        /// Actors in it.
+        pub actors: u64,
+        /// Time to capture it.
+        pub capture_us: u64,
+        /// Time to send it.
+        pub transfer_us: u64,
+        /// Time to load it.
+        pub restore_us: u64,
+        /// From the target's report until it saw the commit.
+        pub commit_us: u64,
+        /// From then until the shard ran.
+        pub activate_us: u64,
+        /// How long the shard handled no messages.
+        pub pause_us: u64,
+    }
+}
+
+wire! {
+    /// A current or recent migration.
+    pub struct MigrationInfo {
+        /// Its id.
+        pub id: u64,
+        /// What moves where.
+        pub shard: MoveInfo,
+        /// Its phase.
+        pub phase: MigrationPhase,
+        /// Whether both ends are done with it.
+        pub finished: bool,
+        /// Why it was aborted, or what was lost after the commit.
+        pub error: Option<String>,
+        /// Sizes and times.
+        pub stats: MigrationStats,
+    }
+}
+
+wire! {
+    /// What the planner needs to know of a node besides its join.
+    #[derive(Default)]
+    #[serde(default)]
+    pub struct NodeProfile {
+        /// Whether it can be the source or target of a migration.
+        pub can_migrate: bool,
+        /// Capacity of a hashed shard, which a GPU reserves in full; 0: unknown.
+        pub actors_per_shard: u32,
+        /// Actor types that draw random numbers. Their records are longer.
+        pub random_types: Vec<String>,
+    }
+}
+
+wire! {
+    /// Message rates of one set on one node.
+    #[derive(Copy)]
+    pub struct SetUsage {
+        /// The set.
+        pub set: u16,
+        /// Messages handled per second.
+        pub handled_per_s: u64,
+        /// Those of them that actors sent.
+        pub internal_per_s: u64,
+    }
+}
+
+wire! {
+    /// A node's load over the last second. Idle nodes report none.
+    #[derive(Default)]
+    pub struct Usage {
+        /// Share of the time that each worker was busy, by device and worker.
+        pub busy_percent: Vec<Vec<u8>>,
+        /// Sets that handled messages.
+        pub sets: Vec<SetUsage>,
+    }
+}
