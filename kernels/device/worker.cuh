@@ -185,6 +185,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 threadIdx.x - 1 + start >= OTHERS ? threadIdx.x - 1 + start - OTHERS : threadIdx.x - 1 + start;
             const u32 ring = threadIdx.x == 0 ? own : turn < own ? turn : turn + 1;
             u32 ready = exchange_positions(p, s, me, ring, dirty);
+            // Read before the barrier: the first thread updates it while slower warps still decide whether to park.
             const bool crowded = s.crowded != 0;
             if (ring == INGRESS && !crowded) ready = min(ready, room_for_new_work(SPILL, free_for_new_work(s), false));
             // An actor that keeps sending to its own worker must not starve the other rings.
@@ -196,7 +197,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             __syncthreads();
             RF_PHASE(0);
             if (s.stop != 0) break;
-            if (all_ready(s) <= ALONE_MAX && !dirty && is_plain(s)) {
+            if (all_ready(s) <= ALONE_MAX && !dirty && !crowded && is_plain(s)) {
                 // One warp goes on alone; the others wait at the barrier above.
                 __syncthreads();
                 parked = true;
