@@ -158,10 +158,11 @@ impl<D: Device> Bench<D> {
         let (began, mut out) = (Instant::now(), [Envelope::default(); 64]);
         loop {
             let worked = (self.step)(&mut self.device);
+            // Before the egress: the answers to everything that this acknowledges are there.
+            let total = self.device.total();
             let taken = self.device.poll_egress(&mut out);
             self.answers.extend_from_slice(&out[..taken]);
             while self.device.poll_status().is_some() {}
-            let total = self.device.total();
             // What a GPU has finished is known at once, its other counters are copied now and then: they must be as new.
             let taken_in = total.ingress_in + total.refused;
             let quiet =
@@ -404,7 +405,8 @@ fn a_failure_reaches_a_parent_on_another_node_as_a_message_does() {
     there.tell(BOUGHS, 5, &Add { amount: 8 });
     let before = there.counted();
     here.tell(TWIGS, 5, &Break { divisor: 0 });
-    let [told] = here.answers[..] else { panic!("one envelope leaves: {:?}", here.answers) };
+    let [verdict, told] = here.answers[..] else { panic!("two envelopes leave: {:?}", here.answers) };
+    assert!(matches!(verdict.as_verdict(), Some((Verdict::HandlerFailed, _))), "{verdict:?}");
     assert!(told.is_child_failed() && told.check().is_ok() && !told.is_control(), "{told:?}");
     assert_eq!((told.from(), told.to()), (ActorId::new(TWIGS, 5), ActorId::new(BOUGHS, 5)));
     assert_eq!((here.device.total().egress_out, here.device.total().sent), (1, 1));

@@ -284,7 +284,11 @@ impl Rig {
     fn ask(&mut self, keys: &[u64]) -> Vec<Envelope> {
         let ask = |(key, number): (&u64, u32)| crate::common::ask::<Nomad, Get>(self.shard.set, *key, number, &Get {});
         self.push(&keys.iter().zip(1..).map(ask).collect::<Vec<_>>());
-        self.until("answers", |rig| rig.out.len() == keys.len());
+        self.until("answers", |rig| {
+            // Ask number 0: the verdict on a tell that failed its actor.
+            rig.out.retain(|answer| answer.as_verdict().is_none() || answer.to_key as u32 != 0);
+            rig.out.len() == keys.len()
+        });
         self.out.sort_by_key(|answer| answer.to_key);
         std::mem::take(&mut self.out)
     }
