@@ -10,6 +10,8 @@
 //! Every source of a turn is bounded (`LINK_FRAMES_PER_TURN`, the pump's backlog, the links' channels), so no source starves another, and
 //! no link another one ([`Turns`]). The loop lets the connections' own tasks run between two turns. It turns at least every [`TURN_MAX`].
 
+mod migration;
+
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -22,12 +24,13 @@ use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{CodeChanges, process::ENDS_WITHIN};
 use ringfleet_proto::{
     Action, DeviceAccount, Lane, Ledger, LinkId, NodeProto, Now, PeerIdentity, Turns,
-    control::{Load, NodeView, Released, limits::HANDOVER_MS},
+    control::{Load, NodeView, Released, limits::HANDOVER_MS, migration::MigrationReport},
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
     devices::Handle,
+    drain::Drain,
     error::NodeError,
     faults::Faults,
     keeper::{Back, Returns},
@@ -133,6 +136,8 @@ pub struct Agent {
     view: Option<Arc<NodeView>>,
     applied_index: u64,
     released: Vec<Released>,
+    shards_failed: Vec<Released>,
+    migration_reports: Vec<MigrationReport>,
     /// Losses and returns of devices that have not been handed to the membership.
     changes: Vec<DeviceChange>,
     /// What lost devices of this incarnation have counted.
@@ -199,6 +204,8 @@ impl Agent {
             view: None,
             applied_index: 0,
             released: Vec::new(),
+            shards_failed: Vec::new(),
+            migration_reports: Vec::new(),
             changes: Vec::new(),
             gone: WorkerCounters::default(),
             ingress: Vec::new(),
@@ -260,6 +267,11 @@ impl Agent {
             }
         };
         self.finish(ended).await
+    }
+
+    /// What drains this incarnation while the loop runs.
+    pub(crate) fn drain(&self) -> Drain {
+        Drain::new(&self.env, &self.membership)
     }
 
     fn pumps(&self) -> impl Iterator<Item = &Pump> {
@@ -432,6 +444,7 @@ impl Agent {
                     if let Status::ActorFailed { actor, fault } = status {
                         self.faults.note(actor, fault);
                     }
+                    migration::collect_image(&mut self.proto, pump, status);
                     self.proto.handle_status(now, device, status);
                 }
             }
@@ -473,6 +486,10 @@ impl Agent {
                     // The protocol tells a device nothing that it knows to be lost.
                     self.seats[usize::from(device.0)].pump.iter().for_each(|pump| pump.submit(control));
                 }
+                Action::Restore { device, shard, epoch, image, timers } => {
+                    self.restore(device, shard, epoch, image, timers)
+                }
+                Action::ReportMigration(report) => self.migration_reports.push(report),
                 // The long poll brings every view as soon as there is one; there is nothing to hurry.
                 Action::NeedView { index } => tracing::debug!(index, "a peer has seen a younger view"),
                 Action::ReportReleased { shard, epoch } => {
@@ -490,10 +507,12 @@ impl Agent {
                 }
                 Action::AssignFailed { device, shard, epoch } => {
                     tracing::error!(%device, %shard, %epoch, "failed to load a shard");
+                    self.shards_failed.push(Released { set: shard.set.0, index: shard.index.0, epoch: epoch.0 });
                 }
                 Action::Fenced => self.fenced = true,
             }
         }
+        self.report_migrations();
         self.report_released();
         self.report_devices();
         for link in self.links.values() {

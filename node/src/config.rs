@@ -51,6 +51,8 @@ pub struct NodeConfig {
 pub struct NodeOptions {
     /// How finely `/metrics` reports workers.
     pub metrics_detail: MetricsDetail,
+    /// How long a stopping node waits for its shards to migrate away; 25 s if absent. Zero stops it without a drain.
+    pub drain_timeout: Option<Duration>,
 }
 
 /// How finely the metrics page reports workers.

@@ -26,6 +26,7 @@ pub mod agent;
 pub mod config;
 pub mod coordinators;
 pub mod devices;
+mod drain;
 pub mod error;
 pub mod faults;
 #[doc(hidden)]

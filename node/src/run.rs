@@ -55,7 +55,7 @@ pub struct Started {
     pub shared: Arc<Shared>,
 }
 
-/// Runs an agent until `stop` is ready. `started` is called once its ports are open.
+/// Runs an agent until `stop` is ready and its shards have been drained. `started` is called once its ports are open.
 ///
 /// An incarnation that the coordinator has declared lost is given up with everything it held, and the agent joins as a new one.
 ///
@@ -122,7 +122,16 @@ async fn run_boxed(
     let _control = env.spawn_on_own_thread("membership", control).map_err(NodeError::Thread)?.abort_on_drop();
 
     let devices = Devices::new(&env, &config.devices, &types, config.state.clone());
-    let mut node = Node { env: env.clone(), config, types, endpoint: endpoint.clone(), shared, joins, devices };
+    let mut node = Node {
+        env: env.clone(),
+        config,
+        types,
+        endpoint: endpoint.clone(),
+        shared,
+        joins,
+        devices,
+        drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
+    };
     let outcome = node.incarnations(stop).await;
     endpoint.close(code::SHUTDOWN, "the node has stopped");
     // Peers that are not told notice by themselves.
@@ -313,6 +322,7 @@ struct Node {
     shared: Arc<Shared>,
     joins: mpsc::Sender<Join>,
     devices: Devices,
+    drain_timeout: Duration,
 }
 
 impl Node {
@@ -360,6 +370,12 @@ impl Node {
     ) -> Ended {
         let (ask_to_stop, asked) = oneshot::channel();
         let (tell, mut ended) = oneshot::channel();
+        let (drain, drain_timeout, mut stopping) = (agent.drain(), self.drain_timeout, false);
+        let stop = async {
+            stop.await;
+            stopping = true;
+            drain.run(drain_timeout).await;
+        };
         let run = async move {
             // Nobody listens only if the node was dropped, which drops this task, too.
             let _ = tell.send(agent.run(asked).await);
@@ -371,13 +387,13 @@ impl Node {
             () = stop => {
                 // An agent that has ended by itself meanwhile needs no word.
                 let _ = ask_to_stop.send(());
-                // One that was fenced or lost a device meanwhile does not join again.
-                let again = |ended: &Ended| matches!(ended, Ended::Fenced | Ended::DeviceLost(_) | Ended::DevicesChanged);
-                ended.await.map(|ended| if again(&ended) { Ended::Stopped } else { ended })
+                ended.await
             }
             never = self.devices.keep(losses, &self.shared) => match never {},
         };
         match ended {
+            // One that was fenced or lost a device while it stopped does not join again.
+            Ok(Ended::Fenced | Ended::DeviceLost(_) | Ended::DevicesChanged) if stopping => Ended::Stopped,
             Ok(ended) => ended,
             // It panicked; its task says no more than that.
             Err(_) => Ended::Failed(NodeError::AgentFailed { end: format!("{:?}", task.await) }),

@@ -116,6 +116,8 @@ impl Past {
         let account = DeviceAccount {
             ingress_done: ledger.ingress_done - of_lost.ingress_done,
             egress_in: ledger.egress_in - of_lost.egress_in,
+            timers_captured: ledger.timers_captured - of_lost.timers_captured,
+            timers_restored: ledger.timers_restored - of_lost.timers_restored,
         };
         self.ledger.add(ledger);
         self.bury_devices(&account, devices, LostReason::SenderFenced)
@@ -133,10 +135,10 @@ impl Past {
     ) -> u64 {
         let mut sum = WorkerCounters::default();
         devices.iter().flatten().for_each(|worker| sum.add(worker));
-        let held = i128::from(sum.sent) + i128::from(account.ingress_done)
+        let held = i128::from(sum.sent) + i128::from(account.ingress_done + account.timers_restored)
             - i128::from(sum.handled)
             - i128::from(sum.dead_total())
-            - i128::from(account.egress_in);
+            - i128::from(account.egress_in + account.timers_captured);
         // Less than nothing: the agent has taken messages that the copy does not know to be sent.
         let unseen = u64::try_from(-held).unwrap_or(0);
         let held = u64::try_from(held).unwrap_or(0);

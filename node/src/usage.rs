@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_env::{Env, TaskHandle};
 use ringfleet_proto::control::{NodeProfile, NodeRequest, SetUsage, Usage};
+use ringfleet_proto::wire::transfer::TRANSFER_SINCE;
 
 use crate::config::{DeviceConfig, NodeConfig};
 use crate::coordinators::Coordinators;
@@ -22,7 +23,8 @@ pub(crate) fn profile(config: &NodeConfig, types: &TypeRegistry) -> NodeProfile 
         ty.program().and_then(|program| ringfleet_ir::cuda::device_code(&program)).is_ok_and(|code| code.draws)
     };
     let random_types = types.iter().filter(|ty| may_have_gpu && draws(ty)).map(|ty| ty.name.to_owned()).collect();
-    NodeProfile { can_migrate: false, actors_per_shard: config.actors_per_shard, random_types }
+    let can_migrate = config.versions.newest() >= TRANSFER_SINCE;
+    NodeProfile { can_migrate, actors_per_shard: config.actors_per_shard, random_types }
 }
 
 /// Reports for one incarnation.

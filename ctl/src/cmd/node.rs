@@ -106,6 +106,10 @@ pub struct NodeArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     #[serde(deserialize_with = "duration_text")]
     pub join_deadline: Option<Duration>,
+    /// On SIGTERM, how long to wait for shards to migrate to other nodes; 0 skips the drain [default: 25s].
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    #[serde(deserialize_with = "duration_or_zero_text")]
+    pub drain_timeout: Option<Duration>,
     /// End when this process ends.
     #[arg(long, value_name = "PID", hide = true)]
     #[serde(skip)]
@@ -119,6 +123,14 @@ fn device_list<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Devic
 fn duration_text<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     let text = String::deserialize(from)?;
     duration(&text).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn duration_or_zero(text: &str) -> Result<Duration, String> {
+    if matches!(text, "0" | "0s") { Ok(Duration::ZERO) } else { duration(text) }
+}
+
+fn duration_or_zero_text<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    duration_or_zero(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
 }
 
 /// Runs until SIGTERM or SIGINT.
@@ -204,6 +216,7 @@ fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOptions)> {
     let own_state = || settings::state_folder().map(|all| all.join(peer.cluster()).join(peer.name()));
     let state = flags.state.or(from_file.state).or_else(own_state);
     let mut options = NodeOptions::default();
+    options.drain_timeout = flags.drain_timeout.or(from_file.drain_timeout);
     options.metrics_detail = flags.metrics_detail.or(from_file.metrics_detail).unwrap_or_default();
     let config = NodeConfig {
         cluster: peer.cluster().to_owned(),

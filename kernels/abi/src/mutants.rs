@@ -97,6 +97,14 @@ pub enum Mutant {
     QuarantineIgnored,
     /// A stamp that is too far ahead is merged.
     StampAheadMerged,
+    /// A migrated shard starts without its duplicate filters.
+    MigrationForgetsFilters,
+    /// Messages that a migrating shard has sent stay at the source, where its later ones can overtake them.
+    MigrationLeavesMessages,
+    /// Messages that travel with a migrating shard are sent in reverse order.
+    MigrationReordersMessages,
+    /// The source of a migration resumes the shard without waiting for an abort.
+    MigrationResumesEarly,
 }
 
 impl Mutant {
@@ -147,6 +155,10 @@ impl Mutant {
         Self::UnknownAsRefused,
         Self::QuarantineIgnored,
         Self::StampAheadMerged,
+        Self::MigrationForgetsFilters,
+        Self::MigrationLeavesMessages,
+        Self::MigrationReordersMessages,
+        Self::MigrationResumesEarly,
     ];
 }
 

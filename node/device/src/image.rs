@@ -35,6 +35,8 @@
 //!
 //! Deliberately absent: unread messages and duplicate filters, which the driver has; a copy of a shard that goes on working.
 
+mod migration;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

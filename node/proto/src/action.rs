@@ -2,6 +2,8 @@
 
 use ringfleet_abi::{Control, DeviceIndex, Epoch, Incarnation, NodeId, ShardId};
 
+use crate::control::migration::MigrationReport;
+use crate::node::{RestoreTimers, ShardImage};
 use crate::peer::{CloseReason, Lane, LinkId};
 
 /// An effect, as data.
@@ -39,6 +41,23 @@ pub enum Action {
         /// What.
         control: Control,
     },
+    /// Give a device an image and submit [`Control::Restore`], in order with other controls.
+    #[doc(hidden)]
+    Restore {
+        /// To which device.
+        device: DeviceIndex,
+        /// The shard.
+        shard: ShardId,
+        /// The epoch of its assignment.
+        epoch: Epoch,
+        /// Its actors and timers.
+        image: ShardImage,
+        /// How the delays of the timers are to be changed.
+        timers: RestoreTimers,
+    },
+    /// Tell the coordinator about a migration.
+    #[doc(hidden)]
+    ReportMigration(MigrationReport),
     /// A peer has seen a younger view than ours: fetch it.
     NeedView {
         /// An index that would do.

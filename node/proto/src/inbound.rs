@@ -18,7 +18,9 @@
 //! **Why nothing starts fresh unnoticed.** A filter is made only for sequence 1, which a sender uses once per generation. After
 //! an expiry the session is remembered with its highest generation (one by one up to [`TOMBSTONES_MAX`], below a floor after
 //! that), and only a higher generation is let in: the sender takes one only after it has told its owner `ChannelLost`.
-//! Filters of a shard end with its residence, as its actors do; its senders break their channels by the new epoch.
+//! Filters move with a migrating shard. If a shard restarts empty they end, and its senders break their channels by the new epoch.
+
+mod migration;
 
 use std::collections::VecDeque;
 
@@ -95,6 +97,8 @@ struct Filter {
     handled: u64,
     /// The attempt that was last refused, so that each is refused once.
     refused_attempt: Option<u32>,
+    /// An attempt that was refused at a run of duplicates. Its next run leaves no gap, and must not be accepted all the same.
+    closed_attempt: Option<u32>,
     /// Whether an acknowledgement is due.
     dirty: bool,
     version: u32,
@@ -226,9 +230,13 @@ impl Inbound {
         if self.by_source.len() >= share(source, self.config.sources_max) {
             return None;
         }
+        Some(self.add_source(source, Some(link), now_ns))
+    }
+
+    fn add_source(&mut self, source: Source, link: Option<LinkId>, now_ns: u64) -> u32 {
         let sender = Sender {
             source,
-            link: Some(link),
+            link,
             last_seen_ns: now_ns,
             filters: Vec::new(),
             dirty: Vec::new(),
@@ -249,7 +257,7 @@ impl Inbound {
             }
         };
         self.by_source.insert(source_key(source), slot);
-        Some(slot)
+        slot
     }
 
     /// The link of a source is up or down. What was due over another one is dropped: the sender begins a new attempt, and its
@@ -400,7 +408,7 @@ impl Inbound {
             }
         };
         let filter = &mut self.filters[slot as usize];
-        if filter.generation > run.generation {
+        if filter.generation > run.generation || filter.closed_attempt == Some(run.attempt) {
             return Admission::Done { duplicates: 0 };
         }
         filter.attempt = run.attempt;
@@ -458,16 +466,22 @@ impl Inbound {
             self.queue(source, busy(run, 1, false));
             return None;
         }
+        Some(self.add_filter(source, run.shard, run.generation, known))
+    }
+
+    /// Starts a filter, in the slot of the channel's previous generation if that is `known`.
+    fn add_filter(&mut self, source: u32, shard: ShardId, generation: u32, known: Option<u32>) -> u32 {
         let sender = &mut self.sources[source as usize];
-        sender.generation_max = sender.generation_max.max(run.generation);
+        sender.generation_max = sender.generation_max.max(generation);
         let fresh = Filter {
             source,
-            shard: run.shard,
-            generation: run.generation,
-            attempt: run.attempt,
+            shard,
+            generation,
+            attempt: 0,
             accepted: 0,
             handled: 0,
             refused_attempt: None,
+            closed_attempt: None,
             dirty: false,
             version: 0,
             live: true,
@@ -476,7 +490,7 @@ impl Inbound {
             // The version rises: what is still under way of the old generation does not count for the new one.
             let old = self.filters[slot as usize];
             self.filters[slot as usize] = Filter { version: old.version.wrapping_add(1), dirty: old.dirty, ..fresh };
-            return Some(slot);
+            return slot;
         }
         let slot = match self.filters_free.pop() {
             Some(slot) => {
@@ -489,9 +503,9 @@ impl Inbound {
                 (self.filters.len() - 1) as u32
             }
         };
-        self.by_channel.insert(channel_key(source, run.shard), slot);
+        self.by_channel.insert(channel_key(source, shard), slot);
         self.sources[source as usize].filters.push(slot);
-        Some(slot)
+        slot
     }
 
     /// The next `count` sequences are in.
@@ -521,6 +535,9 @@ impl Inbound {
         let next = self.filters[slot as usize].accepted + 1;
         if run.first_seq < next {
             self.mark_dirty(slot);
+        }
+        if run.first_seq + u64::from(run.count) <= next {
+            self.filters[slot as usize].closed_attempt = Some(run.attempt);
         }
         (next, true)
     }

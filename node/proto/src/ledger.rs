@@ -3,13 +3,15 @@
 //! Messages that pass through an agent, markers and verdicts not counted. After every step, exactly:
 //!
 //! ```text
-//!   client_in + node_in - taken_back + egress_in
-//!     = ingress_done + node_out + replies_out + dead_total + lost_total + outbound_now + pending_now
+//!   client_in + node_in - taken_back + egress_in + timers_captured
+//!     = ingress_done + timers_restored + node_out + replies_out + dead_total + lost_total + outbound_now + pending_now
 //! ```
 //!
 //! A message of an actor on node 1 to an actor on node 2 is counted by agent 1 as `egress_in`, then `outbound_now`, then
 //! `node_out` once agent 2 has said that it was handled; by agent 2 as `node_in` when it is accepted, `pending_now` until its
 //! worker is done with it, `ingress_done` afterwards. Between devices of one node the agent is its own peer and counts both.
+//!
+//! Messages and timers that travel with a migrating shard are `outbound_now` at its owner; the commit makes them `node_out` and `node_in`.
 //!
 //! **The sum of a quiet cluster**, over all workers (`sent`, `handled`, `dead`) and all agents:
 //!
@@ -48,6 +50,10 @@ pub struct Ledger {
     pub outbound_now: u64,
     /// Messages accepted that no worker is done with.
     pub pending_now: u64,
+    /// Timers taken from devices in images of migrating shards.
+    pub timers_captured: u64,
+    /// Timers of such images that run on a device again.
+    pub timers_restored: u64,
     /// Verdicts handed to the links of clients. Not messages.
     pub verdicts_out: u64,
     /// Messages accepted and then refused before they were executed: their sender owns them again.
@@ -79,6 +85,7 @@ impl Ledger {
         }
         add!(client_in node_in egress_in ingress_done node_out replies_out outbound_now pending_now verdicts_out taken_back
             taken_back_clients busy_answers moved_answers channel_lost_answers duplicates channels_lost sessions_expired);
+        add!(timers_captured timers_restored);
     }
 
     /// All dead letters of the agent.
@@ -96,13 +103,14 @@ impl Ledger {
     /// What came into the agent and was not given back.
     #[must_use]
     pub fn arrived(&self) -> u64 {
-        self.client_in + self.node_in + self.egress_in - self.taken_back
+        self.client_in + self.node_in + self.egress_in + self.timers_captured - self.taken_back
     }
 
     /// What became of it. Equal to [`Ledger::arrived`], always (C7).
     #[must_use]
     pub fn accounted(&self) -> u64 {
         self.ingress_done
+            + self.timers_restored
             + self.node_out
             + self.replies_out
             + self.dead_total()

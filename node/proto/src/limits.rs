@@ -45,6 +45,15 @@ pub const HOLD_PAUSE_MS_FIRST: u64 = 50;
 /// The longest pause between two holds.
 pub const HOLD_PAUSE_MS_MAX: u64 = 5_000;
 
+/// Bytes of a migrating shard in one frame.
+pub(crate) const TRANSFER_CHUNK_BYTES: usize = 64 << 10;
+/// Unacknowledged bytes of all shards that a node is sending, plus at most one chunk each.
+pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
+/// How long the source of a migration waits without progress before it asks for an abort.
+pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
+/// Interval between attempts to restore a shard that this node owns and its device refused.
+pub(crate) const MIGRATION_RETRY_MS: u64 = 100;
+
 /// The first pause after `Busy`; each further one in a row is twice as long.
 pub const BACKOFF_MS_FIRST: u64 = 5;
 /// The longest pause after `Busy`.

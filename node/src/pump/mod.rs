@@ -45,6 +45,7 @@ use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounter
 use ringfleet_env::{Env, Instant, TaskEnd};
 use ringfleet_gpu::{
     CodeChanges, Device,
+    image::Images,
     process::{Closed, GroupDevice, Member},
 };
 use tokio::sync::{Notify, oneshot};
@@ -156,6 +157,7 @@ pub struct Pump {
     index: DeviceIndex,
     workers: u16,
     shared: Arc<Shared>,
+    images: Images,
     runs: Runs,
     ended: Option<TaskEnd>,
 }
@@ -192,7 +194,7 @@ impl Pump {
     }
 
     fn drive(env: &Env, index: DeviceIndex, device: Driven, agent: Arc<Notify>) -> io::Result<Self> {
-        let workers = device.workers();
+        let (workers, images) = (device.workers(), device.images());
         let in_turns = device.can_wake() || !env.has_threads();
         let shared = Arc::new(Shared {
             to_device: Mutex::default(),
@@ -214,7 +216,7 @@ impl Pump {
             drop(env.spawn_thread(&format!("pump-{index}"), move || pumping.run_in_thread(end))?);
             Runs::AsThread(ending)
         };
-        Ok(Self { index, workers, shared, runs, ended: None })
+        Ok(Self { index, workers, shared, images, runs, ended: None })
     }
 
     /// Carries what there is to carry, if the pump has no thread for that. Call it again until it says [`Next::At`]: then `waker` is
@@ -239,6 +241,11 @@ impl Pump {
     /// Workers of the device.
     pub fn workers(&self) -> u16 {
         self.workers
+    }
+
+    /// Where the device leaves captured shards and finds those to restore.
+    pub fn images(&self) -> &Images {
+        &self.images
     }
 
     /// Hands envelopes to the device, in order, behind those handed over before. Empties `envelopes`.

@@ -12,6 +12,7 @@ use ringfleet_abi::Envelope;
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::{Behaviour, Fault, TypeDescriptor};
 
+use crate::checks::c8_migration::State;
 use crate::exec::{HostId, current_host, current_task};
 
 /// Keys that each client tells.
@@ -46,6 +47,20 @@ pub struct Read {
     pub session: u64,
 }
 
+/// Makes a relay set a timer.
+#[message]
+pub struct Arm {
+    /// The same for all timers, so that they must fire in the order set.
+    pub delay_ms: u32,
+}
+
+/// A relay's timer.
+#[message]
+pub struct Tick {
+    /// Its number among the relay's timers, from 1.
+    pub number: u64,
+}
+
 /// What a sink has seen.
 #[message]
 #[derive(Debug, PartialEq, Eq)]
@@ -59,6 +74,9 @@ pub struct Seen {
 #[derive(Default)]
 pub struct Relay {
     handled: u64,
+    timer_errors: u64,
+    armed: u64,
+    fired: u64,
 }
 
 #[handlers]
@@ -66,6 +84,21 @@ impl Relay {
     fn on_stamped(&mut self, m: &Stamped, ctx: &mut Ctx) {
         self.handled += 1;
         ctx.tell(Sink::at(ctx.key()), &Relayed { seq: m.seq, session: m.session, relayed_at: ctx.now().0 });
+    }
+
+    fn on_arm(&mut self, m: &Arm, ctx: &mut Ctx) {
+        // Few enough for all relays to fit on one worker.
+        if self.armed < self.fired + 4 {
+            self.armed += 1;
+            ctx.after(m.delay_ms, &Tick { number: self.armed });
+        }
+    }
+
+    fn on_tick(&mut self, m: &Tick, _ctx: &mut Ctx) {
+        self.fired += 1;
+        if m.number != self.fired {
+            self.timer_errors += 1;
+        }
     }
 
     fn on_read(&mut self, _m: &Read, ctx: &mut Ctx) {
@@ -132,6 +165,8 @@ pub struct Handling {
     pub ask: Option<(u64, u64)>,
     /// The relay's stamp, at the second hop.
     pub relayed_at: Option<u64>,
+    /// The state afterwards.
+    pub state: State,
 }
 
 thread_local! {
@@ -171,7 +206,10 @@ fn word(payload: &[u8], at: usize) -> Option<u64> {
     payload.get(at * 8..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-fn note(hop: Hop, incoming: &Envelope, ctx: &Ctx<'_>) {
+fn note(hop: Hop, state: &[u8], incoming: &Envelope, ctx: &Ctx<'_>) {
+    if incoming.kind == Arm::KIND || incoming.kind == Tick::KIND {
+        return;
+    }
     let payload = incoming.payload();
     let stream = incoming.kind == Stamped::KIND || incoming.kind == Relayed::KIND;
     let numbered = word(payload, 1).zip(word(payload, 0));
@@ -187,18 +225,19 @@ fn note(hop: Hop, incoming: &Envelope, ctx: &Ctx<'_>) {
         of,
         ask,
         relayed_at,
+        state: State { handled: word(state, 0).unwrap_or(0), timer_errors: word(state, 1).unwrap_or(0) },
     };
     HANDLED.with_borrow_mut(|handled| handled.push(handling));
 }
 
 fn relay(state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
     fail_if_broken();
-    (Relay::DESCRIPTOR.handle)(state, incoming, ctx).inspect(|()| note(Hop::Relay, incoming, ctx))
+    (Relay::DESCRIPTOR.handle)(state, incoming, ctx).inspect(|()| note(Hop::Relay, state, incoming, ctx))
 }
 
 fn sink(state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
     fail_if_broken();
-    (Sink::DESCRIPTOR.handle)(state, incoming, ctx).inspect(|()| note(Hop::Sink, incoming, ctx))
+    (Sink::DESCRIPTOR.handle)(state, incoming, ctx).inspect(|()| note(Hop::Sink, state, incoming, ctx))
 }
 
 /// The types that simulated nodes carry.

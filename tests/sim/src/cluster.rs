@@ -423,7 +423,8 @@ impl Cluster {
         let identity = self.world.authority.of(host);
         let mut config = CoordinatorConfig::new(&name_of(host), data_dir(), addr_of(host), peers.collect(), identity);
         config.lease_ms = self.scenario.lease_ms;
-        config.timing.snapshot_every = SNAPSHOT_EVERY;
+        // Constant migration writes far more records.
+        config.timing.snapshot_every = SNAPSHOT_EVERY * if self.scenario.migrates { 10 } else { 1 };
         match Coordinator::start(env, config).await {
             Ok(mut running) => {
                 let start = {

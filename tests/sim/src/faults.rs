@@ -12,6 +12,7 @@ use crate::clock::{RATE_PPM, WALL_OFFSET_MS};
 use crate::cluster::{Cluster, any_versions};
 use crate::disk::Ailment;
 use crate::exec::{HostId, lock};
+use crate::migrations::AIMS;
 use crate::mutants::Mutant;
 use crate::net::Weather;
 use crate::rng::Rng;
@@ -219,6 +220,14 @@ impl Nemesis {
                 return;
             }
             env.sleep_until(next).await;
+            if self.cluster.scenario.aims {
+                let aim = self.rng.pick(&AIMS);
+                if let Some(host) = aim.victim(&self.cluster).await {
+                    self.cluster.counts.op(&aim.name);
+                    self.strike_at(aim.kind, host);
+                }
+                continue;
+            }
             let kind = *self.rng.pick(&kinds);
             self.strike(kind);
         }
@@ -233,9 +242,13 @@ impl Nemesis {
     }
 
     fn strike(&mut self, kind: Kind) {
+        let host = *self.rng.pick(&self.targets(kind));
+        self.strike_at(kind, host);
+    }
+
+    fn strike_at(&mut self, kind: Kind, host: HostId) {
         let cluster = self.cluster.clone();
         let world = cluster.world.clone();
-        let host = *self.rng.pick(&self.targets(kind));
         let mut lasts_ms = match self.rng.below(3) {
             0 => self.rng.between(10, 300),
             1 => self.rng.between(300, 1500),

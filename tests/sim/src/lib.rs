@@ -17,7 +17,7 @@
 //! | [`cluster`] | what runs on which host |
 //! | [`faults`] | what goes wrong |
 //! | [`mutants`], [`power`] | what must be found, and how soon it is |
-//! | [`work`], [`actors`] | what clients do |
+//! | [`work`], [`actors`], [`migrations`] | what clients do |
 //! | [`checks`], [`observe`] | the contract |
 //! | [`fence_steps`], [`fence_trace`] | traces as behaviours of `specs/Fence.tla` |
 //! | [`scenario`], [`run`](mod@run), [`cli`] | runs |
@@ -46,6 +46,7 @@ pub mod full;
 pub mod identity;
 pub mod lanes;
 pub mod ledger;
+pub mod migrations;
 pub mod mutants;
 pub mod net;
 pub mod observe;

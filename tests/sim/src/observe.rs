@@ -21,6 +21,7 @@ use crate::checks::c4_ask::{Asks, Fate};
 use crate::checks::c6_causes::Causes;
 use crate::checks::c6_time::{Time, handle_by_wrong_clock};
 use crate::checks::c7_conservation::Counted;
+use crate::checks::c8_migration::Continuity;
 use crate::checks::c10_recovery::Recovery;
 use crate::checks::raft::{Raft, Seen};
 use crate::clock::WALL_START_MS;
@@ -29,6 +30,7 @@ use crate::digest::Table;
 use crate::exec::{HostId, WORLD, lock};
 use crate::faults::WRONG_CLOCK;
 use crate::fence_steps::FenceSteps;
+use crate::migrations::COMMITTED;
 use crate::observe_logs::LogObserver;
 use crate::world::role_of;
 
@@ -54,6 +56,8 @@ pub struct Checks {
     pub time: Mutex<Time>,
     /// C6, by vector clocks.
     pub causes: Mutex<Causes>,
+    /// C8.
+    pub continuity: Mutex<Continuity>,
     /// C10.
     pub recovery: Mutex<Recovery>,
     /// Numbers of the workload's sets, as the log gave them.
@@ -196,6 +200,9 @@ impl Observer {
         for (shard, record) in state.shards() {
             if let Some(owner) = record.owner {
                 residence.give((shard.set.0, shard.index.0), record.epoch, owner.incarnation)?;
+                let moves =
+                    lock(&self.checks.continuity).place((shard.set.0, shard.index.0), record.epoch, record.moves);
+                (0..moves).for_each(|_| self.cluster.counts.op(COMMITTED));
             }
         }
         Ok(())
@@ -233,6 +240,9 @@ impl Observer {
                 }
                 residence.execute((*set, shard.0), executor)?;
                 leases.execute(executor, now_ns)?;
+                if of.is_some() {
+                    lock(&self.checks.continuity).handle((*set, shard.0), key, handling.state)?;
+                }
             }
             if has_wrong_clock && host == WRONG_CLOCK {
                 let wrong_ms = self.cluster.world.clock(host).and_then(|clock| clock.wrong_for_ms());

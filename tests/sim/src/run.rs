@@ -320,12 +320,23 @@ impl Director {
         if !self.wait(DEVICES_LIMIT, all_back).await {
             return cluster.violation(format!("C9: a device that was lost does not come back: {:?}", health()));
         }
+        let moving = || cluster.leader().map(|leader| leader.group.published().state().migration_views());
+        if !self.wait(DEVICES_LIMIT, || moving().is_some_and(|moving| moving.is_empty())).await {
+            return cluster.violation(format!("C8: migrations do not end: {:?}", moving()));
+        }
         let nodes = || cluster.agents().iter().map(|(_, shared)| counted(shared)).collect::<Vec<_>>();
         self.wait(QUIET_LIMIT, || nodes().iter().all(|node| node.check_quiet().is_ok())).await;
         let nodes = nodes();
         let mut checked = nodes.iter().try_for_each(|node| node.check_quiet());
         if cluster.scenario.is_harmless() {
             checked = checked.and_then(|()| check_sum(&nodes)).and_then(|()| check_undisturbed(&nodes));
+        }
+        if cluster.scenario.is_lossless() {
+            let of_nodes = nodes.iter().map(|node| node.ledger.lost_total());
+            let lost: u64 = of_nodes.chain(self.checks.sessions().iter().map(|session| session.counters().lost)).sum();
+            if lost > 0 {
+                checked = Err(format!("C8: {lost} messages were lost without a fault"));
+            }
         }
         if processes > 0 || cluster.has_all_counters() {
             let all: Vec<_> = cluster.agents().iter().map(|(_, shared)| counted_in_all(shared)).collect();

@@ -28,6 +28,10 @@ pub struct Scenario {
     pub fault_every_ms: u64,
     /// Whether the sets of the workload are scaled, so that shards move without a fault.
     pub moves: bool,
+    /// Whether an operator migrates shards all the time, and relays have timers.
+    pub migrates: bool,
+    /// Whether faults are aimed at the phases and roles of migrations.
+    pub aims: bool,
     /// How many times as long clients pause between two operations as where the load is what matters. Faults need none: with less of it a
     /// run takes a third of the time, and most of their bugs are found two to three times sooner (`tests/sim/results/mutants.md`).
     pub pause: u64,
@@ -54,6 +58,12 @@ impl Scenario {
     #[must_use]
     pub fn is_harmless(&self) -> bool {
         self.faults.iter().all(|kind| *kind == Kind::DeviceSlow)
+    }
+
+    /// Whether shards only ever move with their state, so that no message may be lost and no ask may fail.
+    #[must_use]
+    pub fn is_lossless(&self) -> bool {
+        self.is_harmless() && self.migrates && !self.moves
     }
 
     /// Messages that a node keeps for others, most.
@@ -122,6 +132,8 @@ const CLUSTER: Scenario = Scenario {
     moves: true,
     pause: RELAXED,
     burst: 60,
+    migrates: false,
+    aims: false,
     faults: ALL,
 };
 
@@ -414,6 +426,46 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "three coordinators and four nodes, of which one has a wall clock that is far off at times",
         fault_every_ms: 2500,
         faults: &[Kind::ClockWrong],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "migrations",
+        about: "shards migrate all the time, some moves are aborted, workers are slow, and nothing may be lost",
+        seconds: 15,
+        fault_every_ms: 400,
+        moves: false,
+        migrates: true,
+        pause: BUSY,
+        faults: &[Kind::DeviceSlow],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "migration-faults",
+        about: "the source, target or leader of a migration is killed, paused or partitioned in each phase",
+        seconds: 30,
+        moves: false,
+        migrates: true,
+        aims: true,
+        pause: BUSY,
+        faults: &[Kind::Kill, Kind::Pause, Kind::Isolate],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "migration-chaos",
+        about: "shards migrate and are scaled while devices and links fail; the sums stay exact",
+        seconds: 30,
+        processes: 2,
+        migrates: true,
+        pause: BUSY,
+        faults: &[
+            Kind::DeviceFault,
+            Kind::DeviceHang,
+            Kind::PauseAtLease,
+            Kind::CutLink,
+            Kind::OneWay,
+            Kind::Weather,
+            Kind::ClockJump,
+        ],
         ..CLUSTER
     },
 ];

@@ -12,11 +12,12 @@ use ringfleet_client::{AskError, CallError, Client, FlushError, Session, TellErr
 use ringfleet_env::Env;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb};
 
-use crate::actors::{Hop, KEYS, Read, Seen, Stamped};
+use crate::actors::{Arm, Hop, KEYS, Read, Seen, Stamped};
 use crate::checks::c1_directory::Op;
 use crate::checks::c4_ask::Fate;
 use crate::cluster::{Cluster, Replacing, SHARDS};
 use crate::exec::{HostId, lock};
+use crate::migrations::move_shards;
 use crate::observe::Checks;
 use crate::rng::Rng;
 use crate::set_calls::SetCall;
@@ -53,6 +54,13 @@ impl Operator {
         let nodes = self.cluster.scenario.nodes;
         if nodes > 0 {
             self.apply_workload(&client).await;
+        }
+        if self.cluster.scenario.migrates {
+            env.spawn(
+                "mover",
+                move_shards(self.cluster.clone(), self.checks.clone(), client.clone(), env.clone(), self.rng.fork()),
+            )
+            .detach();
         }
         loop {
             env.sleep(Duration::from_millis(self.rng.between(5, 150) * self.cluster.scenario.pause)).await;
@@ -212,6 +220,12 @@ impl Teller {
         let mut next = [0_u64; KEYS as usize];
         let mut asks = 0;
         while self.cluster.is_working() {
+            if self.cluster.scenario.migrates {
+                let payload = &Arm { delay_ms: 200 }.to_payload()[..size_of::<Arm>()];
+                if let Err(error) = session.tell(relay, self.rng.below(KEYS), Arm::KIND, payload).await {
+                    return self.cluster.violation(told(&error));
+                }
+            }
             if self.rng.chance(50_000) {
                 asks += 1;
                 self.ask(&env, &session, sink, asks).await;
@@ -270,6 +284,9 @@ impl Teller {
             Ok(_) => {
                 lock(&self.checks.causes).answer(own, number, env.wall_ms());
                 lock(&self.checks.asks).answer((own, number))
+            }
+            Err(error) if self.cluster.scenario.is_lossless() => {
+                Err(format!("C8: an ask failed without a fault: {error}"))
             }
             Err(AskError::Refused(_)) => lock(&self.checks.asks).meet((own, number), Fate::Refused),
             Err(_) => Ok(()),

@@ -102,3 +102,13 @@ fn what_must_be_refused_and_what_must_not_is_found() {
     is_found_as("quarantine-ignored", "C6: no quarantine");
     is_found_as("stamp-ahead-merged", "C6: ");
 }
+
+#[test]
+fn bugs_of_migration_are_found() {
+    are_found(&[
+        "migration-forgets-filters",
+        "migration-leaves-messages",
+        "migration-reorders-messages",
+        "migration-resumes-early",
+    ]);
+}

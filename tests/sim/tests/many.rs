@@ -5,17 +5,28 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringfleet_sim::faults::FAULTS_MIN;
 use ringfleet_sim::run::{quiet_panics, run_twice};
-use ringfleet_sim::scenario::SCENARIOS;
+use ringfleet_sim::scenario::{SCENARIOS, Scenario};
 use ringfleet_sim::{Depth, Plan, Report, run};
 
 /// A busy scenario runs one of so many seeds, and so takes about as much time as another.
 const BUSY_EVERY: u64 = 4;
 
+/// Those with constant migration cost much more, and have their own tests.
+fn scenarios() -> impl Iterator<Item = &'static Scenario> {
+    SCENARIOS.iter().filter(|scenario| !scenario.migrates)
+}
+
 /// The scenarios in turn, each as long as it says, then the next seed. Seeds 1, 5, 9, ... have all of them.
 fn plans(depth: Depth, from_seed: u64) -> impl Iterator<Item = Plan> {
     (from_seed..).flat_map(move |seed| {
-        SCENARIOS.iter().filter(move |scenario| !scenario.is_busy() || seed % BUSY_EVERY == 1).map(move |scenario| {
-            Plan { seed, scenario, depth, seconds: scenario.seconds, mutant: None, trace: None, every_step: false }
+        scenarios().filter(move |scenario| !scenario.is_busy() || seed % BUSY_EVERY == 1).map(move |scenario| Plan {
+            seed,
+            scenario,
+            depth,
+            seconds: scenario.seconds,
+            mutant: None,
+            trace: None,
+            every_step: false,
         })
     })
 }
@@ -51,7 +62,7 @@ fn find_nothing(plans: impl Iterator<Item = Plan>, run: impl Fn(&Plan) -> std::i
 
 #[test]
 fn one_seed_of_every_scenario_keeps_the_contract() {
-    find_nothing(plans(Depth::T1, 1).take(SCENARIOS.len()), run);
+    find_nothing(plans(Depth::T1, 1).take(scenarios().count()), run);
 }
 
 #[test]
@@ -63,7 +74,7 @@ fn full_seeds_clusters_over_lanes_keep_the_contract() {
 #[test]
 #[ignore = "full tier: seeds"]
 fn full_seeds_clusters_over_quic_keep_the_contract() {
-    find_nothing(plans(Depth::T2, 13).take(SCENARIOS.len()), run);
+    find_nothing(plans(Depth::T2, 13).take(scenarios().count()), run);
 }
 
 #[test]

@@ -3,5 +3,6 @@
 mod fence;
 mod lanes;
 mod many;
+mod migrations;
 mod mutants;
 mod seeds;

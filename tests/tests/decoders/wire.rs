@@ -3,11 +3,12 @@
 use ringfleet_abi::{
     ActorId, Envelope, Epoch, Flags, Incarnation, LostReason, NodeId, SessionId, SetId, ShardId, ShardIndex,
 };
+use ringfleet_proto::wire::transfer::{FilterState, Trailer, Transfer};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, Hello, PROTOCOL_MAX, PROTOCOL_MIN, RepliesWriter,
     RunHeader, Versions, decode, encode_goodbye, encode_hello,
 };
-use ringfleet_proto::{CloseReason, PeerIdentity};
+use ringfleet_proto::{CloseReason, PeerIdentity, Source};
 
 use crate::{bounded, feed, fuzz};
 
@@ -132,6 +133,26 @@ fn frames_of_data_connections() {
         assert_eq!(written.len(), bytes.len());
         let read = decode(&written).expect("what was written can be read");
         assert_eq!(again(&read), written);
+    });
+}
+
+#[test]
+fn transfers_of_migrating_shards() {
+    let filters = vec![FilterState { source: Source::Client(SessionId(9)), generation: 1, handled: 2 }];
+    let trailer = Trailer { filters, messages: vec![envelope(1)], actors: 3, timers: 0 }.encode();
+    let mut seeds = [Vec::new(), Vec::new()];
+    Transfer::Chunk { id: 1, offset: 0, total: trailer.len() as u64, bytes: &trailer }.encode(&mut seeds[0]);
+    Transfer::Received { id: 1, bytes: 7 }.encode(&mut seeds[1]);
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        if let Ok(Some(transfer)) = bounded(&bytes, 0, || Transfer::decode(PROTOCOL_MAX, &bytes)) {
+            let mut written = Vec::new();
+            transfer.encode(&mut written);
+            assert_eq!(written[8..], bytes[8..]);
+        }
+        if let Ok((trailer, image_len)) = bounded(&bytes, 4, || Trailer::decode(&bytes)) {
+            assert_eq!(trailer.encode(), bytes[image_len..]);
+        }
     });
 }
 

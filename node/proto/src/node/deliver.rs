@@ -7,6 +7,7 @@
 //!   sender fenced by the view            ChannelLost(SenderFenced), and the link is closed
 //!   frame past its lease end + 250 ms    Busy at first                      the lease may have been renewed since
 //!   set not in the view                  ChannelLost(SetDeleted)
+//!   paused for a migration               Busy
 //!   shard not resident at that epoch     Moved with the epoch and node of the view
 //!   being assigned or opened             Busy
 //!   client: backpressure on the set      Busy                               (admission)
@@ -123,6 +124,9 @@ impl NodeProto {
         let Some(placed) = self.placement.of(shard).copied() else {
             return self.lost(source, run, LostReason::SetDeleted);
         };
+        if self.defer_if_paused(of, &run.header) {
+            return self.busy(source, run);
+        }
         let slot = self.resident_of.of(shard).copied().unwrap_or(0);
         let Some(slot) = slot.checked_sub(1) else { return self.moved(source, run, placed) };
         let Some(resident) = self.residents[slot as usize] else { return self.moved(source, run, placed) };
@@ -132,7 +136,9 @@ impl NodeProto {
         match resident.state {
             State::Live => {}
             State::Assigning | State::Opening { .. } => return self.busy(source, run),
-            State::Flushing { .. } | State::Draining | State::Releasing => return self.moved(source, run, placed),
+            State::Flushing { .. } | State::Draining | State::Releasing | State::Paused => {
+                return self.moved(source, run, placed);
+            }
         }
         let (device, worker) = (usize::from(resident.device.0), usize::from(resident.worker.0));
         let client = of.is_client();
@@ -380,7 +386,7 @@ impl NodeProto {
             }
             resident.gate_until = None;
             // The gate of a shard that leaves goes with it; a marker would come after the release.
-            if resident.state == State::Live {
+            if matches!(resident.state, State::Live | State::Paused) {
                 queue.push(Envelope::gate_marker(resident.shard));
                 queue.book_marker(slot);
                 resident.outstanding += 1;

@@ -51,7 +51,7 @@ impl NodeProto {
         }
     }
 
-    fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
+    pub(super) fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
         self.flow.note_dead(DeadLetters::of(envelope, reason, 1));
         self.ledger.dead[reason as usize] += 1;
     }

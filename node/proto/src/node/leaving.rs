@@ -272,7 +272,7 @@ fn is_deleting(sets: &[Option<SetEntry>], shard: ShardId) -> bool {
 }
 
 /// The shard whose actor has sent this.
-fn sender(sets: &[Option<SetEntry>], envelope: &Envelope) -> Option<ShardId> {
+pub(super) fn sender(sets: &[Option<SetEntry>], envelope: &Envelope) -> Option<ShardId> {
     let entry = sets.get(usize::from(envelope.from_set)).copied().flatten()?;
     shard_of(SetId(envelope.from_set), entry.keys, entry.shards, envelope.from_key)
 }

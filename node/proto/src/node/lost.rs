@@ -39,6 +39,7 @@ use std::ops::Range;
 use ringfleet_abi::{DeviceIndex, LostReason, ShardId, WorkerIndex};
 
 use super::leaving::HANDOVER_NS;
+use super::residence::{Resident, State};
 use super::worker::WorkerQueue;
 use super::{DeviceConfig, DevicePort, NodeProto};
 use crate::action::Action;
@@ -56,6 +57,10 @@ pub struct DeviceAccount {
     pub ingress_done: u64,
     /// Messages that were taken from its egress: its part of [`crate::Ledger::egress_in`].
     pub egress_in: u64,
+    /// Its part of [`crate::Ledger::timers_captured`].
+    pub timers_captured: u64,
+    /// Its part of [`crate::Ledger::timers_restored`].
+    pub timers_restored: u64,
 }
 
 impl DeviceAccount {
@@ -63,6 +68,8 @@ impl DeviceAccount {
     pub fn add(&mut self, other: &Self) {
         self.ingress_done += other.ingress_done;
         self.egress_in += other.egress_in;
+        self.timers_captured += other.timers_captured;
+        self.timers_restored += other.timers_restored;
     }
 }
 
@@ -121,7 +128,7 @@ impl NodeProto {
         assert!(self.config.devices[at].members == 1, "C2: members are lost one by one");
         self.vacate(member);
         // What it has not been told yet is not for its successor.
-        self.actions.retain(|action| !matches!(action, Action::Device { device: of, .. } if *of == device));
+        self.actions.retain(|action| !matches!(action, Action::Device { device: of, .. } | Action::Restore { device: of, .. } if *of == device));
         let gone = DevicePort { here: false, ..DevicePort::new(&self.config.devices[at]) };
         let account = std::mem::replace(&mut self.devices[at], gone).account;
         self.go_on_without();
@@ -197,10 +204,15 @@ impl NodeProto {
         self.give_up_pending(member, LostReason::ShardRestarted);
         let Self { inbound, resident_of, residents, .. } = self;
         let resident = |shard| resident_of.of(shard).and_then(|slot| residents[slot.checked_sub(1)? as usize]);
-        inbound.forget_shards(|shard| resident(shard).is_some_and(|resident| resident.member == member));
+        // A migration keeps the filters of its shard, which may yet resume on another device.
+        let is_gone = |resident: Resident| resident.member == member && resident.state != State::Paused;
+        inbound.forget_shards(|shard| resident(shard).is_some_and(is_gone));
         let mut shards = Vec::new();
         for slot in 0..self.residents.len() as u32 {
             if let Some(mut resident) = self.residents[slot as usize].filter(|resident| resident.member == member) {
+                if resident.state == State::Paused {
+                    self.migration_lost(resident.shard);
+                }
                 self.begin_release(slot, false);
                 resident.outstanding = 0;
                 self.drop_resident(slot, resident);

@@ -44,6 +44,7 @@ mod leaving;
 mod links;
 mod lost;
 mod measurements;
+mod migration;
 mod residence;
 #[cfg(test)]
 mod tests;
@@ -53,8 +54,8 @@ use std::collections::VecDeque;
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
-    Control, DeviceIndex, Envelope, Incarnation, KeySpace, LostReason, NodeId, RouteTarget, SetId, ShardId, ShardIndex,
-    Status, WorkerIndex,
+    Control, DeviceIndex, Envelope, Epoch, Incarnation, KeySpace, LostReason, NodeId, RouteTarget, SetId, ShardId,
+    ShardIndex, Status, WorkerIndex,
 };
 
 use self::detours::Detours;
@@ -64,6 +65,9 @@ use self::leaving::Leaving;
 use self::links::{Dial, Link};
 pub use self::lost::DeviceAccount;
 use self::lost::Member;
+use self::migration::Migration;
+#[doc(hidden)]
+pub use self::migration::{RestoreTimers, ShardImage};
 use self::residence::{Placed, Resident};
 use self::worker::WorkerQueue;
 use crate::action::Action;
@@ -78,6 +82,7 @@ use crate::outbound::{Outbound, OutboundConfig};
 use crate::peer::{Lane, LinkId, Source};
 use crate::table::ShardTable;
 use crate::telemetry::TrafficMeter;
+use crate::wire::transfer::Transfer;
 use crate::wire::{Answer, AnswersWriter, Frame, WireError, decode, decode_at};
 
 /// The link of a node to itself: its own actors' messages for another of its devices.
@@ -187,6 +192,8 @@ struct DevicePort {
     version: u64,
     /// The version of which it has said that it is flushed.
     flushed: u64,
+    /// The last version that added a set or paused a shard. No migrated shard starts before it is flushed.
+    barrier: u64,
     /// Whether routes were told since the last commit.
     routes_changed: bool,
     /// Whether a shard leaves: the commit does not wait for assignments.
@@ -211,6 +218,7 @@ impl DevicePort {
             opening: 0,
             version: 0,
             flushed: 0,
+            barrier: 0,
             routes_changed: false,
             urgent: false,
             detours: Detours::default(),
@@ -249,6 +257,10 @@ pub struct NodeProto {
     devices: Vec<DevicePort>,
     /// The members of all devices, by the index that coordinators know them by.
     members: Vec<Member>,
+    /// Migrations from or to this node, oldest first.
+    migrations: Vec<Migration>,
+    /// The last epoch given to a device, for each shard that a migration has assigned here.
+    device_epochs: IdMap<ShardId, Epoch>,
 
     // Lease.
     lease_end_ns: u64,
@@ -312,6 +324,8 @@ impl NodeProto {
             gated: Vec::new(),
             devices,
             members,
+            migrations: Vec::new(),
+            device_epochs: IdMap::default(),
             lease_end_ns: 0,
             lease_end_wall_ms: 0,
             fenced_for_ever: false,
@@ -352,6 +366,7 @@ impl NodeProto {
         self.live = view.members.iter().map(|member| (member.incarnation, ())).collect();
         self.outbound.handle_view(now, view);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
+        self.see_migrations(now, view);
         self.place(view);
         self.report_left();
         self.meet_members(now, view);
@@ -361,7 +376,7 @@ impl NodeProto {
     /// A device has said something.
     pub fn handle_status(&mut self, now: Now, device: DeviceIndex, status: Status) {
         self.now = now;
-        if !self.flow_status(device, status) {
+        if !self.flow_status(device, status) && !self.migration_status(device, status) {
             self.status(now, device, status);
         }
     }
@@ -469,6 +484,14 @@ impl NodeProto {
     fn take_frame(&mut self, now: Now, id: LinkId, lane: Lane, bytes: &[u8]) -> Result<(), ProtocolError> {
         let Some(link) = self.links.get(&id.0) else { return Err(ProtocolError::UnknownLink) };
         let peer = link.peer;
+        if let Some(transfer) = Transfer::decode(link.version, bytes)? {
+            let (Lane::Answers, Source::Node(from)) = (lane, peer.source()) else {
+                return Err(ProtocolError::WrongLane);
+            };
+            self.now = now;
+            self.handle_transfer(id, from, transfer);
+            return Ok(());
+        }
         match (lane, decode_at(link.version, bytes)?) {
             (Lane::Data, Frame::Deliver(deliver)) => {
                 if deliver.header.source != peer.source() {
@@ -552,7 +575,7 @@ impl NodeProto {
         let held = if self.held_links == 0 { None } else { self.links.values().filter_map(Link::held_until_ns).min() };
         let (left, detours) = (self.left_due_ns(), self.detours_due_ns());
         let due = [self.outbound.poll_timeout(), relief, self.inbound.next_sweep(), acks, dials, held, left, detours];
-        due.into_iter().flatten().min()
+        due.into_iter().flatten().chain(self.migrations_due_ns()).min()
     }
 
     /// The next thing to do. Nothing is sent while the lease is over.
@@ -581,7 +604,9 @@ impl NodeProto {
                 Polled::Looped => continue,
                 Polled::Nothing => {}
             }
-            return None;
+            if !self.advance_migrations() {
+                return None;
+            }
         }
     }
 
@@ -685,8 +710,8 @@ impl NodeProto {
         for (sum, lost) in ledger.lost.iter_mut().zip(out.lost) {
             *sum += lost;
         }
-        ledger.node_out = out.handled;
-        ledger.outbound_now = out.queued_now;
+        ledger.node_out += out.handled;
+        ledger.outbound_now = out.queued_now + self.messages_migrating();
         ledger.pending_now = self.pending_now;
         ledger.channels_lost = out.channels_lost;
         ledger.busy_answers = inbound.busy_answers;
@@ -702,7 +727,7 @@ impl NodeProto {
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
         self.fenced_for_ever = true;
         let lost: u64 = (0..self.members.len()).map(|member| self.give_up_pending(member, reason)).sum();
-        lost + self.outbound.abandon(reason)
+        lost + self.outbound.abandon(reason) + self.abandon_migrations(reason)
     }
 
     /// Shards resident here, in any state.

@@ -41,6 +41,8 @@ pub(super) enum State {
     },
     /// It takes messages.
     Live,
+    /// A migration controls it, and it takes no messages.
+    Paused,
     /// The device's workers adopt routes that lead away from it.
     Flushing {
         /// The route table.
@@ -60,6 +62,8 @@ pub(super) struct Resident {
     pub member: usize,
     pub worker: WorkerIndex,
     pub epoch: Epoch,
+    /// The epoch that its device knows it by; see `next_device_epoch`.
+    pub device_epoch: Epoch,
     pub state: State,
     /// Messages accepted for it, and gate markers, that its worker is not done with.
     pub outstanding: u64,
@@ -211,6 +215,7 @@ impl NodeProto {
             is_any_gone = true;
             self.sets[at] = None;
             self.resident_of.remove_set(set);
+            self.device_epochs.retain(|shard, _| shard.set != set);
             for device in 0..self.devices.len() as u16 {
                 self.end_holds(DeviceIndex(device));
                 self.devices[usize::from(device)].routes.remove_set(set);
@@ -224,13 +229,13 @@ impl NodeProto {
     }
 
     /// Takes the next step of one shard towards what the view says.
-    fn reconcile(&mut self, shard: ShardId) {
+    pub(super) fn reconcile(&mut self, shard: ShardId) {
         let placed = self.placement.of(shard).copied().unwrap_or_default();
         let mine = placed.incarnation == self.config.incarnation.0;
         let slot = self.resident_of.of(shard).copied().unwrap_or(0);
         let Some(slot) = slot.checked_sub(1) else {
             // What lived on a device that was lost is settled by the report of its loss.
-            if !mine || placed.is_on_lost(&self.members) {
+            if !mine || placed.is_on_lost(&self.members) || self.is_migrating(shard) {
                 return;
             }
             if placed.resident {
@@ -256,13 +261,28 @@ impl NodeProto {
             self.actions.push_back(Action::AssignFailed { device, shard, epoch: placed.epoch });
             return;
         };
+        self.devices[usize::from(device.0)].assigning += 1;
+        self.add_resident(shard, placed.epoch, placed.member, (device, worker), State::Assigning);
+    }
+
+    /// Assigns a shard to a worker.
+    pub(super) fn add_resident(
+        &mut self,
+        shard: ShardId,
+        epoch: Epoch,
+        member: usize,
+        (device, worker): (DeviceIndex, WorkerIndex),
+        state: State,
+    ) {
+        let device_epoch = self.next_device_epoch(shard, epoch);
         let resident = Resident {
             shard,
             device,
-            member: placed.member,
+            member,
             worker,
-            epoch: placed.epoch,
-            state: State::Assigning,
+            epoch,
+            device_epoch,
+            state,
             outstanding: 0,
             gate_until: None,
             routed: false,
@@ -283,9 +303,8 @@ impl NodeProto {
         }
         self.end_holds(device);
         let port = &mut self.devices[usize::from(device.0)];
-        port.assigning += 1;
         port.workers[usize::from(worker.0)].shards += 1;
-        self.submit(device, Control::Assign { shard, epoch: placed.epoch, worker });
+        self.submit(device, Control::Assign { shard, epoch: device_epoch, worker });
     }
 
     /// Turns the routes away from a shard that is not to stay.
@@ -369,6 +388,8 @@ impl NodeProto {
     fn route_new_sets(&mut self, device: DeviceIndex) {
         for set in std::mem::take(&mut self.devices[usize::from(device.0)].new_sets) {
             let Some(entry) = self.sets.get(set.0 as usize).copied().flatten() else { continue };
+            let port = &mut self.devices[usize::from(device.0)];
+            port.barrier = port.version + 1;
             for index in 0..entry.shards {
                 let shard = ShardId::new(set, ringfleet_abi::ShardIndex(index));
                 let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
@@ -395,7 +416,7 @@ impl NodeProto {
             Status::AssignFailed { shard, epoch } => self.assign_failed(device, shard, epoch),
             Status::RouteFlushed { version } => self.flushed(device, version),
             Status::Released { shard, epoch } => self.released(device, shard, epoch),
-            // A node moves no state yet, and submits nothing that these answer.
+            // No migration waits for these any more.
             Status::Captured { .. } | Status::Restored { .. } | Status::TransferFailed { .. } => {}
             // Logged and counted by the shell; nothing to decide.
             Status::Started { .. }
@@ -419,7 +440,7 @@ impl NodeProto {
     fn slot_at(&self, device: DeviceIndex, shard: ShardId, epoch: Epoch) -> Option<u32> {
         let slot = self.resident_of.of(shard)?.checked_sub(1)?;
         let resident = self.residents[slot as usize]?;
-        (resident.device == device && resident.epoch == epoch).then_some(slot)
+        (resident.device == device && resident.device_epoch == epoch).then_some(slot)
     }
 
     fn assigned(&mut self, device: DeviceIndex, shard: ShardId, epoch: Epoch) {
@@ -445,7 +466,11 @@ impl NodeProto {
         if let Some(resident) = self.residents[slot as usize]
             && resident.state == State::Assigning
         {
-            self.actions.push_back(Action::AssignFailed { device: DeviceIndex(resident.member as u16), shard, epoch });
+            self.actions.push_back(Action::AssignFailed {
+                device: DeviceIndex(resident.member as u16),
+                shard,
+                epoch: resident.epoch,
+            });
             self.devices[usize::from(device.0)].assigning -= 1;
             self.inbound.forget_shard(shard);
             self.drop_resident(slot, resident);
@@ -482,7 +507,7 @@ impl NodeProto {
             && resident.outstanding == 0
         {
             resident.state = State::Releasing;
-            let (device, shard, epoch) = (resident.device, resident.shard, resident.epoch);
+            let (device, shard, epoch) = (resident.device, resident.shard, resident.device_epoch);
             self.submit(device, Control::Release { shard, epoch });
         }
     }
@@ -499,7 +524,7 @@ impl NodeProto {
             self.leave(&resident);
         }
         // The view may want it here again, at a later epoch.
-        if self.placement.of(shard).is_some_and(|placed| placed.epoch != epoch) {
+        if self.placement.of(shard).is_some_and(|placed| placed.epoch != resident.epoch) {
             self.reconcile(shard);
         }
         self.remove_sets();
@@ -522,7 +547,7 @@ impl NodeProto {
     /// Shards that the view has here and that no device could take: what came of their assignments, until they are placed elsewhere.
     #[must_use]
     pub fn shards_failed(&self) -> usize {
-        let is_taken = |shard| self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
+        let is_taken = |shard| self.is_migrating(shard) || self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
         // What is placed on a device that was lost waits for the coordinators to hear of that.
         let is_lost = |placed: &Placed| placed.is_on_lost(&self.members);
         let mine = |placed: &Placed| placed.resident && placed.incarnation == self.config.incarnation.0;

@@ -8,9 +8,9 @@ use super::channel::Channel;
 /// The last message of a sender in one channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    shard: ShardId,
-    generation: u32,
-    seq: u64,
+    pub(super) shard: ShardId,
+    pub(super) generation: u32,
+    pub(super) seq: u64,
 }
 
 impl Mark {
@@ -60,7 +60,7 @@ impl Outbound {
         Some(&self.channels[slot as usize]).filter(|channel| channel.len() > 0)
     }
 
-    fn slot_of(&self, mark: &Mark) -> Option<u32> {
+    pub(super) fn slot_of(&self, mark: &Mark) -> Option<u32> {
         self.routes.of(mark.shard).and_then(|route| route.channel.checked_sub(1))
     }
 
@@ -75,7 +75,7 @@ impl Outbound {
     pub(crate) fn is_waiting(&self, mark: &Mark) -> bool {
         let Some(slot) = self.slot_of(mark) else { return false };
         let channel = &self.channels[slot as usize];
-        // Shedding may have left the channel shorter than the mark.
+        // Shedding or a recall may have left the channel shorter than the mark.
         channel.generation == mark.generation && channel.base <= mark.seq.min(channel.end())
     }
 

@@ -13,8 +13,8 @@
 //! at a lower sequence and the receiver's filter skips what it has accepted and refuses what would leave a gap. So the receiver
 //! accepts 1, 2, 3, ... of a generation, each once.
 //!
-//! **Residences.** A generation lives in one residence of its shard. In this version a shard that changes its epoch begins
-//! empty, filters included, so the sender breaks the channel itself when the view shows a higher epoch: what may have been
+//! **Residences.** A generation follows its shard through migrations, because the filters move too. A shard that restarts
+//! empty has no filters, so the sender breaks the channel itself when the view shows that: what may have been
 //! executed at the old residence is reported lost, the rest goes to the new one as a new generation.
 //!
 //! **Bounds.** A client's `room` is the least of what channel, peer and total have left. For a node these bounds only start backpressure
@@ -29,6 +29,7 @@
 mod bounds;
 mod channel;
 mod leaving;
+mod migration;
 mod peers;
 mod placement;
 #[cfg(test)]
@@ -49,7 +50,7 @@ use crate::limits::{FRAME_ENVELOPES_MAX, GENERATION_MAX};
 use crate::now::Now;
 use crate::peer::Source;
 use crate::table::ShardTable;
-use crate::wire::{Answer, DeliverHeader, DeliverWriter};
+use crate::wire::{ATTEMPT_RETRY_NOW, Answer, DeliverHeader, DeliverWriter};
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Route {
@@ -57,6 +58,8 @@ struct Route {
     incarnation: u64,
     node: u32,
     epoch: Epoch,
+    /// The epoch at which the shard last started empty. Later epochs are migrations.
+    origin: Epoch,
     /// Whether the owner takes messages.
     resident: bool,
     /// Slot of the channel + 1, 0: none.
@@ -224,6 +227,11 @@ impl Outbound {
                 match channel.acknowledge(accepted_through, handled_through) {
                     Some(count) => self.handled(slot, count),
                     None => self.stats.impossible_answers += 1,
+                }
+            }
+            Answer::Busy { attempt: ATTEMPT_RETRY_NOW, at: 0, .. } => {
+                if matches!(channel.gate, Gate::BackOff { .. }) {
+                    (channel.gate, channel.backoff_ms) = (Gate::Open, 0);
                 }
             }
             Answer::Busy { attempt, at, certain, .. } => {

@@ -1,7 +1,7 @@
 //! Where channels lead: views, links, residences (C2, C3).
 
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Incarnation, LostReason, NodeId, ShardId};
+use ringfleet_abi::{Epoch, Incarnation, LostReason, NodeId, ShardId};
 
 use super::channel::{Gate, Target};
 use super::{Outbound, Route};
@@ -85,6 +85,7 @@ impl Outbound {
                 incarnation: shard.incarnation,
                 node: shard.node,
                 epoch: shard.epoch(),
+                origin: Epoch(shard.epoch.saturating_sub(shard.moves.into())),
                 resident: shard.state == ShardState::Resident && live.contains_key(&shard.incarnation),
                 channel: 0,
             };
@@ -118,7 +119,8 @@ impl Outbound {
         if let Some(target) = channel.target {
             let gone = view.fence(self.peers.of(target.peer).incarnation) == Fence::Fenced;
             if gone || route.epoch > target.epoch {
-                if channel.used() {
+                let has_migrated = route.resident && route.origin <= target.epoch;
+                if channel.used() && !has_migrated {
                     let reason = if gone { LostReason::NodeLost } else { LostReason::ShardRestarted };
                     let through =
                         if is_on(Mutant::ExecutedSentAgain) { channel.base - 1 } else { channel.maybe_through };

@@ -27,6 +27,8 @@ pub(crate) mod pressure;
 mod replies;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod transfer;
 mod versions;
 
 pub use answer::{
@@ -49,6 +51,9 @@ const KIND_ANSWERS: u16 = 3;
 const KIND_REPLIES: u16 = 4;
 const KIND_GOODBYE: u16 = 5;
 const KIND_SHORT_ANSWERS: u16 = 6;
+
+/// A `Busy` for this attempt refuses nothing and ends the sender's backoff. Attempts start at 1, so older senders ignore it as stale.
+pub(crate) const ATTEMPT_RETRY_NOW: u32 = 0;
 
 const SOURCE_NODE: u16 = 0;
 const SOURCE_CLIENT: u16 = 1;

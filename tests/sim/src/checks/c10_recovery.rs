@@ -49,6 +49,12 @@ impl Recovery {
         Ok(())
     }
 
+    /// Whether the faults have ended.
+    #[must_use]
+    pub fn has_begun(&self) -> bool {
+        self.quiet_at_ns.is_some()
+    }
+
     /// Whether the whole time has passed.
     #[must_use]
     pub fn is_over(&self) -> bool {

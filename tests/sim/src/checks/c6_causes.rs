@@ -110,7 +110,18 @@ mod tests {
     /// Message `seq` of session 1 is handled at a time.
     fn told(hop: Hop, key: u64, seq: u64, ms: u64) -> Handling {
         let (host, handled_at, of) = (HostId(65), ms << 16, Some((1, seq)));
-        Handling { hop, key, host, task: 1, sent_at: 0, handled_at, of, ask: None, relayed_at: None }
+        Handling {
+            hop,
+            key,
+            host,
+            task: 1,
+            sent_at: 0,
+            handled_at,
+            of,
+            ask: None,
+            relayed_at: None,
+            state: Default::default(),
+        }
     }
 
     /// Sink 0 answers at 1000 ms; relay 5 is told one message before the reply has come, and one after.

@@ -91,6 +91,7 @@ mod tests {
             handled_at: stamp(handled_at),
             of: None,
             ask: None,
+            state: Default::default(),
             relayed_at,
         }
     }

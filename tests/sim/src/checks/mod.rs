@@ -9,6 +9,7 @@ pub mod c4_ask;
 pub mod c6_causes;
 pub mod c6_time;
 pub mod c7_conservation;
+pub mod c8_migration;
 pub mod raft;
 pub mod raft_log;
 

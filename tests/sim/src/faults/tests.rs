@@ -13,6 +13,8 @@ use crate::scenario::Scenario;
 use crate::world::World;
 
 const SMALL: Scenario = Scenario {
+    migrates: false,
+    aims: false,
     name: "small",
     about: "processes that only count",
     coordinators: 3,

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ringfleet_abi::{
-    ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShardId, Status, Verdict, VerdictBody,
-    WorkerIndex,
+    ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShardId, Status, TransferError,
+    Verdict, VerdictBody, WorkerIndex,
 };
 
 use super::net::{Rng, fields, payload};
+use crate::node::{RestoreTimers, ShardImage};
 
 /// What was handled where, and whether it was in order.
 #[derive(Debug, Default)]
@@ -17,6 +18,10 @@ pub struct Checker {
     /// (sending actor, target) -> the latest residence of the sender of which something was handled.
     epochs: HashMap<(u64, u64), u64>,
     pub handled: u64,
+    /// Shards that handled something, each with the start that its state comes from.
+    pub lineages: HashSet<(u32, u64)>,
+    /// The number of each shard's last start.
+    starts: HashMap<u32, u64>,
     pub gaps: u64,
     /// Targets at which there were gaps.
     pub gaps_at: HashSet<ActorId>,
@@ -89,6 +94,15 @@ pub struct Device {
     statuses: VecDeque<Status>,
     lease_ns: u64,
     sequences: HashMap<(u64, u64), u64>,
+    /// Running shards, with the device and start that their state comes from, as bits of a sender's name.
+    lineages: HashMap<u32, u64>,
+    /// The last epoch of each shard that was assigned.
+    epochs: HashMap<u32, Epoch>,
+    restoring: HashMap<u32, (ShardImage, RestoreTimers)>,
+    /// Shards that must get no message.
+    closed: HashSet<u32>,
+    pub images: Vec<(ShardId, ShardImage)>,
+    pub no_room_percent: u64,
     pub sent: u64,
     pub handled: u64,
     pub dead: u64,
@@ -112,6 +126,12 @@ impl Device {
             statuses: VecDeque::new(),
             lease_ns: 0,
             sequences: HashMap::new(),
+            lineages: HashMap::new(),
+            epochs: HashMap::new(),
+            restoring: HashMap::new(),
+            closed: HashSet::new(),
+            images: Vec::new(),
+            no_room_percent: 0,
             sent: 0,
             handled: 0,
             dead: 0,
@@ -160,14 +180,13 @@ impl Device {
                 self.routes.retain(|shard, _| ShardId::unpack(*shard).set != set);
             }
             Control::Assign { worker, .. } => self.workers[usize::from(worker.0)].controls.push_back(control),
-            Control::Release { shard, .. } => {
+            Control::Release { shard, .. } | Control::Capture { shard, .. } | Control::Restore { shard, .. } => {
                 let owner = self.workers.iter_mut().find(|worker| {
                     worker.shards.contains_key(&shard.pack())
                         || worker.controls.iter().any(|c| matches!(c, Control::Assign { shard: s, .. } if *s == shard))
                 });
                 owner.expect("only resident shards are released").controls.push_back(control);
             }
-            Control::Capture { .. } | Control::Restore { .. } => panic!("a node moves no state"),
             Control::Route { shard, target } => {
                 if target == RouteTarget::Egress && self.routes.get(&shard.pack()) == Some(&RouteTarget::Hold) {
                     self.end_holds();
@@ -189,6 +208,37 @@ impl Device {
                 self.flushing = Some((version, ends));
             }
             Control::Pause | Control::Resume | Control::Stop | Control::Budget { .. } | Control::Shed { .. } => {}
+        }
+    }
+
+    pub fn restore(&mut self, shard: ShardId, epoch: Epoch, image: ShardImage, timers: RestoreTimers) {
+        self.restoring.insert(shard.pack(), (image, timers));
+        self.submit(Control::Restore { shard, epoch, digest: 0 });
+    }
+
+    /// The state of a shard is its lineage and the sequence numbers of its actors. Odd shards claim timers; the first needs several chunks.
+    fn capture(&mut self, shard: ShardId) -> ShardImage {
+        let mut rows = vec![[self.lineages[&shard.pack()], 0, 0]; if shard.index.0 == 0 { 10_000 } else { 1 }];
+        let is_of_shard =
+            |me: u64| super::net::shard_of(ActorId::new(SetId((me >> 32 & 0xff) as u16), me & 0xf_ffff)) == shard;
+        rows.extend(self.sequences.extract_if(|(me, _), _| is_of_shard(*me)).map(|((me, to), seq)| [me, to, seq]));
+        self.closed.insert(shard.pack());
+        ShardImage {
+            bytes: bytemuck::cast_slice(&rows).to_vec().into(),
+            actors: 1,
+            timers: u32::from(shard.index.0 % 2),
+        }
+    }
+
+    fn load(&mut self, shard: ShardId) {
+        let (image, timers) = self.restoring.remove(&shard.pack()).expect("an image");
+        let rows: Vec<[u64; 3]> = image.bytes.chunks(24).map(bytemuck::pod_read_unaligned).collect();
+        self.lineages.insert(shard.pack(), rows[0][0]);
+        self.sequences.extend(rows.iter().filter(|row| row[2] > 0).map(|&[me, to, seq]| ((me, to), seq)));
+        if image.timers > 0 && timers == RestoreTimers::Parked {
+            self.closed.insert(shard.pack());
+        } else {
+            self.closed.remove(&shard.pack());
         }
     }
 
@@ -256,7 +306,7 @@ impl Device {
         for at in 0..self.workers.len() {
             while rng.percent(60) {
                 let Some(control) = self.workers[at].controls.pop_front() else { break };
-                self.carry_out(at, control);
+                self.carry_out(at, control, rng, checker);
             }
             for _ in 0..rng.below(24) {
                 let from_ring = rng.percent(50);
@@ -280,9 +330,25 @@ impl Device {
         }
     }
 
-    fn carry_out(&mut self, at: usize, control: Control) {
+    fn carry_out(&mut self, at: usize, control: Control, rng: &mut Rng, checker: &mut Checker) {
         match control {
+            Control::Capture { shard, .. } => {
+                let image = self.capture(shard);
+                self.images.push((shard, image));
+            }
+            Control::Restore { shard, epoch, .. } if rng.percent(self.no_room_percent) => {
+                self.statuses.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NoRoom });
+            }
+            Control::Restore { shard, epoch, .. } => {
+                self.load(shard);
+                self.statuses.push_back(Status::Restored { shard, epoch });
+            }
             Control::Assign { shard, epoch, worker } => {
+                assert!(self.epochs.insert(shard.pack(), epoch) < Some(epoch), "C2: a device takes an epoch once");
+                let start = checker.starts.entry(shard.pack()).or_default();
+                *start = epoch.0.max(*start + 1);
+                self.lineages.insert(shard.pack(), self.token << 40 | *start << 20);
+                self.closed.remove(&shard.pack());
                 self.workers[at].shards.insert(shard.pack(), epoch);
                 self.statuses.push_back(Status::Assigned { shard, epoch, worker });
             }
@@ -350,17 +416,21 @@ impl Device {
 
     fn handle(&mut self, at: usize, envelope: Envelope, wall_ms: u64, rng: &mut Rng, checker: &mut Checker) {
         let to = envelope.to();
-        let Some(epoch) = self.shard_of(to).and_then(|shard| self.workers[at].shards.get(&shard.pack()).copied())
+        let Some(shard) =
+            self.shard_of(to).map(ShardId::pack).filter(|shard| self.workers[at].shards.contains_key(shard))
         else {
             self.dead += 1;
             return;
         };
+        assert!(!self.closed.contains(&shard), "C8: {to} gets a message while its shard is paused");
+        let lineage = self.lineages[&shard];
+        checker.lineages.insert((shard, lineage));
         let (sender, seq, hops) = fields(&envelope);
         checker.handle(sender, to, seq);
         self.handled += 1;
         if hops > 0 {
             let target = ActorId::new(SetId(1 + rng.below(2) as u16), rng.below(64));
-            self.tell(to, epoch, target, hops - 1, wall_ms);
+            self.tell_as(to, lineage, target, hops - 1, wall_ms);
         }
         if envelope.flags().has(Flags::ASK) {
             let mut reply = Envelope::new(to, envelope.from(), 8, Flags::REPLY, &[]).expect("fits");
@@ -372,7 +442,11 @@ impl Device {
 
     /// An actor tells another something.
     pub fn tell(&mut self, from: ActorId, epoch: Epoch, to: ActorId, hops: u32, wall_ms: u64) {
-        let me = self.token << 40 | u64::from(from.set.0) << 32 | epoch.0 << 20 | from.key;
+        self.tell_as(from, self.token << 40 | epoch.0 << 20, to, hops, wall_ms);
+    }
+
+    fn tell_as(&mut self, from: ActorId, lineage: u64, to: ActorId, hops: u32, wall_ms: u64) {
+        let me = lineage | u64::from(from.set.0) << 32 | from.key;
         let seq = self.sequences.entry((me, u64::from(to.set.0) << 32 | to.key)).or_insert(0);
         *seq += 1;
         let mut message = Envelope::new(from, to, 9, Flags::NONE, &payload(me, *seq, hops)).expect("fits");

@@ -171,7 +171,7 @@ fn what_was_accepted_for_a_lost_device_is_never_acknowledged() {
         assert_eq!(rig.proto.poll_ingress(device, &mut ingress, 100), 5);
     }
     rig.proto.handle_ingress_done(at_ms(2), LOST, WorkerIndex(0), 2);
-    assert_eq!(rig.lose(3), DeviceAccount { ingress_done: 2, egress_in: 0 });
+    assert_eq!(rig.lose(3), DeviceAccount { ingress_done: 2, egress_in: 0, ..DeviceAccount::default() });
     rig.answers.clear();
     rig.tell(4, shard(0), 1, 6, 1);
     rig.tell(4, shard(1), 1, 6, 1);

@@ -7,6 +7,7 @@
 mod device;
 mod leaving;
 mod lost;
+mod migration;
 mod net;
 mod scenarios;
 mod units;

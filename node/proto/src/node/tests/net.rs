@@ -8,6 +8,7 @@ use ringfleet_abi::{
 };
 
 use super::device::{Checker, Device};
+use super::migration::Migrations;
 use crate::action::Action;
 use crate::control::view::{DeviceView, MemberView, SetState, SetView, ShardState, ShardView};
 use crate::control::{Durability, FailureView, Keys, NodeView};
@@ -146,6 +147,7 @@ pub struct Net {
     outbound: OutboundConfig,
     moving: BTreeMap<u32, (usize, u16)>,
     pub moves: u64,
+    pub migrations: Migrations,
     pub cuts: u64,
     lapse_until: Vec<u64>,
     devices: u16,
@@ -298,6 +300,7 @@ impl Net {
             outbound: shape.outbound,
             moving: BTreeMap::new(),
             moves: 0,
+            migrations: Migrations::default(),
             cuts: 0,
             lapse_until: vec![0; shape.nodes],
             devices: shape.devices,
@@ -318,6 +321,7 @@ impl Net {
 
     /// Sends the view to everybody, each at its own time.
     pub fn spread_view(&mut self) {
+        self.tidy_migrations();
         for at in 0..self.nodes.len() {
             let due = self.delay() + self.rng.below(5 * NS_PER_MS);
             let view = self.view.clone();
@@ -440,7 +444,7 @@ impl Net {
         assert_eq!(view.epoch, epoch, "C2: the residence that ends is the one in the view");
         view.state = ShardState::Resident;
         (view.node, view.incarnation, view.device, view.worker) = (to as u32 + 1, incarnation, device, worker);
-        view.epoch += 1;
+        (view.epoch, view.moves) = (view.epoch + 1, 0);
         view.since_index = index;
         self.spread_view();
     }
@@ -461,7 +465,7 @@ impl Net {
             self.moving.remove(&view.shard_id().pack());
             view.state = ShardState::Resident;
             (view.node, view.incarnation) = (to as u32 + 1, self.nodes[to].incarnation);
-            view.epoch += 1;
+            (view.epoch, view.moves) = (view.epoch + 1, 0);
             view.since_index = self.view.index;
         }
         self.spread_view();
@@ -535,7 +539,7 @@ impl Net {
                 let (node, incarnation, device) = up[self.rng.below(up.len() as u64) as usize];
                 (view.state, view.node, view.incarnation, view.device) =
                     (ShardState::Resident, node, incarnation, device);
-                (view.epoch, view.since_index) = (view.epoch + 1, index);
+                (view.epoch, view.since_index, view.moves) = (view.epoch + 1, index, 0);
             }
         }
         self.spread_view();
@@ -650,7 +654,8 @@ impl Net {
             End::Client(at) => PeerIdentity::Client { session: SessionId(self.clients[at].session) },
         };
         let incarnation = Incarnation(self.nodes[node].incarnation);
-        let version = Self::version(wire);
+        let migrates = self.migrations.enabled && matches!(from, End::Node(_));
+        let version = if migrates { PROTOCOL_MAX } else { Self::version(wire) };
         self.nodes[node].proto.link_up(now, Self::link_id(wire, 1), identity, version);
         match from {
             End::Node(at) => {
@@ -779,6 +784,7 @@ impl Net {
             assert_eq!(node.proto.ledger.lost, lost, "C3: a worker sends to egress what it can send directly");
             // What was published before a flush, or before something was done, comes first.
             if device.egress_len() == 0 {
+                device.images.drain(..).for_each(|(shard, image)| node.proto.handle_captured(index, shard, image));
                 while let Some(status) = device.poll_status() {
                     node.proto.handle_status(now, index, status);
                 }
@@ -825,6 +831,10 @@ impl Net {
                     }
                 }
                 Action::Device { device, control } => self.nodes[at].devices[usize::from(device.0)].submit(control),
+                Action::Restore { device, shard, epoch, image, timers } => {
+                    self.nodes[at].devices[usize::from(device.0)].restore(shard, epoch, image, timers);
+                }
+                Action::ReportMigration(report) => self.migration_reported(report),
                 Action::ReportReleased { shard, epoch } => self.released(shard, epoch.0),
                 Action::ReportDevice { device, generation, up } => self.device_changed(at, device, generation, up),
                 Action::ReportApplied { index } => self.nodes[at].applied = index,
@@ -886,6 +896,7 @@ impl Net {
                 && ledger.pending_now == 0
                 && node.devices.iter().all(|device| device.in_flight() == 0)
                 && node.views.is_empty()
+                && self.view.migrations.is_empty()
                 && node.applied == self.view.index
                 && node.back_ns.iter().all(Option::is_none)
         });
@@ -925,6 +936,7 @@ impl Net {
             let ledger = node.proto.ledger();
             left += ledger.client_in + ledger.node_in - ledger.taken_back;
             right += ledger.replies_out + ledger.node_out + ledger.dead_total() + ledger.lost_total();
+            (left, right) = (left + ledger.timers_captured, right + ledger.timers_restored);
             for device in &node.devices {
                 left += device.sent;
                 right += device.handled + device.dead;

@@ -7,13 +7,13 @@ use super::net::{End, Faults, Net, STEP_NS, Shape, shard_of};
 use crate::limits::HELD_FRAMES_MAX;
 use crate::now::NS_PER_MS;
 
-fn seeds(few: u64) -> std::ops::Range<u64> {
+pub fn seeds(few: u64) -> std::ops::Range<u64> {
     let many = std::env::var("RINGFLEET_SEEDS").ok().and_then(|text| text.parse().ok());
     0..many.unwrap_or(few)
 }
 
 /// Clients tell as fast as they may for so many steps.
-fn load(net: &mut Net, steps: u64, percent: u64) {
+pub fn load(net: &mut Net, steps: u64, percent: u64) {
     for _ in 0..steps {
         for client in 0..net.clients.len() {
             for _ in 0..6 {

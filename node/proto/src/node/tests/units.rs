@@ -730,6 +730,10 @@ fn what_was_handled_before_a_link_broke_is_acknowledged_by_a_busy_worker_too() {
     assert!(answers.iter().any(|answer| matches!(answer, Answer::Busy { at: 2, certain: true, .. })), "{answers:?}");
     let ack = Answer::Ack { shard: shard(), generation: 1, accepted_through: 1, handled_through: 1 };
     assert!(answers.contains(&ack), "{answers:?}");
+    // The sender may take message 2 back now, so a copy that was already under way must not run.
+    assert_eq!(rig.ingress().len(), 8);
+    rig.proto.handle_frame(at_ms(6), LinkId(8), Lane::Data, &frame_at(&CLIENT, 1, 2, &[message()])).expect("ignored");
+    assert_eq!(rig.ingress(), []);
 }
 
 #[test]

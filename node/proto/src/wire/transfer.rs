@@ -1,0 +1,195 @@
+//! Frames that carry a migrating shard between two nodes (version 3, answers lane).
+//!
+//! ```text
+//!   Chunk     kind, 0, 0 | migration | offset | total | bytes
+//!   Received  kind, 0, 0 | migration | bytes received so far
+//!
+//!   the chunks in order:  image | filters | messages | four counts | XXH64 of all that follows the image
+//! ```
+//! The image has its own checksum, which the target's device verifies.
+
+use bytemuck::{cast_slice, pod_read_unaligned};
+use ringfleet_abi::Envelope;
+use ringfleet_abi::limits::ENVELOPE_BYTES;
+use twox_hash::XxHash64;
+
+use super::{WireError, begin, source_of, source_words, u16_at, u32_at, u64_at};
+use crate::peer::Source;
+
+/// The first version of the data protocol with these frames.
+pub const TRANSFER_SINCE: u16 = 3;
+
+const KIND_CHUNK: u16 = 16;
+const KIND_RECEIVED: u16 = 17;
+const CHUNK_HEADER_BYTES: usize = 32;
+const RECEIVED_BYTES: usize = 24;
+const FILTER_BYTES: usize = 24;
+const FOOTER_BYTES: usize = 24;
+
+/// A frame of a shard's transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transfer<'a> {
+    /// From the source: a part of the shard.
+    Chunk {
+        /// The migration.
+        id: u64,
+        /// Position of the first byte.
+        offset: u64,
+        /// Length of the whole transfer.
+        total: u64,
+        /// The part.
+        bytes: &'a [u8],
+    },
+    /// From the target: a cumulative acknowledgement.
+    Received {
+        /// The migration.
+        id: u64,
+        /// Bytes received without a gap.
+        bytes: u64,
+    },
+}
+
+impl<'a> Transfer<'a> {
+    /// Decodes a frame of a connection of this version. Returns `None` for any other kind of frame.
+    ///
+    /// # Errors
+    /// [`WireError`] if the frame is malformed or too new for the connection.
+    pub fn decode(version: u16, frame: &'a [u8]) -> Result<Option<Self>, WireError> {
+        let kind = if frame.len() < 8 { 0 } else { u16_at(frame, 0) };
+        match kind {
+            KIND_CHUNK | KIND_RECEIVED if version < TRANSFER_SINCE => Err(WireError::TooNew { kind, version }),
+            KIND_CHUNK if frame.len() > CHUNK_HEADER_BYTES => {
+                let (offset, total, bytes) = (u64_at(frame, 16), u64_at(frame, 24), &frame[CHUNK_HEADER_BYTES..]);
+                if total.saturating_sub(offset) < bytes.len() as u64 {
+                    return Err(WireError::Field { kind: "transfer", field: "offset" });
+                }
+                Ok(Some(Self::Chunk { id: u64_at(frame, 8), offset, total, bytes }))
+            }
+            KIND_RECEIVED if frame.len() == RECEIVED_BYTES => {
+                Ok(Some(Self::Received { id: u64_at(frame, 8), bytes: u64_at(frame, 16) }))
+            }
+            KIND_CHUNK | KIND_RECEIVED => Err(WireError::Length { kind: "transfer", bytes: frame.len() }),
+            _ => Ok(None),
+        }
+    }
+
+    /// Appends the frame to `buffer`.
+    pub fn encode(&self, buffer: &mut Vec<u8>) {
+        match *self {
+            Self::Chunk { id, offset, total, bytes } => {
+                begin(buffer, KIND_CHUNK, 0, 0);
+                buffer.extend_from_slice(cast_slice(&[id, offset, total]));
+                buffer.extend_from_slice(bytes);
+            }
+            Self::Received { id, bytes } => {
+                begin(buffer, KIND_RECEIVED, 0, 0);
+                buffer.extend_from_slice(cast_slice(&[id, bytes]));
+            }
+        }
+    }
+}
+
+/// The duplicate filter of one channel to a paused shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FilterState {
+    /// The channel's sender.
+    pub source: Source,
+    /// The channel's generation.
+    pub generation: u32,
+    /// The last sequence number handled.
+    pub handled: u64,
+}
+
+/// The agent's part of a shard, which follows the image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trailer {
+    /// Duplicate filters of the channels to the shard.
+    pub filters: Vec<FilterState>,
+    /// Messages that its actors sent and no receiver accepted, in order per receiver.
+    pub messages: Vec<Envelope>,
+    /// Actors in the image.
+    pub actors: u32,
+    /// Timers in the image.
+    pub timers: u32,
+}
+
+impl Trailer {
+    /// The bytes to send after the image.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for filter in &self.filters {
+            let (kind, id) = source_words(filter.source);
+            begin(&mut bytes, kind, 0, filter.generation);
+            bytes.extend_from_slice(cast_slice(&[id, filter.handled]));
+        }
+        bytes.extend_from_slice(cast_slice(&self.messages));
+        let counts = [self.filters.len() as u32, self.messages.len() as u32, self.actors, self.timers];
+        bytes.extend_from_slice(cast_slice(&counts));
+        bytes.extend(XxHash64::oneshot(0, &bytes).to_le_bytes());
+        bytes
+    }
+
+    /// Reads the trailer at the end of a whole transfer. Returns it with the length of the image.
+    ///
+    /// # Errors
+    /// [`WireError`] if it is truncated or corrupt.
+    pub fn decode(transfer: &[u8]) -> Result<(Self, usize), WireError> {
+        let short = WireError::Length { kind: "transfer", bytes: transfer.len() };
+        let bad = |field| WireError::Field { kind: "transfer", field };
+        let footer_at = transfer.len().checked_sub(FOOTER_BYTES).ok_or(short)?;
+        let [filters, messages, actors, timers] = [0, 4, 8, 12].map(|at| u32_at(transfer, footer_at + at));
+        let messages_at = footer_at.checked_sub(messages as usize * ENVELOPE_BYTES).ok_or(short)?;
+        let filters_at = messages_at.checked_sub(filters as usize * FILTER_BYTES).ok_or(short)?;
+        let checksum_at = transfer.len() - 8;
+        if XxHash64::oneshot(0, &transfer[filters_at..checksum_at]) != u64_at(transfer, checksum_at) {
+            return Err(bad("checksum"));
+        }
+        let filter = |bytes: &[u8]| {
+            let source = source_of(u16_at(bytes, 0), u64_at(bytes, 8)).ok_or(bad("source"))?;
+            // As in a run, sequence numbers stay below 2^63 so that sums cannot overflow.
+            let handled = Some(u64_at(bytes, 16)).filter(|handled| handled >> 63 == 0).ok_or(bad("handled"))?;
+            Ok(FilterState { source, generation: u32_at(bytes, 4), handled })
+        };
+        let filters = transfer[filters_at..messages_at].chunks(FILTER_BYTES).map(filter).collect::<Result<_, _>>()?;
+        let messages = transfer[messages_at..footer_at].chunks(ENVELOPE_BYTES).map(pod_read_unaligned).collect();
+        Ok((Self { filters, messages, actors, timers }, filters_at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::{Incarnation, SessionId};
+
+    use super::*;
+
+    #[test]
+    fn a_trailer_round_trips_and_every_flipped_bit_is_detected() {
+        let filter = |source| FilterState { source, generation: 3, handled: 77 };
+        let trailer = Trailer {
+            filters: vec![filter(Source::Node(Incarnation(9))), filter(Source::Client(SessionId(4)))],
+            messages: vec![Envelope { to_key: 5, ..Envelope::default() }],
+            actors: 10,
+            timers: 2,
+        };
+        let whole = [b"image".as_slice(), &trailer.encode()].concat();
+        assert_eq!(Trailer::decode(&whole), Ok((trailer, 5)));
+        for bit in 5 * 8..whole.len() * 8 {
+            let mut bytes = whole.clone();
+            assert!(Trailer::decode(&bytes[..bit / 8]).is_err());
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(Trailer::decode(&bytes).is_err(), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn a_chunk_is_refused_past_the_end_and_on_an_old_connection() {
+        let chunk = Transfer::Chunk { id: 1, offset: 7, total: 10, bytes: b"abc" };
+        let mut frame = Vec::new();
+        chunk.encode(&mut frame);
+        assert_eq!(Transfer::decode(3, &frame), Ok(Some(chunk)));
+        assert_eq!(Transfer::decode(2, &frame), Err(WireError::TooNew { kind: KIND_CHUNK, version: 2 }));
+        frame.push(0);
+        assert_eq!(Transfer::decode(3, &frame), Err(WireError::Field { kind: "transfer", field: "offset" }));
+    }
+}

@@ -1,0 +1,58 @@
+//! The agent's part of migration: it passes images between devices and the protocol, and reports to the coordinator.
+
+use ringfleet_abi::limits::TIMER_DELAY_MS_MAX;
+use ringfleet_abi::{Control, DeviceIndex, Epoch, ShardId, Status};
+use ringfleet_gpu::image::Image;
+use ringfleet_proto::NodeProto;
+use ringfleet_proto::node::{RestoreTimers, ShardImage};
+
+use super::Agent;
+use crate::membership::Request;
+use crate::pump::Pump;
+
+/// Takes the image that a status refers to away from the device, and gives a captured one to the protocol.
+pub(super) fn collect_image(proto: &mut NodeProto, pump: &Pump, status: Status) {
+    match status {
+        Status::Captured { shard, .. } => {
+            let image = pump.images().take(shard).unwrap_or_default();
+            let (actors, timers) = image.counts();
+            proto.handle_captured(pump.index(), shard, ShardImage { bytes: image.into_shared(), actors, timers });
+        }
+        Status::Restored { shard, .. } | Status::TransferFailed { shard, .. } => drop(pump.images().take(shard)),
+        _ => {}
+    }
+}
+
+impl Agent {
+    pub(super) fn restore(
+        &self,
+        device: DeviceIndex,
+        shard: ShardId,
+        epoch: Epoch,
+        image: ShardImage,
+        timers: RestoreTimers,
+    ) {
+        let Some(pump) = &self.seats[usize::from(device.0)].pump else { return };
+        let image = Image::from_shared(image.bytes).with_timer_delays(|delay_ms| match timers {
+            RestoreTimers::Parked => TIMER_DELAY_MS_MAX,
+            RestoreTimers::Running { elapsed_ms } => delay_ms.saturating_sub(elapsed_ms),
+        });
+        let digest = image.digest();
+        pump.images().put(shard, image);
+        pump.submit(Control::Restore { shard, epoch, digest });
+    }
+
+    /// Reports that do not fit into the queue wait for the next turn.
+    pub(super) fn report_migrations(&mut self) {
+        if !self.migration_reports.is_empty()
+            && let Ok(permit) = self.membership.requests.try_reserve()
+        {
+            permit.send(Request::Migrations(std::mem::take(&mut self.migration_reports)));
+        }
+        if !self.shards_failed.is_empty()
+            && let Ok(permit) = self.membership.requests.try_reserve()
+        {
+            permit.send(Request::ShardsFailed(std::mem::take(&mut self.shards_failed)));
+        }
+    }
+}

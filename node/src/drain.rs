@@ -1,0 +1,95 @@
+//! Graceful shutdown: the node keeps serving while the coordinator migrates its shards away.
+
+use std::{sync::Arc, time::Duration};
+
+use ringfleet_abi::Incarnation;
+use ringfleet_env::Env;
+use ringfleet_proto::control::migration::DrainStatus;
+use ringfleet_proto::control::view::{SetState, SetView};
+use ringfleet_proto::control::{Failure, NodeView};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::membership::{Membership, Request};
+
+/// Below the 30 s that Kubernetes waits by default, which leaves time to stop the devices.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the coordinators may be silent before the drain is given up. An election takes up to 2 s (C10).
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time for clients to read the last replies before their connections close.
+const LINGER: Duration = Duration::from_millis(200);
+
+/// Drains one incarnation.
+pub(crate) struct Drain {
+    env: Env,
+    incarnation: Incarnation,
+    requests: mpsc::Sender<Request>,
+    view: watch::Receiver<Option<Arc<NodeView>>>,
+}
+
+impl Drain {
+    pub(crate) fn new(env: &Env, membership: &Membership) -> Self {
+        let (requests, view) = (membership.requests.clone(), membership.view.clone());
+        Self { env: env.clone(), incarnation: membership.incarnation, requests, view }
+    }
+
+    /// Returns when the shards have left, cannot leave, or the timeout has passed. Logs what is lost by stopping then.
+    pub(crate) async fn run(self, timeout: Duration) {
+        let had_shards = !self.owned().is_empty();
+        let outcome = if timeout.is_zero() {
+            Err("draining is switched off".to_owned())
+        } else if self.view.borrow().as_ref().is_none_or(|view| view.members.len() < 2) {
+            Err("there is no other node".to_owned())
+        } else {
+            tracing::info!(shards = self.owned(), ?timeout, "draining before shutdown");
+            let drained = self.env.timeout(timeout, self.wait_until_empty()).await;
+            drained.unwrap_or_else(|_| Err(format!("the drain timeout of {timeout:?} has passed")))
+        };
+        match (outcome, self.owned()) {
+            (Ok(()), _) if had_shards => {
+                tracing::info!("drained: every shard has moved to another node");
+                self.env.sleep(LINGER).await;
+            }
+            (Err(reason), shards) if !shards.is_empty() => {
+                tracing::warn!(shards, reason, "stopping without a full drain: the state of these shards is lost");
+            }
+            _ => {}
+        }
+    }
+
+    async fn wait_until_empty(&self) -> Result<(), String> {
+        loop {
+            let status = self.env.timeout(COORDINATOR_TIMEOUT, self.poll()).await;
+            let status = status.map_err(|_| "no coordinator answers".to_owned())??;
+            if status.is_settled() {
+                return if status.stuck == 0 { Ok(()) } else { Err(status.reason) };
+            }
+            self.env.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Asks for the drain, which is idempotent, until a leader answers.
+    async fn poll(&self) -> Result<DrainStatus, String> {
+        loop {
+            let (answer, answered) = oneshot::channel();
+            // A failed send drops `answer`, which is handled below.
+            let _ = self.requests.send(Request::Drain { answer }).await;
+            match answered.await.map_err(|_| "the node is no longer a member".to_owned())? {
+                Ok(status) => return Ok(status),
+                Err(Failure::Refused(refusal)) => return Err(refusal.message),
+                Err(_) => self.env.sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// The shards of this node, such as `4 of counter, 2 of bank`.
+    fn owned(&self) -> String {
+        let Some(view) = self.view.borrow().clone() else { return String::new() };
+        let of_set = |set: &SetView| {
+            let shards = view.shards.iter().filter(|shard| shard.incarnation == self.incarnation.0);
+            let count = shards.filter(|shard| shard.set == set.set).count();
+            (count > 0 && set.state == SetState::Active).then(|| format!("{count} of {}", set.name))
+        };
+        view.sets.iter().filter_map(of_set).collect::<Vec<_>>().join(", ")
+    }
+}
