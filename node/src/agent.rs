@@ -11,6 +11,7 @@
 //! no link another one ([`Turns`]). The loop lets the connections' own tasks run between two turns. It turns at least every [`TURN_MAX`].
 
 mod migration;
+mod redeploy;
 
 use std::{
     collections::BTreeMap,
@@ -20,6 +21,7 @@ use std::{
 };
 
 use ringfleet_abi::{DeviceIndex, Envelope, LostReason, Status, WorkerCounters};
+use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{CodeChanges, process::ENDS_WITHIN};
 use ringfleet_proto::{
@@ -134,6 +136,7 @@ pub struct Agent {
     pumps_at: Instant,
     shared: Arc<Shared>,
     view: Option<Arc<NodeView>>,
+    types: TypeRegistry,
     applied_index: u64,
     released: Vec<Released>,
     shards_failed: Vec<Released>,
@@ -202,6 +205,7 @@ impl Agent {
             notify,
             shared,
             view: None,
+            types: TypeRegistry::default(),
             applied_index: 0,
             released: Vec::new(),
             shards_failed: Vec::new(),

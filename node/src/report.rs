@@ -52,6 +52,17 @@ pub fn types(registry: &TypeRegistry) -> Vec<TypeReport> {
 #[must_use]
 pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
     let layout: Vec<String> = ty.state.iter().map(|field| format!("{}: {}", field.name, field.ty)).collect();
+    let mut enums = BTreeMap::new();
+    let mut note_enums = |prefix: &str, descriptors| {
+        leaves(descriptors, &mut |field, ty| {
+            if let FieldType::Enum(_, _, variants) = ty {
+                let variants = variants.iter().map(|variant| (variant.name.to_owned(), variant.value));
+                enums.insert(format!("{prefix}{}", field.name), variants.collect());
+            }
+        });
+    };
+    note_enums("", ty.state);
+    ty.kinds.iter().for_each(|kind| note_enums(&format!("{}::", kind.name), kind.fields));
     TypeReport {
         name: ty.name.to_owned(),
         width: ty.width.to_string(),
@@ -63,6 +74,7 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
         state: fields(ty.state),
         handles: ty.kinds.iter().map(message).collect(),
         replies: ty.sends.iter().map(message).collect(),
+        enums,
     }
 }
 
@@ -77,15 +89,21 @@ fn message(kind: &KindDescriptor) -> MessageReport {
 
 fn fields(descriptors: &[FieldDescriptor]) -> Vec<FieldReport> {
     let mut flat = Vec::new();
-    for field in descriptors {
-        flatten(field.name.to_owned(), &field.ty, field.offset, &mut flat);
-    }
+    leaves(descriptors, &mut |field, _| flat.push(field));
     flat
 }
 
-fn flatten(name: String, ty: &FieldType, offset: usize, into: &mut Vec<FieldReport>) {
+/// Visits every scalar and array of scalars, with the type of the scalar.
+fn leaves(descriptors: &[FieldDescriptor], visit: &mut dyn FnMut(FieldReport, &FieldType)) {
+    for field in descriptors {
+        flatten(field.name.to_owned(), &field.ty, field.offset, visit);
+    }
+}
+
+fn flatten(name: String, ty: &FieldType, offset: usize, into: &mut dyn FnMut(FieldReport, &FieldType)) {
     let mut push = |scalar: Scalar, count: usize| {
-        into.push(FieldReport { name: name.clone(), scalar, count: count as u16, offset_bytes: offset as u16 });
+        let element = if let FieldType::Array(element, _) = ty { element } else { ty };
+        into(FieldReport { name: name.clone(), scalar, count: count as u16, offset_bytes: offset as u16 }, element);
     };
     match ty {
         FieldType::Struct(_, inner) => {

@@ -441,7 +441,7 @@ impl Node {
         let (env, shared) = (self.env.clone(), self.shared.clone());
         let links = dialler.clone();
         let parts = AgentParts { env, proto, dialler, link_events, seats, returns, membership, notify, shared };
-        Ok((Agent::new(parts), losses, links))
+        Ok((Agent::new(parts).with_types(self.types.clone()), losses, links))
     }
 
     fn accept(&self, links: Links) -> Result<ringfleet_env::TaskHandle, NodeError> {

@@ -4,6 +4,7 @@ pub mod actors;
 pub mod cluster;
 pub mod faults;
 pub mod streams;
+pub mod wallet;
 
 use ringfleet_actor::TypeDescriptor;
 
@@ -12,5 +13,6 @@ use ringfleet_actor::TypeDescriptor;
 pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
     types.extend(ringfleet_actor::types![actors::Stage, actors::Player]);
+    types.extend(wallet::selected());
     types
 }

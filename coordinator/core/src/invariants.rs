@@ -123,7 +123,7 @@ impl ClusterState {
             }
             let workers = member.devices.get(usize::from(owner.device)).map_or(0, |device| device.workers);
             let report = member.actor_type(&set.document.spec.actor_type);
-            let carries = report.is_some_and(|r| (r.code_hash, r.layout_hash) == (set.code_hash, set.layout_hash));
+            let carries = report.is_some_and(|report| set.runs_on(report));
             let placement = &set.document.spec.placement.nodes;
             let placed = placement.is_empty() || placement.contains(&member.name);
             // With live migration, placement and worker limit are goals that shards move towards.

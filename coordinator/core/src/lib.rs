@@ -26,6 +26,7 @@
 //! | [`query`] | views, directories and lists |
 //! | [`leases`] | the leader's memory of leases; no part of the log |
 //! | [`clocks`] | the leader's memory of clocks; no part of the log (C6) |
+//! | `rollout` | which builds of its actor type may run a set |
 //! | [`rules`] | versions of what a record means |
 //! | [`snapshot`] | the state as bytes |
 //! | [`invariants`] | what holds after every record |
@@ -57,6 +58,7 @@ pub mod operations;
 pub mod placement;
 pub mod planner;
 pub mod query;
+mod rollout;
 pub mod rules;
 pub mod sessions;
 pub mod sets;

@@ -114,6 +114,7 @@ impl ClusterState {
                 format!("a node `{name}` is alive at {}; stop it, or wait until its lease has ended", member.data_addr);
             return Err(Refusal::new(RefusalCode::NameInUse, message));
         }
+        self.check_build(name, types)?;
         // Also for a node that has been here before: whoever is gone does not count.
         if self.alive().count() >= MEMBERS_MAX {
             let message = format!("the cluster has its {MEMBERS_MAX} nodes");

@@ -71,6 +71,7 @@ pub(crate) fn set_view(record: &SetRecord) -> SetView {
         actor_type: spec.actor_type.clone(),
         code_hash: record.code_hash,
         layout_hash: record.layout_hash,
+        source_layouts: record.rollout.source_layouts.clone(),
         keys: spec.keys,
         shards: spec.shards,
         failures: FailureView::of(spec),
@@ -238,7 +239,12 @@ impl ClusterState {
         let record = self.set_named(name).ok_or_else(|| self.no_set(name))?;
         let mut info = self.set_info(record, live);
         self.add_placement_status(std::slice::from_mut(&mut info));
-        Ok(SetDetail { info, layout: record.layout.clone(), shards: self.shard_views(Some(name))? })
+        Ok(SetDetail {
+            info,
+            builds: self.build_infos(record),
+            layout: record.layout.clone(),
+            shards: self.shard_views(Some(name))?,
+        })
     }
 
     /// The actor types that live nodes report, one entry per code and layout.

@@ -3,7 +3,7 @@
 //! A set is bound to one code and one state layout of its type when it is created. Its shards go only to nodes that
 //! report both. When the last node with the bound code is gone, and so nothing of the set is resident, it is bound to the code that live
 //! nodes report, if they agree; to another layout only when it is applied again. Only nodes that the set's placement allows have a say
-//! in that: during a rolling upgrade the others may run another build for long.
+//! in that: during a rolling upgrade the others may run another build for long. From `Rules::V2` on, `rollout` admits further builds.
 
 use crate::changes::Part;
 use crate::command::Outcome;
@@ -11,6 +11,7 @@ use crate::loads::Loads;
 use crate::membership::Member;
 use crate::placement::SetPlacement;
 use crate::planner;
+use crate::rollout::Rollout;
 use crate::rules::Rules;
 use crate::shards::{Residence, ShardRecord};
 use crate::state::ClusterState;
@@ -45,6 +46,8 @@ record! {
         pub since_index: u64,
         #[serde(default)]
         pub(crate) placement: SetPlacement,
+        #[serde(default)]
+        pub(crate) rollout: Rollout,
     }
 }
 
@@ -124,6 +127,7 @@ impl ClusterState {
             layout: report.layout.clone(),
             state: SetState::Active,
             since_index: index,
+            rollout: Rollout::default(),
             placement: SetPlacement { policy: policy.clone(), ..SetPlacement::default() },
         };
         let set = record.set;
@@ -211,7 +215,10 @@ impl ClusterState {
         let spec = &record.document.spec;
         let variants = self.variants(&spec.actor_type, &spec.placement);
         let resident = self.shards_of(SetId(record.set)).any(|(_, shard)| shard.owner.is_some());
-        if resident && let Some(other) = variants.iter().find(|report| report.layout_hash != record.layout_hash) {
+        if resident
+            && let Some(other) =
+                variants.iter().find(|report| report.layout_hash != record.layout_hash && !record.runs_on(report))
+        {
             let message = format!(
                 "set `{}` is resident with the state layout {:016x} {{ {} }}, and a node reports `{}` with the layout {:016x} {{ {} }}; delete the set first",
                 record.name(),
@@ -313,6 +320,7 @@ impl ClusterState {
             return;
         }
         if self.rules() >= Rules::V2 {
+            self.update_rollouts(index);
             return self.place_by_policy(index);
         }
         let active: Vec<u16> =

@@ -130,7 +130,10 @@ impl ClusterState {
             CommandBody::KeepSession { session } => self.keep_session(*session),
             CommandBody::CloseSession { session } => Ok(self.close_session(*session)),
         };
+        // A commit may close the old build to migrations, and a migration that ends releases its layout.
+        self.update_rollouts(index);
         self.sweep_migrations(index);
+        self.update_rollouts(index);
         outcome.into()
     }
 

@@ -10,6 +10,7 @@ mod membership;
 mod migrations;
 mod placement;
 mod planner;
+mod rollout;
 mod scaling;
 mod sessions;
 mod sets;

@@ -365,6 +365,7 @@ pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
         types: vec![TypeReport {
             name: "t".into(),
             width: "lane".into(),
+            enums: Default::default(),
             code_hash: 1,
             layout_hash: 2,
             state_bytes: 8,

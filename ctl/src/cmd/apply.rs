@@ -53,7 +53,10 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
     for document in documents {
         cluster.deadline = app.env.now() + app.global.deadline;
         match apply(&cluster, document.set, &document.place, !args.no_wait).await {
-            Ok(applied) => done.push(applied),
+            Ok(applied) => {
+                super::rollout::report(app, &cluster, &applied.name).await;
+                done.push(applied);
+            }
             Err(error) => {
                 ended = Err(error);
                 break;

@@ -57,7 +57,7 @@ async fn set(app: &App, name: &str) -> CtlResult {
     };
     let directory = directory(&cluster).await?;
     let rows: Vec<ShardRow> = detail.shards.iter().map(|shard| ShardRow::of(shard, &directory)).collect();
-    let value = json!({ "info": detail.info, "layout": detail.layout, "shards": rows });
+    let value = json!({ "info": detail.info, "layout": detail.layout, "builds": detail.builds, "shards": rows });
     out::print(app.global.output, &value, |_| format!("{}\n{}", set_page(&detail), shards_table(&rows)))
 }
 
@@ -74,7 +74,7 @@ fn set_page(detail: &SetDetail) -> String {
         "{} ({} in effect, {} resident, {} pending, {} releasing)",
         spec.shards, info.in_effect, info.resident, info.pending, info.releasing
     );
-    out::properties(&[
+    let mut lines = vec![
         ("name", info.document.metadata.name.clone()),
         ("id", info.set.to_string()),
         ("state", word(json!(info.state))),
@@ -92,7 +92,9 @@ fn set_page(detail: &SetDetail) -> String {
         ("code hash", format!("{:#018x}", info.code_hash)),
         ("layout hash", format!("{:#018x}", info.layout_hash)),
         ("layout", detail.layout.clone()),
-    ])
+    ];
+    lines.extend(super::rollout::properties(detail));
+    out::properties(&lines)
 }
 
 /// What becomes of a failed actor of the set, in words.

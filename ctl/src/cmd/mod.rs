@@ -22,6 +22,7 @@ pub mod get;
 pub mod get_devices;
 pub mod migrate;
 pub mod node;
+mod rollout;
 pub mod scale;
 pub mod status;
 pub mod tell;

@@ -314,6 +314,7 @@ fn directory(node: &FakeNode) -> Directory {
             failures: FailureView::default(),
             durability: Durability::Volatile,
             tenant: "default".to_owned(),
+            source_layouts: Vec::new(),
             state: SetState::Active,
         }],
         shards: (0..SHARDS).map(shard).collect(),

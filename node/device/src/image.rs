@@ -35,6 +35,7 @@
 //!
 //! Deliberately absent: unread messages and duplicate filters, which the driver has; a copy of a shard that goes on working.
 
+mod convert;
 mod migration;
 
 use std::collections::BTreeMap;

@@ -49,6 +49,7 @@ fn view() -> NodeView {
         failures: FailureView::default(),
         durability: Durability::Volatile,
         tenant: "default".into(),
+        source_layouts: Vec::new(),
         state: SetState::Active,
     };
     let shard = |set: u16, index: u16| ShardView {

@@ -33,7 +33,8 @@ impl Agent {
         timers: RestoreTimers,
     ) {
         let Some(pump) = &self.seats[usize::from(device.0)].pump else { return };
-        let image = Image::from_shared(image.bytes).with_timer_delays(|delay_ms| match timers {
+        let image = Image::from_shared(image.bytes);
+        let image = self.converted(shard.set, &image).unwrap_or(image).with_timer_delays(|delay_ms| match timers {
             RestoreTimers::Parked => TIMER_DELAY_MS_MAX,
             RestoreTimers::Running { elapsed_ms } => delay_ms.saturating_sub(elapsed_ms),
         });

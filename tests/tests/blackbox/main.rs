@@ -10,6 +10,7 @@ mod fence;
 mod log;
 mod operations;
 mod overload;
+mod redeploy;
 mod released;
 mod roles;
 mod support;

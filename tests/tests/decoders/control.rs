@@ -23,6 +23,7 @@ pub fn type_report() -> TypeReport {
     TypeReport {
         name: "flights.carrier".into(),
         width: "lane".into(),
+        enums: Default::default(),
         code_hash: 1,
         layout_hash: 2,
         state_bytes: 8,

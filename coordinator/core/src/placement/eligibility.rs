@@ -66,7 +66,7 @@ impl Obstacle<'_> {
                 format!("{name} is cordoned (run `ringfleet uncordon {name}`)")
             }
             Self::OtherCode => {
-                format!("{node} has no compatible build of the actor type (compare `ringfleet describe type`)")
+                format!("{node} has no compatible build of the actor type (`ringfleet describe set` says why)")
             }
             Self::TooManySets => {
                 format!("GPUs hold only the {GPU_SETS_MAX} oldest sets (delete one, or add a CPU node)")
@@ -91,7 +91,7 @@ impl Obstacle<'_> {
 /// Whether the node's build can run the set's actors.
 fn carries_type(set: &SetRecord, member: &Member) -> bool {
     let report = member.actor_type(&set.document.spec.actor_type);
-    report.is_some_and(|report| (report.code_hash, report.layout_hash) == (set.code_hash, set.layout_hash))
+    report.is_some_and(|report| set.accepts(report))
 }
 
 impl ClusterState {

@@ -12,6 +12,7 @@ pub fn report(name: &str, code: u64, layout: u64) -> TypeReport {
     TypeReport {
         name: name.into(),
         width: "lane".into(),
+        enums: Default::default(),
         code_hash: code,
         layout_hash: layout,
         state_bytes: 16,

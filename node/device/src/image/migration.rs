@@ -44,7 +44,7 @@ impl Image {
         seal(changed)
     }
 
-    fn unchecked_head(&self) -> Option<Head> {
+    pub(super) fn unchecked_head(&self) -> Option<Head> {
         self.0.get(..size_of::<Head>()).map(pod_read_unaligned)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::change::ViewChange;
 use super::document::ActorSet;
+use super::evolution::BuildInfo;
 use super::failure::Failure;
 use super::migration::DrainStatus;
 use super::node::Load;
@@ -298,6 +299,9 @@ wire! {
         pub info: SetInfo,
         /// The state's layout in words.
         pub layout: String,
+        /// The builds of its actor type, oldest first. More than one means that a rollout is in progress.
+        #[serde(default)]
+        pub builds: Vec<BuildInfo>,
         /// Its shards, by index.
         pub shards: Vec<ShardView>,
     }

@@ -28,6 +28,7 @@ fn join() -> NodeRequest {
         types: vec![TypeReport {
             name: "flights.carrier".into(),
             width: "lane".into(),
+            enums: Default::default(),
             code_hash: 7,
             layout_hash: 8,
             state_bytes: 16,

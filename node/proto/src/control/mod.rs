@@ -47,6 +47,7 @@ mod digest;
 pub mod document;
 #[doc(hidden)]
 pub mod encoding;
+mod evolution;
 pub mod failure;
 pub mod limits;
 pub mod migration;
@@ -64,6 +65,7 @@ pub use change::ViewChange;
 pub use clock::{ClockReading, ClockSample};
 pub use codec::{CodecError, ControlMessage, MessageKind, decode, encode, peek_kind};
 pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, SetSpec};
+pub use evolution::BuildInfo;
 pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};
 pub use migration::{DrainStatus, Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 pub use node::{Joined, Load, NodeAnswer, NodeReply, NodeRequest, Released, RenewGranted, SessionIdentity};

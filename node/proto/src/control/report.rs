@@ -4,6 +4,7 @@
 //! being linked: the ctl needs that.
 
 use ringfleet_abi::control::GPU_SETS_MAX;
+use std::collections::BTreeMap;
 
 wire! {
     /// What a device is.
@@ -192,5 +193,8 @@ wire! {
         pub handles: Vec<MessageReport>,
         /// What it may answer; not handled by it, needed to print a reply. May be empty.
         pub replies: Vec<MessageReport>,
+        /// The variants of each field that is an enum: `field` in the state, `Message::field` in a handled message.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub enums: BTreeMap<String, BTreeMap<String, u32>>,
     }
 }

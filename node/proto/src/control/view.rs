@@ -13,6 +13,7 @@
 use super::document::{Durability, Keys, SetSpec, restart_mode};
 use super::limits::{DEVICE_VIEW_BYTES, MEMBER_VIEW_BYTES};
 use super::migration::MigrationView;
+use super::report::TypeReport;
 use ringfleet_abi::{
     DeviceIndex, Epoch, Incarnation, NodeId, RestartBudget, RestartMode, SetId, ShardId, ShardIndex, WorkerIndex,
 };
@@ -146,6 +147,9 @@ wire! {
         pub tenant: String,
         /// What it is doing.
         pub state: SetState,
+        /// While shards migrate to a build with another state layout: the builds that they come from, without messages.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub source_layouts: Vec<TypeReport>,
     }
 }
 

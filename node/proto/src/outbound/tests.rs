@@ -37,6 +37,7 @@ fn view(index: u64, owner: Incarnation, epoch: u64, members: &[Incarnation]) -> 
         failures: FailureView::default(),
         durability: Durability::Volatile,
         tenant: "default".into(),
+        source_layouts: Vec::new(),
         state: SetState::Active,
     };
     let shards = (0..2)

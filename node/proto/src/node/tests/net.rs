@@ -203,6 +203,7 @@ fn set(id: u16) -> SetView {
         failures: FailureView::default(),
         durability: Durability::Volatile,
         tenant: "default".into(),
+        source_layouts: Vec::new(),
         state: SetState::Active,
     }
 }

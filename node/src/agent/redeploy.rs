@@ -1,0 +1,27 @@
+//! Adapts the image of an arriving shard to this build's state layout.
+
+use ringfleet_abi::SetId;
+use ringfleet_actor::TypeRegistry;
+use ringfleet_actor::testing::StateSlot;
+use ringfleet_gpu::image::Image;
+
+use super::Agent;
+use crate::report::type_report;
+
+impl Agent {
+    /// Lets the agent accept shards from builds with an older layout of these types.
+    pub(crate) fn with_types(mut self, types: TypeRegistry) -> Self {
+        self.types = types;
+        self
+    }
+
+    /// The image in this build's layout. `None` if it has that already or cannot be converted. The device rejects a foreign layout,
+    /// which aborts the migration before its commit.
+    pub(super) fn converted(&self, set: SetId, image: &Image) -> Option<Image> {
+        let set = self.view.as_ref()?.sets.iter().find(|known| known.set == set.0)?;
+        let source = set.source_layouts.iter().find(|source| Some(source.layout_hash) == image.layout_hash())?;
+        let ty = self.types.iter().find(|ty| ty.name == set.actor_type && ty.layout_hash != source.layout_hash)?;
+        let fields = source.state_mapping(&type_report(ty)).ok()?;
+        image.converted(ty.layout_hash, StateSlot::new(ty).bytes(), &fields)
+    }
+}

@@ -1,0 +1,92 @@
+//! Rolling real nodes to other builds keeps every actor.
+
+use std::cell::Cell;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use ringfleet::local::Host;
+use ringfleet_proto::control::Keys;
+use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::wallet::{BUILD_VARIABLE, Balance, Deposit, Wallet};
+use tokio::process::Command;
+
+use crate::support::{BINARY, run};
+
+const KEYS: u64 = 24;
+const MANIFEST: &str = "{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: test.wallet}, spec: {type: test.wallet, shards: 6}}";
+
+#[test]
+fn new_handlers_and_new_fields_keep_state_and_timers_and_a_lossy_change_is_refused() {
+    run(async |env| {
+        let folder = tempfile::tempdir()?;
+        let launcher = folder.path().join("launch.sh");
+        let install = |build: u32| std::fs::write(&launcher, format!("export {BUILD_VARIABLE}={build}; exec \"$@\""));
+        install(1)?;
+        let ip = IpAddr::from(Ipv4Addr::LOCALHOST);
+        let host = Host { ip, proxy_ip: ip, wrap: vec!["sh".into(), launcher.display().to_string()] };
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            (config.coordinators, config.nodes, config.workers, config.hosts) = (1, 2, 1, vec![host; 3]);
+        })
+        .await?;
+        cluster.apply("test.wallet", Keys::Hashed, 6).await?;
+        std::fs::write(folder.path().join("set.yaml"), MANIFEST)?;
+        let contexts = cluster.write_contexts(folder.path())?;
+        let ctl = async |args: [&str; 3]| -> Result<String> {
+            let mut command = Command::new(BINARY);
+            command.args(["--config", &contexts, "--context", "operator"]).args(args).current_dir(folder.path());
+            let done = command.output().await?;
+            Ok(String::from_utf8([done.stdout, done.stderr].concat())?)
+        };
+        let (session, rounds, done) = (cluster.session().await?, Cell::new(0), Cell::new(false));
+        let deposit = async |key, amount, remind_ms| -> Result<Balance> {
+            Ok(session.ask_of(Wallet::at(key), &Deposit { amount, remind_ms }, PATIENCE).await?)
+        };
+        let depositing = async {
+            while !done.get() {
+                rounds.set(rounds.get() + 1);
+                for key in 0..KEYS {
+                    let balance = deposit(key, key as u32, 1000).await?;
+                    ensure!(
+                        balance.total == rounds.get() * key as u32,
+                        "wallet {key} in round {rounds:?}: {balance:?}"
+                    );
+                }
+                env.sleep(Duration::from_millis(50)).await;
+            }
+            Ok(())
+        };
+        let rolling = async {
+            for (build, node) in [(2, "n1"), (2, "n2"), (3, "n1"), (3, "n2")] {
+                install(build)?;
+                cluster.local.stop(node, PATIENCE).await?;
+                cluster.local.start_and_wait(node, env.now() + PATIENCE).await?;
+                for args in [["describe", "set", "test.wallet"], ["apply", "-f", "set.yaml"]] {
+                    let text = ctl(args).await?;
+                    ensure!(text.contains("waits for n2 to restart") == (node == "n1"), "{text}");
+                }
+            }
+            install(2)?;
+            cluster.local.stop("n1", PATIENCE).await?;
+            ensure!(cluster.local.start_and_wait("n1", env.now() + PATIENCE).await.is_err(), "the old build joined");
+            let log = std::fs::read_to_string(&cluster.local.process("n1")?.log)?;
+            for part in
+                ["variant `Frozen = 2`", "{ mode: Mode, builds: [u32; 8]", "{ total: u32, reminders: u32, mode: Mode }"]
+            {
+                ensure!(log.contains(part), "{log}");
+            }
+            done.set(true);
+            Ok(())
+        };
+        tokio::try_join!(depositing, rolling)?;
+        for key in 0..KEYS {
+            let complete = async || {
+                let balance = deposit(key, 0, 3_600_000).await?;
+                ensure!((balance.total, balance.build) == (rounds.get() * key as u32, 3), "{balance:?}");
+                Ok(balance.reminders == rounds.get())
+            };
+            cluster.until("every timer has fired", complete).await?;
+        }
+        cluster.stop().await
+    });
+}
