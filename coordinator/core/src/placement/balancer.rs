@@ -105,7 +105,7 @@ impl Balancer {
         let (mut queue, mut balanced) = (Vec::new(), Vec::new());
         for set in state.sets_in_planning_order().into_iter().filter(|set| is_due(set) || state.is_unsettled(set)) {
             let chatty = self.measurements.exceeds_links(set.set);
-            let automatic = (is_due(set) && set.rebalances() && !chatty).then_some(MoveCause::Capacity);
+            let automatic = (is_due(set) && set.rebalances()).then_some(MoveCause::Capacity);
             let inventory = inventory.get_or_insert_with(|| Inventory::of(state));
             let moves = inventory.plan(set, set.requested().or(automatic), chatty).moves;
             if moves.is_empty() && state.migrations_of_set(set.set) == 0 && (is_due(set) || set.requested().is_some()) {

@@ -166,15 +166,17 @@ impl Inventory<'_> {
         self.choose(set, total, Mode::Rebalance, false).len() == total
     }
 
-    /// The fewest moves that balance the set.
-    fn rebalance(&mut self, set: &SetRecord) -> BTreeMap<u32, Residence> {
+    /// The fewest moves that balance the set. With `to_gpus`, only those from CPUs to GPUs, on as few nodes as possible.
+    fn rebalance(&mut self, set: &SetRecord, to_gpus: bool) -> BTreeMap<u32, Residence> {
         let mut homes: Vec<_> = self.homes_of(set).collect();
-        let chosen = self.choose(set, homes.len(), Mode::Rebalance, false);
+        let chosen = self.choose(set, homes.len(), Mode::Rebalance, to_gpus);
         if chosen.len() < homes.len() {
             return BTreeMap::new();
         }
         let mut quota = count(chosen);
-        self.use_emptier_workers(set, &mut quota);
+        if !to_gpus {
+            self.use_emptier_workers(set, &mut quota);
+        }
         // Shards on their way to a worker have the first claim on it.
         homes.sort_by_cached_key(|&(shard, _)| self.state.migration_of(ShardId::unpack(shard)).is_none());
         homes.retain(|(_, home)| match quota.get_mut(home) {
@@ -184,6 +186,11 @@ impl Inventory<'_> {
             }
             _ => true,
         });
+        if to_gpus {
+            let is_gpu = |at| self.device(at).is_some_and(|device| device.report.kind == DeviceKind::Gpu);
+            homes.retain(|&(_, home)| !is_gpu(home));
+            quota.retain(|&worker, _| is_gpu(worker));
+        }
         let targets = quota.into_iter().flat_map(|(worker, left)| std::iter::repeat_n(worker, left as usize));
         let mut moved = BTreeMap::new();
         for ((shard, home), target) in homes.into_iter().zip(targets) {
@@ -218,7 +225,7 @@ impl Inventory<'_> {
         }
     }
 
-    /// Plans the moves that the set needs, and a rebalance if there is a cause for one. `pack` keeps evicted shards together.
+    /// Plans the moves that the set needs, and a rebalance if there is a cause for one. `pack` keeps drains and automatic moves from spreading it.
     pub(super) fn plan(&mut self, set: &SetRecord, rebalance: Option<MoveCause>, pack: bool) -> Plan {
         let state = self.state;
         let mut plan = Plan::default();
@@ -237,7 +244,7 @@ impl Inventory<'_> {
                 add(self.follow(set, &movable(self, false), true), MoveCause::Colocation);
             }
         } else if let Some(cause) = rebalance {
-            add(self.rebalance(set), cause);
+            add(self.rebalance(set, pack && cause == MoveCause::Capacity), cause);
         }
         add(self.place(set, movable(self, true), Mode::Evacuate, pack), MoveCause::Drain);
         plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| state.evicts(set, home)).collect();

@@ -256,7 +256,7 @@ impl ClusterState {
         if !inventory.fits(record) {
             let why = inventory.why_no_room(record, true, |_| false);
             return Err(Refusal::new(
-                RefusalCode::NoTarget,
+                RefusalCode::LimitExceeded,
                 format!("the shards of set `{}` would not fit: {why}", record.name()),
             ));
         }

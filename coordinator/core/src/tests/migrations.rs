@@ -162,7 +162,7 @@ fn bad_requests_are_refused_with_reason_and_remedy() {
     ] {
         refused(fleet.move_shard("a", index, node), code, text);
     }
-    refused(fleet.apply("a", 2, "device: gpu"), RefusalCode::NoTarget, "n2/0 has 0 KiB free");
+    refused(fleet.apply("a", 2, "device: gpu"), RefusalCode::LimitExceeded, "n2/0 has 0 KiB free");
     refused(fleet.apply("b", 2, "colocate_with: c"), RefusalCode::UnknownSet, "known sets: a");
     fleet.apply("b", 2, "colocate_with: a");
     refused(fleet.apply("a", 2, "colocate_with: b"), RefusalCode::BadRequest, "itself follows `a`");

@@ -4,7 +4,7 @@ use super::fleet::{Fleet, SHARD_BYTES};
 use super::helpers::{assert_balanced, devices};
 use super::topology::gpus;
 use crate::placement::PlacementCommand;
-use ringfleet_proto::control::{Released, SetUsage, Usage};
+use ringfleet_proto::control::{CordonMode, Released, SetUsage, Usage};
 
 fn measure(fleet: &mut Fleet, node: u32, busy_percent: u8, internal_per_s: u64) {
     let sets = vec![SetUsage { set: 1, handled_per_s: internal_per_s + 1000, internal_per_s }];
@@ -90,6 +90,17 @@ fn a_new_node_gets_its_share_after_a_delay_except_of_chatty_and_manual_sets() {
     assert_eq!((fleet.spread("plain"), fleet.peak), (vec![6, 6], 2));
     fleet.run(PlacementCommand::Rebalance { set: None });
     assert_eq!(fleet.settle(0), 12);
+}
+
+#[test]
+fn a_chatty_set_is_drained_to_one_node_and_returns_to_its_gpu() {
+    let mut fleet = Fleet::of([gpus(&[4], 1 << 30, &[]), devices(&[2]), devices(&[2])]);
+    fleet.apply("a", 20, "");
+    measure(&mut fleet, 1, 50, 30_000_000);
+    for (mode, spread) in [(Some(CordonMode::Drain), [0, 20, 0]), (None, [20, 0, 0])] {
+        fleet.cordon(1, mode);
+        assert_eq!((fleet.settle(5), fleet.spread("a")), (20, spread.to_vec()));
+    }
 }
 
 #[test]
