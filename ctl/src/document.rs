@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use ringfleet_proto::control::document::Metadata;
-use ringfleet_proto::control::{ActorSet, SetSpec};
+use ringfleet_proto::control::{ActorSet, PlacementPolicy, PlacementSpec, SetSpec};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -22,6 +22,8 @@ pub struct Located {
     pub place: String,
     /// The document.
     pub set: ActorSet,
+    /// Its `spec.placement`, besides `nodes`.
+    pub policy: PlacementPolicy,
 }
 
 /// The actor sets in a file; `-` is stdin.
@@ -67,8 +69,8 @@ pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
                 );
                 return Err(CtlError::usage(place, cause));
             }
-            let set = ActorSet { api_version, kind, metadata: Metadata { name }, spec };
-            sets.push(Located { place: place.clone(), set });
+            let (set, policy) = ActorSet { api_version, kind, metadata: Metadata { name }, spec }.split();
+            sets.push(Located { place: place.clone(), set, policy });
         }
         Ok(())
     })?;
@@ -85,7 +87,7 @@ struct Manifest {
     api_version: String,
     kind: String,
     metadata: ObjectMeta,
-    spec: SetSpec,
+    spec: SetSpec<PlacementSpec>,
     #[serde(rename = "status")]
     _status: Option<IgnoredAny>,
 }

@@ -101,6 +101,7 @@ async fn dispatch(app: &App, verb: Verb) -> CtlResult {
         Verb::Node(args) => cmd::node::run(app, args).await,
         Verb::Doctor(args) => cmd::doctor::run(app, &args),
         Verb::Bench(cmd::bench::BenchVerb::Bank(args)) => cmd::bench_bank::run(app, &args).await,
+        Verb::Bench(cmd::bench::BenchVerb::Migrate(args)) => cmd::bench_migrate::run(app, &args).await,
         Verb::Bench(verb) => cmd::bench::run(app, &verb),
         Verb::Device(verb) => cmd::device::run(app, &verb),
         Verb::Ca(verb) => cmd::ca::run(app, &verb),

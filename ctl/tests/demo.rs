@@ -30,7 +30,7 @@ fn demonstrate(arguments: &str, expected: &str, checks: &[&str]) {
     let (tables, sum) = stdout.split_once("MESSAGE ACCOUNTING, all nodes\n").expect("the sum is last");
     assert_eq!(tables, expected, "{stdout}");
     assert!(sum.contains(" + in flight 0 + dead-lettered 0 + lost 0"), "{sum}");
-    for check in checks.iter().chain(&["every message is accounted for"]) {
+    for check in checks.iter().chain(&["shards migrated with their state", "every message is accounted for"]) {
         assert!(stderr.lines().any(|line| line.starts_with("  ok ") && line.contains(check)), "{check}: {stderr}");
     }
 }
@@ -45,6 +45,7 @@ fn a_small_graph_is_computed_by_a_cluster_and_every_check_holds() {
 fn a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
     let checks = ["every trace completed", "match a serial computation"];
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1", LEDGER, &checks);
+    demonstrate("demo --app txmon --input small-ledger.csv --nodes 1 --coordinators 1", LEDGER, &checks);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 pub mod actors;
 pub mod cluster;
 pub mod faults;
+pub mod moves;
 pub mod streams;
 pub mod wallet;
 

@@ -52,7 +52,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
     let mut ended = Ok(());
     for document in documents {
         cluster.deadline = app.env.now() + app.global.deadline;
-        match apply(&cluster, document.set, &document.place, !args.no_wait).await {
+        match apply_with_policy(&cluster, document.set, document.policy, &document.place, !args.no_wait).await {
             Ok(applied) => {
                 super::rollout::report(app, &cluster, &applied.name).await;
                 done.push(applied);

@@ -24,6 +24,8 @@ pub enum BenchVerb {
     Device(DeviceArgs),
     /// Run transfers on the current cluster and check that no money is lost. Resets the accounts of the set `bank`.
     Bank(super::bench_bank::BankArgs),
+    /// Measure live migration on a temporary local cluster: pause, effect on other shards, drain rate.
+    Migrate(super::bench_migrate::MigrateArgs),
 }
 
 /// Arguments of `bench device`.
@@ -68,7 +70,7 @@ struct Outcome {
 /// Carries the verb out.
 pub fn run(app: &App, verb: &BenchVerb) -> CtlResult {
     let BenchVerb::Device(args) = verb else {
-        return Err(CtlError::usage("running the bank", "it is asynchronous: call `bench_bank::run`"));
+        return Err(CtlError::usage("running a cluster benchmark", "it is asynchronous: call the `run` of its module"));
     };
     let attempt = "measuring the device";
     let outcome = measure(app, args).map_err(|cause| CtlError::failed(attempt, cause))?;

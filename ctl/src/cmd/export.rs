@@ -1,7 +1,7 @@
 //! `ringfleet export [SET...]`
 
 use clap::Args;
-use ringfleet_proto::control::{ActorSet, SetState};
+use ringfleet_proto::control::{Manifest, SetState};
 use serde_json::json;
 
 use crate::app::App;
@@ -20,31 +20,32 @@ pub struct ExportArgs {
 /// Prints manifests that `ringfleet apply` and `kubectl apply` accept.
 pub async fn run(app: &App, args: &ExportArgs) -> CtlResult {
     let sets = get::sets(&app.cluster()?).await?;
-    let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.document);
+    let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.manifest());
     out::write_text(&render(app.global.output, &select(active.collect(), &args.sets)?)?)
 }
 
 /// The named sets, or all, each after the sets that it refers to.
-fn select(mut sets: Vec<ActorSet>, names: &[String]) -> CtlResult<Vec<ActorSet>> {
-    let has = |sets: &[ActorSet], name: &str| sets.iter().any(|set| set.metadata.name == name);
+fn select(mut sets: Vec<Manifest>, names: &[String]) -> CtlResult<Vec<Manifest>> {
+    let has = |sets: &[Manifest], name: &str| sets.iter().any(|set| set.metadata.name == name);
     if let Some(name) = names.iter().find(|name| !has(&sets, name)) {
         return Err(CtlError::refused(format!("exporting {name:?}"), "no such set; see `ringfleet get sets`"));
     }
     sets.retain(|set| names.is_empty() || names.contains(&set.metadata.name));
     let mut ordered = Vec::new();
     while !sets.is_empty() {
-        let next = sets.iter().position(|set| !references(set).any(|name| has(&sets, name)));
+        let next = sets.iter().position(|set| !references(set).any(|name| has(&sets, &name)));
         ordered.push(sets.remove(next.unwrap_or(0)));
     }
     Ok(ordered)
 }
 
 /// The sets that must exist before `set` can be applied.
-fn references(set: &ActorSet) -> impl Iterator<Item = &str> {
-    set.spec.on_failure.iter().filter_map(|policy| policy.parent.as_deref())
+fn references(set: &Manifest) -> impl Iterator<Item = String> {
+    let (set, placement) = set.clone().split();
+    set.spec.on_failure.and_then(|policy| policy.parent).into_iter().chain(placement.colocate_with)
 }
 
-fn render(format: Format, sets: &[ActorSet]) -> CtlResult<String> {
+fn render(format: Format, sets: &[Manifest]) -> CtlResult<String> {
     if format == Format::Json {
         return Ok(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": sets})));
     }
@@ -57,8 +58,12 @@ fn render(format: Format, sets: &[ActorSet]) -> CtlResult<String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Vec<ActorSet> {
-        crate::document::parse("f", text).expect("valid").into_iter().map(|found| found.set).collect()
+    fn parse(text: &str) -> Vec<Manifest> {
+        crate::document::parse("f", text)
+            .expect("valid")
+            .into_iter()
+            .map(|found| found.set.with_policy(found.policy))
+            .collect()
     }
 
     #[test]
@@ -66,7 +71,7 @@ mod tests {
         let head = "---\napiVersion: ringfleet.io/v1alpha1\nkind: ActorSet\n";
         let sets = parse(&format!(
             "{head}metadata: {{name: child}}\nspec: {{type: t, on_failure: {{policy: escalate, parent: '1.10'}}}}\n\
-             {head}metadata: {{name: '1.10'}}\nspec: {{type: t, workers: 3, keys: {{dense: {{count: 8}}}}}}\n"
+             {head}metadata: {{name: '1.10'}}\nspec: {{type: t, workers: 3, placement: {{device: gpu}}, keys: {{dense: {{count: 8}}}}}}\n"
         ));
         for format in [Format::Table, Format::Json] {
             let text = render(format, &select(sets.clone(), &[]).unwrap()).unwrap();

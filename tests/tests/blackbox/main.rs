@@ -8,6 +8,7 @@ mod devices;
 mod faults;
 mod fence;
 mod log;
+mod migration;
 mod operations;
 mod overload;
 mod redeploy;

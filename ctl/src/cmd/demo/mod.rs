@@ -7,6 +7,7 @@
 //! ```
 //! The checks, all of which must hold for exit code 0:
 //! - the leader was killed, and a second set was applied and used, before the application ended;
+//! - before that, a node was drained and another added, and every shard kept its state (C8);
 //! - every message was acknowledged as handled, none lost (C3);
 //! - every result is equal to that of a computation written independently of the actors;
 //! - the conservation sum of all nodes is exact and nothing is in flight (C7);
@@ -22,6 +23,7 @@ mod half_way;
 mod leader;
 mod progress;
 mod quiet;
+mod reshape;
 mod stream;
 mod txmon;
 
@@ -116,12 +118,13 @@ async fn demonstrate<A: Application>(app: &App, args: &DemoArgs, application: A)
     config.coordinators = args.coordinators;
     config.nodes = args.nodes;
     config.workers = args.workers;
-    config.devices = devices_of_nodes(&args.devices, args.nodes)?;
+    config.devices = devices_of_nodes(&args.devices, args.nodes + 1)?;
     config.proxied = args.chaos;
     config.log = app.global.log.clone().unwrap_or(config.log);
+    let spare_devices = config.devices.get(usize::from(args.nodes)).map_or("cpu", String::as_str);
     let mut cluster = LocalCluster::create(&app.env, &config)?;
     let (outcome, interrupted) = tokio::select! {
-        outcome = story(app, args, application, &mut cluster) => (outcome, false),
+        outcome = story(app, args, application, &mut cluster, spare_devices) => (outcome, false),
         () = asked_to_stop() => (Err(CtlError::failed("demo", "interrupted")), true),
     };
     let stopped = cluster.stop_all(STOP_PATIENCE).await;
@@ -154,6 +157,7 @@ async fn story<A: Application>(
     args: &DemoArgs,
     application: A,
     cluster: &mut LocalCluster,
+    spare_devices: &str,
 ) -> CtlResult<Checks> {
     let mut checks = Checks::default();
     let proxies = if args.chaos { Some(chaos::Proxies::start(&app.env, cluster)?) } else { None };
@@ -174,6 +178,7 @@ async fn story<A: Application>(
 
     let client = Cluster::of(&app.env, &cluster.context(Role::Client), CALL_PATIENCE)?;
     let session = crate::cmd::tell::open_session(&client).await?;
+    let spare = (args.nodes > 1).then(|| cluster.add_node(spare_devices, None)).transpose()?;
     let pages = node_pages(cluster);
     let progress = progress::Progress::new(application.units(), A::UNIT);
     let half_way = half_way::HalfWay::default();
@@ -181,7 +186,15 @@ async fn story<A: Application>(
     let stage = Stage { env: &app.env, session: &session, progress: &progress, half_way: &half_way, span_min };
     let chaos = proxies.as_ref().map(|proxies| proxies.cut_links(&app.env));
     let running = application.run(&stage);
-    let meanwhile = leader::kill_and_go_on(app, &operator, cluster, &session, &half_way, &progress);
+    let mut migrated = false;
+    let meanwhile = async {
+        tokio::select! {
+            () = progress.started(&app.env) => {}
+            () = half_way.reached() => {}
+        }
+        migrated = reshape::run(&operator, cluster, spare.as_deref(), &progress).await?;
+        leader::kill_and_go_on(app, &operator, cluster, &session, &half_way, &progress).await
+    };
     let watching = progress.watch(&app.env, &operator, &pages);
     let started = app.env.now();
     let both = tokio::select! {
@@ -197,6 +210,9 @@ async fn story<A: Application>(
     report(&A::summary(&told, took), &session);
     let what = "a second set was applied and used before the application ended";
     checks.check(what, meanwhile.used, || meanwhile.what.clone());
+    if migrated {
+        reshape::check(&operator, &mut checks).await?;
+    }
     judge::<A>(told, &stage, &pages, &mut checks).await?;
     if let Some(proxies) = &proxies {
         let (links, cuts, dropped) = proxies.counts();

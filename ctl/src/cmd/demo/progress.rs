@@ -55,6 +55,13 @@ impl Progress {
         if self.is_terminal { self.bar.println(text) } else { out::say(text) }
     }
 
+    /// Waits until a twentieth of the input has been told.
+    pub async fn started(&self, env: &Env) {
+        while self.told.load(Ordering::Relaxed) <= self.total / 20 {
+            env.sleep(Duration::from_millis(2)).await;
+        }
+    }
+
     /// The application has ended.
     pub fn finish(&self) {
         self.bar.finish_and_clear();

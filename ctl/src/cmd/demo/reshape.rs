@@ -1,0 +1,80 @@
+//! While the application runs, one node is drained and another is added. A single node moves shards between its workers instead.
+
+use std::time::Duration;
+
+use ringfleet_proto::control::{AdminVerb, Destination};
+
+use crate::app::Cluster;
+use crate::cmd::demo::checks::Checks;
+use crate::cmd::demo::progress::Progress;
+use crate::cmd::get;
+use crate::cmd::migrate::{drain::drain, move_shard::move_shard, rebalance::wait_moved, wait::shards};
+use crate::error::{CtlError, CtlResult};
+use crate::local::LocalCluster;
+
+/// How long each step may take.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+/// Shards of each set that a single node moves.
+const LOCAL_MOVES: u16 = 4;
+
+fn renewed(operator: &Cluster) -> Cluster {
+    Cluster { client: operator.client.clone(), env: operator.env.clone(), deadline: operator.env.now() + STEP_TIMEOUT }
+}
+
+/// Migrates shards; `spare` is a node that has not been started. Returns whether there was anywhere to move them.
+pub async fn run(
+    operator: &Cluster,
+    local: &mut LocalCluster,
+    spare: Option<&str>,
+    progress: &Progress,
+) -> CtlResult<bool> {
+    let Some(spare) = spare else { return between_workers(&renewed(operator), progress).await };
+    let fullest = get::nodes(&renewed(operator)).await?.into_iter().max_by_key(|node| node.shards);
+    let node = fullest.ok_or_else(|| CtlError::failed("choosing a node to drain", "there is none"))?.name;
+    let started = operator.env.now();
+    let moved =
+        drain(&renewed(operator), &Destination { node: node.clone(), device: None, worker: None }, STEP_TIMEOUT)
+            .await?;
+    progress.say(&format!(
+        "drained {node}: {} moved in {:.2} s",
+        shards(moved),
+        (operator.env.now() - started).as_secs_f64()
+    ));
+
+    local.start_and_wait(spare, operator.env.now() + STEP_TIMEOUT).await?;
+    let (operator, attempt) = (renewed(operator), "rebalancing");
+    operator.call(attempt, AdminVerb::Rebalance { set: None, dry_run: false }).await?;
+    wait_moved(&operator, attempt, None, STEP_TIMEOUT).await?;
+    let taken = get::nodes(&operator).await?.iter().find(|node| node.name == spare).map_or(0, |node| node.shards);
+    progress.say(&format!("added {spare}: {} moved to it", shards(taken)));
+    Ok(true)
+}
+
+async fn between_workers(operator: &Cluster, progress: &Progress) -> CtlResult<bool> {
+    let directory = get::directory(operator).await?;
+    let mut moved = 0;
+    for shard in directory.shards.iter().filter(|shard| shard.index < LOCAL_MOVES) {
+        // A worker that the set uses already is within its worker limit.
+        let mut others =
+            directory.shards.iter().rev().filter(|other| other.set == shard.set && other.owner() != shard.owner());
+        let Some(get::ShardRow { set, node: Some(node), device, worker, .. }) =
+            others.next().map(|other| get::ShardRow::of(other, &directory))
+        else {
+            continue;
+        };
+        move_shard(operator, &set, shard.index, Destination { node, device, worker }, Some(STEP_TIMEOUT)).await?;
+        moved += 1;
+    }
+    progress.say(&format!("{} moved between the workers of the only node", shards(moved)));
+    Ok(moved > 0)
+}
+
+/// Checks that shards were migrated and that none started empty a second time.
+pub async fn check(operator: &Cluster, checks: &mut Checks) -> CtlResult {
+    let all = get::directory(&renewed(operator)).await?.shards;
+    let moves: u32 = all.iter().map(|shard| shard.moves).sum();
+    let reset = all.iter().filter(|shard| shard.epoch != u64::from(shard.moves) + 1).count();
+    let what = "shards migrated with their state before the application ended (C8)";
+    checks.check(what, moves > 0 && reset == 0, || format!("{moves} migrations, {reset} shards reset"));
+    Ok(())
+}
