@@ -32,6 +32,14 @@ enum Mode {
     Evacuate,
     /// Any shard may migrate.
     Rebalance,
+    /// As `Rebalance`, but no shard changes its worker within a full device, which has no room for the second copy.
+    Unblock,
+}
+
+impl Mode {
+    const fn moves_any(self) -> bool {
+        matches!(self, Self::Rebalance | Self::Unblock)
+    }
 }
 
 /// What should happen to a set.
@@ -61,8 +69,9 @@ impl Inventory<'_> {
         let own = staying.range(device.worker(0)..=device.worker(u16::MAX));
         let own_total: u32 = own.clone().map(|(_, count)| count).sum();
         let closed = self.state.obstacle(set, device.member, device.report.index).is_some()
+            || (mode == Mode::Unblock && device.room(set) == 0)
             || (mode != Mode::Start && !device.member.placement.profile.can_migrate);
-        let room = device.room(set).saturating_add(if mode == Mode::Rebalance { own_total } else { 0 });
+        let room = device.room(set).saturating_add(if mode.moves_any() { own_total } else { 0 });
         let crowd = ((device.total - u64::from(own_total)) << 16) / u64::from(device.report.workers);
         // A set whose worker limit fits in one GPU stays together on it. Any other uses all GPUs of the node.
         let island = if set.bound() <= device.report.workers.into() { device.island } else { device.report.index };
@@ -96,7 +105,7 @@ impl Inventory<'_> {
             ));
         }
         let none = Counts::new();
-        let (fixed, movable) = if mode == Mode::Rebalance { (&none, &staying) } else { (&staying, &none) };
+        let (fixed, movable) = if mode.moves_any() { (&none, &staying) } else { (&staying, &none) };
         let coming =
             self.state.shards_of(SetId(set.set)).filter(|(_, shard)| shard.state == ShardState::Releasing).count();
         let fill = |slots: &[Slot], fixed: &Counts, wanted| {
@@ -167,9 +176,9 @@ impl Inventory<'_> {
     }
 
     /// The fewest moves that balance the set. With `to_gpus`, only those from CPUs to GPUs, on as few nodes as possible.
-    fn rebalance(&mut self, set: &SetRecord, to_gpus: bool) -> BTreeMap<u32, Residence> {
+    fn rebalance(&mut self, set: &SetRecord, mode: Mode, to_gpus: bool) -> BTreeMap<u32, Residence> {
         let mut homes: Vec<_> = self.homes_of(set).collect();
-        let chosen = self.choose(set, homes.len(), Mode::Rebalance, to_gpus);
+        let chosen = self.choose(set, homes.len(), mode, to_gpus);
         if chosen.len() < homes.len() {
             return BTreeMap::new();
         }
@@ -191,9 +200,18 @@ impl Inventory<'_> {
             homes.retain(|&(_, home)| !is_gpu(home));
             quota.retain(|&worker, _| is_gpu(worker));
         }
+        // Moves within a device go first: they need no link, and they give back the room that they take.
+        let mut pairs = Vec::new();
+        homes.retain(|&(shard, home)| {
+            let mut near = quota.range_mut(Residence { worker: 0, ..home }..=Residence { worker: u16::MAX, ..home });
+            let Some((&target, left)) = near.find(|(_, left)| **left > 0) else { return true };
+            *left -= 1;
+            pairs.push(((shard, home), target));
+            false
+        });
         let targets = quota.into_iter().flat_map(|(worker, left)| std::iter::repeat_n(worker, left as usize));
         let mut moved = BTreeMap::new();
-        for ((shard, home), target) in homes.into_iter().zip(targets) {
+        for ((shard, home), target) in pairs.into_iter().chain(homes.into_iter().zip(targets)) {
             if self.state.can_migrate(home) && self.obstacle(set, target, true).is_none() {
                 self.assign(set, shard, target);
                 moved.insert(shard, target);
@@ -244,9 +262,15 @@ impl Inventory<'_> {
                 add(self.follow(set, &movable(self, false), true), MoveCause::Colocation);
             }
         } else if let Some(cause) = rebalance {
-            add(self.rebalance(set, pack && cause == MoveCause::Capacity), cause);
+            add(self.rebalance(set, Mode::Rebalance, pack && cause == MoveCause::Capacity), cause);
         }
         add(self.place(set, movable(self, true), Mode::Evacuate, pack), MoveCause::Drain);
+        // Under a worker limit, shards that could stay may have to make way.
+        let is_quiet = self.homes_of(set).all(|(shard, home)| state.shards[&shard].owner == Some(home))
+            && state.migrations_of_set(set.set) == 0;
+        if (over_limit && is_quiet) || (set.document.spec.workers.is_some() && !movable(self, true).is_empty()) {
+            add(self.rebalance(set, Mode::Unblock, false), MoveCause::Scale);
+        }
         plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| state.evicts(set, home)).collect();
         plan
     }

@@ -104,6 +104,16 @@ fn a_chatty_set_is_drained_to_one_node_and_returns_to_its_gpu() {
 }
 
 #[test]
+fn a_set_that_fills_its_gpu_is_scaled_down_by_way_of_another_device() {
+    let mut fleet = Fleet::of([gpus(&[4], 4 * SHARD_BYTES, &[]), devices(&[2])]);
+    fleet.apply("a", 4, "");
+    fleet.cluster.scale("a", 2, false);
+    fleet.settle(0);
+    assert_eq!(fleet.spread("a"), [4, 0]);
+    assert_balanced(&fleet.cluster.counts(fleet.set("a")), 2, 4);
+}
+
+#[test]
 fn sets_of_one_shard_are_balanced_against_each_other() {
     let mut fleet = Fleet::of([devices(&[1])]);
     for set in 0..7 {
