@@ -107,7 +107,10 @@ impl CoordinatorConfig {
         if let Some(addr) =
             own.and_then(|own| own.addr.parse::<SocketAddr>().ok()).filter(|own| own.ip().is_unspecified())
         {
-            return Err(format!("`{addr}` of coordinator `{}` is no address to dial; give NAME=HOST:PORT", self.name));
+            return Err(format!(
+                "`{addr}` of coordinator `{}` is not a reachable address; use NAME=HOST:PORT",
+                self.name
+            ));
         }
         if self.identity.peer().role() != Role::Coordinator {
             return Err(format!("the certificate is of {}, not of a coordinator", self.identity.peer()));

@@ -78,7 +78,8 @@ async fn readyz(State(service): State<Arc<Service>>) -> (StatusCode, String) {
             )
         }
         (None, _) => {
-            let why = service.group.waiting().unwrap_or_else(|| "no leader with a quorum is heard".to_owned());
+            let why =
+                service.group.waiting().unwrap_or_else(|| "no contact with a leader that has a quorum".to_owned());
             (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
         }
     }

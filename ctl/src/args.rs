@@ -129,20 +129,12 @@ pub enum Verb {
     Version,
 }
 
-/// `10s`, `500ms`, `2m`; a bare number is seconds. From 1 ms to one hour.
+/// A duration from 1 ms to one hour, such as `500ms`, `1m30s` or `1h`. A bare number is seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let number: u64 = number.parse().map_err(|_| "expected a time such as 10s, 500ms or 2m".to_owned())?;
-    let ms = match unit {
-        "ms" => Some(number),
-        "s" | "" => number.checked_mul(1000),
-        "m" => number.checked_mul(60_000),
-        _ => return Err(format!("unknown unit `{unit}`, expected ms, s or m")),
-    };
-    match ms {
-        Some(ms @ 1..=3_600_000) => Ok(Duration::from_millis(ms)),
-        _ => Err("expected a time from 1ms to 60m".to_owned()),
+    match text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)) {
+        Ok(time) if (Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&time) => Ok(time),
+        Ok(_) => Err("expected a time from 1ms to 60m".to_owned()),
+        Err(_) => Err("expected a time such as 10s, 500ms or 2m".to_owned()),
     }
 }
 
@@ -161,6 +153,8 @@ mod tests {
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("3"), Ok(Duration::from_secs(3)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
+        assert_eq!(duration("1h"), Ok(Duration::from_secs(3600)));
         for bad in ["", "s", "10h", "0", "61m", "-1s", "99999999999999999999s"] {
             assert!(duration(bad).is_err(), "{bad}");
         }

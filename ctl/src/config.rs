@@ -94,12 +94,8 @@ pub struct Context {
 
 /// The file that is used when `--config` says nothing (clap reads `RINGFLEET_CONFIG`).
 pub fn default_path() -> CtlResult<PathBuf> {
-    let base = std::env::var_os("XDG_CONFIG_HOME")
-        .map(PathBuf::from)
-        .filter(|path| path.is_absolute())
-        .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config")));
-    let base = base.ok_or_else(|| CtlError::usage("finding the configuration", "HOME is not set; use --config"))?;
-    Ok(base.join("ringfleet").join("config.yaml"))
+    let file = crate::user_dirs::config().map(|folder| folder.join("config.yaml"));
+    file.ok_or_else(|| CtlError::usage("finding the configuration", "HOME is not set; use --config"))
 }
 
 impl ConfigFile {
@@ -135,7 +131,7 @@ impl ConfigFile {
         let at = path.display();
         let name = name.or(self.current_context.as_deref()).ok_or_else(|| {
             let hint = "run `ringfleet dev up` for a local cluster, or `ringfleet config use-context NAME`";
-            CtlError::usage(attempt, format!("none is current in {at}; {hint}"))
+            CtlError::usage(attempt, format!("no current context in {at}; {hint}"))
         })?;
         let missing = |what: &str, name: &str| CtlError::usage(attempt, format!("no {what} `{name}` in {at}"));
         let entry = self.contexts.iter().find(|c| c.name == name).ok_or_else(|| missing("context", name))?;
@@ -247,7 +243,7 @@ mod tests {
         let path = Path::new("/x/config.yaml");
         let mut file = ConfigFile::default();
         let error = |file: &ConfigFile, name| file.context(name, path).expect_err("missing").to_string();
-        assert!(error(&file, None).contains("none is current in /x/config.yaml"));
+        assert!(error(&file, None).contains("no current context in /x/config.yaml"));
         assert!(error(&file, Some("z")).contains("no context `z`"));
         file.put(context("a"));
         file.clusters.clear();

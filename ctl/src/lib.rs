@@ -38,6 +38,8 @@ pub mod error;
 pub mod http;
 pub mod local;
 mod logging;
+#[cfg(any(test, doctest))]
+mod manual;
 pub mod message;
 pub mod metrics;
 pub mod out;
@@ -45,6 +47,7 @@ pub mod proxy;
 pub mod settings;
 mod start;
 mod udp_buffers;
+mod user_dirs;
 mod yaml;
 
 pub use ringfleet_actor as actor;

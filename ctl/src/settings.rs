@@ -62,7 +62,7 @@ impl IdentityFiles {
     /// The identity in them.
     pub fn load(&self, env: &Env) -> CtlResult<Identity> {
         Identity::load_files(&*env.disk(), &self.certificate, &self.key, &self.ca)
-            .map_err(|error| CtlError::usage("loading the own identity", chain(&error)))
+            .map_err(|error| CtlError::usage("loading the TLS identity", chain(&error)))
     }
 }
 
@@ -78,29 +78,20 @@ pub fn check_dialable(flag: &str, addr: SocketAddr) -> CtlResult {
         IpAddr::V6(ip) => ip.is_unspecified(),
     };
     if unspecified {
-        let cause = format!("--listen {addr} is no address to dial; give {flag} HOST:PORT");
+        let cause = format!("--listen {addr} is not an address that others can connect to; set {flag} HOST:PORT");
         return Err(CtlError::usage("reading the settings", cause));
     }
     Ok(())
 }
 
-/// A folder of the user's: what the variable says, else below the home folder.
-fn user_folder(variable: &str, below_home: &str) -> Option<PathBuf> {
-    let absolute = |path: PathBuf| path.is_absolute().then_some(path);
-    std::env::var_os(variable)
-        .and_then(|path| absolute(path.into()))
-        .or_else(|| Some(absolute(std::env::var_os("HOME")?.into())?.join(below_home)))
-        .map(|folder| folder.join("ringfleet"))
-}
-
 /// Where nodes keep what they know of their devices, if nothing else is said; `None` without a home.
 pub fn state_folder() -> Option<PathBuf> {
-    user_folder("XDG_STATE_HOME", ".local/state")
+    crate::user_dirs::state()
 }
 
 /// Where compiled device code is kept, if nothing else is said.
 pub fn cubin_cache() -> PathBuf {
-    user_folder("XDG_CACHE_HOME", ".cache").unwrap_or_else(|| std::env::temp_dir().join("ringfleet")).join("cubin")
+    crate::user_dirs::cache().unwrap_or_else(|| std::env::temp_dir().join("ringfleet")).join("cubin")
 }
 
 /// Ends this process when its parent ends, for children of a demonstration: nothing is left behind even if it is killed.

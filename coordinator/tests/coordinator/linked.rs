@@ -288,7 +288,7 @@ fn without_a_quorum_no_coordinator_is_ready_and_none_counts_as_leader() {
         }
     };
     followers.iter().for_each(|name| processes.kill(name));
-    shows(&processes, &leader, "/readyz", "no leader with a quorum is heard");
+    shows(&processes, &leader, "/readyz", "no contact with a leader that has a quorum");
     shows(&processes, &leader, "/metrics", "\nringfleet_coordinator_is_leader 0\n");
 
     let follower = &followers[0];
@@ -298,7 +298,7 @@ fn without_a_quorum_no_coordinator_is_ready_and_none_counts_as_leader() {
     shows(&processes, &next, "/readyz", &format!("{next} leads"));
     let left = if next == leader { follower } else { &leader };
     processes.kill(&next);
-    shows(&processes, left, "/readyz", "no leader with a quorum is heard");
+    shows(&processes, left, "/readyz", "no contact with a leader that has a quorum");
     // Its vote still names who led.
     processes.kill(left);
     processes.boot(&env, left);
@@ -306,7 +306,7 @@ fn without_a_quorum_no_coordinator_is_ready_and_none_counts_as_leader() {
     let named = leadership.wait_for(|now| now.leader.is_some());
     runtime.block_on(async { env.timeout(PATIENCE, named).await }).expect("in time").unwrap();
     let http = processes.running[left].1.http_addr().unwrap();
-    assert!(http_get(http, "/readyz").contains("no leader with a quorum is heard"));
+    assert!(http_get(http, "/readyz").contains("no contact with a leader that has a quorum"));
     processes.kill(left);
 }
 
@@ -364,7 +364,7 @@ fn what_cannot_start_says_why_in_one_line() {
 
     let mut nowhere = config(&env, &authority, folder.path(), free);
     nowhere.peers[0].addr = "0.0.0.0:7400".into();
-    one_line(start_error(&env, nowhere), "`0.0.0.0:7400` of coordinator `c1` is no address to dial");
+    one_line(start_error(&env, nowhere), "`0.0.0.0:7400` of coordinator `c1` is not a reachable address");
 
     let mut hasty = config(&env, &authority, folder.path(), free);
     hasty.lease_ms = 1;

@@ -52,7 +52,7 @@ pub async fn show(app: &App, name: &str, linked: bool) -> CtlResult {
     let known: Vec<String> = infos.iter().map(|info| info.report.name.clone()).collect();
     infos.retain(|info| info.report.name == name);
     if infos.is_empty() {
-        let cause = format!("not known; known are {}", known.join(", "));
+        let cause = format!("unknown type; known types: {}", known.join(", "));
         return Err(CtlError::failed(format!("showing actor type {name}"), cause));
     }
     out::print(app.global.output, &infos, |infos| {

@@ -106,10 +106,9 @@ fn folder(args: &WhereArgs) -> CtlResult<PathBuf> {
     if let Some(dir) = &args.dir {
         return Ok(dir.clone());
     }
-    let data = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    let data = data.or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/share")));
-    let data = data.ok_or_else(|| CtlError::usage("choosing a folder", "HOME is not set; use --dir"))?;
-    Ok(data.join("ringfleet").join(NAME))
+    let data =
+        crate::user_dirs::data().ok_or_else(|| CtlError::usage("choosing a folder", "HOME is not set; use --dir"))?;
+    Ok(data.join(NAME))
 }
 
 /// Keeps every other `dev up` and `dev down` out of the folder until the file is dropped. The folder itself is locked:

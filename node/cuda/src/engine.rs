@@ -178,9 +178,9 @@ impl CudaEngine {
         }
         let micros = |ns: u64| ns / 1000;
         Ok(Some(Ok(format!(
-            "the kernel runs {} now{}; it stood still for {} us, {} of them until its workers had ended",
+            "kernel swapped, now running {}{}; paused for {} us, {} of them waiting for workers to stop",
             self.code.names().join(", "),
-            if hurried { ", compiled in a hurry" } else { "" },
+            if hurried { " (fast-compile build)" } else { "" },
             micros(paused_ns),
             micros(ended_ns.saturating_sub(began_ns)),
         ))))

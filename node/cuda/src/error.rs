@@ -40,7 +40,7 @@ pub enum CudaError {
         log: String,
     },
     /// The kernel was built from another contract than this program.
-    #[error("the device code was built from contract {device:#018x}, this program from {host:#018x}")]
+    #[error("the device code has ABI hash {device:#018x}, this program {host:#018x}")]
     Layout {
         /// The kernel's layout hash.
         device: u64,
@@ -62,7 +62,7 @@ pub enum CudaError {
         devices: u32,
     },
     /// The agent did not hand over the other devices of the group.
-    #[error("getting to know the other devices of the group: {0}")]
+    #[error("connecting to the other devices of the group: {0}")]
     Fabric(String),
     /// NVSHMEM is not there, or does not do what it is asked.
     #[error("NVSHMEM: {0}")]

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Control, ControlWord, Status};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
@@ -68,7 +69,7 @@ pub enum ServeError {
     #[error("starting the device: {0}")]
     Start(String),
     /// The agent did not keep to the handshake.
-    #[error("the agent does not keep to the handshake")]
+    #[error("the agent violated the handshake protocol")]
     Confused,
     /// The device failed.
     #[error("{0}")]
@@ -226,7 +227,7 @@ fn join(
             Some((Packet::Peer { device, bytes }, Some(file))) if known.insert(device) => {
                 peers::attach(resident, device, file.as_fd(), bytes)?;
             }
-            Some(_) => return Err(CudaError::Fabric("the agent does not keep to the handshake".into())),
+            Some(_) => return Err(CudaError::Fabric("the agent violated the handshake protocol".into())),
             None => return Err(CudaError::Fabric("the agent has gone".into())),
         }
     }
@@ -247,9 +248,9 @@ fn join_heap(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn
         }
         match await_packet(socket, GROUP_LIMIT, clock).map_err(wrong)? {
             Some((Packet::Id(id), None)) => {
-                UniqueId::from_hex(&id).ok_or_else(|| CudaError::Fabric("that is no id of NVSHMEM".into()))
+                UniqueId::from_hex(&id).ok_or_else(|| CudaError::Fabric("invalid NVSHMEM unique id".into()))
             }
-            Some(_) => Err(CudaError::Fabric("the agent does not keep to the handshake".into())),
+            Some(_) => Err(CudaError::Fabric("the agent violated the handshake protocol".into())),
             None => Err(CudaError::Fabric("the agent has gone".into())),
         }
     })
@@ -320,7 +321,7 @@ pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) 
             idle += 1;
             if idle > SPIN_ROUNDS {
                 limit = Some(sleep);
-                sleep = (sleep * 2).min(SLEEP_MAX);
+                sleep = Backoff::new(SLEEP_FIRST, SLEEP_MAX).after(sleep);
             } else {
                 std::thread::yield_now();
             }
@@ -352,7 +353,7 @@ pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) 
 impl<E: Engine> Service<E> {
     /// One round; says whether anything moved.
     fn round(&mut self) -> Result<bool, ServeError> {
-        let broken = |_| ServeError::Fault("the agent wrote a position that cannot be".into());
+        let broken = |_| ServeError::Fault("the agent wrote an invalid ring position".into());
         // First: controls that were sent before what these words say are in the ring.
         let words = Words::read(&*self.map);
         let mut moved = self.take_controls()? | self.take_image()?;
@@ -393,7 +394,7 @@ impl<E: Engine> Service<E> {
 
     /// Takes some of an image, and hands it to the device with its restore when it is whole.
     fn take_image(&mut self) -> Result<bool, ServeError> {
-        let wrong = || ServeError::Fault("the agent wrote an image that cannot be".into());
+        let wrong = || ServeError::Fault("the agent wrote an invalid image".into());
         let before = self.to_restore.received();
         if self.restore.is_none()
             && let Some((word, image)) = self.to_restore.poll().map_err(|_| wrong())?
@@ -409,7 +410,7 @@ impl<E: Engine> Service<E> {
     }
 
     fn take_controls(&mut self) -> Result<bool, ServeError> {
-        let wrong = || ServeError::Fault("the agent wrote a control that cannot be".into());
+        let wrong = || ServeError::Fault("the agent wrote an invalid control command".into());
         let mut moved = false;
         for _ in 0..CONTROLS_PER_ROUND.min(WAITING_MAX - self.waiting.len()) {
             let Some(word) = self.control.pop().map_err(|_| wrong())? else { break };
