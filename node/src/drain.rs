@@ -42,8 +42,7 @@ impl Drain {
             Err("there is no other node".to_owned())
         } else {
             tracing::info!(shards = self.owned(), ?timeout, "draining before shutdown");
-            let drained = self.env.timeout(timeout, self.wait_until_empty()).await;
-            drained.unwrap_or_else(|_| Err(format!("the drain timeout of {timeout:?} has passed")))
+            self.drain_within(timeout).await
         };
         match (outcome, self.owned()) {
             (Ok(()), _) if had_shards => {
@@ -55,6 +54,11 @@ impl Drain {
             }
             _ => {}
         }
+    }
+
+    async fn drain_within(&self, timeout: Duration) -> Result<(), String> {
+        let drained = self.env.timeout(timeout, self.wait_until_empty()).await;
+        drained.unwrap_or_else(|_| Err(format!("the drain timeout of {timeout:?} has passed")))
     }
 
     async fn wait_until_empty(&self) -> Result<(), String> {
@@ -91,5 +95,45 @@ impl Drain {
             (count > 0 && set.state == SetState::Active).then(|| format!("{count} of {}", set.name))
         };
         view.sets.iter().filter_map(of_set).collect::<Vec<_>>().join(", ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(shards: u32, migrations: u32, stuck: u32) -> DrainStatus {
+        DrainStatus { shards, migrations, stuck, reason: "no target".to_owned() }
+    }
+
+    /// Drains against a coordinator that gives these answers and then none. Returns the outcome and how many answers were unused.
+    async fn drain(timeout: Duration, answers: Vec<Result<DrainStatus, Failure>>) -> (Result<(), String>, usize) {
+        let (requests, mut asked) = mpsc::channel(1);
+        let drain = Drain { env: Env::tokio(), incarnation: Incarnation(1), requests, view: watch::channel(None).1 };
+        let (mut answers, mut drained) = (answers.into_iter(), std::pin::pin!(drain.drain_within(timeout)));
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut drained => return (outcome, answers.len()),
+                Some(Request::Drain { answer }) = asked.recv(), if answers.len() > 0 => {
+                    let _ = answer.send(answers.next().expect("one is left"));
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_drain_outlasts_an_election_and_waits_for_the_last_migration() {
+        let election = Err(Failure::Unavailable { message: "no leader".to_owned() });
+        let answers = vec![Ok(status(2, 0, 0)), election, Ok(status(0, 1, 0)), Ok(status(0, 0, 0))];
+        assert_eq!(drain(DEFAULT_TIMEOUT, answers).await, (Ok(()), 0));
+    }
+
+    #[tokio::test]
+    async fn a_drain_that_cannot_finish_ends_and_says_why() {
+        let stuck = drain(DEFAULT_TIMEOUT, vec![Ok(status(3, 1, 2)), Ok(status(2, 0, 2))]).await;
+        assert_eq!(stuck, (Err("no target".to_owned()), 0));
+        let (late, _) = drain(Duration::from_millis(100), vec![Ok(status(3, 1, 0))]).await;
+        assert_eq!(late, Err("the drain timeout of 100ms has passed".to_owned()));
     }
 }
