@@ -275,7 +275,7 @@ impl LocalCluster {
     pub fn open(env: &Env, folder: &Path) -> CtlResult<Option<Self>> {
         let path = folder.join(STATE_FILE);
         let attempt = || format!("reading {}", path.display());
-        let text = match fs::read_to_string(&path) {
+        let text = match fs::read(&path).and_then(|bytes| crate::yaml::decode(&bytes)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(CtlError::failed(attempt(), error)),

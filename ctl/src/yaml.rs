@@ -58,7 +58,7 @@ pub fn for_each_document(name: &str, text: &str, mut visit: impl FnMut(Document)
         if !matches!(tree, Ok(Value::Null)) {
             // A document is not a unit, and the error says where it starts.
             let line = <()>::deserialize(start).err().and_then(|error| error.location()).map_or(1, |at| at.line());
-            visit(Document { name, line, source, tree })?;
+            visit(Document { name, text: &text, line, source, tree })?;
         }
     }
     Ok(())
@@ -67,6 +67,7 @@ pub fn for_each_document(name: &str, text: &str, mut visit: impl FnMut(Document)
 /// One document of a file.
 pub struct Document<'a> {
     name: &'a str,
+    text: &'a str,
     line: usize,
     source: Deserializer<'a>,
     tree: Result<Value, Error>,
@@ -88,7 +89,8 @@ impl Document<'_> {
         let start = self.place();
         let located = |error: &Error| {
             let line = error.location().map_or(self.line, |at| at.line());
-            CtlError::usage(format!("{}:{line}", self.name), cause(error))
+            let hint = self.text.lines().nth(line.saturating_sub(1)).map_or("", whitespace_hint);
+            CtlError::usage(format!("{}:{line}", self.name), cause(error) + hint)
         };
         let as_written: Result<T, Error> = singleton_map_recursive::deserialize(self.source);
         let mut tree = match self.tree {
@@ -119,6 +121,17 @@ impl Document<'_> {
 fn cause(error: &Error) -> String {
     let text = error.to_string();
     text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause).to_owned()
+}
+
+/// Names a fault that an editor does not show.
+fn whitespace_hint(line: &str) -> &'static str {
+    if line.trim_start_matches(' ').starts_with('\t') {
+        " (indent with spaces, not tabs)"
+    } else if line.contains('\u{a0}') {
+        " (the line has a non-breaking space)"
+    } else {
+        ""
+    }
 }
 
 fn children(value: &mut Value) -> Vec<&mut Value> {
@@ -234,6 +247,8 @@ mod tests {
             let error = read(text).expect_err(text);
             assert!(error.starts_with(expected), "{text}: {error}");
         }
+        assert!(read("peers:\n\t- a\n").unwrap_err().ends_with("not tabs)"));
+        assert!(read("count:\u{a0}1\n").unwrap_err().ends_with("non-breaking space)"));
     }
 
     #[test]
