@@ -12,7 +12,7 @@ use kube::{Api, ResourceExt};
 use ringfleet_client::{CallError, Client, ClientConfig};
 use ringfleet_env::Env;
 use ringfleet_link::Identity;
-use ringfleet_proto::control::{self, AdminAnswer, AdminVerb, RefusalCode, SetInfo};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Manifest, RefusalCode, SetInfo};
 use serde_json::json;
 
 use crate::reconcile::{self, Cluster};
@@ -135,8 +135,9 @@ impl Cluster for Context {
         }
     }
 
-    async fn apply(&self, document: control::ActorSet) -> Result<u16, CallError> {
-        match self.call(AdminVerb::Apply { document }).await? {
+    async fn apply(&self, manifest: Manifest) -> Result<u16, CallError> {
+        let (document, policy) = manifest.split();
+        match self.call(AdminVerb::apply(document, policy)).await? {
             AdminAnswer::Set { set, .. } => Ok(set),
             _ => Err(unexpected_answer()),
         }

@@ -2,7 +2,7 @@
 
 use kube::ResourceExt;
 use ringfleet_client::CallError;
-use ringfleet_proto::control::{self, SetInfo, SetState};
+use ringfleet_proto::control::{Manifest, SetInfo, SetState};
 
 use crate::resource::{ActorSet, Observation, Status};
 
@@ -10,7 +10,7 @@ use crate::resource::{ActorSet, Observation, Status};
 pub trait Cluster {
     async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError>;
     /// Returns the id of the set.
-    async fn apply(&self, manifest: control::ActorSet) -> Result<u16, CallError>;
+    async fn apply(&self, manifest: Manifest) -> Result<u16, CallError>;
     async fn delete(&self, name: &str) -> Result<(), CallError>;
 }
 
@@ -28,30 +28,26 @@ pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> 
     status
 }
 
-async fn synchronize(
-    cluster: &impl Cluster,
-    manifest: control::ActorSet,
-    status: &mut Status,
-) -> Result<(), CallError> {
+async fn synchronize(cluster: &impl Cluster, manifest: Manifest, status: &mut Status) -> Result<(), CallError> {
     let name = manifest.metadata.name.clone();
     let current = cluster.describe(&name).await?;
-    status.set_counts(current.as_ref());
+    status.observe(current.as_ref());
     match current {
         // Every apply is a Raft write, so a periodic check must not make one.
         Some(set) if is_current(&set, manifest.clone()) => status.set_id = Some(set.set),
         _ => {
             status.set_id = Some(cluster.apply(manifest).await?);
             let set = cluster.describe(&name).await?;
-            status.set_counts(Some(&set.ok_or_else(|| CallError::Local("the set was deleted meanwhile".into()))?));
+            status.observe(Some(&set.ok_or_else(|| CallError::Local("the set was deleted meanwhile".into()))?));
         }
     }
     Ok(())
 }
 
-fn is_current(set: &SetInfo, mut manifest: control::ActorSet) -> bool {
+fn is_current(set: &SetInfo, mut manifest: Manifest) -> bool {
     // A manifest without `workers` keeps the value that the set was last scaled to.
     manifest.spec.workers = manifest.spec.workers.or(set.document.spec.workers);
-    set.state != SetState::Deleting && set.document == manifest
+    set.state != SetState::Deleting && set.manifest() == manifest
 }
 
 /// Deletes the resource's set. Returns the status to show meanwhile, or `None` once the set is gone.
@@ -106,12 +102,13 @@ mod tests {
             Ok(self.set.borrow().clone())
         }
 
-        async fn apply(&self, manifest: control::ActorSet) -> Result<u16, CallError> {
+        async fn apply(&self, manifest: Manifest) -> Result<u16, CallError> {
             if self.set.borrow().as_ref().is_some_and(|set| set.document.spec.shards != manifest.spec.shards) {
                 return Err(CallError::Refused(Refusal::new(RefusalCode::FieldFixed, "shards is fixed")));
             }
-            let set = json!({"set": 7, "document": manifest, "state": SetState::Active, "pending": 0, "resident": 0,
-                "releasing": 0, "in_effect": 0, "workers_used": 0, "code_hash": 0, "layout_hash": 0});
+            let (document, policy) = manifest.split();
+            let set = json!({"set": 7, "document": document, "policy": policy, "state": SetState::Active, "pending": 0,
+                "resident": 0, "releasing": 0, "in_effect": 0, "workers_used": 0, "code_hash": 0, "layout_hash": 0});
             self.set.replace(Some(serde_json::from_value(set).unwrap()));
             self.writes.update(|writes| writes + 1);
             Ok(7)
@@ -153,7 +150,7 @@ mod tests {
         assert_eq!(cluster.step(&mut resource, 2), "True Serving 2");
         assert_eq!(cluster.step(&mut resource, 3), "True Serving 2");
         assert_eq!(cluster.writes.get(), 1);
-        cluster.edit(|set| set.document.spec.restart = control::Restart::Restart);
+        cluster.edit(|set| set.policy.colocate_with = Some("b".into()));
         cluster.step(&mut resource, 4);
         assert_eq!(cluster.writes.get(), 2);
         cluster.down.set(true);

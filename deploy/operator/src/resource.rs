@@ -3,7 +3,8 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::{CustomResource, ResourceExt};
-use ringfleet_proto::control::{self, SetInfo};
+use ringfleet_proto::control::document::{API_VERSION, KIND, Metadata};
+use ringfleet_proto::control::{Manifest, SetInfo};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -22,6 +23,7 @@ pub struct Status {
     pub shards: u16,
     pub ready_shards: u32,
     pub workers: u32,
+    pub placement_problem: Option<String>,
     pub conditions: Vec<Condition>,
 }
 
@@ -42,9 +44,10 @@ impl Observation {
 
 impl ActorSet {
     /// The manifest to send to the coordinators.
-    pub fn manifest(&self) -> serde_json::Result<control::ActorSet> {
+    pub fn manifest(&self) -> serde_json::Result<Manifest> {
         let spec = Deserialize::deserialize(&self.spec.0)?;
-        Ok(control::ActorSet { spec, ..control::ActorSet::new(&self.name_any(), "") })
+        let metadata = Metadata { name: self.name_any() };
+        Ok(Manifest { api_version: API_VERSION.to_owned(), kind: KIND.to_owned(), metadata, spec })
     }
 
     /// The last status, to be updated for the current generation.
@@ -58,14 +61,16 @@ impl Status {
         self.conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
     }
 
-    pub fn set_counts(&mut self, set: Option<&SetInfo>) {
+    pub fn observe(&mut self, set: Option<&SetInfo>) {
         (self.shards, self.ready_shards, self.workers) =
             set.map_or((0, 0, 0), |set| (set.document.spec.shards, set.in_effect, set.workers_used));
+        self.placement_problem = set.and_then(|set| set.placement_problem.clone());
     }
 
     /// Sets `Applied` and `Ready`, which also requires `Applied`.
     pub fn set_conditions(&mut self, applied: Observation, now_ms: u64) {
-        let serving = format!("{} of {} shards accept messages", self.ready_shards, self.shards);
+        let problem = self.placement_problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+        let serving = format!("{} of {} shards accept messages{problem}", self.ready_shards, self.shards);
         let ready = match applied.holds {
             Some(true) if self.ready_shards == u32::from(self.shards) => {
                 Observation::new(Some(true), "Serving", serving)

@@ -65,6 +65,10 @@ spec:
                       type: array
                       maxItems: 256
                       items: {type: string}
+                    device: {type: string, enum: [auto, gpu, cpu], description: "Kind of device; `auto` prefers GPUs."}
+                    strategy: {type: string, enum: [spread, pack], description: Use all nodes or as few as possible.}
+                    colocate_with: {type: string, description: Set whose workers this one follows.}
+                    rebalance: {type: string, enum: [auto, manual], description: Whether shards move automatically.}
                 durability:
                   description: What survives the loss of a node. Only `volatile` is supported.
                   type: string
@@ -93,6 +97,7 @@ spec:
                 shards: {type: integer, minimum: 0, maximum: 65535}
                 readyShards: {type: integer, minimum: 0, description: Shards that accept messages.}
                 workers: {type: integer, minimum: 0, description: Workers that own a shard.}
+                placementProblem: {type: string, description: Why shards are pending or cannot move.}
                 conditions:
                   description: "`Applied`: the coordinators accepted the spec. `Ready`: all shards accept messages too."
                   type: array
