@@ -796,3 +796,15 @@ impl Kernel<'_> {
 fn c_string(name: &str) -> CString {
     CString::new(name).expect("names of kernels and variables are constants without a zero byte")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_driver_older_than_cuda_13_is_refused() {
+        let error = check_versions(12_080, (9, 0)).expect_err("too old").to_string();
+        assert!(error.contains("supports CUDA 12.8; install release 580"), "{error}");
+        assert_eq!(check_versions(13_000, (8, 0)), Ok(()));
+    }
+}

@@ -45,10 +45,7 @@ fn full_archs_the_kernel_fits_the_shared_memory_of_every_architecture() {
 /// Emulated GPUs from the third on are unusual: see `tests/emulator/library.cpp`.
 #[test]
 #[ignore = "entry point of child processes"]
-fn unusual_gpus() {
-    if emulated::sized(0, 1) == 0 {
-        return;
-    }
+fn unusual_emulated_gpus() {
     let report = diagnose(&Asked { gpus: (0..6).collect(), nvshmem: false }).expect("a report");
     let finding = |what: &str| report.findings.iter().find(|finding| finding.what == what).expect("a finding");
     assert_eq!(report.usable, [0, 1, 2]);
@@ -72,6 +69,6 @@ fn unusual_gpus() {
 
 #[test]
 #[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn small_gpus_start_and_unsuitable_ones_are_reported() {
-    emulated::run(7, module_path!(), &["unusual_gpus"]);
+fn small_emulated_gpus_start_and_unsuitable_ones_are_reported() {
+    emulated::run(7, module_path!(), &["unusual_emulated_gpus"]);
 }
