@@ -2,16 +2,17 @@
 
 use crate::cluster::{code, with_cluster};
 use crate::memory::{Cluster, PATIENCE};
-use ringfleet_coordinator::raft::{self, Letter, RaftReply};
+use ringfleet_coordinator::raft::{self, Group, Letter, RaftReply};
 use ringfleet_coordinator::service::Caller;
 use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, Outcome, Rules};
 use ringfleet_proto::control::codec::{is_previous, to_previous};
 use ringfleet_proto::control::{
-    AdminAnswer, AdminReply, AdminRequest, AdminVerb, ControlMessage, MessageKind, NodeAnswer, NodeReply, NodeRequest,
-    RefusalCode, Role, decode, encode, peek_kind,
+    AdminAnswer, AdminReply, AdminRequest, AdminVerb, ControlMessage, MessageKind, MigrationInfo, NodeAnswer,
+    NodeReply, NodeRequest, RefusalCode, Role, decode, encode, peek_kind,
 };
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures").join(name)
@@ -43,18 +44,41 @@ fn state(cluster: &Cluster, name: &str) -> ClusterState {
     cluster.nodes[name].group().published().state().clone()
 }
 
+/// Starts `c1` without the leader's tasks, so that only the replay of its log changes the state.
+async fn replay_log(cluster: &mut Cluster) -> Arc<Group> {
+    cluster.boot_new("c1").await;
+    cluster.nodes.get_mut("c1").unwrap().end_steward().await;
+    let group = cluster.nodes["c1"].group().clone();
+    cluster.wait_until("it leads", || group.leadership().leads).await;
+    group.confirm(cluster.env.now() + PATIENCE).await.unwrap();
+    group
+}
+
+#[test]
+fn a_folder_of_rules_2_replays_to_the_same_placement() {
+    with_cluster(0, |_, mut cluster| async move {
+        unpack("rules-2", &cluster.folder("c1"));
+        fs::copy(fixture("rules-2/commits"), cluster.folder("c1").join("commits")).unwrap();
+        assert_eq!(replay_log(&mut cluster).await.status().snapshot_index, 1999);
+        let state = state(&cluster, "c1");
+        let shards = state.shards().map(|(shard, record)| {
+            let set = state.sets().find(|set| set.set == shard.set.0).unwrap();
+            let owner = state.members().find(|member| member.node == record.owner.unwrap().node).unwrap();
+            format!("{}/{} {} {}\n", set.name(), shard.index.0, owner.name, record.epoch)
+        });
+        assert_eq!(shards.collect::<String>(), text("rules-2/shards.txt"));
+        let migrations: Vec<MigrationInfo> = serde_json::from_str(&text("rules-2/migrations.json")).unwrap();
+        assert_eq!(state.migration_infos(None).unwrap(), migrations);
+    });
+}
+
 #[test]
 fn a_folder_with_a_snapshot_and_every_command_opens_and_upgrades() {
     with_cluster(0, |env, mut cluster| async move {
         let mut expected: ClusterState = serde_json::from_str(&text("d847c48/state.json")).unwrap();
         assert!(expected.to_snapshot().unwrap() == fs::read(fixture("d847c48/snapshot.bin")).unwrap());
         unpack("d847c48/coordinator", &cluster.folder("c1"));
-        cluster.boot_new("c1").await;
-        // Nothing but the replay may change the state.
-        cluster.nodes.get_mut("c1").unwrap().end_steward().await;
-        let group = cluster.nodes["c1"].group().clone();
-        cluster.wait_until("it leads", || group.leadership().leads).await;
-        group.confirm(env.now() + PATIENCE).await.unwrap();
+        let group = replay_log(&mut cluster).await;
         assert_eq!(group.status().snapshot_index, 24);
         assert_eq!(state(&cluster, "c1"), expected);
 
