@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Args, Parser, Subcommand};
 
 use crate::cmd;
 use crate::out::Format;
@@ -59,6 +59,24 @@ pub enum LogFormat {
     Json,
 }
 
+/// The flags of `get` and `status`, whose public variants of [`Verb`] have no room for them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Switches {
+    pub watch: bool,
+    pub check: bool,
+}
+
+impl Switches {
+    pub fn of(matches: &ArgMatches) -> Self {
+        let is_on = |verb, flag| matches.subcommand_matches(verb).is_some_and(|matches| matches.get_flag(flag));
+        Self { watch: is_on("get", "watch"), check: is_on("status", "check") }
+    }
+}
+
+fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).help(help).action(ArgAction::SetTrue)
+}
+
 /// The verbs.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -90,7 +108,7 @@ pub enum Verb {
     /// Print actor sets as manifests for `ringfleet apply` or `kubectl apply`.
     Export(cmd::export::ExportArgs),
     /// List nodes, coordinators, sets, shards or actors.
-    #[command(subcommand)]
+    #[command(subcommand, arg = switch("watch", "Print the list again whenever it changes").short('w').global(true))]
     Get(cmd::get::GetVerb),
     /// Show one set, node or actor type in full.
     #[command(subcommand)]
@@ -115,8 +133,11 @@ pub enum Verb {
     Rebalance(cmd::migrate::rebalance::RebalanceArgs),
     /// Delete a set with all its actors.
     Delete(cmd::delete::DeleteArgs),
-    /// Summarise the cluster's state.
+    /// Show the cluster's health and summarise its state.
+    #[command(arg = switch("check", "Exit with 1 if the cluster is unhealthy"))]
     Status,
+    /// Show live rates, queues, skew and migrations by node, device and set.
+    Top(cmd::top::TopArgs),
     /// Inspect actor types and their messages.
     #[command(subcommand)]
     Actor(cmd::actor::ActorVerb),

@@ -35,6 +35,8 @@ pub mod config;
 pub mod devices;
 pub mod document;
 pub mod error;
+mod health;
+mod hex_fields;
 pub mod http;
 pub mod local;
 mod logging;

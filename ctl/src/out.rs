@@ -92,9 +92,13 @@ pub fn print<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> 
     write_text(&render(format, value, table)?)
 }
 
-fn render<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> String) -> CtlResult<String> {
+pub(crate) fn render<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> String) -> CtlResult<String> {
     // YAML goes through the JSON value, so that both have the same shape (YAML would write enums as tags).
-    let json = |value: &T| serde_json::to_value(value).map_err(|error| CtlError::failed("writing the output", error));
+    let json = |value: &T| -> CtlResult<_> {
+        let mut json = serde_json::to_value(value).map_err(|error| CtlError::failed("writing the output", error))?;
+        crate::hex_fields::add(&mut json);
+        Ok(json)
+    };
     Ok(match format {
         Format::Table => table(value),
         Format::Json => format!("{:#}\n", json(value)?),

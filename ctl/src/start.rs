@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, FromArgMatches};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::app::App;
-use crate::args::{Cli, Verb};
+use crate::args::{Cli, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult, Exit};
@@ -22,8 +22,9 @@ const THREADS_MAX: usize = 8;
 ///
 /// Not to be called inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
-    let done = match Cli::try_parse() {
-        Ok(cli) => execute(cli, types),
+    let matches = Cli::command().try_get_matches();
+    let done = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, Switches::of(&matches)))) {
+        Ok((cli, switches)) => execute(cli, switches, types),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => crate::out::write_text(&error.to_string()),
             _ => Err(usage(&error)),
@@ -46,7 +47,7 @@ fn usage(error: &clap::Error) -> CtlError {
     CtlError::new(Exit::Usage, format!("reading the command line: {cause} (see --help)"))
 }
 
-fn execute(cli: Cli, types: Vec<&'static TypeDescriptor>) -> CtlResult {
+fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) -> CtlResult {
     TypeRegistry::new(types.iter().copied())
         .map_err(|error| CtlError::usage("reading the linked actor types", error))?;
     if runs_actors(&cli.verb) {
@@ -64,7 +65,7 @@ fn execute(cli: Cli, types: Vec<&'static TypeDescriptor>) -> CtlResult {
         // Log rotation and closed terminals send SIGHUP. Certificates reload by themselves, so it is caught and ignored.
         let _hangup = stays.then(|| signal(SignalKind::hangup()));
         let app = App::new(types, cli.global, env);
-        let done = dispatch(&app, cli.verb).await.map_err(|error| app.with_connection_error(error));
+        let done = dispatch(&app, cli.verb, switches).await.map_err(|error| app.with_connection_error(error));
         app.close().await;
         done
     };
@@ -94,7 +95,7 @@ fn check_programs(types: &[&'static TypeDescriptor]) -> CtlResult {
     Ok(())
 }
 
-async fn dispatch(app: &App, verb: Verb) -> CtlResult {
+async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
     match verb {
         Verb::Demo(args) => cmd::demo::run(app, &args).await,
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
@@ -109,6 +110,7 @@ async fn dispatch(app: &App, verb: Verb) -> CtlResult {
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,
         Verb::Apply(args) => cmd::apply::run(app, &args).await,
         Verb::Export(args) => cmd::export::run(app, &args).await,
+        Verb::Get(verb) if switches.watch => cmd::watch::run(app, &verb).await,
         Verb::Get(verb) => cmd::get::run(app, &verb).await,
         Verb::Describe(verb) => cmd::describe::run(app, &verb).await,
         Verb::Tell(args) => cmd::tell::run(app, &args).await,
@@ -120,6 +122,8 @@ async fn dispatch(app: &App, verb: Verb) -> CtlResult {
         Verb::Uncordon(args) => cmd::migrate::drain::run_cordon(app, &args, false).await,
         Verb::Rebalance(args) => cmd::migrate::rebalance::run(app, &args).await,
         Verb::Delete(args) => cmd::delete::run(app, &args).await,
+        Verb::Top(args) => cmd::top::run(app, &args).await,
+        Verb::Status if switches.check => cmd::status::check(app).await,
         Verb::Status => cmd::status::run(app).await,
         Verb::Actor(verb) => cmd::actor::run(app, &verb).await,
         Verb::Config(verb) => cmd::config::run(app, &verb),
@@ -130,6 +134,7 @@ async fn dispatch(app: &App, verb: Verb) -> CtlResult {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
     use ringfleet_actor::prelude::*;
 
     use super::*;
@@ -154,7 +159,7 @@ mod tests {
 
     fn ends(arguments: &str, types: Vec<&'static TypeDescriptor>) -> String {
         let cli = Cli::try_parse_from(arguments.split(' ')).expect("a command line");
-        execute(cli, types).expect_err("it does not start").to_string()
+        execute(cli, Switches::default(), types).expect_err("it does not start").to_string()
     }
 
     #[test]

@@ -622,6 +622,7 @@ impl Agent {
             restarts: workers.restarts,
             escalations: workers.escalations,
             memory_used_bytes: 0,
+            conditions: crate::conditions::current(&self.shared, self.view.as_deref()),
             shards_failed: self.proto.shards_failed() as u32,
         };
         let shards_failed = self.load.shards_failed.into();

@@ -23,6 +23,7 @@
 //! Deliberately absent: decisions. They are in `ringfleet-proto`.
 
 pub mod agent;
+mod conditions;
 pub mod config;
 pub mod coordinators;
 pub mod devices;

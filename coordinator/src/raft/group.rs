@@ -462,6 +462,8 @@ impl Group {
         let info = |(id, peer): (&u64, &Peer)| {
             let own = (*id == metrics.id).then(|| metrics.last_log_index.unwrap_or(0));
             let matched = metrics.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
+            let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(id).copied().flatten());
+            let silence = answered.map(|at| openraft::Instant::elapsed(&*at));
             CoordinatorInfo {
                 id: *id,
                 name: peer.name.clone(),
@@ -469,6 +471,7 @@ impl Group {
                 leader: metrics.current_leader == Some(*id),
                 voter: membership.voter_ids().any(|voter| voter == *id),
                 matched_index: own.or(matched.map(|log: LogId| log.index)).unwrap_or(0),
+                unreachable: own.is_none() && silence.is_none_or(|silence| silence > crate::standing::UNHEARD_MAX),
             }
         };
         let mut all: Vec<CoordinatorInfo> = membership.nodes().map(info).collect();

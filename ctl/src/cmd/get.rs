@@ -52,21 +52,24 @@ pub enum GetVerb {
 
 /// Lists.
 pub async fn run(app: &App, verb: &GetVerb) -> CtlResult {
-    let cluster = app.cluster()?;
-    let format = app.global.output;
+    out::write_text(&render(&app.cluster()?, app.global.output, verb).await?)
+}
+
+/// Reads a list and formats it.
+pub(crate) async fn render(cluster: &Cluster, format: out::Format, verb: &GetVerb) -> CtlResult<String> {
     match verb {
-        GetVerb::Nodes => out::print(format, &nodes(&cluster).await?, |nodes| nodes_table(nodes)),
-        GetVerb::Devices => out::print(format, &get_devices::rows(&cluster).await?, |rows| get_devices::table(rows)),
+        GetVerb::Nodes => out::render(format, &nodes(cluster).await?, |nodes| nodes_table(nodes)),
+        GetVerb::Devices => out::render(format, &get_devices::rows(cluster).await?, |rows| get_devices::table(rows)),
         GetVerb::Coordinators => {
-            out::print(format, &coordinators(&cluster).await?, |coordinators| coordinators_table(coordinators))
+            out::render(format, &coordinators(cluster).await?, |coordinators| coordinators_table(coordinators))
         }
-        GetVerb::Sets => out::print(format, &sets(&cluster).await?, |sets| sets_table(sets)),
+        GetVerb::Sets => out::render(format, &sets(cluster).await?, |sets| sets_table(sets)),
         GetVerb::Shards { set } => {
-            out::print(format, &shard_rows(&cluster, set.as_deref()).await?, |rows| shards_table(rows))
+            out::render(format, &shard_rows(cluster, set.as_deref()).await?, |rows| shards_table(rows))
         }
-        GetVerb::Migrations => out::print(format, &show::list(&cluster).await?, |all| show::table(all)),
+        GetVerb::Migrations => out::render(format, &show::list(cluster).await?, |all| show::table(all)),
         GetVerb::Actors { set } => {
-            out::print(format, &actor_rows(&cluster, set.as_deref()).await?, |rows| actors_table(rows))
+            out::render(format, &actor_rows(cluster, set.as_deref()).await?, |rows| actors_table(rows))
         }
     }
 }

@@ -26,4 +26,6 @@ mod rollout;
 pub mod scale;
 pub mod status;
 pub mod tell;
+pub mod top;
 pub mod version;
+pub(crate) mod watch;

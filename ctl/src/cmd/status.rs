@@ -1,19 +1,36 @@
 //! `ringfleet status`
 
-use ringfleet_proto::control::{AdminAnswer, AdminVerb};
+use ringfleet_proto::control::ClusterStatus;
+use serde::Serialize;
 
-use crate::app::{App, unexpected};
-use crate::error::CtlResult;
+use crate::app::App;
+use crate::error::{CtlError, CtlResult};
+use crate::health::{ClusterState, Health};
 use crate::out;
+
+#[derive(Serialize)]
+struct Page<'a> {
+    #[serde(flatten)]
+    status: &'a ClusterStatus,
+    #[serde(flatten)]
+    health: &'a Health,
+}
 
 /// Prints the cluster in one page.
 pub async fn run(app: &App) -> CtlResult {
-    let attempt = "reading the status of the cluster";
-    let status = match app.cluster()?.call(attempt, AdminVerb::Status).await? {
-        AdminAnswer::Status(status) => status,
-        other => return Err(unexpected(attempt, &other)),
-    };
-    out::print(app.global.output, &status, |s| {
+    print(app).await.map(drop)
+}
+
+/// As [`run`], and fails if the cluster is unhealthy.
+pub(crate) async fn check(app: &App) -> CtlResult {
+    let health = print(app).await?;
+    if health.healthy { Ok(()) } else { Err(CtlError::failed("checking the cluster", health)) }
+}
+
+async fn print(app: &App) -> CtlResult<Health> {
+    let state = ClusterState::read(&app.cluster()?).await?;
+    let health = state.health();
+    out::print(app.global.output, &Page { status: &state.status, health: &health }, |Page { status: s, .. }| {
         let shards = format!(
             "{} resident ({} in effect{}), {} pending, {} releasing",
             s.shards_resident,
@@ -22,8 +39,9 @@ pub async fn run(app: &App) -> CtlResult {
             s.shards_pending,
             s.shards_releasing
         );
-        out::properties(&[
+        let mut lines = vec![
             ("cluster", s.cluster.clone()),
+            ("health", health.to_string()),
             ("leader", format!("{} (term {})", s.leader, s.term)),
             ("coordinators", s.coordinators.to_string()),
             ("nodes", format!("{} alive, {} gone", s.nodes_alive, s.nodes_gone)),
@@ -31,8 +49,12 @@ pub async fn run(app: &App) -> CtlResult {
             ("shards", shards),
             ("log index", format!("{} (placement {})", s.last_index, s.index)),
             ("lease", format!("{} ms", s.lease_ms)),
-        ])
-    })
+        ];
+        lines.extend(health.problems.iter().skip(1).map(|problem| ("problem", problem.clone())));
+        lines.extend(health.warnings.iter().map(|warning| ("warning", warning.clone())));
+        out::properties(&lines)
+    })?;
+    Ok(health)
 }
 
 /// What is to be said of shards that no device could take, behind how many there are.

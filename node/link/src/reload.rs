@@ -52,6 +52,6 @@ fn adopt(endpoint: &Endpoint, current: &Identity, new: Identity) -> Result<(), S
     tls::verify_own(&endpoint.inner.env, &new).map_err(|fault| format!("the new certificate {fault}"))?;
     let roots = new.roots().len();
     endpoint.renew_identity(new).map_err(|error| error.to_string())?;
-    tracing::info!(?endpoint, roots, "reloaded the certificate files");
+    tracing::info!(port = endpoint.local_addr().ok().map(|addr| addr.port()), roots, "reloaded the certificate files");
     Ok(())
 }

@@ -164,6 +164,8 @@ fn an_expired_certificate_is_reported_and_replaced_without_losing_state() {
         let ask = format!("ask {RELAY} 1 ReadStream --log off");
         let (code, said) = ctl(&cluster, &format!("{ask} --deadline 2s")).await?;
         ensure!(code == 3 && said.contains("node n1: its certificate has expired"), "{code}: {said}");
+        let (_, said) = ctl(&cluster, "status").await?;
+        ensure!(said.contains("unhealthy: node n1 has an expired certificate"), "{said}");
 
         let node_expiry = renew(Role::Node, "n1", 600)?;
         cluster.until("the node to be ready", async || Ok(page(&cluster, "n1", "/readyz").await.is_ok())).await?;

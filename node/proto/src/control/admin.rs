@@ -246,6 +246,9 @@ wire! {
         pub voter: bool,
         /// The log index it is known to have; 0 if unknown.
         pub matched_index: u64,
+        /// Whether it has stopped answering the leader.
+        #[serde(default)]
+        pub unreachable: bool,
     }
 }
 

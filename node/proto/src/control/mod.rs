@@ -43,6 +43,7 @@ pub mod admin;
 pub mod change;
 pub mod clock;
 pub mod codec;
+mod conditions;
 mod digest;
 pub mod document;
 #[doc(hidden)]
@@ -64,6 +65,7 @@ pub use admin::{
 pub use change::ViewChange;
 pub use clock::{ClockReading, ClockSample};
 pub use codec::{CodecError, ControlMessage, MessageKind, decode, encode, peek_kind};
+pub use conditions::Conditions;
 pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, SetSpec};
 pub use evolution::BuildInfo;
 pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};

@@ -191,6 +191,9 @@ wire! {
         pub memory_used_bytes: u64,
         /// Shards that are placed on it and that its devices could not take.
         pub shards_failed: u32,
+        /// What may be wrong with it.
+        #[serde(default)]
+        pub conditions: super::Conditions,
     }
 }
 

@@ -1,0 +1,74 @@
+//! One reading of the coordinator's state and of every node's metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use ringfleet_client::CallError;
+use ringfleet_env::Instant;
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MigrationInfo, NodeInfo, RefusalCode};
+
+use crate::app::{Cluster, call_error, unexpected};
+use crate::cmd::get;
+use crate::error::CtlResult;
+use crate::health::ClusterState;
+use crate::http;
+use crate::metrics::Metrics;
+
+/// A node that takes longer is shown without rates.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Concurrent scrapes, well below the usual limit on open files.
+const SCRAPES_MAX: usize = 256;
+
+pub struct Scrape {
+    pub at: Instant,
+    pub metrics: Metrics,
+}
+
+pub struct Sample {
+    pub state: ClusterState,
+    pub directory: Arc<Directory>,
+    pub migrations: Vec<MigrationInfo>,
+    /// By incarnation, so that counters are never compared across a restart.
+    pub scrapes: BTreeMap<u64, CtlResult<Scrape>>,
+}
+
+impl Sample {
+    /// The directory of `previous` is reused unless the placement has changed.
+    pub async fn take(cluster: &mut Cluster, timeout: Duration, previous: Option<&Self>) -> CtlResult<Self> {
+        cluster.deadline = cluster.env.now() + timeout;
+        let state = ClusterState::read(cluster).await?;
+        let directory = match previous {
+            Some(previous) if previous.directory.index == state.status.index => previous.directory.clone(),
+            _ => Arc::new(get::directory(cluster).await?),
+        };
+        let migrations = migrations(cluster).await?;
+        let scrapes = state.live_nodes().map(|node| scrape(cluster, node));
+        let scrapes = stream::iter(scrapes).buffer_unordered(SCRAPES_MAX).collect().await;
+        Ok(Self { state, directory, migrations, scrapes })
+    }
+
+    pub fn scrape(&self, incarnation: u64) -> Option<&Scrape> {
+        self.scrapes.get(&incarnation)?.as_ref().ok()
+    }
+}
+
+/// Running migrations first, then the most recent.
+async fn migrations(cluster: &Cluster) -> CtlResult<Vec<MigrationInfo>> {
+    let attempt = "listing migrations";
+    match cluster.client.call(AdminVerb::Migrations { id: None }, cluster.time_left()).await {
+        Ok(AdminAnswer::Migrations(mut all)) => {
+            all.sort_by_key(|migration| (migration.finished, std::cmp::Reverse(migration.id)));
+            Ok(all)
+        }
+        Ok(other) => Err(unexpected(attempt, &other)),
+        Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UpgradeRequired => Ok(Vec::new()),
+        Err(error) => Err(call_error(attempt, &error)),
+    }
+}
+
+async fn scrape(cluster: &Cluster, node: &NodeInfo) -> (u64, CtlResult<Scrape>) {
+    let page = http::get(&cluster.env, &node.http_addr, "/metrics?detail=device", SCRAPE_TIMEOUT).await;
+    (node.incarnation, page.map(|text| Scrape { at: cluster.env.now(), metrics: Metrics::parse(&text) }))
+}

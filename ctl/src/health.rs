@@ -1,0 +1,196 @@
+//! Decides from the coordinator's answers whether a cluster is healthy.
+
+use std::fmt;
+
+use indicatif::HumanBytes;
+use ringfleet_proto::control::{
+    AdminAnswer, AdminVerb, ClusterStatus, CoordinatorInfo, NodeInfo, NodeState, SetInfo, SetState,
+};
+use serde::Serialize;
+
+use crate::app::{Cluster, unexpected};
+use crate::cmd::get;
+use crate::error::CtlResult;
+
+const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
+
+/// The verdict on a cluster.
+#[derive(Debug, Default, Serialize)]
+pub struct Health {
+    pub healthy: bool,
+    /// What makes it unhealthy, causes before their symptoms.
+    pub problems: Vec<String>,
+    /// What needs attention while the cluster serves normally.
+    pub warnings: Vec<String>,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.problems.first() {
+            None => f.write_str("healthy"),
+            Some(first) => write!(f, "unhealthy: {first}"),
+        }
+    }
+}
+
+/// What the leading coordinator knows.
+pub struct ClusterState {
+    pub status: ClusterStatus,
+    nodes: Vec<NodeInfo>,
+    coordinators: Vec<CoordinatorInfo>,
+    sets: Vec<SetInfo>,
+    now_s: u64,
+}
+
+/// Says what is wrong with a live node, in words that follow its name.
+type NodeCheck = fn(&ClusterState, &NodeInfo) -> Option<String>;
+
+/// Causes come before their symptoms.
+const NODE_PROBLEMS: &[NodeCheck] = &[
+    |state, node| {
+        (node.load.conditions.certificate_expiry_s? < state.now_s).then(|| "has an expired certificate".into())
+    },
+    |_, node| node.quarantined.then(|| format!("is quarantined: its clock is {:+} ms off", node.clock_offset_ms)),
+    |state, node| (node.lease_left_ms < state.status.lease_ms / 3 * 2).then(|| "is not renewing its lease".into()),
+    |_, node| Some(format!("has {}", counted(node.load.conditions.devices_suspect, "suspect device")?)),
+    |_, node| Some(format!("has lost device {}", node.devices_lost.first()?)),
+    |_, node| Some(format!("has {}", counted(node.load.conditions.workers_stalled, "stalled worker")?)),
+    |state, node| {
+        let set = state.sets.iter().find(|set| Some(set.set) == node.load.conditions.shed_set)?;
+        let (name, budget) = (&set.document.metadata.name, HumanBytes(node.load.conditions.queue_budget_bytes));
+        Some(format!("dropped messages of set {name} in the last 5 minutes: queue memory ({budget}) ran out"))
+    },
+    |_, node| Some(format!("could not load {}", counted(node.load.shards_failed, "shard")?)),
+];
+
+const NODE_WARNINGS: &[NodeCheck] = &[
+    |_, node| {
+        let conditions = node.load.conditions;
+        let percent = conditions.queue_bytes.saturating_mul(100).checked_div(conditions.queue_budget_bytes)?;
+        (percent >= 50).then(|| format!("uses {percent}% of its queue memory"))
+    },
+    |_, node| node.load.conditions.certificate_reload_failed.then(|| "cannot reload its certificate files".into()),
+    |state, node| {
+        let left_s = node.load.conditions.certificate_expiry_s?.checked_sub(state.now_s)?;
+        (left_s < EXPIRY_WARNING_S).then(|| format!("has a certificate that expires within {} h", left_s / 3600 + 1))
+    },
+];
+
+impl ClusterState {
+    pub async fn read(cluster: &Cluster) -> CtlResult<Self> {
+        let attempt = "reading the status of the cluster";
+        let status = match cluster.call(attempt, AdminVerb::Status).await? {
+            AdminAnswer::Status(status) => status,
+            other => return Err(unexpected(attempt, &other)),
+        };
+        let (nodes, coordinators, sets) =
+            tokio::try_join!(get::nodes(cluster), get::coordinators(cluster), get::sets(cluster))?;
+        Ok(Self { status, nodes, coordinators, sets, now_s: cluster.env.wall_ms() / 1000 })
+    }
+
+    pub fn live_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
+        self.nodes.iter().filter(|node| node.state == NodeState::Alive)
+    }
+
+    pub fn health(&self) -> Health {
+        let (mut problems, mut warnings) = (self.check_nodes(NODE_PROBLEMS), self.check_nodes(NODE_WARNINGS));
+        if self.live_nodes().next().is_none() {
+            problems.push("no node is alive".to_owned());
+        }
+        problems.extend(self.sets.iter().filter(|set| set.state == SetState::Active).filter_map(set_problem));
+        let silent = self.coordinators.iter().filter(|coordinator| coordinator.unreachable);
+        problems
+            .extend(silent.map(|coordinator| format!("coordinator {} does not answer the leader", coordinator.name)));
+        // Lost nodes stay listed indefinitely, and their shards have failed over.
+        let lost = self.nodes.iter().filter(|node| node.state == NodeState::Lost);
+        warnings.extend(lost.map(|node| format!("node {} was lost and has not rejoined", node.name)));
+        Health { healthy: problems.is_empty(), problems, warnings }
+    }
+
+    fn check_nodes(&self, checks: &[NodeCheck]) -> Vec<String> {
+        let pairs = checks.iter().flat_map(|check| self.live_nodes().map(move |node| (check, node)));
+        pairs.filter_map(|(check, node)| Some(format!("node {} {}", node.name, check(self, node)?))).collect()
+    }
+}
+
+fn set_problem(set: &SetInfo) -> Option<String> {
+    let (name, shards) = (&set.document.metadata.name, counted(set.pending, "pending shard")?);
+    let cause = set.placement_problem.as_deref().unwrap_or("no node can take them");
+    Some(format!("set {name} has {shards}: {}", cause.replace(char::is_control, " ")))
+}
+
+/// `1 shard`, `2 shards`, or nothing for none.
+fn counted(count: u32, noun: &str) -> Option<String> {
+    (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_proto::control::{ActorSet, Load};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    const NOW_S: u64 = 1_800_000_000;
+
+    fn healthy() -> ClusterState {
+        let status = json!({
+            "cluster": "blue", "leader": "c1", "term": 1, "last_index": 9, "index": 9, "coordinators": 1,
+            "nodes_alive": 2, "nodes_gone": 0, "sets": 1, "shards_pending": 0, "shards_resident": 8,
+            "shards_releasing": 0, "shards_in_effect": 8, "shards_failed": 0, "lease_ms": 3000,
+        });
+        let node = |name: &str| {
+            json!({
+                "node": 1, "name": name, "incarnation": 3, "state": "alive", "data_addr": "", "http_addr": "",
+                "devices": [], "devices_lost": [], "types": [], "shards": 4, "applied_index": 9, "lease_left_ms": 2500,
+                "clock_offset_ms": 300, "clock_error_ms": 1, "quarantined": false, "load": Load::default(),
+            })
+        };
+        let set = json!({
+            "set": 4, "document": ActorSet::new("bank", "account"), "state": "active", "pending": 0, "resident": 8,
+            "releasing": 0, "in_effect": 8, "workers_used": 2, "code_hash": 1, "layout_hash": 1,
+        });
+        let (status, nodes, sets) = from_value(json!([status, [node("n1"), node("n2")], [set]])).unwrap();
+        ClusterState { status, nodes, sets, coordinators: Vec::new(), now_s: NOW_S }
+    }
+
+    #[test]
+    fn each_deeper_cause_is_named_before_the_symptoms() {
+        type Fault = fn(&mut ClusterState);
+        let faults: [(Fault, &str); 9] = [
+            (|s| s.sets[0].pending = 2, "set bank has 2 pending shards"),
+            (|s| s.nodes[0].load.shards_failed = 1, "node n1 could not load 1 shard"),
+            (|s| s.nodes[1].load.conditions.shed_set = Some(4), "node n2 dropped messages of set bank"),
+            (|s| s.nodes[1].load.conditions.workers_stalled = 3, "node n2 has 3 stalled workers"),
+            (|s| s.nodes[0].devices_lost = vec![5], "node n1 has lost device 5"),
+            (|s| s.nodes[0].load.conditions.devices_suspect = 1, "node n1 has 1 suspect device"),
+            (|s| s.nodes[1].lease_left_ms = 900, "node n2 is not renewing"),
+            (|s| s.nodes[1].quarantined = true, "node n2 is quarantined: its clock is +300 ms off"),
+            (|s| s.nodes[1].load.conditions.certificate_expiry_s = Some(NOW_S - 1), "node n2 has an expired"),
+        ];
+        let mut state = healthy();
+        assert_eq!(state.health().to_string(), "healthy");
+        for (count, (fault, cause)) in (1..).zip(faults) {
+            fault(&mut state);
+            let health = state.health();
+            assert!(health.to_string().starts_with(&format!("unhealthy: {cause}")), "{health}");
+            assert_eq!((health.healthy, health.problems.len()), (false, count));
+        }
+    }
+
+    #[test]
+    fn warnings_leave_the_cluster_healthy() {
+        let mut state = healthy();
+        (state.nodes[1].state, state.nodes[1].lease_left_ms) = (NodeState::Lost, 0);
+        let conditions = &mut state.nodes[0].load.conditions;
+        (conditions.queue_bytes, conditions.queue_budget_bytes) = (3 << 20, 4 << 20);
+        conditions.certificate_expiry_s = Some(NOW_S + 7000);
+        let health = state.health();
+        let expected = [
+            "node n1 uses 75% of its queue memory",
+            "node n1 has a certificate that expires within 2 h",
+            "node n2 was lost and has not rejoined",
+        ];
+        assert!(health.healthy && health.warnings == expected, "{health:?}");
+    }
+}

@@ -1,0 +1,24 @@
+//! Node conditions that decide the cluster's health. They travel with lease renewals, so `status` needs no HTTP access.
+
+wire! {
+    /// What may be wrong with a node. The default is a node that reports nothing.
+    #[derive(Copy, Default)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Conditions {
+        /// Workers that are stuck in a handler.
+        pub workers_stalled: u32,
+        /// Devices that are disabled after repeated failures.
+        pub devices_suspect: u32,
+        /// Unix time at which the node's certificate expires.
+        pub certificate_expiry_s: Option<u64>,
+        /// Whether the certificate files are unusable.
+        pub certificate_reload_failed: bool,
+        /// Queue memory in use.
+        pub queue_bytes: u64,
+        /// The queue memory budget.
+        pub queue_budget_bytes: u64,
+        /// A set whose messages were shed in the last five minutes.
+        pub shed_set: Option<u16>,
+    }
+}

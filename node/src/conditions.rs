@@ -1,0 +1,18 @@
+//! The conditions that a node reports with its lease renewals.
+
+use ringfleet_proto::control::{Conditions, NodeView};
+
+use crate::shared::Shared;
+
+pub(crate) fn current(shared: &Shared, _view: Option<&NodeView>) -> Conditions {
+    let mut conditions = Conditions::default();
+    if let Some(link) = shared.link_health() {
+        conditions.certificate_expiry_s = Some(link.certificate_expiry_s);
+        conditions.certificate_reload_failed = link.reload_error.is_some();
+    }
+    shared.update(|snapshot| {
+        conditions.workers_stalled = snapshot.stalled.len() as u32;
+        conditions.devices_suspect = snapshot.device_health.suspect.len() as u32;
+    });
+    conditions
+}
