@@ -39,6 +39,7 @@ apply() {
     echo "{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: $2}, spec: {type: counter, shards: 4}}" >set.yaml
     "$1" apply -f set.yaml >/dev/null 2>&1
 }
+refuses_new_commands() { [[ $("$new" cordon n5 2>&1) == *"upgrade every coordinator first"* ]]; }
 sets=0 total=0
 # Each CLI creates a set and adds to counters that must have kept their totals.
 check() {
@@ -69,6 +70,7 @@ node 4 "$old"
 node 5 "$new"
 counters=first
 apply "$old" "$counters"
+refuses_new_commands
 check "old coordinators, an old and a new node"
 for c in 1 2; do
     coordinator "$c" "$new"
@@ -78,6 +80,7 @@ done
 coordinator 3 "$old"
 ready 3
 rules 1 1
+refuses_new_commands
 check "a new leader with an old follower"
 for build in "$old" "$new"; do
     coordinator 1 "$build"
@@ -86,6 +89,8 @@ for build in "$old" "$new"; do
 done
 coordinator 3 "$new"
 for c in 1 2 3; do retry rules "$c" 2; done
+"$new" cordon n5
+"$new" uncordon n5
 check "all coordinators upgraded, rules switched"
 
 coordinator 1 "$old"
