@@ -644,6 +644,7 @@ impl Agent {
             snapshot.ledger = ledger;
             snapshot.shards_failed = shards_failed;
             snapshot.shards_detoured = shards_detoured;
+            snapshot.overload.update(&self.env, self.proto.take_flow_report(), self.view.as_deref());
             snapshot.telemetry.collect_sets(&mut self.proto, self.view.as_deref());
             for (at, seat) in self.seats.iter().enumerate() {
                 snapshot.telemetry.collect_device(&mut self.proto, at, &seat.places, seat.pump.as_ref());

@@ -4,7 +4,7 @@ use ringfleet_proto::control::{Conditions, NodeView};
 
 use crate::shared::Shared;
 
-pub(crate) fn current(shared: &Shared, _view: Option<&NodeView>) -> Conditions {
+pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
     let mut conditions = Conditions::default();
     if let Some(link) = shared.link_health() {
         conditions.certificate_expiry_s = Some(link.certificate_expiry_s);
@@ -13,6 +13,10 @@ pub(crate) fn current(shared: &Shared, _view: Option<&NodeView>) -> Conditions {
     shared.update(|snapshot| {
         conditions.workers_stalled = snapshot.stalled.len() as u32;
         conditions.devices_suspect = snapshot.device_health.suspect.len() as u32;
+        conditions.queue_bytes = snapshot.overload.used_bytes;
+        conditions.queue_budget_bytes = snapshot.overload.budget_bytes;
+        let id = |name: &str| Some(view?.sets.iter().find(|set| set.name == name)?.set);
+        conditions.shed_set = snapshot.overload.shedding().find_map(id);
     });
     conditions
 }

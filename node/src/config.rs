@@ -33,8 +33,7 @@ pub struct NodeConfig {
     pub state: Option<PathBuf>,
     /// Actors that one shard of a hashed set may hold; one more is `shard_full`. A table grows towards it as it fills.
     pub actors_per_shard: u32,
-    /// Messages kept for other nodes until they acknowledge them, altogether; half of it for one node, an eighth for one shard. More rides
-    /// out longer cuts of a link, at 64 bytes each.
+    /// Clients wait while the messages kept for other nodes exceed half of this, a quarter for one node, or a sixteenth for one shard.
     pub outbound_max: usize,
     /// Links of clients at a time; one more is refused. Each session that talks to this node has one.
     pub clients_max: usize,
@@ -51,6 +50,10 @@ pub struct NodeConfig {
 pub struct NodeOptions {
     /// How finely `/metrics` reports workers.
     pub metrics_detail: MetricsDetail,
+    /// The memory budget for queued messages and timers. `None`: a quarter of the machine's memory or of the cgroup's limit.
+    pub queue_memory_bytes: Option<u64>,
+    /// Whether `/deadletters` includes the contents of messages.
+    pub dead_letter_payloads: bool,
     /// How long a stopping node waits for its shards to migrate away; 25 s if absent. Zero stops it without a drain.
     pub drain_timeout: Option<Duration>,
 }

@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz`, `/metrics` over HTTP.
+//! `/livez`, `/readyz`, `/metrics`, `/deadletters` over HTTP.
 //!
 //! Served on the membership's thread, so that load on the message path never looks like death to whoever watches.
 //!
@@ -74,6 +74,7 @@ impl HealthPort {
             .route("/livez", get(livez))
             .route("/readyz", get(readyz))
             .route("/metrics", get(metrics))
+            .route("/deadletters", get(dead_letters))
             .with_state(shared);
         if let Err(error) = axum::serve(listener, router).await {
             tracing::error!(%error, "health port has failed");
@@ -110,6 +111,11 @@ async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri) -> impl IntoRespon
         Ok(text) => (StatusCode::OK, [(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [(CONTENT_TYPE, "text/plain")], format!("{error}\n")),
     }
+}
+
+async fn dead_letters(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
+    let rows = serde_json::json!(crate::overload::dead_letters(&shared.snapshot()));
+    ([(CONTENT_TYPE, "application/json")], rows.to_string())
 }
 
 /// The bounded listener, as axum wants it.

@@ -37,7 +37,10 @@ pub mod keeper;
 mod known;
 pub mod links;
 pub mod membership;
+mod memory;
 pub mod metrics;
+#[doc(hidden)]
+pub mod overload;
 pub mod pump;
 pub mod report;
 mod run;

@@ -22,6 +22,7 @@
 //! the other side of the sum: otherwise the sum could not fail.
 
 mod health;
+mod overload;
 mod traffic;
 
 use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
@@ -42,6 +43,7 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     ledger(&page, snapshot)?;
     workers(&page, snapshot)?;
     health::render(&page, snapshot)?;
+    overload::render(&page, &snapshot.overload)?;
     traffic::render(&page, snapshot)?;
     let mut families = page.registry.gather();
     families.extend(traffic::histograms(snapshot));

@@ -112,6 +112,10 @@ async fn run_boxed(
     let shared = Arc::new(Shared::new(&env, &config.name));
     shared.monitor(&endpoint);
     shared.update(|snapshot| snapshot.metrics_detail = options.metrics_detail);
+    let budget_bytes = options.queue_memory_bytes.unwrap_or_else(|| crate::memory::default_queue_bytes(&env));
+    shared.update(|snapshot| {
+        snapshot.overload = crate::overload::Overload::new(budget_bytes, options.dead_letter_payloads)
+    });
     started(Started { data, http, shared: shared.clone() });
     tracing::info!(node = %config.name, %data, %http, "node started");
 
@@ -425,10 +429,11 @@ impl Node {
         let (dialler, link_events) = Links::new(&self.env, self.endpoint.clone(), links_config);
         let (returns, losses) = keeper::channel(started.len(), &notify);
         let (seats, protos) = self.start_pumps(started, &notify).map_err(NodeError::Thread)?;
-        let proto = NodeProto::new(
+        let mut proto = NodeProto::new(
             Now::new(self.env.monotonic_ns(), self.env.wall_ms()),
             self.proto_config(&membership, protos),
         );
+        proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());
         self.shared.update(|snapshot| {

@@ -94,6 +94,8 @@ pub struct Snapshot {
     pub link_health: Option<LinkHealth>,
     #[doc(hidden)]
     pub telemetry: Telemetry,
+    #[doc(hidden)]
+    pub overload: crate::overload::Overload,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).

@@ -27,6 +27,12 @@ pub enum GetVerb {
     /// The devices of live nodes, with their GPUs and the NVLinks between them.
     #[command(alias = "device")]
     Devices,
+    /// Messages that were not handled, by set and reason, with recent samples.
+    #[command(alias = "deadletter")]
+    Deadletters {
+        /// Only this set, with more samples.
+        set: Option<String>,
+    },
     /// The coordinators.
     #[command(alias = "coordinator")]
     Coordinators,
@@ -60,6 +66,7 @@ pub(crate) async fn render(cluster: &Cluster, format: out::Format, verb: &GetVer
     match verb {
         GetVerb::Nodes => out::render(format, &nodes(cluster).await?, |nodes| nodes_table(nodes)),
         GetVerb::Devices => out::render(format, &get_devices::rows(cluster).await?, |rows| get_devices::table(rows)),
+        GetVerb::Deadletters { set } => super::get_deadletters::render(cluster, format, set.as_deref()).await,
         GetVerb::Coordinators => {
             out::render(format, &coordinators(cluster).await?, |coordinators| coordinators_table(coordinators))
         }

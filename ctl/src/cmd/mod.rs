@@ -19,6 +19,7 @@ pub mod device;
 pub mod doctor;
 pub mod export;
 pub mod get;
+mod get_deadletters;
 pub mod get_devices;
 pub mod migrate;
 pub mod node;

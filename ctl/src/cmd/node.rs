@@ -83,15 +83,21 @@ pub struct NodeArgs {
     /// Slots of each worker's ring to the agent, a power of two [default: 8192].
     #[arg(long, value_name = "N")]
     pub egress_slots: Option<u32>,
-    /// Messages in each worker's overflow queue, which is used when a ring is full [default: 16384].
+    /// Messages that each worker may queue even when the memory budget is exhausted [default: 16384].
     #[arg(long, value_name = "N")]
     pub spill_slots: Option<u32>,
     /// Maximum messages that a worker handles per batch [default: 1024].
     #[arg(long, value_name = "N")]
     pub batch: Option<u32>,
-    /// Unacknowledged messages buffered for other nodes [default: 1048576, at most half for one node].
+    /// Clients wait while more than half this many messages are queued for other nodes [default: 1048576].
     #[arg(long, value_name = "N")]
     pub outbound_max: Option<usize>,
+    /// Memory budget for queued messages and timers, in MiB [default: a quarter of the machine's memory or of the cgroup's limit].
+    #[arg(long, value_name = "MIB")]
+    pub queue_memory_mib: Option<std::num::NonZeroU32>,
+    /// Include message contents in dead-letter samples. Anyone who can reach --http can read them.
+    #[arg(long)]
+    pub dead_letter_payloads: bool,
     /// Maximum concurrent client connections [default: 4096].
     #[arg(long, value_name = "N")]
     pub clients_max: Option<usize>,
@@ -217,6 +223,9 @@ fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOptions)> {
     let state = flags.state.or(from_file.state).or_else(own_state);
     let mut options = NodeOptions::default();
     options.drain_timeout = flags.drain_timeout.or(from_file.drain_timeout);
+    options.queue_memory_bytes =
+        flags.queue_memory_mib.or(from_file.queue_memory_mib).map(|mib| u64::from(mib.get()) << 20);
+    options.dead_letter_payloads = flags.dead_letter_payloads || from_file.dead_letter_payloads;
     options.metrics_detail = flags.metrics_detail.or(from_file.metrics_detail).unwrap_or_default();
     let config = NodeConfig {
         cluster: peer.cluster().to_owned(),

@@ -40,6 +40,7 @@ const TELL: u16 = 10;
 const ECHO: u16 = 11;
 const SILENT: u16 = 12;
 const FAULTY: u16 = 13;
+const AHEAD: u16 = 20;
 const FAILED_BEFORE: u16 = 14;
 
 struct Fake {
@@ -271,6 +272,10 @@ fn reply(message: &Envelope) -> Option<Envelope> {
         ECHO => {
             let echo = Envelope::new(message.to(), message.from(), ECHO, Flags::REPLY, message.payload());
             Some(echo.expect("it was a payload before"))
+        }
+        AHEAD => {
+            let body = ringfleet_abi::VerdictBody { fault: ringfleet_abi::answer::FAULT_STAMP_AHEAD, ..body };
+            Some(Envelope::verdict(message, Verdict::BadMessage, body, Hlc(message.hlc)))
         }
         FAULTY => Some(Envelope::verdict(message, Verdict::HandlerFailed, body, Hlc(message.hlc))),
         FAILED_BEFORE => Some(Envelope::verdict(message, Verdict::ActorFailed, body, Hlc(message.hlc))),
@@ -867,6 +872,22 @@ fn what_a_client_sends_is_taken_and_answered_though_its_clock_is_ahead() {
         let stamps: Vec<Hlc> = handled.iter().map(Envelope::stamp).collect();
         assert!(stamps.is_sorted() && stamps[2].wall_ms() > 0, "C6: later than the answer before: {stamps:?}");
         assert!(stamps.iter().all(|stamp| check_ahead(*stamp, env.wall_ms()).is_ok()), "C6: refused: {stamps:?}");
+    });
+}
+
+#[test]
+fn a_tell_refused_for_its_timestamp_fails_the_next_flush() {
+    run(|env| async move {
+        let mut fake = Fake::new(&env);
+        let node = fake.node();
+        let addr = fake.coordinator("c1", answer(&node));
+        let session = fake.client(vec![addr], 64).session(LIMIT).await.expect("a session");
+        session.tell(SET, 1, AHEAD, &[]).await.expect("taken");
+        // Unlike a real node, this one acknowledges before it answers.
+        session.ask(SET, 1, ECHO, &[], LIMIT).await.expect("an answer");
+        assert!(matches!(session.flush().await, Err(FlushError::Lost { messages: 1, .. })));
+        assert_eq!(session.poll_failed().map(|tell| tell.reason.name()), Some("stamp_ahead"));
+        assert_eq!(session.flush().await, Ok(()));
     });
 }
 

@@ -202,7 +202,11 @@ macro_rules! through_the_port {
             }
 
             fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
-                self.port.actors_by_set()
+                self.port.sum_by_set(|count| &count.actors)
+            }
+
+            fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+                self.port.sum_by_set(|count| &count.handled)
             }
 
             fn check_workers(&mut self, now_ns: u64) {

@@ -47,3 +47,5 @@ use ringfleet_abi::WorkerCounters;
 use ringfleet_device::{config, device, image, pass, sync};
 
 pub use cpu::{CpuDevice, StartError, SteppedDevice};
+#[doc(hidden)]
+pub use memory::trim_heap;

@@ -71,6 +71,19 @@ impl Drop for Region {
     }
 }
 
+/// Returns the allocator's free memory to the operating system. Only glibc needs to be asked.
+#[doc(hidden)]
+pub fn trim_heap() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: this is glibc's signature; the function is thread-safe and touches only free memory.
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
+    }
+}
+
 /// A ring in memory of this process.
 #[derive(Clone, Debug)]
 pub(crate) struct HeapRing(Arc<RingBuffer>);

@@ -27,7 +27,8 @@ use crate::device::Full;
 use crate::memory::HeapRing;
 use crate::parker::publish_fence;
 use crate::pass::Pass;
-use crate::sets::ShardMap;
+use crate::sets::{SetCount, ShardMap};
+use crate::sync::AtomicU64;
 use crate::worker::{DevicePage, phase};
 
 /// Events made by the port itself that wait to be polled; at the bound, controls are refused.
@@ -245,11 +246,11 @@ impl Port {
         self.page.workers.get(worker.0 as usize).map(|page| page.counters.read()).unwrap_or_default()
     }
 
-    pub(crate) fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
+    pub(crate) fn sum_by_set(&self, of: fn(&SetCount) -> &AtomicU64) -> BTreeMap<SetId, u64> {
         let mut sum = BTreeMap::new();
         for worker in &self.page.workers {
-            for (set, actors) in &*worker.sets.lock().unwrap_or_else(PoisonError::into_inner) {
-                *sum.entry(SetId(*set)).or_default() += actors.load(Ordering::Relaxed);
+            for (set, count) in &*worker.sets.lock().unwrap_or_else(PoisonError::into_inner) {
+                *sum.entry(SetId(*set)).or_default() += of(count).load(Ordering::Relaxed);
             }
         }
         sum

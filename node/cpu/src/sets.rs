@@ -29,7 +29,14 @@ fn dense_keys_max(actors_max: u32) -> u64 {
 }
 
 /// Actors resident in one worker by set: the worker has each counter at hand, the lock is taken when sets come and go and by readers.
-pub(crate) type SetCounts = Mutex<BTreeMap<u16, Arc<AtomicU64>>>;
+pub(crate) type SetCounts = Mutex<BTreeMap<u16, Arc<SetCount>>>;
+
+/// One set's counters in one worker.
+#[derive(Debug, Default)]
+pub(crate) struct SetCount {
+    pub(crate) actors: AtomicU64,
+    pub(crate) handled: AtomicU64,
+}
 
 /// One set in one worker.
 #[derive(Debug)]
@@ -48,8 +55,8 @@ pub(crate) struct SetEntry {
     pub(crate) closed: BTreeMap<ShardIndex, Epoch>,
     /// How many there are of both.
     pub(crate) resident: u16,
-    /// Actors resident in this worker; written by it alone, read by anyone.
-    pub(crate) actors: Arc<AtomicU64>,
+    /// Written by this worker alone, read by anyone.
+    pub(crate) count: Arc<SetCount>,
     pub(crate) tag: u32,
 }
 
@@ -67,8 +74,8 @@ impl SetEntry {
     /// Actors have come (or gone).
     pub(crate) fn count_actors(&self, change: i64) {
         // One writer: load and store are no race. Relaxed: a number to be shown.
-        let now = self.actors.load(Ordering::Relaxed);
-        self.actors.store(now.saturating_add_signed(change), Ordering::Relaxed);
+        let now = self.count.actors.load(Ordering::Relaxed);
+        self.count.actors.store(now.saturating_add_signed(change), Ordering::Relaxed);
     }
 }
 
@@ -149,7 +156,7 @@ impl SetTable {
             local: (0..new.shards).map(|_| None).collect(),
             closed: BTreeMap::new(),
             resident: 0,
-            actors: counts.lock().unwrap_or_else(PoisonError::into_inner).entry(new.set.0).or_default().clone(),
+            count: counts.lock().unwrap_or_else(PoisonError::into_inner).entry(new.set.0).or_default().clone(),
             tag: new.tag,
         }));
         self.index();

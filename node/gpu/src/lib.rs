@@ -20,3 +20,5 @@ pub mod cuda {
 pub mod process {
     pub use ringfleet_process::*;
 }
+#[doc(hidden)]
+pub use ringfleet_cpu::trim_heap;

@@ -227,6 +227,8 @@ fn a_grant_bounds_the_overflow_and_shedding_spares_other_sets() {
     }
     rig.grant(3000, 0);
     assert_eq!(rig.total(99), (20, 20));
+    let handled = rig.device.handled_by_set();
+    assert_eq!((handled[&COUNTERS], handled.values().sum()), (41, rig.device.total().handled));
     let reported = rig.statuses.iter().map(|status| match status {
         Status::DeadLetters(letters) if letters.set != COUNTERS => letters.count,
         _ => 0,

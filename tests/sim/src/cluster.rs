@@ -75,9 +75,9 @@ fn devices(processes: u16) -> Vec<DeviceConfig> {
 #[must_use]
 pub fn bounds(scenario: &Scenario) -> Bounds {
     Bounds {
-        outbound: scenario.outbound_max() as u64,
+        outbound: scenario.outbound_max() as u64 + scenario.queue_budget(),
         pending: DEVICE.workers as u64 * ringfleet_proto::limits::PENDING_WORKER_MAX as u64,
-        spill: DEVICE.workers as u64 * DEVICE.spill_slots as u64,
+        spill: DEVICE.workers as u64 * DEVICE.spill_slots as u64 + scenario.queue_budget(),
         timers: DEVICE.workers as u64 * DEVICE.timers_max as u64,
     }
 }
@@ -476,7 +476,9 @@ impl Cluster {
             let before = lock(&cluster.agents).insert(host, Arc::downgrade(&started.shared));
             cluster.counters_lost.fetch_or(before.is_some(), Ordering::Relaxed);
         };
-        let ended = ringfleet_node::run(env, config, types, started, std::future::pending()).await;
+        let mut options = ringfleet_node::NodeOptions::default();
+        options.queue_memory_bytes = Some(self.scenario.queue_budget() * ringfleet_abi::limits::ENVELOPE_BYTES as u64);
+        let ended = ringfleet_node::run_with(env, config, options, types, started, std::future::pending()).await;
         self.exited(host, &ended.err().map_or_else(String::new, |error| error.to_string()));
     }
 

@@ -272,8 +272,12 @@ impl Observer {
         })?;
         let bounds = bounds(self.cluster.scenario);
         for (host, shared) in self.cluster.agents() {
-            counted(&shared).check(&bounds)?;
-            let snapshot = shared.snapshot();
+            let (node, snapshot) = (counted(&shared), shared.snapshot());
+            node.check(&bounds)?;
+            let queues = &snapshot.overload;
+            node.check_shedding(
+                self.cluster.scenario.is_short_of_memory() && queues.peak_bytes >= queues.budget_bytes,
+            )?;
             // A device that is lost costs its node nothing else: only who is fenced joins anew.
             if snapshot.incarnation != 0 {
                 let now = (Arc::downgrade(&shared), snapshot.incarnation, snapshot.fenced_total);

@@ -327,6 +327,7 @@ impl Director {
         let nodes = || cluster.agents().iter().map(|(_, shared)| counted(shared)).collect::<Vec<_>>();
         self.wait(QUIET_LIMIT, || nodes().iter().all(|node| node.check_quiet().is_ok())).await;
         let nodes = nodes();
+        nodes.iter().filter(|node| node.shed() > 0).for_each(|_| cluster.counts.op("node shed"));
         let mut checked = nodes.iter().try_for_each(|node| node.check_quiet());
         if cluster.scenario.is_harmless() {
             checked = checked.and_then(|()| check_sum(&nodes)).and_then(|()| check_undisturbed(&nodes));

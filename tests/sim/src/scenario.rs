@@ -66,11 +66,19 @@ impl Scenario {
         self.is_harmless() && self.migrates && !self.moves
     }
 
-    /// Messages that a node keeps for others, most.
-    ///
-    /// Few where something goes wrong, so that the bound is met and what is beyond it is shed (C9). Room for all where nothing does:
-    /// while a shard moves, messages to it wait for longer (the 501 ms of C6) than a channel may stay at its bound (100 ms) before
-    /// its node sheds, and then the check that nothing ends as a dead letter would only be as good as the load is light.
+    /// Whether the queue memory is less than clients can send before backpressure reaches them, so that nodes may have to shed.
+    #[must_use]
+    pub fn is_short_of_memory(&self) -> bool {
+        self.name == "overload"
+    }
+
+    /// The queue memory budget of a node, in messages.
+    #[must_use]
+    pub fn queue_budget(&self) -> u64 {
+        if self.is_short_of_memory() { 32 } else { 1 << 15 }
+    }
+
+    /// Scales the backlog for other nodes at which clients wait. Small where something goes wrong, so that they do (C9).
     #[must_use]
     pub fn outbound_max(&self) -> usize {
         if self.is_harmless() { 1 << 16 } else { 1 << 12 }
@@ -466,6 +474,17 @@ pub const SCENARIOS: &[Scenario] = &[
             Kind::Weather,
             Kind::ClockJump,
         ],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "overload",
+        about: "three coordinators and four nodes with almost no queue memory, whose links and workers stall",
+        seconds: 15,
+        fault_every_ms: 1000,
+        moves: false,
+        pause: BUSY,
+        burst: 600,
+        faults: &[Kind::CutLink, Kind::CutLink, Kind::DeviceSlow, Kind::Pause],
         ..CLUSTER
     },
 ];

@@ -31,6 +31,13 @@ fn two_runs_of_a_seed_are_the_same_and_two_seeds_are_not() {
 }
 
 #[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_nodes_without_queue_memory_shed_in_order_and_recover() {
+    let shed = (1..=3).filter(|seed| passes(&at_t1("overload", *seed, 5)).ops.contains_key("node shed"));
+    assert!(shed.count() > 0, "no budget was exhausted");
+}
+
+#[test]
 fn coordinators_keep_the_contract_whatever_goes_wrong() {
     for seed in 1..=3 {
         let report = passes(&plan("coordinators", seed, 40));

@@ -69,10 +69,11 @@ impl Leased {
 /// C9, of a node with the default bounds.
 fn check_bounds(page: &Metrics) -> Result<()> {
     const SPILL: &str = "ringfleet_worker_spill_messages";
+    let budget = page.sum("ringfleet_queue_memory_budget_bytes") as usize / ringfleet_abi::limits::ENVELOPE_BYTES;
     let bounds = [
-        ("ringfleet_agent_outbound_messages", OUTBOUND_TOTAL_MAX),
+        ("ringfleet_agent_outbound_messages", OUTBOUND_TOTAL_MAX + budget),
         ("ringfleet_agent_pending_messages", page.named(SPILL).count() * PENDING_WORKER_MAX),
-        (SPILL, CpuDeviceConfig::DEFAULT.spill_slots as usize),
+        (SPILL, CpuDeviceConfig::DEFAULT.spill_slots as usize + budget),
     ];
     for (name, bound) in bounds {
         // A node that has not joined has no workers.

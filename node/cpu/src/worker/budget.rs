@@ -195,7 +195,7 @@ impl Core {
     /// Whether `count` more timers of a set fit, with `arriving` more actors. A set may have one per actor, whatever other sets hold.
     #[inline]
     pub(super) fn has_room_for_timers(&self, set: u16, count: u64, arriving: u64) -> bool {
-        let actors_of_set = || self.sets.get(set).map_or(0, |entry| entry.actors.load(Ordering::Relaxed));
+        let actors_of_set = || self.sets.get(set).map_or(0, |entry| entry.count.actors.load(Ordering::Relaxed));
         count <= u64::from(self.timers.room())
             && (u64::from(self.timers.len()) + count <= self.timers_max + self.out.counters.actors_now + arriving
                 || count == 0

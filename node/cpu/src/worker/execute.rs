@@ -2,6 +2,7 @@
 #![allow(unsafe_code)]
 
 use std::slice;
+use std::sync::atomic::Ordering;
 
 use ringfleet_abi::envelope::FLAGS_SHIFT;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -87,6 +88,16 @@ impl Core {
             take(self, input.peek_ref(at), found);
         }
         input.release(count);
+        self.credit_handled(self.credited.0);
+    }
+
+    /// Credits a run of handlers to their set, and begins a run of `next`.
+    fn credit_handled(&mut self, next: u16) {
+        let (set, since) = std::mem::replace(&mut self.credited, (next, self.out.counters.handled));
+        if let Some(handled) = self.sets.get(set).map(|entry| &entry.count.handled) {
+            // One writer, and a number to be shown.
+            handled.store(handled.load(Ordering::Relaxed) + self.out.counters.handled - since, Ordering::Relaxed);
+        }
     }
 
     /// Fires at most `most` due timers into the own lane; says whether any.
@@ -276,6 +287,9 @@ impl Core {
     /// Runs the handler of a live actor.
     #[inline(always)]
     fn handle(&mut self, envelope: &Envelope, slot: SlotRef, ty: &'static TypeDescriptor, origin: Origin) {
+        if envelope.to_set != self.credited.0 {
+            self.credit_handled(envelope.to_set);
+        }
         // SAFETY: `slot` is the slot of a live actor of this worker; nothing else refers to it while the handler runs.
         let (header, state, keep) =
             unsafe { (&mut *slot.header.as_ptr(), state_of(slot, ty), &mut *slot.keep.as_ptr()) };

@@ -199,6 +199,8 @@ struct Core {
     /// Stamps of the ingress beyond this are refused (C6).
     hlc_max: u64,
     now_ns: u64,
+    /// The set of the last handler, and the value of `handled` up to which sets have been credited.
+    credited: (u16, u64),
     /// Shards assigned here so far.
     residences: u64,
     /// Markers found in this round: worker and version.
@@ -319,6 +321,7 @@ impl Worker {
             now_hlc: 0,
             hlc_max: 0,
             now_ns,
+            credited: (0, 0),
             residences: 0,
             markers: Vec::new(),
             driver_news: true,

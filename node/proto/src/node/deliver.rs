@@ -142,7 +142,8 @@ impl NodeProto {
         }
         let (device, worker) = (usize::from(resident.device.0), usize::from(resident.worker.0));
         let client = of.is_client();
-        let full = self.devices[device].workers[worker].pending() >= self.config.pending_worker_max;
+        let full = self.devices[device].workers[worker].pending()
+            >= self.flow.pending_max(shard.set, self.config.pending_worker_max);
         if full || client && (self.flow.refuses(shard.set) || resident.gate_until.is_some()) {
             return self.busy(source, run);
         }

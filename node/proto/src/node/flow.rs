@@ -100,6 +100,11 @@ impl Flow {
         self.cluster.all || self.cluster.sets.contains_key(&set)
     }
 
+    /// How much of a worker's queue of `most` this set may fill. A runaway would otherwise keep every other set backing off.
+    pub fn pending_max(&self, set: SetId, most: usize) -> usize {
+        if self.cluster.sets.get(&set) == Some(&true) { most.div_ceil(8) } else { most }
+    }
+
     pub fn note_dead(&mut self, letters: DeadLetters) {
         let entry = self.dead.entry((letters.set, letters.reason)).or_insert(DeadLetters { count: 0, ..letters });
         *entry = DeadLetters { count: entry.count.saturating_add(letters.count), ..letters };

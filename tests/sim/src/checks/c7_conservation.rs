@@ -2,10 +2,11 @@
 //!
 //! * At any moment, what came into an agent is what became of it, exactly ([`Ledger`]).
 //! * At any moment no counter of something that waits is above its bound (C9).
+//! * Nothing is `overloaded` while budget remains (C9).
 //! * In a quiet cluster nothing waits anywhere; and if no process has ended, over all workers and agents together
 //!   `sent + client_in + node_in - taken_back = handled + replies_out + node_out + dead + lost`.
 
-use ringfleet_abi::WorkerCounters;
+use ringfleet_abi::{DeadReason, WorkerCounters};
 use ringfleet_proto::Ledger;
 
 use super::Violation;
@@ -65,6 +66,27 @@ impl Counted {
         }
     }
 
+    /// Messages dropped for load.
+    #[must_use]
+    pub fn shed(&self) -> u64 {
+        self.workers.dead[DeadReason::Overloaded as usize] + self.ledger.dead[DeadReason::Overloaded as usize]
+    }
+
+    /// Only a node whose budget has been `exhausted` sheds.
+    ///
+    /// # Errors
+    /// What broke.
+    pub fn check_shedding(&self, exhausted: bool) -> Result<(), Violation> {
+        if self.shed() > 0 && !exhausted {
+            return Err(format!(
+                "C9: {} dropped {} messages as overloaded while budget remained",
+                self.node,
+                self.shed()
+            ));
+        }
+        Ok(())
+    }
+
     /// What holds when nobody has sent anything for a while.
     ///
     /// # Errors
@@ -107,8 +129,6 @@ pub fn check_undisturbed(nodes: &[Counted]) -> Result<(), Violation> {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_abi::DeadReason;
-
     use super::*;
 
     const BOUNDS: Bounds = Bounds { outbound: 10, pending: 10, spill: 10, timers: 10 };
@@ -132,6 +152,11 @@ mod tests {
         assert!(told.starts_with("C7: 1 messages ended as dead letters"));
         let mut shed = good.clone();
         shed.ledger.dead[DeadReason::Overloaded as usize] = 1;
+        assert!(
+            good.check_shedding(false).is_ok()
+                && shed.check_shedding(true).is_ok()
+                && shed.check_shedding(false).is_err()
+        );
         assert!(check_undisturbed(&[shed]).is_err());
 
         let mut lost = good.clone();

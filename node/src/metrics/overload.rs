@@ -1,0 +1,20 @@
+//! Queue memory, backpressure and load shedding.
+
+use super::{Page, Result, gauge};
+use crate::overload::Overload;
+
+pub(super) fn render(page: &Page, overload: &Overload) -> Result<()> {
+    page.now("ringfleet_queue_memory_bytes", "Queue memory in use", overload.used_bytes)?;
+    page.now("ringfleet_queue_memory_peak_bytes", "The most queue memory ever in use", overload.peak_bytes)?;
+    page.now("ringfleet_queue_memory_budget_bytes", "The queue memory budget", overload.budget_bytes)?;
+    let backlog = page.gauge("ringfleet_set_backlog_messages", "Queued messages that the set sent", &["set"])?;
+    let backpressure = page.gauge("ringfleet_set_backpressure", "1 while the set's clients have to wait", &["set"])?;
+    let shed =
+        page.counter("ringfleet_set_shed_total", "Messages of the set dropped for lack of queue memory", &["set"])?;
+    for (set, queues) in &overload.sets {
+        backlog.with_label_values(&[set]).set(gauge(queues.backlog));
+        backpressure.with_label_values(&[set]).set(queues.backpressure.into());
+        shed.with_label_values(&[set]).inc_by(overload.shed_total(set));
+    }
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! What operators see of flow control and dead letters: the log, metrics, `status` and `/deadletters` (C9).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use ringfleet_abi::{DeadLetters, DeadReason, SetId};
+use ringfleet_env::{Env, Instant};
+use ringfleet_proto::control::NodeView;
+use ringfleet_proto::node::FlowReport;
+use serde::{Deserialize, Serialize};
+
+use crate::shared::Snapshot;
+
+/// Samples kept per set and reason.
+const SAMPLES_MAX: usize = 5;
+/// Pairs of set and reason that are told apart. Further ones count for [`NO_SET`].
+const ROWS_MAX: usize = 1024;
+/// Stands for a set that is not known. No set has this name.
+const NO_SET: &str = "-";
+/// Between two log lines about one set.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+/// How long `status` reports a set after it was last shed.
+const REPORTED_FOR: Duration = Duration::from_secs(300);
+/// The heap is trimmed this long after a burst of at least [`TRIM_BYTES_MIN`].
+const TRIM_AFTER: Duration = Duration::from_secs(2);
+const TRIM_BYTES_MIN: u64 = 8 << 20;
+
+/// The dead letters of one set and reason since the process started.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct DeadLetterRow {
+    /// The set's name.
+    pub set: String,
+    /// The reason's name.
+    pub reason: String,
+    /// How many.
+    pub count: u64,
+    /// Recent ones, newest first.
+    pub samples: VecDeque<DeadLetterSample>,
+}
+
+/// One dead letter.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeadLetterSample {
+    /// The actor.
+    pub key: u64,
+    /// The message kind.
+    pub kind: u16,
+    /// When the node heard of it, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The message, if the node is set to keep it.
+    pub payload: Option<Vec<u8>>,
+}
+
+/// One set's queues.
+#[derive(Clone, Debug)]
+pub struct SetQueues {
+    /// Messages that it sent and that wait here.
+    pub backlog: u64,
+    /// Whether its clients wait.
+    pub backpressure: bool,
+}
+
+/// The state of a node's queues.
+#[derive(Clone, Debug, Default)]
+pub struct Overload {
+    /// The queue memory budget.
+    pub budget_bytes: u64,
+    /// How much of it is in use.
+    pub used_bytes: u64,
+    /// The most that was ever in use.
+    pub peak_bytes: u64,
+    /// Every set in the view, by name.
+    pub sets: BTreeMap<String, SetQueues>,
+    /// Whether samples keep their payload. The HTTP port has no authentication.
+    keep_payloads: bool,
+    /// The most in use since the heap was last trimmed, and when use was last near that.
+    burst: (u64, Instant),
+    dead: BTreeMap<(String, DeadReason), DeadLetterRow>,
+    /// When each set was last shed, and when that may be logged again.
+    shed: BTreeMap<String, (Instant, Instant)>,
+}
+
+impl Overload {
+    pub(crate) fn new(budget_bytes: u64, keep_payloads: bool) -> Self {
+        Self { budget_bytes, keep_payloads, ..Self::default() }
+    }
+
+    /// Channels free their memory as they drain, but the allocator keeps it until it is asked.
+    fn trim_after_burst(&mut self, env: &Env) {
+        let (most, at) = self.burst;
+        if self.used_bytes >= most / 8 {
+            self.burst = (most.max(self.used_bytes), env.now());
+        } else if most >= TRIM_BYTES_MIN && env.now() >= at + TRIM_AFTER {
+            self.burst.0 = 0;
+            env.parts().executor.spawn_blocking(Box::new(ringfleet_gpu::trim_heap));
+        }
+    }
+
+    pub(crate) fn update(&mut self, env: &Env, report: FlowReport, view: Option<&NodeView>) {
+        let (now, wall_ms) = (env.now(), env.wall_ms());
+        (self.budget_bytes, self.used_bytes) = (report.budget_bytes, report.used_bytes);
+        self.peak_bytes = self.peak_bytes.max(report.peak_bytes);
+        self.trim_after_burst(env);
+        let sets = view.map_or(&[][..], |view| &view.sets);
+        let queues = |set: SetId| SetQueues {
+            backlog: report.backlog.get(&set).copied().unwrap_or(0),
+            backpressure: report.pressure.all || report.pressure.sets.contains_key(&set),
+        };
+        self.sets = sets.iter().map(|set| (set.name.clone(), queues(set.set_id()))).collect();
+        self.shed.retain(|_, (last, _)| now < *last + REPORTED_FOR);
+        for letters in &report.dead {
+            let set = sets.iter().find(|set| set.set == letters.set.0).map_or(NO_SET, |set| &set.name);
+            let dropped = self.record(set, letters, wall_ms);
+            if letters.reason != DeadReason::Overloaded {
+                continue;
+            }
+            let (last, log_at) = self.shed.entry(set.to_owned()).or_insert((now, now));
+            *last = now;
+            if *log_at <= now {
+                *log_at = now + LOG_EVERY;
+                let budget_bytes = self.budget_bytes;
+                tracing::error!(
+                    set,
+                    budget_bytes,
+                    dropped,
+                    "queue memory exhausted: dropping messages sent by this set"
+                );
+            }
+        }
+    }
+
+    /// Returns the row's new count.
+    fn record(&mut self, set: &str, letters: &DeadLetters, time_ms: u64) -> u64 {
+        let mut key = (set.to_owned(), letters.reason);
+        if self.dead.len() >= ROWS_MAX && !self.dead.contains_key(&key) {
+            key.0 = NO_SET.to_owned();
+        }
+        let row = self.dead.entry(key).or_insert_with_key(|(set, reason)| row(set, *reason, 0));
+        row.count = row.count.saturating_add(letters.count);
+        if (letters.kind, letters.hlc) != (0, 0) {
+            let payload = letters.payload.get(..letters.len.into()).filter(|_| self.keep_payloads).map(<[u8]>::to_vec);
+            row.samples.push_front(DeadLetterSample { key: letters.key, kind: letters.kind, time_ms, payload });
+            row.samples.truncate(SAMPLES_MAX);
+        }
+        row.count
+    }
+
+    /// Messages of this set that were shed.
+    pub fn shed_total(&self, set: &str) -> u64 {
+        self.dead.get(&(set.to_owned(), DeadReason::Overloaded)).map_or(0, |row| row.count)
+    }
+
+    /// The sets that were shed in the last five minutes.
+    pub fn shedding(&self) -> impl Iterator<Item = &str> {
+        self.shed.keys().map(String::as_str)
+    }
+}
+
+fn row(set: &str, reason: DeadReason, count: u64) -> DeadLetterRow {
+    DeadLetterRow { set: set.to_owned(), reason: reason.name().to_owned(), count, samples: VecDeque::new() }
+}
+
+/// The rows of `/deadletters`. What the counters have and no report has attributed is listed without a set.
+pub(crate) fn dead_letters(snapshot: &Snapshot) -> Vec<DeadLetterRow> {
+    let (devices, ledger, dead) = (snapshot.devices_total(), snapshot.ledger_total(), &snapshot.overload.dead);
+    let unattributed = DeadReason::ALL.iter().map(|&reason| {
+        let at = reason as usize;
+        let counted = devices.iter().flatten().map(|worker| worker.dead[at]).fold(ledger.dead[at], u64::saturating_add);
+        let known = dead.iter().filter(|((_, of), _)| *of == reason).map(|(_, row)| row.count);
+        row(NO_SET, reason, known.fold(counted, u64::saturating_sub))
+    });
+    dead.values().cloned().chain(unattributed).filter(|row| row.count > 0).collect()
+}
