@@ -105,8 +105,6 @@ pub enum Verb {
     Coordinators(cmd::coordinators::CoordinatorsVerb),
     /// Create or update actor sets from manifests.
     Apply(cmd::apply::ApplyArgs),
-    /// Print actor sets as manifests for `ringfleet apply` or `kubectl apply`.
-    Export(cmd::export::ExportArgs),
     /// List nodes, coordinators, sets, shards or actors.
     #[command(subcommand, arg = switch("watch", "Print the list again whenever it changes").short('w').global(true))]
     Get(cmd::get::GetVerb),

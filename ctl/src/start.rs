@@ -109,7 +109,6 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Coordinator(args) => cmd::coordinator::run(app, args).await,
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,
         Verb::Apply(args) => cmd::apply::run(app, &args).await,
-        Verb::Export(args) => cmd::export::run(app, &args).await,
         Verb::Get(verb) if switches.watch => cmd::watch::run(app, &verb).await,
         Verb::Get(verb) => cmd::get::run(app, &verb).await,
         Verb::Describe(verb) => cmd::describe::run(app, &verb).await,

@@ -39,6 +39,13 @@ pub enum GetVerb {
     /// The actor sets.
     #[command(alias = "set")]
     Sets,
+    /// Actor sets as manifests for `ringfleet apply` or `kubectl apply`.
+    #[command(alias = "manifest")]
+    Manifests {
+        /// Only these sets.
+        #[arg(value_name = "SET")]
+        sets: Vec<String>,
+    },
     /// The shards of one set or of all.
     #[command(alias = "shard")]
     Shards {
@@ -71,6 +78,7 @@ pub(crate) async fn render(cluster: &Cluster, format: out::Format, verb: &GetVer
             out::render(format, &coordinators(cluster).await?, |coordinators| coordinators_table(coordinators))
         }
         GetVerb::Sets => out::render(format, &sets(cluster).await?, |sets| sets_table(sets)),
+        GetVerb::Manifests { sets } => super::get_manifests::text(cluster, format, sets).await,
         GetVerb::Shards { set } => {
             out::render(format, &shard_rows(cluster, set.as_deref()).await?, |rows| shards_table(rows))
         }

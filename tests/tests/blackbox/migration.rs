@@ -132,7 +132,7 @@ fn every_command_keeps_the_state_or_says_why_it_cannot() {
     for (line, code, text) in [
         ("dev up --coordinators 1 --nodes 1 --devices cpu", 0, "n1 node ready"),
         ("apply -f c.yaml", 0, "c created"),
-        ("export c", 0, "rebalance: manual"),
+        ("get manifest c", 0, "rebalance: manual"),
         (r#"tell c 3 Add {"amount":4711}"#, 0, ""),
         ("drain node n1", 3, "no target for 4 shards of set `c`: no other device is running (add a node)"),
         ("dev restart-node n1", 3, "--force"),

@@ -1,34 +1,28 @@
-//! `ringfleet export [SET...]`
+//! `ringfleet get manifests [SET...]`
 
-use clap::Args;
 use ringfleet_proto::control::{Manifest, SetState};
 use serde_json::json;
 
-use crate::app::App;
+use crate::app::Cluster;
 use crate::cmd::get;
 use crate::error::{CtlError, CtlResult};
-use crate::out::{self, Format};
+use crate::out::Format;
 
-/// Arguments of `export`.
-#[derive(Debug, Args)]
-pub struct ExportArgs {
-    /// Sets to export [default: all].
-    #[arg(value_name = "SET")]
-    sets: Vec<String>,
-}
-
-/// Prints manifests that `ringfleet apply` and `kubectl apply` accept.
-pub async fn run(app: &App, args: &ExportArgs) -> CtlResult {
-    let sets = get::sets(&app.cluster()?).await?;
+/// Manifests of the named sets, or of all, that `ringfleet apply` and `kubectl apply` accept.
+pub async fn text(cluster: &Cluster, format: Format, names: &[String]) -> CtlResult<String> {
+    let sets = get::sets(cluster).await?;
     let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.manifest());
-    out::write_text(&render(app.global.output, &select(active.collect(), &args.sets)?)?)
+    render(format, &select(active.collect(), names)?)
 }
 
 /// The named sets, or all, each after the sets that it refers to.
 fn select(mut sets: Vec<Manifest>, names: &[String]) -> CtlResult<Vec<Manifest>> {
     let has = |sets: &[Manifest], name: &str| sets.iter().any(|set| set.metadata.name == name);
     if let Some(name) = names.iter().find(|name| !has(&sets, name)) {
-        return Err(CtlError::refused(format!("exporting {name:?}"), "no such set; see `ringfleet get sets`"));
+        return Err(CtlError::refused(
+            format!("reading the manifest of {name:?}"),
+            "no such set; see `ringfleet get sets`",
+        ));
     }
     sets.retain(|set| names.is_empty() || names.contains(&set.metadata.name));
     let mut ordered = Vec::new();
