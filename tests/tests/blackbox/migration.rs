@@ -165,7 +165,8 @@ fn every_command_keeps_the_state_or_says_why_it_cannot() {
 }
 
 #[test]
-fn the_benchmark_checks_its_counts() {
+#[ignore = "full tier: migration"]
+fn full_migration_the_benchmark_checks_its_counts() {
     let output = Command::new(BINARY)
         .args("bench migrate --actors 100 --moves 2 --drain-mib 1 -o json".split(' '))
         .output()

@@ -1,6 +1,12 @@
 //! Half-way: where the application lets the demonstration interfere, and goes on when that is over.
 
+use std::time::Duration;
+
+use ringfleet_env::Env;
 use tokio::sync::watch;
+
+/// The pause after a batch while the cluster is being changed.
+const BATCH_PAUSE: Duration = Duration::from_millis(4);
 
 /// The meeting place of the application and of what happens half-way.
 #[derive(Debug)]
@@ -37,5 +43,12 @@ impl HalfWay {
     /// Waits until what is to happen meanwhile is over.
     pub async fn wait_done(&self) {
         let _ = self.done.subscribe().wait_for(|done| *done).await;
+    }
+
+    /// Slows a stream until then, so that migrations and the failover meet traffic instead of a stream that is already waiting at its end.
+    pub async fn pace(&self, env: &Env) {
+        if !*self.done.borrow() {
+            env.sleep(BATCH_PAUSE).await;
+        }
     }
 }

@@ -129,6 +129,7 @@ pub async fn feed(mut events: Events, stage: &Stage<'_>) -> CtlResult<Fed> {
             fed.events += batch.len() as u64;
             batch.clear();
             progress.told(fed.events);
+            half_way.pace(env).await;
             let lines = number - 1;
             if lines >= total / 2 || !more {
                 half_way.reach();
