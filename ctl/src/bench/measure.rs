@@ -171,7 +171,7 @@ fn asks(rig: &mut Rig, count: u32) -> Result<Row, BenchError> {
             times_us.push(took_ns as f64 / 1e3);
         }
     }
-    let after = rig.settled()?;
+    let after = rig.settled_after(&before, u64::from(count + WARM_UP))?;
     let counted = check(&before, &after, u64::from(count + WARM_UP));
     rig.withdraw()?;
     Ok(Row::times("ask round trip", Some(ACTORS), times_us, wrong.unwrap_or(counted)))
@@ -186,7 +186,7 @@ fn idle_hop(rig: &mut Rig, hops: u32) -> Result<Row, BenchError> {
     let goal = before.handled + u64::from(hops);
     rig.until("the last hop", LIMIT_NS, |rig| rig.device.total().handled >= goal)?;
     let took_ns = rig.now_ns() - began_ns;
-    let after = rig.settled()?;
+    let after = rig.settled_after(&before, u64::from(hops))?;
     let counted = check(&before, &after, u64::from(hops));
     rig.withdraw()?;
     let mean = took_ns as f64 / 1e3 / f64::from(hops);
@@ -249,7 +249,7 @@ fn ingress(rig: &mut Rig, count: u64) -> Result<Row, BenchError> {
     let before = rig.deploy("counter", PREPARED)?;
     let tells: Vec<_> = (0..PREPARED).map(|n| rig.message(n * 7919 % PREPARED, 0, &Add { amount: 1 })).collect();
     let (took_ns, _) = push_prepared(rig, count, &tells)?;
-    let after = rig.settled()?;
+    let after = rig.settled_after(&before, count)?;
     let counted = check(&before, &after, count);
     rig.withdraw()?;
     Ok(Row::rate("tells in, one thread", PREPARED, count, count as f64 * 1e9 / took_ns as f64, counted))
@@ -260,7 +260,7 @@ fn through(rig: &mut Rig, plan: &Plan, rows: &mut Vec<Row>) -> Result<(), BenchE
     let asks: Vec<_> = (0..PREPARED).map(|n| rig.message(n * 7919 % PREPARED, 1, &Ping { value: n })).collect();
     let mut finish = |rig: &mut Rig, threads: &str, began_ns: u64, out: u64| {
         let per_second = count as f64 * 1e9 / (rig.now_ns() - began_ns) as f64;
-        let after = rig.settled()?;
+        let after = rig.settled_after(&before, count)?;
         let counted =
             if out == count { check(&before, &after, count) } else { format!("{out} answers to {count} asks") };
         before = after;
@@ -382,14 +382,14 @@ fn throughput(rig: &mut Rig, load: &Load, actors: u64, plan: &Plan) -> Result<Ro
     if messages < actors {
         // A message to each, so that all are resident.
         push_all(rig, actors, |rig, n| (load.message)(rig, n, actors, 0))?;
-        before = rig.settled()?;
+        before = rig.settled_after(&before, actors)?;
     }
     let enough_ns = (plan.millis * 1_000_000) as f64;
     let mut steps = (PILOT_MESSAGES / messages).clamp(8, 4096);
     let mut tries = 0;
     let (counted, per_second) = loop {
         let flown = flight(rig, load, actors, messages, steps as u32)?;
-        let after = rig.settled()?;
+        let after = rig.settled_after(&before, messages * steps)?;
         let mut counted = check(&before, &after, messages * steps);
         let resident = after.activations - deployed.activations;
         // Every actor was told something, so each is resident.

@@ -240,6 +240,16 @@ impl Rig {
         Ok(last)
     }
 
+    /// As [`Self::settled`], after `count` more messages than `before`. On a busy machine a stale copy of the counters looks like rest.
+    pub(super) fn settled_after(&mut self, before: &WorkerCounters, count: u64) -> Result<WorkerCounters, BenchError> {
+        let finished = |counters: &WorkerCounters| counters.handled + counters.dead_total();
+        self.until("all messages to be counted", WAIT_NS, |rig| {
+            rig.drain();
+            finished(&rig.device.total()) >= finished(before) + count
+        })?;
+        self.settled()
+    }
+
     /// An envelope from the bench's session; ask number 0 is a tell.
     pub(super) fn message<M: Message>(&self, key: u64, ask: u32, message: &M) -> Envelope {
         let flags = if ask == 0 { Flags::NONE } else { Flags::ASK };

@@ -1,7 +1,7 @@
 //! Every decoder of bytes from outside: an error, never a panic, with bounded memory, and what is decoded can be written again.
 //!
 //! Each test is a fuzz target. As `cargo test` it feeds what is in its corpus (`__fuzz__/<test>/corpus`, and `crashes`, what was once
-//! found), then random input for [`FUZZ_MS`], or as long as `BOLERO_RANDOM_TEST_TIME_MS` says. A failure prints the seed that
+//! found), then [`FUZZ_INPUTS`] random inputs; `.ci/run --full fuzz` runs each for [`FUZZ_MS`]. A failure prints the seed that
 //! reproduces it (`BOLERO_RANDOM_SEED`) and the smallest input that it could find. docs/testing.md says how to run one for longer.
 //!
 //! Random bytes do not get past a magic or a digest. So the input is a plan ([`feed`]): which valid message to begin with, and what to
@@ -18,13 +18,19 @@ mod wire;
 
 use std::time::Duration;
 
-/// How long each target gets in the fast tier.
-pub const FUZZ_MS: Duration = Duration::from_millis(200);
+/// The longest that a target runs.
+pub const FUZZ_MS: Duration = Duration::from_secs(5);
+/// Random inputs of each target in the fast tier.
+pub const FUZZ_INPUTS: usize = 300;
 
 /// Runs a target: `$plan` is the input.
 macro_rules! fuzz {
     (|$plan:ident| $body:expr) => {
-        bolero::check!().with_test_time($crate::FUZZ_MS).with_max_len(512).for_each(|$plan: &[u8]| $body)
+        bolero::check!()
+            .with_test_time($crate::FUZZ_MS)
+            .with_iterations($crate::FUZZ_INPUTS)
+            .with_max_len(512)
+            .for_each(|$plan: &[u8]| $body)
     };
 }
 pub(crate) use fuzz;
