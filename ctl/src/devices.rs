@@ -1,19 +1,16 @@
 //! `--devices`: what a node runs its actors on.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use clap::ValueEnum;
 use ringfleet_gpu::CpuDeviceConfig;
-use ringfleet_gpu::cuda::look::GpuSeen;
 use ringfleet_gpu::process::{GpuConfig, GroupFabric, Launch, Wanted};
 use ringfleet_node::DeviceConfig;
 
 use crate::error::{CtlError, CtlResult};
+use crate::gpu_probe::{Gpus, probe};
+use crate::out;
 
 /// What a node runs its actors on, as it is written: parts with a `+` between.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +52,6 @@ impl Fabric {
 const DEVICES_MAX: usize = 64;
 /// The most GPUs that send to each other.
 const GROUP_MAX: usize = ringfleet_gpu::process::GROUP_MAX;
-/// How long `doctor` may take to say which GPUs are usable. A longer one is killed, and none is.
-const DOCTOR_LIMIT: Duration = Duration::from_secs(20);
 
 impl std::str::FromStr for DeviceList {
     type Err = String;
@@ -87,13 +82,34 @@ pub const OWN_PROGRAM: &str = "/proc/self/exe";
 /// # Errors
 /// If `devices` is not what a node's `--devices` may say.
 pub fn devices_of_nodes(devices: &str, nodes: u16) -> CtlResult<Vec<String>> {
+    Ok(choose_devices(devices, nodes)?.0)
+}
+
+/// As [`devices_of_nodes`]; also prints each node's devices and why a GPU is left out.
+pub(crate) fn announce_devices(devices: &str, nodes: u16, workers: u16) -> CtlResult<Vec<String>> {
+    let (chosen, left_out) = choose_devices(devices, nodes)?;
+    let threads = format!("cpu:{workers}");
+    let of_node = |at| format!("n{} on {}", at + 1, chosen.get(at).unwrap_or(&threads));
+    out::say(format_args!("devices: {}", (0..usize::from(nodes)).map(of_node).collect::<Vec<_>>().join(", ")));
+    for reason in left_out {
+        out::say(format_args!("{reason}"));
+    }
+    Ok(chosen)
+}
+
+/// The devices of each node, and why `auto` leaves GPUs out.
+fn choose_devices(devices: &str, nodes: u16) -> CtlResult<(Vec<String>, Vec<String>)> {
     let attempt = "starting the local cluster";
     let list: DeviceList = devices.parse().map_err(|cause: String| CtlError::usage(attempt, cause))?;
     if list != DeviceList::auto() {
-        return Ok(vec![devices.to_owned(); usize::from(nodes)]);
+        return Ok((vec![devices.to_owned(); usize::from(nodes)], Vec::new()));
     }
+    let Gpus { usable, mut left_out } =
+        probe(Path::new(OWN_PROGRAM)).unwrap_or_else(|| Gpus::none("this machine has no NVIDIA driver"));
+    let spare = usable.iter().skip(usize::from(nodes));
+    left_out.extend(spare.map(|gpu| format!("gpu:{gpu} is not used: each node takes one GPU; raise --nodes")));
     // The nodes behind the last GPU run on threads.
-    Ok(usable_gpus(Path::new(OWN_PROGRAM)).into_iter().map(|gpu| format!("gpu:{gpu}")).collect())
+    Ok((usable.iter().map(|gpu| format!("gpu:{gpu}")).collect(), left_out))
 }
 
 fn part(text: &str) -> Result<Part, String> {
@@ -243,59 +259,11 @@ fn launch(defaults: &Defaults, args: &[&str], wanted: Wanted) -> (Launch, Wanted
 /// driver; and only where a driver has made its device files.
 #[must_use]
 pub fn usable_gpus(program: &Path) -> Vec<u32> {
-    if !["/dev/nvidiactl", "/dev/dxg"].iter().any(|file| Path::new(file).exists()) {
-        return Vec::new();
+    let gpus = probe(program).unwrap_or_default();
+    for reason in &gpus.left_out {
+        tracing::warn!("{reason}");
     }
-    let mut doctor = Command::new(program);
-    doctor.args(["doctor", "-o", "json"]);
-    ask_doctor(doctor, DOCTOR_LIMIT).unwrap_or_else(|reason| {
-        tracing::warn!(reason, "no GPU is used: `ringfleet doctor` did not say which are usable");
-        Vec::new()
-    })
-}
-
-/// What `doctor` says, if it does within `limit`; a driver that hangs may keep it for ever.
-fn ask_doctor(doctor: Command, limit: Duration) -> Result<Vec<u32>, String> {
-    doctor_report(doctor, limit).map(|report| report.usable)
-}
-
-fn doctor_report(mut doctor: Command, limit: Duration) -> Result<Doctor, String> {
-    let doctor = doctor.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = doctor.spawn().map_err(|error| format!("starting it: {error}"))?;
-    let stdout = child.stdout.take();
-    let (said, hear) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        let mut text = Vec::new();
-        let read = stdout.map_or(Ok(0), |mut stdout| stdout.read_to_end(&mut text));
-        // Nobody listens any more when it was too late.
-        let _ = said.send(read.map(|_| text));
-    });
-    let heard = hear.recv_timeout(limit);
-    if heard.is_err() {
-        // It has ended by itself otherwise.
-        let _ = child.kill();
-    }
-    // What hangs in the driver ends whenever it can.
-    std::thread::spawn(move || drop(child.wait()));
-    let text = heard.map_err(|_| format!("no answer within {limit:?}; it was killed"))?;
-    let text = text.map_err(|error| format!("reading its output: {error}"))?;
-    serde_json::from_slice(&text).map_err(|error| format!("invalid report: {error}"))
-}
-
-/// What `auto` wants to know of doctor's report.
-#[derive(serde::Deserialize)]
-struct Doctor {
-    usable: Vec<u32>,
-    #[serde(default)]
-    gpus: Vec<GpuSeen>,
-}
-
-/// The UUID of each visible GPU by device name. `None` if `doctor` fails or sees no GPU.
-pub(crate) fn gpu_uuids() -> Option<BTreeMap<String, String>> {
-    let mut doctor = Command::new(OWN_PROGRAM);
-    doctor.args(["doctor", "-o", "json"]);
-    let gpus = doctor_report(doctor, DOCTOR_LIMIT).ok()?.gpus;
-    (!gpus.is_empty()).then(|| gpus.into_iter().map(|gpu| (format!("gpu-{}", gpu.ordinal), gpu.uuid)).collect())
+    gpus.usable
 }
 
 #[cfg(test)]
@@ -377,23 +345,6 @@ mod tests {
     fn a_bench_of_a_gpu_knows_which_one_it_is() {
         let of = |text: &str| text.parse::<DeviceList>().expect("a list").for_bench(&defaults()).expect("a device").1;
         assert_eq!((of("gpu:3,0"), of("cpu+gpu:3"), of("process:cpu")), (Some(3), None, None));
-    }
-
-    #[test]
-    fn a_doctor_that_hangs_is_killed_and_one_that_says_nothing_of_use_is_told_of() {
-        let shell = |script: &str| {
-            let mut command = Command::new("/bin/sh");
-            command.args(["-c", script]);
-            command
-        };
-        let hangs = ask_doctor(shell("exec sleep 600"), Duration::from_millis(200)).expect_err("too late");
-        assert!(hangs.contains("no answer within 200ms"), "{hangs}");
-        let failed = ask_doctor(shell("echo broken; exit 1"), DOCTOR_LIMIT).expect_err("invalid report");
-        assert!(failed.contains("invalid report"), "{failed}");
-        assert_eq!(
-            ask_doctor(shell("echo '{\"usable\": [0, 2], \"findings\": []}'; exit 1"), DOCTOR_LIMIT),
-            Ok(vec![0, 2])
-        );
     }
 
     #[test]

@@ -35,6 +35,7 @@ pub mod config;
 pub mod devices;
 pub mod document;
 pub mod error;
+mod gpu_probe;
 mod health;
 mod hex_fields;
 pub mod http;

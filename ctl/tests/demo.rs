@@ -27,6 +27,9 @@ fn demonstrate(arguments: &str, expected: &str, checks: &[&str]) {
         .expect("the binary starts");
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{stderr}");
+    let explained = stderr.contains("devices: n1 on cpu:2")
+        && (stderr.contains("no GPU is used: ") || stderr.contains("is not used: "));
+    assert!(explained || stderr.contains("devices: n1 on gpu:"), "{stderr}");
     let (tables, sum) = stdout.split_once("MESSAGE ACCOUNTING, all nodes\n").expect("the sum is last");
     assert_eq!(tables, expected, "{stdout}");
     assert!(sum.contains(" + in flight 0 + dead-lettered 0 + lost 0"), "{sum}");

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::app::App;
 use crate::config::ConfigFile;
-use crate::devices::devices_of_nodes;
+use crate::devices::{announce_devices, devices_of_nodes};
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::http;
 use crate::local::{Kind, LocalCluster, LocalConfig};
@@ -179,7 +179,7 @@ async fn up(app: &App, args: &UpArgs) -> CtlResult {
             config.coordinators = args.coordinators.unwrap_or(config.coordinators);
             config.nodes = args.nodes.unwrap_or(config.nodes);
             config.workers = args.workers.unwrap_or(config.workers);
-            config.devices = devices_of_nodes(args.devices.as_deref().unwrap_or("auto"), config.nodes)?;
+            config.devices = announce_devices(args.devices.as_deref().unwrap_or("auto"), config.nodes, config.workers)?;
             config.lease_ms = Some(args.lease_ms.unwrap_or(LEASE_MS_DEFAULT));
             config.log = app.global.log.clone().unwrap_or(config.log);
             LocalCluster::create(&app.env, &config)?

@@ -51,7 +51,11 @@ fn table(report: &Report) -> String {
     }
     let usable = match report.usable.as_slice() {
         [] => "no GPU is usable: actors run on the CPU".to_owned(),
-        all => format!("usable GPUs: {}", all.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")),
+        [one] => format!("1 GPU is usable: --devices gpu:{one}"),
+        all => {
+            let ordinals: Vec<_> = all.iter().map(u32::to_string).collect();
+            format!("{} GPUs are usable: --devices gpu:{}", all.len(), ordinals.join(","))
+        }
     };
     format!("{}\n{usable}\n", table.render().trim_end())
 }

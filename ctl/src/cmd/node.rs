@@ -149,7 +149,7 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
         tracing::warn!(granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }
     if let Some(state) = &config.state
-        && let Err(error) = ringfleet_node::gpu_identity::follow(&app.env, state, crate::devices::gpu_uuids)
+        && let Err(error) = ringfleet_node::gpu_identity::follow(&app.env, state, crate::gpu_probe::gpu_uuids)
     {
         tracing::warn!(%error, "cannot match the suspect markers to the GPUs");
     }

@@ -40,7 +40,7 @@ use crate::cmd::apply;
 use crate::cmd::demo::application::{Application, Stage};
 use crate::cmd::demo::checks::Checks;
 use crate::cmd::demo::quiet::{node_pages, wait_quiet};
-use crate::devices::devices_of_nodes;
+use crate::devices::announce_devices;
 use crate::document;
 use crate::error::{CtlError, CtlResult};
 use crate::local::{LocalCluster, LocalConfig};
@@ -91,7 +91,7 @@ pub struct DemoArgs {
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: u16,
     /// What the nodes run on: auto (each a GPU of its own while there are some, else cpu), or what a node's --devices may say.
-    #[arg(long, value_name = "LIST", default_value = "cpu")]
+    #[arg(long, value_name = "LIST", default_value = "auto")]
     pub devices: String,
     /// Keep the folder with certificates, data and logs.
     #[arg(long)]
@@ -118,7 +118,7 @@ async fn demonstrate<A: Application>(app: &App, args: &DemoArgs, application: A)
     config.coordinators = args.coordinators;
     config.nodes = args.nodes;
     config.workers = args.workers;
-    config.devices = devices_of_nodes(&args.devices, args.nodes + 1)?;
+    config.devices = announce_devices(&args.devices, args.nodes + u16::from(args.nodes > 1), args.workers)?;
     config.proxied = args.chaos;
     config.log = app.global.log.clone().unwrap_or(config.log);
     let spare_devices = config.devices.get(usize::from(args.nodes)).map_or("cpu", String::as_str);
@@ -161,10 +161,7 @@ async fn story<A: Application>(
 ) -> CtlResult<Checks> {
     let mut checks = Checks::default();
     let proxies = if args.chaos { Some(chaos::Proxies::start(&app.env, cluster)?) } else { None };
-    out::say(format_args!(
-        "starting {} coordinators and {} nodes of {} workers",
-        args.coordinators, args.nodes, args.workers
-    ));
+    out::say(format_args!("starting {} coordinators and {} nodes", args.coordinators, args.nodes));
     cluster.start_all()?;
     cluster.wait_ready(app.env.now() + START_PATIENCE).await?;
 
