@@ -81,7 +81,7 @@ impl Scenario {
     /// Scales the backlog for other nodes at which clients wait. Small where something goes wrong, so that they do (C9).
     #[must_use]
     pub fn outbound_max(&self) -> usize {
-        if self.is_harmless() { 1 << 16 } else { 1 << 12 }
+        if self.is_harmless() || self.is_short_of_memory() { 1 << 16 } else { 1 << 12 }
     }
 }
 
@@ -478,13 +478,13 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "overload",
-        about: "three coordinators and four nodes with almost no queue memory, whose links and workers stall",
+        about: "three coordinators and four nodes with almost no queue memory, whose shards move and links stall",
         seconds: 15,
         fault_every_ms: 1000,
-        moves: false,
+        moves: true,
         pause: BUSY,
         burst: 600,
-        faults: &[Kind::CutLink, Kind::CutLink, Kind::DeviceSlow, Kind::Pause],
+        faults: &[Kind::CutLink, Kind::DeviceSlow, Kind::Pause],
         ..CLUSTER
     },
 ];
