@@ -75,7 +75,7 @@ pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
         Ok(())
     })?;
     if sets.is_empty() {
-        return Err(CtlError::usage(format!("reading {name}"), "no document in it"));
+        return Err(CtlError::usage(format!("reading {name}"), "the file contains no manifest"));
     }
     Ok(sets)
 }
@@ -178,6 +178,6 @@ mod tests {
         assert!(error.starts_with("sets.yaml:2: apiVersion: invalid type"), "{error}");
         let error = error_of("kind: ActorSet\n  spec: {\n");
         assert!(error.starts_with("sets.yaml:2: "), "{error}");
-        assert_eq!(error_of("# nothing\n"), "reading sets.yaml: no document in it");
+        assert_eq!(error_of("# nothing\n"), "reading sets.yaml: the file contains no manifest");
     }
 }

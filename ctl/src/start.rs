@@ -41,7 +41,9 @@ pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
 fn usage(error: &clap::Error) -> CtlError {
     let text = error.to_string();
     let cause = match error.kind() {
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => "a verb is missing",
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
+            "a subcommand is required"
+        }
         _ => text.split("\n\n").next().unwrap_or("").trim_start_matches("error: "),
     };
     CtlError::new(Exit::Usage, format!("reading the command line: {cause} (see --help)"))
@@ -89,7 +91,7 @@ fn check_programs(types: &[&'static TypeDescriptor]) -> CtlResult {
         let made = ty.program().and_then(|program| ringfleet_ir::cuda::device_code(&program));
         made.map_err(|error| {
             let cause = format!("{}:{}: {}", ty.code.file, error.line, error.text);
-            CtlError::usage(format!("making the program of actor type {}", ty.name), cause)
+            CtlError::usage(format!("compiling actor type {}", ty.name), cause)
         })?;
     }
     Ok(())
@@ -167,7 +169,7 @@ mod tests {
         let line = 1 + text.lines().position(|line| line.contains("fn on_look")).expect("the text");
         for verb in ["node --listen 127.0.0.1:0", "dev up", "demo", "bench device", "device run --kind cpu"] {
             let said = ends(&format!("ringfleet {verb}"), types![Wide]);
-            let expected = format!("making the program of actor type test.wide: ctl/src/start.rs:{line}: ");
+            let expected = format!("compiling actor type test.wide: ctl/src/start.rs:{line}: ");
             assert!(said.starts_with(&expected), "{verb}: {said}");
         }
     }

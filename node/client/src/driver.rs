@@ -62,7 +62,7 @@ const KEEP_AGAIN: Duration = Duration::from_secs(1);
 const KEEP_LIMIT: Duration = Duration::from_secs(3);
 /// What the users of a session are told that the cluster has forgotten.
 const EXPIRED: &str =
-    "the cluster does not know it any more; what was not acknowledged may have been handled or not; open a new one";
+    "the cluster has evicted it; unacknowledged messages may or may not have been handled; open a new one";
 /// What waits in the inbox. Beyond it the readers of links wait, and through them the nodes.
 const INBOX_MAX: usize = 1024;
 /// Inputs handled in one turn, so that the queue of the handles gets its turn, too.

@@ -796,7 +796,7 @@ fn a_session_that_the_cluster_has_forgotten_ends_and_says_that_the_fate_of_messa
         let session = fake.client(vec![addr], 64).session(LIMIT).await.expect("a session");
         let asked = session.ask(SET, 1, ECHO, &[], LIMIT).await;
         let Err(AskError::Unknown(UnknownReason::Ended(reason))) = asked else { panic!("C4: {asked:?}") };
-        assert!(reason.contains("may have been handled or not"), "{reason}");
+        assert!(reason.contains("may or may not have been handled"), "{reason}");
         assert_eq!(session.flush().await, Err(FlushError::Ended { reason: reason.clone() }), "C3: not lost silently");
         assert_eq!(session.tell(SET, 1, TELL, &[]).await, Err(TellError::Ended { reason }));
         assert_eq!((node.count(), node.links.load(Ordering::SeqCst)), (1, 2), "it is not dialled for ever");

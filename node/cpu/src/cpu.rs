@@ -8,6 +8,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::{hint, io};
 
+use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::{Clock, Env, TaskHandle};
@@ -26,7 +27,7 @@ use crate::worker::{DevicePage, Round, Worker, WorkerPage, WorkerRings, phase};
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration is impossible.
-    #[error("the configuration of the CPU device is impossible")]
+    #[error("invalid CPU device configuration")]
     Config(#[from] ConfigError),
     /// Memory for the rings or a thread was refused.
     #[error("the operating system refused memory or a thread for the CPU device")]
@@ -360,7 +361,7 @@ impl Running {
             Round::Blocked => {
                 // Whoever makes room does not wake us, so the wait is short, and grows while nothing moves.
                 let limit_ns = self.blocked_ns;
-                self.blocked_ns = (self.blocked_ns * 2).min(BLOCKED_NS_MAX);
+                self.blocked_ns = Backoff::new(BLOCKED_NS_MIN, BLOCKED_NS_MAX).after(self.blocked_ns);
                 limit_ns
             }
             Round::Idle { until_ns } => {

@@ -348,7 +348,7 @@ fn a_refusal_that_is_still_spilled_is_not_acknowledged() {
     assert_eq!(rig.out.iter().filter(|answer| answer.as_verdict().is_some()).count(), 30);
 }
 
-/// Found by a reader: while actors kept more than half of the spill busy, clients were neither served nor refused.
+/// Regression: while actors kept more than half of the spill busy, clients were neither served nor refused.
 #[test]
 fn clients_hear_that_a_worker_is_busy_also_while_its_spill_moves() {
     let mut rig = crowded(400, 380);
@@ -369,7 +369,7 @@ fn clients_hear_that_a_worker_is_busy_also_while_its_spill_moves() {
     assert!(total.spill_now > 200, "{total:?}");
 }
 
-/// Found by a reader: timers that were due at once took every slot of the spill that got free, and what their actors sent was shed.
+/// Regression: timers that were due at once took every slot of the spill that got free, and what their actors sent was shed.
 #[test]
 fn timers_that_are_due_at_once_leave_room_for_what_they_make_actors_send() {
     const TIMERS: u64 = 2000;
@@ -388,7 +388,7 @@ fn timers_that_are_due_at_once_leave_room_for_what_they_make_actors_send() {
     assert_eq!(rig.total(1).0, TIMERS);
 }
 
-/// Found by a reader: while workers went on sending no poll was ever short, and drivers acknowledge nothing before one is.
+/// Regression: while workers went on sending no poll was ever short, and drivers acknowledge nothing before one is.
 #[test]
 fn a_pass_over_egress_ends_though_there_is_always_more() {
     let mut rig = Rig::new(&tiny(2), &[counters(KeySpace::Dense { count: 8 })]);
