@@ -52,7 +52,7 @@ fn top_attributes_a_hot_actor_to_its_set_and_device() {
         ensure!(device["name"] == "n1/0" && device["shards"] == 48 && device["skew"] == 2.0, "{said}");
         ensure!(device["queue_delay_p99_seconds"].as_f64() > Some(0.0) && sets.len() == 2, "{said}");
         for set in sets {
-            for figure in ["actors", "client_messages_per_second", "ask_p99_seconds"] {
+            for figure in ["actors", "messages_per_second", "client_messages_per_second", "ask_p99_seconds"] {
                 ensure!((set[figure].as_f64() > Some(0.0)) == (set["name"] == RELAY), "{figure}: {said}");
             }
         }

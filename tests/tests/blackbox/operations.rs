@@ -69,6 +69,8 @@ fn metrics_count_the_messages_of_each_set_and_time_them() {
         for (name, labels, expected) in [
             ("ringfleet_set_received_total", &[("set", RELAY), ("from", "client")][..], 330.0),
             ("ringfleet_set_received_total", &[("set", SINK), ("from", "client")], 0.0),
+            ("ringfleet_set_handled_total", &[("set", RELAY)], 330.0),
+            ("ringfleet_set_handled_total", &[("set", SINK)], 320.0),
             ("ringfleet_ask_duration_seconds_count", &[("set", RELAY)], 10.0),
             ("ringfleet_ask_duration_seconds_bucket", &[("le", "10")], 10.0),
             ("ringfleet_queue_delay_seconds_count", &[("device", "0")], 330.0),

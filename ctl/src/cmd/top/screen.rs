@@ -161,7 +161,8 @@ mod tests {
     fn draw(screen: &mut Screen, width: u16, height: u16) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         terminal.draw(|frame| screen.draw(frame)).unwrap();
-        terminal.backend().to_string()
+        let lines = terminal.backend().buffer().content().chunks(width.max(1).into());
+        lines.flat_map(|line| line.iter().map(|cell| cell.symbol()).chain(["\n"])).collect()
     }
 
     #[test]
