@@ -1,0 +1,64 @@
+# Ringfleet's image, with `ringfleet` and `ringfleet-operator`. See docs/operate/kubernetes.md.
+#
+#   CPU:            docker build -f deploy/Dockerfile .
+#   CUDA:           docker build -f deploy/Dockerfile --target cuda .
+#   your actors:    docker build -f deploy/Dockerfile --build-arg BINARIES=app --build-context crate=../my-actors .
+#   built binaries: docker build -f deploy/Dockerfile --build-arg BINARIES=prebuilt FOLDER
+
+# BASE needs /bin/sh and a glibc at least as new as that of RUST.
+ARG BASE=docker.io/library/debian:bookworm-slim
+ARG RUST=docker.io/library/rust:1.95-bookworm
+ARG PYTHON=docker.io/library/python:3.13-slim-bookworm
+# The stage that supplies /out/bin: source, app or prebuilt.
+ARG BINARIES=source
+
+FROM ${RUST} AS operator
+ENV CARGO_TARGET_DIR=/target CARGO_PROFILE_RELEASE_STRIP=symbols
+COPY . /src/ringfleet
+RUN cargo install --locked --root /out --path /src/ringfleet/deploy/operator
+
+FROM operator AS source
+RUN cargo install --locked --root /out --path /src/ringfleet/ctl
+
+# The crate lies beside the Ringfleet source, so a dependency on ../ringfleet/ctl resolves.
+FROM operator AS app
+# Needed only for a workspace member, and for a crate with several binaries.
+ARG CRATE_PATH=.
+ARG BIN=
+COPY --from=crate . /src/app
+RUN cargo install --locked --root /app --path "/src/app/${CRATE_PATH}" ${BIN:+--bin "${BIN}"} \
+    && set -- /app/bin/* \
+    && if [ $# -gt 1 ]; then echo "the crate has several binaries; choose one with --build-arg BIN=NAME" >&2; exit 1; fi \
+    && mv "$1" /out/bin/ringfleet
+
+FROM scratch AS prebuilt
+COPY ringfleet ringfleet-operator /out/bin/
+
+FROM ${BINARIES} AS binaries
+
+# NVIDIA's own wheel is the smallest source of NVRTC. The driver's libraries come from the host.
+FROM ${PYTHON} AS nvrtc
+ARG NVRTC_VERSION=13.0.88
+RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-cuda-nvrtc==${NVRTC_VERSION}" \
+    && mkdir /nvrtc \
+    && mv /wheel/nvidia/cu13/lib/libnvrtc.so.* /wheel/nvidia/cu13/lib/libnvrtc-builtins.so.* \
+        /wheel/*.dist-info/licenses/* /nvrtc \
+    && rm -r /wheel
+
+FROM ${BASE} AS runtime
+LABEL org.opencontainers.image.title=Ringfleet org.opencontainers.image.licenses=Apache-2.0
+RUN install -d -o 65532 -g 65532 /var/lib/ringfleet
+ENV HOME=/var/lib/ringfleet
+USER 65532:65532
+EXPOSE 7400/udp 7401/tcp
+ENTRYPOINT ["/usr/local/bin/ringfleet"]
+CMD ["--help"]
+
+FROM runtime AS cuda
+COPY --from=nvrtc /nvrtc/ /opt/nvrtc/
+# NVIDIA_VISIBLE_DEVICES stays unset: `all` would expose every GPU of the host to pods that request none.
+ENV LD_LIBRARY_PATH=/opt/nvrtc:/usr/local/nvidia/lib64 NVIDIA_DRIVER_CAPABILITIES=compute,utility
+COPY --from=binaries /out/bin/ /usr/local/bin/
+
+FROM runtime AS cpu
+COPY --from=binaries /out/bin/ /usr/local/bin/
