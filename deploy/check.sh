@@ -1,0 +1,68 @@
+#!/usr/bin/env bash
+# Checks the chart, alerts, dashboards and systemd units without a cluster.
+#
+# Needs helm, promtool (part of Prometheus), jq, systemd-analyze, and python3 after
+# `pip install -r deploy/requirements.txt`.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")"
+# shellcheck source-path=SCRIPTDIR source=tests/common.sh
+source tests/common.sh
+need helm promtool jq systemd-analyze python3 kubernetes-validate
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+chart=(helm/ringfleet --namespace prod --kube-version 1.32.0 --set image.repository=example.com/ringfleet)
+render() { helm template test "${chart[@]}" --include-crds "$@"; }
+to_json() { python3 -c 'import json, sys, yaml; json.dump(list(yaml.safe_load_all(sys.stdin)), sys.stdout)'; }
+# rendered KIND NAME FILTER
+rendered() { jq -cr ".[] | select(.kind == \"$1\" and .metadata.name == \"ringfleet-$2\") | $3" "$scratch/all.json"; }
+
+step "the chart renders valid objects"
+for values in helm/ringfleet/values.yaml tests/all-features.yaml; do
+    helm lint --quiet --strict "${chart[@]}" --values "$values"
+    render --values "$values" >"$scratch/all.yaml"
+    # It warns of the custom resources, for which it has no schema.
+    kubernetes-validate --quiet --strict -k 1.32 "$scratch/all.yaml"
+done
+to_json <"$scratch/all.yaml" >"$scratch/all.json"
+container='.spec.template.spec.containers[0]'
+prints '{"memory":"64Gi","nvidia.com/gpu":2}' rendered StatefulSet node "$container.resources.limits"
+prints --devices=gpu:0,1 rendered StatefulSet node "$container.args[] | select(startswith(\"--devices\"))"
+prints example.com/ringfleet:20260101 rendered StatefulSet coordinator "$container.image"
+prints example.com/actors:2 rendered Deployment ctl "$container.image"
+prints prometheus rendered PodMonitor monitoring .metadata.labels.release
+prints 4 rendered ConfigMap monitoring '.data | map(fromjson) | length'
+
+step "the chart refuses nonsense"
+for setting in image.repository= image.repository=ringfleet:1 coordinator.replicas=2 coordinator.leaseMs=5 \
+    node.replicas=0 node.replica=3 node.gpus=9 node.gpus=all node.drainSeconds=0 node.persistence.size=2GB \
+    node.resources.limits.memory=lots 'node.resources.limits.nvidia\.com/gpu=1' clusterName=Prod log.format=xml \
+    tls.provider=none tls.provider=cert-manager tls.trustedCa=ca.crt tls.days=1 monitoring.podMonitor.interval=5; do
+    key=${setting%=*}
+    refuses "${key##*[./]}" render --set "$setting"
+done
+
+step "every alert has a passing test and a runbook entry"
+promtool test rules tests/alerts.yaml
+rendered PrometheusRule monitoring .spec >"$scratch/rules.json"
+promtool check rules "$scratch/rules.json"
+prints '["prod/ringfleet"]' jq -c '[.groups[].rules[].expr | scan("job=\"(.*?)\"")[]] | unique' "$scratch/rules.json"
+alerts=$(jq -r '.groups[].rules[].alert' "$scratch/rules.json")
+diff <(echo "$alerts") <(sed -n 's/^ *- alertname: //p' tests/alerts.yaml)
+diff <(echo "$alerts") <(sed -n 's/^## //p' ../docs/operate/runbook.md)
+
+step "the dashboards match their generator"
+mkdir "$scratch/dashboards"
+python3 monitoring/dashboards.py "$scratch/dashboards"
+diff -r helm/ringfleet/files/dashboards "$scratch/dashboards" || fail "run deploy/monitoring/dashboards.py"
+
+step "the systemd units are valid"
+for unit in systemd/*.service; do
+    sed 's|/usr/local/bin/ringfleet|/bin/true|' "$unit" >"$scratch/${unit##*/}"
+done
+systemd-analyze verify --recursive-errors=no "$scratch"/*.service
+
+step "alerts and dashboards use only documented metrics"
+prints "" comm -23 <(grep -rohE 'ringfleet_\w+' helm/ringfleet/files | sed -E 's/_(bucket|count|sum)$//' | sort -u) \
+    <(grep -oE 'ringfleet_\w+' ../docs/reference/metrics.md | sort -u)
+step "passed"

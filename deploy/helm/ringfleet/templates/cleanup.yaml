@@ -1,0 +1,23 @@
+{{- /* Without this hook, ActorSets left after an uninstall could not be deleted, nor could their namespace. */}}
+{{- if .Values.controller.enabled }}
+{{- $hook := dict "helm.sh/hook" "post-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{ include "ringfleet.role" (list . "cleanup" $hook) }}
+rules:
+  - {apiGroups: [ringfleet.io], resources: [actorsets], verbs: [list, patch]}
+  - {apiGroups: [ringfleet.io], resources: [actorsets/status], verbs: [patch]}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {{- include "ringfleet.metadata" (list . "cleanup") | nindent 2 }}
+  annotations: {{- toYaml $hook | nindent 4 }}
+    helm.sh/hook-weight: "1"
+spec:
+  activeDeadlineSeconds: 180
+  template: {{- include "ringfleet.pod" (list . "cleanup" .Values.auxiliary) | nindent 4 }}
+      serviceAccountName: ringfleet-cleanup
+      restartPolicy: OnFailure
+      containers:
+        - name: cleanup
+          {{- include "ringfleet.container" (list . .Values.auxiliary) | nindent 10 }}
+          command: [ringfleet-operator, cleanup]
+{{- end }}

@@ -1,0 +1,35 @@
+{{- $cluster := include "ringfleet.cluster" . | quote }}
+# How nodes, the ctl pod and applications find the cluster.
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "ringfleet.metadata" (list . "context") | nindent 2 }}
+data:
+  coordinators: {{ include "ringfleet.coordinators" . | quote }}
+  config.yaml: |
+    currentContext: {{ $cluster }}
+    contexts:
+      - {name: {{ $cluster }}, cluster: {{ $cluster }}, credentials: pod}
+    clusters:
+      - name: {{ $cluster }}
+        coordinators: {{ include "ringfleet.coordinators" . | splitList "," | toJson }}
+        ca: /etc/ringfleet/tls/ca.crt
+    credentials:
+      - {name: pod, certificate: /etc/ringfleet/tls/tls.crt, key: /etc/ringfleet/tls/tls.key}
+{{- if .Values.ctl.enabled }}
+---
+{{ include "ringfleet.deployment" (list . "ctl") }}
+      automountServiceAccountToken: false
+      containers:
+        - name: ctl
+          {{- include "ringfleet.container" (list . (merge (pick .Values.node "image") .Values.auxiliary)) | nindent 10 }}
+          command: [sh, -c, 'trap "exit 0" TERM; sleep infinity & wait']
+          env:
+            - {name: RINGFLEET_CONFIG, value: /etc/ringfleet/context/config.yaml}
+          volumeMounts:
+            - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
+            - {name: context, mountPath: /etc/ringfleet/context, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes: {{- include "ringfleet.tlsVolume" (list . "operator") | nindent 8 }}
+        - {name: context, configMap: {name: ringfleet-context}}
+        - {name: tmp, emptyDir: {}}
+{{- end }}

@@ -1,0 +1,26 @@
+{{- $values := deepCopy .Values.node }}
+{{- if dig "resources" "limits" "nvidia.com/gpu" 0 $values }}
+  {{- fail "request GPUs with node.gpus, not in node.resources" }}
+{{- end }}
+
+{{- $devices := print "cpu:" $values.cpuWorkers }}
+{{- with int $values.gpus }}
+  {{- /* Not `auto`, which would fall back to CPU threads when a GPU is unusable. */}}
+  {{- $devices = until . | join "," | print "gpu:" }}
+  {{- $_ := merge $values (dict "resources" (dict "limits" (dict "nvidia.com/gpu" .))) }}
+  {{- $toleration := dict "key" "nvidia.com/gpu" "operator" "Exists" "effect" "NoSchedule" }}
+  {{- $_ := set $values "tolerations" (append $values.tolerations $toleration) }}
+{{- end }}
+
+{{- $args := list
+  "--coordinators=$(COORDINATORS)"
+  (print "--devices=" $devices)
+  (print "--metrics-detail=" $values.metricsDetail)
+  (print "--drain-timeout=" $values.drainSeconds "s")
+  "--join-deadline=15m"
+  "--state=/var/lib/ringfleet/state"
+  "--cubin-cache=/var/lib/ringfleet/cubin"
+}}
+{{- $grace := add $values.drainSeconds 15 }}
+{{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "readyDelaySeconds" 1 "claimRetention" "Delete") }}
+{{- include "ringfleet.server" (list . "node" $values) }}

@@ -1,0 +1,127 @@
+image:
+  # Required. Build the image with deploy/Dockerfile.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The name in certificates and coordinator data; it cannot change. Default: the release name.
+clusterName: ""
+clusterDomain: cluster.local
+
+log:
+  # For example "ringfleet_node=debug,info". Default: that of the binary.
+  filter: ""
+  # text or json.
+  format: text
+
+coordinator:
+  # 1, 3, 5 or 7. A later change needs allowResize and the steps in docs/operate/kubernetes.md.
+  replicas: 3
+  allowResize: false
+  # A node that reaches no leader for this long loses its actors, and a crashed node is replaced after this long.
+  # Read at the first start only.
+  leaseMs: 10000
+  # A restarted pod has a new address. Keep this above the TTL of the cluster's DNS, so that every node can
+  # find that pod before a rollout or an eviction stops the next one.
+  readyDelaySeconds: 35
+  persistence:
+    size: 2Gi
+    storageClass: ""
+  # "required" never puts two on one host; "preferred" also runs on fewer hosts.
+  antiAffinity: preferred
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  extraArgs: []
+  extraEnv: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+node:
+  # Actors survive an update only if the other nodes have room for them, so use at least 2.
+  replicas: 3
+  # Full image reference for nodes and the ctl pod, to deploy actor code without restarting coordinators.
+  image: ""
+  # GPUs per pod; they need the CUDA image. With 0, actors run on cpuWorkers threads.
+  gpus: 0
+  cpuWorkers: 2
+  runtimeClassName: ""
+  # Time for a terminating pod to move its actors to other nodes.
+  drainSeconds: 120
+  # "device" sums the per-worker series; "worker" exports them all.
+  metricsDetail: device
+  # Holds compiled GPU code and the list of suspect devices.
+  persistence:
+    enabled: true
+    size: 2Gi
+    storageClass: ""
+  antiAffinity: preferred
+  # Message queues may use a quarter of the memory limit. A CPU limit would throttle the polling threads.
+  resources:
+    requests: {cpu: 200m, memory: 1Gi}
+  extraArgs: []
+  extraEnv: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+# Reconciles the ActorSet resources of the release's namespace.
+controller:
+  enabled: true
+
+# An idle pod with administrator credentials: kubectl exec deploy/ringfleet-ctl -- ringfleet status
+ctl:
+  enabled: true
+
+# Scheduling of the controller, issuer, ctl and cleanup pods.
+auxiliary:
+  resources:
+    requests: {cpu: 50m, memory: 32Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+tls:
+  # "chart" runs an issuer pod. "cert-manager" needs cert-manager and its csi-driver.
+  provider: chart
+  # Lifetime of certificates, at least 30. They are renewed after two thirds of it.
+  days: 90
+  # chart: a Secret with ca.crt and ca.key from `ringfleet ca create`. Default: a generated CA.
+  caSecret: ""
+  # chart: further CA certificates to trust (PEM), while a CA is replaced.
+  trustedCa: ""
+  # cert-manager: an issuer that signs URI names and supplies ca.crt, such as a CA or Vault issuer.
+  issuerRef:
+    name: ""
+    kind: Issuer
+    group: cert-manager.io
+
+networkPolicy:
+  enabled: true
+  # NetworkPolicy peers that may reach UDP 7400, besides the release's own pods.
+  clients:
+    - podSelector: {}
+  # Peers that may read metrics on TCP 7401, which has no authentication.
+  monitoring:
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: monitoring}
+
+monitoring:
+  # These two need the Prometheus Operator. Set the labels that your Prometheus selects.
+  podMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  prometheusRule:
+    enabled: false
+    labels: {}
+  # A ConfigMap for Grafana's dashboard sidecar.
+  dashboards:
+    enabled: false
+    labels: {grafana_dashboard: "1"}

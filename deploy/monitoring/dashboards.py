@@ -1,0 +1,250 @@
+#!/usr/bin/env python3
+"""Writes the Grafana dashboards into the chart, or into the folder given as the argument."""
+
+import json
+import re
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from grafana_foundation_sdk.builders import (
+    common,
+    dashboard,
+    prometheus,
+    stat,
+    timeseries,
+)
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from grafana_foundation_sdk.models.common import BigValueColorMode, BigValueGraphMode
+from grafana_foundation_sdk.models.dashboard import (
+    DashboardCursorSync,
+    DashboardLinkType,
+    DataSourceRef,
+    VariableRefresh,
+)
+
+DATASOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
+
+
+@dataclass
+class Panel:
+    """`queries` maps legends to PromQL in which `@name` is `ringfleet_name`, filtered by the dashboard's variables."""
+
+    title: str
+    unit: str
+    description: str
+    queries: dict[str, str]
+
+
+@dataclass
+class Board:
+    """`variable` is a label to filter by, and the metric that lists its values."""
+
+    uid: str
+    title: str
+    stats: list[Panel]
+    graphs: list[Panel]
+    variable: tuple[str, str] | None = None
+
+
+def rate(metric: str) -> str:
+    return f"rate({metric}[$__rate_interval])"
+
+
+def total(expression: str) -> dict[str, str]:
+    return {"total": f"sum({expression})"}
+
+
+def by(labels: str, expression: str) -> dict[str, str]:
+    legend = " ".join("{{" + label + "}}" for label in labels.split(", "))
+    return {legend: f"sum by ({labels}) ({expression})"}
+
+
+def percentiles(histogram: str) -> dict[str, str]:
+    buckets = f"sum by (le) ({rate(histogram + '_bucket')})"
+    return {f"p{p}": f"histogram_quantile({p / 100}, {buckets})" for p in (50, 90, 99)}
+
+
+def leader(metric: str) -> str:
+    """A follower may lag, so cluster state is read from the leader."""
+    return f"{metric} and on (instance) @coordinator_is_leader == 1"
+
+
+DEVICE = "instance, device"
+UTILISATION = f"sum by ({DEVICE}) ({rate('@worker_busy_seconds_total')}) / sum by ({DEVICE}) (@device_workers)"
+HANDLED = rate('@messages_handled_total{by="actor"}')
+
+ACTORS = Panel("Actors", "short", "Resident actors.", total("@set_actors"))
+NODES = Panel("Ready nodes", "short", "Nodes whose /readyz succeeds.", total("@node_ready"))
+THROUGHPUT = Panel("Throughput", "mps", "Messages handled by actors.", total(HANDLED))
+ASKS = Panel("Ask latency", "s", "From arrival at the node to the reply.", percentiles("@ask_duration_seconds"))
+SET_RATES = Panel("Messages by set", "mps", "Messages handled.", by("set", rate("@set_handled_total")))
+SHARDS = Panel("Shards by node", "short", "Shards that each node owns.", by("instance", "@node_shards"))
+QUEUE_MEMORY = Panel(
+    "Queue memory against budget",
+    "percentunit",
+    "Clients wait above 50%. Load is shed at 100%.",
+    by("instance", "@queue_memory_bytes / @queue_memory_budget_bytes"),
+)
+CERTIFICATE = Panel(
+    "Next certificate expiry",
+    "s",
+    "Of any process or CA.",
+    {"left": "min(@certificate_expiry_timestamp_seconds) - time()"},
+)
+
+CLUSTER = Board(
+    "ringfleet-cluster",
+    "Cluster",
+    [
+        NODES,
+        ACTORS,
+        THROUGHPUT,
+        Panel("Pending shards", "short", "Without a worker.", total(leader('@coordinator_shards{state="pending"}'))),
+        Panel(
+            "Shards lost",
+            "short",
+            "Reset in the time range.",
+            {"lost": "round(sum(increase(@coordinator_shards_lost_total[$__range])))"},
+        ),
+        CERTIFICATE,
+    ],
+    [
+        SET_RATES,
+        ASKS,
+        SHARDS,
+        Panel("Messages in flight", "short", "Sent and not yet handled.", by("where", "@messages_in_flight")),
+        QUEUE_MEMORY,
+        Panel(
+            "Undelivered messages",
+            "mps",
+            "The node dashboard shows the reasons.",
+            {
+                "dead letters": f"sum({rate('@messages_dead_lettered_total')})",
+                "lost": f"sum({rate('@messages_lost_total')})",
+            },
+        ),
+    ],
+)
+
+NODE = Board(
+    "ringfleet-nodes",
+    "Nodes and devices",
+    [NODES, Panel("Workers", "short", "On all devices.", total("@device_workers")), ACTORS, THROUGHPUT],
+    [
+        Panel("Messages by device", "mps", "Messages handled by actors.", by(DEVICE, HANDLED)),
+        Panel("Utilisation", "percentunit", "Mean busy time of workers.", {"{{instance}} {{device}}": UTILISATION}),
+        Panel("Worker skew", "short", "Busiest worker over the mean.", by(DEVICE, "@device_worker_skew_ratio")),
+        Panel("Queue depth", "short", "Messages waiting.", by("instance, queue", "@queue_depth_messages")),
+        Panel("Queue delay", "s", "From arrival at the node until handled.", percentiles("@queue_delay_seconds")),
+        QUEUE_MEMORY,
+        Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
+        Panel("Dead letters", "mps", "By reason.", by("reason", rate("@messages_dead_lettered_total"))),
+        Panel("Lost messages", "mps", "By reason.", by("reason", rate("@messages_lost_total"))),
+        Panel("Actor failures", "cps", "Handlers that faulted.", by("instance", rate("@worker_failures_total"))),
+        Panel("Lease remaining", "s", "A node stops at 0.", by("instance", "@node_lease_remaining_seconds")),
+        Panel("Clock offset", "s", "Quarantine begins at 100 ms.", by("instance", "@node_clock_offset_seconds")),
+    ],
+    ("instance", "ringfleet_node_ready"),
+)
+
+SET = Board(
+    "ringfleet-sets",
+    "Actor sets",
+    [
+        ACTORS,
+        Panel("Throughput", "mps", "Messages handled.", total(rate("@set_handled_total"))),
+        Panel("Asks", "reqps", "Asks answered.", total(rate("@ask_duration_seconds_count"))),
+    ],
+    [
+        SET_RATES,
+        Panel("Messages by node", "mps", "Messages handled.", by("instance", rate("@set_handled_total"))),
+        ASKS,
+        Panel("Actors by node", "short", "Resident actors.", by("instance", "@set_actors")),
+        Panel("Incoming messages", "mps", "From clients and other nodes.", by("from", rate("@set_received_total"))),
+        Panel("Load shed", "mps", "Dropped for lack of queue memory.", by("set", rate("@set_shed_total"))),
+    ],
+    ("set", "ringfleet_set_shed_total"),
+)
+
+COORDINATORS = Board(
+    "ringfleet-coordinators",
+    "Coordinators and migrations",
+    [
+        Panel("Running", "short", "Coordinators that report metrics.", {"running": "count(@coordinator_voters)"}),
+        Panel("Voters", "short", "Members of the Raft group.", {"voters": "max(@coordinator_voters)"}),
+        Panel("Term", "none", "Rises with each election.", {"term": "max(@coordinator_term)"}),
+        Panel("Migrations in progress", "short", "Shards being moved.", total(leader("@coordinator_migrations"))),
+    ],
+    [
+        Panel("Leader", "short", "1 for the leader.", by("instance", "@coordinator_is_leader")),
+        Panel("Raft commit time", "s", "Proposed to applied.", percentiles("@coordinator_commit_duration_seconds")),
+        Panel("Applied log index", "none", "A lower line lags.", by("instance", "@coordinator_applied_index")),
+        Panel("Migrations", "ops", "Finished, by result.", by("result", rate("@coordinator_migrations_total"))),
+        Panel("Migration pause", "s", "Time a shard stood still.", percentiles("@coordinator_migration_pause_seconds")),
+        Panel("Migration traffic", "Bps", "State transferred.", total(rate("@coordinator_migration_bytes_total"))),
+        SHARDS,
+        Panel("Client sessions", "short", "Open sessions.", total(leader("@coordinator_sessions"))),
+        Panel("Requests", "reqps", "From nodes and clients.", by("instance", rate("@coordinator_requests_total"))),
+    ],
+)
+
+
+def expand(expression: str, filters: str) -> str:
+    def selector(match: re.Match[str]) -> str:
+        return f"ringfleet_{match[1]}{{{', '.join(filter(None, [filters, match[2]]))}}}"
+
+    return re.sub(r"@(\w+)(?:\{([^}]*)\})?", selector, expression)
+
+
+def variable(label: str, series: str) -> dashboard.QueryVariable:
+    query = dashboard.QueryVariable(label).datasource(DATASOURCE).query(f"label_values({series}, {label})")
+    return query.refresh(VariableRefresh.ON_TIME_RANGE_CHANGED)
+
+
+def build(board: Board) -> dashboard.Dashboard:
+    link = dashboard.DashboardLink("Ringfleet").type(DashboardLinkType.DASHBOARDS).tags(["ringfleet"])
+    result = (
+        dashboard.Dashboard(f"Ringfleet / {board.title}")
+        .uid(board.uid)
+        .tags(["ringfleet"])
+        .time("now-1h", "now")
+        .refresh("30s")
+        .tooltip(DashboardCursorSync.CROSSHAIR)
+        .link(link.include_vars(True).keep_time(True))
+        .with_variable(dashboard.DatasourceVariable("datasource").type("prometheus"))
+        .with_variable(variable("job", "ringfleet_coordinator_term"))
+    )
+    filters = 'job="$job"'
+    if board.variable:
+        label, metric = board.variable
+        result.with_variable(variable(label, f"{metric}{{{filters}}}").multi(True).include_all(True).all_value(".+"))
+        filters += f', {label}=~"${label}"'
+
+    for number, panel in enumerate(board.stats + board.graphs, start=1):
+        is_stat = number <= len(board.stats)
+        view: stat.Panel | timeseries.Panel
+        if is_stat:
+            view = stat.Panel().span(24 // len(board.stats)).height(3)
+            view.color_mode(BigValueColorMode.NONE).graph_mode(BigValueGraphMode.NONE)
+            view.reduce_options(common.ReduceDataOptions().calcs(["last"]))
+        else:
+            view = timeseries.Panel().span(8).height(8).fill_opacity(10).axis_soft_min(0)
+            view.legend(common.VizLegendOptions().show_legend(True))
+        view.id(number).title(panel.title).description(panel.description).unit(panel.unit).datasource(DATASOURCE)
+        for index, (legend, expression) in enumerate(panel.queries.items()):
+            query = prometheus.Dataquery().ref_id(chr(ord("A") + index)).expr(expand(expression, filters))
+            view.with_target((query.instant() if is_stat else query.range()).legend_format(legend))
+        result.with_panel(view)
+    return result
+
+
+def main() -> None:
+    folder = Path(sys.argv[1]) if len(sys.argv) > 1 else Path(__file__).parent / "../helm/ringfleet/files/dashboards"
+    for board in (CLUSTER, NODE, SET, COORDINATORS):
+        text = json.dumps(build(board).build(), cls=JSONEncoder, indent=1, sort_keys=True)
+        (folder / f"{board.uid}.json").write_text(text + "\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,56 @@
+#!/usr/bin/env python3
+"""Checks that a Prometheus has data for every dashboard query and for every series that an alert reads."""
+
+import argparse
+import json
+import math
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import urlopen
+
+FILES = Path(__file__).parent / "../helm/ringfleet/files"
+VARIABLES = {"$instance": ".+", "$set": ".+", "$__rate_interval": "5m", "$__range": "1h"}
+
+
+def expressions() -> Iterator[str]:
+    for path in FILES.glob("dashboards/*.json"):
+        board = json.loads(path.read_text())
+        for panel in board["panels"]:
+            yield from (target["expr"] for target in panel["targets"])
+        for variable in board["templating"]["list"]:
+            if match := re.fullmatch(r"label_values\((.+), \w+\)", variable["query"]):
+                yield match[1]
+    # A healthy cluster fires no alert, so only their selectors can return data.
+    yield from re.findall(r"\w+\{job=[^}]*\}", (FILES / "alerts.yaml").read_text().replace('"ringfleet"', '"$job"'))
+
+
+def problem(url: str, expression: str) -> str | None:
+    try:
+        with urlopen(f"{url}/api/v1/query?{urlencode({'query': expression})}", timeout=30) as response:
+            result = json.load(response)["data"]["result"]
+    except HTTPError as error:
+        return error.read().decode()
+    return None if any(math.isfinite(float(series["value"][1])) for series in result) else "no data"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("url", help="such as http://127.0.0.1:9090")
+    parser.add_argument("--job", default="ringfleet")
+    args = parser.parse_args()
+    values = VARIABLES | {"$job": args.job}
+    queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in expressions()})
+    try:
+        problems = [f"{cause}: {query}" for query in queries if (cause := problem(args.url.rstrip("/"), query))]
+    except (OSError, ValueError) as error:
+        parser.error(f"cannot query {args.url}: {error}")
+    print(*problems, f"{len(queries) - len(problems)} of {len(queries)} queries returned data", sep="\n")
+    return 1 if problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

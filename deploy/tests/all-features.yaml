@@ -1,0 +1,25 @@
+# Values that take the branches of the templates that the defaults do not.
+image: {tag: 20260101, pullSecrets: [registry]}
+log: {filter: "ringfleet_node=debug,info", format: json}
+coordinator:
+  replicas: 5
+  leaseMs: 600000
+  antiAffinity: required
+  persistence: {storageClass: fast}
+  priorityClassName: high
+node:
+  image: example.com/actors:2
+  gpus: 2
+  runtimeClassName: nvidia
+  persistence: {enabled: false}
+  resources: {limits: {memory: 64Gi}}
+  nodeSelector: {pool: gpu}
+  podAnnotations: {note: "a: b # c"}
+  extraArgs: [--arena-mib=4096]
+  extraEnv: [{name: TZ, value: UTC}]
+tls: {provider: cert-manager, issuerRef: {name: private-ca}}
+networkPolicy: {clients: [], monitoring: []}
+monitoring:
+  podMonitor: {enabled: true, labels: {release: prometheus}}
+  prometheusRule: {enabled: true}
+  dashboards: {enabled: true}
