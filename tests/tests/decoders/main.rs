@@ -2,7 +2,7 @@
 //!
 //! Each test is a fuzz target. As `cargo test` it feeds what is in its corpus (`__fuzz__/<test>/corpus`, and `crashes`, what was once
 //! found), then [`FUZZ_INPUTS`] random inputs; `.ci/run --full fuzz` runs each for [`FUZZ_MS`]. A failure prints the seed that
-//! reproduces it (`BOLERO_RANDOM_SEED`) and the smallest input that it could find. docs/testing.md says how to run one for longer.
+//! reproduces it (`BOLERO_RANDOM_SEED`) and the smallest input that it could find. docs/internals/testing.md says how to run one for longer.
 //!
 //! Random bytes do not get past a magic or a digest. So the input is a plan ([`feed`]): which valid message to begin with, and what to
 //! change in it; formats with a digest are sealed again after the change.

@@ -1,4 +1,4 @@
-//! Short runs of the fault harness; longer ones by `cargo run -p ringfleet-tests --bin faults` (docs/testing.md). A program of its own,
+//! Short runs of the fault harness; longer ones by `cargo run -p ringfleet-tests --bin faults` (docs/internals/testing.md). A program of its own,
 //! and one test at a time, so that no other cluster runs beside these.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
