@@ -103,6 +103,8 @@ pub struct Device {
     closed: HashSet<u32>,
     pub images: Vec<(ShardId, ShardImage)>,
     pub no_room_percent: u64,
+    /// Whether each actor always sends to the same one of a few, so that consecutive messages of a pair are close in time.
+    pub fixed_receivers: bool,
     pub sent: u64,
     pub handled: u64,
     pub dead: u64,
@@ -132,6 +134,7 @@ impl Device {
             closed: HashSet::new(),
             images: Vec::new(),
             no_room_percent: 0,
+            fixed_receivers: false,
             sent: 0,
             handled: 0,
             dead: 0,
@@ -430,6 +433,7 @@ impl Device {
         self.handled += 1;
         if hops > 0 {
             let target = ActorId::new(SetId(1 + rng.below(2) as u16), rng.below(64));
+            let target = if self.fixed_receivers { ActorId::new(to.set, (to.key + 1) % 8) } else { target };
             self.tell_as(to, lineage, target, hops - 1, wall_ms);
         }
         if envelope.flags().has(Flags::ASK) {

@@ -8,7 +8,7 @@ use super::net::{End, Faults, Net, STEP_NS, Shape};
 use super::scenarios::{load, seeds};
 use crate::control::migration::{Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 use crate::control::view::{ShardState, ShardView};
-use crate::limits::MIGRATION_STALL_MS;
+use crate::limits::{HOLD_PAUSE_MS_MAX, MIGRATION_STALL_MS};
 use crate::now::NS_PER_MS;
 
 /// The coordinator's memory of migrations.
@@ -27,6 +27,10 @@ impl Net {
     fn with_migrations(seed: u64, faults: Faults) -> Self {
         let mut net = Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults);
         net.migrations.enabled = true;
+        net.nodes
+            .iter_mut()
+            .flat_map(|node| &mut node.devices)
+            .for_each(|device| device.fixed_receivers = seed % 3 != 2);
         net
     }
 
@@ -156,6 +160,11 @@ fn all_shards_migrate_at_once_while_they_send_to_each_other() {
             net.assert_lossless(seed);
         }
         assert_eq!(net.migrations.committed, 48, "seed {seed}");
+        // Opening a direct route backs off after it timed out under load.
+        let deadline_ns = net.now_ns + HOLD_PAUSE_MS_MAX * NS_PER_MS;
+        while net.nodes[1].proto.shards_detoured() > 0 && net.now_ns < deadline_ns {
+            net.step();
+        }
         assert_eq!(net.nodes[1].proto.shards_detoured(), 0, "seed {seed}");
     }
 }
