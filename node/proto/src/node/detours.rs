@@ -238,7 +238,9 @@ impl NodeProto {
     /// When [`NodeProto::settle_routes`] has something to do by the clock alone.
     pub(super) fn detours_due_ns(&self) -> Option<u64> {
         let pause_ns = |port: &DevicePort| {
-            let waits = !port.detours.waiting.is_empty() && port.detours.next_ns > self.now.mono_ns;
+            // Another event may have advanced the clock past the end of the pause before the timeout is polled.
+            let can_begin = port.is_settled() && port.detours.held.is_empty();
+            let waits = !port.detours.waiting.is_empty() && (can_begin || port.detours.next_ns > self.now.mono_ns);
             waits.then_some(port.detours.next_ns)
         };
         let holds = (0..self.devices.len() as u16).filter_map(|at| self.hold_due_ns(DeviceIndex(at)));

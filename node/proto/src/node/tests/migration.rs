@@ -150,7 +150,7 @@ fn migrations_under_load_lose_nothing_and_answer_every_ask() {
 
 #[test]
 fn all_shards_migrate_at_once_while_they_send_to_each_other() {
-    for seed in seeds(3) {
+    for seed in seeds(6) {
         let mut net = Net::with_migrations(seed, Faults::NONE);
         load(&mut net, 500, 50);
         for node in [0, 0, 1] {
