@@ -176,7 +176,7 @@ impl Coordinator {
                 return reason;
             }
             if self.fatal.changed().await.is_err() {
-                return "its leader tasks exited".to_owned();
+                return "its leader task ended".to_owned();
             }
         }
     }

@@ -198,7 +198,7 @@ impl Steward {
     /// Runs until the group stops or the process must.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let _ends = Ends { what: "steward", fatal: self.fatal.clone() };
+            let _ends = Ends { what: "leader task", fatal: self.fatal.clone() };
             let mut leadership = self.group.watch_leadership();
             loop {
                 let now = leadership.borrow_and_update().clone();

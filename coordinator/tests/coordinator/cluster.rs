@@ -586,7 +586,7 @@ fn a_coordinator_whose_steward_or_core_ended_stops() {
     with_cluster(3, |env, mut cluster| async move {
         let leader = cluster.leader().await;
         cluster.nodes.get_mut(&leader).unwrap().end_steward().await;
-        assert_eq!(cluster.nodes[&leader].stopped(&env).await, "its leader tasks exited");
+        assert_eq!(cluster.nodes[&leader].stopped(&env).await, "its leader task ended");
         let other = cluster.nodes.keys().find(|name| **name != leader).unwrap().clone();
         cluster.nodes[&other].group().break_core().await;
         assert_eq!(cluster.nodes[&other].stopped(&env).await, "the raft group stopped: its core ended");
