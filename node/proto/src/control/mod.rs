@@ -34,24 +34,31 @@
 macro_rules! wire {
     ($($item:tt)*) => {
         #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+        // No format uses these; they are part of the released API.
+        #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
         $($item)*
     };
 }
 
 pub mod access;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod admin;
 pub mod change;
 pub mod clock;
 pub mod codec;
 mod conditions;
 mod digest;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod document;
 #[doc(hidden)]
 pub mod encoding;
 mod evolution;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod failure;
 pub mod limits;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod migration;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod node;
 pub mod placement;
 pub mod report;
