@@ -190,7 +190,7 @@ fn the_flights_actors_say_on_a_gpu_what_the_serial_computation_says() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn flights_on_an_emulated_gpu() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_flights_on_an_emulated_gpu() {
     crate::emulated::run(1, module_path!(), &["the_flights_actors_say_on_a_gpu_what_the_serial_computation_says"]);
 }

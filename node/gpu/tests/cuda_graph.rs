@@ -60,7 +60,7 @@ fn a_hub_of_many_blocks_a_loop_and_lone_vertices_come_out_right_on_a_gpu() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn graph_on_an_emulated_gpu() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_graph_on_an_emulated_gpu() {
     crate::emulated::run(1, module_path!(), &["a_hub_of_many_blocks_a_loop_and_lone_vertices_come_out_right_on_a_gpu"]);
 }

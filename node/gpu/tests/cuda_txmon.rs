@@ -60,7 +60,7 @@ fn accounts_that_send_all_that_they_can_come_out_right_on_a_gpu() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn txmon_on_an_emulated_gpu() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_txmon_on_an_emulated_gpu() {
     crate::emulated::run(1, module_path!(), &["accounts_that_send_all_that_they_can_come_out_right_on_a_gpu"]);
 }

@@ -38,7 +38,8 @@ fn full_seeds_nodes_without_queue_memory_shed_in_order_and_recover() {
 }
 
 #[test]
-fn coordinators_keep_the_contract_whatever_goes_wrong() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_coordinators_keep_the_contract_whatever_goes_wrong() {
     for seed in 1..=3 {
         let report = passes(&plan("coordinators", seed, 40));
         assert!(report.faults.values().sum::<u64>() >= 20, "{:?}", report.faults);
@@ -47,7 +48,8 @@ fn coordinators_keep_the_contract_whatever_goes_wrong() {
 }
 
 #[test]
-fn coordinators_that_lose_power_lose_nothing_that_they_have_said() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_coordinators_that_lose_power_lose_nothing_that_they_have_said() {
     for seed in 1..=2 {
         passes(&plan("crashes", seed, 30));
     }
@@ -121,7 +123,8 @@ fn over_lanes_two_runs_of_a_seed_are_the_same_and_two_seeds_are_not() {
 }
 
 #[test]
-fn over_lanes_a_cluster_keeps_the_contract_whatever_goes_wrong() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_over_lanes_a_cluster_keeps_the_contract_whatever_goes_wrong() {
     let report = passes(&at_t1("cluster", 1, 60));
     assert!(report.faults.values().sum::<u64>() >= 20, "{:?}", report.faults);
     for (scenario, seconds) in [("leases", 30), ("links", 60), ("zombies", 30), ("splits", 30), ("restless", 20)] {
@@ -140,7 +143,8 @@ fn seeds_2_6_and_7_with_room_for_what_waits_for_a_moving_shard_nothing_is_shed()
 }
 
 #[test]
-fn over_lanes_coordinators_keep_the_contract_whatever_goes_wrong() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_over_lanes_coordinators_keep_the_contract_whatever_goes_wrong() {
     for scenario in ["coordinators", "crashes", "elections", "members", "retries"] {
         passes(&at_t1(scenario, 1, 30));
     }
