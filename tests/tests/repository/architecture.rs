@@ -251,11 +251,11 @@ fn contrast_every_kind_of_forbidden_edge_is_flagged_by_name() {
         ("ringfleet-link", "node/link", "ringfleet-gpu", Some("node/gpu"), "carries bytes"),
         ("ringfleet-client", "node/client", "ringfleet-gpu", Some("node/gpu"), "has no device"),
         ("ringfleet-node", "node", "quinn", None, "ringfleet-node imports quinn: only ringfleet-link may"),
-        ("ringfleet-node", "node", "cudarc", None, "ringfleet-node imports cudarc: only ringfleet-gpu may"),
+        ("ringfleet-node", "node", "cudarc", None, "ringfleet-node imports cudarc: only ringfleet-cuda may"),
         ("ringfleet-coordinator-core", "coordinator/core", "openraft", None, "it is pure"),
         ("ringfleet-coordinator-core", "coordinator/core", "rand", None, "it is pure"),
         ("ringfleet-coordinator", "coordinator", "ringfleet-client", Some("node/client"), "proto, link and env only"),
-        ("ringfleet-proto", "node/proto", "anyhow", None, "only ringfleet may"),
+        ("ringfleet-proto", "node/proto", "anyhow", None, "imports anyhow: only ringfleet"),
         ("ringfleet-common", "node/common", "serde", None, "lives with its strictest user"),
         ("ringfleet-extra", "extra", "serde", None, "none of the folders"),
     ];

@@ -124,7 +124,7 @@ fn folder_of(manifest: &Source) -> &str {
 #[test]
 fn no_crate_is_empty() {
     assert_eq!(stubs(&files("/Cargo.toml"), &files(".rs")), Vec::<String>::new(), "crates without code");
-    let manifests = [Source::fabricated("node/Cargo.toml", ""), Source::fabricated("node/gpu/Cargo.toml", "")];
+    let manifests = [Source::fabricated("node/Cargo.toml", ""), Source::fabricated("node/cpu/Cargo.toml", "")];
     let code = "//\n".repeat(LINES_MIN);
     let inner = [Source::fabricated("node/cpu/src/lib.rs", &code), Source::fabricated("node/src/lib.rs", "//! Later.")];
     assert_eq!(

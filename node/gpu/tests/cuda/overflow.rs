@@ -138,7 +138,7 @@ impl Rig {
                 return total;
             }
             assert!(began.elapsed() < wait(), "waiting for {what}: {:?} {total:?}", self.backlog);
-            std::thread::sleep(Duration::from_micros(500));
+            std::thread::yield_now();
         }
     }
 
