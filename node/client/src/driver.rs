@@ -35,6 +35,7 @@ use ringfleet_link::Endpoint;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::outbound::EnqueueError;
+use ringfleet_proto::wire::failed_tells::FailedTells;
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, Versions, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -117,6 +118,8 @@ struct Peer {
     version: u16,
     redial_at: Instant,
     redial_after: Duration,
+    /// The failed tells that this node has reported.
+    failed: FailedTells,
 }
 
 struct Driver {
@@ -415,6 +418,7 @@ impl Driver {
         }
         if let Some(member) = self.members.get(&owner) {
             let peer = Peer {
+                failed: FailedTells::default(),
                 member: member.clone(),
                 link: None,
                 is_up: false,
@@ -566,11 +570,18 @@ impl Driver {
                 if replies.session != self.shared.session {
                     return Err("a reply for another session".to_owned());
                 }
+                // C3: a failed tell counts even after its node's lease, because its acknowledgement does.
+                if let Some(peer) = self.peers.get_mut(&incarnation) {
+                    for failed in replies
+                        .envelopes()
+                        .filter(Envelope::is_control)
+                        .filter_map(|envelope| peer.failed.hear(&envelope))
+                    {
+                        self.shared.report_failed(&failed);
+                    }
+                }
                 if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.clock.last().wall_ms() {
                     tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
-                    // C3: that a tell was thrown away is no act of a shard, and its acknowledgement is taken.
-                    let is_of_tell = |envelope: &Envelope| matches!(envelope.to().as_client(), Some((_, 0)));
-                    replies.envelopes().filter(is_of_tell).for_each(|answer| self.shared.report_failed(&answer));
                     return Ok(());
                 }
                 replies.envelopes().for_each(|envelope| self.handle_reply(now, envelope));
@@ -593,7 +604,7 @@ impl Driver {
         }
         let Some((_, number)) = envelope.to().as_client() else { return };
         if number == 0 {
-            return self.shared.report_failed(&envelope);
+            return;
         }
         let end = if envelope.flags().has(Flags::CONTROL) {
             let Some((verdict, body)) = envelope.as_verdict() else { return };

@@ -20,6 +20,7 @@ use ringfleet_env::{Env, Instant};
 use ringfleet_link::Endpoint;
 use ringfleet_proto::control::Directory;
 use ringfleet_proto::wire::Versions;
+use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::coordinators::Coordinators;
@@ -545,8 +546,9 @@ impl Shared {
         self.progress.notify_waiters();
     }
 
-    /// Records an answer to a tell, if it says that the tell was not handled.
-    pub(crate) fn report_failed(&self, answer: &Envelope) {
+    /// Records tells that were not handled.
+    pub(crate) fn report_failed(&self, failed: &FailedTells) {
+        let answer = &failed.latest;
         let Some((verdict, body)) = answer.as_verdict() else { return };
         let reason = match verdict {
             Verdict::ActorFailed => DeadReason::ActorFailed,
@@ -556,20 +558,20 @@ impl Shared {
             _ => DeadReason::BadMessage,
         };
         let (actor, mut state) = (answer.from(), self.lock());
-        state.counters.refused += 1;
+        state.counters.refused = state.counters.refused.saturating_add(failed.count);
         if state.failed.len() == LOST_EVENTS_MAX {
             state.failed.pop_front();
         }
         state.failed.push_back((actor, reason, body));
         // The other reasons are the application's own; this one is a loss.
-        if reason == DeadReason::StampAhead {
+        if failed.stamp_ahead > 0 {
             let index = state.route(actor.set).ok().and_then(|route| route.keys.shard_of(route.shards, actor.key));
             let shard = ShardId::new(actor.set, index.unwrap_or_default());
-            state.lost_since_flush += 1;
+            state.lost_since_flush = state.lost_since_flush.saturating_add(failed.stamp_ahead);
             state.first_lost.get_or_insert(ChannelLost {
                 shard,
                 after_seq: 0,
-                messages: 1,
+                messages: failed.stamp_ahead,
                 reason: LostReason::Undeliverable,
             });
         }

@@ -9,6 +9,10 @@ use crate::limits::FRAME_REPLIES_MAX;
 use crate::outbound::EnqueueError;
 use crate::peer::Lane;
 use crate::wire::RepliesWriter;
+use crate::wire::failed_tells::FailedTells;
+
+/// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
+const FAILING_SESSIONS_MAX: usize = 65_536;
 
 impl NodeProto {
     #[inline]
@@ -71,6 +75,12 @@ impl NodeProto {
     /// Hands an envelope to the link of the session that it is for. False if there is none.
     pub(super) fn reply(&mut self, envelope: &Envelope) -> bool {
         let Some((session, _)) = envelope.to().as_client() else { return false };
+        if let Some(failed) = FailedTells::of_nack(envelope) {
+            self.failed_tells.entry(session).or_default().add(&failed);
+            if self.failed_tells.len() > FAILING_SESSIONS_MAX {
+                self.failed_tells.pop_first();
+            }
+        }
         self.traffic.replied(self.now.mono_ns, envelope.to_key);
         let Some(&id) = self.clients.get(&session.0) else { return false };
         let Some(link) = self.links.get_mut(&id.0) else { return false };

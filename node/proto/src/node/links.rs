@@ -87,6 +87,9 @@ impl NodeProto {
             }
             PeerIdentity::Client { session } => {
                 self.clients.insert(session.0, link);
+                if let Some(totals) = self.failed_tells.get(&session).copied() {
+                    self.reply(&totals.to_envelope());
+                }
             }
         }
     }

@@ -50,7 +50,7 @@ mod residence;
 mod tests;
 mod worker;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
@@ -82,6 +82,7 @@ use crate::outbound::{Outbound, OutboundConfig};
 use crate::peer::{Lane, LinkId, Source};
 use crate::table::ShardTable;
 use crate::telemetry::TrafficMeter;
+use crate::wire::failed_tells::FailedTells;
 use crate::wire::transfer::Transfer;
 use crate::wire::{Answer, AnswersWriter, Frame, WireError, decode, decode_at};
 
@@ -278,6 +279,8 @@ pub struct NodeProto {
     clients: IdMap<u32, LinkId>,
     dials: IdMap<u64, Dial>,
     replying: Vec<LinkId>,
+    /// By session, for its next connection.
+    failed_tells: BTreeMap<ringfleet_abi::SessionId, FailedTells>,
     held_links: u32,
 
     // Effects.
@@ -337,6 +340,7 @@ impl NodeProto {
             clients: IdMap::default(),
             dials: IdMap::default(),
             replying: Vec::new(),
+            failed_tells: BTreeMap::new(),
             held_links: 0,
             leaving: Vec::new(),
             quiet_ns: 0,

@@ -22,6 +22,8 @@
 
 mod answer;
 mod deliver;
+#[doc(hidden)]
+pub mod failed_tells;
 mod hello;
 pub(crate) mod pressure;
 mod replies;

@@ -127,3 +127,35 @@ fn channels_to_a_silent_node_grow_to_the_budget_before_anything_is_shed() {
     let dead = rig.proto.take_flow_report().dead;
     assert_eq!((dead[0].set, dead[0].count), (SetId(1), rig.proto.ledger().dead[DeadReason::Overloaded as usize]));
 }
+
+#[test]
+fn a_client_learns_after_a_reconnect_of_failed_tells_whose_nacks_it_missed() {
+    let (mut rig, mut heard) = (Rig::new(), crate::wire::failed_tells::FailedTells::default());
+    // The failures that are new to the client, up to the first acknowledgement.
+    let mut news = |rig: &mut Rig| {
+        rig.settle(at_ms(2));
+        let mut news = Vec::new();
+        for action in rig.actions.drain(..) {
+            let Action::Send { frame, .. } = action else { continue };
+            match decode(&frame) {
+                Ok(Frame::Replies(replies)) => news.extend(replies.envelopes().filter_map(|reply| heard.hear(&reply))),
+                Ok(Frame::Answers(_)) => break,
+                _ => {}
+            }
+        }
+        news.iter().map(|new| (new.count, new.stamp_ahead)).collect::<Vec<_>>()
+    };
+    let tell = Envelope { from_key: 0, ..message() };
+    let (ahead, malformed) =
+        (Envelope { hlc: Hlc::from_wall_ms(WALL_MS + 9_000).0, ..tell }, Envelope { bits: 40, ..tell });
+    rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &frame(&CLIENT, &[ahead])).expect("taken");
+    assert_eq!(news(&mut rig), [(1, 1)]);
+
+    rig.proto
+        .handle_frame(at_ms(2), LINK, Lane::Data, &frame_at(&CLIENT, 1, 2, &[ahead, ahead, malformed]))
+        .expect("taken");
+    for (link, missed) in [(LinkId(7), vec![(3, 2)]), (LinkId(8), vec![])] {
+        rig.proto.link_up(at_ms(2), link, PeerIdentity::Client { session: SESSION }, PROTOCOL_MAX);
+        assert_eq!(news(&mut rig), missed);
+    }
+}
