@@ -318,7 +318,12 @@ fn the_seeds_are_frames() {
     for frame in wire::frames() {
         assert!(matches!(
             decode_frame(&frame),
-            Ok(Frame::Hello(_) | Frame::Deliver(_) | Frame::Answers(_) | Frame::Replies(_) | Frame::Goodbye(_))
+            Ok(Frame::Hello(_)
+                | Frame::Deliver(_)
+                | Frame::Answers(_)
+                | Frame::Replies(_)
+                | Frame::Goodbye(_)
+                | Frame::Pressure(_))
         ));
     }
 }
