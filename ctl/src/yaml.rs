@@ -3,13 +3,17 @@
 //! It adds what the library leaves to its caller: byte order marks, UTF-16, merge keys (`<<`), keys without a value,
 //! which take their default, and errors of the form `file:line: field: cause`.
 
-use std::fmt;
+mod tree;
+
 use std::io;
+use std::rc::Rc;
 
-use serde::de::{self, Deserialize, DeserializeOwned, DeserializeSeed, IgnoredAny, Visitor};
+use granit_parser::Parser;
+use serde::de::DeserializeOwned;
 use serde_yaml_ng::with::singleton_map_recursive;
-use serde_yaml_ng::{Deserializer, Error, Value};
+use serde_yaml_ng::{Deserializer, Error};
 
+use self::tree::{Fault, Node, Reader};
 use crate::error::{CtlError, CtlResult};
 
 /// Decodes UTF-8, or UTF-16 as PowerShell writes it, and drops a leading byte order mark.
@@ -48,32 +52,54 @@ pub fn single<T: DeserializeOwned>(name: &str, text: &str) -> CtlResult<Option<T
 pub fn for_each_document(name: &str, text: &str, mut visit: impl FnMut(Document) -> CtlResult) -> CtlResult {
     // Concatenated files have a byte order mark before each document.
     let text: String = text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect();
-    // The library reads a document only once, so each use gets its own pass.
-    let pass = || Deserializer::from_str(&text);
-    for (((source, untyped), spelling), start) in pass().zip(pass()).zip(pass()).zip(pass()) {
-        let tree = Value::deserialize(untyped).and_then(|mut tree| {
-            KeepSpelling(&mut tree).deserialize(spelling)?;
-            Ok(tree)
-        });
-        if !matches!(tree, Ok(Value::Null)) {
-            // A document is not a unit, and the error says where it starts.
-            let line = <()>::deserialize(start).err().and_then(|error| error.location()).map_or(1, |at| at.line());
-            visit(Document { name, text: &text, line, source, tree })?;
+    let mut reader = Reader::new(Parser::new_from_str(&text), text.len());
+    // Advanced only on demand: each running deserializer has 64 KiB of buffers.
+    let mut sources = Deserializer::from_str(&text).enumerate();
+    for index in 0.. {
+        let Some(tree) = reader.document().transpose() else { break };
+        let mut source = || sources.find(|(at, _)| *at == index).map(|(_, source)| source);
+        match tree {
+            Ok(node) if node.is_null() => {}
+            Ok(node) => visit(Document {
+                name,
+                text: &text,
+                line: node.line,
+                source: &mut source,
+                tree: Ok(node),
+                rewritten: &reader.rewritten,
+            })?,
+            Err(fault) => {
+                // The deserializer accepts a little more than the specification, so it decides on the rest of the file.
+                for (_, rest) in sources.filter(|(at, _)| *at >= index) {
+                    let mut rest = Some(rest);
+                    visit(Document {
+                        name,
+                        text: &text,
+                        line: fault.0,
+                        source: &mut || rest.take(),
+                        tree: Err(fault.clone()),
+                        rewritten: &[],
+                    })?;
+                }
+                break;
+            }
         }
     }
     Ok(())
 }
 
 /// One document of a file.
-pub struct Document<'a> {
+pub struct Document<'a, 'de> {
     name: &'a str,
     text: &'a str,
     line: usize,
-    source: Deserializer<'a>,
-    tree: Result<Value, Error>,
+    /// The document as it is written.
+    source: &'a mut dyn FnMut() -> Option<Deserializer<'de>>,
+    tree: Result<Rc<Node>, Fault>,
+    rewritten: &'a [String],
 }
 
-impl Document<'_> {
+impl Document<'_, '_> {
     /// `file:line` of the document's first value.
     pub fn place(&self) -> String {
         format!("{}:{}", self.name, self.line)
@@ -81,7 +107,7 @@ impl Document<'_> {
 
     /// The string under a top-level key.
     pub fn field(&self, key: &str) -> Option<&str> {
-        self.tree.as_ref().ok()?.get(key)?.as_str()
+        self.tree.as_ref().ok()?.get(key)?.text()
     }
 
     /// Deserializes the document. Enums are written as maps, `{dense: {count: 8}}`, not as tags.
@@ -92,28 +118,27 @@ impl Document<'_> {
             let hint = self.text.lines().nth(line.saturating_sub(1)).map_or("", whitespace_hint);
             CtlError::usage(format!("{}:{line}", self.name), cause(error) + hint)
         };
-        let as_written: Result<T, Error> = singleton_map_recursive::deserialize(self.source);
-        let mut tree = match self.tree {
-            Ok(tree) => tree,
-            Err(syntax) => {
-                return as_written
-                    .map_err(|typed| located(if cause(&typed).contains("`<<`") { &syntax } else { &typed }));
+        let mut failure = None;
+        if let Ok(tree) = &self.tree
+            && !self.rewritten.is_empty()
+        {
+            let mut text = String::new();
+            tree.write(&mut text, &mut 1);
+            let was_empty =
+                |cause: String| self.rewritten.iter().any(|key| cause.ends_with(&format!("missing field `{key}`")));
+            match singleton_map_recursive::deserialize(Deserializer::from_str(&text)) {
+                // A required list may be written without a value.
+                Err(error) if was_empty(cause(&error)) => failure = Some(error),
+                result => return result.map_err(|error| located(&error)),
             }
-        };
-        let written = tree.clone();
-        merge(&mut tree).map_err(|error| located(&error))?;
-        drop_nulls(&mut tree);
-        if tree == written {
-            return as_written.map_err(|error| located(&error));
         }
-        // Through text again, because only that deserializer names the field in its errors.
-        let normalized = serde_yaml_ng::to_string(&tree)
-            .and_then(|text| singleton_map_recursive::deserialize(Deserializer::from_str(&text)));
-        match (normalized, as_written) {
-            (Ok(value), _) | (_, Ok(value)) => Ok(value),
-            (Err(error), Err(exact)) if cause(&error) == cause(&exact) => Err(located(&exact)),
-            (Err(error), Err(_)) => Err(CtlError::usage(start, cause(&error))),
-        }
+        let source = (self.source)().ok_or_else(|| CtlError::usage(start.clone(), "invalid YAML"))?;
+        singleton_map_recursive::deserialize(source).map_err(|error| match &self.tree {
+            Err((_, fault)) if cause(&error).contains("`<<`") => {
+                CtlError::usage(start, fault.trim_start_matches("while parsing node, found "))
+            }
+            _ => located(&failure.unwrap_or(error)),
+        })
     }
 }
 
@@ -131,67 +156,6 @@ fn whitespace_hint(line: &str) -> &'static str {
         " (the line has a non-breaking space)"
     } else {
         ""
-    }
-}
-
-fn children(value: &mut Value) -> Vec<&mut Value> {
-    match value {
-        Value::Mapping(map) => map.values_mut().collect(),
-        Value::Sequence(items) => items.iter_mut().collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// Resolves merge keys from the inside out: the library misses one in a map that is itself merged.
-fn merge(value: &mut Value) -> Result<(), Error> {
-    children(value).into_iter().try_for_each(merge)?;
-    if value.get("<<").is_some() { value.apply_merge() } else { Ok(()) }
-}
-
-fn drop_nulls(value: &mut Value) {
-    if let Value::Mapping(map) = value {
-        map.retain(|_, value| !value.is_null());
-    }
-    children(value).into_iter().for_each(drop_nulls);
-}
-
-/// Replaces numbers that would be written back differently by their source text, so that `name: 1.10` does not become `1.1`.
-struct KeepSpelling<'a>(&'a mut Value);
-
-impl<'de> DeserializeSeed<'de> for KeepSpelling<'_> {
-    type Value = ();
-
-    fn deserialize<D: de::Deserializer<'de>>(self, source: D) -> Result<(), D::Error> {
-        match &*self.0 {
-            Value::Mapping(_) | Value::Sequence(_) => source.deserialize_any(self),
-            Value::Number(number) => {
-                let spelling = String::deserialize(source)?;
-                if spelling != number.to_string() {
-                    *self.0 = Value::String(spelling);
-                }
-                Ok(())
-            }
-            _ => IgnoredAny::deserialize(source).map(drop),
-        }
-    }
-}
-
-impl<'de> Visitor<'de> for KeepSpelling<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str("a map or a list")
-    }
-
-    fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        children(self.0).into_iter().try_for_each(|child| {
-            map.next_key::<IgnoredAny>()?;
-            map.next_value_seed(KeepSpelling(child))
-        })
-    }
-
-    fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        children(self.0).into_iter().try_for_each(|child| list.next_element_seed(KeepSpelling(child)).map(drop))
     }
 }
 

@@ -1,0 +1,161 @@
+//! Resolves merge keys and drops empty values, keeping each scalar's spelling and line.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::rc::Rc;
+
+use granit_parser::{Event, ParseResult, ScalarStyle, Tag};
+
+/// The deepest nesting, aliases included.
+const DEPTH_MAX: usize = 64;
+/// Aliases may expand a file to this many times its size.
+const EXPANSION_MAX: usize = 64;
+
+/// A line and what is wrong there.
+pub(super) type Fault = (usize, String);
+
+pub(super) struct Node {
+    pub(super) line: usize,
+    tag: Option<String>,
+    value: Value,
+    /// Size with aliases expanded, in about bytes.
+    size: usize,
+    depth: usize,
+}
+
+enum Value {
+    Scalar { text: String, plain: bool },
+    List(Vec<Rc<Node>>),
+    Map(Vec<[Rc<Node>; 2]>),
+}
+
+impl Node {
+    pub(super) fn text(&self) -> Option<&str> {
+        if let Value::Scalar { text, .. } = &self.value { Some(text) } else { None }
+    }
+
+    fn is_plain(&self, spellings: &[&str]) -> bool {
+        self.tag.is_none() && matches!(&self.value, Value::Scalar { text, plain: true } if spellings.contains(&&**text))
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        self.is_plain(&["", "~", "null", "Null", "NULL"])
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Node> {
+        let Value::Map(entries) = &self.value else { return None };
+        entries.iter().find(|[key, _]| key.text() == Some(name)).map(|[_, value]| &**value)
+    }
+
+    /// Appends the node in flow style, on its original line. `line` is the line at which `out` ends.
+    pub(super) fn write(&self, out: &mut String, line: &mut usize) {
+        out.extend((*line..self.line).map(|_| '\n').chain([' ']));
+        *line = self.line.max(*line);
+        if let Some(tag) = &self.tag {
+            let _ = write!(out, "!<{tag}> ");
+        }
+        let is_word = |text: &str| text != "-" && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-._".contains(c));
+        match &self.value {
+            _ if self.is_null() => out.push('~'),
+            Value::Scalar { text, plain: true } if is_word(text) => out.push_str(text),
+            Value::Scalar { text, .. } => out.push_str(&serde_json::Value::from(text.as_str()).to_string()),
+            Value::List(items) => {
+                out.push('[');
+                for item in items {
+                    item.write(out, line);
+                    out.push(',');
+                }
+                out.push(']');
+            }
+            Value::Map(entries) => {
+                out.push('{');
+                for [key, value] in entries.iter().filter(|[_, value]| !value.is_null()) {
+                    key.write(out, line);
+                    out.push(':');
+                    value.write(out, line);
+                    out.push(',');
+                }
+                out.push('}');
+            }
+        }
+    }
+}
+
+/// Builds the documents of one file from parser events.
+pub(super) struct Reader<E> {
+    events: E,
+    anchors: BTreeMap<usize, Rc<Node>>,
+    /// How much more aliases may add.
+    budget: usize,
+    /// The last document's merge keys and keys without a value.
+    pub(super) rewritten: Vec<String>,
+}
+
+impl<'a, E: Iterator<Item = ParseResult<'a>>> Reader<E> {
+    pub(super) fn new(events: E, file_bytes: usize) -> Self {
+        Self { events, anchors: BTreeMap::new(), budget: file_bytes * EXPANSION_MAX, rewritten: Vec::new() }
+    }
+
+    /// The next document, if there is one.
+    pub(super) fn document(&mut self) -> Result<Option<Rc<Node>>, Fault> {
+        self.rewritten.clear();
+        self.node(0)
+    }
+
+    /// `None` at the end of the enclosing collection.
+    fn node(&mut self, level: usize) -> Result<Option<Rc<Node>>, Fault> {
+        while let Some(event) = self.events.next() {
+            let (event, span) = event.map_err(|error| (error.marker().line(), error.info()))?;
+            let line = span.start.line();
+            let too_large = || (line, "nested too deeply, or aliases expand too much".to_owned());
+            let is_map = matches!(event, Event::MappingStart(..));
+            let (value, anchor, tag, size, depth) = match event {
+                Event::SequenceEnd | Event::MappingEnd => break,
+                Event::Alias(id) => {
+                    let node = self.anchors.get(&id).ok_or_else(|| (line, "unknown anchor".to_owned()))?;
+                    let left = self.budget.checked_sub(node.size).filter(|_| level + node.depth <= DEPTH_MAX);
+                    self.budget = left.ok_or_else(too_large)?;
+                    return Ok(Some(node.clone()));
+                }
+                Event::Scalar(text, style, anchor, tag) => {
+                    let (size, plain) = (text.len() + 1, style == ScalarStyle::Plain);
+                    (Value::Scalar { text: text.into_owned(), plain }, anchor, tag, size, 0)
+                }
+                Event::SequenceStart(..) | Event::MappingStart(..) if level == DEPTH_MAX => return Err(too_large()),
+                Event::SequenceStart(_, anchor, tag) | Event::MappingStart(_, anchor, tag) => {
+                    let items =
+                        std::iter::from_fn(|| self.node(level + 1).transpose()).collect::<Result<Vec<_>, _>>()?;
+                    let size = 1 + items.iter().map(|item| item.size).sum::<usize>();
+                    let depth = 1 + items.iter().map(|item| item.depth).max().unwrap_or(0);
+                    (if is_map { self.map(items.as_chunks().0)? } else { Value::List(items) }, anchor, tag, size, depth)
+                }
+                _ => continue,
+            };
+            let node = Rc::new(Node { line, tag: tag.as_deref().map(Tag::to_string), value, size, depth });
+            self.anchors.insert(anchor, node.clone());
+            return Ok(Some(node));
+        }
+        Ok(None)
+    }
+
+    /// A map's own keys win over merged ones, and earlier merged maps over later ones.
+    fn map(&mut self, written: &[[Rc<Node>; 2]]) -> Result<Value, Fault> {
+        let (merges, mut entries): (Vec<_>, Vec<_>) =
+            written.iter().cloned().partition(|[key, _]| key.is_plain(&["<<"]));
+        let special = merges.iter().chain(entries.iter().filter(|[_, value]| value.is_null()));
+        self.rewritten.extend(special.filter_map(|[key, _]| key.text().map(str::to_owned)));
+        for [_, merged] in &merges {
+            for map in if let Value::List(maps) = &merged.value { maps } else { std::slice::from_ref(merged) } {
+                let Value::Map(more) = &map.value else {
+                    return Err((map.line, "expected a mapping or a list of mappings after `<<`".to_owned()));
+                };
+                for entry in more {
+                    if entries.iter().all(|[key, _]| key.text() != entry[0].text()) {
+                        entries.push(entry.clone());
+                    }
+                }
+            }
+        }
+        Ok(Value::Map(entries))
+    }
+}
