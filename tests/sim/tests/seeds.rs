@@ -186,3 +186,9 @@ fn a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to_be_short()
     assert_eq!(faults(60), 20);
     assert!(faults(59) < 20);
 }
+
+/// A deposed leader's uncommitted `add` left data in the new coordinator that blocked every retry (C10).
+#[test]
+fn seed_2026122598_an_interrupted_add_of_a_coordinator_can_be_repeated() {
+    passes(&plan("coordinators", 2_026_122_598, 60));
+}
