@@ -89,6 +89,15 @@ run() {
     else
         rows+=("$(printf '%-28s not run: it needs two GPUs' tests-group)")
     fi
+    if [[ -n "${manifest:-}" ]]; then
+        step migration cargo test --manifest-path "$manifest" -p ringfleet-tests --test blackbox -- --ignored a_gpu_node
+    else
+        rows+=("$(printf '%-28s not run: it needs the repository' migration)")
+    fi
+    local kib
+    for kib in 99 163; do
+        step "bench-shared-$kib" env RINGFLEET_GPU_SHARED_KIB=$kib timeout 120 "$here/ringfleet" bench device --devices gpu:0 --actors 1048576
+    done
     step bench-64m timeout 180 "$here/ringfleet" bench device --devices gpu:0 --actors 67108864
     # What order, HLC and counters cost; memcheck and racecheck.
     step kernel-alone timeout 600 sh "$here/cuda_bench.sh" "$here/cuda_bench"
