@@ -1,5 +1,5 @@
 //! A running kernel with its tables, whoever is at the other end of its rings: the same process ([`super::CudaDevice`]) or an agent
-//! ([`super::served`]).
+//! (`ringfleet-process`).
 
 use std::collections::BTreeMap;
 use std::mem::offset_of;
