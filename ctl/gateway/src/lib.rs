@@ -1,0 +1,1 @@
+//! HTTP gateway to a Ringfleet cluster.
