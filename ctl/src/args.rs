@@ -81,6 +81,7 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Run a sample application on a temporary cluster, through a leader failover, and verify the results.
+    #[cfg(feature = "demo")]
     Demo(cmd::demo::DemoArgs),
     /// Manage a local development cluster.
     #[command(subcommand)]

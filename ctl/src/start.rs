@@ -78,7 +78,9 @@ fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) ->
 /// Whether a verb runs actors, in this process or in one that it starts.
 fn runs_actors(verb: &Verb) -> bool {
     match verb {
-        Verb::Demo(_) | Verb::Dev(_) | Verb::Node(_) | Verb::Bench(_) => true,
+        #[cfg(feature = "demo")]
+        Verb::Demo(_) => true,
+        Verb::Dev(_) | Verb::Node(_) | Verb::Bench(_) => true,
         Verb::Device(verb) => matches!(verb, DeviceVerb::Run(_)),
         _ => false,
     }
@@ -99,6 +101,7 @@ fn check_programs(types: &[&'static TypeDescriptor]) -> CtlResult {
 
 async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
     match verb {
+        #[cfg(feature = "demo")]
         Verb::Demo(args) => cmd::demo::run(app, &args).await,
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
         Verb::Node(args) => cmd::node::run(app, args).await,

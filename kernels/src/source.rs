@@ -126,7 +126,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
 ];
 
 /// The contract's header.
-pub const ABI_HEADER: (&str, &str) = ("ringfleet_abi.h", include_str!("../abi/include/ringfleet_abi.h"));
+pub const ABI_HEADER: (&str, &str) = ("ringfleet_abi.h", ringfleet_abi::C_HEADER);
 
 /// NVRTC has no system headers; the contract's header needs so much of them.
 const STDINT: &str = "#pragma once\ntypedef unsigned char uint8_t;\ntypedef unsigned short uint16_t;\ntypedef unsigned int uint32_t;\n\

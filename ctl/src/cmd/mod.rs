@@ -12,6 +12,7 @@ pub mod config;
 pub mod coordinator;
 pub mod coordinators;
 pub mod delete;
+#[cfg(feature = "demo")]
 pub mod demo;
 pub mod describe;
 pub mod dev;

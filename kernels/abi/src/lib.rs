@@ -25,6 +25,10 @@
 #[cfg(test)]
 extern crate std;
 
+/// The generated C header, for compiling device code.
+#[doc(hidden)]
+pub const C_HEADER: &str = include_str!("../include/ringfleet_abi.h");
+
 pub mod answer;
 #[doc(hidden)]
 pub mod backoff;

@@ -15,9 +15,9 @@ use crate::error::{CtlError, CtlResult, chain};
 use crate::out;
 
 /// The events that are built in: public-domain data of the US Bureau of Transportation Statistics.
-const BUILT_IN: &[u8] = include_bytes!("../../../../../kernels/actors/data/nyc-flights-2013.csv.gz");
+static BUILT_IN: &[u8] = ringfleet_demo_data::FLIGHTS;
 /// How many events there are in it.
-const BUILT_IN_EVENTS: u64 = 336_776;
+static BUILT_IN: &[u8] = ringfleet_demo_data::FLIGHTS;
 /// What failed if it does.
 const ATTEMPT: &str = "streaming the events";
 /// Malformed lines that are reported one by one; the rest is only counted.

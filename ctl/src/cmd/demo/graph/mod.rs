@@ -20,7 +20,7 @@ use crate::error::{CtlError, CtlResult};
 use crate::out;
 
 /// The graph that is built in: WordNet 3.0, under the licence at its top.
-const BUILT_IN: &[u8] = include_bytes!("../../../../../kernels/actors/data/wordnet-3.0.tsv.gz");
+static BUILT_IN: &[u8] = ringfleet_demo_data::WORDNET;
 /// Bytes of a list. A longer one is refused.
 const LIST_BYTES_MAX: u64 = 1 << 30;
 /// Rounds of PageRank.

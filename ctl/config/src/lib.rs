@@ -1,0 +1,10 @@
+//! Contexts, and connections made from them. The command line, the Rust API and the Python module share this code.
+//!
+//! Applications use it through the `ringfleet` crate.
+
+pub mod config;
+pub mod error;
+#[doc(hidden)]
+pub mod user_dirs;
+#[doc(hidden)]
+pub mod yaml;

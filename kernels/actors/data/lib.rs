@@ -1,0 +1,7 @@
+//! The data sets of `ringfleet demo`. They have their own crate so that a build without the demo does not download them.
+
+/// All flights from New York in 2013, as gzipped CSV.
+pub static FLIGHTS: &[u8] = include_bytes!("nyc-flights-2013.csv.gz");
+
+/// WordNet 3.0 as a gzipped adjacency list, under the terms in `wordnet-3.0.LICENSE`.
+pub static WORDNET: &[u8] = include_bytes!("wordnet-3.0.tsv.gz");
