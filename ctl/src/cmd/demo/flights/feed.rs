@@ -17,7 +17,7 @@ use crate::out;
 /// The events that are built in: public-domain data of the US Bureau of Transportation Statistics.
 static BUILT_IN: &[u8] = ringfleet_demo_data::FLIGHTS;
 /// How many events there are in it.
-static BUILT_IN: &[u8] = ringfleet_demo_data::FLIGHTS;
+const BUILT_IN_EVENTS: u64 = 336_776;
 /// What failed if it does.
 const ATTEMPT: &str = "streaming the events";
 /// Malformed lines that are reported one by one; the rest is only counted.
