@@ -17,6 +17,8 @@
 //! Deliberately absent: tokio, clocks, random numbers, files and sockets.
 pub mod action;
 pub mod control;
+#[doc(hidden)]
+pub mod durable;
 pub mod inbound;
 pub mod ledger;
 pub mod limits;

@@ -50,6 +50,8 @@ mod conditions;
 mod digest;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod document;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
+pub mod durability;
 #[doc(hidden)]
 pub mod encoding;
 mod evolution;
