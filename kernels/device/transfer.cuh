@@ -1,5 +1,6 @@
 // A worker's part of capture and restore (C7, C8): it closes or opens a shard between two batches, and moves its timers. Records are copied by
-// the host while the shard is closed, beside the running kernel (node/cuda/src/transfer.rs).
+// the host while the shard is closed, beside the running kernel (node/cuda/src/transfer.rs), or by the worker if the shard
+// moves within a group (node/cuda/src/staging.rs).
 //
 // There is one Transfer for a device. The host writes all of it, then its `order`, then announces a version of the tables; it reads the outcome
 // when the worker has adopted that version. A worker that adopts an earlier one may find the order already, which is as good. Nobody else looks
@@ -48,6 +49,28 @@ RF_FN void give_timers(const Params &p, Shared &s, u32 me, Transfer &transfer) {
     }
 }
 
+// Uniform over the block. Loads bypass L1, because another GPU may have written the source.
+RF_FN void copy_records(u64 to, u64 from, u64 bytes) {
+#pragma unroll 4
+    for (u64 at = threadIdx.x * 16ull; at < bytes; at += THREADS * 16ull) {
+        *reinterpret_cast<ulonglong2 *>(to + at) = load_keys(reinterpret_cast<const void *>(from + at));
+    }
+    // Release: pairs with the fence in `take_order` of the worker that restores the shard.
+    fence_system();
+    __syncthreads();
+}
+
+// Uniform over the block. An absent device gets no token, so a restore there is refused.
+RF_FN void stage_records(const Params &p, const Transfer &transfer, u32 device) {
+    const u64 fabric = p.peer_rings[device];
+    if (fabric == 0) return;
+    copy_records(fabric + transfer.staged_at, p.arena + transfer.records_at, transfer.copy_bytes);
+    if (threadIdx.x == 0) {
+        store_system(reinterpret_cast<u64 *>(fabric + transfer.token_at), transfer.token);
+        fence_system();
+    }
+}
+
 // One thread: the op that is ordered of this worker, or 0.
 RF_FN u32 take_order(u32 me, Transfer &transfer) {
     const u32 order = load_system(&transfer.order), op = order >> 16;
@@ -67,7 +90,9 @@ RF_FN u32 carry_out(const Params &p, const Shared &s, u32 me, Transfer &transfer
                                                     : transfer.timers == 0 || s.timers_used + transfer.timers <= timer_limit(s, transfer.actors);
     if (!is_possible) return 0;
     store_relaxed(owner, op == TRANSFER_GIVE ? me : NONE);
+    const u32 before = load_relaxed(live);
     store_relaxed(live, transfer.actors);
+    transfer.actors = before;
     transfer.done = 1;
     return op;
 }
@@ -81,6 +106,15 @@ RF_SLOW void transfer_shard(const Params &p, Shared &s, u32 me) {
     if (op == TRANSFER_GIVE) grow_timers(p, s, me, transfer.timers);
     if (threadIdx.x == 0) s.later_count = op == 0 ? 0 : carry_out(p, s, me, transfer, op);
     __syncthreads();
+#if RF_DEVICES > 1
+    if (s.later_count == TRANSFER_TAKE && transfer.copy_bytes != 0) {
+        stage_records(p, transfer, p.device);
+        if (transfer.peer != p.device) stage_records(p, transfer, (u32)transfer.peer);
+    }
+    if (s.later_count == TRANSFER_GIVE && transfer.copy_bytes != 0) {
+        copy_records(p.arena + transfer.records_at, p.rings + transfer.staged_at, transfer.copy_bytes);
+    }
+#endif
     if (s.later_count == TRANSFER_TAKE) take_timers(p, s, me, transfer);
     if (s.later_count == TRANSFER_GIVE) give_timers(p, s, me, transfer);
     __syncthreads();

@@ -317,12 +317,26 @@ device_structs! {
         shard: u32,
         /// Where the entry of its set is.
         set_place: u32,
-        /// Actors that it has afterwards.
+        /// Host: actors that it has afterwards. Worker: those that it had before.
         actors: u32,
         /// Timers that lie behind this.
         timers: u32,
         /// Worker: device time at which it handed them out.
         now_ms: u64,
+        /// Bytes of records that the worker copies to or from a staging slot; 0 if the host copies them.
+        copy_bytes: u64,
+        /// Their offset in the arena.
+        records_at: u64,
+        /// Their offset in the fabric.
+        staged_at: u64,
+        /// The token's offset in the fabric.
+        token_at: u64,
+        /// Written after the records.
+        token: u64,
+        /// The other device that gets a copy.
+        peer: u64,
+        /// 0.
+        unused: [u64; 2],
     }
 
     /// A timer on its way out of a worker or into one.

@@ -66,16 +66,16 @@ run() {
     step doctor timeout 30 "$here/ringfleet" doctor --devices gpu:0
     local gpus all=gpu:0
     local on_gpu=(timeout 500 "$here/on_gpu" --include-ignored --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
-    step tests "${on_gpu[@]}" --skip cuda_group::
+    step tests "${on_gpu[@]}" --skip cuda_group:: --skip a_peer_copy
     step bench timeout 180 "$here/ringfleet" bench device --devices gpu:0
     gpus=$(nvidia-smi -L | wc -l)
     if ((gpus > 1)); then
         all="gpu:$(seq -s, 0 $((gpus - 1)))"
-        step tests-group env RINGFLEET_REQUIRE_GPUS=2 "${on_gpu[@]}" cuda_group:: --skip nvshmem
+        step tests-group env RINGFLEET_REQUIRE_GPUS=2 "${on_gpu[@]}" cuda_group:: a_peer_copy --skip nvshmem
         step bench-group timeout 180 "$here/ringfleet" bench device --devices "$all" --actors 131072,1048576,2097152,4194304,16777216
         # It starts the binary where it was built, so it is not carried.
         if [[ -n "${manifest:-}" ]]; then
-            step node-group env RINGFLEET_REQUIRE_GPUS=2 cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_killed_gpu
+            step node-group env RINGFLEET_REQUIRE_GPUS=2 cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored --test-threads 1 a_killed_gpu within_a_group
         else
             rows+=("$(printf '%-28s not run: it needs the repository' node-group)")
         fi
@@ -90,7 +90,7 @@ run() {
         rows+=("$(printf '%-28s not run: it needs two GPUs' tests-group)")
     fi
     if [[ -n "${manifest:-}" ]]; then
-        step migration cargo test --manifest-path "$manifest" -p ringfleet-tests --test blackbox -- --ignored a_gpu_node
+        step migration cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_gpu_node
     else
         rows+=("$(printf '%-28s not run: it needs the repository' migration)")
     fi

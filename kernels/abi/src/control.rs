@@ -197,6 +197,19 @@ pub enum Control {
         /// Its residence.
         epoch: Epoch,
     },
+    /// A capture for a move within a group of GPUs: the records go by peer copy into a staging slot, and the image only refers to them.
+    /// A device that cannot do that makes an ordinary capture.
+    #[doc(hidden)]
+    Stage {
+        shard: ShardId,
+        epoch: Epoch,
+        /// A worker of the target GPU, in the group's numbering.
+        peer: WorkerIndex,
+        /// Below [`STAGING_SLOTS`], and not used again while the image is needed.
+        slot: u8,
+        /// Identifies this use of the slot. Not 0.
+        token: u64,
+    },
     /// Puts the actors and timers of an image into a shard that is closed, or whose assignment has been answered and that no message has reached,
     /// and opens it (C8). Answered by [`crate::Status::Restored`] or [`crate::Status::TransferFailed`].
     Restore {
@@ -272,6 +285,7 @@ closed_list! {
     /// | remove_set | set | | |
     /// | assign | set | shard, worker | epoch |
     /// | release, capture | set | shard | epoch |
+    /// | stage | set | shard, peer | epoch, slot, token |
     /// | restore | set | shard | epoch, digest |
     /// | route | set | shard, worker or target | |
     /// | route_commit | | | version |
@@ -308,6 +322,8 @@ closed_list! {
         Budget = 13, "budget";
         /// [`Control::Shed`].
         Shed = 14, "shed";
+        /// A capture by peer copy.
+        Stage = 15, "stage";
     }
 }
 
@@ -316,6 +332,10 @@ pub const GPU_WORKER_SHARDS_MAX: u32 = 192;
 /// Sets that a GPU can know, wherever their shards are: those of the cluster that are there longest. Agents tell it of no others, and
 /// coordinators place none there; [`Control::Assign`] of a shard of another one fails.
 pub const GPU_SETS_MAX: u32 = 48;
+
+/// Shards that can move by peer copy at once on a node.
+#[doc(hidden)]
+pub const STAGING_SLOTS: u8 = 4;
 
 /// The type index of a set that this device only routes to.
 pub const TYPE_NONE: u16 = u16::MAX;
@@ -338,6 +358,7 @@ impl Control {
             Control::Assign { .. } => ControlOp::Assign,
             Control::Release { .. } => ControlOp::Release,
             Control::Capture { .. } => ControlOp::Capture,
+            Control::Stage { .. } => ControlOp::Stage,
             Control::Restore { .. } => ControlOp::Restore,
             Control::Route { .. } => ControlOp::Route,
             Control::RouteCommit { .. } => ControlOp::RouteCommit,
@@ -400,6 +421,11 @@ impl Control {
                 word.small = [shard.index.0, worker.0];
                 word.words[0] = epoch.0;
             }
+            Control::Stage { shard, epoch, peer, slot, token } => {
+                word.set = shard.set.0;
+                word.small = [shard.index.0, peer.0];
+                word.words[..3].copy_from_slice(&[epoch.0, slot.into(), token]);
+            }
             Control::Restore { shard, epoch, digest } => {
                 word.set = shard.set.0;
                 word.small[0] = shard.index.0;
@@ -450,6 +476,13 @@ impl Control {
             }
             ControlOp::Release => Control::Release { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
             ControlOp::Capture => Control::Capture { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
+            ControlOp::Stage => Control::Stage {
+                shard: shard_of(word)?,
+                epoch: Epoch(word.words[0]),
+                peer: worker_of(second)?,
+                slot: word.words[1] as u8,
+                token: word.words[2],
+            },
             ControlOp::Restore => {
                 Control::Restore { shard: shard_of(word)?, epoch: Epoch(word.words[0]), digest: word.words[1] }
             }
@@ -505,7 +538,7 @@ fn worker_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 21] {
+    fn all() -> [Control; 22] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -538,6 +571,7 @@ mod tests {
             Control::Restore { shard, epoch: Epoch(3), digest: u64::MAX },
             Control::Budget { messages: u64::MAX, timers: 7, pause_timers: true },
             Control::Shed { set: SetId(3) },
+            Control::Stage { shard, epoch: Epoch(4), peer: WorkerIndex(9), slot: 3, token: u64::MAX },
         ]
     }
 

@@ -196,7 +196,9 @@ impl Port {
             }
             Control::Assign { shard, epoch, worker } => self.assign(shard, epoch, worker),
             Control::Release { shard, epoch } => self.release(shard, epoch),
-            Control::Capture { shard, epoch } | Control::Restore { shard, epoch, .. } => match self.owner(shard) {
+            Control::Capture { shard, epoch }
+            | Control::Stage { shard, epoch, .. }
+            | Control::Restore { shard, epoch, .. } => match self.owner(shard) {
                 Some(&Owner::Owned { worker, .. }) => self.tell(worker, control),
                 _ => {
                     self.events.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NotResident });

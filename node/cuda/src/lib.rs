@@ -49,6 +49,7 @@ mod nvml;
 mod pool;
 mod ranges;
 mod records;
+mod staging;
 #[cfg(test)]
 pub(crate) mod stand_in;
 mod sys;

@@ -11,6 +11,7 @@ use ringfleet_kernels::layout::{DevicePage, HostPage, MovedTimer, Params, SetEnt
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
 use super::error::CudaError;
 use super::pool::Pool;
+use super::staging;
 use ringfleet_device::host_memory::{HostMemory, HostPart};
 use ringfleet_device::shm::shared::SharedMap;
 
@@ -32,7 +33,7 @@ pub struct FabricParts {
     pub tails: u64,
     /// Consumed ends, a row for each worker.
     pub heads: u64,
-    /// All of it.
+    /// All of it, with the staging slots at its end.
     pub bytes: u64,
 }
 
@@ -43,7 +44,8 @@ pub fn fabric_parts(geometry: &Geometry) -> FabricParts {
     let rings = workers * u64::from(geometry.peers()) * u64::from(geometry.ring_slots) * slot;
     let tails = workers * u64::from(geometry.tails_row_words()) * 4;
     let heads = workers * u64::from(geometry.row_words()) * 4;
-    FabricParts { tails: rings, heads: rings + tails, bytes: rings + tails + heads }
+    let bytes = (rings + tails + heads).next_multiple_of(staging::HEADER_BYTES) + staging::bytes_from(geometry, 0);
+    FabricParts { tails: rings, heads: rings + tails, bytes }
 }
 
 /// The memory of one device.

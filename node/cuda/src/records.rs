@@ -28,7 +28,7 @@ const KEY_GROUP: usize = 4;
 const PROBED_MAX: usize = 128;
 
 /// In the bits of a timer's message, as a worker keeps it.
-const FIRED: u16 = Flags::SPARE.bits() << FLAGS_SHIFT;
+pub(super) const FIRED: u16 = Flags::SPARE.bits() << FLAGS_SHIFT;
 const UNIT_WORDS: usize = RECORD_UNIT_BYTES as usize / 8;
 const HEADER_WORDS: usize = RECORD_HEADER_BYTES as usize / 8;
 /// Words of records that are copied at once, 1 MiB: controls and peers are served in between. They wait while a whole image is sorted or checked.
@@ -77,7 +77,12 @@ impl Records {
         from..end.min(from + PIECE_WORDS / self.record_words())
     }
 
-    fn offset(&self, word: usize) -> usize {
+    /// The size of the shard in GPU memory.
+    pub(super) fn bytes(&self) -> u64 {
+        8 * if self.is_hashed() { self.key_word_at(self.capacity) } else { self.head_at() } as u64
+    }
+
+    pub(super) fn offset(&self, word: usize) -> usize {
         (self.base as usize * UNIT_WORDS + word) * 8
     }
 

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::mem::offset_of;
 
-use ringfleet_abi::{Control, Epoch, ShardId, Status, TransferError};
+use ringfleet_abi::{Control, Epoch, ShardId, Status, TransferError, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::DeviceType;
 use ringfleet_kernels::layout::{MovedTimer, Transfer, TransferOp};
@@ -20,6 +20,7 @@ use super::error::CudaError;
 use super::kernel::Resident;
 use super::port;
 use super::records::{Reader, Records, Writer};
+use super::staging;
 use super::tables::{Site, Tables, reached};
 use ringfleet_device::device::Full;
 use ringfleet_device::image::{Contents, Image, Images, Schema};
@@ -31,6 +32,16 @@ const WAITING_MAX: usize = 65_536;
 enum Stage {
     /// Not begun; with the image of a restore.
     New(Option<Image>),
+    /// Not begun; a capture by peer copy.
+    NewStaged {
+        peer: WorkerIndex,
+        slot: u32,
+        token: u64,
+    },
+    Staging {
+        slot: u32,
+    },
+    ClosingForStaged(staging::Restore),
     Taking,
     Reading(Reader),
     Closing(Contents),
@@ -70,6 +81,9 @@ impl Transfers {
     pub(super) fn submit(&mut self, control: Control, tables: &mut Tables) -> Result<(), Full> {
         let (shard, epoch, stage) = match control {
             Control::Capture { shard, epoch } => (shard, epoch, Stage::New(None)),
+            Control::Stage { shard, epoch, peer, slot, token } => {
+                (shard, epoch, Stage::NewStaged { peer, slot: slot.into(), token })
+            }
             Control::Restore { shard, epoch, digest } => match self.images.find(shard, digest) {
                 Ok(image) => (shard, epoch, Stage::New(Some(image))),
                 Err(why) => (shard, epoch, Stage::Answer(Status::TransferFailed { shard, epoch, why })),
@@ -134,29 +148,51 @@ impl Transfers {
         }
         let [Transfer { done, timers, now_ms, .. }] = outcome;
         let failed = |why| Stage::Answer(Status::TransferFailed { shard, epoch, why });
-        let mut order = |op, actors, timers: &[MovedTimer], next: Stage| {
-            write_order(gpu, site, op, actors, timers)?;
+        let captured = |image: Image| {
+            let digest = image.digest();
+            self.images.put(shard, image);
+            Stage::Answer(Status::Captured { shard, epoch, digest })
+        };
+        let mut order = |op, details, timers: &[MovedTimer], next: Stage| {
+            write_order(gpu, site, op, details, timers)?;
             self.ordered = Some(tables.touch());
             Ok::<_, CudaError>(next)
         };
         Ok(match stage {
-            Stage::New(None) => order(TransferOp::Take, 0, &[], Stage::Taking)?,
-            Stage::Taking if done == 0 => failed(TransferError::NotResident),
+            Stage::New(None) => order(TransferOp::Take, Transfer::default(), &[], Stage::Taking)?,
+            Stage::NewStaged { peer, slot, token } => {
+                let peer = u32::from(peer.0) / gpu.geometry.workers;
+                match staging::copy_order(&gpu.geometry, &records, slot, token).filter(|_| peer < gpu.geometry.devices)
+                {
+                    Some(copy) => {
+                        order(TransferOp::Take, Transfer { peer: peer.into(), ..copy }, &[], Stage::Staging { slot })?
+                    }
+                    None => Stage::New(None),
+                }
+            }
+            Stage::Taking | Stage::Staging { .. } if done == 0 => failed(TransferError::NotResident),
+            Stage::Staging { slot } => captured(staging::image(&records, slot, &outcome[0], read_timers(gpu, timers)?)),
             Stage::Taking => Stage::Reading(Reader::new(records, read_timers(gpu, timers)?, now_ms)),
             Stage::Reading(mut reader) => {
                 if !reader.step(gpu)? {
                     return Ok(Stage::Reading(reader));
                 }
-                let image = reader.finish();
-                let digest = image.digest();
-                self.images.put(shard, image);
-                Stage::Answer(Status::Captured { shard, epoch, digest })
+                captured(reader.finish())
+            }
+            Stage::New(Some(image)) if let Some(staged) = image.staged() => {
+                match staging::open(gpu, &records, shard.set, &image, staged)? {
+                    Ok(restore) => {
+                        order(TransferOp::Close, Transfer::default(), &[], Stage::ClosingForStaged(restore))?
+                    }
+                    Err(why) => failed(why),
+                }
             }
             Stage::New(Some(image)) => match image.open(&schema, clock.wall_ms()) {
-                Ok(contents) => order(TransferOp::Close, 0, &[], Stage::Closing(contents))?,
+                Ok(contents) => order(TransferOp::Close, Transfer::default(), &[], Stage::Closing(contents))?,
                 Err(why) => failed(why),
             },
-            Stage::Closing(_) if done == 0 => failed(TransferError::NotEmpty),
+            Stage::Closing(_) | Stage::ClosingForStaged(_) if done == 0 => failed(TransferError::NotEmpty),
+            Stage::ClosingForStaged(restore) => order(TransferOp::Give, restore.order, &restore.timers, Stage::Giving)?,
             Stage::Closing(contents) if contents.timers().len() > gpu.memory.pool.worker_timers => {
                 failed(TransferError::NoRoom)
             }
@@ -167,7 +203,8 @@ impl Transfers {
                 if !writer.step(gpu)? {
                     return Ok(Stage::Writing(writer));
                 }
-                order(TransferOp::Give, writer.actors(), &writer.timers(shard.set), Stage::Giving)?
+                let details = Transfer { actors: writer.actors(), ..Transfer::default() };
+                order(TransferOp::Give, details, &writer.timers(shard.set), Stage::Giving)?
             }
             Stage::Giving if done == 0 => failed(TransferError::NoRoom),
             Stage::Giving => Stage::Answer(Status::Restored { shard, epoch }),
@@ -180,7 +217,7 @@ fn write_order(
     gpu: &Resident,
     site: &Site,
     op: TransferOp,
-    actors: u32,
+    details: Transfer,
     timers: &[MovedTimer],
 ) -> Result<(), CudaError> {
     let (memory, copy) = (&gpu.memory.transfer, &gpu.copy);
@@ -188,7 +225,7 @@ fn write_order(
         memory.write(size_of::<Transfer>(), timers, copy)?;
     }
     let (shard, set_place, timers) = (site.index, site.set_place.into(), timers.len() as u32);
-    memory.write(0, &[Transfer { shard, set_place, actors, timers, ..Transfer::default() }], copy)?;
+    memory.write(0, &[Transfer { shard, set_place, timers, ..details }], copy)?;
     // Last: the worker may look at any time.
     memory.write(offset_of!(Transfer, order), &[(op as u32) << 16 | u32::from(site.worker.0)], copy)
 }

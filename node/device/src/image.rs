@@ -37,6 +37,8 @@
 
 mod convert;
 mod migration;
+#[doc(hidden)]
+pub mod staged;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -390,6 +390,47 @@ fn timers_move_in_their_order_and_fire_once_for_the_life_that_set_them() {
 }
 
 #[test]
+#[ignore = "needs two GPUs"]
+fn a_peer_copy_keeps_actors_and_timers_and_restores_on_either_gpu() {
+    let keys: Vec<u64> = (1_000..1_200).collect();
+    for (space, shards) in [(KeySpace::Dense { count: 2_000 }, 2), (KeySpace::Hashed, 1)] {
+        let mut home = Rig::new(threads(), SetId(9), space, shards);
+        let mut rig = Rig::new(devices().pop().expect("the group"), SetId(1), space, shards);
+        let (shard, far, near) = (rig.shard, WorkerIndex(rig.device.workers() - 1), WorkerIndex(0));
+        let mut first = None;
+        // The second move is aborted, and the last reuses the first one's slot.
+        for (round, (peer, worker, slot)) in [(far, far, 0), (near, far, 3), (near, near, 0)].into_iter().enumerate() {
+            // The first of these stops in this round, which orphans its timer.
+            rig.tell(&[1_100 + 10 * round as u64, 1_199], &Later { digit: 7, delay_ms: HOUR_MS });
+            assert_eq!(live(&mut rig, &keys, round), live(&mut home, &keys, round));
+            let (epoch, token) = (rig.epoch, round as u64 + 1);
+            rig.transfer(&[Control::Stage { shard, epoch, peer, slot, token }]).expect("staged");
+            let image = rig.device.images().take(shard).expect("its image");
+            assert_eq!(image.counts(), (190, 2));
+            assert!(image.bytes().len() < 300, "the records went through the host: {image:?}");
+
+            rig.submit(Control::Route { shard, target: RouteTarget::Egress });
+            rig.flush();
+            rig.order(Control::Release { shard, epoch }, Status::Released { shard, epoch });
+            let epoch = epoch.next();
+            rig.epoch = epoch;
+            rig.order(Control::Assign { shard, epoch, worker }, Status::Assigned { shard, epoch, worker });
+            if let Some(overwritten) = first.as_ref().filter(|_| slot == 0) {
+                assert_eq!(rig.restore(overwritten), Err(TransferError::NoImage));
+            }
+            first.get_or_insert(image.clone());
+            rig.restore(&image.with_timer_delays(|_| 0)).expect("restored");
+            let gone = DeadReason::ActorGone as usize;
+            rig.counts("timers", |total| {
+                (total.timers_restored, total.dead[gone], total.in_flight()) == (2 * token, token, 0)
+            });
+            home.tell(&[1_199], &Digit { digit: 7 });
+        }
+        assert_eq!(rig.seen(&keys), home.seen(&keys), "C8: {space:?}");
+    }
+}
+
+#[test]
 fn what_is_refused_says_why_and_loses_nothing() {
     for mut rig in rigs(FEW, 2) {
         let (shard, epoch) = (rig.shard, rig.epoch);
@@ -506,6 +547,7 @@ fn transfers_hold_on_two_emulated_gpus() {
         module_path!(),
         &[
             "a_shard_that_moves_while_it_works_keeps_the_order_of_every_pair",
+            "a_peer_copy_keeps_actors_and_timers_and_restores_on_either_gpu",
             "actors_of_a_released_shard_are_not_counted_any_more",
             "actors_that_go_from_device_to_device_do_what_those_do_that_stay",
             "timers_move_in_their_order_and_fire_once_for_the_life_that_set_them",

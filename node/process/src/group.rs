@@ -318,9 +318,9 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                     true
                 }
             },
-            Control::Capture { shard, epoch } | Control::Restore { shard, epoch, .. } => {
-                self.transfer(control, shard, epoch)
-            }
+            Control::Capture { shard, epoch }
+            | Control::Stage { shard, epoch, .. }
+            | Control::Restore { shard, epoch, .. } => self.transfer(control, shard, epoch),
             // Members would not agree: those that own none of its shards would forget it.
             Control::RemoveSet { set } if self.given.is_none() && self.routing.is_used(set) => true,
             Control::RouteCommit { .. } | Control::RemoveSet { .. }

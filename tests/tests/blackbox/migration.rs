@@ -27,12 +27,6 @@ fn full_migration_a_thousand_moves_lose_nothing() {
 }
 
 #[test]
-#[ignore = "needs a GPU"]
-fn a_thousand_moves_between_a_gpu_node_and_a_cpu_node_lose_nothing() {
-    run(async |env| move_under_load(&env, BINARY, &["gpu:0", "cpu:2"], 1000).await);
-}
-
-#[test]
 fn a_rolling_restart_fails_no_ask_and_the_last_node_gets_shards_back() {
     run(async |env| {
         let mut cluster =

@@ -4,6 +4,7 @@
 
 #[path = "../../../node/gpu/tests/common/emulated.rs"]
 mod emulated;
+mod moves;
 #[path = "../blackbox/support.rs"]
 mod support;
 

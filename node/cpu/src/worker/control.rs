@@ -38,7 +38,7 @@ impl Worker {
             Control::RemoveSet { set } => self.core.sets.remove(set, &self.page.workers[self.core.index as usize].sets),
             Control::Assign { shard, epoch, .. } => self.core.assign(shard, epoch),
             Control::Release { shard, epoch } => self.core.release(shard, epoch),
-            Control::Capture { shard, epoch } => {
+            Control::Capture { shard, epoch } | Control::Stage { shard, epoch, .. } => {
                 let captured = self.core.capture(shard, epoch).map(|image| {
                     let digest = image.digest();
                     self.page.images.put(shard, image);

@@ -24,7 +24,7 @@ impl Image {
     /// The numbers of actors and timers that the header claims.
     #[must_use]
     pub fn counts(&self) -> (u32, u32) {
-        self.unchecked_head().map_or((0, 0), |head| (head.actors, head.timers))
+        self.unchecked_head().map_or((0, 0), |head| (self.staged().map_or(head.actors, |it| it.actors), head.timers))
     }
 
     /// Changes the delay of every timer. A corrupt image is returned unchanged, so that its restore fails.

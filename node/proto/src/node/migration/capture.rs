@@ -1,7 +1,7 @@
 //! The source pauses a shard, captures it and recalls the messages that it sent (C3, C8).
 
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Control, DeviceIndex, Envelope, RouteTarget};
+use ringfleet_abi::{Control, DeviceIndex, Envelope, RouteTarget, WorkerIndex};
 
 use super::{Migration, Step};
 use crate::control::migration::{MigrationEvent, MigrationPhase};
@@ -51,8 +51,25 @@ impl NodeProto {
         if migration.failed || !is_drained {
             return None;
         }
-        self.submit(resident.device, Control::Capture { shard: resident.shard, epoch: resident.device_epoch });
+        self.submit_capture(migration, resident);
         Some(Step::Capturing)
+    }
+
+    /// The target's worker, if it is on another member of the source's group.
+    pub(super) fn peer_of(&self, migration: &Migration) -> Option<WorkerIndex> {
+        let (source, target) = (migration.view.source, migration.view.target);
+        let (device, worker) = self.members.get(usize::from(target.device))?.worker(target.worker)?;
+        let is_peer = source.incarnation == target.incarnation && source.device != target.device;
+        (is_peer && self.members.get(usize::from(source.device))?.device == device).then_some(worker)
+    }
+
+    pub(super) fn submit_capture(&mut self, migration: &Migration, resident: Resident) {
+        let (shard, epoch) = (resident.shard, resident.device_epoch);
+        let control = match migration.slot.zip(self.peer_of(migration)) {
+            Some((slot, peer)) => Control::Stage { shard, epoch, peer, slot, token: migration.view.id },
+            None => Control::Capture { shard, epoch },
+        };
+        self.submit(resident.device, control);
     }
 
     pub(super) fn flush_captured(&mut self, migration: &Migration) -> Option<Step> {

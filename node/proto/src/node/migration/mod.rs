@@ -17,6 +17,7 @@ mod transfer;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use ringfleet_abi::control::STAGING_SLOTS;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Envelope, Epoch, LostReason, ShardId, Status, TransferError};
 
@@ -116,6 +117,8 @@ pub(super) struct Migration {
     marks: Vec<Mark>,
     /// Senders that were refused during the pause, with the generations of their channels.
     refused: BTreeMap<Source, u32>,
+    /// The staging slot of a move between two members of a group.
+    slot: Option<u8>,
     upload: Option<Upload>,
     download: Vec<u8>,
     prepared: bool,
@@ -142,6 +145,7 @@ impl Migration {
             in_custody: is_source,
             marks: Vec::new(),
             refused: BTreeMap::new(),
+            slot: None,
             upload: None,
             download: Vec::new(),
             prepared: false,
@@ -247,10 +251,17 @@ impl NodeProto {
         let (mut migrations, mut finished) = (std::mem::take(&mut self.migrations), Vec::new());
         let mut progress = false;
         for at in 0..migrations.len() {
-            let (earlier, [migration, ..]) = migrations.split_at_mut(at) else { break };
+            let (earlier, [migration, later @ ..]) = migrations.split_at_mut(at) else { break };
             migration.wake_ns = None;
             if migration.step == Step::Finished || earlier.iter().any(|earlier| earlier.controls(migration.shard())) {
                 continue;
+            }
+            if matches!(migration.step, Step::Serving | Step::Pausing(_))
+                && migration.slot.is_none()
+                && self.peer_of(migration).is_some()
+            {
+                let is_free = |slot: &u8| earlier.iter().chain(&*later).all(|other| other.slot != Some(*slot));
+                migration.slot = (0..STAGING_SLOTS).find(is_free);
             }
             let messages = migration.messages.len();
             while let Some(step) = self.next_step(migration) {

@@ -87,14 +87,14 @@ impl NodeProto {
 
     fn evict(&mut self, migration: &Migration, resident: Resident) -> Step {
         if migration.step == Step::Loaded && migration.timers() > 0 {
-            return self.unload(resident);
+            return self.unload(migration, resident);
         }
         self.submit(resident.device, Control::Release { shard: resident.shard, epoch: resident.device_epoch });
         Step::Releasing
     }
 
-    fn unload(&mut self, resident: Resident) -> Step {
-        self.submit(resident.device, Control::Capture { shard: resident.shard, epoch: resident.device_epoch });
+    fn unload(&mut self, migration: &Migration, resident: Resident) -> Step {
+        self.submit_capture(migration, resident);
         Step::Unloading
     }
 
@@ -130,7 +130,7 @@ impl NodeProto {
             return None;
         }
         if migration.step == Step::Loaded {
-            return if migration.timers() == 0 { self.open(migration) } else { Some(self.unload(resident)) };
+            return if migration.timers() == 0 { self.open(migration) } else { Some(self.unload(migration, resident)) };
         }
         // A capture rounds delays up by at most 1 ms. Subtracting that much keeps old timers ahead of new ones with the same delay.
         let since_ns = migration.times.captured.or(migration.times.loaded)?;

@@ -183,7 +183,10 @@ impl Device {
                 self.routes.retain(|shard, _| ShardId::unpack(*shard).set != set);
             }
             Control::Assign { worker, .. } => self.workers[usize::from(worker.0)].controls.push_back(control),
-            Control::Release { shard, .. } | Control::Capture { shard, .. } | Control::Restore { shard, .. } => {
+            Control::Release { shard, .. }
+            | Control::Capture { shard, .. }
+            | Control::Stage { shard, .. }
+            | Control::Restore { shard, .. } => {
                 let owner = self.workers.iter_mut().find(|worker| {
                     worker.shards.contains_key(&shard.pack())
                         || worker.controls.iter().any(|c| matches!(c, Control::Assign { shard: s, .. } if *s == shard))
@@ -335,7 +338,7 @@ impl Device {
 
     fn carry_out(&mut self, at: usize, control: Control, rng: &mut Rng, checker: &mut Checker) {
         match control {
-            Control::Capture { shard, .. } => {
+            Control::Capture { shard, .. } | Control::Stage { shard, .. } => {
                 let image = self.capture(shard);
                 self.images.push((shard, image));
             }

@@ -1,0 +1,94 @@
+//! Staging slots for shards that move between the GPUs of a group (C8). They follow the rings in the memory that peers map.
+//!
+//! The source's worker copies the records into the same slot of both GPUs (`device/transfer.cuh`). So the target can restore after the source
+//! is lost, and the source after the target is lost. A slot begins with a token, which is written last.
+
+use ringfleet_abi::control::STAGING_SLOTS;
+use ringfleet_abi::{Envelope, SetId, TransferError};
+use ringfleet_device::image::staged::Staged;
+use ringfleet_device::image::{Image, PendingTimer};
+use ringfleet_kernels::Geometry;
+use ringfleet_kernels::layout::{MovedTimer, Transfer};
+
+use crate::error::CudaError;
+use crate::kernel::Resident;
+use crate::memory_map::fabric_parts;
+use crate::records::{FIRED, Records};
+
+/// The token's part of a slot.
+pub(crate) const HEADER_BYTES: u64 = 128;
+
+/// Room for records in one slot: 4 MiB per worker, and at most 256 MiB.
+fn records_bytes_max(geometry: &Geometry) -> u64 {
+    u64::from(geometry.workers.min(64)) << 22
+}
+
+/// The size of the slots from `first` on. A single GPU has none.
+pub(crate) fn bytes_from(geometry: &Geometry, first: u32) -> u64 {
+    let slots = if geometry.devices > 1 { u32::from(STAGING_SLOTS).saturating_sub(first) } else { 0 };
+    u64::from(slots) * (HEADER_BYTES + records_bytes_max(geometry))
+}
+
+/// The part of an order that copies between the records and a slot. `None` if there is no such slot or they do not fit.
+pub(crate) fn copy_order(geometry: &Geometry, records: &Records, slot: u32, token: u64) -> Option<Transfer> {
+    let (from_end, copy_bytes) = (bytes_from(geometry, slot), records.bytes());
+    let token_at = fabric_parts(geometry).bytes - from_end;
+    (from_end > 0 && copy_bytes <= records_bytes_max(geometry)).then(|| Transfer {
+        copy_bytes,
+        records_at: records.offset(0) as u64,
+        staged_at: token_at + HEADER_BYTES,
+        token_at,
+        token,
+        ..Transfer::default()
+    })
+}
+
+/// The image of a shard that a worker has copied into a slot.
+pub(crate) fn image(records: &Records, slot: u32, outcome: &Transfer, mut timers: Vec<MovedTimer>) -> Image {
+    timers.sort_unstable_by_key(|timer| (timer.due_ms, timer.number));
+    let pending = |timer: &MovedTimer| {
+        let kept: Envelope = bytemuck::cast(timer.envelope);
+        let message = Envelope { bits: kept.bits & !FIRED, ..kept };
+        (PendingTimer::new(message, timer.due_ms.saturating_sub(outcome.now_ms), false), kept.from_key)
+    };
+    let staged = Staged { token: outcome.token, bytes: outcome.copy_bytes, slot, actors: outcome.actors };
+    Image::of_staged(records.schema, staged, &timers.iter().map(pending).collect::<Vec<_>>())
+}
+
+/// The order and timers that restore a staged image.
+#[derive(Debug)]
+pub(crate) struct Restore {
+    pub(crate) order: Transfer,
+    pub(crate) timers: Vec<MovedTimer>,
+}
+
+/// Checks a staged image, and that its records are in this GPU's slot.
+pub(crate) fn open(
+    gpu: &Resident,
+    records: &Records,
+    set: SetId,
+    image: &Image,
+    staged: Staged,
+) -> Result<Result<Restore, TransferError>, CudaError> {
+    let timers = match image.staged_timers(&records.schema) {
+        Ok(timers) if timers.len() > gpu.memory.pool.worker_timers => return Ok(Err(TransferError::NoRoom)),
+        Ok(timers) => timers,
+        Err(why) => return Ok(Err(why)),
+    };
+    let order = copy_order(&gpu.geometry, records, staged.slot, staged.token);
+    let Some(order) = order.filter(|order| order.copy_bytes == staged.bytes) else {
+        return Ok(Err(TransferError::Mismatch));
+    };
+    let mut token = [0_u64];
+    gpu.memory.fabric.read(order.token_at as usize, &mut token, &gpu.copy)?;
+    if token != [staged.token] {
+        return Ok(Err(TransferError::NoImage));
+    }
+    let moved = |(timer, from_key): (PendingTimer, u64)| {
+        let message = timer.envelope(set);
+        let envelope = bytemuck::cast(Envelope { from_key, bits: message.bits | FIRED, ..message });
+        MovedTimer { envelope, due_ms: timer.delay_ms.into(), number: 0 }
+    };
+    let order = Transfer { actors: staged.actors, ..order };
+    Ok(Ok(Restore { order, timers: timers.into_iter().map(moved).collect() }))
+}
