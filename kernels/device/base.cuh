@@ -25,3 +25,8 @@ static_assert(sizeof(Envelope) == 64, "an envelope is a ring slot");
 
 RF_FN u32 flags_of(const Envelope &e) { return e.bits >> RINGFLEET_FLAGS_SHIFT; }
 RF_FN u32 len_of(const Envelope &e) { return e.bits & RINGFLEET_LEN_MASK; }
+
+// Messages of several slots: kernels/abi/src/slots.rs.
+RF_FN u32 following_slots(u32 bits) { return bits >> RINGFLEET_SLOTS_SHIFT & RINGFLEET_SLOTS_MASK; }
+RF_FN bool is_continuation(u32 bits) { return (bits & RINGFLEET_LEN_MASK) == RINGFLEET_LEN_CONTINUATION; }
+RF_FN bool is_broadcast(u32 bits) { return (bits >> RINGFLEET_FLAGS_SHIFT & ~RINGFLEET_FLAG_TRACE) == RINGFLEET_FLAG_BROADCAST; }

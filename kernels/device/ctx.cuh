@@ -6,7 +6,8 @@
 //   RF_FN void init(State &state);               the state of an actor that is activated
 //   RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx);    0, or the code of a fault
 //
-// and nothing else. A handler sends through Ctx only, which keeps what was sent until the handler has returned 0: a
+// A type with messages of more than 32 bytes also defines MESSAGE_SLOTS, and takes a Ctx<MAX_SENDS, MESSAGE_SLOTS>.
+// A handler sends through Ctx only, which keeps what was sent until the handler has returned 0: a
 // handling that fails sends nothing.
 #pragma once
 #include "keys.cuh"
@@ -56,19 +57,42 @@ RF_FN Draw draw(u64 &drawn, u32 set_tag, u64 actor) {
     return {words[0] | (u64)words[1] << 32, words[2] | (u64)words[3] << 32};
 }
 
-template <u32 MAX> struct Ctx {
+// Payload words beyond the first slot: of the message that is handled, and of each send.
+template <u32 MAX, u32 SLOTS> struct LongPayloads {
+    u64 rest_in[(SLOTS - 1) * 4];
+    u64 rest_out[MAX > 0 ? MAX : 1][(SLOTS - 1) * 4];
+};
+template <u32 MAX> struct LongPayloads<MAX, 1> {};
+
+template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
     const Envelope &message;
     u64 hlc; // stamp of this handling
     Keep *keep = nullptr; // the actor's, if its record has one: those of types that draw have
     u32 tag = 0;          // of its set's name
     u32 sends = 0;
     u32 fault = FAULT_NONE;
+    u32 site = 0;   // of the fault
     u32 timers = 0; // of the sends
     bool stopped = false, replied = false;
     Outgoing out[MAX > 0 ? MAX : 1];
 
     RF_FN Ctx(const Envelope &incoming, u64 stamp) : message(incoming), hlc(stamp) {
         if (MAX <= 1) out[0] = {}; // registers; else they would be alive also where nothing is sent
+    }
+
+    RF_FN u32 length() const { return len_of(message) + (SLOTS == 1 ? 0 : following_slots(message.bits) * 32); }
+    template <class M> RF_FN M body() const {
+        constexpr u32 WORDS = (sizeof(M) + 31) / 32 * 4;
+        static_assert(WORDS <= SLOTS * 4, "the message fits the type's slots");
+        union {
+            u64 words[WORDS];
+            M body;
+        } both;
+#pragma unroll
+        for (u32 at = 0; at < 4; at++) both.words[at] = reinterpret_cast<const u64 *>(message.payload)[at];
+        if constexpr (WORDS > 4)
+            for (u32 at = 4; at < WORDS; at++) both.words[at] = this->rest_in[at - 4];
+        return both.body;
     }
 
     RF_FN u64 key() const { return message.to_key; }
@@ -93,7 +117,20 @@ template <u32 MAX> struct Ctx {
         replied = true;
         send(TO_SET, 0, message.from_set, message.from_key, kind, ask ? RINGFLEET_FLAG_REPLY : 0, body);
     }
+    // The ask that is being handled will be answered later.
+    RF_FN void defer() { replied = true; }
+    template <class M> RF_FN void reply_to(u16 set, u64 to_key, u16 kind, const M &body) {
+        if (set == message.from_set && to_key == message.from_key) replied = true;
+        send(TO_SET, 0, set, to_key, kind, set == RINGFLEET_SET_CLIENT ? RINGFLEET_FLAG_REPLY : 0, body);
+    }
+    template <class M> RF_FN void publish(u32 topic_tag, u16 kind, const M &body) {
+        send(TO_SET, 0, RINGFLEET_SET_CLIENT, topic_tag, kind, 0, body);
+    }
+    template <class M> RF_FN void broadcast(u32 set_tag, u16 kind, const M &body) {
+        send(TO_TAG, set_tag, 0, 0, kind, RINGFLEET_FLAG_BROADCAST, body);
+    }
     template <class M> RF_FN void after(u32 delay_ms, u16 kind, const M &body) {
+        static_assert(sizeof(M) <= RINGFLEET_PAYLOAD_BYTES_MAX, "a timer fits one slot");
         if (delay_ms > RINGFLEET_TIMER_DELAY_MS_MAX) {
             fault = FAULT_DELAY_TOO_LONG;
             return;
@@ -105,7 +142,8 @@ template <u32 MAX> struct Ctx {
   private:
     template <class M>
     RF_FN void send(u32 how, u32 detail, u16 to_set, u64 to_key, u16 kind, u32 flags, const M &body) {
-        static_assert(sizeof(M) <= RINGFLEET_PAYLOAD_BYTES_MAX, "a message fits one envelope");
+        constexpr u32 FOLLOWING = (sizeof(M) - 1) / 32, WORDS = FOLLOWING * 4 + 4;
+        static_assert(FOLLOWING < SLOTS, "the message fits the type's slots");
         if (sends >= MAX) {
             fault = FAULT_TOO_MANY_SENDS;
             return;
@@ -123,16 +161,18 @@ template <u32 MAX> struct Ctx {
         o.envelope.kind = kind;
         // A struct without fields has a size in C++, and none in Rust.
         constexpr u32 bytes = __is_empty(M) ? 0 : sizeof(M);
-        o.envelope.bits = (u16)(bytes | flags << RINGFLEET_FLAGS_SHIFT);
+        o.envelope.bits = (u16)((bytes - FOLLOWING * 32) | FOLLOWING << RINGFLEET_SLOTS_SHIFT | flags << RINGFLEET_FLAGS_SHIFT);
         union {
-            u64 words[4];
+            u64 words[WORDS];
             M body;
         } both;
-        both.words[0] = both.words[1] = both.words[2] = both.words[3] = 0;
+        both.words[WORDS - 4] = both.words[WORDS - 3] = both.words[WORDS - 2] = both.words[WORDS - 1] = 0;
         both.body = body;
         u64 *words = reinterpret_cast<u64 *>(o.envelope.payload);
 #pragma unroll
         for (u32 at = 0; at < 4; at++) words[at] = both.words[at];
+        if constexpr (FOLLOWING != 0)
+            for (u32 at = 4; at < WORDS; at++) this->rest_out[sends - 1][at - 4] = both.words[at];
     }
 };
 

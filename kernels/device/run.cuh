@@ -165,7 +165,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         const u64 hlc = 1;
 #endif
         Keep *const keep = reinterpret_cast<Keep *>(memory + WORDS + 1);
-        Ctx<A::MAX_SENDS> ctx(m, hlc);
+        typename A::Context ctx(m, hlc);
         ctx.keep = keep;
         ctx.tag = set.tag;
         u32 fault = A::handle(r.state, m, ctx);

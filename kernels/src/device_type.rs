@@ -95,7 +95,22 @@ impl DeviceType {
     /// Whether a warp may handle many messages of an actor together (`device/hot.cuh`): a lane has to keep the state, and what one handling has
     /// sent, in registers.
     pub(crate) fn runs_together(&self) -> bool {
-        self.max_sends <= 1 && self.state_bytes <= 64 && !self.draws
+        self.max_sends <= 1
+            && self.state_bytes <= 64
+            && !self.draws
+            && self.message_slots() == 1
+            && !self.may_broadcast()
+    }
+
+    /// Slots of the longest message that the type handles or sends, as its text declares.
+    pub(crate) fn message_slots(&self) -> u32 {
+        let declared = self.text.split_once("constexpr u32 MESSAGE_SLOTS = ").map(|(_, rest)| rest);
+        declared.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()).unwrap_or(1)
+    }
+
+    /// Whether the text may call `Ctx::broadcast`.
+    pub(crate) fn may_broadcast(&self) -> bool {
+        self.text.contains(".broadcast(") || self.text.contains(".broadcast<")
     }
 
     /// Whether the text may call `Ctx::after`. A false positive only reserves timer slots that stay unused.
@@ -133,10 +148,14 @@ impl DeviceType {
         let _ = writeln!(
             out,
             "struct Type {{\n    typedef {namespace}::State State;\n    static constexpr u32 MAX_SENDS = {namespace}::MAX_SENDS;\n    \
+             static constexpr u32 SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    typedef Ctx<MAX_SENDS, SLOTS> Context;\n    \
              RF_FN static void init(State &state) {{ {namespace}::init(state); }}\n    RF_FN static u32 handle(State &state, const Envelope \
-             &message, Ctx<MAX_SENDS> &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
+             &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
              sizeof(State) == {} && MAX_SENDS == {}, \"descriptor and text agree\");\n}} // namespace {namespace}\n",
-            self.state_bytes, self.max_sends
+            self.message_slots(),
+            self.may_broadcast(),
+            self.state_bytes,
+            self.max_sends
         );
     }
 }

@@ -171,9 +171,9 @@ impl Unit {
             let namespace = DeviceType::namespace(index);
             let _ = writeln!(
                 main,
-                "extern \"C\" __global__ void handle_{index}({namespace}::State *state, const Envelope *message, u64 hlc, Ctx<\
-                 {namespace}::MAX_SENDS> *out, u32 *fault) {{\n    if (hlc == 0) {namespace}::Type::init(*state);\n    \
-                 Ctx<{namespace}::MAX_SENDS> ctx(*message, hlc);\n    *fault = {namespace}::Type::handle(*state, *message, ctx);\n    \
+                "extern \"C\" __global__ void handle_{index}({namespace}::State *state, const Envelope *message, u64 hlc, \
+                 {namespace}::Type::Context *out, u32 *fault) {{\n    if (hlc == 0) {namespace}::Type::init(*state);\n    \
+                 {namespace}::Type::Context ctx(*message, hlc);\n    *fault = {namespace}::Type::handle(*state, *message, ctx);\n    \
                  memcpy(out, &ctx, sizeof(ctx));\n}}"
             );
         }

@@ -18,10 +18,12 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0x9b23d7a881006706ull
+#define RINGFLEET_LAYOUT_HASH 0xe51abc54b625afd9ull
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
+#define RINGFLEET_MESSAGE_SLOTS_MAX 16u
+#define RINGFLEET_MESSAGE_BYTES_MAX 512u
 #define RINGFLEET_STATE_BYTES_MAX 4096u
 #define RINGFLEET_STATE_ALIGN 16u
 #define RINGFLEET_MAX_SENDS_DEFAULT 8u
@@ -51,6 +53,14 @@
 #define RINGFLEET_FLAG_CONTROL 8u
 #define RINGFLEET_FLAG_TRACE 16u
 #define RINGFLEET_FLAG_SPARE 32u
+#define RINGFLEET_FLAG_BROADCAST 34u
+#define RINGFLEET_FLAG_OPERATION 33u
+#define RINGFLEET_FLAG_PARTIAL_REPLY 3u
+#define RINGFLEET_LEN_CONTINUATION 63u
+#define RINGFLEET_OPERATION_INSPECT 1u
+#define RINGFLEET_OPERATION_RESTART 2u
+#define RINGFLEET_UNMIX64_FIRST 11291846944257947611ull
+#define RINGFLEET_UNMIX64_SECOND 5725274745694666757ull
 #define RINGFLEET_KIND_CHILD_FAILED 0u
 #define RINGFLEET_FAULT_STAMP_AHEAD 65535u
 #define RINGFLEET_SET_NONE 0u
@@ -193,6 +203,20 @@ RINGFLEET_ASSERT(offsetof(ringfleet_verdict_body, position) == 0, "offset of rin
 RINGFLEET_ASSERT(offsetof(ringfleet_verdict_body, fault) == 8, "offset of ringfleet_verdict_body.fault");
 RINGFLEET_ASSERT(offsetof(ringfleet_verdict_body, worker) == 12, "offset of ringfleet_verdict_body.worker");
 RINGFLEET_ASSERT(offsetof(ringfleet_verdict_body, kind) == 14, "offset of ringfleet_verdict_body.kind");
+
+/* ActorReport */
+typedef struct ringfleet_actor_report {
+    RINGFLEET_ALIGN(8) uint64_t stamp;
+    uint64_t failure;
+    uint32_t failed;
+    uint32_t state_bytes;
+} ringfleet_actor_report;
+RINGFLEET_ASSERT(sizeof(ringfleet_actor_report) == 24, "size of ringfleet_actor_report");
+RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_actor_report) == 8, "alignment of ringfleet_actor_report");
+RINGFLEET_ASSERT(offsetof(ringfleet_actor_report, stamp) == 0, "offset of ringfleet_actor_report.stamp");
+RINGFLEET_ASSERT(offsetof(ringfleet_actor_report, failure) == 8, "offset of ringfleet_actor_report.failure");
+RINGFLEET_ASSERT(offsetof(ringfleet_actor_report, failed) == 16, "offset of ringfleet_actor_report.failed");
+RINGFLEET_ASSERT(offsetof(ringfleet_actor_report, state_bytes) == 20, "offset of ringfleet_actor_report.state_bytes");
 
 /* Position */
 typedef struct ringfleet_position {

@@ -8,7 +8,7 @@
 //! | 24 | 2 | `to_set` | |
 //! | 26 | 2 | `from_set` | |
 //! | 28 | 2 | `kind` | which message, unique within the actor type; 0 ([`KIND_CHILD_FAILED`]) is none of any type |
-//! | 30 | 2 | `bits` | 6 bits payload length, 4 bits following slots (0 now), 6 flags |
+//! | 30 | 2 | `bits` | 6 bits payload length, 4 bits following slots ([`crate::slots`]), 6 flags |
 //! | 32 | 32 | `payload` | |
 //!
 //! The shard is computed from set and key, the tenant follows from the set, epoch and sequence live in frames.
@@ -76,7 +76,7 @@ impl Flags {
     pub const CONTROL: Flags = Flags(1 << 3);
     /// The way of this message is recorded.
     pub const TRACE: Flags = Flags(1 << 4);
-    /// Must be 0.
+    /// Invalid by itself; part of [`Flags::BROADCAST`] and [`Flags::OPERATION`].
     pub const SPARE: Flags = Flags(1 << 5);
 
     /// The flags as they stand in the envelope, shifted down by [`FLAGS_SHIFT`].
@@ -173,7 +173,7 @@ impl Envelope {
         Ok(envelope)
     }
 
-    /// Checks an envelope that came from outside.
+    /// Checks that an envelope is a plain one-slot message. See also [`Envelope::check_slot`].
     ///
     /// # Errors
     /// What is wrong with its `bits`.
@@ -251,7 +251,7 @@ impl Envelope {
         &self.payload[..self.payload_len().min(PAYLOAD_BYTES_MAX)]
     }
 
-    /// Slots of payload that follow this one; 0 now.
+    /// Slots of payload that follow this one.
     #[must_use]
     #[inline]
     pub const fn following_slots(&self) -> u8 {

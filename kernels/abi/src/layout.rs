@@ -13,6 +13,7 @@ use crate::envelope::{Envelope, FLAGS_SHIFT, Flags, KIND_CHILD_FAILED, LEN_MASK,
 use crate::hash::{MIX64_FIRST, MIX64_SECOND, MIX64_SHIFT};
 use crate::hlc::COUNTER_BITS;
 use crate::ids::{SetId, ShardId, ShardIndex};
+use crate::operation::{self, ActorReport};
 use crate::reason::{DeadReason, LostReason, Verdict};
 use crate::ring::{Position, RingHeader};
 use crate::status::{BATCH_BUCKETS, StatusOp, StatusWord, TransferError, WorkerCounters};
@@ -164,6 +165,8 @@ macro_rules! list {
 const LIMITS: &[Constant<'static>] = limit_constants![
     ENVELOPE_BYTES,
     PAYLOAD_BYTES_MAX,
+    MESSAGE_SLOTS_MAX,
+    MESSAGE_BYTES_MAX,
     STATE_BYTES_MAX,
     STATE_ALIGN,
     MAX_SENDS_DEFAULT,
@@ -196,6 +199,14 @@ const WORDS: &[Constant<'static>] = constants![
     FLAG_CONTROL = Flags::CONTROL.bits(),
     FLAG_TRACE = Flags::TRACE.bits(),
     FLAG_SPARE = Flags::SPARE.bits(),
+    FLAG_BROADCAST = Flags::BROADCAST.bits(),
+    FLAG_OPERATION = Flags::OPERATION.bits(),
+    FLAG_PARTIAL_REPLY = Flags::PARTIAL_REPLY.bits(),
+    LEN_CONTINUATION = crate::slots::LEN_CONTINUATION,
+    OPERATION_INSPECT = operation::OPERATION_INSPECT,
+    OPERATION_RESTART = operation::OPERATION_RESTART,
+    UNMIX64_FIRST = operation::UNMIX64_FIRST,
+    UNMIX64_SECOND = operation::UNMIX64_SECOND,
     KIND_CHILD_FAILED = KIND_CHILD_FAILED,
     FAULT_STAMP_AHEAD = crate::answer::FAULT_STAMP_AHEAD,
     SET_NONE = SetId::NONE.0,
@@ -236,6 +247,7 @@ pub const LAYOUT: Layout<'static> = Layout {
             payload: [u8; PAYLOAD_BYTES_MAX],
         }),
         structure!(VerdictBody as "ringfleet_verdict_body" { position: u64, fault: u32, worker: u16, kind: u16 }),
+        structure!(ActorReport as "ringfleet_actor_report" { stamp: u64, failure: u64, failed: u32, state_bytes: u32 }),
         structure!(Position as "ringfleet_position" { word: AtomicU32 }),
         structure!(RingHeader as "ringfleet_ring_header" { tail: Position, head: Position }),
         structure!(ControlWord as "ringfleet_control_word" { op: u16, set: u16, small: [u16; 2], words: [u64; 7] }),

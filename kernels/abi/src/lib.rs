@@ -9,6 +9,8 @@
 //! | [`ids`] | who is who: sets, shards, epochs, nodes, incarnations | C2 |
 //! | [`hlc`] | packed hybrid logical clocks | C6 |
 //! | [`envelope`] | the 64-byte message | C3, C4 |
+//! | [`slots`] | messages of several slots | C3 |
+//! | [`operation`] | publishes, broadcasts, inspection and restart | C3 |
 //! | [`answer`] | control envelopes: verdicts and markers | C3, C4 |
 //! | [`keyspace`] | from a key to its shard | C1 |
 //! | [`ring`] | the bounded single-producer single-consumer queue | C3, C9 |
@@ -42,9 +44,11 @@ pub mod keyspace;
 pub mod layout;
 pub mod limits;
 pub mod mutants;
+pub mod operation;
 pub mod random;
 pub mod reason;
 pub mod ring;
+pub mod slots;
 pub mod status;
 mod sync;
 
@@ -57,6 +61,7 @@ pub use ids::{
 };
 pub use keyspace::KeySpace;
 pub use layout::LAYOUT_HASH;
+pub use operation::Failure;
 pub use random::Draws;
 pub use reason::{DeadReason, LostReason, Verdict};
 pub use ring::{Consumer, Producer, RingMemory};

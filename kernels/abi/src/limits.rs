@@ -3,8 +3,12 @@
 
 /// Bytes of an envelope and of a ring slot.
 pub const ENVELOPE_BYTES: usize = 64;
-/// Bytes of payload in an envelope. A longer message is refused where it is built.
+/// Bytes of payload in an envelope. A longer message takes several slots.
 pub const PAYLOAD_BYTES_MAX: usize = 32;
+/// Slots of one message.
+pub const MESSAGE_SLOTS_MAX: usize = 16;
+/// Bytes of one message. A longer one is refused where it is built.
+pub const MESSAGE_BYTES_MAX: usize = MESSAGE_SLOTS_MAX * PAYLOAD_BYTES_MAX;
 /// Bytes of an actor's state. A larger state is a compile error of the user's actor.
 pub const STATE_BYTES_MAX: usize = 4096;
 /// Alignment of an actor's state in its slot.
