@@ -1,119 +1,195 @@
 ------------------------------ MODULE Journal ------------------------------
-(* C5 of a `journal` set: an acknowledged message and its effect survive the loss of any minority of the journal's replicas and of the
-   owner, and the effect is there exactly once.
+(* C5: checkpoints, the journal and recovery of one recovery group. See docs/internals/durability.md.
 
-   The owner of epoch e appends what it handles to the replicas; a replica answers when it is on disk; a quorum of answers makes the
-   message acknowledged. A new owner first makes a quorum promise its epoch, which fences the old owner, takes the best log of that
-   quorum, appends it again under its own epoch, and serves when a quorum has it. State and duplicate filter are what the replay of the
-   log gives. Messages 1..N are of different senders, each repeated until acknowledged; the order of one sender's is C3's.
-   An owner that crashes is one that takes no step any more; nothing obliges it to.
+   A client sends 1..N to a relay shard and repeats each message until it is acknowledged. The relay appends it to its state and passes it
+   on, over a channel, to a sink shard on another node. Each node takes its part of a checkpoint when it sees the cut, without waiting
+   for the other. The relay's node journals what it has handled, one segment per message, and acknowledges what is durable.
 
-   An append carries the whole log: the code sends the suffix after a point that matches, which is the same for one owner per epoch.
-   Requests are a set that only grows, so they are late, repeated or lost at will; answers are a set as well.                        *)
-EXTENDS Naturals, Sequences, FiniteSets, TLC
+   A run is the time between two rollbacks, and has its own journal stream. The relay of an earlier run may go on for ever: there are no
+   leases here, so the seal alone must fence it. A node that crashes is one that takes no more steps. Frames are a set that only grows,
+   so they can be late, repeated or lost. A write reaches the store in one step and its answer arrives in another, or never.           *)
+EXTENDS Naturals, Sequences
 
-CONSTANTS Replicas, N, Epochs, Mutant,
-          Crashes    \* whether replicas crash: any of them, any number of times
+CONSTANTS N, Cuts, Rollbacks, Mutant
 Is(m) == Mutant = m
-Quorum == IF Is("quorum_minus_one") THEN Cardinality(Replicas) \div 2 ELSE Cardinality(Replicas) \div 2 + 1
-Owners == 1..Epochs
+Runs == 0..Rollbacks
 
 VARIABLES
-  epoch,      \* by the Raft log: the owner that should be. Older ones may go on, paused or cut off
-  own,        \* owner -> [st, log, from: replicas that promised, best: the best log they had, with its epoch]
-  disk, page, \* replica -> [promised, le: epoch of the last append, log]: synced; and as the process has it
-  appends,    \* [e, log] ever sent
-  answers,    \* [e, r, len] ever given
-  acked       \* ghost: message -> lowest epoch that has acknowledged it, 0 if none
-vars == <<epoch, own, disk, page, appends, answers, acked>>
+  run, cut, cutting,  \* the Raft log: the current run, the last cut that began, and whether it is in progress
+  checkpoint,         \* the Raft log: the two parts of the last committed checkpoint
+  parts,              \* the last part that each node uploaded
+  relay, sink,        \* run -> the relay's node; the sink's node in the current run
+  frames,             \* [seq, value, index]; index is the last cut that the sender had seen
+  stored, sealed,     \* run -> segments of its stream in the store; the runs whose stream is sealed
+  acked               \* the highest message acknowledged to the client
+raft == <<run, cut, cutting, checkpoint>>
+store == <<stored, sealed>>
+vars == <<raft, parts, relay, sink, frames, store, acked>>
 
-Nothing == [promised |-> 0, le |-> 0, log |-> <<>>]
-Init == /\ epoch = 1
-        /\ own = [e \in Owners |-> [st |-> IF e = 1 THEN "serving" ELSE "none", log |-> <<>>, from |-> {}, le |-> 0]]
-        /\ disk = [r \in Replicas |-> Nothing] /\ page = disk
-        /\ appends = {} /\ answers = {} /\ acked = [n \in 1..N |-> 0]
+Drop(s, n) == SubSeq(s, n + 1, Len(s))
+Upto(n) == [i \in 1..n |-> i]
 
-\* Another start, for what lies deep: the first owner died when one replica had its message 2, and the second is to recover.
-Divided == LET one == [promised |-> 1, le |-> 1, log |-> <<2>>]  r1 == CHOOSE r \in Replicas : TRUE IN
-        /\ epoch = 2
-        /\ own = [e \in Owners |-> [st |-> IF e = 2 THEN "fencing" ELSE "none", log |-> <<>>, from |-> {}, le |-> 0]]
-        /\ disk = [r \in Replicas |-> IF r = r1 THEN one ELSE Nothing] /\ page = disk
-        /\ appends = {[e |-> 1, log |-> <<2>>]} /\ answers = {[e |-> 1, r |-> r1, len |-> 1]}
-        /\ acked = [n \in 1..N |-> 0]
+\* The relay's n-th handling sends sequence number n, so its channel holds Drop(state, base).
+\* `journal` is what it has handled in this run, and `durable` how much of that it knows to be stored.
+NoRelay == [up |-> FALSE, state |-> <<>>, filter |-> 0, base |-> 0, journal |-> <<>>, durable |-> 0, seen |-> 0, frozen |-> FALSE]
+NoSink == [up |-> FALSE, state |-> <<>>, filter |-> 0, seen |-> 0]
+Empty == [relay |-> [cut |-> 0, run |-> 0, from |-> 0, state |-> <<>>, filter |-> 0, base |-> 0, channel |-> <<>>],
+          sink |-> [cut |-> 0, state |-> <<>>, filter |-> 0]]
 
-Holds(log, n) == \E i \in DOMAIN log : log[i] = n
-\* What an owner knows to be on the disks of a quorum.
-Safe(e, len) == Cardinality({r \in Replicas : \E a \in answers : a.e = e /\ a.r = r /\ a.len >= len}) >= Quorum
+Init == /\ run = 0 /\ cut = 0 /\ cutting = FALSE /\ checkpoint = Empty /\ parts = Empty
+        /\ relay = [r \in Runs |-> [NoRelay EXCEPT !.up = (r = 0)]] /\ sink = [NoSink EXCEPT !.up = TRUE]
+        /\ frames = {} /\ stored = [r \in Runs |-> 0] /\ sealed = {} /\ acked = 0
 
-(* The owner. *)
-Better(p, o) == IF Is("longest_log_wins") THEN Len(p.log) > Len(o.log) ELSE p.le > o.le \/ (p.le = o.le /\ Len(p.log) > Len(o.log))
-Fence(e, r) == /\ own[e].st = "fencing" /\ r \notin own[e].from /\ page[r].promised <= e
-               /\ page' = IF Is("recovery_without_promise") THEN page ELSE [page EXCEPT ![r].promised = e]
-               \* The promise is synced before it is given.
-               /\ disk' = CASE Is("promise_not_synced") -> disk
-                            [] OTHER -> [disk EXCEPT ![r] = page'[r]]
-               /\ own' = [own EXCEPT ![e].from = @ \cup {r},
-                                     ![e].log = IF Better(page[r], own[e]) THEN page[r].log ELSE @,
-                                     ![e].le = IF Better(page[r], own[e]) THEN page[r].le ELSE @]
-               /\ UNCHANGED <<epoch, appends, answers, acked>>
-Recover(e) == /\ own[e].st = "fencing" /\ Cardinality(own[e].from) >= Quorum
-              /\ own' = [own EXCEPT ![e].st = IF Is("serves_before_rewriting") THEN "serving" ELSE "recovering"]
-              /\ appends' = IF Is("serves_before_rewriting") THEN appends ELSE appends \cup {[e |-> e, log |-> own[e].log]}
-              /\ UNCHANGED <<epoch, disk, page, answers, acked>>
-Serve(e) == /\ own[e].st = "recovering" /\ Safe(e, Len(own[e].log))
-            /\ own' = [own EXCEPT ![e].st = "serving"]
-            /\ UNCHANGED <<epoch, disk, page, appends, answers, acked>>
-\* A message arrives, perhaps again. The filter is part of what the log replays to.
-Handle(e, n) == /\ own[e].st = "serving"
-                /\ IF Is("filter_not_replayed") THEN Len(own[e].log) < N + 1 ELSE ~Holds(own[e].log, n)
-                /\ own' = [own EXCEPT ![e].log = Append(@, n)]
-                /\ appends' = appends \cup {[e |-> e, log |-> Append(own[e].log, n)]}
-                /\ UNCHANGED <<epoch, disk, page, answers, acked>>
-Acknowledge(e, n) == /\ own[e].st = "serving" /\ (acked[n] = 0 \/ e < acked[n])
-                     /\ \E i \in DOMAIN own[e].log : own[e].log[i] = n /\ (Safe(e, i) \/ Is("acknowledged_when_sent"))
-                     /\ acked' = [acked EXCEPT ![n] = e]
-                     /\ UNCHANGED <<epoch, own, disk, page, appends, answers>>
+-----------------------------------------------------------------------------
+\* The journal: execute, then log, then acknowledge.
 
-(* A replica. *)
-Take(r, m) == /\ m.e >= page[r].promised \/ Is("fence_ignored")
-              \* An append that came late takes nothing away.
-              /\ m.e > page[r].le \/ (m.e = page[r].le /\ Len(m.log) > Len(page[r].log)) \/ (Is("late_append_truncates") /\ m.e = page[r].le)
-                 \/ (Is("fence_ignored") /\ m.e < page[r].le)
-              /\ page' = [page EXCEPT ![r] = [promised |-> IF m.e > @.promised THEN m.e ELSE @.promised, le |-> m.e, log |-> m.log]]
-              /\ page' # page
-              \* Where nothing crashes, when it is synced makes no difference.
-              /\ disk' = IF ~Crashes THEN [disk EXCEPT ![r] = page'[r]] ELSE disk
-              /\ answers' = IF ~Crashes \/ Is("answered_before_sync") THEN answers \cup {[e |-> m.e, r |-> r, len |-> Len(m.log)]} ELSE answers
-              /\ UNCHANGED <<epoch, own, appends, acked>>
-Sync(r) == /\ disk[r] # page[r] /\ disk' = [disk EXCEPT ![r] = page[r]]
-           /\ answers' = answers \cup {[e |-> page[r].le, r |-> r, len |-> Len(page[r].log)]}
-           /\ UNCHANGED <<epoch, own, page, appends, acked>>
-\* It comes back with what was synced.
-CrashReplica(r) == /\ Crashes /\ page[r] # disk[r] /\ page' = [page EXCEPT ![r] = disk[r]]
-                   /\ UNCHANGED <<epoch, own, disk, appends, answers, acked>>
-\* The Raft log gives the shard to a new owner; the old one may be dead, or not know it.
-Replace == /\ epoch < Epochs /\ epoch' = epoch + 1
-           /\ own' = [own EXCEPT ![epoch + 1].st = "fencing"]
-           /\ UNCHANGED <<disk, page, appends, answers, acked>>
+Handle(r) == LET n == relay[r].filter + 1 IN
+    /\ relay[r].up /\ ~relay[r].frozen /\ n <= N
+    /\ relay' = [relay EXCEPT ![r].state = Append(@, n), ![r].filter = n, ![r].journal = Append(@, n)]
+    /\ UNCHANGED <<raft, parts, sink, frames, store, acked>>
 
-Next == \/ Replace
-        \/ \E e \in 1..epoch : Recover(e) \/ Serve(e) \/ (\E r \in Replicas : Fence(e, r)) \/ \E n \in 1..N : Handle(e, n) \/ Acknowledge(e, n)
-        \/ \E r \in Replicas : Sync(r) \/ CrashReplica(r) \/ \E m \in appends : Take(r, m)
-\* The last owner works on, the sender repeats, appends are sent again. For liveness replicas do not crash.
-Fair == /\ WF_vars(Recover(epoch)) /\ WF_vars(Serve(epoch))
-        /\ \A n \in 1..N : WF_vars(Handle(epoch, n)) /\ WF_vars(Acknowledge(epoch, n))
-        /\ \A r \in Replicas : WF_vars(Fence(epoch, r))
-        /\ \A r \in Replicas : WF_vars(Sync(r)) /\ (IF Is("append_not_repeated") THEN TRUE ELSE WF_vars(\E m \in appends : Take(r, m)))
-Spec == Init /\ [][Next]_vars /\ Fair
+\* One create-only write is in flight at a time. A seal occupies the name of the next segment.
+Write(r) ==
+    /\ stored[r] = relay[r].durable /\ stored[r] < Len(relay[r].journal) /\ r \notin sealed
+    /\ stored' = [stored EXCEPT ![r] = @ + 1]
+    /\ UNCHANGED <<raft, parts, relay, sink, frames, sealed, acked>>
 
-TypeOK == /\ epoch \in Owners /\ \A e \in Owners : own[e].st \in {"none", "fencing", "recovering", "serving"}
-          /\ \A r \in Replicas : page[r].promised >= page[r].le \/ Is("recovery_without_promise")
-\* Whoever serves has every message that its epoch or an earlier one has acknowledged, ever: also one acknowledged by a zombie.
-C5_AcknowledgedSurvives == \A e \in Owners, n \in 1..N : (own[e].st = "serving" /\ acked[n] \in 1..e) => Holds(own[e].log, n)
-C5_ExactlyOnce == \A e \in Owners : \A i, j \in DOMAIN own[e].log : own[e].log[i] = own[e].log[j] => i = j
-\* A disk never goes back behind a promise that was given, nor behind what was answered in its last epoch.
-C5_PromisesKept == \A e \in Owners : own[e].st \in {"fencing", "recovering", "serving"} => \A r \in own[e].from : page[r].promised >= e
-C5_AnsweredIsSynced == \A a \in answers : disk[a.r].le > a.e \/ (disk[a.r].le = a.e /\ Len(disk[a.r].log) >= a.len)
-C5_EverythingAcknowledged == <>(\A n \in 1..N : acked[n] # 0)
-Symmetry == Permutations(Replicas)
+Written(r) ==
+    /\ relay[r].durable < Len(relay[r].journal)
+    /\ stored[r] > relay[r].durable \/ (Is("zombie_writer") /\ r \in sealed)
+    /\ relay' = [relay EXCEPT ![r].durable = @ + 1]
+    /\ UNCHANGED <<raft, parts, sink, frames, store, acked>>
+
+Acknowledge(r) == LET held == IF Is("acknowledged_early") THEN 0 ELSE Len(relay[r].journal) - relay[r].durable IN
+    /\ relay[r].filter - held > acked
+    /\ acked' = relay[r].filter - held
+    /\ UNCHANGED <<raft, parts, relay, sink, frames, store>>
+
+-----------------------------------------------------------------------------
+\* The channel from the relay to the sink.
+
+Send == LET a == relay[run] IN
+    /\ ~a.frozen \/ Is("sends_while_frozen")
+    /\ frames' = frames \cup {[seq |-> n, value |-> a.state[n], index |-> a.seen] : n \in a.base + 1..Len(a.state)}
+    /\ UNCHANGED <<raft, parts, relay, sink, store, acked>>
+
+\* A frame from after a cut waits until the sink has seen that cut. A frame from before the sink's cut is refused.
+Deliver == \E f \in frames :
+    /\ sink.up /\ f.seq = sink.filter + 1
+    /\ f.index <= sink.seen \/ Is("newer_frame_accepted")
+    /\ f.index >= sink.seen \/ Is("older_frame_accepted")
+    /\ sink' = [sink EXCEPT !.state = Append(@, f.value), !.filter = f.seq]
+    /\ UNCHANGED <<raft, parts, relay, frames, store, acked>>
+
+Delivered ==
+    /\ relay[run].up /\ relay[run].base < sink.filter
+    /\ relay' = [relay EXCEPT ![run].base = @ + 1]
+    /\ UNCHANGED <<raft, parts, sink, frames, store, acked>>
+
+-----------------------------------------------------------------------------
+\* Checkpoints.
+
+BeginCut ==
+    /\ relay[run].up /\ sink.up /\ cut < Cuts  \* abandons a cut that is in progress
+    /\ cut' = cut + 1 /\ cutting' = TRUE
+    /\ UNCHANGED <<run, checkpoint, parts, relay, sink, frames, store, acked>>
+
+Freeze ==
+    /\ relay[run].up /\ relay[run].seen < cut
+    /\ relay' = [relay EXCEPT ![run].seen = cut, ![run].frozen = TRUE]
+    /\ UNCHANGED <<raft, parts, sink, frames, store, acked>>
+
+RecordRelay == LET a == relay[run] IN
+    /\ a.frozen
+    /\ parts' = [parts EXCEPT !.relay = [cut |-> a.seen, run |-> run, state |-> a.state, filter |-> a.filter, base |-> a.base,
+                                         from |-> Len(a.journal) + (IF Is("covers_next_segment") THEN 1 ELSE 0),
+                                         channel |-> IF Is("omits_channels") THEN <<>> ELSE Drop(a.state, a.base)]]
+    /\ relay' = [relay EXCEPT ![run].frozen = FALSE]
+    /\ UNCHANGED <<raft, sink, frames, store, acked>>
+
+\* The sink sends nothing, so its freeze and its record are one step.
+RecordSink ==
+    /\ sink.up /\ sink.seen < cut
+    /\ parts' = [parts EXCEPT !.sink = [cut |-> cut, state |-> sink.state, filter |-> sink.filter]]
+    /\ sink' = [sink EXCEPT !.seen = cut]
+    /\ UNCHANGED <<raft, relay, frames, store, acked>>
+
+Commit ==
+    /\ cutting /\ parts.relay.cut = cut /\ (parts.sink.cut = cut \/ Is("commits_without_a_part"))
+    /\ checkpoint' = parts /\ cutting' = FALSE
+    /\ UNCHANGED <<run, cut, parts, relay, sink, frames, store, acked>>
+
+-----------------------------------------------------------------------------
+\* Recovery.
+
+\* The sink's state after it has handled the checkpoint's messages in flight that its filter does not cover.
+RestoredSink == LET a == checkpoint.relay  b == checkpoint.sink IN
+    b.state \o Drop(a.channel, IF Is("in_flight_not_filtered") \/ b.filter < a.base THEN 0 ELSE b.filter - a.base)
+
+\* What the store has of the streams of runs `first` to `last`, after the checkpoint.
+RECURSIVE Records(_, _)
+Records(first, last) ==
+    IF first > last THEN <<>>
+    ELSE SubSeq(relay[first].journal, 1 + (IF first = checkpoint.relay.run THEN checkpoint.relay.from ELSE 0), stored[first])
+         \o Records(first + 1, last)
+
+RECURSIVE Replay(_, _)
+Replay(shard, records) ==
+    IF records = <<>> THEN shard
+    ELSE IF Head(records) <= shard.filter THEN Replay(shard, Tail(records))
+    ELSE Replay([state |-> Append(shard.state, Head(records)), filter |-> Head(records)], Tail(records))
+
+Replayed(first, last) == Replay([state |-> checkpoint.relay.state, filter |-> checkpoint.relay.filter], Records(first, last))
+
+\* Every shard gets a new epoch, so no frame of the old run is accepted any more.
+Rollback ==
+    /\ run < Rollbacks
+    /\ run' = run + 1 /\ cutting' = FALSE /\ sink' = NoSink /\ parts' = checkpoint
+    /\ frames' = IF Is("old_run_delivered") THEN frames ELSE {}
+    \* Only the journal of the old relay matters from now on.
+    /\ relay' = [relay EXCEPT ![run].frozen = FALSE, ![run].base = 0, ![run].seen = 0]
+    /\ UNCHANGED <<cut, checkpoint, store, acked>>
+
+Seal(r) ==
+    /\ r < run /\ sealed' = sealed \cup {r}
+    /\ UNCHANGED <<raft, parts, relay, sink, frames, stored, acked>>
+
+LoadRelay == LET first == IF Is("last_stream_only") THEN run - 1 ELSE checkpoint.relay.run
+                 shard == Replayed(first, run - 1) IN
+    /\ ~relay[run].up /\ (first..run - 1 \subseteq sealed \/ Is("reads_without_sealing"))
+    /\ relay' = [relay EXCEPT ![run] = [NoRelay EXCEPT !.up = TRUE, !.state = shard.state, !.seen = cut,
+                                          !.filter = IF Is("filter_not_replayed") THEN checkpoint.relay.filter ELSE shard.filter,
+                                          !.base = Len(IF Is("replay_sends_nothing") THEN shard.state ELSE checkpoint.relay.state)]]
+    /\ UNCHANGED <<raft, parts, sink, frames, store, acked>>
+
+LoadSink ==
+    /\ ~sink.up
+    /\ sink' = [up |-> TRUE, state |-> RestoredSink, filter |-> Len(checkpoint.relay.state), seen |-> cut]
+    /\ UNCHANGED <<raft, parts, relay, frames, store, acked>>
+
+-----------------------------------------------------------------------------
+Journal(r) == Handle(r) \/ Write(r) \/ Written(r) \/ Acknowledge(r)
+Progress == \/ Journal(run) \/ Send \/ Deliver \/ Delivered \/ Freeze \/ RecordRelay \/ RecordSink \/ Commit
+            \/ LoadRelay \/ LoadSink \/ \E r \in Runs : Seal(r)
+Next == Progress \/ BeginCut \/ Rollback \/ \E r \in Runs : Journal(r)
+
+\* Every step of Progress can happen only finitely often, so one fairness condition is enough.
+Spec == Init /\ [][Next]_vars /\ WF_vars(Progress)
+
+TypeOK == \A r \in Runs : relay[r].durable <= stored[r] /\ stored[r] <= Len(relay[r].journal)
+
+\* A checkpoint has each message that the relay sent either in the sink's state or in flight, and has no other.
+C5_ConsistentCut == RestoredSink = checkpoint.relay.state
+
+\* The sink has no effect of a history that was undone.
+C5_NoOrphan == relay[run].up => Len(sink.state) <= Len(relay[run].state)
+
+\* No message takes effect twice, out of order or after a gap.
+C5_ExactlyOnce == sink.state = Upto(Len(sink.state)) /\ relay[run].state = Upto(Len(relay[run].state))
+
+\* An acknowledged message is in the running state, and in the state that a recovery would reach now.
+C5_AcknowledgedSurvives == /\ relay[run].up => Len(relay[run].state) >= acked
+                           /\ Len(Replayed(checkpoint.relay.run, run).state) >= acked
+
+C5_EverythingTakesEffect == <>[](acked = N /\ sink.state = Upto(N))
 =============================================================================
