@@ -1,0 +1,83 @@
+//! A backend in a local or mounted folder.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use object_store::local::LocalFileSystem;
+use object_store::prefix::PrefixStore;
+
+use super::objects::Objects;
+use super::{Backend, BackendFuture, PutMode};
+use crate::keys;
+
+/// A file system creates missing folders, so after an unmount, writes would succeed in the wrong place and listings would be empty.
+/// Each operation therefore checks that the store's identity file is still there.
+#[derive(Debug)]
+pub(crate) struct Folder {
+    synced: Objects,
+    /// For deletions, which need not be durable.
+    unsynced: Objects,
+    identity: OnceLock<Bytes>,
+}
+
+impl Folder {
+    pub(crate) fn new(root: &Path) -> io::Result<Self> {
+        let root =
+            object_store::path::Path::from_absolute_path(std::path::absolute(root)?).map_err(io::Error::other)?;
+        let at_root = |files: LocalFileSystem| Objects(Box::new(PrefixStore::new(files, root.clone())));
+        Ok(Self {
+            // By default `object_store` syncs neither files nor folders.
+            synced: at_root(LocalFileSystem::new().with_fsync(true)),
+            unsynced: at_root(LocalFileSystem::new().with_automatic_cleanup(true)),
+            identity: OnceLock::new(),
+        })
+    }
+
+    async fn check_identity(&self) -> io::Result<()> {
+        match self.synced.get(keys::IDENTITY, None).await {
+            Ok(bytes) if *self.identity.get_or_init(|| bytes.clone()) == bytes => Ok(()),
+            Ok(_) => Err(io::Error::other("its folder now holds a different store")),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(io::Error::other("its folder was moved, emptied or unmounted"))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Backend for Folder {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            if key != keys::IDENTITY {
+                self.check_identity().await?;
+            }
+            self.synced.put(key, bytes, mode).await?;
+            self.check_identity().await
+        })
+    }
+
+    fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes> {
+        Box::pin(async move {
+            let read = self.synced.get(key, range).await;
+            if read.is_ok() == (key == keys::IDENTITY) {
+                // Remembers the identity when it is read, and tells a missing object from a missing store.
+                self.check_identity().await?;
+            }
+            read
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BackendFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let keys = self.synced.list(folder).await?;
+            self.check_identity().await.map(|()| keys)
+        })
+    }
+
+    fn delete<'a>(&'a self, keys: Vec<String>) -> BackendFuture<'a, ()> {
+        self.unsynced.delete(keys)
+    }
+}

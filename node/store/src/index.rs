@@ -1,0 +1,114 @@
+//! The index of one node's part of a checkpoint. These types are a stored format: add fields with defaults, and change none.
+
+use ringfleet_abi::{Incarnation, SessionId, SetId, ShardId, ShardIndex};
+use ringfleet_proto::Source;
+use ringfleet_proto::control::TypeReport;
+use ringfleet_proto::wire::transfer::FilterState;
+use serde::{Deserialize, Serialize};
+
+use crate::frame::Header;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Index {
+    /// For a delta: the checkpoint that it builds on, and the digest of this node's index there.
+    pub parent: Option<(u64, u64)>,
+    pub types: Vec<TypeReport>,
+    /// Sorted by shard.
+    pub shards: Vec<ShardEntry>,
+    pub channels: Vec<ChannelEntry>,
+    /// The envelopes of all channels, one after another.
+    pub in_flight: Content,
+}
+
+impl Header for Index {
+    const KIND: [u8; 4] = *b"RFCI";
+}
+
+impl Index {
+    pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
+        self.shards.iter().flat_map(|shard| &shard.image.blobs).chain(&self.in_flight.blobs)
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ShardEntry {
+    pub shard: Shard,
+    pub actors: u32,
+    pub filters: Vec<Filter>,
+    pub image: Content,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ChannelEntry {
+    pub shard: Shard,
+    pub generation: u32,
+    pub first_seq: u64,
+    pub envelopes: u32,
+}
+
+/// A byte string, as pieces of this and earlier checkpoints.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Content {
+    pub blobs: Vec<Blob>,
+    pub extents: Vec<Extent>,
+    pub checksum: u64,
+}
+
+/// A checksummed range of one of this node's packs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Blob {
+    pub checkpoint: u64,
+    pub pack: u32,
+    pub offset: u32,
+    pub bytes: u32,
+    pub checksum: u64,
+}
+
+/// A position in [`Content::blobs`], an offset in that blob, and a length.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Extent(pub u32, pub u32, pub u32);
+
+/// Set and shard index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Shard(u16, u16);
+
+impl From<ShardId> for Shard {
+    fn from(shard: ShardId) -> Self {
+        Self(shard.set.0, shard.index.0)
+    }
+}
+
+impl From<Shard> for ShardId {
+    fn from(Shard(set, index): Shard) -> Self {
+        Self { set: SetId(set), index: ShardIndex(index) }
+    }
+}
+
+/// Sender, generation, and the last sequence number handled.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Filter {
+    Node(u64, u32, u64),
+    Client(u32, u32, u64),
+}
+
+impl From<FilterState> for Filter {
+    fn from(FilterState { source, generation, handled }: FilterState) -> Self {
+        match source {
+            Source::Node(incarnation) => Self::Node(incarnation.0, generation, handled),
+            Source::Client(session) => Self::Client(session.0, generation, handled),
+        }
+    }
+}
+
+impl From<Filter> for FilterState {
+    fn from(filter: Filter) -> Self {
+        match filter {
+            Filter::Node(id, generation, handled) => {
+                Self { source: Source::Node(Incarnation(id)), generation, handled }
+            }
+            Filter::Client(id, generation, handled) => {
+                Self { source: Source::Client(SessionId(id)), generation, handled }
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Journal streams: numbered segments from one writer, ended by a seal.
+//!
+//! Writer and reader both create the next segment conditionally, so only one of them gets it. Once a reader has put a seal there, the writer
+//! can add nothing, however long it was paused (C5).
+
+use bytes::Bytes;
+use ringfleet_abi::{SetId, ShardId, ShardIndex};
+use ringfleet_proto::control::durability::StreamRef;
+use ringfleet_proto::durable::JournalRecord;
+use serde::{Deserialize, Serialize};
+
+use crate::frame::{self, Header};
+use crate::{Store, StoreError, keys};
+
+/// Segments that a writer may add while it is being sealed. Beyond them, sealing fails and is retried.
+const SEAL_ATTEMPTS_MAX: u32 = 1_000;
+
+#[derive(Serialize, Deserialize)]
+struct Segment {
+    stream: u64,
+    number: u64,
+    /// Absent in a seal.
+    records: Option<Vec<Record>>,
+}
+
+impl Header for Segment {
+    const KIND: [u8; 4] = *b"RFJS";
+}
+
+/// Set, shard, epoch, session, generation, last sequence number, envelopes. A tuple, because field names would outweigh short records.
+type Record = (u16, u16, u64, u32, u32, u64, u32);
+
+fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord]) -> Bytes {
+    let heads = records.iter().map(|record| {
+        let JournalRecord { shard, epoch, session, generation, last_seq, ref envelopes } = *record;
+        (shard.set.0, shard.index.0, epoch, session, generation, last_seq, envelopes.len() as u32)
+    });
+    let runs: Vec<_> = records.iter().map(|record| &record.envelopes[..]).collect();
+    frame::encode(&Segment { stream: stream.id, number, records: Some(heads.collect()) }, &runs)
+}
+
+/// The records of a segment; `None` for a seal.
+fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<JournalRecord>>, StoreError> {
+    let key = keys::segment(stream, number);
+    let (segment, mut rest) = frame::decode::<Segment>(&key, object)?;
+    if (segment.stream, segment.number) != (stream.id, number) {
+        return Err(StoreError::corrupt(&key, "it holds another segment"));
+    }
+    let mut record = |(set, index, epoch, session, generation, last_seq, count): Record| {
+        let shard = ShardId { set: SetId(set), index: ShardIndex(index) };
+        let envelopes = frame::take_envelopes(&key, &mut rest, count)?;
+        Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes })
+    };
+    segment.records.map(|heads| heads.into_iter().map(&mut record).collect()).transpose()
+}
+
+/// The only writer of a stream.
+#[derive(Debug)]
+pub struct JournalWriter {
+    store: Store,
+    stream: StreamRef,
+    next: u64,
+    /// A segment whose write failed or was cancelled, and may be in the store anyway.
+    unconfirmed: Option<Bytes>,
+}
+
+impl JournalWriter {
+    /// Appends one segment and returns its number. On success the records are durable, and every recovery will read them.
+    ///
+    /// # Errors
+    /// After [`StoreError::Unavailable`], call again with the same records. [`StoreError::Sealed`] is final.
+    pub async fn append(&mut self, records: &[JournalRecord]) -> Result<u64, StoreError> {
+        let mut segment = encode(&self.stream, self.next, records);
+        if let Some(earlier) = self.unconfirmed.clone().filter(|earlier| *earlier != segment) {
+            self.write(earlier).await?;
+            segment = encode(&self.stream, self.next, records);
+        }
+        self.write(segment).await
+    }
+
+    /// The number that the next segment gets.
+    #[must_use]
+    pub fn next_segment(&self) -> u64 {
+        self.next
+    }
+
+    async fn write(&mut self, segment: Bytes) -> Result<u64, StoreError> {
+        let key = keys::segment(&self.stream, self.next);
+        self.unconfirmed = Some(segment.clone());
+        if !self.store.create(&key, segment.clone()).await? {
+            if self.store.get(&key, None).await.map_err(contended)? != segment {
+                return Err(StoreError::Sealed { stream: self.stream.id });
+            }
+            // An earlier attempt created it, but may have failed to sync it.
+            self.store.put(&key, segment).await?;
+        }
+        self.unconfirmed = None;
+        self.next += 1;
+        Ok(self.next - 1)
+    }
+}
+
+/// S3 can refuse both of two concurrent conditional writes. The object is then absent, not lost.
+fn contended(error: StoreError) -> StoreError {
+    match error {
+        StoreError::Missing { key } => {
+            StoreError::Unavailable { action: "write", key, reason: "a concurrent write interfered".to_owned() }
+        }
+        other => other,
+    }
+}
+
+impl Store {
+    /// The writer of a new stream.
+    #[must_use]
+    pub fn journal(&self, stream: &StreamRef) -> JournalWriter {
+        JournalWriter { store: self.clone(), stream: stream.clone(), next: 0, unconfirmed: None }
+    }
+
+    /// Fences the stream's writer and returns the end of its segments. Every caller gets the same answer.
+    ///
+    /// # Errors
+    /// [`StoreError::Missing`] if there is a gap after `stream.from`.
+    pub async fn seal(&self, stream: &StreamRef) -> Result<u64, StoreError> {
+        let (mut end, is_sealed) = self.tail(stream).await?;
+        if is_sealed {
+            return Ok(end);
+        }
+        for _ in 0..SEAL_ATTEMPTS_MAX {
+            let seal = frame::encode(&Segment { stream: stream.id, number: end, records: None }, &[]);
+            if self.create(&keys::segment(stream, end), seal).await?
+                || self.segment(stream, end).await.map_err(contended)?.is_none()
+            {
+                return Ok(end);
+            }
+            end += 1;
+        }
+        let reason = "its writer is still appending".to_owned();
+        Err(StoreError::Unavailable { action: "seal", key: keys::stream(stream), reason })
+    }
+
+    /// The present end of a stream's segments. Its writer is not disturbed.
+    ///
+    /// # Errors
+    /// As [`Store::seal`].
+    pub async fn journal_end(&self, stream: &StreamRef) -> Result<u64, StoreError> {
+        Ok(self.tail(stream).await?.0)
+    }
+
+    /// The records of a segment before the stream's end.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn read_segment(&self, stream: &StreamRef, number: u64) -> Result<Vec<JournalRecord>, StoreError> {
+        let early = || StoreError::corrupt(&keys::segment(stream, number), "it is a seal before the end of its stream");
+        self.segment(stream, number).await?.ok_or_else(early)
+    }
+
+    async fn segment(&self, stream: &StreamRef, number: u64) -> Result<Option<Vec<JournalRecord>>, StoreError> {
+        decode(stream, number, &self.get(&keys::segment(stream, number), None).await?)
+    }
+
+    /// The end of the segments, and whether a seal is there.
+    async fn tail(&self, stream: &StreamRef) -> Result<(u64, bool), StoreError> {
+        let mut end = stream.from;
+        let listed = self.keys(&keys::stream(stream)).await?;
+        for (_, number) in listed.iter().filter_map(|key| keys::parse_segment(key)) {
+            // A listing can miss a segment that is added meanwhile, so only a failed read proves a gap.
+            while end < number {
+                self.segment(stream, end).await?;
+                end += 1;
+            }
+            end = end.max(number.saturating_add(1));
+        }
+        let is_sealed = end > stream.from && self.segment(stream, end - 1).await?.is_none();
+        Ok((end - u64::from(is_sealed), is_sealed))
+    }
+}

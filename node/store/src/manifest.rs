@@ -1,0 +1,101 @@
+//! Manifests: each names everything in one checkpoint.
+
+use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, StreamRef};
+
+use crate::frame::{self, Header};
+use crate::{Store, StoreError, keys};
+
+impl Header for CheckpointManifest {
+    const KIND: [u8; 4] = *b"RFCM";
+}
+
+impl Store {
+    /// Stores a manifest and returns its digest.
+    ///
+    /// # Errors
+    /// [`StoreError::Unusable`] if this node cannot see every part, as when nodes use separate copies of one store.
+    pub async fn write_manifest(&self, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
+        for part in &manifest.parts {
+            if let Err(error) = self.read_part(manifest, part).await {
+                return Err(match error {
+                    StoreError::Missing { key } => StoreError::Unusable(format!(
+                        "a node wrote {key}, but it is not in this node's store; all nodes must share one store"
+                    )),
+                    other => other,
+                });
+            }
+        }
+        let object = frame::encode(manifest, &[]);
+        self.put(&keys::manifest(&manifest.prefix, manifest.id), object.clone()).await?;
+        Ok(frame::digest(&object))
+    }
+
+    /// Reads the manifest of a committed checkpoint.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn read_manifest(&self, checkpoint: &CheckpointRef) -> Result<CheckpointManifest, StoreError> {
+        let (found, manifest) = self.find(&checkpoint.prefix, checkpoint.id).await?;
+        if found.digest != checkpoint.digest {
+            let key = keys::manifest(&checkpoint.prefix, checkpoint.id);
+            return Err(StoreError::corrupt(&key, "it is not the manifest that was committed"));
+        }
+        Ok(manifest)
+    }
+
+    /// Reads a manifest without the coordinators' record of it.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn find(&self, prefix: &str, id: u64) -> Result<(CheckpointRef, CheckpointManifest), StoreError> {
+        let key = keys::manifest(prefix, id);
+        let object = self.get(&key, None).await?;
+        let (manifest, _) = frame::decode::<CheckpointManifest>(&key, &object)?;
+        if manifest.id != id || manifest.prefix != prefix {
+            return Err(StoreError::corrupt(&key, "it is the manifest of another checkpoint"));
+        }
+        let digest = frame::digest(&object);
+        Ok((CheckpointRef { prefix: prefix.to_owned(), id, digest, time_ms: manifest.time_ms }, manifest))
+    }
+
+    /// The prefix and id of every manifest in the store, in that order.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn list(&self) -> Result<Vec<(String, u64)>, StoreError> {
+        let listed = self.keys(keys::MANIFESTS).await?;
+        Ok(listed
+            .iter()
+            .filter_map(|key| keys::parse_manifest(key))
+            .map(|(prefix, id)| (prefix.to_owned(), id))
+            .collect())
+    }
+
+    /// The journal that follows a checkpoint: the streams that were open at its cut, then all later ones.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn streams_after(&self, manifest: &CheckpointManifest) -> Result<Vec<StreamRef>, StoreError> {
+        let mut streams = manifest.streams.clone();
+        for (stream, _) in self.streams(&manifest.prefix).await? {
+            if stream.id > manifest.id && !streams.iter().any(|known| keys::stream(known) == keys::stream(&stream)) {
+                streams.push(stream);
+            }
+        }
+        Ok(streams)
+    }
+
+    /// A group's streams by id, each with the numbers of its segments.
+    pub(crate) async fn streams(&self, prefix: &str) -> Result<Vec<(StreamRef, Vec<u64>)>, StoreError> {
+        let listed = self.keys(&format!("{}/{prefix}", keys::JOURNAL)).await?;
+        let mut streams: Vec<(StreamRef, Vec<u64>)> = Vec::new();
+        for (stream, number) in listed.iter().filter_map(|key| keys::parse_segment(key)) {
+            match streams.last_mut() {
+                Some((last, numbers)) if *last == stream => numbers.push(number),
+                _ if stream.prefix == prefix => streams.push((stream, vec![number])),
+                _ => {}
+            }
+        }
+        Ok(streams)
+    }
+}

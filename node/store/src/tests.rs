@@ -1,0 +1,342 @@
+//! The store's guarantees, on the memory backend and on a folder.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use ringfleet_abi::hash::mix64;
+use ringfleet_abi::{Envelope, Incarnation, SessionId, SetId, ShardId, ShardIndex};
+use ringfleet_env::Env;
+use ringfleet_proto::Source;
+use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, PartRef, StreamRef};
+use ringfleet_proto::durable::{ChannelCut, JournalRecord, Part, ShardCut};
+use ringfleet_proto::wire::transfer::FilterState;
+
+use crate::*;
+
+const PREFIX: &str = "cluster/default-1";
+
+fn run(test: impl AsyncFnOnce(Env, Store, MemoryBackend)) {
+    let main = async |env: Env| {
+        let backend = MemoryBackend::default();
+        let store = Store::open(&env, Arc::new(backend.clone())).await.unwrap();
+        test(env, store, backend).await;
+    };
+    Env::run_tokio(1, main).unwrap();
+}
+
+async fn in_folder(env: &Env, folder: &Path) -> Store {
+    Store::open(env, Location::Folder(folder.into()).backend().unwrap()).await.unwrap()
+}
+
+fn noise(seed: u64, bytes: usize) -> Vec<u8> {
+    (0..bytes as u64 / 8).flat_map(|at| mix64(seed << 32 | at).to_le_bytes()).collect()
+}
+
+fn shard(index: u16) -> ShardId {
+    ShardId { set: SetId(3), index: ShardIndex(index) }
+}
+
+fn message(to_key: u64) -> Envelope {
+    Envelope { to_key, kind: 9, ..Envelope::default() }
+}
+
+fn part(images: &[Vec<u8>]) -> Part {
+    let filters = [Source::Client(SessionId(5)), Source::Node(Incarnation(6))].map(|source| FilterState {
+        source,
+        generation: 2,
+        handled: 41,
+    });
+    let cut = |(index, image): (u16, &Vec<u8>)| ShardCut {
+        shard: shard(index),
+        image: Arc::new(image.clone()),
+        actors: 10,
+        filters: filters.to_vec(),
+    };
+    let channel = |index| ChannelCut {
+        shard: shard(index),
+        generation: 1,
+        first_seq: 8,
+        envelopes: vec![message(index.into()); 2],
+    };
+    Part {
+        incarnation: 7,
+        shards: (0..).zip(images).map(cut).collect(),
+        channels: vec![channel(0), channel(9)],
+        types: vec![],
+    }
+}
+
+fn stream(id: u64, from: u64) -> StreamRef {
+    StreamRef { prefix: PREFIX.into(), id, incarnation: 7, from }
+}
+
+fn records(last_seq: u64) -> Vec<JournalRecord> {
+    let record = |session| JournalRecord {
+        shard: shard(1),
+        epoch: 4,
+        session,
+        generation: 2,
+        last_seq,
+        envelopes: vec![message(last_seq)],
+    };
+    vec![record(5), record(6)]
+}
+
+fn manifest(id: u64, part: PartRef, streams: Vec<StreamRef>) -> CheckpointManifest {
+    let (cluster, group, prefix) = ("test".into(), "default".into(), PREFIX.into());
+    CheckpointManifest { cluster, group, prefix, id, time_ms: id, sets: vec![], parts: vec![part], streams }
+}
+
+/// One node's checkpoints, as a coordinator would commit them.
+#[derive(Default)]
+struct Group {
+    writer: PartWriter,
+    committed: Vec<CheckpointRef>,
+    streams: Vec<StreamRef>,
+}
+
+impl Group {
+    async fn checkpoint(&mut self, store: &Store, id: u64, part: &Part) -> PartRef {
+        let last = self.committed.last().map_or(0, |last| last.id);
+        let written = self.writer.write(store, PREFIX, id, last, part).await.unwrap();
+        let digest = store.write_manifest(&manifest(id, written, self.streams.clone())).await.unwrap();
+        self.committed.push(CheckpointRef { prefix: PREFIX.into(), id, digest, time_ms: id });
+        written
+    }
+}
+
+async fn read(store: &Store, checkpoint: &CheckpointRef) -> Result<Part, StoreError> {
+    let manifest = store.read_manifest(checkpoint).await?;
+    let reader = store.read_part(&manifest, &manifest.parts[0]).await?;
+    let mut shards = Vec::new();
+    for shard in reader.shards() {
+        shards.push(reader.shard(shard).await?);
+    }
+    Ok(Part {
+        incarnation: reader.incarnation(),
+        shards,
+        channels: reader.channels().await?,
+        types: reader.types().to_vec(),
+    })
+}
+
+#[test]
+fn a_delta_stores_what_changed_and_names_its_parent() {
+    run(async |_, store, _| {
+        // The first image spans two packs.
+        let (mut group, mut images) = (Group::default(), vec![noise(1, 9 << 20), noise(2, 1 << 20), vec![]]);
+        let full = group.checkpoint(&store, 10, &part(&images)).await;
+        images[0][5 << 20] ^= 1;
+        images[1].splice(100..100, noise(3, 48));
+        let delta = group.checkpoint(&store, 20, &part(&images)).await;
+        assert!(full.written_bytes > 10 << 20 && delta.written_bytes < 64 << 10, "{full:?} {delta:?}");
+        assert!(read(&store, &group.committed[1]).await == Ok(part(&images)));
+        let reader = store.read_part(&manifest(20, delta, vec![]), &delta).await.unwrap();
+        assert_eq!(reader.parent(), Some((10, full.digest)));
+    });
+}
+
+#[test]
+fn retention_keeps_every_retained_checkpoint_whole_and_the_store_bounded() {
+    run(async |_, store, backend| {
+        let (mut group, mut history) = (Group::default(), Vec::new());
+        let mut images: Vec<_> = (0..4).map(|seed| noise(seed, 64 << 10)).collect();
+        for round in 1..=40 {
+            let changed = &mut images[mix64(round) as usize % 3];
+            let at = mix64(!round) as usize % (changed.len() - 2_000);
+            changed.splice(at..at + 1_000, noise(round + 9, 1_048));
+            // An abandoned checkpoint with the same chunks must not become a parent.
+            group.writer.write(&store, PREFIX, round * 2 - 1, round * 2 - 2, &part(&images)).await.unwrap();
+            group.checkpoint(&store, round * 2, &part(&images)).await;
+            history.push(part(&images));
+            // One collection is current, and one is late.
+            let first = group.committed.len().saturating_sub(3);
+            store.collect(&group.committed[first..]).await.unwrap();
+            let _ = store.collect(&group.committed[first..first + 1]).await.unwrap();
+            for (checkpoint, expected) in group.committed.iter().zip(&history).skip(first) {
+                assert!(read(&store, checkpoint).await.as_ref() == Ok(expected), "round {round}");
+            }
+        }
+        assert_eq!(store.list().await.unwrap(), [76, 78, 80].map(|id| (PREFIX.to_owned(), id)));
+        assert!(backend.objects().len() <= 36, "{:?}", backend.objects().keys());
+        store.remove_group(PREFIX).await.unwrap();
+        assert_eq!(backend.objects().keys().collect::<Vec<_>>(), ["store.json"]);
+    });
+}
+
+#[test]
+fn every_damaged_or_missing_object_is_named() {
+    run(async |_, store, backend| {
+        let mut group = Group { streams: vec![stream(2, 0)], ..Group::default() };
+        let mut journal = store.journal(&stream(2, 0));
+        for seq in 0..3 {
+            journal.append(&records(seq)).await.unwrap();
+        }
+        group.checkpoint(&store, 10, &part(&[noise(1, 8 << 10)])).await;
+        let intact = store.verify(&group.committed[0]).await;
+        assert_eq!(intact, Verified { shards: 1, actors: 10, bytes: 8 << 10, journal_messages: 6, problems: vec![] });
+        let objects = backend.objects().clone();
+        for (key, bytes) in objects.iter().filter(|(key, _)| *key != "store.json") {
+            let mut flipped = bytes.to_vec();
+            flipped[bytes.len() / 2] ^= 4;
+            let mut damages = vec![Some(flipped.into()), Some(bytes.slice(..bytes.len() - 1)), Some(Bytes::new())];
+            // Nothing records where an unsealed stream ends.
+            damages.extend((*key != keys::segment(&stream(2, 0), 2)).then_some(None));
+            for damage in damages {
+                backend.objects().remove(key);
+                backend.objects().extend(damage.map(|bytes| (key.clone(), bytes)));
+                let problems = store.verify(&group.committed[0]).await.problems;
+                assert!(matches!(&problems[..], [only] if only.to_string().contains(key)), "{key}: {problems:?}");
+                *backend.objects() = objects.clone();
+            }
+        }
+    });
+}
+
+#[test]
+fn a_sealed_writer_adds_nothing_even_after_retention() {
+    let folder = tempfile::tempdir().unwrap();
+    run(async |env, memory, _| {
+        for store in [memory, in_folder(&env, folder.path()).await] {
+            let mut zombie = store.journal(&stream(2, 0));
+            assert_eq!((zombie.append(&records(1)).await, zombie.append(&records(2)).await), (Ok(0), Ok(1)));
+            assert_eq!((store.seal(&stream(2, 0)).await, store.seal(&stream(2, 2)).await), (Ok(2), Ok(2)));
+            assert_eq!(store.read_segment(&stream(2, 0), 1).await, Ok(records(2)));
+            assert_eq!(zombie.append(&records(3)).await, Err(StoreError::Sealed { stream: 2 }));
+
+            let mut group = Group { streams: vec![stream(8, 1)], ..Group::default() };
+            let mut successor = store.journal(&stream(8, 0));
+            for seq in 3..5 {
+                successor.append(&records(seq)).await.unwrap();
+            }
+            group.checkpoint(&store, 10, &part(&[])).await;
+            assert_eq!(store.collect(&group.committed).await, Ok(3));
+            assert_eq!(zombie.append(&records(3)).await, Err(StoreError::Sealed { stream: 2 }));
+            assert_eq!(successor.append(&records(5)).await, Ok(2));
+            assert_eq!(store.verify(&group.committed[0]).await.journal_messages, 4);
+        }
+    });
+}
+
+/// A backend that can lose the answer to a write, or ignore its condition.
+#[derive(Debug, Default)]
+struct Faulty {
+    inner: MemoryBackend,
+    loses_answer: AtomicBool,
+    overwrites: bool,
+}
+
+impl Backend for Faulty {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            self.inner.put(key, bytes, if self.overwrites { PutMode::Overwrite } else { mode }).await?;
+            if self.loses_answer.swap(false, Relaxed) { Err(io::Error::other("connection reset")) } else { Ok(()) }
+        })
+    }
+    fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes> {
+        self.inner.get(key, range)
+    }
+    fn list<'a>(&'a self, folder: &'a str) -> BackendFuture<'a, Vec<String>> {
+        self.inner.list(folder)
+    }
+    fn delete<'a>(&'a self, keys: Vec<String>) -> BackendFuture<'a, ()> {
+        self.inner.delete(keys)
+    }
+}
+
+#[test]
+fn a_write_whose_answer_was_lost_is_stored_once() {
+    run(async |env, _, _| {
+        let backend = Arc::new(Faulty::default());
+        let store = Store::open(&env, backend.clone()).await.unwrap();
+        let mut journal = store.journal(&stream(2, 0));
+        for (lost, retried, segment) in [(1, 1, 0), (2, 3, 2)] {
+            backend.loses_answer.store(true, Relaxed);
+            assert!(matches!(journal.append(&records(lost)).await, Err(StoreError::Unavailable { .. })));
+            assert_eq!(journal.append(&records(retried)).await, Ok(segment));
+        }
+        assert_eq!(store.seal(&stream(2, 0)).await, Ok(3));
+        assert_eq!(store.read_segment(&stream(2, 0), 1).await, Ok(records(2)));
+    });
+}
+
+#[test]
+fn a_store_that_cannot_fence_and_a_copy_of_a_store_are_refused() {
+    run(async |env, store, backend| {
+        let unconditional = Store::open(&env, Arc::new(Faulty { overwrites: true, ..Faulty::default() })).await;
+        assert!(unconditional.unwrap_err().to_string().contains("conditional writes"));
+
+        let copy = MemoryBackend::default();
+        *copy.objects() = backend.objects().clone();
+        let copy = Store::open(&env, Arc::new(copy)).await.unwrap();
+        assert_eq!(copy.id(), store.id());
+        let written = PartWriter::default().write(&store, PREFIX, 10, 0, &part(&[])).await.unwrap();
+        let refusal = copy.write_manifest(&manifest(10, written, vec![])).await.unwrap_err();
+        assert!(refusal.to_string().contains("must share one store"), "{refusal}");
+    });
+}
+
+#[test]
+fn a_folder_that_disappears_takes_no_write_until_it_returns() {
+    let parent = tempfile::tempdir().unwrap();
+    let (folder, away) = (parent.path().join("a store #1 [é%20]"), parent.path().join("away"));
+    run(async |env, _, _| {
+        let store = in_folder(&env, &folder).await;
+        let mut journal = store.journal(&stream(2, 0));
+        journal.append(&records(1)).await.unwrap();
+        std::fs::rename(&folder, &away).unwrap();
+        assert!(journal.append(&records(2)).await.unwrap_err().to_string().contains("unmounted"));
+        assert!(matches!(store.seal(&stream(2, 0)).await, Err(StoreError::Unavailable { .. })));
+        assert!(!folder.exists());
+        std::fs::rename(&away, &folder).unwrap();
+        assert_eq!(journal.append(&records(2)).await, Ok(1));
+        assert_eq!(in_folder(&env, &folder).await.id(), store.id());
+    });
+}
+
+#[test]
+fn locations_parse_and_other_schemes_are_refused() {
+    assert_eq!("file:///a/b".parse(), Ok(Location::Folder("/a/b".into())));
+    assert_eq!("a/b".parse(), Ok(Location::Folder("a/b".into())));
+    assert_eq!("s3://b/p/q/".parse(), Ok(Location::S3 { bucket: "b".into(), prefix: "p/q".into() }));
+    for wrong in ["", "s3://", "gs://b", "file://host/a"] {
+        assert!(wrong.parse::<Location>().is_err(), "{wrong}");
+    }
+}
+
+/// Random bytes would stop at the checksum, so real objects are changed and their checksums repaired.
+#[test]
+fn fuzz_objects() {
+    let mut stored = None;
+    run(async |_, store, backend| {
+        store.journal(&stream(2, 0)).append(&records(1)).await.unwrap();
+        let written = Group::default().checkpoint(&store, 10, &part(&[noise(1, 64)])).await;
+        stored = Some((backend.objects().clone(), written));
+    });
+    let (objects, written) = stored.unwrap();
+    let targets = [keys::index(PREFIX, 10, 7), keys::segment(&stream(2, 0), 0), keys::manifest(PREFIX, 10)];
+    let test_time = std::time::Duration::from_millis(500);
+    bolero::check!().with_test_time(test_time).with_max_len(12).for_each(|plan: &[u8]| {
+        run(async |_, store, backend| {
+            let key = &targets[plan.len() % 3];
+            let mut bytes = objects[key][..objects[key].len() - 8].to_vec();
+            for &[low, high, byte] in plan.as_chunks().0 {
+                let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
+                bytes[at] = byte;
+            }
+            let digest = frame::checksum(&bytes);
+            bytes.extend(digest.to_le_bytes());
+            *backend.objects() = objects.clone();
+            backend.objects().insert(key.clone(), bytes.into());
+            let _ = (store.find(PREFIX, 10).await, store.read_segment(&stream(2, 0), 0).await);
+            let written = PartRef { digest, ..written };
+            if let Ok(reader) = store.read_part(&manifest(10, written, vec![]), &written).await {
+                let _ = reader.channels().await;
+                assert!(reader.shard(shard(0)).await.ok().is_none_or(|cut| *cut.image == noise(1, 64)));
+            }
+        });
+    });
+}
