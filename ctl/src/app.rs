@@ -5,14 +5,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use ringfleet_actor::TypeDescriptor;
-use ringfleet_client::{CallError, Client, ClientConfig};
+use ringfleet_client::{CallError, Client};
+pub use ringfleet_config::connect::{call_error, unexpected};
 use ringfleet_env::{Env, Instant};
-use ringfleet_link::Identity;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, RefusalCode, SetInfo};
 
 use crate::args::GlobalArgs;
 use crate::config::{self, ConfigFile, Context};
-use crate::error::{CtlError, CtlResult, Exit, chain};
+use crate::error::{CtlError, CtlResult, Exit};
 
 /// What every verb is given.
 #[derive(Debug)]
@@ -88,12 +88,7 @@ pub struct Cluster {
 impl Cluster {
     /// A way to the cluster of `context` for `patience` from now.
     pub fn of(env: &Env, context: &Context, patience: Duration) -> CtlResult<Self> {
-        let attempt = format!("using context {}", context.name);
-        let (credentials, ca) = (&context.credentials, &context.cluster.ca);
-        let identity = Identity::load_files(&*env.disk(), &credentials.certificate, &credentials.key, ca)
-            .map_err(|error| CtlError::usage(&attempt, chain(&error)))?;
-        let config = ClientConfig::new(context.cluster.coordinators.clone(), identity);
-        let client = Client::new(env, config).map_err(|error| CtlError::failed(attempt, chain(&error)))?;
+        let client = ringfleet_config::connect::client(env, context)?;
         Ok(Self { client, env: env.clone(), deadline: env.now() + patience })
     }
 
@@ -117,27 +112,4 @@ impl Cluster {
     pub async fn call(&self, attempt: &str, verb: AdminVerb) -> CtlResult<AdminAnswer> {
         self.client.call(verb, self.time_left()).await.map_err(|error| call_error(attempt, &error))
     }
-}
-
-/// The line and exit code of a failed call.
-pub fn call_error(attempt: &str, error: &CallError) -> CtlError {
-    match error {
-        CallError::Refused(refusal) if refusal.code == RefusalCode::NotAllowed => {
-            let hint = "use a context whose credentials have another role";
-            CtlError::refused(attempt, format!("{}; {hint}", refusal.message))
-        }
-        CallError::Refused(refusal) => CtlError::refused(attempt, &refusal.message),
-        CallError::Identity(_) => CtlError::refused(attempt, chain(error)),
-        CallError::Local(_) => CtlError::failed(attempt, chain(error)),
-        CallError::Unreachable { .. } | CallError::Unavailable { .. } | CallError::Unknown { .. } => {
-            CtlError::unreachable(attempt, chain(error))
-        }
-    }
-}
-
-/// An answer of another kind than was asked for: the coordinator is of another version.
-pub fn unexpected(attempt: &str, answer: &AdminAnswer) -> CtlError {
-    let name = format!("{answer:?}");
-    let name = name.split(['(', ' ', '{']).next().unwrap_or("").to_owned();
-    CtlError::failed(attempt, format!("unexpected response from the coordinator ({name})"))
 }

@@ -83,6 +83,8 @@ pub enum Verb {
     /// Run a sample application on a temporary cluster, through a leader failover, and verify the results.
     #[cfg(feature = "demo")]
     Demo(cmd::demo::DemoArgs),
+    /// Create a crate with an actor, a manifest, a unit test and a client.
+    New(cmd::new::NewArgs),
     /// Manage a local development cluster.
     #[command(subcommand)]
     Dev(cmd::dev::DevVerb),
@@ -136,6 +138,7 @@ pub enum Verb {
     #[command(arg = switch("check", "Exit with 1 if the cluster is unhealthy"))]
     Status,
     /// Show live rates, queues, skew and migrations by node, device and set.
+    #[cfg(feature = "top")]
     Top(cmd::top::TopArgs),
     /// Inspect actor types and their messages.
     #[command(subcommand)]

@@ -2,12 +2,20 @@
 //! user's own build:
 //!
 //! ```no_run
-//! use ringfleet_actor::prelude::*;
-//!
 //! fn main() -> std::process::ExitCode {
 //!     ringfleet::run(ringfleet::types![])
 //! }
 //! ```
+//!
+//! An application needs no other dependency: [`prelude`] to write actors, [`testing`] to test them, and [`connect()`] to reach a
+//! cluster. `ringfleet new NAME` creates a crate that uses all three.
+//!
+//! | Default feature | What it adds |
+//! |---|---|
+//! | `demo` | `ringfleet demo` and its 6 MB of data |
+//! | `parquet` | Parquet files in `load` and `export` |
+//! | `s3` | Checkpoints and journals in S3 |
+//! | `top` | `ringfleet top` |
 //!
 //! | module | what it holds |
 //! |---|---|
@@ -50,8 +58,12 @@ mod start;
 mod udp_buffers;
 
 pub use ringfleet_actor as actor;
-pub use ringfleet_actor::{TypeDescriptor, prelude, types};
+pub use ringfleet_actor::{TypeDescriptor, prelude, testing, types};
+pub use ringfleet_actors as actors;
 pub use ringfleet_client as client;
+pub use ringfleet_config::connect::{ConnectOptions, Connection, connect};
 pub use ringfleet_config::{config, error};
 use ringfleet_config::{user_dirs, yaml};
-pub use start::run;
+pub use ringfleet_env::Env;
+pub use ringfleet_link::Identity;
+pub use start::{block_on, run};

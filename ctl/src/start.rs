@@ -37,6 +37,14 @@ pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
     done.map_or_else(|error| ExitCode::from(error.exit as u8), |()| ExitCode::SUCCESS)
 }
 
+/// Runs a future on a new Tokio runtime, for a client whose only dependency is this crate.
+///
+/// # Panics
+/// Inside another async runtime, or if the system refuses the runtime's threads.
+pub fn block_on<F: Future>(future: F) -> F::Output {
+    Env::run_tokio(2, |_| future).unwrap_or_else(|error| panic!("starting the Tokio runtime: {error}"))
+}
+
 /// One line of clap's several.
 fn usage(error: &clap::Error) -> CtlError {
     let text = error.to_string();
@@ -103,6 +111,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
     match verb {
         #[cfg(feature = "demo")]
         Verb::Demo(args) => cmd::demo::run(app, &args).await,
+        Verb::New(args) => cmd::new::run(&args),
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
         Verb::Node(args) => cmd::node::run(app, args).await,
         Verb::Doctor(args) => cmd::doctor::run(app, &args),
@@ -126,6 +135,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Uncordon(args) => cmd::migrate::drain::run_cordon(app, &args, false).await,
         Verb::Rebalance(args) => cmd::migrate::rebalance::run(app, &args).await,
         Verb::Delete(args) => cmd::delete::run(app, &args).await,
+        #[cfg(feature = "top")]
         Verb::Top(args) => cmd::top::run(app, &args).await,
         Verb::Status if switches.check => cmd::status::check(app).await,
         Verb::Status => cmd::status::run(app).await,

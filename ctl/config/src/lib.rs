@@ -3,6 +3,7 @@
 //! Applications use it through the `ringfleet` crate.
 
 pub mod config;
+pub mod connect;
 pub mod error;
 #[doc(hidden)]
 pub mod user_dirs;

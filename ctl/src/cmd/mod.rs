@@ -23,11 +23,13 @@ mod get_deadletters;
 pub mod get_devices;
 mod get_manifests;
 pub mod migrate;
+pub mod new;
 pub mod node;
 mod rollout;
 pub mod scale;
 pub mod status;
 pub mod tell;
+#[cfg(feature = "top")]
 pub mod top;
 pub mod version;
 pub(crate) mod watch;

@@ -1,0 +1,114 @@
+//! `ringfleet new NAME`: a crate with an actor, its manifest, a unit test and a client.
+
+mod source;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use self::source::Source;
+use crate::error::{CtlError, CtlResult};
+use crate::out;
+
+/// Paths in the new crate, and their templates.
+const FILES: [(&str, &str); 7] = [
+    ("Cargo.toml", include_str!("template/Cargo.toml.in")),
+    ("README.md", include_str!("template/README.md.in")),
+    ("sets.yaml", include_str!("template/sets.yaml.in")),
+    ("src/lib.rs", include_str!("template/lib.rs.in")),
+    ("src/main.rs", include_str!("template/main.rs.in")),
+    ("examples/client.rs", include_str!("template/client.rs.in")),
+    (".gitignore", "/target\n"),
+];
+
+/// Rust's keywords, its built-in crates, and the folders that Cargo keeps beside a binary.
+const RESERVED: &str = "abstract alloc as async await become box break build const continue core crate deps do dyn else \
+    enum examples extern false final fn for gen if impl in incremental let loop macro match mod move mut override priv \
+    proc_macro pub ref return ringfleet self static std struct super test trait true try type typeof unsafe unsized use \
+    virtual where while yield";
+
+/// Arguments of `new`.
+#[derive(Debug, Args)]
+pub struct NewArgs {
+    /// Folder to create. Its last component names the crate and the binary.
+    pub name: PathBuf,
+    /// Where the crate gets Ringfleet: a checkout, a git URL with an optional `#REVISION`, or a version in your registry
+    /// [default: where this binary came from].
+    #[arg(long, value_name = "SOURCE")]
+    pub from: Option<String>,
+}
+
+/// Writes the crate. It never overwrites a file.
+pub fn run(args: &NewArgs) -> CtlResult {
+    let folder = &args.name;
+    let attempt = format!("creating {}", folder.display());
+    let name = crate_name(folder).map_err(|cause| CtlError::usage(&attempt, cause))?;
+    let source = args.from.as_deref().map_or_else(Source::of_this_binary, Source::parse);
+    let source = source.map_err(|cause| CtlError::usage(&attempt, cause))?;
+    if folder.symlink_metadata().is_ok() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+        return Err(CtlError::usage(attempt, "it already exists and is not an empty folder"));
+    }
+    write(folder, name, &source).map_err(|error| CtlError::failed(attempt, error))?;
+    out::say(format_args!("created the crate {name} in {}; its README.md has the next steps", folder.display()));
+    Ok(())
+}
+
+fn crate_name(folder: &Path) -> Result<&str, String> {
+    let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
+    if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.chars().all(allowed) || name.len() > 64 {
+        return Err("a crate name has up to 64 lower-case letters, digits, `-` or `_`, and starts with a letter".into());
+    }
+    if RESERVED.split(' ').any(|word| word == name.replace('-', "_")) {
+        return Err(format!("`{name}` is reserved; choose another name"));
+    }
+    Ok(name)
+}
+
+fn write(folder: &Path, name: &str, source: &Source) -> std::io::Result<()> {
+    for (path, template) in FILES {
+        let text = template
+            .replace("{{name}}", name)
+            .replace("{{crate}}", &name.replace('-', "_"))
+            .replace("{{source}}", &source.dependency());
+        let path = folder.join(path);
+        fs::create_dir_all(path.parent().unwrap_or(folder))?;
+        fs::write(path, text)?;
+    }
+    // Cargo keeps the versions in it, which are those that Ringfleet is tested with.
+    if let Some(lock) = source.lock_file() {
+        fs::write(folder.join("Cargo.lock"), fs::read(lock)?)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_crate_is_complete_and_is_never_overwritten() {
+        let home = tempfile::tempdir().unwrap();
+        let args = NewArgs { name: home.path().join("my-app"), from: None };
+        run(&args).unwrap();
+        let read = |path: &str| fs::read_to_string(args.name.join(path)).unwrap();
+        assert!(FILES.iter().all(|(path, _)| !read(path).contains("{{")));
+        assert!(read("Cargo.toml").contains(&format!("path = \"{}\"", env!("CARGO_MANIFEST_DIR"))));
+        assert!(read("src/main.rs").contains("my_app::Counter"));
+        assert!(read("Cargo.lock").contains("name = \"ringfleet\""));
+        crate::document::parse("sets.yaml", &read("sets.yaml")).unwrap();
+
+        fs::write(args.name.join("src/lib.rs"), "edited").unwrap();
+        assert!(run(&args).unwrap_err().text.contains("already exists"));
+        assert_eq!(read("src/lib.rs"), "edited");
+    }
+
+    #[test]
+    fn names_that_would_not_build_are_refused() {
+        for name in ["", ".", "1st", "My App", "Bank", "fn", "std", "proc-macro", "ringfleet", "examples"] {
+            assert!(crate_name(Path::new(name)).is_err(), "{name}");
+        }
+        assert_eq!(crate_name(Path::new("Work/bank_2/")), Ok("bank_2"));
+    }
+}

@@ -1,0 +1,112 @@
+//! Where a new crate gets its `ringfleet` dependency.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+/// The folder that this crate was compiled from. It need not exist on the machine that runs the binary.
+const BUILT_FROM: &str = env!("CARGO_MANIFEST_DIR");
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// The folder of the `ringfleet` crate.
+    Path(PathBuf),
+    Git {
+        url: String,
+        revision: Option<String>,
+    },
+    Version(String),
+}
+
+impl Source {
+    /// The value of `--from`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text.contains("://") {
+            let (url, revision) = text.split_once('#').map_or((text, None), |(url, revision)| (url, Some(revision)));
+            return Ok(Self::Git { url: url.to_owned(), revision: revision.map(str::to_owned) });
+        }
+        if !Path::new(text).exists() && text.split('.').all(|part| part.parse::<u32>().is_ok()) {
+            return Ok(Self::Version(text.to_owned()));
+        }
+        Self::folder(Path::new(text))
+            .ok_or_else(|| format!("--from {text} is not a checkout of Ringfleet, a URL or a version"))
+    }
+
+    /// What `cargo install` recorded beside the `bin` folder, or else the checkout that this binary was built in.
+    pub fn of_this_binary() -> Result<Self, String> {
+        let installed = || {
+            let executable = std::env::current_exe().ok()?;
+            let record = std::fs::read(executable.parent()?.parent()?.join(".crates2.json")).ok()?;
+            let record: Value = serde_json::from_slice(&record).ok()?;
+            record["installs"].as_object()?.keys().find_map(|package| Self::installed(package))
+        };
+        installed()
+            .or_else(|| Self::folder(Path::new(BUILT_FROM)))
+            .ok_or_else(|| "the source of this binary is not on this machine; name it with --from".to_owned())
+    }
+
+    /// Reads a package ID such as `ringfleet 0.1.0 (git+URL?branch=main#REVISION)`.
+    fn installed(package: &str) -> Option<Self> {
+        let (version, source) = package.strip_prefix("ringfleet ")?.strip_suffix(')')?.split_once(" (")?;
+        match source.split_once('+')? {
+            ("git", url) => {
+                let (url, revision) = url.rsplit_once('#')?;
+                Some(Self::Git { url: url.split('?').next()?.to_owned(), revision: Some(revision.to_owned()) })
+            }
+            ("registry" | "sparse", _) => Some(Self::Version(version.to_owned())),
+            _ => None,
+        }
+    }
+
+    /// A checkout, its `ctl` folder, or an unpacked package.
+    fn folder(path: &Path) -> Option<Self> {
+        let is_the_crate = |folder: &PathBuf| {
+            let manifest = std::fs::read_to_string(folder.join("Cargo.toml"));
+            manifest.is_ok_and(|text| text.lines().any(|line| line == "name = \"ringfleet\""))
+        };
+        let folder = [path.to_owned(), path.join("ctl")].into_iter().find(is_the_crate)?;
+        folder.canonicalize().ok().map(Self::Path)
+    }
+
+    /// The keys of the dependency's inline table.
+    pub fn dependency(&self) -> String {
+        // A JSON string is also a TOML string.
+        let quoted = |text: &str| Value::from(text).to_string();
+        match self {
+            Self::Path(path) => format!("path = {}", quoted(&path.to_string_lossy())),
+            Self::Git { url, revision: None } => format!("git = {}", quoted(url)),
+            Self::Git { url, revision: Some(revision) } => format!("git = {}, rev = {}", quoted(url), quoted(revision)),
+            Self::Version(version) => format!("version = {}", quoted(version)),
+        }
+    }
+
+    /// Ringfleet's `Cargo.lock`, if this machine has it.
+    pub fn lock_file(&self) -> Option<PathBuf> {
+        let folder = if let Self::Path(path) = self { path } else { Path::new(BUILT_FROM) };
+        ["Cargo.lock", "../Cargo.lock"].into_iter().map(|name| folder.join(name)).find(|path| path.is_file())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_is_a_checkout_a_url_or_a_version() {
+        let dependency = |text: &str| Source::parse(text).map(|source| source.dependency());
+        assert_eq!(dependency(&format!("{BUILT_FROM}/..")), Ok(format!("path = \"{BUILT_FROM}\"")));
+        assert_eq!(dependency("file:///a\"b#v1").unwrap(), r#"git = "file:///a\"b", rev = "v1""#);
+        assert_eq!(dependency("0.1").unwrap(), r#"version = "0.1""#);
+        assert!(dependency("/no/such/folder").unwrap_err().contains("is not a checkout"));
+    }
+
+    #[test]
+    fn an_installed_binary_passes_on_the_source_that_it_came_from() {
+        let dependency = |package| Source::installed(package).map(|source| source.dependency());
+        let git = dependency("ringfleet 0.1.0 (git+file:///src/ringfleet?branch=main#0123abc)");
+        assert_eq!(git.unwrap(), r#"git = "file:///src/ringfleet", rev = "0123abc""#);
+        let registry = dependency("ringfleet 0.2.1 (registry+https://example.com/index)");
+        assert_eq!(registry.unwrap(), r#"version = "0.2.1""#);
+        assert_eq!(dependency("ringfleet-operator 0.1.0 (git+file:///src#0123abc)"), None);
+    }
+}
