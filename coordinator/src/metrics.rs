@@ -1,5 +1,6 @@
 //! Metrics of a coordinator. Every name begins with `ringfleet_coordinator_`.
 
+mod groups;
 mod migrations;
 
 use migrations::MigrationMetrics;
@@ -63,6 +64,7 @@ pub struct Metrics {
     leases: IntGauge,
     sessions: IntGauge,
     pub(crate) migrations: MigrationMetrics,
+    groups: groups::GroupMetrics,
 }
 
 impl fmt::Debug for Metrics {
@@ -185,6 +187,7 @@ impl Metrics {
             leases: gauge("ringfleet_coordinator_leases", "Leases tracked by the leader.")?,
             sessions: gauge("ringfleet_coordinator_sessions", "Open client sessions.")?,
             migrations: MigrationMetrics::new(&registry)?,
+            groups: groups::GroupMetrics::new(&registry)?,
             registry,
         })
     }
@@ -232,6 +235,7 @@ impl Metrics {
             set(&self.members.with_label_values(&["alive"]), alive);
             set(&self.members.with_label_values(&["gone"]), state.members().count() as u64 - alive);
             set(&self.migrations.active, state.migration_views().len() as u64);
+            self.groups.update(&state);
             set(&self.sets, state.sets().count() as u64);
             set(&self.sessions, state.sessions().len() as u64);
             set(&self.quarantined, state.alive().filter(|member| member.quarantine_ms.is_some()).count() as u64);

@@ -146,6 +146,7 @@ impl Coordinator {
             let steward = Steward { env: env.clone(), group: group.clone(), leases, first: (cluster, lease_ms), fatal };
             tasks.push(env.spawn("steward", steward.run()).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());
+            tasks.push(env.spawn("checkpoints", service.clone().schedule_checkpoints()).abort_on_drop());
             tracing::info!(name, %addr, "coordinator started");
             Ok(Self { env, group, service, endpoint, addr, http_addr, fatal: failed, tasks })
         })

@@ -250,6 +250,7 @@ impl Control {
             data_addr: data_addr.clone(),
             http_addr: http_addr(&data_addr, self.http),
             devices: join.devices.clone(),
+            store: None,
             types: join.types.clone(),
             clock: Some(clock),
             deadline_ms: u32::try_from(JOIN_TRY.as_millis()).unwrap_or(u32::MAX),

@@ -1,9 +1,13 @@
 //! What a node tells the coordinator's planner: its profile once, then its load every second while it has any.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
+use std::{sync::Arc, time::Duration};
 
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_env::{Env, TaskHandle};
+use ringfleet_ir::program::Type;
+use ringfleet_ir::ty::Int;
+use ringfleet_proto::control::limits::SETS_AT_ONCE_MAX;
 use ringfleet_proto::control::{NodeProfile, NodeRequest, SetUsage, Usage};
 use ringfleet_proto::wire::transfer::TRANSFER_SINCE;
 
@@ -23,8 +27,25 @@ pub(crate) fn profile(config: &NodeConfig, types: &TypeRegistry) -> NodeProfile 
         ty.program().and_then(|program| ringfleet_ir::cuda::device_code(&program)).is_ok_and(|code| code.draws)
     };
     let random_types = types.iter().filter(|ty| may_have_gpu && draws(ty)).map(|ty| ty.name.to_owned()).collect();
+    let sends = types.iter().map(|ty| (ty.name.to_owned(), receivers(ty))).collect();
     let can_migrate = config.versions.newest() >= TRANSFER_SINCE;
-    NodeProfile { can_migrate, actors_per_shard: config.actors_per_shard, random_types }
+    NodeProfile { can_migrate, actors_per_shard: config.actors_per_shard, random_types, store: None, sends }
+}
+
+/// The tags of the sets that a type's handlers name. A set that is only named in a message or in the state is not found.
+fn receivers(ty: &TypeDescriptor) -> Vec<u32> {
+    let Ok(program) = ty.program() else { return Vec::new() };
+    let (mut tags, tag_bytes) = (BTreeSet::new(), size_of::<u32>());
+    // A tag is a hash, so other constants are harmless: they match no set. An `ActorRef` begins with its tag.
+    for constant in &program.consts {
+        let is_tag = match &program.types[constant.ty as usize] {
+            Type::Struct { name, .. } => name == "ActorRef",
+            other => *other == Type::Int(Int::U32),
+        };
+        let bytes = constant.bytes.get(..tag_bytes).filter(|_| is_tag).and_then(|bytes| bytes.try_into().ok());
+        tags.extend(bytes.map(u32::from_le_bytes));
+    }
+    tags.into_iter().rev().take(SETS_AT_ONCE_MAX).collect()
 }
 
 /// Reports for one incarnation.

@@ -28,6 +28,7 @@ fn a_leaving_node_is_not_ready_at_once_and_live_and_gives_its_shards_up_when_the
                     sets: vec![],
                     shards: vec![],
                     migrations: Vec::new(),
+                    groups: Vec::new(),
                 };
                 Some(Ok(match request {
                     NodeRequest::ReadClock => NodeAnswer::Clock(clock),

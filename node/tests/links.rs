@@ -60,6 +60,7 @@ impl Node {
             sets: Vec::new(),
             shards: Vec::new(),
             migrations: Vec::new(),
+            groups: Vec::new(),
         };
         let (view_tx, view) = watch::channel(Some(Arc::new(view)));
         let (requests, requests_rx) = mpsc::channel(8);

@@ -41,6 +41,7 @@ fn view(index: u64) -> NodeView {
         sets: Vec::new(),
         shards: Vec::new(),
         migrations: Vec::new(),
+        groups: Vec::new(),
     }
 }
 

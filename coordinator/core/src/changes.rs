@@ -31,6 +31,7 @@ record! {
         /// By packed shard id.
         Shard(u32),
         Migrations,
+        Groups,
     }
 }
 
@@ -88,6 +89,7 @@ impl ClusterState {
             match part {
                 Part::Coordinators => change.coordinators = Some(self.coordinator_views()),
                 Part::Migrations => change.migrations = Some(self.migration_views()),
+                Part::Groups => change.groups = Some(self.group_views()),
                 Part::Member(node) => match self.members.get(&node).filter(|member| member.is_alive()) {
                     Some(member) => change.members.push(member_view(member)),
                     None => change.members_gone.push(node),

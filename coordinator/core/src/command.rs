@@ -1,8 +1,10 @@
 //! What can be in the log, and what comes of it.
 
+use crate::groups::GroupCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
 use ringfleet_abi::hash::fnv1a64;
+use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_proto::control::node::Released;
 use ringfleet_proto::control::{
@@ -49,6 +51,9 @@ record! {
             devices: Vec<DeviceReport>,
             /// Its actor types.
             types: Vec<TypeReport>,
+            /// Its checkpoint store.
+            #[serde(default)]
+            store: Option<StoreReport>,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
         MembersLost {
@@ -132,6 +137,8 @@ record! {
         },
         /// Migrations, cordons and rebalancing.
         Placement(PlacementCommand),
+        /// Checkpoints and recovery.
+        Group(GroupCommand),
     }
 }
 
@@ -167,6 +174,11 @@ record! {
         Migration {
             /// Its id.
             id: u64,
+        },
+        /// A checkpoint or a restore was accepted.
+        Requested {
+            /// The record of the request.
+            index: u64,
         },
     }
 }
@@ -283,6 +295,7 @@ impl std::fmt::Display for Command {
             }
             CommandBody::Quarantine { incarnation, offset_ms: None } => write!(f, "let {incarnation} go"),
             CommandBody::Leave { incarnation } => write!(f, "leave {incarnation}"),
+            CommandBody::Group(command) => f.write_str(command.name()),
             CommandBody::Placement(command) => f.write_str(command.name()),
             CommandBody::ApplySet { document } | CommandBody::ApplySetWithPolicy { document, .. } => {
                 write!(f, "apply_set {}", document.metadata.name)
@@ -310,6 +323,7 @@ impl std::fmt::Display for Outcome {
             Outcome::Joined { node, incarnation } => write!(f, "joined as node {node}, incarnation {incarnation}"),
             Outcome::Set { set, change, .. } => write!(f, "set {set} {change:?}"),
             Outcome::Session { session } => write!(f, "session {session}"),
+            Outcome::Requested { index } => write!(f, "requested in record {index}"),
             Outcome::Migration { id } => write!(f, "migration {id}"),
             Outcome::Refused(refusal) => refusal.fmt(f),
         }

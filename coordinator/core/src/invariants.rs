@@ -34,6 +34,7 @@ impl ClusterState {
             operations: Operations::default(),
             migrations: self.migrations.clone(),
             shards_lost: self.shards_lost,
+            groups: self.groups.clone(),
         }
     }
 
@@ -59,6 +60,7 @@ impl ClusterState {
             operations: _,
             migrations,
             shards_lost,
+            groups,
         } = other;
         self.view_index == *view_index
             && self.lease_ms == *lease_ms
@@ -68,6 +70,7 @@ impl ClusterState {
             && self.shards == *shards
             && self.migrations == *migrations
             && self.shards_lost == *shards_lost
+            && self.groups == *groups
             && self.sets == *sets
             && self.members == *members
             && self.gathering == *gathering
@@ -96,6 +99,7 @@ impl ClusterState {
     pub fn check(&self) -> Result<(), String> {
         self.check_members()?;
         self.check_migrations()?;
+        self.check_groups()?;
         for (shard, record) in self.shards() {
             let context = || format!("shard {shard}: {record:?}");
             let Some(set) = self.sets.get(&shard.set.0) else {
@@ -210,7 +214,9 @@ impl ClusterState {
                 };
                 quarantined(before) && quarantined(self)
             };
-            if record.epoch > old.epoch && record.owner.as_ref().is_some_and(kept_away) {
+            // A recovery raises the epochs of shards that stay where they are.
+            let stays = record.owner == old.owner && self.is_recovering(shard.set.0);
+            if record.epoch > old.epoch && !stays && record.owner.as_ref().is_some_and(kept_away) {
                 return Err(format!("C6: {shard} was placed on a quarantined node"));
             }
             if record.epoch == old.epoch && old.owner.is_none() && record.owner.is_some() {

@@ -20,6 +20,7 @@
 //! | [`planner`] | which worker a shard goes to, which shards move when a set is scaled |
 //! | `placement` | policies, cordons, drains and rebalancing |
 //! | `migrations` | the state machine of live migration (C8) |
+//! | `groups` | recovery groups: checkpoints, journal streams and recovery (C5) |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`sessions`] | client sessions and whose they are (C11) |
 //! | [`validate`] | what a document and a report must be like |
@@ -51,6 +52,8 @@ pub mod clocks;
 pub mod command;
 pub mod devices;
 pub mod gathering;
+#[doc(hidden)]
+pub mod groups;
 pub mod invariants;
 pub mod leases;
 pub mod limits;

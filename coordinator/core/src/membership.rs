@@ -19,6 +19,7 @@ use crate::state::ClusterState;
 use crate::validate;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, NodeId};
+use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::limits::{MEMBERS_MAX, MEMBERS_VIEW_BYTES_MAX};
 use ringfleet_proto::control::{DeviceReport, MemberView, Refusal, RefusalCode, TypeReport};
 
@@ -103,8 +104,10 @@ impl ClusterState {
         http_addr: &str,
         devices: &[DeviceReport],
         types: &[TypeReport],
+        store: Option<&StoreReport>,
     ) -> Result<Outcome, Refusal> {
         validate::node_report(name, data_addr, http_addr, devices, types)?;
+        store.map_or(Ok(()), validate::store)?;
         let known = self.members.values().find(|member| member.name == name);
         if let Some(member) = known.filter(|member| member.is_alive()) {
             if member.boot == boot {
@@ -139,7 +142,8 @@ impl ClusterState {
             Some(member) if is_on(Mutant::IncarnationReused) => member.incarnation,
             _ => index,
         };
-        let placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
+        let mut placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
+        placement.profile.store = store.cloned();
         self.members.insert(
             node,
             Member {

@@ -29,6 +29,9 @@ record! {
         since_index: u64,
         source_done: bool,
         target_done: bool,
+        /// The target is prepared, and the transfer waits for a checkpoint of the shard's group.
+        #[serde(default)]
+        held: bool,
     }
 }
 
@@ -46,6 +49,10 @@ record! {
 impl Migration {
     pub(crate) fn is_decided(&self) -> bool {
         self.info.phase.is_decided()
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.held && self.info.phase == MigrationPhase::Preparing
     }
 
     /// The end that does not own the shard, and still holds memory for it.
@@ -87,7 +94,8 @@ impl ClusterState {
         let (shard, stats) = (self.move_info(&plan), MigrationStats::default());
         let info = MigrationInfo { id, shard, phase: MigrationPhase::Preparing, finished: false, error: None, stats };
         let source = self.source_of(&plan);
-        let migration = Migration { plan, source, info, since_index: index, source_done: false, target_done: false };
+        let migration =
+            Migration { plan, source, info, since_index: index, source_done: false, target_done: false, held: false };
         self.migrations.active.insert(id, migration);
         self.sets.entry(plan.shard_id().set.0).and_modify(|set| set.placement.live = true);
         self.note(index, Part::Migrations);
@@ -96,12 +104,15 @@ impl ClusterState {
 
     /// Applies one report. It counts only from the right end and in the right phase, so repeats are harmless.
     pub(crate) fn migration_reported(&mut self, index: u64, incarnation: u64, report: &MigrationReport) {
+        let Some(migration) = self.migrations.active.get(&report.id) else { return };
+        let is_durable = self.group_of(migration.plan.shard_id().set.0).is_some();
         let Some(migration) = self.migrations.active.get_mut(&report.id) else { return };
         let plan = migration.plan;
         let from_source = migration.source.incarnation == incarnation && !migration.source_done;
         let from_target = plan.target.incarnation == incarnation && !migration.target_done;
         let MigrationInfo { phase, stats, .. } = &mut migration.info;
         match report.event {
+            MigrationEvent::Prepared if from_target && is_durable => migration.held = true,
             MigrationEvent::Prepared if from_target && *phase == MigrationPhase::Preparing => {
                 *phase = MigrationPhase::Transferring;
                 self.note(index, Part::Migrations);
@@ -127,6 +138,20 @@ impl ClusterState {
                 migration.target_done = true;
             }
             _ => {}
+        }
+    }
+
+    /// Lets the held migrations of these sets transfer their shards.
+    pub(crate) fn release_migrations(&mut self, index: u64, sets: &[u16]) {
+        let mut released = false;
+        for migration in self.migrations.active.values_mut() {
+            if migration.is_held() && sets.contains(&migration.plan.shard_id().set.0) {
+                migration.info.phase = MigrationPhase::Transferring;
+                released = true;
+            }
+        }
+        if released {
+            self.note(index, Part::Migrations);
         }
     }
 
@@ -185,6 +210,9 @@ impl ClusterState {
     fn obstacle_to_commit(&self, migration: &Migration) -> Option<String> {
         if migration.is_decided() {
             return None;
+        }
+        if self.is_recovering(migration.plan.shard_id().set.0) {
+            return Some("the set's group went back to a checkpoint".to_owned());
         }
         if !self.is_at_source(&migration.plan) {
             return Some("the shard was released".to_owned());

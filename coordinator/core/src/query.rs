@@ -104,6 +104,7 @@ impl ClusterState {
         NodeView {
             index: self.view_index,
             migrations: self.migration_views(),
+            groups: self.group_views(),
             coordinators: self.coordinator_views(),
             members: self.alive().map(member_view).collect(),
             sets: self.sets.values().map(set_view).collect(),
@@ -134,13 +135,14 @@ impl ClusterState {
     #[must_use]
     pub fn shard_counts(&self, set: Option<SetId>, live: &Liveness<'_>) -> ShardCounts {
         let mut counts = ShardCounts::default();
-        for (_, record) in self.shards().filter(|(shard, _)| set.is_none_or(|set| shard.set == set)) {
+        let closed = self.closed_sets();
+        for (shard, record) in self.shards().filter(|(shard, _)| set.is_none_or(|set| shard.set == set)) {
             match record.state {
                 ShardState::Pending => counts.pending += 1,
                 ShardState::Resident => counts.resident += 1,
                 ShardState::Releasing => counts.releasing += 1,
             }
-            counts.in_effect += u32::from(live.in_effect(record));
+            counts.in_effect += u32::from(live.in_effect(record) && !closed.contains(&shard.set.0));
         }
         counts
     }
@@ -217,7 +219,7 @@ impl ClusterState {
             workers_used: workers.len() as u32,
             policy: record.placement.policy.clone(),
             moving: 0,
-            placement_problem: None,
+            placement_problem: self.why_closed(record.set),
             code_hash: record.code_hash,
             layout_hash: record.layout_hash,
         }

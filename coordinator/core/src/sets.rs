@@ -72,7 +72,7 @@ impl ClusterState {
         document: &ActorSet,
         policy: &PlacementPolicy,
     ) -> Result<Outcome, Refusal> {
-        validate::document(document)?;
+        validate::document_under(self.rules, document)?;
         self.check_placement(document)?;
         self.check_policy(document, policy)?;
         match self.set_named(&document.metadata.name).map(|record| record.set) {
@@ -118,6 +118,7 @@ impl ClusterState {
         }
         self.check_parents(document)?;
         let report = self.sole_variant(spec)?;
+        let store = self.store_for(document)?;
         let record = SetRecord {
             set: self.last_set + 1,
             document: document.clone(),
@@ -138,6 +139,9 @@ impl ClusterState {
             let shard = ShardId::new(SetId(set), ShardIndex(shard)).pack();
             self.shards.insert(shard, ShardRecord::new(index));
             self.note(index, Part::Shard(shard));
+        }
+        if let Some(store) = store {
+            self.join_group(index, set, store);
         }
         self.place_pending(index);
         Ok(Outcome::Set { set, change: SetChange::Created, index })
@@ -255,6 +259,10 @@ impl ClusterState {
         }
         let set = self.active_set(name)?;
         let Some(record) = self.sets.get_mut(&set) else { panic!("C1: set {set} was just found") };
+        if discard_state && record.group().is_some() {
+            let message = format!("set `{name}` is durable and cannot discard its state; scale it without that option");
+            return Err(Refusal::new(RefusalCode::BadRequest, message));
+        }
         if let Some(other) = &record.placement.policy.colocate_with {
             let message = format!("set `{name}` uses the workers of `{other}`; scale that set");
             return Err(Refusal::new(RefusalCode::BadRequest, message));
@@ -293,6 +301,7 @@ impl ClusterState {
             }
             Err(refusal) => return Err(refusal),
         };
+        self.leave_group(index, set);
         if let Some(record) = self.sets.get_mut(&set) {
             record.state = SetState::Deleting;
         }
@@ -488,6 +497,12 @@ fn check_fixed(old: &ActorSet, new: &ActorSet) -> Result<(), Refusal> {
     }
     if old.shards != new.shards {
         return differs("shards", &old.shards, &new.shards);
+    }
+    if old.durability != new.durability {
+        return differs("durability", &old.durability, &new.durability);
+    }
+    if old.recovery.group() != new.recovery.group() {
+        return differs("recovery.group", &old.recovery.group(), &new.recovery.group());
     }
     if old.on_failure != new.on_failure {
         return differs("on_failure", &old.on_failure, &new.on_failure);

@@ -143,8 +143,9 @@ impl ClusterState {
             orphans.pop();
         }
         for shard in orphans {
-            self.shards_lost +=
-                u64::from(self.rules() >= Rules::V2 && self.shards[&shard.pack()].state == ShardState::Resident);
+            let ShardRecord { state, owner, .. } = self.shards[&shard.pack()];
+            let recovers = owner.is_some_and(|owner| self.recover_shard(index, shard, owner));
+            self.shards_lost += u64::from(self.rules() >= Rules::V2 && state == ShardState::Resident && !recovers);
             self.vacate(index, shard);
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::changes::{Changes, Part};
 use crate::command::{Command, CommandBody, Outcome};
+use crate::groups::Group;
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::membership::Member;
 use crate::migrations::Migrations;
@@ -48,6 +49,9 @@ record! {
         /// Resident shards whose state went with their node or device.
         #[serde(default)]
         pub(crate) shards_lost: u64,
+        /// Recovery groups, by name.
+        #[serde(default)]
+        pub(crate) groups: BTreeMap<String, Group>,
     }
 }
 
@@ -72,6 +76,7 @@ impl Default for ClusterState {
             operations: Operations::default(),
             migrations: Migrations::default(),
             shards_lost: 0,
+            groups: BTreeMap::new(),
         }
     }
 }
@@ -105,11 +110,12 @@ impl ClusterState {
     }
 
     fn execute(&mut self, index: u64, body: &CommandBody) -> Outcome {
+        let groups_before = self.group_views();
         let outcome = match body {
             CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
             CommandBody::SetRules { rules } => Ok(self.set_rules(*rules)),
-            CommandBody::Join { name, boot, data_addr, http_addr, devices, types } => {
-                self.join(index, name, *boot, data_addr, http_addr, devices, types)
+            CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store } => {
+                self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref())
             }
             CommandBody::MembersLost { incarnations } => Ok(self.members_lost(index, incarnations)),
             CommandBody::PlacePending => Ok(self.end_gathering(index)),
@@ -118,6 +124,7 @@ impl ClusterState {
             CommandBody::ApplySet { document } => self.apply_set(index, document, &PlacementPolicy::default()),
             CommandBody::ApplySetWithPolicy { document, policy } => self.apply_set(index, document, policy),
             CommandBody::Placement(command) => self.execute_placement(index, command),
+            CommandBody::Group(command) => self.execute_group(index, command),
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.scale_set(index, set, *workers, *discard_state)
             }
@@ -132,8 +139,14 @@ impl ClusterState {
         };
         // A commit may close the old build to migrations, and a migration that ends releases its layout.
         self.update_rollouts(index);
+        self.fence_groups(index);
         self.sweep_migrations(index);
+        self.fence_groups(index);
         self.update_rollouts(index);
+        self.advance_groups(index);
+        if self.group_views() != groups_before {
+            self.note(index, Part::Groups);
+        }
         outcome.into()
     }
 

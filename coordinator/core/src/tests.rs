@@ -3,6 +3,7 @@ mod clocks;
 mod devices;
 mod fleet;
 mod gathering;
+mod groups;
 mod helpers;
 mod histories;
 mod leases;

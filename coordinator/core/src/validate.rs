@@ -1,15 +1,21 @@
 //! What a document and a report must be like. Every refusal says what is wrong and what would be right.
 
+use crate::rules::Rules;
 use ringfleet_abi::limits::{RESTARTS_MAX, SHARDS_MAX, STATE_BYTES_MAX, WORKERS_MAX};
 use ringfleet_proto::control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
+use ringfleet_proto::control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
 use ringfleet_proto::control::limits::{
     ADDRESS_BYTES_MAX, DEVICES_MAX, FIELDS_MAX, GPU_TEXT_BYTES_MAX, GPUS_MAX, LAYOUT_BYTES_MAX, MESSAGES_MAX,
-    NAME_BYTES_MAX, TYPES_MAX,
+    NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
 use ringfleet_proto::control::{
-    ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, Refusal, RefusalCode, Restart, TypeReport,
+    ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
+    TypeReport,
 };
 use std::collections::BTreeSet;
+
+/// Bytes of the URL of a store.
+const STORE_URL_BYTES_MAX: usize = 4096;
 
 fn refuse<T>(code: RefusalCode, message: String) -> Result<T, Refusal> {
     Err(Refusal { code, message })
@@ -53,6 +59,10 @@ pub fn address(what: &str, text: &str) -> Result<(), Refusal> {
 /// # Errors
 /// One code per rule.
 pub fn document(document: &ActorSet) -> Result<(), Refusal> {
+    document_under(Rules::NEWEST, document)
+}
+
+pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Refusal> {
     if document.api_version != API_VERSION {
         let message = format!("apiVersion `{}` is not known; this build reads `{API_VERSION}`", document.api_version);
         return refuse(RefusalCode::UnknownApiVersion, message);
@@ -75,7 +85,8 @@ pub fn document(document: &ActorSet) -> Result<(), Refusal> {
         return refuse(RefusalCode::BadRequest, "spec.workers is 0; it must be at least 1".to_owned());
     }
     on_failure(&document.metadata.name, spec)?;
-    if spec.durability != Durability::Volatile {
+    recovery(spec)?;
+    if spec.durability != Durability::Volatile && rules < Rules::V2 {
         let message =
             format!("spec.durability {:?} is not built yet; only volatile is", spec.durability).to_lowercase();
         return refuse(RefusalCode::UnsupportedDurability, message);
@@ -86,6 +97,40 @@ pub fn document(document: &ActorSet) -> Result<(), Refusal> {
     }
     within("names in spec.placement.nodes", spec.placement.nodes.len(), 256)?;
     spec.placement.nodes.iter().try_for_each(|node| name("node name", node))
+}
+
+fn recovery(spec: &SetSpec) -> Result<(), Refusal> {
+    let RecoveryPolicy { group, interval_ms, keep } = &spec.recovery;
+    if spec.durability == Durability::Volatile && !spec.recovery.is_default() {
+        let message = "spec.recovery needs spec.durability `snapshot` or `journal`";
+        return refuse(RefusalCode::BadRequest, message.to_owned());
+    }
+    if let Some(ms) = interval_ms.filter(|&ms| ms < INTERVAL_MS_MIN) {
+        let message = format!("spec.recovery.interval_ms is {ms}; it must be at least {INTERVAL_MS_MIN}");
+        return refuse(RefusalCode::LimitExceeded, message);
+    }
+    if let Some(keep) = keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
+        return refuse(RefusalCode::LimitExceeded, format!("spec.recovery.keep is {keep}; it must be 1 to {KEEP_MAX}"));
+    }
+    group.iter().try_for_each(|group| name("spec.recovery.group", group))
+}
+
+pub(crate) fn store(store: &StoreReport) -> Result<(), Refusal> {
+    name("store identity", &store.id)?;
+    within("bytes of a store's URL", store.location.len(), STORE_URL_BYTES_MAX)?;
+    if store.location.chars().any(char::is_control) {
+        return refuse(RefusalCode::BadRequest, "the store's URL has characters that cannot be shown".to_owned());
+    }
+    Ok(())
+}
+
+pub(crate) fn profile(profile: &NodeProfile) -> Result<(), Refusal> {
+    profile.store.iter().try_for_each(store)?;
+    within("actor types", profile.sends.len(), TYPES_MAX)?;
+    profile.sends.iter().try_for_each(|(actor_type, tags)| {
+        name("actor type", actor_type)?;
+        within("receivers of an actor type", tags.len(), SETS_AT_ONCE_MAX)
+    })
 }
 
 /// Whether a policy says something that can be done.

@@ -5,6 +5,7 @@ use super::{Caller, Said, Service};
 use crate::config::Peer;
 use crate::raft::ChangeError;
 use ringfleet_abi::SessionId;
+use ringfleet_coordinator_core::groups::GroupCommand;
 use ringfleet_coordinator_core::query::Liveness;
 use ringfleet_coordinator_core::sessions::unknown_session;
 use ringfleet_coordinator_core::validate;
@@ -18,6 +19,9 @@ impl Service {
     pub(super) async fn admin(&self, caller: &Caller, request: AdminRequest) -> Result<Said<AdminAnswer>, Failure> {
         let deadline = self.deadline(request.deadline_ms);
         let operation = request.operation;
+        if let AdminVerb::Apply { document } | AdminVerb::ApplyWithPolicy { document, .. } = &request.verb {
+            self.check_rules(document, deadline).await?;
+        }
         let answer = match request.verb {
             AdminVerb::Apply { document } => self.write(operation, CommandBody::ApplySet { document }, deadline).await,
             AdminVerb::Scale { set, workers, discard_state } => {
@@ -30,6 +34,12 @@ impl Service {
             AdminVerb::Cordon { node, device, mode } => self.cordon(operation, node, device, mode, deadline).await,
             AdminVerb::Rebalance { set, dry_run: false } => self.rebalance(operation, set, deadline).await,
             AdminVerb::Delete { set } => self.write(operation, CommandBody::DeleteSet { set }, deadline).await,
+            AdminVerb::Checkpoint { group } => {
+                self.group_request(operation, GroupCommand::Checkpoint { group }, deadline).await
+            }
+            AdminVerb::Restore(request) => {
+                self.group_request(operation, GroupCommand::Restore(request), deadline).await
+            }
             AdminVerb::OpenSession => {
                 let body = CommandBody::OpenSession { role: caller.role, name: caller.name.clone() };
                 self.write(operation, body, deadline).await
@@ -125,6 +135,7 @@ impl Service {
         match verb {
             AdminVerb::Nodes => Ok(AdminAnswer::Nodes(state.node_infos(&live))),
             AdminVerb::Sets => Ok(AdminAnswer::Sets(state.set_infos(&live))),
+            AdminVerb::Groups => Ok(AdminAnswer::Groups(state.group_infos())),
             AdminVerb::Types => Ok(AdminAnswer::Types(state.type_infos())),
             AdminVerb::Shards { set } => Ok(AdminAnswer::Shards(state.shard_views(set.as_deref())?)),
             AdminVerb::DescribeSet { name } => Ok(AdminAnswer::SetDetail(Box::new(state.set_detail(&name, &live)?))),

@@ -7,6 +7,7 @@
 //! Every request ends by its deadline. Reads are confirmed by a quorum after they came; writes have an outcome in the log.
 
 mod admin;
+mod groups;
 mod node;
 mod placement;
 mod views;

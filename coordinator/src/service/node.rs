@@ -27,7 +27,18 @@ impl Service {
         let received_ns = self.env.monotonic_ns();
         let clock_here = OwnClock::read(&self.env);
         let answer = match request {
-            NodeRequest::Join { cluster, name, boot, data_addr, http_addr, devices, types, clock, deadline_ms } => {
+            NodeRequest::Join {
+                cluster,
+                name,
+                boot,
+                data_addr,
+                http_addr,
+                devices,
+                types,
+                store,
+                clock,
+                deadline_ms,
+            } => {
                 if name != caller.name {
                     let message = format!("the certificate is of node `{}`, not of `{name}`", caller.name);
                     return Err(Failure::refused(RefusalCode::BadName, message));
@@ -54,7 +65,7 @@ impl Service {
                     );
                     return Err(Failure::refused(RefusalCode::ClockOff, message));
                 }
-                let body = CommandBody::Join { name, boot, data_addr, http_addr, devices, types };
+                let body = CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store };
                 self.join(body, deadline).await
             }
             NodeRequest::ReadClock => {
@@ -103,6 +114,9 @@ impl Service {
             NodeRequest::ReportUsage { incarnation, usage } => self.usage_reported(caller, incarnation, usage),
             NodeRequest::Drain { incarnation, deadline_ms } => {
                 self.drain_caller(caller, incarnation, self.deadline(deadline_ms)).await
+            }
+            NodeRequest::ReportGroup { incarnation, group, event, deadline_ms } => {
+                self.group_reported(caller, incarnation, group, event, self.deadline(deadline_ms)).await
             }
             NodeRequest::LookupSession { incarnation, session, deadline_ms } => {
                 self.confirm(self.deadline(deadline_ms), "lookup_session").await?;

@@ -362,6 +362,7 @@ pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
             memory_bytes: 1 << 20,
             gpus: vec![],
         }],
+        store: None,
         types: vec![TypeReport {
             name: "t".into(),
             width: "lane".into(),

@@ -324,6 +324,7 @@ fn directory(node: &FakeNode) -> Directory {
         }],
         shards: (0..SHARDS).map(shard).collect(),
         migrations: Vec::new(),
+        groups: Vec::new(),
     }
 }
 

@@ -72,6 +72,7 @@ fn view() -> NodeView {
         sets: vec![set(1), set(2)],
         shards,
         migrations: Vec::new(),
+        groups: Vec::new(),
     }
 }
 

@@ -66,6 +66,7 @@ fn node_requests() -> Vec<NodeRequest> {
             data_addr: "127.0.0.1:7400".into(),
             http_addr: "127.0.0.1:7401".into(),
             devices,
+            store: None,
             types: vec![type_report()],
             clock: Some(ClockSample { coordinator: 9, number: 1, offset_ms: -312, error_ms: 2, base_ms: Some(5) }),
             deadline_ms: 5,
@@ -125,9 +126,10 @@ fn node_replies() -> Vec<NodeReply> {
 }
 
 fn change() -> ViewChange {
-    let NodeView { index, coordinators, members, sets, shards, migrations } = view();
+    let NodeView { index, coordinators, members, sets, shards, migrations, groups } = view();
     ViewChange {
         migrations: Some(migrations),
+        groups: Some(groups),
         from_index: index - 1,
         index,
         digest: 7,

@@ -31,6 +31,7 @@ fn commands() -> Vec<Command> {
         data_addr: "127.0.0.1:7400".into(),
         http_addr: "127.0.0.1:7401".into(),
         devices,
+        store: None,
         types: vec![type_report()],
     };
     let mut document = ActorSet::new("flights.carrier", "flights.carrier");

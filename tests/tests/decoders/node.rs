@@ -73,6 +73,7 @@ pub fn view() -> NodeView {
         sets: vec![set(1), set(2)],
         shards: [1, 2].into_iter().flat_map(|set| (0..SHARDS).map(move |index| shard(set, index))).collect(),
         migrations: Vec::new(),
+        groups: Vec::new(),
     }
 }
 

@@ -71,8 +71,10 @@ impl Balancer {
     pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
         let active = &state.migrations.active;
         self.image_bytes.retain(|id, _| active.contains_key(id));
-        let phases =
-            active.values().filter(|active| !active.is_decided()).map(|active| (active.info.id, active.info.phase));
+        let phases = active
+            .values()
+            .filter(|active| !active.is_decided() && !active.is_held())
+            .map(|active| (active.info.id, active.info.phase));
         let extra_ns = |id| self.image_bytes.get(&id).map_or(0, |bytes| bytes.saturating_mul(TIMEOUT_NS_PER_BYTE));
         let late = self
             .phases
@@ -108,7 +110,8 @@ impl Balancer {
             let automatic = (is_due(set) && set.rebalances()).then_some(MoveCause::Capacity);
             let inventory = inventory.get_or_insert_with(|| Inventory::of(state));
             let moves = inventory.plan(set, set.requested().or(automatic), chatty).moves;
-            if moves.is_empty() && state.migrations_of_set(set.set) == 0 && (is_due(set) || set.requested().is_some()) {
+            let is_quiet = state.migrations_of_set(set.set) == 0 && !state.is_recovering(set.set);
+            if moves.is_empty() && is_quiet && (is_due(set) || set.requested().is_some()) {
                 balanced.push(set.set);
             }
             queue.extend(moves);

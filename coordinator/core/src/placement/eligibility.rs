@@ -21,6 +21,7 @@ pub(crate) enum Obstacle<'a> {
     Stopping,
     Cordoned(CordonMode),
     OtherCode,
+    OtherStore,
     TooManySets,
     Quarantined,
     Failed(&'a str),
@@ -45,7 +46,7 @@ impl Obstacle<'_> {
             Self::Down | Self::Stopping | Self::Cordoned(_) | Self::Quarantined | Self::Failed(_) => {
                 RefusalCode::TargetClosed
             }
-            Self::NotListed | Self::WrongKind | Self::OtherCode | Self::CannotMigrate => {
+            Self::NotListed | Self::WrongKind | Self::OtherCode | Self::OtherStore | Self::CannotMigrate => {
                 RefusalCode::TargetIncompatible
             }
             Self::TooManySets | Self::NoMemory { .. } | Self::WorkersFull => RefusalCode::TargetFull,
@@ -68,6 +69,12 @@ impl Obstacle<'_> {
             Self::OtherCode => {
                 format!("{node} has no compatible build of the actor type (`ringfleet describe set` says why)")
             }
+            Self::OtherStore => match member.store() {
+                Some(store) => {
+                    format!("{node} uses another store, at {} (start it with the group's --store)", store.location)
+                }
+                None => format!("{node} has no store or cannot reach it (see the node's log)"),
+            },
             Self::TooManySets => {
                 format!("GPUs hold only the {GPU_SETS_MAX} oldest sets (delete one, or add a CPU node)")
             }
@@ -114,6 +121,8 @@ impl ClusterState {
             Obstacle::Cordoned(mode)
         } else if !carries_type(set, member) {
             Obstacle::OtherCode
+        } else if self.group_of(set.set).is_some_and(|group| !member.has_store(&group.store)) {
+            Obstacle::OtherStore
         } else if self.sets.len() > sets_max && self.sets.range(..set.set).nth(sets_max - 1).is_some() {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {

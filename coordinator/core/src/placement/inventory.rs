@@ -175,7 +175,10 @@ impl<'a> Inventory<'a> {
     /// Whether the move can start now. If so, its room is reserved.
     pub(crate) fn admit(&mut self, plan: &Move) -> bool {
         let state = self.state;
-        if !state.is_at_source(plan) || state.migration_of(plan.shard_id()).is_some() {
+        if !state.is_at_source(plan)
+            || state.is_recovering(plan.shard_id().set.0)
+            || state.migration_of(plan.shard_id()).is_some()
+        {
             return false;
         }
         let (set, source) = (&state.sets[&plan.shard_id().set.0], state.source_of(plan));

@@ -247,6 +247,10 @@ impl Inventory<'_> {
     pub(super) fn plan(&mut self, set: &SetRecord, rebalance: Option<MoveCause>, pack: bool) -> Plan {
         let state = self.state;
         let mut plan = Plan::default();
+        if state.is_recovering(set.set) {
+            plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| state.evicts(set, home)).collect();
+            return plan;
+        }
         let mut add = |moved: BTreeMap<u32, Residence>, cause| {
             let planned = |(shard, target)| Move { shard, epoch: state.shards[&shard].epoch, target, cause };
             plan.moves.extend(moved.into_iter().map(planned));

@@ -11,8 +11,8 @@ use crate::validate;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_proto::control::limits::{MIGRATIONS_MAX, TYPES_MAX};
 use ringfleet_proto::control::{
-    ActorSet, Cordon, CordonMode, Destination, DeviceKind, MoveCause, PlacementPolicy, RebalanceMode, Refusal,
-    RefusalCode, Released, ShardState, Strategy,
+    ActorSet, Cordon, CordonMode, Destination, DeviceKind, MoveCause, NodeProfile, PlacementPolicy, RebalanceMode,
+    Refusal, RefusalCode, Released, ShardState, Strategy,
 };
 
 fn bad<T>(message: String) -> Result<T, Refusal> {
@@ -54,8 +54,10 @@ impl ClusterState {
                     return bad(format!("a node profile lists more than {TYPES_MAX} actor types"));
                 }
                 profile.random_types.iter().try_for_each(|name| validate::name("actor type", name))?;
+                validate::profile(profile)?;
                 if let Some(node) = self.placement_of(*incarnation) {
-                    node.profile = profile.clone();
+                    let store = profile.store.clone().or(node.profile.store.take());
+                    node.profile = NodeProfile { store, ..profile.clone() };
                     self.capacity_added(index);
                     self.place_pending(index);
                 }
@@ -113,6 +115,7 @@ impl ClusterState {
             let owner = self.shard(shard).filter(|record| record.epoch == failed.epoch).and_then(|record| record.owner);
             if let Some(owner) = owner.filter(|owner| owner.incarnation == incarnation) {
                 self.note_failure(index, owner, shard.set, "it is out of memory or cannot run the actor type", true);
+                self.durable_shard_failed(index, shard, owner);
                 self.vacate(index, shard);
             }
         }
@@ -177,6 +180,9 @@ impl ClusterState {
         let Some(source) = record.owner.filter(|_| record.state == ShardState::Resident) else {
             return bad(format!("the shard is not running; `ringfleet describe set {name}` says why"));
         };
+        if self.is_recovering(set.set) {
+            return Err(Refusal::new(RefusalCode::Recovering, "the set's group is recovering; try again afterwards"));
+        }
         if let Some(migration) = self.migration_of(shard) {
             let message = format!("the shard is moving already; wait for migration {}", migration.info.id);
             return Err(Refusal::new(RefusalCode::ShardMoving, message));

@@ -51,6 +51,7 @@ impl Inventory<'_> {
             Some(old) => {
                 super::eligibility::Obstacle::CannotMigrate.explain(&self.state.members[&old.node], old.device)
             }
+            None if self.state.is_recovering(set.set) => "its group is recovering (try again afterwards)".to_owned(),
             None => self
                 .why_no_room(set, true, |at| stuck.iter().any(|from| (from.node, from.device) == (at.node, at.device))),
         };
@@ -132,7 +133,7 @@ impl ClusterState {
             let inventory = inventory.get_or_insert_with(|| Inventory::of(self));
             let plan = inventory.plan(set, set.requested(), false);
             info.moving += plan.moves.len() as u32;
-            info.placement_problem = if info.pending > 0 && self.gathering.is_some() {
+            let problem = if info.pending > 0 && self.gathering.is_some() {
                 Some("waiting for the other nodes to rejoin".to_owned())
             } else if info.pending > 0 {
                 Some(inventory.why_no_room(set, false, |_| false))
@@ -142,6 +143,7 @@ impl ClusterState {
                 (info.moving == 0 && info.workers_used > set.bound())
                     .then(|| inventory.why_no_room(set, true, |_| false))
             };
+            info.placement_problem = problem.or(info.placement_problem.take());
         }
     }
 }

@@ -39,7 +39,7 @@ impl Fleet {
             *devices = reports;
         }
         self.cluster.plain(body);
-        let profile = NodeProfile { can_migrate: true, actors_per_shard: 1 << 18, random_types: Vec::new() };
+        let profile = NodeProfile { can_migrate: true, actors_per_shard: 1 << 18, ..NodeProfile::default() };
         self.run(PlacementCommand::Profile { incarnation: self.incarnation(node), profile });
         self.cluster.end_gathering();
     }

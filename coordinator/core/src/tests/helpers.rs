@@ -46,6 +46,7 @@ pub fn join_body(name: &str, boot: u128, workers: &[u16], types: Vec<TypeReport>
         data_addr: format!("{name}.test:7000"),
         http_addr: format!("{name}.test:7001"),
         devices: devices(workers),
+        store: None,
         types,
     }
 }

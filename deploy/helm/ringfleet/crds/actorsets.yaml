@@ -70,9 +70,16 @@ spec:
                     colocate_with: {type: string, description: Set whose workers this one follows.}
                     rebalance: {type: string, enum: [auto, manual], description: Whether shards move automatically.}
                 durability:
-                  description: What survives the loss of a node. Only `volatile` is supported.
+                  description: What survives the loss of a node. `snapshot` and `journal` need the chart's `store`. Fixed.
                   type: string
                   enum: [volatile, snapshot, journal]
+                recovery:
+                  description: How a durable set is checkpointed.
+                  type: object
+                  properties:
+                    group: {type: string, description: "Sets of one group recover together; `default` by default. Fixed."}
+                    interval_ms: {type: integer, minimum: 100, maximum: 4294967295, description: Time between checkpoints.}
+                    keep: {type: integer, minimum: 1, maximum: 1000, description: Checkpoints that are retained.}
                 restart:
                   description: What happens to a failed actor in a set without `on_failure`.
                   type: string

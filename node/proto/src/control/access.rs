@@ -139,6 +139,14 @@ access_table! {
     Migrate         "migrate"           [0 0 0 0 1];
     /// List migrations, follow a drain, preview a rebalance.
     Migrations      "migrations"        [0 0 0 1 1];
+    /// Report on checkpoints, the journal and recoveries.
+    ReportGroup     "report_group"      [0 1 0 0 0];
+    /// List recovery groups and their checkpoints.
+    Groups          "groups"            [0 0 0 1 1];
+    /// Take a checkpoint.
+    Checkpoint      "checkpoint"        [0 0 0 0 1];
+    /// Restore a checkpoint.
+    Restore         "restore"           [0 0 0 0 1];
 }
 
 impl std::fmt::Display for Verb {
@@ -164,6 +172,7 @@ impl NodeRequest {
             NodeRequest::WatchView { .. } => Verb::WatchView,
             NodeRequest::ReportReleased { .. } => Verb::ReportReleased,
             NodeRequest::ReportDevice { .. } => Verb::ReportDevice,
+            NodeRequest::ReportGroup { .. } => Verb::ReportGroup,
             NodeRequest::LookupSession { .. } => Verb::LookupSession,
             NodeRequest::Leave { .. } | NodeRequest::Drain { .. } => Verb::Leave,
             NodeRequest::ReportMigrations { .. }
@@ -184,6 +193,9 @@ impl AdminVerb {
             | AdminVerb::DrainStatus { .. }
             | AdminVerb::Rebalance { dry_run: true, .. } => Verb::Migrations,
             AdminVerb::MoveShard { .. } | AdminVerb::Cordon { .. } | AdminVerb::Rebalance { .. } => Verb::Migrate,
+            AdminVerb::Groups => Verb::Groups,
+            AdminVerb::Checkpoint { .. } => Verb::Checkpoint,
+            AdminVerb::Restore(_) => Verb::Restore,
             AdminVerb::Scale { .. } => Verb::Scale,
             AdminVerb::Delete { .. } => Verb::Delete,
             AdminVerb::Nodes => Verb::Nodes,

@@ -4,10 +4,22 @@ use super::*;
 use Verb::*;
 
 const COORDINATOR: &[Verb] = &[Raft];
-const NODE: &[Verb] =
-    &[Join, Renew, ReadClock, WatchView, ReportReleased, ReportDevice, LookupSession, Leave, Deliver, ReportPlacement];
+const NODE: &[Verb] = &[
+    Join,
+    Renew,
+    ReadClock,
+    WatchView,
+    ReportReleased,
+    ReportDevice,
+    LookupSession,
+    Leave,
+    Deliver,
+    ReportPlacement,
+    ReportGroup,
+];
 const CLIENT: &[Verb] = &[Types, Directory, OpenSession, KeepSession, CloseSession, Tell, Ask];
-const VIEWER: &[Verb] = &[Nodes, Coordinators, Sets, Shards, Types, Describe, Directory, Status, Actors, Migrations];
+const VIEWER: &[Verb] =
+    &[Nodes, Coordinators, Sets, Shards, Types, Describe, Directory, Status, Actors, Migrations, Groups];
 const OPERATOR: &[Verb] = &[
     Apply,
     Scale,
@@ -29,6 +41,9 @@ const OPERATOR: &[Verb] = &[
     Ask,
     Actors,
     Migrate,
+    Groups,
+    Checkpoint,
+    Restore,
     Migrations,
 ];
 
@@ -55,7 +70,7 @@ fn a_role_is_found_by_the_word_in_its_certificate() {
 
 #[test]
 fn only_operators_change_sets_and_coordinators() {
-    for verb in [Apply, Scale, Delete, AddCoordinator, RemoveCoordinator, Migrate] {
+    for verb in [Apply, Scale, Delete, AddCoordinator, RemoveCoordinator, Migrate, Checkpoint, Restore] {
         assert_eq!(Role::ALL.into_iter().filter(|&role| allowed(role, verb)).collect::<Vec<_>>(), [Role::Operator]);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::change::ViewChange;
 use super::document::ActorSet;
+use super::durability::{GroupInfo, RestoreRequest};
 use super::evolution::BuildInfo;
 use super::failure::Failure;
 use super::migration::DrainStatus;
@@ -146,6 +147,15 @@ wire! {
             /// Only this one.
             id: Option<u64>,
         },
+        /// The recovery groups and their checkpoints.
+        Groups,
+        /// Take a checkpoint now.
+        Checkpoint {
+            /// The recovery group.
+            group: String,
+        },
+        /// Create the sets of a checkpoint, with its state.
+        Restore(Box<RestoreRequest>),
     }
 }
 
@@ -422,6 +432,13 @@ wire! {
             moves: Vec<MoveInfo>,
             /// How many there are.
             total: u32,
+        },
+        /// To `Groups`.
+        Groups(Vec<GroupInfo>),
+        /// To `Checkpoint` and `Restore`. The request is done when the group has a checkpoint with this id or a higher one.
+        Requested {
+            /// The log index of the request.
+            index: u64,
         },
     }
 }

@@ -6,6 +6,7 @@
 //! Parts are sent as they are at the end, whatever became of them in between. The digest of the younger view comes along: who arrives at
 //! another one had a view of another past, as when coordinators were given older data, and fetches the whole view.
 
+use super::durability::GroupView;
 use super::migration::MigrationView;
 use super::view::{CoordinatorView, MemberView, NodeView, SetView, ShardView};
 
@@ -36,6 +37,9 @@ wire! {
         /// All migrations in progress, if any of them changed.
         #[serde(default)]
         pub migrations: Option<Vec<MigrationView>>,
+        /// All recovery groups, if any of them changed.
+        #[serde(default)]
+        pub groups: Option<Vec<GroupView>>,
     }
 }
 
@@ -50,6 +54,7 @@ impl NodeView {
         view.index = change.index;
         view.coordinators = change.coordinators.unwrap_or(view.coordinators);
         view.migrations = change.migrations.unwrap_or(view.migrations);
+        view.groups = change.groups.unwrap_or(view.groups);
         merge(&mut view.members, change.members, &change.members_gone, |member| member.node);
         merge(&mut view.sets, change.sets, &change.sets_gone, |set| set.set);
         merge(&mut view.shards, change.shards, &change.shards_gone, |shard| shard.shard_id().pack());

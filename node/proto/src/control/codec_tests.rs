@@ -25,6 +25,7 @@ fn join() -> NodeRequest {
                 links: vec![LinkReport { device: 0, gpu: 1, nvlinks: Some(18) }],
             }],
         }],
+        store: None,
         types: vec![TypeReport {
             name: "flights.carrier".into(),
             width: "lane".into(),
@@ -74,6 +75,7 @@ fn view() -> NodeReply {
             moves: 0,
         }],
         migrations: Vec::new(),
+        groups: Vec::new(),
     }))
 }
 

@@ -16,6 +16,7 @@
 //! ```
 //! Unknown fields are errors: a misspelt one would silently take its default.
 
+use super::durability::RecoveryPolicy;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::SHARDS_DEFAULT;
 use ringfleet_abi::{KeySpace, RestartMode};
@@ -74,6 +75,9 @@ wire! {
         /// What survives a loss (C5).
         #[serde(default)]
         pub durability: Durability,
+        /// How a durable set is checkpointed.
+        #[serde(default, skip_serializing_if = "RecoveryPolicy::is_default")]
+        pub recovery: RecoveryPolicy,
         /// What becomes of a failed actor, if `on_failure` does not say it.
         #[serde(default)]
         pub restart: Restart,
@@ -130,9 +134,9 @@ wire! {
         /// Nothing, and the loss is reported.
         #[default]
         Volatile,
-        /// The last cut. Refused in this build.
+        /// The last checkpoint.
         Snapshot,
-        /// Every acknowledged message and its effect. Refused in this build.
+        /// Every acknowledged message and its effect.
         Journal,
     }
 }
@@ -225,6 +229,7 @@ impl ActorSet {
                 workers: None,
                 placement: Placement::default(),
                 durability: Durability::Volatile,
+                recovery: RecoveryPolicy::default(),
                 restart: Restart::Stop,
                 on_failure: None,
                 tenant: tenant_default(),

@@ -4,6 +4,7 @@
 
 use super::document::ActorSet;
 use super::placement::PlacementPolicy;
+use super::view::NodeView;
 
 /// The recovery group of a durable set that names none.
 pub const GROUP_DEFAULT: &str = "default";
@@ -15,6 +16,8 @@ pub const INTERVAL_MS_MIN: u32 = 100;
 pub const KEEP_DEFAULT: u16 = 3;
 /// The most checkpoints that a group retains.
 pub const KEEP_MAX: u16 = 1_000;
+/// The most recovery groups in a cluster.
+pub const GROUPS_MAX: usize = 32;
 
 wire! {
     /// How a durable set is checkpointed. A group uses the shortest interval and the longest retention of its sets.
@@ -44,6 +47,17 @@ impl RecoveryPolicy {
     #[must_use]
     pub fn group(&self) -> &str {
         self.group.as_deref().unwrap_or(GROUP_DEFAULT)
+    }
+}
+
+wire! {
+    /// The store that a node uses.
+    #[derive(Default)]
+    pub struct StoreReport {
+        /// The identity that is written in the store. Nodes share a store if they read the same one.
+        pub id: String,
+        /// Its URL, without credentials.
+        pub location: String,
     }
 }
 
@@ -184,6 +198,14 @@ wire! {
     }
 }
 
+impl NodeView {
+    /// The recovery group of a set; `None` for a set that is volatile or being deleted.
+    #[must_use]
+    pub fn group_of(&self, set: u16) -> Option<&GroupView> {
+        self.groups.iter().find(|group| group.sets.contains(&set))
+    }
+}
+
 wire! {
     /// What a node reports about a group. Reports may be repeated; stale ones are ignored.
     #[allow(missing_docs, reason = "each variant describes its fields")]
@@ -243,8 +265,8 @@ wire! {
         pub name: String,
         /// Its folder in the store.
         pub prefix: String,
-        /// The identity of its store.
-        pub store: String,
+        /// Its store.
+        pub store: StoreReport,
         /// The names of its sets.
         pub sets: Vec<String>,
         /// The time between checkpoints.
@@ -257,6 +279,8 @@ wire! {
         pub recovery: Option<Recovery>,
         /// What keeps it from checkpointing, journaling or recovering.
         pub problems: Vec<String>,
+        /// Which of its sets exchange messages with sets that do not recover with them, and which nodes it cannot use.
+        pub warnings: Vec<String>,
     }
 }
 

@@ -47,7 +47,7 @@ refusal_codes! {
     LayoutChanged = "layout_changed";
     /// A field that is fixed for the life of a set differs.
     FieldFixed = "field_fixed";
-    /// The durability is not built yet.
+    /// The cluster's rules have no durable sets.
     UnsupportedDurability = "unsupported_durability";
     /// The tenant is not built yet.
     UnsupportedTenant = "unsupported_tenant";
@@ -85,6 +85,14 @@ refusal_codes! {
     ShardMoving = "shard_moving";
     /// No current or recent migration has this id.
     UnknownMigration = "unknown_migration";
+    /// The nodes of a durable set do not share one store.
+    StoreMismatch = "store_mismatch";
+    /// No recovery group of this name.
+    UnknownGroup = "unknown_group";
+    /// A restore would replace a recovery group or a set.
+    GroupExists = "group_exists";
+    /// The set's recovery group is recovering.
+    Recovering = "recovering";
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -23,6 +23,7 @@
 //! | [`document`] | the actor-set document |
 //! | [`placement`] | placement policies and requests to move shards |
 //! | [`migration`] | phases and reports of live migration |
+//! | [`durability`] | recovery groups, checkpoints and journal streams |
 //! | [`failure`] | the closed list of reasons for a refusal |
 //! | [`access`] | the one table of roles x verbs (C11) |
 //! | [`limits`] | bounds of names and lists (C9) |

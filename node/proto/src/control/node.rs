@@ -32,6 +32,7 @@
 use super::Role;
 use super::change::ViewChange;
 use super::clock::{ClockReading, ClockSample};
+use super::durability::{GroupEvent, GroupProgress, StoreReport};
 use super::failure::Failure;
 use super::migration::{DrainStatus, MigrationReport};
 use super::placement::{NodeProfile, Usage};
@@ -57,6 +58,9 @@ wire! {
             devices: Vec<DeviceReport>,
             /// Its actor types.
             types: Vec<TypeReport>,
+            /// Its checkpoint store, if it has one and can reach it.
+            #[serde(default)]
+            store: Option<StoreReport>,
             /// Its clock against the leader's. Absent, or against another coordinator's: the answer is a reading, and the join is to
             /// be repeated.
             clock: Option<ClockSample>,
@@ -163,6 +167,17 @@ wire! {
         Drain {
             /// Who.
             incarnation: u64,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// Progress of a checkpoint, the journal or a recovery.
+        ReportGroup {
+            /// Who.
+            incarnation: u64,
+            /// The name of the recovery group.
+            group: String,
+            /// What happened.
+            event: GroupEvent,
             /// How long to wait for the answer.
             deadline_ms: u32,
         },
@@ -284,6 +299,8 @@ wire! {
         Session(SessionIdentity),
         /// To a drain.
         Draining(DrainStatus),
+        /// To a report about a recovery group.
+        Group(GroupProgress),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Placement policies, the operator's requests to move shards, and what nodes report for the planner.
 
 use super::document::{ActorSet, Placement, SetSpec};
+use super::durability::StoreReport;
 use super::migration::MigrationPhase;
 use std::fmt;
 
@@ -107,8 +108,10 @@ impl ActorSet {
 }
 
 fn with_placement<A, B>(set: ActorSet<A>, placement: B) -> ActorSet<B> {
-    let SetSpec { actor_type, keys, shards, workers, placement: _, durability, restart, on_failure, tenant } = set.spec;
-    let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
+    let SetSpec { actor_type, keys, shards, workers, placement: _, durability, recovery, restart, on_failure, tenant } =
+        set.spec;
+    let spec =
+        SetSpec { actor_type, keys, shards, workers, placement, durability, recovery, restart, on_failure, tenant };
     ActorSet { api_version: set.api_version, kind: set.kind, metadata: set.metadata, spec }
 }
 
@@ -245,6 +248,10 @@ wire! {
         pub actors_per_shard: u32,
         /// Actor types that draw random numbers. Their records are longer.
         pub random_types: Vec<String>,
+        /// Its checkpoint store. When present, it replaces the one in the join.
+        pub store: Option<StoreReport>,
+        /// For each actor type, the tags of the sets that its handlers name as receivers.
+        pub sends: Vec<(String, Vec<u32>)>,
     }
 }
 

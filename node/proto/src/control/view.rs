@@ -11,6 +11,7 @@
 //! incarnation is alive ([`NodeView::fence`]), without a growing list of dead ones.
 
 use super::document::{Durability, Keys, SetSpec, restart_mode};
+use super::durability::GroupView;
 use super::limits::{DEVICE_VIEW_BYTES, MEMBER_VIEW_BYTES};
 use super::migration::MigrationView;
 use super::report::TypeReport;
@@ -253,6 +254,9 @@ wire! {
         /// Migrations in progress, by id.
         #[serde(default)]
         pub migrations: Vec<MigrationView>,
+        /// Recovery groups, by name.
+        #[serde(default)]
+        pub groups: Vec<GroupView>,
     }
 }
 

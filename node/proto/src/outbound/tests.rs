@@ -61,6 +61,7 @@ fn view(index: u64, owner: Incarnation, epoch: u64, members: &[Incarnation]) -> 
         sets: vec![set],
         shards,
         migrations: Vec::new(),
+        groups: Vec::new(),
     }
 }
 

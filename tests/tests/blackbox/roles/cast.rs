@@ -218,6 +218,12 @@ impl<'a> Cast<'a> {
         };
         match failure {
             Failure::Refused(refusal) if refusal.code == RefusalCode::NotAllowed => Ok(Outcome::Refused),
+            // The cluster has no recovery group. The role was accepted, and the state machine has answered.
+            Failure::Refused(refusal)
+                if refusal.code == RefusalCode::UnknownGroup || refusal.message == "the checkpoint has no sets" =>
+            {
+                Ok(Outcome::Accepted)
+            }
             other => bail!("neither done nor refused because of the role: {other}"),
         }
     }

@@ -1,6 +1,7 @@
 //! The requests of each verb that a coordinator is asked for.
 
 use anyhow::Result;
+use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, RestoreRequest};
 use ringfleet_proto::control::{
     ActorSet, AdminRequest, AdminVerb, ClockSample, DeviceKind, DeviceReport, Keys, Load, NodeRequest, Released, Verb,
     encode,
@@ -96,6 +97,17 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
         Verb::Migrations => {
             admin(vec![AdminVerb::Migrations { id: None }, AdminVerb::Rebalance { set: None, dry_run: true }])
         }
+        Verb::ReportGroup => {
+            let (group, event) = ("none".to_owned(), GroupEvent::JournalLong);
+            node(NodeRequest::ReportGroup { incarnation, group, event, deadline_ms })
+        }
+        Verb::Groups => admin(vec![AdminVerb::Groups]),
+        Verb::Checkpoint => admin(vec![AdminVerb::Checkpoint { group: "none".into() }]),
+        Verb::Restore => {
+            let checkpoint = CheckpointRef { prefix: "none".into(), id: 1, digest: 0, time_ms: 0 };
+            let request = RestoreRequest { store: "none".into(), checkpoint, sets: Vec::new(), streams: Vec::new() };
+            admin(vec![AdminVerb::Restore(Box::new(request))])
+        }
         Verb::Deliver | Verb::Tell | Verb::Ask | Verb::Actors => Ok(Vec::new()),
     }
 }
@@ -115,6 +127,7 @@ pub fn join(name: &str, data_addr: &str, clock: Option<ClockSample>) -> NodeRequ
             memory_bytes: 1 << 20,
             gpus: vec![],
         }],
+        store: None,
         types: Vec::new(),
         clock,
         deadline_ms: DEADLINE_MS,

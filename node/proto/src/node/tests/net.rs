@@ -238,6 +238,7 @@ impl Net {
             sets: vec![set(1), set(2)],
             shards,
             migrations: Vec::new(),
+            groups: Vec::new(),
         };
         let now = Now::new(0, WALL_BASE_MS);
         let nodes = (0..shape.nodes)

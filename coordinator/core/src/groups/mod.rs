@@ -1,0 +1,262 @@
+//! Recovery groups: durable sets that are checkpointed and rolled back together (C5). See `docs/internals/groups.md`.
+//!
+//! | module | job |
+//! |---|---|
+//! | `requests` | sets join a group; a checkpoint is restored |
+//! | `reports` | what nodes report, and the answers |
+//! | `sweep` | what follows from a record: new epochs, journal streams, the next cut |
+//! | `status` | what operators are told, and the invariants |
+//! | `scheduler` | the leader's timers; not part of the log |
+
+mod reports;
+mod requests;
+mod scheduler;
+mod status;
+mod sweep;
+
+pub use scheduler::Scheduler;
+pub use status::GroupCounts;
+
+use crate::command::Outcome;
+use crate::sets::SetRecord;
+use crate::state::ClusterState;
+use ringfleet_proto::control::durability::{
+    CheckpointInfo, GroupEvent, GroupView, INTERVAL_MS_DEFAULT, KEEP_DEFAULT, PartRef, Recovery, RecoveryPlan,
+    RestoreRequest, StoreReport, StoredSet, StreamRef,
+};
+use ringfleet_proto::control::{Durability, Refusal, RefusalCode};
+use std::collections::{BTreeMap, BTreeSet};
+
+record! {
+    /// A record of the log that concerns a recovery group.
+    #[allow(missing_docs, reason = "the fields are those of the requests")]
+    pub enum GroupCommand {
+        /// A node reports.
+        Reported { incarnation: u64, group: String, event: GroupEvent },
+        /// An operator asks for a checkpoint.
+        Checkpoint { group: String },
+        /// An operator restores a checkpoint.
+        Restore(Box<RestoreRequest>),
+        /// The leader asks for the checkpoint that follows the cut `after`.
+        Due { group: String, after: u64 },
+        /// The leader abandons a checkpoint that takes too long.
+        TimedOut { group: String, checkpoint: u64 },
+    }
+}
+
+impl GroupCommand {
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Reported { .. } => "group_reported",
+            Self::Checkpoint { .. } => "checkpoint",
+            Self::Restore(_) => "restore",
+            Self::Due { .. } => "checkpoint_due",
+            Self::TimedOut { .. } => "checkpoint_timed_out",
+        }
+    }
+}
+
+record! {
+    /// One node's stored part of a checkpoint in progress.
+    #[derive(Copy)]
+    struct Upload {
+        part: PartRef,
+        time_ms: u64,
+        segment: u64,
+    }
+}
+
+record! {
+    /// A checkpoint in progress.
+    struct Cut {
+        /// The sets as they were when it began, so that every node is given the same manifest.
+        sets: Vec<StoredSet>,
+        /// By incarnation: an entry for each owner.
+        uploads: BTreeMap<u64, Option<Upload>>,
+    }
+}
+
+record! {
+    /// A recovery group.
+    #[derive(Default)]
+    pub(crate) struct Group {
+        prefix: String,
+        pub(crate) store: StoreReport,
+        sets: Vec<u16>,
+        /// What a recovery would start from now. Every stream is listed here from the record that opens it.
+        base: RecoveryPlan,
+        /// The open stream of each incarnation.
+        writers: BTreeMap<u64, u64>,
+        checkpoints: Vec<CheckpointInfo>,
+        /// The record that began the last cut, and the one that ended it.
+        last_cut: u64,
+        cut_ended: u64,
+        cut: Option<Cut>,
+        /// Another cut begins as soon as it can.
+        cut_wanted: bool,
+        /// Why the last cut failed, until one commits.
+        failure: Option<String>,
+        recovery: Option<Recovery>,
+        /// During a recovery: when each incarnation finished.
+        recovered: Option<BTreeMap<u64, u64>>,
+        /// Owners that wait for a final checkpoint.
+        stopping: BTreeSet<u64>,
+        /// The record since which no set has accepted client messages.
+        closed_since: Option<u64>,
+        /// Whether a rollback would lose nothing that a client was told of.
+        saved: bool,
+        /// By incarnation.
+        problems: BTreeMap<u64, String>,
+        counts: GroupCounts,
+    }
+}
+
+impl Group {
+    pub(crate) const fn is_recovering(&self) -> bool {
+        self.recovered.is_some()
+    }
+
+    /// The sets that accept client messages. A set needs a checkpoint in this group's folder first: it proves that the nodes share the
+    /// store, and without its manifest the journal could not be restored.
+    fn open(&self) -> Vec<u16> {
+        let is_own = self.base.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.prefix == self.prefix);
+        let serves = is_own && !self.is_recovering() && self.stopping.is_empty();
+        self.base.sets.iter().map(|&(_, set)| set).filter(|_| serves).collect()
+    }
+
+    fn is_open_stream(&self, stream: &StreamRef) -> bool {
+        stream.prefix == self.prefix && self.writers.get(&stream.incarnation) == Some(&stream.id)
+    }
+
+    fn end_cut(&mut self, index: u64) -> Option<Cut> {
+        let cut = self.cut.take()?;
+        self.cut_ended = index;
+        Some(cut)
+    }
+
+    fn fail_cut(&mut self, index: u64, checkpoint: u64, reason: String) {
+        if self.last_cut == checkpoint && self.end_cut(index).is_some() {
+            self.failure = Some(reason);
+            self.counts.checkpoints_failed += 1;
+        }
+    }
+
+    /// Abandons a cut whose sets or owners are no longer the group's, and asks for another.
+    fn cut_again(&mut self, index: u64) {
+        self.end_cut(index);
+        self.cut_wanted = true;
+    }
+
+    /// Begins a recovery, or begins the current one again. The sweep after this record gives every shard a new epoch.
+    fn roll_back(&mut self, index: u64, cause: String) {
+        if self.recovery.as_ref().is_some_and(|recovery| recovery.id == index) {
+            return;
+        }
+        self.counts.recoveries += u64::from(!self.is_recovering());
+        let checkpoint = self.base.checkpoint.clone();
+        self.recovery = Some(Recovery { id: index, cause, checkpoint, finished_ms: None, replayed: 0 });
+        self.recovered = Some(BTreeMap::new());
+        self.writers.clear();
+        self.problems.clear();
+        self.saved = true;
+        self.cut_again(index);
+    }
+
+    /// Shards came or went without a loss of state. Nodes may rely on a fixed placement within one cut or recovery.
+    fn placement_changed(&mut self, index: u64) {
+        match self.recovery.as_ref().filter(|_| self.is_recovering()) {
+            Some(recovery) => self.roll_back(index, recovery.cause.clone()),
+            None => self.cut_again(index),
+        }
+    }
+
+    fn view(&self, name: &str) -> GroupView {
+        GroupView {
+            name: name.to_owned(),
+            prefix: self.prefix.clone(),
+            store: self.store.id.clone(),
+            sets: self.sets.clone(),
+            open: self.open(),
+            cut: self.last_cut,
+            cutting: self.cut.is_some(),
+            committed: self.checkpoints.last().map_or(0, |info| info.checkpoint.id),
+            writers: self.base.streams.iter().filter(|stream| self.is_open_stream(stream)).cloned().collect(),
+            recovery: self.recovery.clone(),
+            plan: self.is_recovering().then(|| self.base.clone()),
+        }
+    }
+}
+
+impl SetRecord {
+    /// The name of its recovery group, if it is durable.
+    pub(crate) fn group(&self) -> Option<&str> {
+        let spec = &self.document.spec;
+        (spec.durability != Durability::Volatile).then(|| spec.recovery.group())
+    }
+}
+
+impl ClusterState {
+    pub(crate) fn execute_group(&mut self, index: u64, command: &GroupCommand) -> Result<Outcome, Refusal> {
+        match command {
+            GroupCommand::Reported { incarnation, group, event } => {
+                self.group_reported(index, *incarnation, group, event);
+            }
+            GroupCommand::Checkpoint { group } => {
+                let Some(group) = self.groups.get_mut(group) else { return Err(self.no_group(group)) };
+                group.cut_wanted = true;
+                return Ok(Outcome::Requested { index });
+            }
+            GroupCommand::Restore(request) => return self.restore(index, request),
+            GroupCommand::Due { group, after } => {
+                if let Some(group) = self.groups.get_mut(group) {
+                    group.cut_wanted |= group.last_cut == *after;
+                }
+            }
+            GroupCommand::TimedOut { group, checkpoint } => {
+                if let Some(group) = self.groups.get_mut(group) {
+                    group.fail_cut(index, *checkpoint, "it timed out".to_owned());
+                }
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn no_group(&self, name: &str) -> Refusal {
+        let known = crate::sets::list(self.groups.keys().map(String::as_str).collect());
+        let name: String = name.escape_debug().take(100).collect();
+        Refusal::new(RefusalCode::UnknownGroup, format!("there is no recovery group `{name}`; known groups: {known}"))
+    }
+
+    /// The group of an active, durable set.
+    pub(crate) fn group_of(&self, set: u16) -> Option<&Group> {
+        self.groups.get(self.sets.get(&set)?.group()?).filter(|group| group.sets.contains(&set))
+    }
+
+    fn group_of_mut(&mut self, set: u16) -> Option<&mut Group> {
+        self.groups.get_mut(self.sets.get(&set)?.group()?).filter(|group| group.sets.contains(&set))
+    }
+
+    pub(crate) fn is_recovering(&self, set: u16) -> bool {
+        self.group_of(set).is_some_and(Group::is_recovering)
+    }
+
+    /// The recovery groups, by name.
+    #[must_use]
+    pub fn group_views(&self) -> Vec<GroupView> {
+        self.groups.iter().map(|(name, group)| group.view(name)).collect()
+    }
+
+    fn sets_of<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a SetRecord> {
+        group.sets.iter().map(|set| &self.sets[set])
+    }
+
+    fn interval_ms(&self, group: &Group) -> u32 {
+        let of = |set: &SetRecord| set.document.spec.recovery.interval_ms.unwrap_or(INTERVAL_MS_DEFAULT);
+        self.sets_of(group).map(of).min().unwrap_or(INTERVAL_MS_DEFAULT)
+    }
+
+    fn keep(&self, group: &Group) -> usize {
+        let of = |set: &SetRecord| set.document.spec.recovery.keep.unwrap_or(KEEP_DEFAULT);
+        self.sets_of(group).map(of).max().unwrap_or(KEEP_DEFAULT).into()
+    }
+}

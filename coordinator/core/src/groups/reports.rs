@@ -1,0 +1,136 @@
+//! What nodes report about a group, and what they are answered. A report counts only for the current cut or recovery, so repeats are harmless.
+
+use super::{Group, Upload};
+use crate::state::ClusterState;
+use ringfleet_abi::Incarnation;
+use ringfleet_proto::control::durability::{
+    CheckpointInfo, CheckpointManifest, CheckpointRef, GroupEvent, GroupProgress, PartRef, RecoveryPlan, StreamRef,
+};
+
+/// Characters of a node's text that are kept: enough for an object's key and the store's error.
+const REASON_CHARS_MAX: usize = 500;
+
+fn shown(reason: &str) -> String {
+    reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(REASON_CHARS_MAX).collect()
+}
+
+impl Group {
+    /// The manifest of the checkpoint in progress, once every part is stored.
+    fn manifest(&self, cluster: &str, name: &str) -> Option<CheckpointManifest> {
+        let cut = self.cut.as_ref()?;
+        let uploads: Vec<Upload> = cut.uploads.values().copied().collect::<Option<_>>()?;
+        let tail = |upload: &Upload| {
+            let incarnation = upload.part.incarnation;
+            let id = *self.writers.get(&incarnation)?;
+            Some(StreamRef { prefix: self.prefix.clone(), id, incarnation, from: upload.segment })
+        };
+        let mut streams: Vec<_> = uploads.iter().filter_map(tail).collect();
+        streams.sort_by_key(|stream| (stream.id, stream.incarnation));
+        Some(CheckpointManifest {
+            cluster: cluster.to_owned(),
+            group: name.to_owned(),
+            prefix: self.prefix.clone(),
+            id: self.last_cut,
+            time_ms: uploads.iter().map(|upload| upload.time_ms).min()?,
+            sets: cut.sets.clone(),
+            parts: uploads.iter().map(|upload| upload.part).collect(),
+            streams,
+        })
+    }
+
+    fn commit(&mut self, index: u64, manifest: CheckpointManifest, digest: u64, keep: usize) {
+        let CheckpointManifest { prefix, id, time_ms, sets, parts, streams, .. } = manifest;
+        let checkpoint = CheckpointRef { prefix, id, digest, time_ms };
+        let sum = |of: fn(&PartRef) -> u64| parts.iter().map(of).fold(0, u64::saturating_add);
+        self.checkpoints.push(CheckpointInfo {
+            checkpoint: checkpoint.clone(),
+            actors: sum(|part| part.actors),
+            bytes: sum(|part| part.bytes),
+            written_bytes: sum(|part| part.written_bytes),
+        });
+        self.checkpoints.drain(..self.checkpoints.len().saturating_sub(keep));
+        // No stream opens during a cut, so the manifest names all that it does not cover.
+        let sets = sets.iter().map(|stored| (stored.set, stored.set)).collect();
+        self.base = RecoveryPlan { checkpoint: Some(checkpoint), sets, streams };
+        self.saved |= self.closed_since.is_some_and(|since| since <= id);
+        self.failure = None;
+        self.counts.checkpoints += 1;
+        self.end_cut(index);
+    }
+}
+
+impl ClusterState {
+    pub(super) fn group_reported(&mut self, index: u64, incarnation: u64, name: &str, event: &GroupEvent) {
+        let (Some(member), Some(group)) = (self.live(Incarnation(incarnation)), self.groups.get(name)) else { return };
+        let (node, keep) = (member.name.clone(), self.keep(group));
+        let owned = self.owners_of(group).shards.get(&incarnation).copied();
+        let Some(group) = self.groups.get_mut(name) else { return };
+        match *event {
+            GroupEvent::Uploaded { checkpoint, part, time_ms, segment } if checkpoint == group.last_cut => {
+                if let Some(upload) = group.cut.as_mut().and_then(|cut| cut.uploads.get_mut(&incarnation)) {
+                    upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment });
+                }
+            }
+            GroupEvent::Completed { checkpoint, digest } if checkpoint == group.last_cut && owned.is_some() => {
+                if let Some(manifest) = group.manifest(&self.cluster, name) {
+                    group.commit(index, manifest, digest, keep);
+                }
+            }
+            GroupEvent::Failed { checkpoint, ref reason } if owned.is_some() => {
+                group.fail_cut(index, checkpoint, format!("{node}: {}", shown(reason)));
+            }
+            GroupEvent::Recovered { recovery: id, shards, replayed, time_ms } if owned == Some(shards) => {
+                if let (Some(recovery), Some(recovered)) = (&mut group.recovery, &mut group.recovered)
+                    && recovery.id == id
+                    && !recovered.contains_key(&incarnation)
+                {
+                    recovered.insert(incarnation, time_ms);
+                    recovery.replayed = recovery.replayed.saturating_add(replayed);
+                }
+            }
+            GroupEvent::Problem { reason: Some(ref reason) } => drop(group.problems.insert(incarnation, shown(reason))),
+            GroupEvent::Problem { reason: None } => drop(group.problems.remove(&incarnation)),
+            GroupEvent::Sealed { stream } if group.writers.get(&incarnation) == Some(&stream) => {
+                group.roll_back(index, format!("the journal of node {node} was sealed by a reader"));
+            }
+            // After a failure the leader's backoff applies.
+            GroupEvent::JournalLong => group.cut_wanted |= group.cut.is_none() && group.failure.is_none(),
+            GroupEvent::Stopping if owned.is_some() => {
+                // A cut that began while clients were served cannot be the final one.
+                let is_final = group.cut.is_some() && group.closed_since.is_some_and(|since| since <= group.last_cut);
+                group.cut_wanted |= group.stopping.insert(incarnation) && !group.saved && !is_final;
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a report may change the state. Nodes poll with some, and those need no record.
+    #[must_use]
+    pub fn is_group_news(&self, incarnation: u64, name: &str, event: &GroupEvent) -> bool {
+        let Some(group) = self.groups.get(name) else { return false };
+        match event {
+            GroupEvent::Stopping => {
+                !group.stopping.contains(&incarnation) && self.owners_of(group).shards.contains_key(&incarnation)
+            }
+            GroupEvent::Problem { reason } => reason.as_deref().map(shown).as_ref() != group.problems.get(&incarnation),
+            GroupEvent::JournalLong => !group.cut_wanted && group.cut.is_none() && group.failure.is_none(),
+            _ => true,
+        }
+    }
+
+    /// The answer to a node's report about a group.
+    #[must_use]
+    pub fn group_progress(&self, incarnation: u64, name: &str, event: &GroupEvent) -> GroupProgress {
+        let Some(group) = self.groups.get(name) else {
+            return GroupProgress { may_stop: true, ..GroupProgress::default() };
+        };
+        let is_current = matches!(*event, GroupEvent::Uploaded { checkpoint, .. } if checkpoint == group.last_cut);
+        let owns = self.owners_of(group).shards.contains_key(&incarnation);
+        GroupProgress {
+            manifest: is_current.then(|| group.manifest(&self.cluster, name)).flatten(),
+            retained: group.checkpoints.iter().map(|info| info.checkpoint.clone()).collect(),
+            may_stop: !owns || (group.saved && group.stopping.contains(&incarnation)),
+            problem: self.group_problems(group).into_iter().next(),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The leader's part of checkpointing: it says when a checkpoint is due, and abandons one that takes too long.
+//!
+//! Time is an argument, in nanoseconds of one monotonic clock. Nothing here is stored. A new leader asks for a checkpoint at once, so
+//! that frequent elections cannot postpone it.
+
+use super::GroupCommand;
+use crate::state::ClusterState;
+use std::collections::BTreeMap;
+
+/// How long after a failure the next attempt begins.
+const RETRY_NS: u64 = 1_000_000_000;
+/// How long a checkpoint may take. Nodes report their own timeouts long before.
+const CUT_TIMEOUT_NS: u64 = 600 * RETRY_NS;
+
+/// When the leader first saw a group's last cut, and when it last saw it in progress.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    cut: u64,
+    began_ns: u64,
+    running_ns: u64,
+}
+
+/// Decides what the leader proposes.
+#[derive(Debug, Default)]
+pub struct Scheduler {
+    groups: BTreeMap<String, Seen>,
+}
+
+impl Scheduler {
+    /// The commands to propose now. Call it several times a second.
+    pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Vec<GroupCommand> {
+        self.groups.retain(|name, _| state.groups.contains_key(name));
+        let mut commands = Vec::new();
+        for (name, group) in &state.groups {
+            let is_first_look = !self.groups.contains_key(name);
+            let fresh = Seen { cut: group.last_cut, began_ns: now_ns, running_ns: now_ns };
+            let seen = self.groups.entry(name.clone()).or_insert(fresh);
+            if seen.cut != group.last_cut {
+                *seen = fresh;
+            }
+            let age_ns = now_ns.saturating_sub(seen.began_ns);
+            if group.cut.is_some() {
+                seen.running_ns = now_ns;
+                if age_ns >= CUT_TIMEOUT_NS {
+                    commands.push(GroupCommand::TimedOut { group: name.clone(), checkpoint: group.last_cut });
+                }
+                continue;
+            }
+            let is_due = match group.failure {
+                Some(_) => now_ns.saturating_sub(seen.running_ns) >= RETRY_NS,
+                None => age_ns >= u64::from(state.interval_ms(group)) * 1_000_000,
+            };
+            if (is_due || is_first_look) && !group.cut_wanted {
+                commands.push(GroupCommand::Due { group: name.clone(), after: group.last_cut });
+            }
+        }
+        commands
+    }
+}

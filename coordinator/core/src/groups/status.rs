@@ -1,0 +1,177 @@
+//! What operators are told about the groups, and what holds for them after every record.
+
+use super::Group;
+use crate::sets::{SetRecord, allows, list};
+use crate::state::ClusterState;
+use ringfleet_abi::{Incarnation, SetId};
+use ringfleet_proto::control::durability::GroupInfo;
+use ringfleet_proto::control::{MigrationPhase, SetState, ShardState};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Problems and warnings that are listed for one group.
+const LISTED_MAX: usize = 16;
+
+record! {
+    /// What has happened in the life of a group.
+    #[derive(Copy, Default)]
+    pub struct GroupCounts {
+        /// Checkpoints that were committed.
+        pub checkpoints: u64,
+        /// Checkpoints that failed or timed out.
+        pub checkpoints_failed: u64,
+        /// Recoveries. One that begins again before it ends counts once.
+        pub recoveries: u64,
+    }
+}
+
+impl ClusterState {
+    /// The recovery groups, by name.
+    #[must_use]
+    pub fn group_infos(&self) -> Vec<GroupInfo> {
+        let edges = if self.groups.is_empty() { Vec::new() } else { self.message_edges() };
+        let info = |(name, group): (&String, &Group)| GroupInfo {
+            name: name.clone(),
+            prefix: group.prefix.clone(),
+            store: group.store.clone(),
+            sets: self.sets_of(group).map(|set| set.name().to_owned()).collect(),
+            interval_ms: self.interval_ms(group),
+            serving: group.open().len() == group.sets.len(),
+            checkpoints: group.checkpoints.clone(),
+            recovery: group.recovery.clone(),
+            problems: self.group_problems(group),
+            warnings: self.group_warnings(name, group, &edges),
+        };
+        self.groups.iter().map(info).collect()
+    }
+
+    /// The counts of a group; zero if there is none of this name.
+    #[must_use]
+    pub fn group_counts(&self, name: &str) -> GroupCounts {
+        self.groups.get(name).map_or_else(GroupCounts::default, |group| group.counts)
+    }
+
+    /// The durable sets that accept no client messages now.
+    pub(crate) fn closed_sets(&self) -> BTreeSet<u16> {
+        let mut closed: BTreeSet<u16> = self.groups.values().flat_map(|group| &group.sets).copied().collect();
+        for set in self.groups.values().flat_map(Group::open) {
+            closed.remove(&set);
+        }
+        closed
+    }
+
+    pub(crate) fn why_closed(&self, set: u16) -> Option<String> {
+        let group = self.group_of(set).filter(|group| !group.open().contains(&set))?;
+        let why = if group.is_recovering() {
+            "its group is recovering"
+        } else if group.stopping.is_empty() {
+            "it waits for its first checkpoint"
+        } else {
+            "a node is stopping, and its group takes a final checkpoint"
+        };
+        Some(self.group_problems(group).first().map_or_else(|| why.to_owned(), |problem| format!("{why}: {problem}")))
+    }
+
+    pub(super) fn group_problems(&self, group: &Group) -> Vec<String> {
+        let of_node = |(&incarnation, reason)| Some(format!("{}: {reason}", self.live(Incarnation(incarnation))?.name));
+        let mut problems: Vec<_> = group.problems.iter().filter_map(of_node).collect();
+        problems.extend(group.failure.iter().map(|reason| format!("the last checkpoint failed: {reason}")));
+        for set in self.sets_of(group) {
+            let pending = self.shards_of(SetId(set.set)).filter(|(_, shard)| shard.owner.is_none()).count();
+            if pending > 0 {
+                let name = set.name();
+                problems
+                    .push(format!("set `{name}` has shards without a node (`ringfleet describe set {name}` says why)"));
+            }
+        }
+        problems.truncate(LISTED_MAX);
+        problems
+    }
+
+    /// Pairs of different active sets of which the first sends to the second, as far as the handlers' code shows it.
+    fn message_edges(&self) -> Vec<(&SetRecord, &SetRecord)> {
+        let mut tags: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
+        for (actor_type, named) in self.alive().flat_map(|member| &member.placement.profile.sends) {
+            tags.entry(actor_type).or_default().extend(named);
+        }
+        let active = || self.sets().filter(|set| set.state == SetState::Active);
+        let mut edges = Vec::new();
+        for from in active() {
+            let spec = &from.document.spec;
+            let parent = spec.on_failure.as_ref().and_then(|on_failure| on_failure.parent.as_deref());
+            let named = tags.get(spec.actor_type.as_str());
+            let receives = |to: &&SetRecord| {
+                to.set != from.set && (parent == Some(to.name()) || named.is_some_and(|tags| tags.contains(&to.tag)))
+            };
+            edges.extend(active().filter(receives).map(|to| (from, to)));
+        }
+        edges
+    }
+
+    fn group_warnings(&self, name: &str, group: &Group, edges: &[(&SetRecord, &SetRecord)]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let is_inside = |set: &SetRecord| set.group() == Some(name);
+        for &(from, to) in edges.iter().filter(|(from, to)| is_inside(from) != is_inside(to)) {
+            let describe = |set: &SetRecord| match set.group() {
+                Some(group) => format!("set `{}` of group `{group}`", set.name()),
+                None => format!("the volatile set `{}`", set.name()),
+            };
+            warnings.push(format!(
+                "{} sends to {}; a recovery can lose or repeat those messages unless both are durable and in one group",
+                describe(from),
+                describe(to)
+            ));
+        }
+        let outside = self.alive().filter(|member| {
+            let could_run = |set: &SetRecord| {
+                let spec = &set.document.spec;
+                allows(&spec.placement, member) && member.actor_type(&spec.actor_type).is_some()
+            };
+            !member.has_store(&group.store) && self.sets_of(group).any(could_run)
+        });
+        let outside: BTreeSet<_> = outside.map(|member| member.name.as_str()).collect();
+        warnings.truncate(LISTED_MAX);
+        if !outside.is_empty() {
+            warnings.push(format!(
+                "these nodes do not use the store of group `{name}` at {}, and get none of its shards: {}",
+                group.store.location,
+                list(outside)
+            ));
+        }
+        warnings
+    }
+
+    /// C5: ownership is fixed within a cut or recovery, and every open stream is part of what a recovery would replay.
+    pub(crate) fn check_groups(&self) -> Result<(), String> {
+        let is_durable = |set: &&SetRecord| set.state == SetState::Active && set.group().is_some();
+        if let Some(set) = self.sets().filter(is_durable).find(|set| self.group_of(set.set).is_none()) {
+            return Err(format!("C5: the durable set {} has no group", set.name()));
+        }
+        for (name, group) in &self.groups {
+            let broken = |what: &str| Err(format!("C5: {what}, group {name}: {group:?}"));
+            let is_member = |set: &u16| self.sets.get(set).filter(is_durable).is_some();
+            if group.sets.is_empty() || !group.sets.iter().all(is_member) {
+                return broken("a group consists of active, durable sets");
+            }
+            let shards = || group.sets.iter().flat_map(|&set| self.shards_of(SetId(set))).map(|(_, shard)| shard);
+            let phases = self.migrations.active.values().filter(|m| group.sets.contains(&m.plan.shard_id().set.0));
+            let phases: Vec<_> = phases.map(|migration| migration.info.phase).collect();
+            let moved =
+                |phase: &MigrationPhase| matches!(phase, MigrationPhase::Transferring | MigrationPhase::Committed);
+            let is_fixed =
+                |shard: &crate::ShardRecord| shard.state == ShardState::Resident && shard.since_index <= group.last_cut;
+            if group.cut.is_some() && (group.is_recovering() || !shards().all(is_fixed) || phases.iter().any(moved)) {
+                return broken("ownership changes during a cut");
+            }
+            let began = group.recovery.as_ref().map_or(0, |recovery| recovery.id);
+            let is_fresh =
+                |shard: &crate::ShardRecord| shard.owner.is_none() || (shard.since_index == began && shard.moves == 0);
+            if group.is_recovering() && !(shards().all(is_fresh) && phases.iter().all(|phase| phase.is_decided())) {
+                return broken("a shard keeps its state or moves during a recovery");
+            }
+            if group.view(name).writers.len() != group.writers.len() {
+                return broken("a recovery would not replay an open stream");
+            }
+        }
+        Ok(())
+    }
+}
