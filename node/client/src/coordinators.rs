@@ -66,6 +66,7 @@ struct Progress {
 }
 
 /// How a try ended.
+#[allow(clippy::large_enum_variant, reason = "it is returned once per call and never stored")]
 enum Try {
     /// The call is over.
     Final(Result<AdminAnswer, CallError>),
