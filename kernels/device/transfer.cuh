@@ -7,6 +7,7 @@
 // beyond the order, and that is one word: so nobody sees half of one transfer and half of the next.
 //
 // A shard is closed when its entry names no worker. The host leaves the entry alone until the transfer is over.
+// For a snapshot the shard stays open, and its worker is frozen while the host copies the records.
 #pragma once
 #include "timers.cuh"
 
@@ -82,9 +83,13 @@ RF_FN u32 take_order(u32 me, Transfer &transfer) {
 }
 
 // One thread: closes or opens the shard, if that is possible. Gives the op that was carried out, or 0.
-RF_FN u32 carry_out(const Params &p, const Shared &s, u32 me, Transfer &transfer, u32 op) {
+RF_FN u32 carry_out(const Params &p, Shared &s, u32 me, Transfer &transfer, u32 op) {
     u32 *owner = &reinterpret_cast<ShardEntry *>(p.shards)[transfer.shard].worker;
     u32 *live = reinterpret_cast<u32 *>(p.live) + transfer.shard;
+    if (op == TRANSFER_FREEZE || op == TRANSFER_THAW) {
+        transfer.done = s.frozen = op == TRANSFER_FREEZE && load_relaxed(owner) == me;
+        return op;
+    }
     const bool is_possible = op == TRANSFER_TAKE    ? load_relaxed(owner) == me
                              : op == TRANSFER_CLOSE ? load_relaxed(live) == 0
                                                     : transfer.timers == 0 || s.timers_used + transfer.timers <= timer_limit(s, transfer.actors);

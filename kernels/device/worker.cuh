@@ -18,7 +18,7 @@
 // Words that a worker keeps from one launch to the next: spill, timers, then these. Whatever has been taken, handled or promised stays so,
 // published or not: a kernel may end while its lease is over.
 static constexpr u32 SAVE_GATES = 7, SAVE_MARKERS = 8, SAVE_ABSENT = 9, SAVE_FLUSH_TAIL = 10, SAVE_FLUSH_DUE = 11, SAVE_TABLES = 12,
-                     SAVE_PAGES = 13, SAVE_HELD = 14, SAVE_SHED = 17, SAVE_OVERFLOW = 18;
+                     SAVE_PAGES = 13, SAVE_HELD = 14, SAVE_SHED = 17, SAVE_OVERFLOW = 18, SAVE_FROZEN = 19;
 static constexpr u32 SAVE_TAILS = 20, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
 static constexpr u32 SAVE_MARKERS_OF = SAVE_CLOSED + RF_SHARDS_MAX;
 static_assert(SAVE_MARKERS_OF + DEVICES <= RF_SAVE_WORDS, "what is kept has room");
@@ -63,6 +63,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         keep_held(s);
         s.overflow_live = save[SAVE_OVERFLOW];
         s.shed_order = save[SAVE_SHED];
+        s.frozen = save[SAVE_FROZEN];
         s.spill_ready = all_waiting(s) != 0;
         s.egress_used = again; // what was written before this launch is published by this one
         s.may_publish = 0;
@@ -133,6 +134,7 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
         save[SAVE_HELD + 1] = s.out_waiting[HELD];
         save[SAVE_OVERFLOW] = s.overflow_live;
         save[SAVE_SHED] = s.shed_order;
+        save[SAVE_FROZEN] = s.frozen;
         save_timers(s, save);
         for (u32 i = 0; i < 8; i++) reinterpret_cast<u64 *>(p.profile)[me * 8 + i] = s.phase[i];
         atomicAdd(&device_of(p)->ended, 1);
@@ -226,11 +228,12 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 learn_tables(p, s, me);
                 dirty = true;
             }
-            if (leased && s.sweep != NONE) sweep_shard(p, s);
+            const bool works = leased && s.frozen == 0;
+            if (works && s.sweep != NONE) sweep_shard(p, s);
             if (evict) evict_spill(p, s, me, false);
             if (timers_should_grow(s)) grow_timers(p, s, me, TIMER_HEADROOM);
             else if (timers_should_shrink(s)) rebuild_timers(p, s, me);
-            const u32 limit = leased ? min(min(BATCH, room_for_timers(s)), room_for_inputs(SPILL, s.spill_free)) : 0;
+            const u32 limit = works ? min(min(BATCH, room_for_timers(s)), room_for_inputs(SPILL, s.spill_free)) : 0;
             if (timers_are_due(s)) {
                 const u32 timers = min(limit, max(room_for_new_work(SPILL, unclaimed, crowded), crowded ? limit / 16 + 1 : 0));
                 if (timers != 0) fire_timers(p, s, me, timers);

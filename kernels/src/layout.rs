@@ -59,7 +59,8 @@ macro_rules! device_structs {
                     core::mem::offset_of!($name, $field)
                 ));)*
             )*
-            for (name, op) in [("TAKE", TransferOp::Take), ("CLOSE", TransferOp::Close), ("GIVE", TransferOp::Give)] {
+            for (name, op) in [("TAKE", TransferOp::Take), ("CLOSE", TransferOp::Close), ("GIVE", TransferOp::Give),
+                ("FREEZE", TransferOp::Freeze), ("THAW", TransferOp::Thaw)] {
                 text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
             }
             text
@@ -433,6 +434,10 @@ pub enum TransferOp {
     Close = 2,
     /// Set the timers of a closed shard if they have room, and open it.
     Give = 3,
+    /// If the shard is open, stop handling messages, so that the host can copy its records.
+    Freeze = 4,
+    /// Handle messages again.
+    Thaw = 5,
 }
 
 impl SetEntry {

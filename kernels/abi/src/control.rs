@@ -210,6 +210,14 @@ pub enum Control {
         /// Identifies this use of the slot. Not 0.
         token: u64,
     },
+    /// Copies the actors of an open shard, as they are between two batches, into an image without timers. The shard stays open. Answered
+    /// like a capture.
+    Snapshot {
+        /// The shard.
+        shard: ShardId,
+        /// Its residence.
+        epoch: Epoch,
+    },
     /// Puts the actors and timers of an image into a shard that is closed, or whose assignment has been answered and that no message has reached,
     /// and opens it (C8). Answered by [`crate::Status::Restored`] or [`crate::Status::TransferFailed`].
     Restore {
@@ -284,7 +292,7 @@ closed_list! {
     /// | add_set | set | shards, type index | tag, dense, keys, actors per shard, restart mode and parent << 32, restarts and window << 32 |
     /// | remove_set | set | | |
     /// | assign | set | shard, worker | epoch |
-    /// | release, capture | set | shard | epoch |
+    /// | release, capture, snapshot | set | shard | epoch |
     /// | stage | set | shard, peer | epoch, slot, token |
     /// | restore | set | shard | epoch, digest |
     /// | route | set | shard, worker or target | |
@@ -324,6 +332,8 @@ closed_list! {
         Shed = 14, "shed";
         /// A capture by peer copy.
         Stage = 15, "stage";
+        /// [`Control::Snapshot`].
+        Snapshot = 16, "snapshot";
     }
 }
 
@@ -359,6 +369,7 @@ impl Control {
             Control::Release { .. } => ControlOp::Release,
             Control::Capture { .. } => ControlOp::Capture,
             Control::Stage { .. } => ControlOp::Stage,
+            Control::Snapshot { .. } => ControlOp::Snapshot,
             Control::Restore { .. } => ControlOp::Restore,
             Control::Route { .. } => ControlOp::Route,
             Control::RouteCommit { .. } => ControlOp::RouteCommit,
@@ -431,7 +442,9 @@ impl Control {
                 word.small[0] = shard.index.0;
                 word.words[..2].copy_from_slice(&[epoch.0, digest]);
             }
-            Control::Release { shard, epoch } | Control::Capture { shard, epoch } => {
+            Control::Release { shard, epoch }
+            | Control::Capture { shard, epoch }
+            | Control::Snapshot { shard, epoch } => {
                 word.set = shard.set.0;
                 word.small[0] = shard.index.0;
                 word.words[0] = epoch.0;
@@ -476,6 +489,7 @@ impl Control {
             }
             ControlOp::Release => Control::Release { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
             ControlOp::Capture => Control::Capture { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
+            ControlOp::Snapshot => Control::Snapshot { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
             ControlOp::Stage => Control::Stage {
                 shard: shard_of(word)?,
                 epoch: Epoch(word.words[0]),
@@ -538,7 +552,7 @@ fn worker_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 22] {
+    fn all() -> [Control; 23] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -572,6 +586,7 @@ mod tests {
             Control::Budget { messages: u64::MAX, timers: 7, pause_timers: true },
             Control::Shed { set: SetId(3) },
             Control::Stage { shard, epoch: Epoch(4), peer: WorkerIndex(9), slot: 3, token: u64::MAX },
+            Control::Snapshot { shard, epoch: Epoch(5) },
         ]
     }
 

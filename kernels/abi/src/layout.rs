@@ -167,6 +167,7 @@ const LIMITS: &[Constant<'static>] = limit_constants![
     PAYLOAD_BYTES_MAX,
     MESSAGE_SLOTS_MAX,
     MESSAGE_BYTES_MAX,
+    BROADCAST_SLOTS_MAX,
     STATE_BYTES_MAX,
     STATE_ALIGN,
     MAX_SENDS_DEFAULT,

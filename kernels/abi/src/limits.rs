@@ -9,6 +9,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 32;
 pub const MESSAGE_SLOTS_MAX: usize = 16;
 /// Bytes of one message. A longer one is refused where it is built.
 pub const MESSAGE_BYTES_MAX: usize = MESSAGE_SLOTS_MAX * PAYLOAD_BYTES_MAX;
+/// Slots that the broadcasts of one handler invocation may fan out to: shards times slots, summed. More fails the actor.
+pub const BROADCAST_SLOTS_MAX: usize = SHARDS_MAX as usize * MESSAGE_SLOTS_MAX;
 /// Bytes of an actor's state. A larger state is a compile error of the user's actor.
 pub const STATE_BYTES_MAX: usize = 4096;
 /// Alignment of an actor's state in its slot.

@@ -5,6 +5,7 @@ use bytemuck::{Pod, Zeroable};
 use crate::envelope::Envelope;
 use crate::ids::{ActorId, Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
 use crate::limits::{ENVELOPE_BYTES, PAYLOAD_BYTES_MAX};
+use crate::operation::Failure;
 use crate::reason::{DeadReason, closed_list};
 
 /// An event of a device. Bounded: when nobody polls, events that can be derived again are merged, never lost silently.
@@ -40,7 +41,7 @@ pub enum Status {
         /// The residence that ended.
         epoch: Epoch,
     },
-    /// The shard is closed, and its image is there to be taken.
+    /// The shard's image is there to be taken. The shard is closed, unless this answers [`crate::Control::Snapshot`].
     Captured {
         /// The shard.
         shard: ShardId,
@@ -114,6 +115,13 @@ pub enum Status {
     },
     /// Messages were dead-lettered since the last report.
     DeadLetters(DeadLetters),
+    /// Follows each [`Status::ActorFailed`], and adds where the handler failed.
+    ActorFailedAt {
+        /// Which.
+        actor: ActorId,
+        /// The fault and its site.
+        failure: Failure,
+    },
 }
 
 /// Dead letters of one set and reason, with one sample. `kind` and `hlc` are both 0 if there is no sample.
@@ -219,6 +227,7 @@ closed_list! {
     /// | transfer_failed | set | shard, why | epoch |
     /// | route_flushed | | | version |
     /// | actor_failed | set | fault's class, user's code | key |
+    /// | actor_failed_at | set | | key, packed failure |
     /// | fenced, unfenced, stopped | | | |
     /// | worker_lost, worker_stalled, worker_resumed, blocked | | worker | |
     /// | backlog | set | worker | messages |
@@ -260,6 +269,8 @@ closed_list! {
         Blocked = 17, "blocked";
         /// [`Status::DeadLetters`].
         DeadLetters = 18, "dead_letters";
+        /// [`Status::ActorFailedAt`].
+        ActorFailedAt = 19, "actor_failed_at";
     }
 }
 
@@ -313,6 +324,12 @@ impl Status {
                 small: [fault as u16, (fault >> 16) as u16],
                 ..plain(StatusOp::ActorFailed, 0, actor.key)
             },
+            Status::ActorFailedAt { actor, failure } => StatusWord {
+                op: StatusOp::ActorFailedAt.code(),
+                set: actor.set.0,
+                small: [0; 2],
+                words: [actor.key, failure.pack(), 0, 0, 0, 0, 0],
+            },
             Status::Fenced => plain(StatusOp::Fenced, 0, 0),
             Status::Unfenced => plain(StatusOp::Unfenced, 0, 0),
             Status::Stopped => plain(StatusOp::Stopped, 0, 0),
@@ -354,6 +371,10 @@ impl Status {
                 actor: ActorId::new(SetId(word.set), value),
                 fault: u32::from(first) | (u32::from(second) << 16),
             },
+            StatusOp::ActorFailedAt => Status::ActorFailedAt {
+                actor: ActorId::new(SetId(word.set), value),
+                failure: Failure::unpack(word.words[1]),
+            },
             StatusOp::Fenced => Status::Fenced,
             StatusOp::Unfenced => Status::Unfenced,
             StatusOp::Stopped => Status::Stopped,
@@ -370,8 +391,8 @@ impl Status {
 /// Buckets of the histogram of batch sizes: bucket b counts batches of 2^b to 2^(b+1)-1 messages.
 pub const BATCH_BUCKETS: usize = 16;
 
-/// The counters of one worker, written by it alone. All are cumulative unless they say otherwise; units are messages where
-/// nothing else is said. Control envelopes and verdicts are not messages.
+/// The counters of one worker, written by it alone. All are cumulative unless they say otherwise; units are slots where
+/// nothing else is said, so a long message counts several times. Control envelopes and verdicts are not messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C)]
 pub struct WorkerCounters {
@@ -479,6 +500,7 @@ mod tests {
             Status::TransferFailed { shard, epoch: Epoch(8), why: TransferError::NoRoom },
             Status::RouteFlushed { version: 9 },
             Status::ActorFailed { actor: ActorId::new(SetId(10), 11), fault: 12 << 16 | 9 },
+            Status::ActorFailedAt { actor: ActorId::new(SetId(10), 11), failure: Failure { fault: 3, site: 4 } },
             Status::Fenced,
             Status::Unfenced,
             Status::Stopped,

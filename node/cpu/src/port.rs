@@ -197,6 +197,7 @@ impl Port {
             Control::Assign { shard, epoch, worker } => self.assign(shard, epoch, worker),
             Control::Release { shard, epoch } => self.release(shard, epoch),
             Control::Capture { shard, epoch }
+            | Control::Snapshot { shard, epoch }
             | Control::Stage { shard, epoch, .. }
             | Control::Restore { shard, epoch, .. } => match self.owner(shard) {
                 Some(&Owner::Owned { worker, .. }) => self.tell(worker, control),

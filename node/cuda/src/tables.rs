@@ -191,6 +191,7 @@ impl Tables {
             }
             Control::RouteCommit { version } => self.commit(version),
             Control::Capture { .. }
+            | Control::Snapshot { .. }
             | Control::Stage { .. }
             | Control::Restore { .. }
             | Control::Lease { .. }

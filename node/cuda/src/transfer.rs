@@ -2,10 +2,11 @@
 //!
 //! ```text
 //!   capture:                  TAKE (worker: close, hand out timers) ── read records ── Captured
+//!   snapshot:               FREEZE (worker: handle nothing) ── read records ── THAW ── Captured
 //!   restore:  check image ── CLOSE (worker: if it has no actors) ── write records ── GIVE (worker: set timers, open) ── Restored
 //! ```
 //!
-//! The worker's part is `device/transfer.cuh`. Records are touched only while their shard is closed, so by nobody else. A release of a shard
+//! The worker's part is `device/transfer.cuh`. Records are touched only while their shard is closed or its worker frozen, so by nobody else. A release of a shard
 //! waits behind its transfers: its memory is not given away, and its entry not written, while one is under way.
 
 use std::collections::VecDeque;
@@ -42,6 +43,11 @@ enum Stage {
         slot: u32,
     },
     ClosingForStaged(staging::Restore),
+    /// Not begun; a snapshot.
+    NewSnapshot,
+    Freezing,
+    Copying(Reader),
+    Thawing(Reader),
     Taking,
     Reading(Reader),
     Closing(Contents),
@@ -81,6 +87,7 @@ impl Transfers {
     pub(super) fn submit(&mut self, control: Control, tables: &mut Tables) -> Result<(), Full> {
         let (shard, epoch, stage) = match control {
             Control::Capture { shard, epoch } => (shard, epoch, Stage::New(None)),
+            Control::Snapshot { shard, epoch } => (shard, epoch, Stage::NewSnapshot),
             Control::Stage { shard, epoch, peer, slot, token } => {
                 (shard, epoch, Stage::NewStaged { peer, slot: slot.into(), token })
             }
@@ -103,7 +110,9 @@ impl Transfers {
     /// Whether the next step copies records. Waiting for a worker is no work: nobody spins for one that does not answer (C9).
     #[doc(hidden)]
     pub fn is_copying(&self) -> bool {
-        self.jobs.front().is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Writing(_)))
+        self.jobs
+            .front()
+            .is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Copying(_) | Stage::Writing(_)))
     }
 
     pub(super) fn poll_answer(&mut self) -> Option<Status> {
@@ -170,7 +179,16 @@ impl Transfers {
                     None => Stage::New(None),
                 }
             }
-            Stage::Taking | Stage::Staging { .. } if done == 0 => failed(TransferError::NotResident),
+            Stage::NewSnapshot => order(TransferOp::Freeze, Transfer::default(), &[], Stage::Freezing)?,
+            Stage::Taking | Stage::Staging { .. } | Stage::Freezing if done == 0 => failed(TransferError::NotResident),
+            Stage::Freezing => Stage::Copying(Reader::new(records, Vec::new(), 0)),
+            Stage::Copying(mut reader) => {
+                if !reader.step(gpu)? {
+                    return Ok(Stage::Copying(reader));
+                }
+                order(TransferOp::Thaw, Transfer::default(), &[], Stage::Thawing(reader))?
+            }
+            Stage::Thawing(reader) => captured(reader.finish()),
             Stage::Staging { slot } => captured(staging::image(&records, slot, &outcome[0], read_timers(gpu, timers)?)),
             Stage::Taking => Stage::Reading(Reader::new(records, read_timers(gpu, timers)?, now_ms)),
             Stage::Reading(mut reader) => {

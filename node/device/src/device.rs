@@ -14,6 +14,9 @@
 //! message of that shard as `busy`, until it finds the shard's gate marker ([`Envelope::gate_marker`]) in its ingress.
 //! Whoever pushes a marker and then the refused messages again, in order, keeps the order of every session.
 //!
+//! **Long messages.** Positions and counters count slots. The driver pushes the slots of a message in order, with nothing else for that
+//! worker between them. The worker waits for all of them, and sends at most one verdict, which names the first.
+//!
 //! **Sleeping.** A driver with nothing to do sleeps, and the device wakes it, if it can:
 //!
 //! ```text
@@ -78,6 +81,8 @@ pub trait Device: Send {
     /// Takes messages and verdicts that leave the device, in order per worker, and returns how many. Fewer than there is room for end a pass:
     /// everything that had been published before it began was taken, by whichever worker, unless [`Device::egress_is_behind`]. The next
     /// call begins another one. So a pass ends however much is published meanwhile (C9).
+    ///
+    /// The slots of a message are adjacent. Only a call that fills the buffer can end inside one, and the next call begins with the rest.
     fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize;
 
     /// Whether the last [`Device::poll_egress`] left something where it was although there was room: too many events wait for

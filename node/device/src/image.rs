@@ -33,7 +33,9 @@
 //! **Room for timers is not reserved**, neither by the assignment nor at the source. A restore may thus be refused `no_room` until other timers of
 //! the worker have fired, and for good where the image has more than a worker holds. The image stays, and fits a worker with more room.
 //!
-//! Deliberately absent: unread messages and duplicate filters, which the driver has; a copy of a shard that goes on working.
+//! An image has no unread messages or duplicate filters, which the driver has.
+//!
+//! Version 2 of the format stores why an actor failed in place of its restart window. An image without failed actors is written as version 1.
 
 mod convert;
 mod migration;
@@ -45,12 +47,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytemuck::{Pod, Zeroable, bytes_of, cast_slice, pod_read_unaligned};
-use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, STATE_ALIGN};
-use ringfleet_abi::{ActorKey, Envelope, Flags, Hlc, KeySpace, SetId, ShardId, ShardIndex, TransferError};
+use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, STATE_ALIGN, STATE_BYTES_MAX};
+use ringfleet_abi::{ActorKey, Envelope, Failure, Flags, Hlc, KeySpace, SetId, ShardId, ShardIndex, TransferError};
 use twox_hash::XxHash64;
 
 /// Magic and version of the format.
 const MAGIC: [u8; 8] = *b"RFSHARD1";
+const MAGIC_WITH_FAILURES: [u8; 8] = *b"RFSHARD2";
 const DIGEST_BYTES: usize = size_of::<u64>();
 
 const _: () = assert!(cfg!(target_endian = "little"), "images are written as they lie in memory");
@@ -118,7 +121,7 @@ pub struct Actor {
     pub stamp: u64,
     /// Random numbers that it has drawn.
     pub drawn: u64,
-    /// Its restarts, see [`ringfleet_abi::RestartBudget::take`].
+    /// Its restarts, see [`ringfleet_abi::RestartBudget::take`]. Of a failed actor: its packed [`Failure`].
     pub window: u64,
 }
 
@@ -130,6 +133,12 @@ impl Actor {
     #[must_use]
     pub fn hlc(&self) -> u64 {
         self.stamp & !Self::FAILED
+    }
+
+    /// Why and where it failed, if it has. Both are 0 in an image of version 1.
+    #[must_use]
+    pub fn failure(&self) -> Option<Failure> {
+        (self.stamp & Self::FAILED != 0).then(|| Failure::unpack(self.window))
     }
 }
 
@@ -202,7 +211,8 @@ impl Builder {
     pub fn finish(mut self, timers: &[PendingTimer]) -> Image {
         self.actors.sort_unstable_by_key(|(actor, _)| actor.key);
         let Self { schema, floor, actors, states } = self;
-        let head = Head { magic: MAGIC, schema, floor, actors: actors.len() as u32, timers: timers.len() as u32 };
+        let magic = if actors.iter().any(|(actor, _)| actor.failure().is_some()) { MAGIC_WITH_FAILURES } else { MAGIC };
+        let head = Head { magic, schema, floor, actors: actors.len() as u32, timers: timers.len() as u32 };
         let mut bytes = Vec::with_capacity(head.states_at() + states.len() + DIGEST_BYTES);
         bytes.extend_from_slice(bytes_of(&head));
         for (actor, _) in &actors {
@@ -260,6 +270,16 @@ impl Image {
         self.0.last_chunk().map_or(0, |digest| u64::from_le_bytes(*digest))
     }
 
+    /// Reads all of it by the schema in its header, for a reader that does not restore it.
+    ///
+    /// # Errors
+    /// `Damaged`, or `Mismatch` for an unknown version.
+    pub fn read(self) -> Result<Contents, TransferError> {
+        let is_possible = |head: &Head| head.schema.shards != 0 && head.schema.state_bytes() <= STATE_BYTES_MAX;
+        let head = self.unchecked_head().filter(is_possible).ok_or(TransferError::Damaged)?;
+        self.open(&head.schema, u64::MAX)
+    }
+
     /// Reads all of it, for a shard of this schema on a device whose wall clock says `wall_ms`.
     ///
     /// # Errors
@@ -270,7 +290,7 @@ impl Image {
         if XxHash64::oneshot(0, body) != self.digest() {
             return Err(TransferError::Damaged);
         }
-        if head.magic != MAGIC || head.schema != *schema {
+        if ![MAGIC, MAGIC_WITH_FAILURES].contains(&head.magic) || head.schema != *schema {
             return Err(TransferError::Mismatch);
         }
         if body.len() != head.states_at() + head.actors as usize * schema.state_bytes() {
@@ -290,7 +310,7 @@ impl Image {
             return Err(TransferError::StampAhead);
         }
         // A window of restarts begins at a stamp of its actor.
-        if actors().any(|actor| Hlc(actor.window).wall_ms() > Hlc(actor.hlc()).wall_ms()) {
+        if actors().any(|actor| actor.failure().is_none() && Hlc(actor.window).wall_ms() > Hlc(actor.hlc()).wall_ms()) {
             return Err(TransferError::Damaged);
         }
         Ok(contents)
@@ -328,7 +348,10 @@ impl Contents {
     pub fn actor(&self, number: u32) -> (Actor, &[u8]) {
         assert!(number < self.head.actors, "C9: beyond the actors of an image");
         let nth = |from: usize, bytes: usize| &self.image.0[from + number as usize * bytes..][..bytes];
-        let actor = pod_read_unaligned(nth(size_of::<Head>(), size_of::<Actor>()));
+        let mut actor: Actor = pod_read_unaligned(nth(size_of::<Head>(), size_of::<Actor>()));
+        if self.head.magic == MAGIC && actor.failure().is_some() {
+            actor.window = Failure::default().pack();
+        }
         (actor, nth(self.head.states_at(), self.head.schema.state_bytes()))
     }
 
@@ -464,7 +487,9 @@ mod tests {
                         _ => bytes[at] = byte,
                     }
                 }
-                if let Ok(contents) = seal(bytes).open(&schema(), WALL_MS) {
+                let image = seal(bytes);
+                let _ = image.clone().read();
+                if let Ok(contents) = image.open(&schema(), WALL_MS) {
                     assert!(contents.actors().all(|(actor, state)| (10..20).contains(&actor.key) && state.len() == 16));
                 }
             },

@@ -451,7 +451,10 @@ impl Device for ProcessDevice {
                 self.stopping = true;
                 port::set_stop(&*self.map, true);
             }
-            Control::Capture { shard, .. } | Control::Stage { shard, .. } | Control::Restore { shard, .. } => {
+            Control::Capture { shard, .. }
+            | Control::Snapshot { shard, .. }
+            | Control::Stage { shard, .. }
+            | Control::Restore { shard, .. } => {
                 if self.transfers.contains(&shard) || self.transfers.len() >= TRANSFERS_MAX {
                     return Err(Full);
                 }

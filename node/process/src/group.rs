@@ -319,6 +319,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                 }
             },
             Control::Capture { shard, epoch }
+            | Control::Snapshot { shard, epoch }
             | Control::Stage { shard, epoch, .. }
             | Control::Restore { shard, epoch, .. } => self.transfer(control, shard, epoch),
             // Members would not agree: those that own none of its shards would forget it.
@@ -454,7 +455,8 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             | Status::TransferFailed { .. }
             | Status::AssignFailed { .. }
             | Status::Released { .. }
-            | Status::ActorFailed { .. } => status,
+            | Status::ActorFailed { .. }
+            | Status::ActorFailedAt { .. } => status,
         };
         self.routing.came(&status);
         Some(status)

@@ -38,8 +38,14 @@ impl Worker {
             Control::RemoveSet { set } => self.core.sets.remove(set, &self.page.workers[self.core.index as usize].sets),
             Control::Assign { shard, epoch, .. } => self.core.assign(shard, epoch),
             Control::Release { shard, epoch } => self.core.release(shard, epoch),
-            Control::Capture { shard, epoch } | Control::Stage { shard, epoch, .. } => {
-                let captured = self.core.capture(shard, epoch).map(|image| {
+            Control::Capture { shard, epoch }
+            | Control::Snapshot { shard, epoch }
+            | Control::Stage { shard, epoch, .. } => {
+                let image = match control {
+                    Control::Snapshot { .. } => self.core.copy_actors(shard, epoch).map(|image| image.finish(&[])),
+                    _ => self.core.capture(shard, epoch),
+                };
+                let captured = image.map(|image| {
                     let digest = image.digest();
                     self.page.images.put(shard, image);
                     Status::Captured { shard, epoch, digest }

@@ -22,6 +22,14 @@ impl Core {
 
     /// Closes an open shard, and gives what was in it.
     pub(super) fn capture(&mut self, shard: ShardId, epoch: Epoch) -> Result<Image, TransferError> {
+        let image = self.copy_actors(shard, epoch)?;
+        let timers = self.capture_timers(shard);
+        self.close(shard, epoch);
+        Ok(image.finish(&timers))
+    }
+
+    /// Begins an image with the actors of an open shard.
+    pub(super) fn copy_actors(&self, shard: ShardId, epoch: Epoch) -> Result<Builder, TransferError> {
         let (ty, schema) = self.schema_of(shard, epoch).ok_or(TransferError::NotResident)?;
         let entry = self.sets.get(shard.set.0).ok_or(TransferError::NotResident)?;
         let open = entry.local[usize::from(shard.index.0)].as_deref().ok_or(TransferError::NotResident)?;
@@ -35,9 +43,7 @@ impl Core {
                 image.push(Actor { key: header.key, stamp, drawn: keep.draws.drawn, window: keep.window }, state);
             }
         }
-        let timers = self.capture_timers(shard);
-        self.close(shard, epoch);
-        Ok(image.finish(&timers))
+        Ok(image)
     }
 
     /// Those that have fired and lie in the own lane come first. They are counted when their slots are taken from there (C7).

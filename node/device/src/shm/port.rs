@@ -16,8 +16,9 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::mem::offset_of;
 
+use ringfleet_abi::limits::MESSAGE_SLOTS_MAX;
 use ringfleet_abi::status::StatusOp;
-use ringfleet_abi::{Envelope, Flags, Status, WorkerIndex};
+use ringfleet_abi::{Envelope, Failure, Flags, Status, WorkerIndex};
 use ringfleet_kernels::layout::HostPage;
 use ringfleet_kernels::{Geometry, bell};
 
@@ -237,7 +238,8 @@ impl EgressPort {
     pub fn poll<M: HostMemory>(&mut self, memory: &M, out: &mut [Envelope]) -> usize {
         self.behind = false;
         // A message that comes alone comes by the bell first.
-        let rung = if out.is_empty() || self.events.len() >= EVENTS_MAX { 0 } else { self.take_bell(memory, out) };
+        let must_wait = out.is_empty() || self.events.len() >= EVENTS_MAX || self.pass.is_inside_a_message();
+        let rung = if must_wait { 0 } else { self.take_bell(memory, out) };
         if !self.pass.is_under_way {
             let mut any = false;
             for worker in 0..self.left.len() {
@@ -285,14 +287,21 @@ impl EgressPort {
     /// Gives an envelope out, or sets it aside if it is an event; how many were given out.
     fn hand_out(&mut self, envelope: Envelope, out: &mut [Envelope]) -> usize {
         if envelope.flags().has(Flags::CONTROL) && !envelope.flags().has(Flags::REPLY) {
-            self.events.extend(event_of(&envelope));
+            self.events.extend(events_of(&envelope).into_iter().flatten());
             return 0;
         }
         out[0] = envelope;
         1
     }
 
-    /// What lies in a ring.
+    /// The envelope `offset` slots behind the head of a ring. The slot must be published.
+    fn peek<M: HostMemory>(&self, memory: &M, worker: usize, offset: u32) -> Envelope {
+        let at = (self.head[worker].wrapping_add(offset) & (self.egress_slots - 1)) as usize;
+        // SAFETY: a published slot that is not yet given back: the worker does not write it.
+        unsafe { memory.egress().at::<Envelope>(worker * self.egress_slots as usize + at).read() }
+    }
+
+    /// The slots of whole messages that lie in a ring.
     fn look<M: HostMemory>(&mut self, memory: &M, worker: usize) -> u32 {
         let tail = word32(memory, offset_of!(HostPage, egress_tail) + worker * 4).load(Ordering::Relaxed);
         let head = self.head[worker];
@@ -312,7 +321,13 @@ impl EgressPort {
             self.broken = true;
             return 0;
         }
-        ready
+        if self.peek(memory, worker, ready - 1).following_slots() == 0 {
+            return ready;
+        }
+        // The worker publishes the rest when it has room. A message that is longer than the ring is handed out in pieces.
+        let first =
+            (0..ready).rev().take(MESSAGE_SLOTS_MAX).find(|at| !self.peek(memory, worker, *at).is_continuation());
+        first.filter(|first| *first != 0 || ready < self.egress_slots).unwrap_or(ready)
     }
 
     /// Takes from a ring what was there when the pass began. Less than there is room for: that was all.
@@ -321,17 +336,14 @@ impl EgressPort {
         if left == 0 {
             return 0;
         }
-        if self.events.len() >= EVENTS_MAX {
+        if self.events.len() >= EVENTS_MAX && !self.peek(memory, worker, 0).is_continuation() {
             self.behind = true;
             return 0;
         }
         let head = self.head[worker];
-        let ring = worker * self.egress_slots as usize;
         let (mut looked, mut taken) = (0, 0);
         while looked < left && taken < out.len() {
-            let at = (head.wrapping_add(looked) & (self.egress_slots - 1)) as usize;
-            // SAFETY: a published slot that is not yet given back: the worker does not write it.
-            let envelope = unsafe { memory.egress().at::<Envelope>(ring + at).read() };
+            let envelope = self.peek(memory, worker, looked);
             looked += 1;
             taken += self.hand_out(envelope, &mut out[taken..]);
         }
@@ -343,14 +355,14 @@ impl EgressPort {
     }
 }
 
-/// Events that wait to be taken. One ring's worth more may come in the poll that passes this.
-const EVENTS_MAX: usize = 4096;
+/// Events that wait to be taken, two for each failure. One ring's worth more may come in the poll that passes this.
+const EVENTS_MAX: usize = 8192;
 
 /// What a control envelope of a worker that is no reply says: an actor has failed (`tell_failure` in `device/run.cuh`).
-fn event_of(envelope: &Envelope) -> Option<Status> {
-    let fault =
-        u32::from_le_bytes([envelope.payload[0], envelope.payload[1], envelope.payload[2], envelope.payload[3]]);
-    (envelope.kind == StatusOp::ActorFailed.code()).then(|| Status::ActorFailed { actor: envelope.from(), fault })
+fn events_of(envelope: &Envelope) -> Option<[Status; 2]> {
+    let (actor, failure) = (envelope.from(), Failure::unpack(bytemuck::pod_read_unaligned(&envelope.payload[..8])));
+    (envelope.kind == StatusOp::ActorFailed.code())
+        .then_some([Status::ActorFailed { actor, fault: failure.fault }, Status::ActorFailedAt { actor, failure }])
 }
 
 /// What a worker says it is finished with.
@@ -563,6 +575,34 @@ mod tests {
         assert_eq!((port.poll(&map, &mut out), port.is_broken()), (0, true), "it was level: it went back");
     }
 
+    #[test]
+    fn long_messages_come_whole_and_adjacent_whatever_is_published_and_however_small_the_buffer() {
+        let long = |key| keyed(key).split(&[7; 160]).collect::<Vec<_>>();
+        for room in 1..12 {
+            let map = SharedMap::create(SHAPE).expect("memory");
+            let mut port = EgressPort::new(&map.shape().geometry());
+            for worker in 0..2 {
+                for (at, slot) in [long(worker), long(2 + worker)].concat().iter().enumerate() {
+                    // SAFETY: within the memory; nobody else writes it.
+                    unsafe { map.egress().at::<Envelope>(worker as usize * 32 + at).write(*slot) };
+                }
+            }
+            let (mut out, mut came) = (vec![Envelope::default(); room], Vec::new());
+            for (tail, whole) in [(3, 0), (8, 10), (10, 20)] {
+                (0..2).for_each(|worker| publish_egress(&map, worker, tail));
+                loop {
+                    let count = port.poll(&map, &mut out);
+                    came.extend_from_slice(&out[..count]);
+                    if count < room {
+                        break;
+                    }
+                }
+                assert_eq!(came.len(), whole, "room {room}");
+            }
+            assert!(came.chunks(5).all(|slots| slots == long(slots[0].to_key)), "room {room}");
+        }
+    }
+
     /// Regression: the first workers' rings filled every poll, the others' stood still, and nothing was ever acknowledged.
     #[test]
     fn every_worker_has_its_share_and_a_pass_ends_though_the_rings_are_always_full() {
@@ -620,13 +660,13 @@ mod tests {
         };
         let mut failure = Envelope { kind: StatusOp::ActorFailed.code(), ..Envelope::default() };
         failure.set_flags(Flags::CONTROL);
-        say(0, &vec![failure; EVENTS_MAX + 1]);
+        say(0, &vec![failure; EVENTS_MAX / 2 + 1]);
         say(1, &[Envelope { to_key: 7, ..Envelope::default() }]);
         let mut out = [Envelope::default(); 8];
         assert_eq!((port.poll(&map, &mut out), port.is_behind()), (0, true));
         assert_eq!((port.poll(&map, &mut out), port.is_behind()), (0, true), "nobody has taken events");
         let events = std::iter::from_fn(|| port.take_event()).count();
-        assert_eq!(events, EVENTS_MAX + 1);
+        assert_eq!(events, EVENTS_MAX + 2);
         assert_eq!((port.poll(&map, &mut out), port.is_behind(), out[0].to_key), (1, false, 7));
     }
 }

@@ -421,6 +421,7 @@ impl NodeProto {
             // Logged and counted by the shell; nothing to decide.
             Status::Started { .. }
             | Status::ActorFailed { .. }
+            | Status::ActorFailedAt { .. }
             | Status::Fenced
             | Status::Unfenced
             | Status::WorkerLost { .. }

@@ -185,6 +185,7 @@ impl Device {
             Control::Assign { worker, .. } => self.workers[usize::from(worker.0)].controls.push_back(control),
             Control::Release { shard, .. }
             | Control::Capture { shard, .. }
+            | Control::Snapshot { shard, .. }
             | Control::Stage { shard, .. }
             | Control::Restore { shard, .. } => {
                 let owner = self.workers.iter_mut().find(|worker| {
