@@ -340,3 +340,23 @@ fn fuzz_objects() {
         });
     });
 }
+
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/store-1");
+
+fn fixture_images(changed: bool) -> Vec<Vec<u8>> {
+    vec![noise(1, 2 << 10), noise(2 + u64::from(changed), 256)]
+}
+
+#[test]
+fn the_objects_of_format_1_are_readable() {
+    run(async |env, _, _| {
+        let store = Store::attach(&env, Location::Folder(FIXTURE.into()).backend().unwrap()).await.unwrap();
+        for (id, changed) in [(10, false), (20, true)] {
+            let (checkpoint, _) = store.find(PREFIX, id).await.unwrap();
+            assert_eq!(read(&store, &checkpoint).await, Ok(part(&fixture_images(changed))));
+            assert_eq!(store.verify(&checkpoint).await.journal_messages, 2);
+        }
+        assert_eq!(store.read_segment(&stream(2, 0), 0).await, Ok(records(1)));
+        assert_eq!(store.journal_end(&stream(2, 0)).await, Ok(1));
+    });
+}

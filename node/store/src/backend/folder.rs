@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -25,8 +25,7 @@ pub(crate) struct Folder {
 
 impl Folder {
     pub(crate) fn new(root: &Path) -> io::Result<Self> {
-        let root =
-            object_store::path::Path::from_absolute_path(std::path::absolute(root)?).map_err(io::Error::other)?;
+        let root = object_store::path::Path::from_absolute_path(resolve(root)?).map_err(io::Error::other)?;
         let at_root = |files: LocalFileSystem| Objects(Box::new(PrefixStore::new(files, root.clone())));
         Ok(Self {
             // By default `object_store` syncs neither files nor folders.
@@ -46,6 +45,18 @@ impl Folder {
             Err(error) => Err(error),
         }
     }
+}
+
+/// An absolute path without `..`, which `object_store` rejects. The folder need not exist.
+fn resolve(root: &Path) -> io::Result<PathBuf> {
+    let mut resolved = PathBuf::new();
+    for component in std::path::absolute(root)?.components() {
+        resolved.push(component);
+        if component == Component::ParentDir {
+            resolved = resolved.canonicalize()?;
+        }
+    }
+    Ok(resolved)
 }
 
 impl Backend for Folder {
