@@ -75,6 +75,7 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
         handles: ty.kinds.iter().map(message).collect(),
         replies: ty.sends.iter().map(message).collect(),
         enums,
+        ..TypeReport::default()
     }
 }
 

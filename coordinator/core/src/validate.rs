@@ -254,6 +254,14 @@ fn actor_type(report: &TypeReport) -> Result<(), Refusal> {
     within("bytes of layout text", report.layout.len(), LAYOUT_BYTES_MAX)?;
     within("fields of state", report.state.len(), FIELDS_MAX)?;
     within("messages", report.handles.len() + report.replies.len(), MESSAGES_MAX)?;
+    within("topics", report.topics.len(), MESSAGES_MAX)?;
+    report.topics.iter().try_for_each(|topic| within("bytes of a topic name", topic.name.len(), 63))?;
+    within("source files", report.files.len(), MESSAGES_MAX)?;
+    within("bytes of source file names", report.files.iter().map(String::len).sum(), LAYOUT_BYTES_MAX)?;
+    for (fields, depth) in report.shapes.values().map(|shape| shape.fields_and_depth()) {
+        within("fields of a vector's element", fields, FIELDS_MAX)?;
+        within("nested types", depth, 32)?;
+    }
     let messages = report.handles.iter().chain(&report.replies);
     messages.map(|message: &MessageReport| message.fields.len()).try_for_each(|n| within("fields", n, FIELDS_MAX))
 }

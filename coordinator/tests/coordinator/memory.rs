@@ -366,7 +366,6 @@ pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
         types: vec![TypeReport {
             name: "t".into(),
             width: "lane".into(),
-            enums: Default::default(),
             code_hash: 1,
             layout_hash: 2,
             state_bytes: 8,
@@ -375,6 +374,7 @@ pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
             state: vec![],
             handles: vec![],
             replies: vec![],
+            ..TypeReport::default()
         }],
         clock,
         deadline_ms: 1000,

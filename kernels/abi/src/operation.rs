@@ -43,6 +43,18 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// The site of a line in the actor type's source file number `file`; 0 if either does not fit.
+    #[must_use]
+    pub const fn site_of(file: usize, line: u32) -> u32 {
+        if file >= 1 << 8 || line >= 1 << 24 || line == 0 { 0 } else { (file as u32) << 24 | line }
+    }
+
+    /// The inverse of [`Failure::site_of`].
+    #[must_use]
+    pub const fn split_site(site: u32) -> Option<(usize, u32)> {
+        if site == 0 { None } else { Some(((site >> 24) as usize, site & 0xff_ffff)) }
+    }
+
     /// Both fields in one word, as devices and images store them.
     #[must_use]
     pub const fn pack(self) -> u64 {

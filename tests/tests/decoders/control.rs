@@ -23,7 +23,6 @@ pub fn type_report() -> TypeReport {
     TypeReport {
         name: "flights.carrier".into(),
         width: "lane".into(),
-        enums: Default::default(),
         code_hash: 1,
         layout_hash: 2,
         state_bytes: 8,
@@ -32,6 +31,7 @@ pub fn type_report() -> TypeReport {
         state: fields,
         handles: vec![message.clone(), message.clone()],
         replies: vec![message],
+        ..TypeReport::default()
     }
 }
 

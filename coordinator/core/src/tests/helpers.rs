@@ -12,7 +12,6 @@ pub fn report(name: &str, code: u64, layout: u64) -> TypeReport {
     TypeReport {
         name: name.into(),
         width: "lane".into(),
-        enums: Default::default(),
         code_hash: code,
         layout_hash: layout,
         state_bytes: 16,
@@ -21,6 +20,7 @@ pub fn report(name: &str, code: u64, layout: u64) -> TypeReport {
         state: vec![],
         handles: vec![],
         replies: vec![],
+        ..TypeReport::default()
     }
 }
 

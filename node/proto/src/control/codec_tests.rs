@@ -29,7 +29,6 @@ fn join() -> NodeRequest {
         types: vec![TypeReport {
             name: "flights.carrier".into(),
             width: "lane".into(),
-            enums: Default::default(),
             code_hash: 7,
             layout_hash: 8,
             state_bytes: 16,
@@ -43,6 +42,7 @@ fn join() -> NodeRequest {
                 fields: vec![FieldReport { name: "a.b".into(), scalar: Scalar::I32, count: 3, offset_bytes: 0 }],
             }],
             replies: vec![],
+            ..TypeReport::default()
         }],
         clock: Some(ClockSample { coordinator: 3, number: 1, offset_ms: -7, error_ms: 2, base_ms: Some(5) }),
         deadline_ms: 5000,

@@ -47,9 +47,11 @@ impl TypeReport {
         for old in &self.handles {
             let Some(message) = new.handles.iter().find(|message| message.kind == old.kind) else { continue };
             if message != old {
-                return Err(format!("message {} becomes {}", signature(old), signature(message)));
+                return Err(format!("message {} becomes {}", signature(self, old), signature(new, message)));
             }
-            for path in old.fields.iter().map(|field| format!("{}::{}", old.name, field.name)) {
+            for field in &old.fields {
+                let path = format!("{}::{}", old.name, field.name);
+                self.check_shape(new, &path, field, field)?;
                 if let (Some(before), Some(after)) = (self.enums.get(&path), new.enums.get(&path)) {
                     check_variants(&path, before, after)?;
                 }
@@ -64,13 +66,15 @@ impl TypeReport {
     /// The first field that `new` does not have under the same name and type.
     #[doc(hidden)]
     pub fn state_mapping(&self, new: &Self) -> Result<Vec<(Range<usize>, usize)>, String> {
-        if self.state.iter().map(|field| field.bytes().len()).sum::<usize>() < self.state_bytes as usize {
+        let described: usize = self.state.iter().map(|field| field.bytes().len()).sum();
+        if described + (self.padding_bytes as usize) < self.state_bytes as usize {
             return Err("the running build does not describe its whole state".to_owned());
         }
         let by_name: BTreeMap<_, _> = new.state.iter().map(|field| (&field.name, field)).collect();
         let map = |old: &FieldReport| {
             let name = &old.name;
             let field = by_name.get(name).ok_or_else(|| format!("field `{name}` is missing"))?;
+            self.check_shape(new, name, old, field)?;
             if (field.scalar, field.count) != (old.scalar, old.count) {
                 return Err(format!("field `{name}` changes from {} to {}", old.type_name(), field.type_name()));
             }
@@ -83,6 +87,18 @@ impl TypeReport {
         };
         self.state.iter().map(map).collect()
     }
+
+    /// Compares a field that holds a `bool`, string or vector in either build: its size alone does not identify the type.
+    fn check_shape(&self, new: &Self, path: &str, before: &FieldReport, after: &FieldReport) -> Result<(), String> {
+        if !self.shapes.contains_key(path) && !new.shapes.contains_key(path) {
+            return Ok(());
+        }
+        let (before, after) = (self.typed(path, before).shape, new.typed(path, after).shape);
+        if before.carries_over_to(&after) {
+            return Ok(());
+        }
+        Err(format!("field `{path}` changes from {before} to {after}"))
+    }
 }
 
 fn check_variants(field: &str, before: &BTreeMap<String, u32>, after: &BTreeMap<String, u32>) -> Result<(), String> {
@@ -92,7 +108,11 @@ fn check_variants(field: &str, before: &BTreeMap<String, u32>, after: &BTreeMap<
     }
 }
 
-fn signature(message: &MessageReport) -> String {
-    let fields: Vec<_> = message.fields.iter().map(|field| format!("{}: {}", field.name, field.type_name())).collect();
+fn signature(ty: &TypeReport, message: &MessageReport) -> String {
+    let declaration = |field: &FieldReport| {
+        let shape = ty.shapes.get(&format!("{}::{}", message.name, field.name));
+        format!("{}: {}", field.name, shape.map_or_else(|| field.type_name(), ToString::to_string))
+    };
+    let fields: Vec<_> = message.fields.iter().map(declaration).collect();
     format!("`{} {{ {} }}`", message.name, fields.join(", "))
 }

@@ -65,6 +65,7 @@ pub mod migration;
 pub mod node;
 pub mod placement;
 pub mod report;
+mod shape;
 pub mod view;
 
 pub use access::{Role, Verb, allowed};
@@ -85,7 +86,10 @@ pub use placement::{
     Cordon, CordonMode, Destination, DeviceChoice, Manifest, MigrationInfo, MigrationStats, MoveCause, MoveInfo,
     NodeProfile, PlacementPolicy, PlacementSpec, RebalanceMode, SetUsage, Strategy, Usage,
 };
-pub use report::{DeviceKind, DeviceReport, FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TypeReport};
+pub use report::{
+    DeviceKind, DeviceReport, FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TopicReport, TypeReport,
+};
+pub use shape::{Shape, TypedField};
 pub use view::{
     CoordinatorView, DeviceView, Directory, FailureView, Fence, MemberView, NodeView, SetState, SetView, ShardState,
     ShardView,

@@ -6,6 +6,8 @@
 use ringfleet_abi::control::GPU_SETS_MAX;
 use std::collections::BTreeMap;
 
+use super::shape::Shape;
+
 wire! {
     /// What a device is.
     #[derive(Copy)]
@@ -171,7 +173,18 @@ wire! {
 }
 
 wire! {
+    /// A topic that an actor type publishes to.
+    pub struct TopicReport {
+        /// The topic's name.
+        pub name: String,
+        /// The kind of the published message, which is listed in [`TypeReport::replies`].
+        pub kind: u16,
+    }
+}
+
+wire! {
     /// One actor type.
+    #[derive(Default)]
     pub struct TypeReport {
         /// The name, as in `spec.type`.
         pub name: String,
@@ -193,8 +206,25 @@ wire! {
         pub handles: Vec<MessageReport>,
         /// What it may answer; not handled by it, needed to print a reply. May be empty.
         pub replies: Vec<MessageReport>,
-        /// The variants of each field that is an enum: `field` in the state, `Message::field` in a handled message.
+        /// The variants of each field that is an enum: `field` in the state, `Message::field` in a message.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pub enums: BTreeMap<String, BTreeMap<String, u32>>,
+        /// The type of each field that holds a `bool`, string or vector, keyed like `enums`. See [`TypeReport::state_fields`].
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        #[rkyv(with = rkyv::with::Skip)]
+        pub shapes: BTreeMap<String, Shape>,
+        /// Bytes of the state that belong to no field.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        pub padding_bytes: u32,
+        /// The topics that it publishes to.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub topics: Vec<TopicReport>,
+        /// The source files of its code. See [`TypeReport::fault_location`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub files: Vec<String>,
     }
+}
+
+fn is_zero(bytes: &u32) -> bool {
+    *bytes == 0
 }
