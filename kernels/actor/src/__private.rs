@@ -14,6 +14,7 @@ pub use crate::function::{Device, call, called, code_of, function_code, hash_wit
 pub use crate::plain::{Part, layout_hash};
 
 use crate::actor::Actor;
+use crate::ctx::Ctx;
 use crate::descriptor::KindDescriptor;
 use crate::fault::Fault;
 use crate::message::Message;
@@ -42,17 +43,17 @@ pub fn state_of<A: Actor>(slot: &mut [u8]) -> Result<&mut A, Fault> {
     }
 }
 
-/// The message in an envelope of its kind, in place.
+/// The message that is being handled.
 ///
 /// # Errors
-/// [`Fault::BadMessage`] if the payload has another length, or an enum in it the number of no variant.
+/// [`Fault::BadMessage`] if the payload has another length or is invalid.
 #[inline(always)]
-pub fn message_of<M: Message>(incoming: &Envelope) -> Result<&M, Fault> {
-    if incoming.payload_len() != size_of::<M>() {
+pub fn message_of<M: Message>(incoming: &Envelope, ctx: &Ctx<'_>) -> Result<M, Fault> {
+    if usize::from(incoming.following_slots()) + 1 != M::SLOTS || incoming.message_len() != size_of::<M>() {
         return Err(Fault::BadMessage);
     }
-    // The payload starts at offset 32 of an envelope aligned to 64, and no plain type is aligned to more than 16.
-    bytemuck::checked::try_from_bytes(&incoming.payload[..size_of::<M>()]).map_err(|_| Fault::BadMessage)
+    let payload = if M::SLOTS == 1 { &incoming.payload[..size_of::<M>()] } else { ctx.payload() };
+    M::from_payload(payload).ok_or(Fault::BadMessage)
 }
 
 /// The descriptor of a message.

@@ -10,7 +10,7 @@ use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId};
 
 use crate::actor::{ActorRef, Handles};
 use crate::fault::Fault;
-use crate::message::Message;
+use crate::message::{Message, header};
 use crate::sends::{SendBuffer, Target};
 
 /// The handling of one message. In the text of a handler the calls return nothing: the macro passes a failure on.
@@ -18,12 +18,16 @@ use crate::sends::{SendBuffer, Target};
 pub struct Ctx<'a> {
     me: ActorId,
     incoming: &'a Envelope,
+    /// The whole payload, if the message takes several slots.
+    payload: &'a [u8],
     hlc: Hlc,
     sends: &'a mut SendBuffer,
     /// A cell, so that a number can be drawn within the arguments of a send.
     draws: &'a Cell<Draws>,
     max_sends: usize,
     stopped: bool,
+    replied: bool,
+    fault_site: u32,
 }
 
 impl<'a> Ctx<'a> {
@@ -33,7 +37,43 @@ impl<'a> Ctx<'a> {
     #[inline]
     pub fn new(me: ActorId, incoming: &'a Envelope, hlc: Hlc, sends: &'a mut SendBuffer, draws: &'a mut Draws) -> Self {
         sends.clear();
-        Self { me, incoming, hlc, sends, draws: Cell::from_mut(draws), max_sends: MAX_SENDS_DEFAULT, stopped: false }
+        Self {
+            me,
+            incoming,
+            payload: &[],
+            hlc,
+            sends,
+            draws: Cell::from_mut(draws),
+            max_sends: MAX_SENDS_DEFAULT,
+            stopped: false,
+            replied: false,
+            fault_site: 0,
+        }
+    }
+
+    /// For devices: the whole payload of a message of several slots, of which `incoming` is the first.
+    #[inline]
+    pub fn set_payload(&mut self, payload: &'a [u8]) {
+        self.payload = payload;
+    }
+
+    /// For devices: whether the handler has replied to the sender, or promised to reply later.
+    #[must_use]
+    #[inline]
+    pub fn replied(&self) -> bool {
+        self.replied
+    }
+
+    /// For devices: the source line at which the handler failed, as a `Failure::site`; 0 if unknown.
+    #[must_use]
+    #[inline]
+    pub fn fault_site(&self) -> u32 {
+        self.fault_site
+    }
+
+    #[inline]
+    pub(crate) fn payload(&self) -> &'a [u8] {
+        self.payload
     }
 
     /// For devices: whether the handler has called [`Ctx::stop`].
@@ -67,6 +107,7 @@ impl<'a> Ctx<'a> {
     pub fn reply<M: Message>(&mut self, message: &M) -> Result<(), Fault> {
         let flags = if self.incoming.flags().has(Flags::ASK) { Flags::REPLY } else { Flags::NONE };
         let to = self.incoming.from();
+        self.replied = true;
         self.send(Target::Set(to.set), to, message, flags)
     }
 
@@ -147,8 +188,13 @@ impl<'a> Ctx<'a> {
             return Err(Fault::TooManySends);
         }
         let flags = if self.incoming.flags().has(Flags::TRACE) { flags.with(Flags::TRACE) } else { flags };
-        let mut envelope = message.to_envelope(self.me, to, flags);
-        envelope.hlc = self.hlc.plus(k as u64).0;
-        if self.sends.push(target, envelope) { Ok(()) } else { Err(Fault::TooManySends) }
+        let hlc = self.hlc.plus(k as u64).0;
+        let pushed = if M::SLOTS == 1 {
+            self.sends.push(target, [Envelope { hlc, ..message.to_envelope(self.me, to, flags) }])
+        } else {
+            let header = Envelope { hlc, ..header::<M>(self.me, to, flags) };
+            message.with_payload(|payload| self.sends.push(target, header.split(payload)))
+        };
+        if pushed { Ok(()) } else { Err(Fault::TooManySends) }
     }
 }

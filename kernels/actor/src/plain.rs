@@ -37,6 +37,16 @@ pub trait Plain: Copy + Zeroable {
     /// The type as data.
     const TYPE: FieldType;
 
+    /// The value with these bytes, or `None` if they have another length or are invalid.
+    #[must_use]
+    #[inline]
+    fn from_bytes(bytes: &[u8]) -> Option<Self>
+    where
+        Self: bytemuck::CheckedBitPattern,
+    {
+        bytemuck::checked::try_pod_read_unaligned(bytes).ok()
+    }
+
     /// The type with numbers in place of enums: of the same layout, and every pattern of bits is a value.
     #[doc(hidden)]
     type Raw: Pod;

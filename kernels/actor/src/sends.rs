@@ -3,17 +3,16 @@
 //! C3, C7, C9. A failed handling sends nothing, so sends wait here until the handler has returned. The buffer belongs to
 //! a worker and is used again for every message: nothing is allocated, and its size bounds what one handling can send.
 
-use ringfleet_abi::limits::MAX_SENDS_LIMIT;
+use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::{Envelope, SetId};
-
-use bytemuck::Zeroable;
 
 /// Where a send goes. The envelope holds the rest: the key, and the set unless it is only known by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// An actor of the set whose name has this tag (`fnv1a32`). The worker resolves it and fills in `to_set`.
+    /// An actor of the set whose name has this tag (`fnv1a32`). The worker resolves it and fills in `to_set`. With
+    /// `Flags::BROADCAST`, all active actors of that set.
     Tag(u32),
-    /// An actor of this set, or a client; `to_set` is filled in.
+    /// An actor of this set, a client or a topic; `to_set` is filled in.
     Set(SetId),
     /// The actor itself, after this many milliseconds; `to_set` is filled in.
     Timer {
@@ -22,12 +21,12 @@ pub enum Target {
     },
 }
 
-/// The sends of one handling, in the order they were made.
+/// The sends of one handling, in the order they were made. It has one entry per slot, and the slots of a message are adjacent.
 #[derive(Clone, Debug)]
 pub struct SendBuffer {
-    len: usize,
-    targets: [Target; MAX_SENDS_LIMIT],
-    envelopes: [Envelope; MAX_SENDS_LIMIT],
+    messages: usize,
+    targets: Vec<Target>,
+    envelopes: Vec<Envelope>,
 }
 
 impl Default for SendBuffer {
@@ -40,52 +39,63 @@ impl SendBuffer {
     /// An empty buffer.
     #[must_use]
     pub fn new() -> Self {
-        Self { len: 0, targets: [Target::Tag(0); MAX_SENDS_LIMIT], envelopes: [Envelope::zeroed(); MAX_SENDS_LIMIT] }
+        const SLOTS: usize = MAX_SENDS_LIMIT * MESSAGE_SLOTS_MAX;
+        Self { messages: 0, targets: Vec::with_capacity(SLOTS), envelopes: Vec::with_capacity(SLOTS) }
     }
 
-    /// How many sends it holds.
+    /// How many messages it holds.
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
-        self.len
+        self.messages
+    }
+
+    /// How many slots its messages take.
+    #[must_use]
+    #[inline]
+    pub fn slots(&self) -> usize {
+        self.envelopes.len()
     }
 
     /// Whether it holds none.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.messages == 0
     }
 
     /// Forgets all sends.
     #[inline]
     pub fn clear(&mut self) {
-        self.len = 0;
+        self.messages = 0;
+        self.targets.clear();
+        self.envelopes.clear();
     }
 
-    /// Targets and envelopes, in order and of equal length. The envelopes can be changed: a worker fills in `to_set` where
+    /// Targets and slots, in order and of equal length. The slots can be changed: a worker fills in `to_set` where
     /// the target is a [`Target::Tag`].
     #[inline]
     pub fn parts_mut(&mut self) -> (&[Target], &mut [Envelope]) {
-        (&self.targets[..self.len], &mut self.envelopes[..self.len])
+        (&self.targets, &mut self.envelopes)
     }
 
-    /// The sends, in order.
+    /// The slots, in order.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (Target, &Envelope)> {
-        self.targets[..self.len].iter().copied().zip(&self.envelopes[..self.len])
+        self.targets.iter().copied().zip(&self.envelopes)
     }
 
-    /// Appends a send; `false` if the buffer is full.
+    /// Appends the slots of one message; `false` if the buffer is full.
     #[inline]
-    pub(crate) fn push(&mut self, target: Target, envelope: Envelope) -> bool {
-        let at = self.len;
-        if at >= MAX_SENDS_LIMIT {
+    pub(crate) fn push(&mut self, target: Target, slots: impl IntoIterator<Item = Envelope>) -> bool {
+        if self.messages >= MAX_SENDS_LIMIT {
             return false;
         }
-        self.targets[at] = target;
-        self.envelopes[at] = envelope;
-        self.len = at + 1;
+        self.messages += 1;
+        for slot in slots {
+            self.targets.push(target);
+            self.envelopes.push(slot);
+        }
         true
     }
 }

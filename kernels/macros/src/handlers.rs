@@ -322,8 +322,8 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
     let arms = handled.iter().map(|(name, message)| {
         quote_spanned! { message.span() =>
             <#message as #krate::Message>::KIND => {
-                let message = #krate::__private::message_of::<#message>(#incoming)?;
-                #krate::__private::state_of::<#actor>(#state)?.#name(message, #ctx, &#fuel)
+                let message = #krate::__private::message_of::<#message>(#incoming, #ctx)?;
+                #krate::__private::state_of::<#actor>(#state)?.#name(&message, #ctx, &#fuel)
             }
         }
     });
