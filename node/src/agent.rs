@@ -12,6 +12,7 @@
 
 mod migration;
 mod redeploy;
+mod storage;
 
 use std::{
     collections::BTreeMap,
@@ -30,6 +31,7 @@ use ringfleet_proto::{
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
+pub(crate) use self::redeploy::convert_image;
 use crate::{
     devices::Handle,
     drain::Drain,
@@ -40,6 +42,7 @@ use crate::{
     membership::{DeviceChange, Membership, Report, Request},
     pump::{DeviceEvent, Next, Pump, STOP_LIMIT},
     shared::{Shared, TURN_OVERDUE},
+    storage::Storage,
 };
 
 /// The loop turns at least so often.
@@ -137,6 +140,7 @@ pub struct Agent {
     shared: Arc<Shared>,
     view: Option<Arc<NodeView>>,
     types: TypeRegistry,
+    storage: Option<Storage>,
     applied_index: u64,
     released: Vec<Released>,
     shards_failed: Vec<Released>,
@@ -206,6 +210,7 @@ impl Agent {
             shared,
             view: None,
             types: TypeRegistry::default(),
+            storage: None,
             applied_index: 0,
             released: Vec::new(),
             shards_failed: Vec::new(),
@@ -299,6 +304,7 @@ impl Agent {
         let now = self.now();
         self.shared.turned(now.mono_ns);
         let mut progress = self.take_membership(now);
+        progress |= self.take_store_results();
         progress |= self.take_link_events(now);
         progress |= self.take_frames(now);
         progress |= self.feed_devices();
@@ -326,6 +332,7 @@ impl Agent {
             if let Some(view) = &view {
                 tracing::debug!(index = view.index, members = view.members.len(), "view");
                 self.proto.handle_view(now, view);
+                self.storage.iter_mut().for_each(|storage| storage.follow(view));
                 let incarnation = self.membership.incarnation.0;
                 let owned = view.shards.iter().filter(|shard| shard.incarnation == incarnation).count() as u64;
                 self.shared.update(|snapshot| {
@@ -516,6 +523,7 @@ impl Agent {
                 Action::Fenced => self.fenced = true,
             }
         }
+        self.start_store_jobs();
         self.report_migrations();
         self.report_released();
         self.report_devices();
@@ -639,6 +647,7 @@ impl Agent {
             let known = self.view.as_ref().and_then(|view| view.sets.iter().find(|known| known.set == set.0));
             *actors.entry(known.map_or_else(|| set.to_string(), |set| set.name.clone())).or_default() += count;
         }
+        self.storage.iter().for_each(|storage| storage.show(&self.proto));
         let faults = &mut self.faults;
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;

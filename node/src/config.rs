@@ -1,6 +1,6 @@
 //! The agent's configuration: one struct, one set of defaults.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use ringfleet_gpu::process::{GpuConfig, Launch, Wanted};
 use ringfleet_proto::wire::Versions;
@@ -56,6 +56,17 @@ pub struct NodeOptions {
     pub dead_letter_payloads: bool,
     /// How long a stopping node waits for its shards to migrate away; 25 s if absent. Zero stops it without a drain.
     pub drain_timeout: Option<Duration>,
+    /// Where checkpoints and journals are kept. A node without a store runs no durable sets.
+    pub store: Option<StoreOptions>,
+}
+
+/// The store of a node. All nodes of a recovery group must share one.
+#[derive(Clone, Debug)]
+pub struct StoreOptions {
+    /// How it is reached; see [`ringfleet_store::Location::backend`].
+    pub backend: Arc<dyn ringfleet_store::Backend>,
+    /// Its path or URL, shown to operators. It must not contain secrets.
+    pub location: String,
 }
 
 /// How finely the metrics page reports workers.

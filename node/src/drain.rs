@@ -1,21 +1,27 @@
-//! Graceful shutdown: the node keeps serving while the coordinator migrates its shards away.
+//! Graceful shutdown: the node keeps serving while the coordinator migrates its shards away. Recovery groups whose shards stay
+//! take a final checkpoint (C5).
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use ringfleet_abi::Incarnation;
-use ringfleet_env::Env;
+use ringfleet_env::{Env, Instant};
+use ringfleet_proto::control::durability::{GroupEvent, GroupView};
 use ringfleet_proto::control::migration::DrainStatus;
 use ringfleet_proto::control::view::{SetState, SetView};
 use ringfleet_proto::control::{Failure, NodeView};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::membership::{Membership, Request};
+use crate::storage::report_once;
 
 /// Below the 30 s that Kubernetes waits by default, which leaves time to stop the devices.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the coordinators may be silent before the drain is given up. An election takes up to 2 s (C10).
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(4);
+/// The part of the drain timeout that is kept for final checkpoints, and the least that they get.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for clients to read the last replies before their connections close.
 const LINGER: Duration = Duration::from_millis(200);
 
@@ -35,16 +41,19 @@ impl Drain {
 
     /// Returns when the shards have left, cannot leave, or the timeout has passed. Logs what is lost by stopping then.
     pub(crate) async fn run(self, timeout: Duration) {
-        let had_shards = !self.owned().is_empty();
+        let (had_shards, deadline) = (!self.owned(&[]).is_empty(), self.env.now() + timeout);
+        let reserve = if self.groups().is_empty() { Duration::ZERO } else { CHECKPOINT_TIMEOUT.min(timeout / 2) };
         let outcome = if timeout.is_zero() {
             Err("draining is switched off".to_owned())
         } else if self.view.borrow().as_ref().is_none_or(|view| view.members.len() < 2) {
             Err("there is no other node".to_owned())
         } else {
-            tracing::info!(shards = self.owned(), ?timeout, "draining before shutdown");
-            self.drain_within(timeout).await
+            tracing::info!(shards = self.owned(&[]), ?timeout, "draining before shutdown");
+            self.drain_within(timeout - reserve).await
         };
-        match (outcome, self.owned()) {
+        let deadline = deadline.max(self.env.now() + CHECKPOINT_TIMEOUT);
+        let saved = join_all(self.groups().iter().map(|group| self.checkpoint_by(group, deadline))).await.concat();
+        match (outcome, self.owned(&saved)) {
             (Ok(()), _) if had_shards => {
                 tracing::info!("drained: every shard has moved to another node");
                 self.env.sleep(LINGER).await;
@@ -53,6 +62,41 @@ impl Drain {
                 tracing::warn!(shards, reason, "stopping without a full drain: the state of these shards is lost");
             }
             _ => {}
+        }
+    }
+
+    /// The recovery groups that have shards on this node.
+    fn groups(&self) -> Vec<GroupView> {
+        let Some(view) = self.view.borrow().clone() else { return Vec::new() };
+        let own = || view.shards.iter().filter(|shard| shard.incarnation == self.incarnation.0);
+        view.groups.iter().filter(|group| own().any(|shard| group.sets.contains(&shard.set))).cloned().collect()
+    }
+
+    /// Takes a group's final checkpoint. Returns its sets, which recover from the store whether that succeeds or not.
+    async fn checkpoint_by(&self, group: &GroupView, deadline: Instant) -> Vec<u16> {
+        let mut problem = None;
+        let outcome = self.env.timeout_at(deadline, self.wait_for_checkpoint(&group.name, &mut problem)).await;
+        match outcome.unwrap_or_else(|_| Err(problem.unwrap_or_else(|| "it timed out".to_owned()))) {
+            Ok(()) => tracing::info!(group = group.name, "the group's state is in the store"),
+            Err(reason) => {
+                tracing::warn!(group = group.name, reason, "no final checkpoint: the group goes back to its last one");
+            }
+        }
+        group.sets.clone()
+    }
+
+    async fn wait_for_checkpoint(&self, group: &str, problem: &mut Option<String>) -> Result<(), String> {
+        let mut heard = self.env.now();
+        loop {
+            match report_once(&self.requests, group, GroupEvent::Stopping).await {
+                Some(Ok(progress)) if progress.may_stop => return Ok(()),
+                Some(Ok(progress)) => (*problem, heard) = (progress.problem, self.env.now()),
+                Some(Err(Failure::Refused(refusal))) => return Err(refusal.message),
+                Some(Err(_)) if self.env.now() < heard + COORDINATOR_TIMEOUT => {}
+                Some(Err(_)) => return Err("no coordinator answers".to_owned()),
+                None => return Err("the node is no longer a member".to_owned()),
+            }
+            self.env.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -86,15 +130,15 @@ impl Drain {
         }
     }
 
-    /// The shards of this node, such as `4 of counter, 2 of bank`.
-    fn owned(&self) -> String {
+    /// The shards of this node, such as `4 of counter, 2 of bank`, without those of the sets in `except`.
+    fn owned(&self, except: &[u16]) -> String {
         let Some(view) = self.view.borrow().clone() else { return String::new() };
         let of_set = |set: &SetView| {
             let shards = view.shards.iter().filter(|shard| shard.incarnation == self.incarnation.0);
             let count = shards.filter(|shard| shard.set == set.set).count();
             (count > 0 && set.state == SetState::Active).then(|| format!("{count} of {}", set.name))
         };
-        view.sets.iter().filter_map(of_set).collect::<Vec<_>>().join(", ")
+        view.sets.iter().filter(|set| !except.contains(&set.set)).filter_map(of_set).collect::<Vec<_>>().join(", ")
     }
 }
 

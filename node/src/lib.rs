@@ -45,10 +45,12 @@ pub mod pump;
 pub mod report;
 mod run;
 pub mod shared;
+#[doc(hidden)]
+pub mod storage;
 mod sync;
 mod telemetry;
 mod usage;
 
-pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions};
+pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions, StoreOptions};
 pub use error::NodeError;
 pub use run::{Started, run, run_with};

@@ -22,6 +22,7 @@ use std::{sync::Arc, time::Duration};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
+use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
     RefusalCode, Released, SessionIdentity,
@@ -116,6 +117,15 @@ pub enum Request {
     Drain {
         /// Where the answer goes.
         answer: oneshot::Sender<Result<DrainStatus, Failure>>,
+    },
+    /// A report about a recovery group. Tried once.
+    Group {
+        /// Its name.
+        group: String,
+        /// What has happened.
+        event: GroupEvent,
+        /// Where the answer goes.
+        answer: oneshot::Sender<Result<GroupProgress, Failure>>,
     },
 }
 
@@ -382,6 +392,13 @@ impl Member {
                     };
                     self.env.spawn("drain", ask).detach();
                 }
+                Request::Group { group, event, answer } => {
+                    let member = self.clone();
+                    let ask = async move {
+                        let _ = answer.send(member.report_group(group, event).await);
+                    };
+                    self.env.spawn("report-group", ask).detach();
+                }
                 Request::Session { session, answer } => {
                     let member = self.clone();
                     // Look-ups do not wait for each other: a client at the door must not wait for a report.
@@ -465,6 +482,15 @@ impl Member {
         match self.coordinators.call(&request, REQUEST_DEADLINE).await? {
             NodeAnswer::Draining(status) => Ok(status),
             other => Err(Failure::Unknown { message: format!("unexpected answer to a drain: {other:?}") }),
+        }
+    }
+
+    async fn report_group(&self, group: String, event: GroupEvent) -> Result<GroupProgress, Failure> {
+        let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
+        let request = NodeRequest::ReportGroup { incarnation, group, event, deadline_ms };
+        match self.coordinators.call(&request, REQUEST_DEADLINE).await? {
+            NodeAnswer::Group(progress) => Ok(progress),
+            other => Err(Failure::Unknown { message: format!("unexpected answer to a group's report: {other:?}") }),
         }
     }
 

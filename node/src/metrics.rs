@@ -21,6 +21,7 @@
 //! message is accepted and handles when a reply is handed to its link). What is in flight is counted where it lies, not computed from
 //! the other side of the sum: otherwise the sum could not fail.
 
+mod durability;
 mod health;
 mod overload;
 mod traffic;
@@ -42,6 +43,7 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     agent(&page, snapshot)?;
     ledger(&page, snapshot)?;
     workers(&page, snapshot)?;
+    durability::render(&page, &snapshot.groups)?;
     health::render(&page, snapshot)?;
     overload::render(&page, &snapshot.overload)?;
     traffic::render(&page, snapshot)?;

@@ -9,15 +9,17 @@ use ringfleet_proto::{
     DeviceConfig as ProtoDevice, NodeConfig as ProtoConfig, NodeProto, Now, OutboundConfig,
     control::{
         ClockSample, DeviceReport, Failure, Joined, NodeAnswer, NodeProfile, NodeRequest, RefusalCode, TypeReport,
+        durability::StoreReport,
     },
     limits,
 };
+use ringfleet_store::Store;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::usage::{self, Reporter};
 use crate::{
     agent::{Agent, AgentParts, Ended, Seat, device_index},
-    config::{NodeConfig, NodeOptions},
+    config::{NodeConfig, NodeOptions, StoreOptions},
     coordinators::Coordinators,
     devices::{Devices, Handle, StartedDevice},
     error::NodeError,
@@ -93,7 +95,7 @@ async fn run_boxed(
     options: NodeOptions,
     types: TypeRegistry,
     started: Box<dyn FnOnce(Started) + Send>,
-    stop: BoxFuture<'static, ()>,
+    mut stop: BoxFuture<'static, ()>,
 ) -> Result<(), NodeError> {
     let load = || {
         Identity::load_files(&*env.disk(), &config.cert, &config.key, &config.ca)
@@ -119,9 +121,23 @@ async fn run_boxed(
     started(Started { data, http, shared: shared.clone() });
     tracing::info!(node = %config.name, %data, %http, "node started");
 
+    let store = match &options.store {
+        None => None,
+        Some(store) => tokio::select! {
+            biased;
+            () = &mut stop => return Ok(()),
+            opened = crate::storage::open(&env, store, config.join_deadline) => Some(opened.map_err(|reason| {
+                NodeError::Refused { cluster: config.cluster.clone(), name: config.name.clone(), reason }
+            })?),
+        },
+    };
+    let mut profile = usage::profile(&config, &types);
+    let report =
+        |(store, options): (&Store, StoreOptions)| StoreReport { id: store.id().into(), location: options.location };
+    profile.store = store.as_ref().zip(options.store).map(report);
+
     let (joins, joins_rx) = mpsc::channel(1);
-    let control =
-        Control { env: env.clone(), config: config.clone(), data, http, profile: usage::profile(&config, &types) };
+    let control = Control { env: env.clone(), config: config.clone(), data, http, profile };
     let control = control.run(load()?, health, shared.clone(), joins_rx);
     let _control = env.spawn_on_own_thread("membership", control).map_err(NodeError::Thread)?.abort_on_drop();
 
@@ -134,6 +150,7 @@ async fn run_boxed(
         shared,
         joins,
         devices,
+        store,
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
     };
     let outcome = node.incarnations(stop).await;
@@ -250,7 +267,7 @@ impl Control {
             data_addr: data_addr.clone(),
             http_addr: http_addr(&data_addr, self.http),
             devices: join.devices.clone(),
-            store: None,
+            store: self.profile.store.clone(),
             types: join.types.clone(),
             clock: Some(clock),
             deadline_ms: u32::try_from(JOIN_TRY.as_millis()).unwrap_or(u32::MAX),
@@ -327,6 +344,7 @@ struct Node {
     shared: Arc<Shared>,
     joins: mpsc::Sender<Join>,
     devices: Devices,
+    store: Option<Store>,
     drain_timeout: Duration,
 }
 
@@ -447,7 +465,7 @@ impl Node {
         let (env, shared) = (self.env.clone(), self.shared.clone());
         let links = dialler.clone();
         let parts = AgentParts { env, proto, dialler, link_events, seats, returns, membership, notify, shared };
-        Ok((Agent::new(parts).with_types(self.types.clone()), losses, links))
+        Ok((Agent::new(parts).with_types(self.types.clone()).with_store(self.store.clone()), losses, links))
     }
 
     fn accept(&self, links: Links) -> Result<ringfleet_env::TaskHandle, NodeError> {

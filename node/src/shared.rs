@@ -96,6 +96,8 @@ pub struct Snapshot {
     pub telemetry: Telemetry,
     #[doc(hidden)]
     pub overload: crate::overload::Overload,
+    #[doc(hidden)]
+    pub groups: BTreeMap<String, crate::storage::GroupMetrics>,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).

@@ -105,6 +105,12 @@ pub enum Mutant {
     MigrationReordersMessages,
     /// The source of a migration resumes the shard without waiting for an abort.
     MigrationResumesEarly,
+    /// A client's message is acknowledged before its journal segment is durable.
+    JournalAckEarly,
+    /// A checkpoint leaves out the messages in flight.
+    CheckpointOmitsChannels,
+    /// A writer whose journal stream was sealed goes on acknowledging.
+    ZombieWriter,
 }
 
 impl Mutant {
@@ -159,6 +165,9 @@ impl Mutant {
         Self::MigrationLeavesMessages,
         Self::MigrationReordersMessages,
         Self::MigrationResumesEarly,
+        Self::JournalAckEarly,
+        Self::CheckpointOmitsChannels,
+        Self::ZombieWriter,
     ];
 }
 

@@ -21,6 +21,7 @@ mod coordinators;
 mod driver;
 mod error;
 mod link;
+mod recovery;
 mod session;
 
 pub use client::{Client, ClientConfig};
@@ -28,4 +29,5 @@ pub use error::{
     AskError, Asked, CallError, ChannelLost, ClientError, FailedTell, FlushError, RefusedReason, TellError,
     UnknownReason,
 };
+pub use recovery::Recovered;
 pub use session::{Counters, Reply, Session, Tell};

@@ -26,6 +26,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError, UnknownReason};
+use crate::recovery::{Recovered, Recoveries};
 
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
@@ -146,6 +147,7 @@ pub(crate) struct State {
     lost_since_flush: u64,
     first_lost: Option<ChannelLost>,
     ended: Option<String>,
+    recoveries: Recoveries,
 }
 
 /// What a session must know of a set to address it.
@@ -325,6 +327,12 @@ impl Session {
     #[must_use]
     pub fn poll_lost(&self) -> Option<ChannelLost> {
         self.shared.lock().lost.pop_front()
+    }
+
+    /// The next report that a recovery group went back to a checkpoint while this session was open, if there is one (C5).
+    #[must_use]
+    pub fn poll_recovered(&self) -> Option<Recovered> {
+        self.shared.lock().recoveries.reports.pop_front()
     }
 
     /// The next tell that became a dead letter, if there is one. The latest 1,024 are kept; [`Counters::refused`] counts all.
@@ -528,6 +536,7 @@ impl Shared {
             .map(|set| (set.set, SetRoute { keys: set.keys.into(), shards: set.shards }))
             .collect();
         state.names = directory.sets.iter().map(|set| (set.set, (set.name.clone(), set.actor_type.clone()))).collect();
+        state.recoveries.see(directory);
         state.tags = directory.sets.iter().map(|set| (set.tag, set.set_id())).collect();
         drop(state);
         self.progress.notify_waiters();

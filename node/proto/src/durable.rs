@@ -1,10 +1,15 @@
 //! What a node writes to the store and reads back (C5). The store's crate defines the formats.
 
+mod replay;
+
 use std::sync::Arc;
 
 use ringfleet_abi::{Envelope, ShardId};
 
+pub(crate) use self::replay::Replay;
 use crate::control::TypeReport;
+use crate::control::durability::{GroupEvent, RecoveryPlan, StreamRef};
+use crate::node::ShardImage;
 use crate::wire::transfer::FilterState;
 
 /// A shard at a cut.
@@ -61,4 +66,59 @@ pub struct JournalRecord {
     pub last_seq: u64,
     /// The messages. Malformed ones are left out, so there may be none.
     pub envelopes: Vec<Envelope>,
+}
+
+/// What the protocol wants done with the store or told to the coordinator. A group is named by its prefix.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "each variant describes its fields")]
+pub enum Job {
+    /// Write the `records` as the next segment of the `stream`, and call [`crate::NodeProto::handle_appended`].
+    Append { stream: StreamRef, records: Vec<JournalRecord> },
+    /// Store this part, and report it.
+    Upload(Box<PartUpload>),
+    /// Seal the `plan`'s streams, read what the store has of the `shards`, and call [`crate::NodeProto::handle_loaded`].
+    Load { prefix: String, recovery: u64, plan: RecoveryPlan, shards: Vec<ShardId> },
+    /// Tell the coordinator.
+    Report { prefix: String, event: GroupEvent },
+}
+
+/// A recorded part of a checkpoint.
+#[derive(Debug)]
+pub struct PartUpload {
+    /// The group's folder in the store.
+    pub prefix: String,
+    /// The checkpoint.
+    pub checkpoint: u64,
+    /// The checkpoint that a delta may build on.
+    pub committed: u64,
+    /// Unix time of the cut.
+    pub time_ms: u64,
+    /// The first segment of this node's journal that the part does not cover.
+    pub segment: u64,
+    /// The part, without its types.
+    pub part: Part,
+}
+
+/// What the store has of one shard. Only `shard` has today's set id; the rest has the checkpoint's.
+#[derive(Debug, Default)]
+pub struct StoredShard {
+    /// The shard.
+    pub shard: ShardId,
+    /// Its actors and timers, in this build's state layout.
+    pub image: Option<ShardImage>,
+    /// Its duplicate filters at the cut.
+    pub filters: Vec<FilterState>,
+    /// The channels to it, each with the incarnation of its sender.
+    pub channels: Vec<(u64, ChannelCut)>,
+    /// Its journal, in the order of each stream.
+    pub records: Vec<JournalRecord>,
+}
+
+/// A group on one node, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupStats {
+    /// How long the last cut paused its shards.
+    pub pause_ns: u64,
+    /// Its journal that is not durable yet.
+    pub pending_bytes: u64,
 }

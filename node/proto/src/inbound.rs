@@ -20,6 +20,7 @@
 //! that), and only a higher generation is let in: the sender takes one only after it has told its owner `ChannelLost`.
 //! Filters move with a migrating shard. If a shard restarts empty they end, and its senders break their channels by the new epoch.
 
+mod durability;
 mod migration;
 
 use std::collections::VecDeque;
@@ -34,7 +35,7 @@ use crate::peer::{LinkId, Source};
 use crate::wire::{Answer, RunHeader};
 
 /// A filter and the use of its slot: a slot is used again, an id is not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FilterId {
     slot: u32,
     version: u32,

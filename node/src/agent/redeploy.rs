@@ -1,9 +1,10 @@
 //! Adapts the image of an arriving shard to this build's state layout.
 
 use ringfleet_abi::SetId;
-use ringfleet_actor::TypeRegistry;
 use ringfleet_actor::testing::StateSlot;
+use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::image::Image;
+use ringfleet_proto::control::TypeReport;
 
 use super::Agent;
 use crate::report::type_report;
@@ -21,7 +22,13 @@ impl Agent {
         let set = self.view.as_ref()?.sets.iter().find(|known| known.set == set.0)?;
         let source = set.source_layouts.iter().find(|source| Some(source.layout_hash) == image.layout_hash())?;
         let ty = self.types.iter().find(|ty| ty.name == set.actor_type && ty.layout_hash != source.layout_hash)?;
-        let fields = source.state_mapping(&type_report(ty)).ok()?;
-        image.converted(ty.layout_hash, StateSlot::new(ty).bytes(), &fields)
+        convert_image(image, source, ty).ok()
     }
+}
+
+/// Converts an image from the layout of `source` to that of `ty`, or says why that is impossible.
+pub(crate) fn convert_image(image: &Image, source: &TypeReport, ty: &'static TypeDescriptor) -> Result<Image, String> {
+    let fields = source.state_mapping(&type_report(ty))?;
+    let converted = image.converted(ty.layout_hash, StateSlot::new(ty).bytes(), &fields);
+    converted.ok_or_else(|| "its image is corrupt".to_owned())
 }

@@ -112,7 +112,7 @@ impl NodeProto {
                 self.lost(source, &run, LostReason::SenderFenced);
             } else if late {
                 self.busy(source, &run);
-            } else {
+            } else if !self.defer_for_group(source, &header, &run) {
                 self.deliver_run(now, source, header.source, &run);
             }
         }
@@ -157,6 +157,7 @@ impl NodeProto {
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
         let mut good = 0;
+        let pending = self.devices[device].workers[worker].pending();
         for mut envelope in run.envelopes(skip as usize) {
             let verdict = keeper.admit(&mut envelope);
             let queue = &mut self.devices[device].workers[worker];
@@ -188,6 +189,9 @@ impl NodeProto {
         queue.timer.arrived(now.mono_ns, queue.accepted_total());
         self.traffic.accepted(shard.set.0, client, count);
         self.inbound.accept(filter, count);
+        if let Some(session) = session {
+            self.journal_accepted(&resident, (session, &run.header), (filter, count), pending);
+        }
         self.pending_now += u64::from(count);
         if let Some(resident) = &mut self.residents[slot as usize] {
             resident.outstanding += u64::from(count);
@@ -214,7 +218,7 @@ impl NodeProto {
         }
     }
 
-    fn busy(&mut self, source: u32, run: &Run<'_>) {
+    pub(super) fn busy(&mut self, source: u32, run: &Run<'_>) {
         let (at, certain) = self.inbound.next_of(source, &run.header);
         self.inbound.queue(source, busy(&run.header, at, certain));
     }
@@ -270,7 +274,7 @@ impl NodeProto {
                 continue;
             }
             let count = u64::from(run.count);
-            let counted = self.inbound.done(run.source, run.filter, run.first_seq + count - 1, count);
+            let counted = self.acknowledge_done(&run);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
                 _ => {
@@ -338,6 +342,7 @@ impl NodeProto {
     /// A run that no worker has seen goes back to its sender with an answer made of (shard, generation, attempt, at).
     pub(super) fn withdrawn(&mut self, run: &QueuedRun, answer: impl Fn(ShardId, u32, u32, u64) -> Answer) {
         self.inbound.withdraw(run.source, u64::from(run.count));
+        self.journal_withdrawn(run);
         self.took_back(run, u64::from(run.count));
         if self.inbound.take_back(run.filter, run.first_seq)
             && let Some((shard, generation, attempt, at)) = self.inbound.position(run.filter)

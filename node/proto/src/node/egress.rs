@@ -23,6 +23,9 @@ impl NodeProto {
         self.ledger.egress_in += 1;
         self.devices[usize::from(device.0)].account.egress_in += 1;
         if envelope.to_set == SetId::CLIENT.0 {
+            if self.hold_reply(envelope) {
+                return;
+            }
             if self.reply(envelope) {
                 self.ledger.replies_out += 1;
             } else {
@@ -65,7 +68,7 @@ impl NodeProto {
         match verdict {
             Verdict::Busy | Verdict::ShardFull => self.refused(device, body),
             _ => {
-                if self.reply(envelope) {
+                if !self.hold_reply(envelope) && self.reply(envelope) {
                     self.ledger.verdicts_out += 1;
                 }
             }

@@ -38,6 +38,7 @@
 
 mod deliver;
 mod detours;
+mod durability;
 mod egress;
 mod flow;
 mod leaving;
@@ -59,6 +60,7 @@ use ringfleet_abi::{
 };
 
 use self::detours::Detours;
+use self::durability::Durable;
 pub use self::flow::FlowReport;
 use self::flow::{DeviceFlow, Flow};
 use self::leaving::Leaving;
@@ -262,6 +264,7 @@ pub struct NodeProto {
     migrations: Vec<Migration>,
     /// The last epoch given to a device, for each shard that a migration has assigned here.
     device_epochs: IdMap<ShardId, Epoch>,
+    durable: Durable,
 
     // Lease.
     lease_end_ns: u64,
@@ -329,6 +332,7 @@ impl NodeProto {
             members,
             migrations: Vec::new(),
             device_epochs: IdMap::default(),
+            durable: Durable::default(),
             lease_end_ns: 0,
             lease_end_wall_ms: 0,
             fenced_for_ever: false,
@@ -370,6 +374,7 @@ impl NodeProto {
         self.live = view.members.iter().map(|member| (member.incarnation, ())).collect();
         self.outbound.handle_view(now, view);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
+        self.see_groups(now, view);
         self.see_migrations(now, view);
         self.place(view);
         self.report_left();
@@ -380,7 +385,8 @@ impl NodeProto {
     /// A device has said something.
     pub fn handle_status(&mut self, now: Now, device: DeviceIndex, status: Status) {
         self.now = now;
-        if !self.flow_status(device, status) && !self.migration_status(device, status) {
+        let is_taken = self.flow_status(device, status) || self.paused_status(device, status);
+        if !is_taken && !self.migration_status(device, status) {
             self.status(now, device, status);
         }
     }
@@ -579,7 +585,7 @@ impl NodeProto {
         let held = if self.held_links == 0 { None } else { self.links.values().filter_map(Link::held_until_ns).min() };
         let (left, detours) = (self.left_due_ns(), self.detours_due_ns());
         let due = [self.outbound.poll_timeout(), relief, self.inbound.next_sweep(), acks, dials, held, left, detours];
-        due.into_iter().flatten().chain(self.migrations_due_ns()).min()
+        due.into_iter().flatten().chain(self.migrations_due_ns()).chain(self.groups_due_ns()).min()
     }
 
     /// The next thing to do. Nothing is sent while the lease is over.
@@ -608,7 +614,7 @@ impl NodeProto {
                 Polled::Looped => continue,
                 Polled::Nothing => {}
             }
-            if !self.advance_migrations() {
+            if !self.advance_migrations() && !self.advance_groups() {
                 return None;
             }
         }
@@ -715,7 +721,7 @@ impl NodeProto {
             *sum += lost;
         }
         ledger.node_out += out.handled;
-        ledger.outbound_now = out.queued_now + self.messages_migrating();
+        ledger.outbound_now = out.queued_now + self.messages_migrating() + self.durable.in_custody();
         ledger.pending_now = self.pending_now;
         ledger.channels_lost = out.channels_lost;
         ledger.busy_answers = inbound.busy_answers;
@@ -731,7 +737,7 @@ impl NodeProto {
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
         self.fenced_for_ever = true;
         let lost: u64 = (0..self.members.len()).map(|member| self.give_up_pending(member, reason)).sum();
-        lost + self.outbound.abandon(reason) + self.abandon_migrations(reason)
+        lost + self.outbound.abandon(reason) + self.abandon_migrations(reason) + self.abandon_groups(reason)
     }
 
     /// Shards resident here, in any state.

@@ -238,7 +238,7 @@ impl NodeProto {
             if !mine || placed.is_on_lost(&self.members) || self.is_migrating(shard) {
                 return;
             }
-            if placed.resident {
+            if placed.resident && !self.durable.is_recovering(shard.set) {
                 self.assign(shard, placed);
             } else if placed.releasing {
                 self.leave_unheard(shard, placed.epoch);
@@ -548,7 +548,8 @@ impl NodeProto {
     /// Shards that the view has here and that no device could take: what came of their assignments, until they are placed elsewhere.
     #[must_use]
     pub fn shards_failed(&self) -> usize {
-        let is_taken = |shard| self.is_migrating(shard) || self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
+        let is_awaited = |shard: ShardId| self.is_migrating(shard) || self.durable.is_recovering(shard.set);
+        let is_taken = |shard| is_awaited(shard) || self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
         // What is placed on a device that was lost waits for the coordinators to hear of that.
         let is_lost = |placed: &Placed| placed.is_on_lost(&self.members);
         let mine = |placed: &Placed| placed.resident && placed.incarnation == self.config.incarnation.0;

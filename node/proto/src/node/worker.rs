@@ -103,6 +103,11 @@ impl WorkerQueue {
         self.pending.len()
     }
 
+    /// Those that wait here behind the first `skip`.
+    pub fn pending_from(&self, skip: usize) -> impl Iterator<Item = &Envelope> {
+        self.pending.range(skip..)
+    }
+
     /// Envelopes that wait here or in the device.
     pub fn depth(&self) -> u64 {
         if self.runs.is_empty() { 0 } else { self.accepted_total() - self.done_total }

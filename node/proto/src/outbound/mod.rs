@@ -28,6 +28,7 @@
 
 mod bounds;
 mod channel;
+mod durability;
 mod leaving;
 mod migration;
 mod peers;
@@ -42,7 +43,7 @@ pub use types::{EnqueueError, GiveUpError, OutboundConfig, OutboundEvent, Outbou
 use std::collections::VecDeque;
 
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, ShardId};
+use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, SetId, ShardId};
 
 use self::channel::{Channel, Gate};
 use self::peers::Peers;
@@ -62,6 +63,8 @@ struct Route {
     origin: Epoch,
     /// Whether the owner takes messages.
     resident: bool,
+    /// Whether these are a client's messages to a journaled set. Their channel survives a failover (C5).
+    journaled: bool,
     /// Slot of the channel + 1, 0: none.
     channel: u32,
 }
@@ -91,6 +94,8 @@ pub struct Outbound {
     /// Channels that pause after `Busy`, with the end of the pause.
     paused: Vec<(u64, u32)>,
     paused_next: u64,
+    /// Sets to which nothing is sent during a cut or a recovery.
+    frozen: Vec<SetId>,
     stats: OutboundStats,
     events: VecDeque<OutboundEvent>,
     with_events: bool,
@@ -117,6 +122,7 @@ impl Outbound {
             congested_since: None,
             paused: Vec::new(),
             paused_next: u64::MAX,
+            frozen: Vec::new(),
             stats: OutboundStats::default(),
             events: VecDeque::new(),
             with_events: true,
@@ -224,7 +230,10 @@ impl Outbound {
         let before = channel.in_transit();
         match *answer {
             Answer::Ack { accepted_through, handled_through, .. } => {
-                match channel.acknowledge(accepted_through, handled_through) {
+                // A recovery undoes what was only accepted, and this answer may be from before one: such messages are sent again.
+                let journaled = self.routes.of(channel.shard).is_some_and(|route| route.journaled);
+                let most = if journaled { channel.sent_through.max(handled_through) } else { u64::MAX };
+                match channel.acknowledge(accepted_through.min(most), handled_through) {
                     Some(count) => self.handled(slot, count),
                     None => self.stats.impossible_answers += 1,
                 }

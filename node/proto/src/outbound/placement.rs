@@ -5,8 +5,8 @@ use ringfleet_abi::{Epoch, Incarnation, LostReason, NodeId, ShardId};
 
 use super::channel::{Gate, Target};
 use super::{Outbound, Route};
-use crate::control::NodeView;
 use crate::control::view::{Fence, ShardState};
+use crate::control::{Durability, NodeView};
 use crate::map::IdMap;
 use crate::now::Now;
 
@@ -76,7 +76,8 @@ impl Outbound {
     pub(super) fn adopt_routes(&mut self, view: &NodeView) {
         let old = std::mem::take(&mut self.routes);
         for set in &view.sets {
-            self.routes.add_set(set.set_id(), set.shards, Route::default());
+            let journaled = self.source.is_client() && set.durability == Durability::Journal;
+            self.routes.add_set(set.set_id(), set.shards, Route { journaled, ..Route::default() });
         }
         let live: IdMap<u64, ()> = view.members.iter().map(|member| (member.incarnation, ())).collect();
         for shard in &view.shards {
@@ -87,6 +88,7 @@ impl Outbound {
                 epoch: shard.epoch(),
                 origin: Epoch(shard.epoch.saturating_sub(shard.moves.into())),
                 resident: shard.state == ShardState::Resident && live.contains_key(&shard.incarnation),
+                journaled: route.journaled,
                 channel: 0,
             };
         }
@@ -120,7 +122,7 @@ impl Outbound {
             let gone = view.fence(self.peers.of(target.peer).incarnation) == Fence::Fenced;
             if gone || route.epoch > target.epoch {
                 let has_migrated = route.resident && route.origin <= target.epoch;
-                if channel.used() && !has_migrated {
+                if channel.used() && !has_migrated && !route.journaled {
                     let reason = if gone { LostReason::NodeLost } else { LostReason::ShardRestarted };
                     let through =
                         if is_on(Mutant::ExecutedSentAgain) { channel.base - 1 } else { channel.maybe_through };
@@ -154,7 +156,7 @@ impl Outbound {
     pub(super) fn bind(&mut self, slot: u32) {
         let channel = &mut self.channels[slot as usize];
         let Some(route) = self.routes.of(channel.shard).copied() else { return };
-        channel.open = route.resident;
+        channel.open = route.resident && !self.frozen.contains(&channel.shard.set);
         if !route.resident {
             return;
         }

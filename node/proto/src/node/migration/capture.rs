@@ -47,7 +47,8 @@ impl NodeProto {
         if migration.view.phase.is_decided() {
             return self.open(migration);
         }
-        let is_drained = resident.outstanding == 0 && resident.gate_until.is_none();
+        let is_drained =
+            resident.outstanding == 0 && resident.gate_until.is_none() && !self.awaits_journal(resident.shard);
         if migration.failed || !is_drained {
             return None;
         }
@@ -112,7 +113,7 @@ impl NodeProto {
     }
 
     /// Asks for a route commit without holds, and returns its version.
-    fn request_flush(&mut self, device: DeviceIndex) -> u64 {
+    pub(in crate::node) fn request_flush(&mut self, device: DeviceIndex) -> u64 {
         self.end_holds(device);
         let port = &mut self.devices[usize::from(device.0)];
         (port.routes_changed, port.urgent) = (true, true);

@@ -206,6 +206,7 @@ impl NodeProto {
     /// A device answered [`ringfleet_abi::Control::Capture`] with this image.
     #[doc(hidden)]
     pub fn handle_captured(&mut self, device: DeviceIndex, shard: ShardId, image: ShardImage) {
+        let Some(image) = self.keep_cut_image(device, shard, image) else { return };
         let Some(migration) = self.migrations.iter_mut().find(|migration| migration.controls(shard)) else { return };
         match migration.step {
             Step::Capturing => {
@@ -453,7 +454,7 @@ impl NodeProto {
         *last
     }
 
-    fn resident(&self, shard: ShardId) -> Option<(u32, Resident)> {
+    pub(super) fn resident(&self, shard: ShardId) -> Option<(u32, Resident)> {
         let slot = self.resident_of.of(shard)?.checked_sub(1)?;
         Some((slot, self.residents[slot as usize]?))
     }
@@ -473,7 +474,7 @@ impl NodeProto {
     }
 }
 
-fn explain(error: TransferError) -> &'static str {
+pub(super) fn explain(error: TransferError) -> &'static str {
     match error {
         TransferError::NoRoom => "no room for its actors or timers",
         TransferError::Mismatch => "its state has another layout there",

@@ -187,7 +187,7 @@ impl NodeProto {
     }
 
     /// Whether the device's workers have routes to all sets, and none to a paused shard.
-    fn has_current_routes(&self, device: DeviceIndex) -> bool {
+    pub(in crate::node) fn has_current_routes(&self, device: DeviceIndex) -> bool {
         let port = &self.devices[usize::from(device.0)];
         port.new_sets.is_empty() && port.flushed >= port.barrier
     }

@@ -28,7 +28,19 @@ pub struct Checker {
     pub violations: Vec<String>,
 }
 
+/// Marks a row of an image as the checker's.
+const HANDLED: u64 = 1 << 63;
+
 impl Checker {
+    /// Messages whose effect is in the actors' state, if there were no gaps.
+    pub fn effects(&self) -> u64 {
+        self.last.values().sum()
+    }
+
+    fn is_of(target: u64, shard: ShardId) -> bool {
+        super::net::shard_of(ActorId::new(SetId((target >> 48) as u16), target & 0xffff_ffff)) == shard
+    }
+
     pub fn handle(&mut self, sender: u64, target: ActorId, seq: u64) {
         self.handled += 1;
         let key = (sender, u64::from(target.set.0) << 48 | target.key);
@@ -51,6 +63,11 @@ impl Checker {
         }
         *last = seq.max(*last);
     }
+}
+
+/// Whether a sending actor lives in this shard.
+fn is_in(sender: u64, shard: ShardId) -> bool {
+    super::net::shard_of(ActorId::new(SetId((sender >> 32 & 0xff) as u16), sender & 0xf_ffff)) == shard
 }
 
 #[derive(Debug, Default)]
@@ -224,11 +241,11 @@ impl Device {
     }
 
     /// The state of a shard is its lineage and the sequence numbers of its actors. Odd shards claim timers; the first needs several chunks.
-    fn capture(&mut self, shard: ShardId) -> ShardImage {
+    fn capture(&mut self, shard: ShardId, checker: &Checker) -> ShardImage {
         let mut rows = vec![[self.lineages[&shard.pack()], 0, 0]; if shard.index.0 == 0 { 10_000 } else { 1 }];
-        let is_of_shard =
-            |me: u64| super::net::shard_of(ActorId::new(SetId((me >> 32 & 0xff) as u16), me & 0xf_ffff)) == shard;
-        rows.extend(self.sequences.extract_if(|(me, _), _| is_of_shard(*me)).map(|((me, to), seq)| [me, to, seq]));
+        rows.extend(self.sequences.extract_if(|(me, _), _| is_in(*me, shard)).map(|((me, to), seq)| [me, to, seq]));
+        let handled = checker.last.iter().filter(|((_, target), _)| Checker::is_of(*target, shard));
+        rows.extend(handled.map(|(&(sender, target), &seq)| [sender, target | HANDLED, seq]));
         self.closed.insert(shard.pack());
         ShardImage {
             bytes: bytemuck::cast_slice(&rows).to_vec().into(),
@@ -237,11 +254,18 @@ impl Device {
         }
     }
 
-    fn load(&mut self, shard: ShardId) {
+    fn load(&mut self, shard: ShardId, checker: &mut Checker) {
         let (image, timers) = self.restoring.remove(&shard.pack()).expect("an image");
         let rows: Vec<[u64; 3]> = image.bytes.chunks(24).map(bytemuck::pod_read_unaligned).collect();
         self.lineages.insert(shard.pack(), rows[0][0]);
-        self.sequences.extend(rows.iter().filter(|row| row[2] > 0).map(|&[me, to, seq]| ((me, to), seq)));
+        let of_kind = |kind| rows.iter().filter(move |row| row[2] > 0 && row[1] & HANDLED == kind);
+        self.sequences.retain(|(me, _), _| !is_in(*me, shard));
+        self.sequences.extend(of_kind(0).map(|&[me, to, seq]| ((me, to), seq)));
+        // Only the shard's owner starts timers. If the image is a checkpoint, the actors forget what they handled since.
+        if timers != RestoreTimers::Parked {
+            checker.last.retain(|(_, target), _| !Checker::is_of(*target, shard));
+            checker.last.extend(of_kind(HANDLED).map(|&[sender, target, seq]| ((sender, target ^ HANDLED), seq)));
+        }
         if image.timers > 0 && timers == RestoreTimers::Parked {
             self.closed.insert(shard.pack());
         } else {
@@ -340,14 +364,14 @@ impl Device {
     fn carry_out(&mut self, at: usize, control: Control, rng: &mut Rng, checker: &mut Checker) {
         match control {
             Control::Capture { shard, .. } | Control::Stage { shard, .. } => {
-                let image = self.capture(shard);
+                let image = self.capture(shard, checker);
                 self.images.push((shard, image));
             }
             Control::Restore { shard, epoch, .. } if rng.percent(self.no_room_percent) => {
                 self.statuses.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NoRoom });
             }
             Control::Restore { shard, epoch, .. } => {
-                self.load(shard);
+                self.load(shard, checker);
                 self.statuses.push_back(Status::Restored { shard, epoch });
             }
             Control::Assign { shard, epoch, worker } => {

@@ -34,7 +34,7 @@ impl Net {
         net
     }
 
-    fn migrate(&mut self, at: usize, node: usize) {
+    pub fn migrate(&mut self, at: usize, node: usize) {
         let ShardView { set, index, state, epoch, node: from, incarnation, device, worker, .. } = self.view.shards[at];
         let source = Location { node: from, incarnation, device, worker };
         let (device, worker) = (self.rng.below(2) as u16, self.rng.below(2) as u16);

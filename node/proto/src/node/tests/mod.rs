@@ -5,6 +5,7 @@
 //! order sent (C3). `RINGFLEET_SEEDS=n` runs n seeds of each scenario instead of a few.
 
 mod device;
+mod durability;
 mod leaving;
 mod lost;
 mod migration;

@@ -8,6 +8,7 @@ use ringfleet_abi::{
 };
 
 use super::device::{Checker, Device};
+use super::durability::Groups;
 use super::migration::Migrations;
 use crate::action::Action;
 use crate::control::view::{DeviceView, MemberView, SetState, SetView, ShardState, ShardView};
@@ -148,6 +149,7 @@ pub struct Net {
     moving: BTreeMap<u32, (usize, u16)>,
     pub moves: u64,
     pub migrations: Migrations,
+    pub groups: Groups,
     pub cuts: u64,
     lapse_until: Vec<u64>,
     devices: u16,
@@ -303,6 +305,7 @@ impl Net {
             moving: BTreeMap::new(),
             moves: 0,
             migrations: Migrations::default(),
+            groups: Groups::default(),
             cuts: 0,
             lapse_until: vec![0; shape.nodes],
             devices: shape.devices,
@@ -323,6 +326,7 @@ impl Net {
 
     /// Sends the view to everybody, each at its own time.
     pub fn spread_view(&mut self) {
+        self.tidy_groups();
         self.tidy_migrations();
         for at in 0..self.nodes.len() {
             let due = self.delay() + self.rng.below(5 * NS_PER_MS);
@@ -571,6 +575,7 @@ impl Net {
         self.inject();
         self.deliver_views_and_leases();
         self.run_links();
+        self.run_store();
         for at in 0..self.nodes.len() {
             if self.nodes[at].alive {
                 self.run_node(at);
@@ -744,6 +749,7 @@ impl Net {
                                 let (session, _) = reply.to().as_client().expect("to a client");
                                 assert_eq!(session.0, client.session, "C11: a reply to another session");
                                 client.replies += 1;
+                                self.groups.answered.insert(reply.to_key);
                             }
                         }
                         other => panic!("a client got {other:?}"),

@@ -1,0 +1,154 @@
+//! This node's part of a consistent checkpoint (C5).
+//!
+//! From the view that shows a cut until the part is recorded, the node neither accepts messages for the group nor sends any to it.
+//! Afterwards it refuses nodes whose frames carry an older view. So a message that is handled before its receiver's cut was sent
+//! before its sender's, and one that is handled later was still in the sender's channel, or not yet sent, at the sender's.
+
+use ringfleet_abi::ShardId;
+use ringfleet_abi::mutants::{Mutant, is_on};
+
+use super::paused::Step;
+use super::{Group, Phase};
+use crate::control::durability::GroupEvent;
+use crate::durable::{Job, Part, PartUpload, ShardCut};
+use crate::node::NodeProto;
+use crate::node::migration::explain;
+use crate::node::residence::State;
+use crate::now::NS_PER_MS;
+
+/// How long a cut keeps clients waiting for a shard that is still being loaded.
+const START_WAIT_MS: u64 = 500;
+/// The longest pause for a cut, and the wait for a shard of a group that has no clients yet.
+const CUT_TIMEOUT_MS: u64 = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cut {
+    id: u64,
+    /// The checkpoint that a delta may build on.
+    committed: u64,
+    began_ns: u64,
+    time_ms: u64,
+}
+
+/// A recorded part that waits for the journal segments that it covers.
+pub(super) type Upload = Box<PartUpload>;
+
+impl NodeProto {
+    pub(super) fn see_cut(&mut self, group: &mut Group, before: u64) {
+        let (id, committed, cutting) = (group.view.cut, group.view.committed, group.view.cutting);
+        if id != before || !cutting {
+            group.upload = None;
+            if let Some(phase) = self.abandon_cut(group) {
+                group.phase = phase;
+            }
+        }
+        if id != before && cutting && !group.shards.is_empty() {
+            group.cut = Some(Cut { id, committed, began_ns: self.now.mono_ns, time_ms: self.now.wall_ms });
+        }
+    }
+
+    /// Returns the phase that undoes the cut in progress, if there is one.
+    fn abandon_cut(&mut self, group: &mut Group) -> Option<Phase> {
+        group.cut = None;
+        match &mut group.phase {
+            Phase::Waiting | Phase::Capturing => Some(Phase::Resuming(Vec::new())),
+            // Messages that now come through the agent must not overtake those still in rings.
+            Phase::Draining(flush) | Phase::Flushing(flush) => Some(Phase::Resuming(std::mem::take(flush))),
+            _ => None,
+        }
+    }
+
+    pub(super) fn advance_cut(&mut self, group: &mut Group) -> Option<Phase> {
+        let cut = group.cut?;
+        self.try_cut(group, cut).unwrap_or_else(|reason| {
+            self.durable.jobs.push_back(group.report(GroupEvent::Failed { checkpoint: cut.id, reason }));
+            self.abandon_cut(group)
+        })
+    }
+
+    fn try_cut(&mut self, group: &mut Group, cut: Cut) -> Result<Option<Phase>, String> {
+        if matches!(group.phase, Phase::Waiting) {
+            return self.pause_group(group, cut);
+        }
+        let (mut is_drained, mut is_captured) = (true, true);
+        for &shard in &group.shards {
+            let (Some((_, resident)), Some(paused)) = (self.resident(shard), self.durable.paused.get(&shard)) else {
+                return Err(format!("the device of shard {shard} was lost"));
+            };
+            if let Some(why) = paused.refusal {
+                return Err(format!("a device cannot capture shard {shard}: {}", explain(why)));
+            }
+            is_drained &= resident.outstanding == 0 && resident.gate_until.is_none();
+            is_captured &= paused.step == Step::Emptied;
+        }
+        Ok(Some(match &group.phase {
+            Phase::Draining(flush) if is_drained && self.is_flushed(flush) => {
+                group.shards.iter().for_each(|&shard| self.capture_paused(shard));
+                Phase::Capturing
+            }
+            Phase::Capturing if is_captured => Phase::Flushing(self.flush_devices_of(&group.shards)),
+            Phase::Flushing(flush) if self.is_flushed(flush) => {
+                self.record(group, cut);
+                Phase::Resuming(Vec::new())
+            }
+            _ if self.has_passed(cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
+                return Err(format!("a device did not drain its queues within {} s", CUT_TIMEOUT_MS / 1000));
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn pause_group(&mut self, group: &mut Group, cut: Cut) -> Result<Option<Phase>, String> {
+        let is_running = |shard: ShardId| {
+            let epoch = self.placement.of(shard).map(|placed| placed.epoch);
+            self.resident(shard).is_some_and(|(_, it)| it.state == State::Live && Some(it.epoch) == epoch)
+        };
+        if let Some(&shard) = group.shards.iter().find(|&&shard| !is_running(shard)) {
+            let wait_ms = if group.view.open.is_empty() { CUT_TIMEOUT_MS } else { START_WAIT_MS };
+            let is_late = self.has_passed(cut.began_ns + wait_ms * NS_PER_MS);
+            return if is_late { Err(format!("shard {shard} is not running yet")) } else { Ok(None) };
+        }
+        group.shards.iter().for_each(|&shard| self.pause_shard(shard));
+        Ok(Some(Phase::Draining(self.flush_devices_of(&group.shards))))
+    }
+
+    /// Every shard is captured, and all that they sent is in the channels.
+    fn record(&mut self, group: &mut Group, cut: Cut) {
+        let mut filters = self.inbound.accepted_filters(&group.view.sets);
+        let shard_cut = |&shard: &ShardId| {
+            let image = self.durable.paused.get(&shard)?.image.as_ref()?;
+            let filters = filters.remove(&shard).unwrap_or_default();
+            Some(ShardCut { shard, image: image.bytes.clone(), actors: image.actors, filters })
+        };
+        let shards = group.shards.iter().filter_map(shard_cut).collect();
+        let omits = is_on(Mutant::CheckpointOmitsChannels);
+        let channels = if omits { Vec::new() } else { self.outbound.unacknowledged(&group.view.sets) };
+        group.upload = Some(Box::new(PartUpload {
+            prefix: group.view.prefix.clone(),
+            checkpoint: cut.id,
+            committed: cut.committed,
+            time_ms: cut.time_ms,
+            segment: group.journal.cut(),
+            part: Part { incarnation: self.config.incarnation.0, shards, channels, types: Vec::new() },
+        }));
+        (group.cut, group.paused_ns) = (None, Some(cut.began_ns));
+    }
+
+    pub(super) fn resume(&mut self, group: &mut Group) -> Option<Phase> {
+        let is_flushed = matches!(&group.phase, Phase::Resuming(flush) if self.is_flushed(flush));
+        if !(self.restore_paused(group) && is_flushed) {
+            return None;
+        }
+        group.shards.iter().for_each(|&shard| self.unpause(shard));
+        if let Some(since_ns) = group.paused_ns.take() {
+            group.pause_ns = self.now.mono_ns.saturating_sub(since_ns);
+        }
+        Some(Phase::Running)
+    }
+
+    /// A checkpoint must not cover a message whose reply is still held: a rollback would drop the reply and not replay the message.
+    pub(super) fn begin_upload_of(&mut self, group: &mut Group) {
+        let upload = group.upload.take_if(|upload| group.journal.is_durable_below(upload.segment));
+        self.durable.jobs.extend(upload.map(Job::Upload));
+    }
+}

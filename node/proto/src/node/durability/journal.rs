@@ -1,0 +1,317 @@
+//! The journal of client messages (C5): execute, log, and only then acknowledge and reply.
+//!
+//! A device may refuse a message, and a refused one must never be replayed. So a message is logged when its worker is done with it.
+//! One segment is written at a time, and everything that finishes meanwhile shares the next one (group commit).
+
+use std::collections::VecDeque;
+
+use ringfleet_abi::limits::ENVELOPE_BYTES;
+use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::{Envelope, Flags, LostReason, SessionId, SetId, ShardId};
+
+use super::{Group, Phase, SetRole};
+use crate::control::durability::{GroupEvent, StreamRef};
+use crate::durable::{Job, JournalRecord};
+use crate::inbound::FilterId;
+use crate::map::IdMap;
+use crate::node::NodeProto;
+use crate::node::residence::Resident;
+use crate::node::worker::{QueuedRun, What};
+use crate::wire::RunHeader;
+
+/// Clients wait while this much of a group's journal is not durable.
+const PENDING_BYTES_MAX: u64 = 32 << 20;
+/// A journal that has grown by this much asks for a checkpoint, which bounds the time and memory of a replay.
+const LONG_BYTES: u64 = 256 << 20;
+
+/// Messages of one client channel that a worker is not done with.
+#[derive(Debug)]
+struct Accepted {
+    session: u32,
+    generation: u32,
+    /// Sequence numbers, including those of malformed messages.
+    outstanding: u64,
+    envelopes: VecDeque<Envelope>,
+}
+
+/// One segment, and what waits for it.
+#[derive(Debug, Default)]
+struct Batch {
+    records: Vec<JournalRecord>,
+    acks: Vec<(ShardId, FilterId, u64)>,
+    replies: Vec<Envelope>,
+    bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    stream: Option<StreamRef>,
+    is_sealed: bool,
+    accepted: IdMap<FilterId, Accepted>,
+    /// The replies to asks that are not logged yet, by the ask's sender key.
+    asks: IdMap<u64, Vec<Envelope>>,
+    open: Batch,
+    /// Segments that are not durable, oldest first.
+    closed: VecDeque<Batch>,
+    is_writing: bool,
+    /// Segments that are durable.
+    durable: u64,
+    pending_bytes: u64,
+    bytes_since_cut: u64,
+    /// Replies in `asks` and in batches, without verdicts (C7).
+    held_replies: u64,
+}
+
+impl Journal {
+    pub(super) fn has_room(&self) -> bool {
+        self.stream.is_some() && !self.is_sealed && self.pending_bytes < PENDING_BYTES_MAX
+    }
+
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.pending_bytes
+    }
+
+    pub(super) fn held_replies(&self) -> u64 {
+        self.held_replies
+    }
+
+    pub(super) fn is_durable_below(&self, segment: u64) -> bool {
+        self.durable >= segment
+    }
+
+    /// Ends the open segment while workers have nothing of the group. Returns the number of the next one.
+    pub(super) fn cut(&mut self) -> u64 {
+        self.close();
+        self.bytes_since_cut = 0;
+        self.durable + self.closed.len() as u64
+    }
+
+    fn close(&mut self) {
+        if !self.open.acks.is_empty() {
+            self.closed.push_back(std::mem::take(&mut self.open));
+        }
+    }
+
+    /// Logs the first `executed` sequence numbers of a finished run.
+    fn log(&mut self, run: &QueuedRun, executed: u64, resident: &Resident) {
+        let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
+        let (shard, session, generation) = (resident.shard, accepted.session, accepted.generation);
+        let count = if run.what == What::Messages { run.count as usize } else { 0 };
+        let kept = count.min(executed as usize);
+        for ask in accepted.envelopes.range(..count).filter(|envelope| envelope.flags().has(Flags::ASK)) {
+            self.open.replies.extend(self.asks.remove(&ask.from_key).unwrap_or_default());
+        }
+        let envelopes = accepted.envelopes.drain(..count).take(kept);
+        let last_seq = run.first_seq + executed - 1;
+        match (self.open.records.last_mut(), self.open.acks.last_mut()) {
+            _ if executed == 0 => drop(envelopes),
+            (Some(record), Some((_, filter, through))) if *filter == run.filter => {
+                record.envelopes.extend(envelopes);
+                (record.last_seq, *through) = (last_seq, last_seq);
+            }
+            _ => {
+                let (epoch, envelopes) = (resident.epoch.0, envelopes.collect());
+                self.open.records.push(JournalRecord { shard, epoch, session, generation, last_seq, envelopes });
+                self.open.acks.push((shard, run.filter, last_seq));
+            }
+        }
+        self.open.bytes += executed * ENVELOPE_BYTES as u64;
+        self.pending_bytes += executed * ENVELOPE_BYTES as u64;
+        self.settle(run);
+    }
+
+    /// Forgets a run that goes back to its client unseen. Such runs are always the newest of their channel.
+    fn withdraw(&mut self, run: &QueuedRun) {
+        let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
+        if run.what == What::Messages {
+            let kept = accepted.envelopes.len() - run.count as usize;
+            accepted.envelopes.drain(kept..).for_each(|envelope| _ = self.asks.remove(&envelope.from_key));
+        }
+        self.settle(run);
+    }
+
+    fn settle(&mut self, run: &QueuedRun) {
+        let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
+        accepted.outstanding -= u64::from(run.count);
+        if accepted.outstanding == 0 {
+            self.accepted.remove(&run.filter);
+        }
+    }
+}
+
+impl NodeProto {
+    pub(super) fn see_writers(&mut self, group: &mut Group) {
+        let stream = group.view.writers.iter().find(|stream| stream.incarnation == self.config.incarnation.0).cloned();
+        if stream.as_ref().map(|stream| stream.id) != group.journal.stream.as_ref().map(|stream| stream.id) {
+            self.discard_journal(group);
+            group.journal.stream = stream;
+        }
+    }
+
+    /// Forgets everything that is not durable. Its clients still have it.
+    pub(super) fn discard_journal(&mut self, group: &mut Group) {
+        self.ledger.lost[LostReason::ShardRestarted as usize] += std::mem::take(&mut group.journal).held_replies;
+    }
+
+    fn journal_of(&mut self, set: SetId) -> Option<&mut Journal> {
+        let SetRole { group: Some(at), is_journaled: true } = self.durable.role(set) else { return None };
+        Some(&mut self.durable.groups[at].journal)
+    }
+
+    /// Keeps a copy of the `count` sequence numbers of a client's run that were just queued behind `pending` other envelopes.
+    #[inline]
+    pub(in crate::node) fn journal_accepted(
+        &mut self,
+        resident: &Resident,
+        (session, run): (SessionId, &RunHeader),
+        (filter, count): (FilterId, u32),
+        pending: usize,
+    ) {
+        let SetRole { group: Some(at), is_journaled: true } = self.durable.role(run.shard.set) else { return };
+        let journal = &mut self.durable.groups[at].journal;
+        let accepted = journal.accepted.entry(filter).or_insert_with(|| Accepted {
+            session: session.0,
+            generation: run.generation,
+            outstanding: 0,
+            envelopes: VecDeque::new(),
+        });
+        accepted.outstanding += u64::from(count);
+        let queue = &self.devices[usize::from(resident.device.0)].workers[usize::from(resident.worker.0)];
+        for envelope in queue.pending_from(pending) {
+            if envelope.flags().has(Flags::ASK) {
+                journal.asks.entry(envelope.from_key).or_default();
+            }
+            accepted.envelopes.push_back(*envelope);
+        }
+    }
+
+    /// Like [`crate::inbound::Inbound::done`], but a client of a journaled set is acknowledged later.
+    #[inline]
+    pub(in crate::node) fn acknowledge_done(&mut self, run: &QueuedRun) -> u64 {
+        let count = u64::from(run.count);
+        let through = run.first_seq + count - 1;
+        let resident = self.residents[run.resident as usize].filter(|resident| {
+            run.client && self.durable.role(resident.shard.set).is_journaled && !self.inbound.is_local(run.filter)
+        });
+        let Some(resident) = resident else { return self.inbound.done(run.source, run.filter, through, count) };
+        let executed = self.inbound.lose(run.source, run.filter, through, count);
+        if let Some(journal) = self.journal_of(resident.shard.set) {
+            journal.log(run, executed, &resident);
+        }
+        if is_on(Mutant::JournalAckEarly) && executed > 0 {
+            self.inbound.confirm(run.filter, run.first_seq + executed - 1);
+        }
+        executed
+    }
+
+    pub(in crate::node) fn journal_withdrawn(&mut self, run: &QueuedRun) {
+        let resident = self.residents[run.resident as usize];
+        if let Some(journal) = resident.and_then(|resident| self.journal_of(resident.shard.set)) {
+            journal.withdraw(run);
+        }
+    }
+
+    /// Takes a reply or verdict of a durable set that may not be sent now. Returns whether it did.
+    #[inline]
+    pub(in crate::node) fn hold_reply(&mut self, envelope: &Envelope) -> bool {
+        let SetRole { group: Some(at), is_journaled: true } = self.durable.role(SetId(envelope.from_set)) else {
+            return false;
+        };
+        if !envelope.flags().has(Flags::REPLY) {
+            return false;
+        }
+        let (group, messages) = (&mut self.durable.groups[at], u64::from(!envelope.is_control()));
+        match &group.recovery {
+            Some(_) if matches!(group.phase, Phase::Stopping(_)) => {
+                self.ledger.lost[LostReason::ShardRestarted as usize] += messages;
+            }
+            Some(recovery) => {
+                self.ledger.replies_out += messages;
+                // Session numbers of another cluster mean other clients here.
+                if !recovery.is_foreign {
+                    self.keep_unclaimed(envelope);
+                }
+            }
+            None => {
+                let journal = &mut group.journal;
+                journal.held_replies += messages;
+                journal.asks.get_mut(&envelope.to_key).unwrap_or(&mut journal.open.replies).push(*envelope);
+            }
+        }
+        true
+    }
+
+    /// Begins the next write. Returns whether it released replies.
+    pub(super) fn advance_journal(&mut self, group: &mut Group) -> bool {
+        let journal = &mut group.journal;
+        if journal.is_writing || journal.is_sealed {
+            return false;
+        }
+        if journal.closed.is_empty() {
+            journal.close();
+        }
+        if let (Some(batch), Some(stream)) = (journal.closed.front_mut(), &journal.stream) {
+            journal.is_writing = true;
+            let records = std::mem::take(&mut batch.records);
+            self.durable.jobs.push_back(Job::Append { stream: stream.clone(), records });
+            return false;
+        }
+        // These came after their asks were logged.
+        let replies = std::mem::take(&mut journal.open.replies);
+        self.release_replies(&mut journal.held_replies, &replies);
+        !replies.is_empty()
+    }
+
+    /// The store has answered a [`Job::Append`]: the segment is durable, or the stream `is_sealed`.
+    #[doc(hidden)]
+    pub fn handle_appended(&mut self, stream: &StreamRef, is_sealed: bool) {
+        let mut groups = std::mem::take(&mut self.durable.groups);
+        let is_current = |group: &&mut Group| group.journal.is_writing && group.journal.stream.as_ref() == Some(stream);
+        match groups.iter_mut().find(is_current) {
+            Some(group) if is_sealed && !is_on(Mutant::ZombieWriter) => {
+                group.journal.is_sealed = true;
+                self.durable.jobs.push_back(group.report(GroupEvent::Sealed { stream: stream.id }));
+            }
+            Some(group) => self.release_batch(group),
+            None => {}
+        }
+        self.durable.groups = groups;
+    }
+
+    fn release_batch(&mut self, group: &mut Group) {
+        let journal = &mut group.journal;
+        let Some(batch) = journal.closed.pop_front() else { return };
+        group.may_invite |= !journal.has_room();
+        (journal.is_writing, journal.durable) = (false, journal.durable + 1);
+        journal.pending_bytes -= batch.bytes;
+        // Replies first: a client does not resend an ask that is acknowledged.
+        self.release_replies(&mut journal.held_replies, &batch.replies);
+        batch.acks.iter().for_each(|&(_, filter, through)| self.inbound.confirm(filter, through));
+        journal.bytes_since_cut += batch.bytes;
+        if journal.bytes_since_cut >= LONG_BYTES {
+            journal.bytes_since_cut = 0;
+            self.durable.jobs.push_back(group.report(GroupEvent::JournalLong));
+        }
+    }
+
+    fn release_replies(&mut self, held: &mut u64, replies: &[Envelope]) {
+        for reply in replies {
+            let is_sent = self.reply(reply);
+            if !is_sent {
+                self.keep_unclaimed(reply);
+            }
+            if reply.is_control() {
+                self.ledger.verdicts_out += u64::from(is_sent);
+            } else {
+                (*held, self.ledger.replies_out) = (*held - 1, self.ledger.replies_out + 1);
+            }
+        }
+    }
+
+    /// Whether messages that the shard has handled are not durable yet. It may not migrate then.
+    pub(in crate::node) fn awaits_journal(&self, shard: ShardId) -> bool {
+        let Some(at) = self.durable.role(shard.set).group else { return false };
+        let journal = &self.durable.groups[at].journal;
+        journal.closed.iter().chain([&journal.open]).flat_map(|batch| &batch.acks).any(|(of, ..)| *of == shard)
+    }
+}

@@ -1,0 +1,347 @@
+//! Checkpoints, the journal and recovery on a node (C5). The protocol is explained in `docs/internals/durability.md`.
+//!
+//! ```text
+//!   `cut`        Running -> Waiting -> Draining -> Capturing -> Flushing -> Resuming -> Running
+//!   `recovery`   any -> Stopping -> Restoring -> Replaying -> Finishing -> Running
+//! ```
+//! The store is the shell's: it takes [`Job`]s from [`NodeProto::poll_job`] and reports their outcomes.
+
+mod cut;
+mod journal;
+mod paused;
+mod recovery;
+mod replies;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringfleet_abi::{DeviceIndex, LostReason, SetId, ShardId};
+
+use self::cut::{Cut, Upload};
+use self::journal::Journal;
+use self::paused::Paused;
+use self::recovery::Recovery;
+use self::replies::Unclaimed;
+use super::NodeProto;
+use crate::control::durability::{GroupEvent, GroupView};
+use crate::control::view::ShardState;
+use crate::control::{Durability, NodeView};
+use crate::durable::{GroupStats, Job};
+use crate::inbound::busy;
+use crate::now::Now;
+use crate::peer::Source;
+use crate::wire::{DeliverHeader, Run};
+
+/// Refused channels that a group remembers in order to invite their retry. Others retry after their backoff.
+const REFUSED_MAX: usize = 64 << 10;
+
+/// Route versions that devices are to flush.
+type Flush = Vec<(DeviceIndex, u64)>;
+
+#[derive(Debug, Default)]
+enum Phase {
+    #[default]
+    Running,
+    /// A cut waits until every shard is running.
+    Waiting,
+    /// Workers finish the messages in their rings and queues.
+    Draining(Flush),
+    Capturing,
+    /// Everything that the captured shards sent reaches the channels.
+    Flushing(Flush),
+    /// The shards get their actors back, after a cut that was recorded or abandoned.
+    Resuming(Flush),
+    /// The shards of before a rollback are released, and then their devices flushed.
+    Stopping(Option<Flush>),
+    Restoring,
+    Replaying,
+    /// The last replies of the replay leave the devices.
+    Finishing(Flush),
+}
+
+/// A recovery group on this node.
+#[derive(Debug, Default)]
+struct Group {
+    view: GroupView,
+    /// The shards that the view places here.
+    shards: Vec<ShardId>,
+    phase: Phase,
+    /// A cut that this node has yet to record.
+    cut: Option<Cut>,
+    upload: Option<Upload>,
+    recovery: Option<Recovery>,
+    journal: Journal,
+    /// Senders that were told to wait, with the generations of their channels.
+    refused: BTreeMap<(ShardId, Source), u32>,
+    /// Whether some of them may be welcome now.
+    may_invite: bool,
+    problem: Option<String>,
+    /// When the pause of a recorded cut began, until it has ended.
+    paused_ns: Option<u64>,
+    /// The length of the last pause.
+    pause_ns: u64,
+}
+
+impl Group {
+    /// Whether no message may enter this node's shards of the group, or leave it for any shard of the group.
+    fn is_frozen(&self) -> bool {
+        self.cut.is_some() || !matches!(self.phase, Phase::Running | Phase::Replaying | Phase::Finishing(_))
+    }
+
+    fn admits_clients(&self, set: SetId, is_journaled: bool) -> bool {
+        let is_open = matches!(self.phase, Phase::Running) && self.cut.is_none() && self.view.open.contains(&set.0);
+        is_open && (!is_journaled || self.journal.has_room())
+    }
+
+    fn report(&self, event: GroupEvent) -> Job {
+        Job::Report { prefix: self.view.prefix.clone(), event }
+    }
+
+    /// Reports a change of what keeps the group from running.
+    fn set_problem(&mut self, reason: Option<String>) -> Option<Job> {
+        (self.problem != reason).then(|| {
+            self.problem.clone_from(&reason);
+            self.report(GroupEvent::Problem { reason })
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct SetRole {
+    /// The index of its group.
+    group: Option<usize>,
+    is_journaled: bool,
+}
+
+/// What a node keeps for durable sets.
+#[derive(Debug, Default)]
+pub(super) struct Durable {
+    groups: Vec<Group>,
+    /// By set id; shorter if the last sets are volatile.
+    sets: Vec<SetRole>,
+    paused: BTreeMap<ShardId, Paused>,
+    unclaimed: Unclaimed,
+    jobs: VecDeque<Job>,
+    wake_ns: Option<u64>,
+}
+
+impl Durable {
+    #[inline]
+    fn role(&self, set: SetId) -> SetRole {
+        self.sets.get(usize::from(set.0)).copied().unwrap_or_default()
+    }
+
+    fn group_mut(&mut self, prefix: &str) -> Option<&mut Group> {
+        self.groups.iter_mut().find(|group| group.view.prefix == prefix)
+    }
+
+    /// Timers in images and replies that wait for the journal (C7).
+    pub(super) fn in_custody(&self) -> u64 {
+        let timers: u64 = self.paused.values().map(Paused::timers).sum();
+        timers + self.groups.iter().map(|group| group.journal.held_replies()).sum::<u64>()
+    }
+
+    /// Whether a recovery, and not ordinary placement, assigns the set's shards.
+    pub(super) fn is_recovering(&self, set: SetId) -> bool {
+        self.role(set).group.is_some_and(|at| self.groups[at].view.plan.is_some())
+    }
+}
+
+impl NodeProto {
+    /// The next thing to do with the store or to tell the coordinator about a group. Poll it after [`NodeProto::poll_action`].
+    #[doc(hidden)]
+    pub fn poll_job(&mut self) -> Option<Job> {
+        self.durable.jobs.pop_front()
+    }
+
+    /// The state of each group, by name.
+    #[doc(hidden)]
+    pub fn group_stats(&self) -> impl Iterator<Item = (&str, GroupStats)> {
+        self.durable.groups.iter().map(|group| {
+            let stats = GroupStats { pause_ns: group.pause_ns, pending_bytes: group.journal.pending_bytes() };
+            (group.view.name.as_str(), stats)
+        })
+    }
+
+    /// Adopts the groups of a view. Runs before any message is sent or accepted under that view, which makes cuts consistent.
+    pub(super) fn see_groups(&mut self, now: Now, view: &NodeView) {
+        if view.groups.is_empty() && self.durable.sets.is_empty() {
+            return;
+        }
+        self.now = now;
+        self.durable.sets.clear();
+        for set in view.sets.iter().filter(|set| set.durability != Durability::Volatile) {
+            let (sets, at) = (&mut self.durable.sets, usize::from(set.set));
+            sets.resize(sets.len().max(at + 1), SetRole::default());
+            let group = view.groups.iter().position(|group| group.sets.contains(&set.set));
+            sets[at] = SetRole { group, is_journaled: set.durability == Durability::Journal };
+        }
+        let mut old = std::mem::take(&mut self.durable.groups);
+        for entry in &view.groups {
+            let known = old.iter().position(|group| group.view.prefix == entry.prefix);
+            let mut group = known.map(|at| old.swap_remove(at)).unwrap_or_default();
+            self.see_group(&mut group, entry, view);
+            self.durable.groups.push(group);
+        }
+        old.iter_mut().for_each(|group| self.discard_journal(group));
+        self.freeze_channels();
+    }
+
+    fn see_group(&mut self, group: &mut Group, entry: &GroupView, view: &NodeView) {
+        let own = self.config.incarnation.0;
+        let before = std::mem::replace(&mut group.view, entry.clone());
+        let shards = || view.shards.iter().filter(|shard| entry.sets.contains(&shard.set));
+        group.shards = shards().filter(|shard| shard.incarnation == own).map(|shard| shard.shard_id()).collect();
+        group.may_invite = true;
+        let recovery_of = |view: &GroupView| view.recovery.as_ref().map(|recovery| recovery.id);
+        if entry.plan.is_some() {
+            if recovery_of(entry) != recovery_of(&before) {
+                self.roll_back(group);
+            }
+            if shards().all(|shard| shard.state == ShardState::Resident) {
+                self.begin_load(group);
+            }
+        } else if recovery_of(entry) != recovery_of(&before) || group.recovery.is_some() {
+            // It has finished without this node, which owned none of its shards.
+            self.outbound.drop_between(&entry.sets);
+            (group.phase, group.recovery) = (Phase::Running, None);
+        }
+        self.see_writers(group);
+        self.see_cut(group, before.cut);
+    }
+
+    fn freeze_channels(&mut self) {
+        let frozen = self.durable.groups.iter().filter(|group| group.is_frozen());
+        self.outbound.freeze(frozen.flat_map(|group| &group.view.sets).map(|&set| SetId(set)).collect());
+    }
+
+    /// Takes every step that is possible now. Returns whether anything changed.
+    pub(super) fn advance_groups(&mut self) -> bool {
+        self.durable.wake_ns = None;
+        if self.durable.groups.is_empty() && self.durable.paused.is_empty() {
+            return false;
+        }
+        let (mut progress, mut invited) = (self.release_unwanted(), false);
+        let mut groups = std::mem::take(&mut self.durable.groups);
+        for group in &mut groups {
+            while let Some(phase) = self.next_phase(group) {
+                tracing::debug!(group = group.view.name, ?phase, "durability");
+                (group.phase, group.may_invite, progress) = (phase, true, true);
+            }
+            invited |= self.advance_journal(group);
+            self.begin_upload_of(group);
+            invited |= self.invite_refused(group);
+        }
+        self.durable.groups = groups;
+        if progress {
+            self.freeze_channels();
+            self.remove_sets();
+            self.settle_routes();
+            self.report_left();
+        }
+        self.commit_routes();
+        self.report_applied();
+        progress || invited || !self.actions.is_empty()
+    }
+
+    fn next_phase(&mut self, group: &mut Group) -> Option<Phase> {
+        match group.phase {
+            Phase::Running => group.cut.is_some().then_some(Phase::Waiting),
+            Phase::Waiting | Phase::Draining(_) | Phase::Capturing | Phase::Flushing(_) => self.advance_cut(group),
+            Phase::Resuming(_) => self.resume(group),
+            Phase::Stopping(_) => self.stop_group(group),
+            Phase::Restoring => self.restore_group(group),
+            Phase::Replaying => self.replay(group),
+            Phase::Finishing(_) => self.finish_recovery(group),
+        }
+    }
+
+    /// Answers `Busy` to a run that a cut, a recovery or the journal does not allow now. Returns whether it did.
+    #[inline]
+    pub(super) fn defer_for_group(&mut self, source: u32, frame: &DeliverHeader, run: &Run<'_>) -> bool {
+        let (shard, sender) = (run.header.shard, frame.source);
+        let SetRole { group: Some(at), is_journaled } = self.durable.role(shard.set) else { return false };
+        if self.placement.of(shard).is_none_or(|placed| placed.incarnation != self.config.incarnation.0) {
+            return false;
+        }
+        let is_recovering = self.durable.groups[at].recovery.is_some();
+        if is_journaled && !is_recovering {
+            self.resend_unclaimed(source, sender, &run.header);
+        }
+        let group = &mut self.durable.groups[at];
+        let must_wait = if sender.is_client() {
+            !group.admits_clients(shard.set, is_journaled)
+        } else {
+            group.is_frozen() || self.durable.paused.contains_key(&shard)
+        };
+        if must_wait && group.refused.len() < REFUSED_MAX {
+            group.refused.insert((shard, sender), run.header.generation);
+        }
+        // A node that has not seen the last cut must keep its messages until it has recorded them.
+        let is_behind = !sender.is_client() && frame.placement_index < group.view.cut;
+        if is_recovering && (must_wait || is_behind) {
+            // Until the replay has ended, no filter knows which messages took effect.
+            self.inbound.queue(source, busy(&run.header, run.header.first_seq, false));
+        } else if must_wait || is_behind {
+            self.busy(source, run);
+        }
+        must_wait || is_behind
+    }
+
+    /// Ends the backoff of senders that need not wait any more. Returns whether there were any.
+    fn invite_refused(&mut self, group: &mut Group) -> bool {
+        if !std::mem::take(&mut group.may_invite) || group.is_frozen() {
+            return false;
+        }
+        let mut refused = std::mem::take(&mut group.refused);
+        let before = refused.len();
+        refused.retain(|&(shard, source), generation| {
+            let is_welcome = match source {
+                Source::Client(_) => group.admits_clients(shard.set, self.durable.role(shard.set).is_journaled),
+                Source::Node(_) => !self.durable.paused.contains_key(&shard),
+            };
+            if is_welcome {
+                self.inbound.invite_retry(source, shard, *generation);
+            }
+            !is_welcome
+        });
+        group.refused = refused;
+        group.refused.len() < before
+    }
+
+    /// Asks the devices of these shards for a flush.
+    fn flush_devices_of(&mut self, shards: &[ShardId]) -> Flush {
+        let mut devices: Vec<u16> = shards.iter().filter_map(|&shard| Some(self.resident(shard)?.1.device.0)).collect();
+        devices.sort_unstable();
+        devices.dedup();
+        devices.into_iter().map(|device| (DeviceIndex(device), self.request_flush(DeviceIndex(device)))).collect()
+    }
+
+    fn is_flushed(&self, flush: &Flush) -> bool {
+        flush.iter().all(|&(device, version)| {
+            let port = &self.devices[usize::from(device.0)];
+            // A device that replaces a lost one counts its versions from the start.
+            !port.here || port.flushed >= version || (port.flushed >= port.version && !port.routes_changed)
+        })
+    }
+
+    /// Whether the deadline has passed. If not, the groups are polled again then.
+    fn has_passed(&mut self, deadline_ns: u64) -> bool {
+        if self.now.mono_ns < deadline_ns {
+            self.durable.wake_ns = Some(self.durable.wake_ns.map_or(deadline_ns, |wake_ns| wake_ns.min(deadline_ns)));
+        }
+        self.now.mono_ns >= deadline_ns
+    }
+
+    pub(super) fn groups_due_ns(&self) -> Option<u64> {
+        self.durable.wake_ns.filter(|_| !self.is_fenced(self.now))
+    }
+
+    /// This incarnation ends. Reports what its groups hold as lost, and returns the count.
+    pub(super) fn abandon_groups(&mut self, reason: LostReason) -> u64 {
+        let lost = self.durable.in_custody();
+        self.durable.groups.iter_mut().for_each(|group| group.journal = Journal::default());
+        self.durable.paused.clear();
+        self.ledger.lost[reason as usize] += lost;
+        lost
+    }
+}

@@ -1,0 +1,189 @@
+//! Shards that a cut or a recovery has taken out of service, and their images (C5, C7).
+
+use ringfleet_abi::{Control, DeviceIndex, Epoch, LostReason, RouteTarget, ShardId, Status, TransferError};
+
+use super::Group;
+use crate::action::Action;
+use crate::limits::MIGRATION_RETRY_MS;
+use crate::node::migration::explain;
+use crate::node::residence::{Resident, State};
+use crate::node::{NodeProto, RestoreTimers, ShardImage};
+use crate::now::NS_PER_MS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Assigning,
+    /// The device has its actors, if it has any.
+    Filled,
+    Capturing,
+    /// Its actors are in the image.
+    Emptied,
+    Restoring,
+}
+
+/// A resident shard that takes no messages from rings or channels.
+#[derive(Debug)]
+pub(super) struct Paused {
+    epoch: Epoch,
+    pub step: Step,
+    pub image: Option<ShardImage>,
+    /// When this node captured the image.
+    captured_ns: Option<u64>,
+    /// The earliest time for the next restore.
+    restore_ns: u64,
+    /// Why the device refused the last capture or restore.
+    pub refusal: Option<TransferError>,
+}
+
+impl Paused {
+    fn new(epoch: Epoch, step: Step) -> Self {
+        Self { epoch, step, image: None, captured_ns: None, restore_ns: 0, refusal: None }
+    }
+
+    pub(super) fn timers(&self) -> u64 {
+        self.image.as_ref().map_or(0, |image| image.timers.into())
+    }
+}
+
+impl NodeProto {
+    /// Routes a running shard through the agent. A flush of its device must follow.
+    pub(super) fn pause_shard(&mut self, shard: ShardId) {
+        let Some((slot, resident)) = self.resident(shard) else { return };
+        self.residents[slot as usize] = Some(Resident { state: State::Paused, routed: false, ..resident });
+        let version = self.request_flush(resident.device);
+        let port = &mut self.devices[usize::from(resident.device.0)];
+        port.detours.remove(slot);
+        port.barrier = version;
+        self.route(resident.device, shard, RouteTarget::Egress);
+        self.durable.paused.insert(shard, Paused::new(resident.epoch, Step::Filled));
+    }
+
+    /// Assigns a shard that no message can reach yet.
+    pub(super) fn assign_paused(&mut self, shard: ShardId) {
+        let Some(placed) = self.placement.of(shard).copied().filter(|placed| !placed.is_on_lost(&self.members)) else {
+            return;
+        };
+        match self.members.get(placed.member).and_then(|member| member.worker(placed.worker)) {
+            Some(place) => {
+                self.add_resident(shard, placed.epoch, placed.member, place, State::Paused);
+                self.durable.paused.insert(shard, Paused::new(placed.epoch, Step::Assigning));
+            }
+            None => {
+                let device = DeviceIndex(placed.member as u16);
+                self.actions.push_back(Action::AssignFailed { device, shard, epoch: placed.epoch });
+            }
+        }
+    }
+
+    pub(super) fn capture_paused(&mut self, shard: ShardId) {
+        if let (Some((_, resident)), Some(paused)) = (self.resident(shard), self.durable.paused.get_mut(&shard)) {
+            paused.step = Step::Capturing;
+            self.submit(resident.device, Control::Capture { shard, epoch: resident.device_epoch });
+        }
+    }
+
+    /// Restores the group's images, and retries those that a device refuses. Returns whether none is left.
+    pub(super) fn restore_paused(&mut self, group: &mut Group) -> bool {
+        let (mut is_done, mut refused) = (true, None);
+        for &shard in &group.shards {
+            let Some(paused) = self.durable.paused.get(&shard).filter(|paused| paused.step != Step::Filled) else {
+                continue;
+            };
+            is_done = false;
+            refused = refused.or(paused.refusal.map(|why| (shard, why)));
+            let (restore_ns, captured_ns) = (paused.restore_ns, paused.captured_ns);
+            let Some(image) = paused.image.clone().filter(|_| paused.step == Step::Emptied) else { continue };
+            let Some((_, resident)) = self.resident(shard).filter(|_| self.has_passed(restore_ns)) else { continue };
+            let elapsed_ms = captured_ns.map_or(0, |since_ns| self.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
+            let timers = RestoreTimers::Running { elapsed_ms: elapsed_ms.try_into().unwrap_or(u32::MAX) };
+            let (device, epoch) = (resident.device, resident.device_epoch);
+            self.actions.push_back(Action::Restore { device, shard, epoch, image, timers });
+            self.durable.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
+        }
+        let problem = refused.map(|(shard, why)| format!("a device cannot restore shard {shard}: {}", explain(why)));
+        self.durable.jobs.extend(group.set_problem(problem));
+        is_done
+    }
+
+    /// Puts a paused shard back into service.
+    pub(super) fn unpause(&mut self, shard: ShardId) {
+        if let (Some(_), Some((slot, resident))) = (self.durable.paused.remove(&shard), self.resident(shard)) {
+            self.residents[slot as usize] = Some(Resident { state: State::Live, ..resident });
+            self.devices[usize::from(resident.device.0)].detours.add(slot);
+        }
+    }
+
+    /// Hands shards whose residence has ended to the ordinary release, and forgets those of lost devices. Returns whether there were any.
+    pub(super) fn release_unwanted(&mut self) -> bool {
+        let is_unwanted = |&(&shard, paused): &(&ShardId, &Paused)| {
+            let placed = self.placement.of(shard).filter(|placed| placed.resident && placed.epoch == paused.epoch);
+            let is_idle = matches!(paused.step, Step::Filled | Step::Emptied);
+            self.resident(shard).is_none() || (placed.is_none() && is_idle)
+        };
+        let unwanted: Vec<ShardId> = self.durable.paused.iter().filter(is_unwanted).map(|(&shard, _)| shard).collect();
+        for &shard in &unwanted {
+            self.ledger.lost[LostReason::ShardRestarted as usize] += self.durable.paused[&shard].timers();
+            if self.resident(shard).is_none() {
+                self.inbound.forget_shard(shard);
+            }
+            self.unpause(shard);
+            self.reconcile(shard);
+        }
+        !unwanted.is_empty()
+    }
+
+    /// Takes the image of a shard that a cut has captured. Gives any other back.
+    pub(in crate::node) fn keep_cut_image(
+        &mut self,
+        device: DeviceIndex,
+        shard: ShardId,
+        image: ShardImage,
+    ) -> Option<ShardImage> {
+        let Some(paused) = self.durable.paused.get_mut(&shard).filter(|paused| paused.step == Step::Capturing) else {
+            return Some(image);
+        };
+        self.ledger.timers_captured += u64::from(image.timers);
+        self.devices[usize::from(device.0)].account.timers_captured += u64::from(image.timers);
+        // A capture rounds delays up by at most 1 ms. Waiting that long keeps old timers ahead of new ones with the same delay.
+        paused.restore_ns = if image.timers > 0 { self.now.mono_ns + NS_PER_MS } else { 0 };
+        (paused.step, paused.image, paused.captured_ns) = (Step::Emptied, Some(image), Some(self.now.mono_ns));
+        None
+    }
+
+    /// Handles a device's answer about a paused shard. Returns false for any other status.
+    pub(in crate::node) fn paused_status(&mut self, device: DeviceIndex, status: Status) -> bool {
+        let (Status::Assigned { shard, epoch, .. }
+        | Status::AssignFailed { shard, epoch }
+        | Status::Restored { shard, epoch }
+        | Status::TransferFailed { shard, epoch, .. }) = status
+        else {
+            return false;
+        };
+        let resident = self.resident(shard).filter(|(_, it)| (it.device, it.device_epoch) == (device, epoch));
+        let (Some((slot, resident)), Some(paused)) = (resident, self.durable.paused.get_mut(&shard)) else {
+            return false;
+        };
+        match (paused.step, status) {
+            (Step::Assigning, Status::Assigned { .. }) => paused.step = Step::Filled,
+            (Step::Assigning, Status::AssignFailed { .. }) => {
+                let device = DeviceIndex(resident.member as u16);
+                self.actions.push_back(Action::AssignFailed { device, shard, epoch: resident.epoch });
+                self.drop_resident(slot, resident);
+            }
+            (Step::Capturing, Status::TransferFailed { why, .. }) => {
+                (paused.step, paused.refusal) = (Step::Filled, Some(why));
+            }
+            (Step::Restoring, Status::Restored { .. }) => {
+                self.ledger.timers_restored += paused.timers();
+                self.devices[usize::from(device.0)].account.timers_restored += paused.timers();
+                *paused = Paused::new(paused.epoch, Step::Filled);
+            }
+            (Step::Restoring, Status::TransferFailed { why, .. }) => {
+                (paused.step, paused.refusal) = (Step::Emptied, Some(why));
+                paused.restore_ns = self.now.mono_ns + MIGRATION_RETRY_MS * NS_PER_MS;
+            }
+            _ => return false,
+        }
+        true
+    }
+}

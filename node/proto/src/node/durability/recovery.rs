@@ -1,0 +1,223 @@
+//! A group's return to its checkpoint on this node (C3, C5, C6).
+//!
+//! Nothing of the abandoned timeline may reach a restored shard. Other nodes' frames name an old epoch; this node's own messages
+//! stay in frozen channels and are dropped until its old shards are gone and its devices flushed.
+
+use std::collections::BTreeMap;
+
+use ringfleet_abi::{DeviceIndex, ShardId};
+
+use super::paused::Step;
+use super::{Group, Phase};
+use crate::control::durability::GroupEvent;
+use crate::durable::{Job, Replay, StoredShard};
+use crate::limits::{BACKOFF_MS_FIRST, FRAME_ENVELOPES_MAX};
+use crate::node::leaving::HANDOVER_NS;
+use crate::node::worker::What;
+use crate::node::{NodeProto, ShardImage};
+use crate::now::NS_PER_MS;
+
+/// How long a device may refuse a replayed message before operators are told.
+const REFUSED_MS_MAX: u64 = 2_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Recovery {
+    id: u64,
+    /// Whether the checkpoint is of another group, whose sessions are not this cluster's.
+    pub is_foreign: bool,
+    is_loading: bool,
+    /// The images, once the store has been read and until they are restored.
+    images: Option<Vec<(ShardId, ShardImage)>>,
+    is_restoring: bool,
+    /// When every clock is past the timestamps of the abandoned timeline.
+    start_ns: u64,
+    feeds: BTreeMap<ShardId, Feed>,
+}
+
+/// A shard's replay in progress. Positions count its envelopes.
+#[derive(Debug)]
+struct Feed {
+    replay: Replay,
+    /// What the worker was given.
+    fed: u64,
+    retry_ns: u64,
+    /// The position at which the device refuses, and since when.
+    refused: Option<(u64, u64)>,
+    is_done: bool,
+}
+
+impl NodeProto {
+    pub(super) fn roll_back(&mut self, group: &mut Group) {
+        self.discard_journal(group);
+        self.forget_unclaimed(&group.view.sets);
+        let checkpoint = group.view.plan.as_ref().and_then(|plan| plan.checkpoint.as_ref());
+        group.recovery = Some(Recovery {
+            id: group.view.recovery.as_ref().map_or(0, |recovery| recovery.id),
+            is_foreign: checkpoint.is_some_and(|checkpoint| checkpoint.prefix != group.view.prefix),
+            start_ns: self.now.mono_ns + HANDOVER_NS,
+            ..Recovery::default()
+        });
+        (group.phase, group.cut, group.upload) = (Phase::Stopping(None), None, None);
+        (group.problem, group.paused_ns) = (None, None);
+    }
+
+    /// Every shard of the group has an owner. The store is read while the old shards stop.
+    pub(super) fn begin_load(&mut self, group: &mut Group) {
+        let (Some(recovery), Some(plan)) = (&mut group.recovery, &group.view.plan) else { return };
+        if !group.shards.is_empty() && !std::mem::replace(&mut recovery.is_loading, true) {
+            let (prefix, plan, shards) = (group.view.prefix.clone(), plan.clone(), group.shards.clone());
+            self.durable.jobs.push_back(Job::Load { prefix, recovery: recovery.id, plan, shards });
+        }
+    }
+
+    /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
+    #[doc(hidden)]
+    pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>) {
+        let Some(Group { recovery: Some(recovery), view, .. }) = self.durable.group_mut(prefix) else { return };
+        let Some(plan) = view.plan.as_ref().filter(|_| recovery.id == id) else { return };
+        let mut images = Vec::new();
+        for mut stored in shards {
+            let shard = stored.shard;
+            images.extend(stored.image.take().map(|image| (shard, image)));
+            let replay = Replay::of(stored, &plan.sets);
+            recovery.feeds.insert(shard, Feed { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });
+        }
+        recovery.images = Some(images);
+    }
+
+    pub(super) fn stop_group(&mut self, group: &mut Group) -> Option<Phase> {
+        let sets = &group.view.sets;
+        self.outbound.drop_between(sets);
+        if let Phase::Stopping(Some(flush)) = &group.phase {
+            if !self.is_flushed(flush) {
+                return None;
+            }
+            if group.shards.is_empty() {
+                group.recovery = None;
+                return Some(Phase::Running);
+            }
+            group.shards.iter().for_each(|&shard| self.assign_paused(shard));
+            return Some(Phase::Restoring);
+        }
+        let is_any_left = self.residents.iter().flatten().any(|resident| sets.contains(&resident.shard.set.0))
+            || group.shards.iter().any(|&shard| self.is_migrating(shard));
+        if is_any_left {
+            return None;
+        }
+        let devices = (0..self.devices.len() as u16).map(DeviceIndex);
+        let here: Vec<DeviceIndex> = devices.filter(|device| self.devices[usize::from(device.0)].here).collect();
+        Some(Phase::Stopping(Some(here.into_iter().map(|device| (device, self.request_flush(device))).collect())))
+    }
+
+    pub(super) fn restore_group(&mut self, group: &mut Group) -> Option<Phase> {
+        let recovery = group.recovery.as_mut()?;
+        if !recovery.is_restoring {
+            let is_ready = |shard: &ShardId| {
+                self.durable.paused.get(shard).is_some_and(|paused| paused.step == Step::Filled)
+                    && self.resident(*shard).is_some_and(|(_, resident)| self.has_current_routes(resident.device))
+            };
+            if !(group.shards.iter().all(is_ready) && self.has_passed(recovery.start_ns)) {
+                return None;
+            }
+            for (shard, image) in recovery.images.take()? {
+                let Some(paused) = self.durable.paused.get_mut(&shard) else { continue };
+                self.ledger.node_in += u64::from(image.timers);
+                (paused.step, paused.image) = (Step::Emptied, Some(image));
+            }
+            recovery.is_restoring = true;
+        }
+        self.restore_paused(group).then_some(Phase::Replaying)
+    }
+
+    pub(super) fn replay(&mut self, group: &mut Group) -> Option<Phase> {
+        let feeds = &mut group.recovery.as_mut()?.feeds;
+        let (mut is_done, mut stuck) = (true, None);
+        for &shard in &group.shards {
+            // The device was lost: another recovery follows.
+            self.resident(shard)?;
+            let mut feed = feeds.get_mut(&shard).filter(|feed| !feed.is_done);
+            if feed.as_mut().is_none_or(|feed| self.feed(shard, feed)) && self.durable.paused.contains_key(&shard) {
+                self.unpause(shard);
+                group.may_invite = true;
+                self.settle_routes();
+            }
+            let Some(feed) = feed else { continue };
+            is_done &= feed.is_done;
+            let is_stuck = |(_, since_ns)| since_ns + REFUSED_MS_MAX * NS_PER_MS < self.now.mono_ns;
+            stuck = stuck.or(feed.refused.is_some_and(is_stuck).then_some(shard));
+        }
+        let problem = stuck.map(|shard| format!("shard {shard} is full or overloaded and refuses its journal"));
+        self.durable.jobs.extend(group.set_problem(problem));
+        is_done.then(|| Phase::Finishing(self.flush_devices_of(&group.shards)))
+    }
+
+    /// Queues the next envelopes of a replay. Returns whether the messages that were in flight have been handled, so that later
+    /// messages of their senders cannot overtake them.
+    fn feed(&mut self, shard: ShardId, feed: &mut Feed) -> bool {
+        let Some((slot, resident)) = self.resident(shard) else { return false };
+        let channel = self.inbound.local_channel(shard, self.now.mono_ns);
+        let (in_flight, total) = (feed.replay.in_flight as u64, feed.replay.envelopes.len() as u64);
+        let is_journal = channel.handled >= in_flight;
+        feed.refused.take_if(|(position, _)| channel.handled > *position);
+        if channel.handled == total {
+            self.inbound.end_local_channel(channel.filter);
+            (feed.is_done, feed.replay.envelopes) = (true, Vec::new());
+            return true;
+        }
+        if channel.accepted < feed.fed {
+            (feed.fed, feed.retry_ns) = (channel.accepted, self.now.mono_ns + BACKOFF_MS_FIRST * NS_PER_MS);
+            feed.refused.get_or_insert((channel.accepted, self.now.mono_ns));
+        }
+        // The journal is subject to the backpressure that its clients were.
+        let must_wait = is_journal && (resident.gate_until.is_some() || self.flow.refuses(shard.set));
+        if must_wait || !self.has_passed(feed.retry_ns) {
+            return is_journal;
+        }
+        let rest = &feed.replay.envelopes[feed.fed as usize..if is_journal { total } else { in_flight } as usize];
+        let queue = &mut self.devices[usize::from(resident.device.0)].workers[usize::from(resident.worker.0)];
+        // Other senders may keep the queue full, so an idle replay does not wait for room.
+        let has_room = feed.fed == channel.handled || queue.pending() < self.config.pending_worker_max / 8;
+        let room = if has_room { FRAME_ENVELOPES_MAX } else { 0 };
+        // A long message is never split.
+        let count = (room..rest.len()).find(|&at| !rest[at].is_continuation()).unwrap_or(rest.len());
+        if count == 0 {
+            return is_journal;
+        }
+        rest[..count].iter().for_each(|envelope| queue.push(*envelope));
+        queue.book(What::Messages, slot, channel.source, is_journal, channel.filter, feed.fed + 1, count as u32);
+        self.inbound.accept(channel.filter, count as u32);
+        let count = count as u64;
+        self.residents[slot as usize].iter_mut().for_each(|resident| resident.outstanding += count);
+        *if is_journal { &mut self.ledger.client_in } else { &mut self.ledger.node_in } += count;
+        self.pending_now += count;
+        feed.fed += count;
+        is_journal
+    }
+
+    pub(super) fn finish_recovery(&mut self, group: &mut Group) -> Option<Phase> {
+        let is_here = group.shards.iter().all(|&shard| self.resident(shard).is_some());
+        if !(is_here && matches!(&group.phase, Phase::Finishing(flush) if self.is_flushed(flush))) {
+            return None;
+        }
+        let recovery = group.recovery.as_mut()?;
+        for (&shard, feed) in recovery.feeds.iter_mut().filter(|_| !recovery.is_foreign) {
+            let filters = &mut feed.replay.filters;
+            if !filters.is_empty() && !self.inbound.import(shard, filters, self.now.mono_ns) {
+                let problem = "the node tracks too many sessions to take those of the checkpoint".to_owned();
+                self.durable.jobs.extend(group.set_problem(Some(problem)));
+                return None;
+            }
+            filters.clear();
+        }
+        let event = GroupEvent::Recovered {
+            recovery: recovery.id,
+            shards: group.shards.len() as u32,
+            replayed: recovery.feeds.values().map(|feed| feed.replay.journaled).sum(),
+            time_ms: self.now.wall_ms,
+        };
+        self.durable.jobs.extend(group.set_problem(None));
+        self.durable.jobs.push_back(group.report(event));
+        group.recovery = None;
+        Some(Phase::Running)
+    }
+}

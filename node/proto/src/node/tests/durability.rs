@@ -1,0 +1,356 @@
+//! Checkpoints, the journal and recovery in the test network: a minimal coordinator and store, and the scenarios.
+//!
+//! An image holds the last sequence number that each actor handled of each sender, so the network's own checker finds an orphan as
+//! a duplicate and a lost message as a gap or a short total.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringfleet_abi::ShardId;
+
+use super::net::{Faults, Net, STEP_NS, Shape};
+use super::scenarios::seeds;
+use crate::control::Durability;
+use crate::control::durability::{CheckpointRef, GroupEvent, GroupView, Recovery, RecoveryPlan, StreamRef};
+use crate::control::migration::MigrationPhase;
+use crate::control::view::ShardState;
+use crate::durable::{Job, JournalRecord, PartUpload, StoredShard};
+use crate::node::ShardImage;
+use crate::now::NS_PER_MS;
+
+const PREFIX: &str = "group";
+const SETS: [u16; 2] = [1, 2];
+/// Each client message causes this many more.
+const HOPS: u32 = 12;
+
+#[derive(Debug, Default)]
+struct Stream {
+    segments: Vec<Vec<JournalRecord>>,
+    is_sealed: bool,
+}
+
+/// The coordinator's memory of the group, and the store.
+#[derive(Debug, Default)]
+pub struct Groups {
+    /// The sender keys of the asks that were answered.
+    pub answered: BTreeSet<u64>,
+    /// Each shard's epoch and owner in the last view.
+    placed: Vec<(u64, u64)>,
+    uploaded: Vec<PartUpload>,
+    committed: Vec<PartUpload>,
+    /// Streams that the committed checkpoint does not cover.
+    uncovered: Vec<StreamRef>,
+    streams: BTreeMap<(u64, u64), Stream>,
+    /// With their node and when the store gets to them.
+    jobs: Vec<(u64, usize, Job)>,
+    is_store_down: bool,
+    recovered_shards: usize,
+    checkpoints: u64,
+    in_flight_recorded: usize,
+    recoveries: u64,
+    replayed: u64,
+    sealed: u64,
+}
+
+impl Net {
+    /// A network whose sets form one group, with its first checkpoint taken.
+    fn durable(seed: u64, durability: Durability, faults: Faults) -> Self {
+        let mut net = Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults);
+        net.migrations.enabled = true;
+        net.nodes.iter_mut().for_each(|node| node.views.clear());
+        net.clients.iter_mut().for_each(|client| client.views.clear());
+        net.view.sets.iter_mut().for_each(|set| set.durability = durability);
+        net.view.groups.push(GroupView { prefix: PREFIX.into(), sets: SETS.into(), ..GroupView::default() });
+        net.groups.placed = net.placement();
+        net.open_streams();
+        net.checkpoint();
+        net
+    }
+
+    fn group(&mut self) -> &mut GroupView {
+        &mut self.view.groups[0]
+    }
+
+    fn placement(&self) -> Vec<(u64, u64)> {
+        self.view.shards.iter().map(|shard| (shard.epoch, shard.incarnation)).collect()
+    }
+
+    fn open_streams(&mut self) {
+        let id = self.view.index;
+        let stream = |incarnation| StreamRef { prefix: PREFIX.into(), id, incarnation, from: 0 };
+        let writers: Vec<_> = self.view.members.iter().map(|member| stream(member.incarnation)).collect();
+        self.groups.uncovered.extend(writers.clone());
+        self.group().writers = writers;
+    }
+
+    /// Rolls the group back if the view that is about to be spread has lost a shard.
+    pub fn tidy_groups(&mut self) {
+        if self.view.groups.is_empty() {
+            return;
+        }
+        let shards = || self.view.shards.iter().zip(&self.groups.placed);
+        if shards().any(|(shard, before)| (shard.epoch, shard.incarnation) != *before && shard.moves == 0)
+            || shards().any(|(shard, before)| shard.state == ShardState::Pending && before.1 != 0)
+        {
+            self.roll_back();
+        }
+        self.groups.placed = self.placement();
+    }
+
+    fn roll_back(&mut self) {
+        for shard in self.view.shards.iter_mut().filter(|shard| shard.state == ShardState::Resident) {
+            (shard.epoch, shard.moves) = (shard.epoch + 1, 0);
+        }
+        for migration in self.view.migrations.iter_mut().filter(|migration| !migration.phase.is_decided()) {
+            migration.phase = MigrationPhase::Aborted;
+        }
+        let (id, streams) = (self.view.index, self.groups.uncovered.clone());
+        let group = self.group();
+        let checkpoint = Some(CheckpointRef { prefix: PREFIX.into(), id: group.committed, digest: 0, time_ms: 0 });
+        group.recovery = Some(Recovery { id, cause: String::new(), checkpoint: None, finished_ms: None, replayed: 0 });
+        group.plan = Some(RecoveryPlan { checkpoint, sets: SETS.map(|set| (set, set)).into(), streams });
+        (group.cutting, group.open, group.writers) = (false, Vec::new(), Vec::new());
+        self.groups.recovered_shards = 0;
+    }
+
+    fn is_idle(&mut self) -> bool {
+        !self.group().cutting && self.group().plan.is_none()
+    }
+
+    fn begin_cut(&mut self) {
+        if self.is_idle() && self.view.migrations.is_empty() {
+            self.view.index += 1;
+            (self.view.groups[0].cut, self.view.groups[0].cutting) = (self.view.index, true);
+            self.groups.uploaded.clear();
+            self.spread_view();
+        }
+    }
+
+    fn checkpoint(&mut self) {
+        let before = self.groups.checkpoints;
+        self.run_until(|net| {
+            net.begin_cut();
+            net.groups.checkpoints > before
+        });
+    }
+
+    fn uploaded(&mut self, upload: PartUpload) {
+        if !self.group().cutting || self.group().cut != upload.checkpoint {
+            return;
+        }
+        self.groups.uploaded.push(upload);
+        if self.groups.uploaded.iter().map(|it| it.part.shards.len()).sum::<usize>() < self.view.shards.len() {
+            return;
+        }
+        let (groups, group) = (&mut self.groups, &mut self.view.groups[0]);
+        groups.committed = std::mem::take(&mut groups.uploaded);
+        for writer in &mut group.writers {
+            let part = groups.committed.iter().find(|it| it.part.incarnation == writer.incarnation);
+            writer.from = part.map_or(writer.from, |part| part.segment);
+        }
+        groups.uncovered.clone_from(&group.writers);
+        groups.checkpoints += 1;
+        groups.in_flight_recorded += groups.committed.iter().flat_map(|it| &it.part.channels).count();
+        (group.committed, group.cutting, group.open) = (group.cut, false, SETS.into());
+        self.view.index += 1;
+        self.spread_view();
+    }
+
+    fn reported(&mut self, event: GroupEvent) {
+        let current = self.view.groups[0].plan.as_ref().and(self.view.groups[0].recovery.as_ref()).map(|it| it.id);
+        match event {
+            GroupEvent::Failed { checkpoint, .. } if checkpoint == self.group().cut => self.group().cutting = false,
+            GroupEvent::Recovered { recovery, shards, replayed, .. } if Some(recovery) == current => {
+                self.groups.recovered_shards += shards as usize;
+                self.groups.replayed += replayed;
+                if self.groups.recovered_shards < self.view.shards.len() {
+                    return;
+                }
+                self.groups.recoveries += 1;
+                self.view.index += 1;
+                (self.view.groups[0].plan, self.view.groups[0].open) = (None, SETS.into());
+                self.open_streams();
+            }
+            GroupEvent::Sealed { .. } => return self.groups.sealed += 1,
+            _ => return,
+        }
+        self.view.index += 1;
+        self.spread_view();
+    }
+
+    fn stored(&mut self, plan: &RecoveryPlan, shard: ShardId) -> StoredShard {
+        let mut stored = StoredShard { shard, ..StoredShard::default() };
+        for PartUpload { part, .. } in &self.groups.committed {
+            for cut in part.shards.iter().filter(|cut| cut.shard == shard) {
+                let timers = u32::from(shard.index.0 % 2);
+                stored.image = Some(ShardImage { bytes: cut.image.clone(), actors: cut.actors, timers });
+                stored.filters.clone_from(&cut.filters);
+            }
+            let channels = part.channels.iter().filter(|channel| channel.shard == shard);
+            stored.channels.extend(channels.map(|channel| (part.incarnation, channel.clone())));
+        }
+        for tail in &plan.streams {
+            let stream = self.groups.streams.entry((tail.id, tail.incarnation)).or_default();
+            stream.is_sealed = true;
+            let records = stream.segments[tail.from as usize..].iter().flatten();
+            stored.records.extend(records.filter(|record| record.shard == shard).cloned());
+        }
+        stored
+    }
+
+    /// Does the nodes' jobs after a delay. A write of a dead node may still arrive.
+    pub fn run_store(&mut self) {
+        for at in 0..self.nodes.len() {
+            while let Some(job) = self.nodes[at].proto.poll_job() {
+                self.groups.jobs.push((self.now_ns + self.rng.below(6 * NS_PER_MS), at, job));
+            }
+        }
+        let (now_ns, is_down) = (self.now_ns, self.groups.is_store_down);
+        let due: Vec<_> = self.groups.jobs.extract_if(.., |(due_ns, ..)| *due_ns <= now_ns && !is_down).collect();
+        for (_, at, job) in due {
+            match job {
+                Job::Append { stream: name, records } => {
+                    let stream = self.groups.streams.entry((name.id, name.incarnation)).or_default();
+                    stream.segments.extend((!stream.is_sealed).then_some(records));
+                    self.nodes[at].proto.handle_appended(&name, stream.is_sealed);
+                }
+                Job::Upload(upload) => self.uploaded(*upload),
+                Job::Load { prefix, recovery, plan, shards } => {
+                    let shards = shards.into_iter().map(|shard| self.stored(&plan, shard)).collect();
+                    self.nodes[at].proto.handle_loaded(&prefix, recovery, shards);
+                }
+                Job::Report { event, .. } => self.reported(event),
+            }
+        }
+    }
+
+    fn run_until(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) {
+        let deadline_ns = self.now_ns + 20_000 * NS_PER_MS;
+        while !is_done(self) {
+            assert!(self.now_ns < deadline_ns, "stuck with {:?}", self.view.groups);
+            self.step();
+        }
+    }
+
+    /// Clients tell and ask while cuts and migrations alternate.
+    fn work(&mut self, steps: u64) {
+        for _ in 0..steps {
+            let (client, is_ask) = (self.rng.below(2) as usize, self.rng.percent(30));
+            if self.rng.percent(40) {
+                self.tell(client, HOPS, is_ask);
+            }
+            if self.rng.once_in(100) {
+                self.begin_cut();
+            } else if self.rng.once_in(200) && self.is_idle() {
+                let (shard, node) = (self.rng.below(self.view.shards.len() as u64), self.rng.below(3));
+                self.migrate(shard as usize, node as usize);
+            }
+            self.step();
+        }
+    }
+
+    fn sum_of_clients(&self, of: impl Fn(&super::net::Client) -> u64) -> u64 {
+        self.clients.iter().map(of).sum()
+    }
+
+    fn assert_exactly_once(&mut self, seed: u64) {
+        self.faults = Faults::NONE;
+        self.run_until(|net| net.is_idle() && net.is_quiet());
+        let sent = self.sum_of_clients(|client| client.enqueued);
+        assert_eq!(self.sum_of_clients(|client| client.lost), 0, "seed {seed}: a client saw an error");
+        assert_eq!((self.checker.gaps, self.checker.effects()), (0, sent * u64::from(HOPS + 1)), "seed {seed}");
+    }
+}
+
+#[test]
+fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
+    for seed in seeds(3) {
+        let faults = Faults { cut_once_in: 300, refuse_percent: 1, ..Faults::NONE };
+        let mut net = Net::durable(seed, Durability::Journal, faults);
+        net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.no_room_percent = 2);
+        net.work(6_000);
+        net.assert_exactly_once(seed);
+        net.assert_conserved();
+        assert!(net.groups.checkpoints > 2 && net.groups.in_flight_recorded > 0, "seed {seed}");
+        assert_eq!(net.lost(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_snapshot_taken_amid_cyclic_traffic_finishes_every_chain_once() {
+    for seed in seeds(6) {
+        let mut net = Net::durable(seed, Durability::Snapshot, Faults::NONE);
+        (0..100).for_each(|_| assert!(net.tell(0, 100, false)));
+        net.run_until(|net| net.clients[0].handled == 100);
+        net.checkpoint();
+        assert!(net.groups.in_flight_recorded > 0, "seed {seed}");
+        (0..net.rng.below(200)).for_each(|_| net.step());
+        net.kill(1);
+        net.run_until(|net| net.groups.recoveries == 1 && net.is_quiet());
+        assert_eq!((net.checker.gaps, net.checker.effects()), (0, 100 * 101), "seed {seed}");
+    }
+}
+
+#[test]
+fn clients_of_a_journal_ride_through_the_death_of_nodes() {
+    let mut replayed = 0;
+    for seed in seeds(6) {
+        let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });
+        net.work(1_500);
+        net.kill(1);
+        // Sometimes the second one dies during the recovery.
+        let steps = net.rng.below(5_000);
+        net.work(steps);
+        net.kill(2);
+        net.work(3_000);
+        net.assert_exactly_once(seed);
+        replayed += net.groups.replayed;
+    }
+    assert!(replayed > 0);
+}
+
+#[test]
+fn an_ask_that_was_durable_and_unanswered_gets_the_reply_of_its_replay() {
+    for seed in seeds(3) {
+        let mut net = Net::durable(seed, Durability::Journal, Faults::NONE);
+        (0..100).for_each(|_| net.step());
+        net.groups.is_store_down = true;
+        (0..200).for_each(|_| assert!(net.tell(0, HOPS, true)));
+        (0..500).for_each(|_| net.step());
+        assert_eq!((net.clients[0].handled, net.clients[0].replies), (0, 0), "seed {seed}: nothing is durable");
+        net.kill(1);
+        net.groups.is_store_down = false;
+        net.assert_exactly_once(seed);
+        assert!(net.groups.replayed > 0, "seed {seed}");
+        assert_eq!(net.groups.answered.len(), 200, "seed {seed}");
+    }
+}
+
+#[test]
+fn lost_devices_and_broken_links_lose_no_acknowledged_message() {
+    for seed in seeds(3) {
+        let mut net = Net::durable(seed, Durability::Journal, Faults::NONE);
+        net.faults = Faults { cut_once_in: 300, lose_once_in: 6_000, ..Faults::NONE };
+        net.work(1_000);
+        net.lose_device(0, 0);
+        net.work(12_000);
+        net.assert_exactly_once(seed);
+        net.assert_conserved();
+    }
+}
+
+#[test]
+fn a_writer_that_has_not_seen_the_rollback_acknowledges_nothing_more() {
+    let mut net = Net::durable(1, Durability::Journal, Faults::NONE);
+    net.work(500);
+    net.run_until(|net| net.is_idle() && net.is_quiet());
+    net.kill(1);
+    // Node 0 and the clients go on with the old view, while node 2 seals their stream.
+    let delay_ns = 1_000 * STEP_NS;
+    let views = net.clients.iter_mut().map(|client| &mut client.views).chain([&mut net.nodes[0].views]);
+    views.flatten().for_each(|(due_ns, _)| *due_ns += delay_ns);
+    net.run_until(|net| net.groups.streams.values().any(|stream| stream.is_sealed));
+    let handled = net.sum_of_clients(|client| client.handled);
+    net.work(500);
+    assert_eq!((net.groups.sealed, net.sum_of_clients(|client| client.handled)), (1, handled));
+    net.assert_exactly_once(1);
+}

@@ -1,0 +1,55 @@
+//! Channels to durable sets: frozen and recorded for a cut, purged by a rollback (C5).
+
+use ringfleet_abi::{LostReason, SetId};
+
+use super::Outbound;
+use super::channel::Gate;
+use crate::durable::ChannelCut;
+
+impl Outbound {
+    /// Sends nothing to these sets. Channels to all others resume without a backoff.
+    pub(crate) fn freeze(&mut self, sets: Vec<SetId>) {
+        if sets == self.frozen {
+            return;
+        }
+        let before = std::mem::replace(&mut self.frozen, sets);
+        for slot in 0..self.channels.len() as u32 {
+            let channel = &mut self.channels[slot as usize];
+            if !channel.free && before.contains(&channel.shard.set) != self.frozen.contains(&channel.shard.set) {
+                if matches!(channel.gate, Gate::BackOff { .. }) {
+                    (channel.gate, channel.backoff_ms) = (Gate::Open, 0);
+                }
+                self.bind(slot);
+            }
+        }
+    }
+
+    /// A copy of all messages to these sets that are not acknowledged as handled.
+    pub(crate) fn unacknowledged(&self, sets: &[u16]) -> Vec<ChannelCut> {
+        let channels = self.channels.iter().filter(|channel| channel.len() > 0 && sets.contains(&channel.shard.set.0));
+        channels
+            .map(|channel| ChannelCut {
+                shard: channel.shard,
+                generation: channel.generation,
+                first_seq: channel.base,
+                envelopes: channel.unacked.iter().copied().collect(),
+            })
+            .collect()
+    }
+
+    /// Reports the unsent messages between these sets lost. The sent ones go when the receiver's new epoch breaks the channel.
+    pub(crate) fn drop_between(&mut self, sets: &[u16]) {
+        for slot in 0..self.channels.len() as u32 {
+            let channel = &mut self.channels[slot as usize];
+            if channel.len() == 0 || !sets.contains(&channel.shard.set.0) {
+                continue;
+            }
+            let (before, mut sent) = (channel.len(), 0..channel.unexecuted());
+            channel.unacked.retain(|envelope| sent.next().is_some() || !sets.contains(&envelope.from_set));
+            channel.shrink();
+            let lost = (before - channel.len()) as u64;
+            self.stats.lost[LostReason::ShardRestarted as usize] += lost;
+            self.removed(slot, lost);
+        }
+    }
+}

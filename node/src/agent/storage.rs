@@ -1,0 +1,31 @@
+//! The agent's part of durability: it passes jobs and their results between the protocol and the store's tasks.
+
+use ringfleet_store::Store;
+
+use super::Agent;
+use crate::storage::Storage;
+
+impl Agent {
+    /// Lets the agent run shards of durable sets. Call it after [`Agent::with_types`].
+    pub(crate) fn with_store(mut self, store: Option<Store>) -> Self {
+        self.storage = store.map(|store| {
+            let member = (self.membership.incarnation.0, self.membership.requests.clone());
+            let parts = (self.env.clone(), store, self.types.clone());
+            Storage::new(parts, member, self.shared.clone(), self.notify.clone())
+        });
+        self
+    }
+
+    pub(super) fn take_store_results(&mut self) -> bool {
+        self.storage.as_mut().is_some_and(|storage| storage.deliver(&mut self.proto))
+    }
+
+    /// A node without a store is given no durable shards, and so has no jobs.
+    pub(super) fn start_store_jobs(&mut self) {
+        while let Some(job) = self.proto.poll_job() {
+            if let (Some(storage), Some(view)) = (&mut self.storage, &self.view) {
+                storage.start(job, view);
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! What the tasks of one group have in common: retries, problems, metrics and reports to the coordinator.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_abi::backoff::Backoff;
+use ringfleet_proto::control::Failure;
+use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
+use ringfleet_store::StoreError;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::{Common, GroupMetrics, Outcome};
+use crate::membership::Request;
+
+const RETRY_FIRST: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_secs(2);
+const REPORT_RETRY: Duration = Duration::from_millis(100);
+
+/// Where a problem arose. Operators are shown the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Load,
+    Device,
+    Journal,
+    Upload,
+}
+
+pub(super) struct Context {
+    pub common: Arc<Common>,
+    pub group: String,
+    problems: watch::Sender<BTreeMap<Source, String>>,
+}
+
+/// Sends one report. `None` if this incarnation has ended.
+pub(crate) async fn report_once(
+    requests: &mpsc::Sender<Request>,
+    group: &str,
+    event: GroupEvent,
+) -> Option<Result<GroupProgress, Failure>> {
+    let (answer, answered) = oneshot::channel();
+    requests.send(Request::Group { group: group.to_owned(), event, answer }).await.ok()?;
+    answered.await.ok()
+}
+
+impl Context {
+    pub(super) fn new(common: Arc<Common>, group: String) -> Self {
+        Self { common, group, problems: watch::Sender::default() }
+    }
+
+    pub(super) fn count(&self, change: impl FnOnce(&mut GroupMetrics)) {
+        self.common.shared.update(|snapshot| change(snapshot.groups.entry(self.group.clone()).or_default()));
+    }
+
+    pub(super) fn note_failed(&self, checkpoint: u64, reason: &str) {
+        tracing::warn!(group = self.group, checkpoint, reason, "checkpoint failed");
+        self.count(|metrics| metrics.checkpoints_failed += 1);
+    }
+
+    pub(super) fn finish(&self, outcome: Outcome) {
+        // The agent has ended if nobody listens.
+        let _ = self.common.outcomes.send(outcome);
+        self.common.agent.notify_one();
+    }
+
+    /// Repeats a report until a leader answers. `None` if it is refused or this incarnation has ended.
+    pub(super) async fn report(&self, event: GroupEvent) -> Option<GroupProgress> {
+        loop {
+            match report_once(&self.common.requests, &self.group, event.clone()).await? {
+                Ok(progress) => return Some(progress),
+                Err(Failure::Refused(refusal)) => {
+                    tracing::warn!(group = self.group, ?event, %refusal, "a report was refused");
+                    return None;
+                }
+                Err(_) => self.common.env.sleep(REPORT_RETRY).await,
+            }
+        }
+    }
+
+    pub(super) fn set_problem(&self, source: Source, reason: Option<String>) {
+        self.problems.send_if_modified(|problems| match reason {
+            Some(reason) => problems.insert(source, reason.clone()) != Some(reason),
+            None => problems.remove(&source).is_some(),
+        });
+    }
+
+    /// Keeps the log and the coordinator informed of the group's first problem.
+    pub(super) async fn report_problems(self: Arc<Self>) {
+        let mut problems = self.problems.subscribe();
+        if !problems.borrow().is_empty() {
+            problems.mark_changed();
+        }
+        while problems.changed().await.is_ok() {
+            let reason = problems.borrow_and_update().values().next().cloned();
+            match &reason {
+                Some(reason) => tracing::error!(group = self.group, reason, "durability is impaired"),
+                None => tracing::info!(group = self.group, "durability is no longer impaired"),
+            }
+            self.report(GroupEvent::Problem { reason }).await;
+            // Reports are logged by the coordinator, and an error's text may differ each time.
+            self.common.env.sleep(REPORT_RETRY).await;
+        }
+    }
+}
+
+/// The attempts at one operation. Its problem is shown until this is dropped.
+pub(super) struct Attempts<'a> {
+    context: &'a Context,
+    source: Source,
+    backoff: Duration,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(context: &'a Context, source: Source) -> Self {
+        Self { context, source, backoff: Duration::ZERO }
+    }
+
+    /// Shows the error and waits before the next attempt.
+    pub(super) async fn failed(&mut self, error: &StoreError) {
+        self.context.count(|metrics| metrics.errors += 1);
+        self.context.set_problem(self.source, Some(error.to_string()));
+        self.backoff = Backoff::new(RETRY_FIRST, RETRY_MAX).after(self.backoff);
+        self.context.common.env.sleep(self.backoff).await;
+    }
+}
+
+impl Drop for Attempts<'_> {
+    fn drop(&mut self) {
+        self.context.set_problem(self.source, None);
+    }
+}

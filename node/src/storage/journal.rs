@@ -1,0 +1,62 @@
+//! Writes a journal stream, one segment at a time.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_proto::control::durability::StreamRef;
+use ringfleet_proto::durable::JournalRecord;
+use ringfleet_store::{JournalWriter, StoreError};
+use tokio::sync::mpsc;
+
+use super::Outcome;
+use super::context::{Attempts, Context, Source};
+
+/// A write that takes longer is shown as a problem while it goes on.
+const SLOW: Duration = Duration::from_secs(2);
+
+pub(super) async fn write(
+    context: Arc<Context>,
+    stream: StreamRef,
+    mut segments: mpsc::UnboundedReceiver<Vec<JournalRecord>>,
+) {
+    let mut writer = context.common.store.journal(&stream);
+    while let Some(records) = segments.recv().await {
+        let began = context.common.env.now();
+        let is_sealed = !append(&context, &mut writer, &records).await;
+        if is_sealed {
+            tracing::warn!(group = context.group, stream = stream.id, "the journal stream was sealed by a recovery");
+        } else {
+            let slots = records.iter().flat_map(|record| &record.envelopes);
+            let messages = slots.filter(|slot| !slot.is_continuation()).count() as u64;
+            let write_ns = context.common.env.now().saturating_since(began).as_nanos() as u64;
+            context.count(|metrics| {
+                metrics.journal_messages += messages;
+                metrics.journal_segments += 1;
+                metrics.journal_write_ns += write_ns;
+            });
+        }
+        context.finish(Outcome::Appended { stream: stream.clone(), is_sealed });
+    }
+}
+
+/// Retries until the records are durable. Returns false if the stream is sealed.
+async fn append(context: &Context, writer: &mut JournalWriter, records: &[JournalRecord]) -> bool {
+    let mut attempts = Attempts::new(context, Source::Journal);
+    loop {
+        let mut attempt = pin!(writer.append(records));
+        let result = match context.common.env.timeout(SLOW, &mut attempt).await {
+            Ok(result) => result,
+            Err(_) => {
+                let reason = format!("the store is slow: a journal write has taken more than {SLOW:?}");
+                context.set_problem(Source::Journal, Some(reason));
+                attempt.await
+            }
+        };
+        match result {
+            Ok(_) => return true,
+            Err(StoreError::Sealed { .. }) => return false,
+            Err(error) => attempts.failed(&error).await,
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads this node's shards from a checkpoint and the journal. Nothing is restored unless all of it is intact.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ringfleet_abi::{SetId, ShardId};
+use ringfleet_gpu::image::Image;
+use ringfleet_proto::control::durability::{CheckpointRef, RecoveryPlan, StreamRef};
+use ringfleet_proto::durable::{ShardCut, StoredShard};
+use ringfleet_proto::node::ShardImage;
+use ringfleet_store::{PartReader, StoreError};
+
+use super::Outcome;
+use super::context::{Attempts, Context, Source};
+use crate::agent::convert_image;
+
+/// Shards or segments that are read at once.
+const READS_MAX: usize = 16;
+
+/// By their ids in the checkpoint.
+type Shards = BTreeMap<ShardId, StoredShard>;
+
+pub(super) struct Load {
+    pub context: Arc<Context>,
+    pub prefix: String,
+    pub recovery: u64,
+    pub plan: RecoveryPlan,
+    pub shards: Vec<ShardId>,
+    /// The actor type of each set.
+    pub type_names: BTreeMap<u16, String>,
+}
+
+impl Load {
+    /// Retries after a corrupt or missing object too: an operator may put it back.
+    pub(super) async fn run(self) {
+        let mut attempts = Attempts::new(&self.context, Source::Load);
+        let shards = loop {
+            match self.read().await {
+                Ok(shards) => break shards.into_values().collect(),
+                Err(error) => attempts.failed(&error).await,
+            }
+        };
+        self.context.finish(Outcome::Loaded { prefix: self.prefix.clone(), recovery: self.recovery, shards });
+    }
+
+    async fn read(&self) -> Result<Shards, StoreError> {
+        let store = &self.context.common.store;
+        // All writers are fenced first. Another cluster's streams are left open: it may still be running.
+        let mut ends = Vec::new();
+        for stream in &self.plan.streams {
+            let is_own = stream.prefix == self.prefix;
+            ends.push(if is_own { store.seal(stream).await? } else { store.journal_end(stream).await? });
+        }
+        let wanted = |&shard: &ShardId| {
+            let &(stored, _) = self.plan.sets.iter().find(|(_, now)| *now == shard.set.0)?;
+            Some((ShardId::new(SetId(stored), shard.index), StoredShard { shard, ..StoredShard::default() }))
+        };
+        let mut shards: Shards = self.shards.iter().filter_map(wanted).collect();
+        if let Some(checkpoint) = &self.plan.checkpoint {
+            self.read_checkpoint(checkpoint, &mut shards).await?;
+        }
+        for (stream, end) in self.plan.streams.iter().zip(ends) {
+            self.read_journal(stream, end, &mut shards).await?;
+        }
+        Ok(shards)
+    }
+
+    async fn read_checkpoint(&self, checkpoint: &CheckpointRef, shards: &mut Shards) -> Result<(), StoreError> {
+        let store = &self.context.common.store;
+        let manifest = store.read_manifest(checkpoint).await?;
+        for part in &manifest.parts {
+            let reader = store.read_part(&manifest, part).await?;
+            for channel in reader.channels().await? {
+                if let Some(stored) = shards.get_mut(&channel.shard) {
+                    stored.channels.push((part.incarnation, channel));
+                }
+            }
+            let here: Vec<ShardId> = reader.shards().filter(|shard| shards.contains_key(shard)).collect();
+            let mut cuts = stream::iter(here).map(|shard| reader.shard(shard)).buffered(READS_MAX);
+            while let Some(ShardCut { shard, image, filters, .. }) = cuts.try_next().await? {
+                let Some(stored) = shards.get_mut(&shard) else { continue };
+                let image = self.in_own_layout(stored.shard.set, Image::from_shared(image), &reader)?;
+                let (actors, timers) = image.counts();
+                stored.image = Some(ShardImage { bytes: image.into_shared(), actors, timers });
+                stored.filters = filters;
+            }
+        }
+        match shards.iter().find(|(_, stored)| stored.image.is_none()) {
+            Some((shard, _)) => Err(StoreError::Unusable(format!("checkpoint {} has no shard {shard}", checkpoint.id))),
+            None => Ok(()),
+        }
+    }
+
+    fn in_own_layout(&self, set: SetId, image: Image, reader: &PartReader) -> Result<Image, StoreError> {
+        let name = self.type_names.get(&set.0).map_or("", String::as_str);
+        let ty = self.context.common.types.iter().find(|ty| ty.name == name);
+        let Some(ty) = ty.filter(|ty| Some(ty.layout_hash) != image.layout_hash()) else { return Ok(image) };
+        let source = reader.types().iter().find(|it| it.name == name && Some(it.layout_hash) == image.layout_hash());
+        let converted = source.ok_or_else(|| "its layout is not recorded".to_owned());
+        converted.and_then(|source| convert_image(&image, source, ty)).map_err(|reason| {
+            StoreError::Unusable(format!("the checkpoint's state of {name} does not fit this build: {reason}"))
+        })
+    }
+
+    async fn read_journal(&self, stream: &StreamRef, end: u64, shards: &mut Shards) -> Result<(), StoreError> {
+        let store = &self.context.common.store;
+        let mut segments = stream::iter(stream.from..end).map(|at| store.read_segment(stream, at)).buffered(READS_MAX);
+        while let Some(records) = segments.try_next().await? {
+            for record in records {
+                if let Some(stored) = shards.get_mut(&record.shard) {
+                    stored.records.push(record);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,225 @@
+//! The agent's tasks on the store (C5): each runs a [`Job`] of the protocol in the background, and retries until the view drops it.
+
+mod context;
+mod journal;
+mod load;
+mod upload;
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_actor::TypeRegistry;
+use ringfleet_env::{Env, TaskHandle};
+use ringfleet_proto::NodeProto;
+use ringfleet_proto::control::NodeView;
+use ringfleet_proto::control::durability::{GroupEvent, GroupView, StreamRef};
+use ringfleet_proto::durable::{Job, JournalRecord, StoredShard};
+use ringfleet_store::{Store, StoreError};
+use tokio::sync::{Notify, mpsc};
+
+pub(crate) use self::context::report_once;
+use self::context::{Context, Source};
+use self::upload::Uploader;
+use crate::config::StoreOptions;
+use crate::membership::Request;
+use crate::shared::Shared;
+
+const OPEN_RETRY: Duration = Duration::from_millis(500);
+
+/// Opens the store, and waits for one that is unavailable until the timeout has passed.
+pub(crate) async fn open(env: &Env, options: &StoreOptions, timeout: Duration) -> Result<Store, String> {
+    let (deadline, location) = (env.now() + timeout, &options.location);
+    loop {
+        match Store::open(env, options.backend.clone()).await {
+            Ok(store) => {
+                tracing::info!(location, id = store.id(), "store opened");
+                return Ok(store);
+            }
+            Err(error @ StoreError::Unavailable { .. }) if env.now() < deadline => {
+                tracing::warn!(location, %error, "waiting for the store");
+                env.sleep(OPEN_RETRY).await;
+            }
+            Err(error) => return Err(format!("cannot open the store {location}: {error}")),
+        }
+    }
+}
+
+/// What a node has done for one group, in all its incarnations.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(missing_docs, reason = "the metrics page describes each")]
+pub struct GroupMetrics {
+    pub checkpoints_stored: u64,
+    pub checkpoints_failed: u64,
+    pub checkpoint_bytes: u64,
+    pub pause_ns: u64,
+    pub journal_messages: u64,
+    pub journal_segments: u64,
+    pub journal_write_ns: u64,
+    pub pending_bytes: u64,
+    pub replayed: u64,
+    pub errors: u64,
+}
+
+/// The result of a job.
+enum Outcome {
+    Appended { stream: StreamRef, is_sealed: bool },
+    Loaded { prefix: String, recovery: u64, shards: Vec<StoredShard> },
+}
+
+/// What all tasks of an incarnation share.
+struct Common {
+    env: Env,
+    store: Store,
+    types: TypeRegistry,
+    requests: mpsc::Sender<Request>,
+    shared: Arc<Shared>,
+    /// Each task has at most one outcome waiting.
+    outcomes: mpsc::UnboundedSender<Outcome>,
+    agent: Arc<Notify>,
+}
+
+/// The tasks of one group, each with the id of what it works on. Dropping a handle cancels its task.
+struct Tasks {
+    context: Arc<Context>,
+    uploader: Arc<Uploader>,
+    journal: Option<(u64, mpsc::UnboundedSender<Vec<JournalRecord>>, TaskHandle)>,
+    upload: Option<(u64, TaskHandle)>,
+    load: Option<(u64, TaskHandle)>,
+    reports: Vec<TaskHandle>,
+    recovery: Option<u64>,
+}
+
+impl Tasks {
+    fn new(common: &Arc<Common>, group: &GroupView) -> Self {
+        let context = Arc::new(Context::new(common.clone(), group.name.clone()));
+        context.count(|_| {});
+        let reports = vec![spawn(&context, "store-problems", context.clone().report_problems())];
+        Self { context, uploader: Arc::default(), journal: None, upload: None, load: None, reports, recovery: None }
+    }
+
+    fn follow(&mut self, group: &GroupView, incarnation: u64) {
+        let is_writer = |id: u64| group.writers.iter().any(|it| (it.id, it.incarnation) == (id, incarnation));
+        let recovery = group.recovery.as_ref().map(|recovery| recovery.id);
+        self.journal.take_if(|(id, ..)| !is_writer(*id));
+        // The task that committed a checkpoint has yet to hear so.
+        self.upload.take_if(|(id, _)| *id != group.committed && !(group.cutting && *id == group.cut));
+        self.load.take_if(|(id, _)| group.plan.is_none() || Some(*id) != recovery);
+        if std::mem::replace(&mut self.recovery, recovery) != recovery {
+            self.context.set_problem(Source::Device, None);
+            if let (Some(recovery), Some(_)) = (&group.recovery, &group.plan) {
+                let checkpoint = recovery.checkpoint.as_ref().map(|checkpoint| checkpoint.id);
+                tracing::warn!(group = group.name, checkpoint, cause = recovery.cause, "rolling back");
+            }
+        }
+    }
+
+    fn append(&mut self, stream: StreamRef, records: Vec<JournalRecord>) {
+        let (_, segments, _) = self.journal.get_or_insert_with(|| {
+            let (id, (segments, receiver)) = (stream.id, mpsc::unbounded_channel());
+            (id, segments, spawn(&self.context, "journal", journal::write(self.context.clone(), stream, receiver)))
+        });
+        // The task runs until its handle is dropped.
+        let _ = segments.send(records);
+    }
+
+    fn report(&mut self, event: GroupEvent) {
+        let context = self.context.clone();
+        match &event {
+            GroupEvent::Problem { reason } => return context.set_problem(Source::Device, reason.clone()),
+            GroupEvent::Failed { checkpoint, reason } => context.note_failed(*checkpoint, reason),
+            GroupEvent::Recovered { shards, replayed, .. } => {
+                tracing::info!(group = context.group, shards, replayed, "recovered");
+                context.count(|metrics| metrics.replayed += replayed);
+            }
+            _ => {}
+        }
+        self.reports.retain(|task| !task.is_finished());
+        self.reports.push(spawn(&self.context, "group-report", async move { _ = context.report(event).await }));
+    }
+}
+
+fn spawn(context: &Context, name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
+    context.common.env.spawn(name, task).abort_on_drop()
+}
+
+/// The store as one incarnation uses it.
+pub(crate) struct Storage {
+    common: Arc<Common>,
+    incarnation: u64,
+    outcomes: mpsc::UnboundedReceiver<Outcome>,
+    /// By prefix.
+    groups: BTreeMap<String, Tasks>,
+}
+
+impl Storage {
+    pub(crate) fn new(
+        (env, store, types): (Env, Store, TypeRegistry),
+        (incarnation, requests): (u64, mpsc::Sender<Request>),
+        shared: Arc<Shared>,
+        agent: Arc<Notify>,
+    ) -> Self {
+        let (sender, outcomes) = mpsc::unbounded_channel();
+        let common = Arc::new(Common { env, store, types, requests, shared, outcomes: sender, agent });
+        Self { common, incarnation, outcomes, groups: BTreeMap::new() }
+    }
+
+    /// Cancels the work that a view has made pointless. Groups in another store get no tasks, so nothing of theirs is acknowledged.
+    pub(crate) fn follow(&mut self, view: &NodeView) {
+        self.groups.retain(|prefix, _| view.groups.iter().any(|group| group.prefix == *prefix));
+        for group in view.groups.iter().filter(|group| group.store == self.common.store.id()) {
+            let tasks = self.groups.entry(group.prefix.clone()).or_insert_with(|| Tasks::new(&self.common, group));
+            tasks.follow(group, self.incarnation);
+        }
+    }
+
+    /// Gives the protocol the results of its jobs. Returns whether there were any.
+    pub(crate) fn deliver(&mut self, proto: &mut NodeProto) -> bool {
+        let mut progress = false;
+        while let Ok(outcome) = self.outcomes.try_recv() {
+            progress = true;
+            match outcome {
+                Outcome::Appended { stream, is_sealed } => proto.handle_appended(&stream, is_sealed),
+                Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
+            }
+        }
+        progress
+    }
+
+    /// Starts a job that the protocol made under `view`.
+    pub(crate) fn start(&mut self, job: Job, view: &NodeView) {
+        let prefix = match &job {
+            Job::Append { stream, .. } => &stream.prefix,
+            Job::Upload(upload) => &upload.prefix,
+            Job::Load { prefix, .. } | Job::Report { prefix, .. } => prefix,
+        };
+        let Some(tasks) = self.groups.get_mut(prefix) else { return };
+        let context = tasks.context.clone();
+        let type_names = || view.sets.iter().map(|set| (set.set, set.actor_type.clone())).collect();
+        match job {
+            Job::Append { stream, records } => tasks.append(stream, records),
+            Job::Upload(upload) => {
+                let (id, task) = (upload.checkpoint, tasks.uploader.clone().upload(context, *upload, type_names()));
+                tasks.upload = Some((id, spawn(&tasks.context, "checkpoint", task)));
+            }
+            Job::Load { prefix, recovery, plan, shards } => {
+                let load = load::Load { context, prefix, recovery, plan, shards, type_names: type_names() };
+                tasks.load = Some((recovery, spawn(&tasks.context, "recovery", load.run())));
+            }
+            Job::Report { event, .. } => tasks.report(event),
+        }
+    }
+
+    /// Copies the protocol's gauges to the metrics.
+    pub(crate) fn show(&self, proto: &NodeProto) {
+        self.common.shared.update(|snapshot| {
+            snapshot.groups.retain(|name, _| proto.group_stats().any(|(group, _)| group == name));
+            for (name, stats) in proto.group_stats() {
+                if let Some(metrics) = snapshot.groups.get_mut(name) {
+                    (metrics.pause_ns, metrics.pending_bytes) = (stats.pause_ns, stats.pending_bytes);
+                }
+            }
+        });
+    }
+}

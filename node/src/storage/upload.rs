@@ -1,0 +1,121 @@
+//! Stores this node's part of a checkpoint. The node whose part is the last also stores the manifest and removes old checkpoints.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_env::{Instant, TaskHandle};
+use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, GroupEvent, PartRef};
+use ringfleet_proto::durable::PartUpload;
+use ringfleet_store::{PartWriter, StoreError};
+use tokio::sync::Mutex;
+
+use super::context::{Attempts, Context, Source};
+use crate::report::type_report;
+
+/// How long a part waits for a failing store. Retrying spares the group another pause, but migrations wait meanwhile.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+
+/// What a group keeps between checkpoints.
+#[derive(Default)]
+pub(super) struct Uploader {
+    writer: Mutex<PartWriter>,
+    collection: Mutex<Option<TaskHandle>>,
+}
+
+impl Uploader {
+    /// `type_names` has the actor type of each set.
+    pub(super) async fn upload(
+        self: Arc<Self>,
+        context: Arc<Context>,
+        mut upload: PartUpload,
+        type_names: BTreeMap<u16, String>,
+    ) {
+        let used: BTreeSet<&str> =
+            upload.part.shards.iter().filter_map(|cut| Some(type_names.get(&cut.shard.set.0)?.as_str())).collect();
+        upload.part.types = context.common.types.iter().filter(|ty| used.contains(ty.name)).map(type_report).collect();
+        let checkpoint = upload.checkpoint;
+        if let Err(error) = self.store(&context, upload).await {
+            let reason = error.to_string();
+            context.count(|metrics| metrics.errors += 1);
+            context.note_failed(checkpoint, &reason);
+            context.report(GroupEvent::Failed { checkpoint, reason }).await;
+        }
+    }
+
+    async fn store(&self, context: &Arc<Context>, upload: PartUpload) -> Result<(), StoreError> {
+        let PartUpload { checkpoint, time_ms, segment, .. } = upload;
+        let part = self.write_part(context, upload).await?;
+        tracing::debug!(group = context.group, checkpoint, part.actors, part.written_bytes, "checkpoint part stored");
+        context.count(|metrics| {
+            metrics.checkpoints_stored += 1;
+            metrics.checkpoint_bytes += part.written_bytes;
+        });
+        let progress = context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment }).await;
+        let Some(manifest) = progress.and_then(|progress| progress.manifest) else { return Ok(()) };
+        let digest = write_manifest(context, &manifest).await?;
+        if let Some(progress) = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest }).await {
+            self.collect(context, progress.retained).await;
+        }
+        Ok(())
+    }
+
+    /// Takes the images, so that their memory is free as soon as they are stored.
+    async fn write_part(&self, context: &Context, upload: PartUpload) -> Result<PartRef, StoreError> {
+        let PartUpload { prefix, checkpoint, committed, part, .. } = upload;
+        let (mut writer, mut retries) = (self.writer.lock().await, Retries::new(context));
+        loop {
+            match writer.write(&context.common.store, &prefix, checkpoint, committed, &part).await {
+                Ok(part) => return Ok(part),
+                Err(error) => retries.after(error).await?,
+            }
+        }
+    }
+
+    /// A task of its own, which the next checkpoint neither cancels nor waits for.
+    async fn collect(&self, context: &Arc<Context>, retained: Vec<CheckpointRef>) {
+        let (mut running, inner) = (self.collection.lock().await, context.clone());
+        let collect = async move {
+            if let Err(error) = inner.common.store.collect(&retained).await {
+                tracing::warn!(group = inner.group, %error, "old checkpoints stay until the next one is complete");
+                inner.count(|metrics| metrics.errors += 1);
+            }
+        };
+        if running.as_ref().is_none_or(TaskHandle::is_finished) {
+            *running = Some(super::spawn(context, "retention", collect));
+        }
+    }
+}
+
+async fn write_manifest(context: &Context, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
+    let mut retries = Retries::new(context);
+    loop {
+        match context.common.store.write_manifest(manifest).await {
+            Ok(digest) => return Ok(digest),
+            Err(error) => retries.after(error).await?,
+        }
+    }
+}
+
+/// Attempts for a limited time.
+struct Retries<'a> {
+    context: &'a Context,
+    attempts: Attempts<'a>,
+    deadline: Instant,
+}
+
+impl<'a> Retries<'a> {
+    fn new(context: &'a Context) -> Self {
+        let deadline = context.common.env.now() + RETRY_FOR;
+        Self { context, attempts: Attempts::new(context, Source::Upload), deadline }
+    }
+
+    /// Waits for the next attempt, or returns the error if there is to be none.
+    async fn after(&mut self, error: StoreError) -> Result<(), StoreError> {
+        if !matches!(error, StoreError::Unavailable { .. }) || self.context.common.env.now() >= self.deadline {
+            return Err(error);
+        }
+        self.attempts.failed(&error).await;
+        Ok(())
+    }
+}
