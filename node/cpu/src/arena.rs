@@ -75,7 +75,7 @@ impl Header {
 pub(crate) struct Keep {
     /// Which activation or restart this is: what its timers belong to.
     pub(crate) generation: u64,
-    /// Its restarts, see [`ringfleet_abi::RestartBudget::take`].
+    /// Its restarts, see [`ringfleet_abi::RestartBudget::take`]. Of a failed actor: its packed [`ringfleet_abi::Failure`].
     pub(crate) window: u64,
     /// Its random numbers.
     pub(crate) draws: Draws,
@@ -116,6 +116,11 @@ impl SlotLayout {
     #[inline]
     pub(crate) fn block_of(&self, index: u32) -> usize {
         (index >> self.shift) as usize
+    }
+
+    /// The first slot of a block.
+    pub(crate) fn first_of(&self, block: usize) -> u64 {
+        (block as u64) << self.shift
     }
 
     /// All slots of a block.

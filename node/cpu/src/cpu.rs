@@ -9,6 +9,7 @@ use std::time::Duration;
 use std::{hint, io};
 
 use ringfleet_abi::backoff::Backoff;
+use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::{Clock, Env, TaskHandle};
@@ -245,18 +246,21 @@ fn build(
     });
     let types: Arc<[&'static TypeDescriptor]> = types.into();
     let mut outbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
+    // A message enters a ring whole.
+    let lengths = types.iter().flat_map(|ty| ty.kinds.iter().chain(ty.sends)).map(|kind| kind.bytes);
+    let slots_min = slots_for(lengths.max().unwrap_or(0)).next_power_of_two() as u32;
     let mut inbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
     for from in &mut outbound {
         for to in &mut inbound {
-            let (producer, consumer) = HeapRing::ends(config.ring_slots)?;
+            let (producer, consumer) = HeapRing::ends(config.ring_slots.max(slots_min))?;
             from.push(producer);
             to.push(consumer);
         }
     }
     let (mut ends, mut made) = (Vec::new(), Vec::new());
     for (index, (outbound, inbound)) in outbound.into_iter().zip(inbound).enumerate() {
-        let (to_ingress, ingress) = HeapRing::ends(config.ingress_slots)?;
-        let (egress, from_egress) = HeapRing::ends(config.egress_slots)?;
+        let (to_ingress, ingress) = HeapRing::ends(config.ingress_slots.max(slots_min))?;
+        let (egress, from_egress) = HeapRing::ends(config.egress_slots.max(slots_min))?;
         let (to_control, control) = HeapRing::ends(config.control_slots)?;
         let (status, from_status) = HeapRing::ends(config.status_slots)?;
         ends.push(WorkerEnds { ingress: to_ingress, egress: from_egress, control: to_control, status: from_status });

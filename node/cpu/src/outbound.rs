@@ -3,7 +3,7 @@
 //! A worker has one lane per worker, itself included, and one to the host. A push never waits and never fails: what
 //! does not fit the ring is spilled. **Order**: once something is spilled, everything later for this ring goes through the
 //! spill, which keeps each sender's order. A marker enters the ring after everything that was pushed before it.
-//! A full lane holds up no other.
+//! A full lane holds up no other. A long message enters the ring only when all its slots fit.
 //!
 //! Bounds: the worker takes an input only while everything that its handling may push has room in the spill budget it
 //! shares over its lanes. Markers stand outside the budget, there is at most one per lane: a newer marker replaces an
@@ -54,7 +54,7 @@ impl Lane {
     /// Appends an envelope.
     #[inline]
     pub(crate) fn push(&mut self, envelope: &Envelope, pages: &mut Pages) -> Pushed {
-        if (self.spill.is_empty() || is_on(Mutant::SpillOvertaken)) && self.ring.push(envelope) {
+        if (self.spill.is_empty() || is_on(Mutant::SpillOvertaken)) && push_slot(&mut self.ring, envelope) {
             return Pushed::Ring;
         }
         self.push_spill(envelope, pages);
@@ -98,7 +98,7 @@ impl Lane {
         // The marker goes first, or a spill that never empties would always take its slot.
         let mut drained = Drained { moved: self.pass_marker(), ..Drained::default() };
         self.spill.drain(pages, |envelope| {
-            let fits = self.ring.push(envelope);
+            let fits = push_slot(&mut self.ring, envelope);
             drained.envelopes += u32::from(fits);
             drained.messages += u32::from(fits && !envelope.is_control());
             fits
@@ -129,6 +129,13 @@ impl Lane {
     pub(crate) fn slot_address(&self, ahead: u32) -> *const Envelope {
         self.ring.slot_address(ahead)
     }
+}
+
+/// Writes a slot if the rest of its message fits too.
+#[inline]
+fn push_slot(ring: &mut Producer<HeapRing>, slot: &Envelope) -> bool {
+    let following = u32::from(slot.following_slots());
+    (ring.credit() > following || ring.free() > following) && ring.push(slot)
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ impl Overflow {
         self.queues.is_empty()
     }
 
-    /// Replies and verdicts share the queue of [`SetId::CLIENT`], which is never shed.
+    /// Replies, publishes and verdicts share the queue of [`SetId::CLIENT`], which is never shed.
     #[inline]
     pub(crate) fn push(&mut self, envelope: &Envelope, pages: &mut Pages) {
         let set = if envelope.to_set == SetId::CLIENT.0 { envelope.to_set } else { envelope.from_set };
@@ -149,17 +149,16 @@ impl Overflow {
         while self.drain_turn(pages, &mut take) {}
     }
 
-    /// Offers one set's next envelopes. Returns false if none was taken.
+    /// Offers one set's next envelopes. Returns false if none was taken. A turn that ends inside a message continues with the next call.
     #[inline]
     pub(crate) fn drain_turn(&mut self, pages: &mut Pages, mut take: impl FnMut(&Envelope) -> bool) -> bool {
         let Some(at) = self.turn.checked_rem(self.queues.len()) else { return false };
         let queue = &mut self.queues[at];
-        let taken = queue.front().iter().take(QUANTUM).take_while(|envelope| take(envelope)).count();
-        if taken == 0 {
-            return false;
-        }
+        let front = queue.front();
+        let taken = front.iter().take(QUANTUM).take_while(|envelope| take(envelope)).count();
+        let Some(last) = front[..taken].last() else { return false };
+        self.turn = at + usize::from(last.following_slots() == 0);
         queue.advance(taken, pages);
-        self.turn = at + 1;
         if queue.len() == 0 {
             self.queues.remove(at);
             self.turn = at;
@@ -167,10 +166,16 @@ impl Overflow {
         true
     }
 
-    /// Removes the newest quarter of what `set` sent, newest first.
-    pub(crate) fn shed(&mut self, set: SetId, pages: &mut Pages, dropped: impl FnMut(Envelope)) {
+    /// Removes the newest quarter of what `set` sent, in whole messages, newest slot first.
+    pub(crate) fn shed(&mut self, set: SetId, pages: &mut Pages, mut dropped: impl FnMut(Envelope)) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.set == set.0) {
-            (0..queue.len().div_ceil(4)).filter_map(|_| queue.pop_back(pages)).for_each(dropped);
+            let kept = queue.len() - queue.len().div_ceil(4);
+            while let Some(slot) = queue.pop_back(pages) {
+                dropped(slot);
+                if queue.len() <= kept && !slot.is_continuation() {
+                    break;
+                }
+            }
             queue.before_barrier = queue.before_barrier.min(queue.len());
         }
         self.queues.retain(|queue| queue.len() > 0);
@@ -227,6 +232,22 @@ mod tests {
         }
         overflow.drain(&mut pages, |_| true);
         assert!(most > 8 && pages.in_use == 0 && pages.spare.len() == 4, "{most} {pages:?}");
+    }
+
+    #[test]
+    fn turns_and_shedding_leave_long_messages_whole() {
+        let (mut overflow, mut pages, mut drained) = (Overflow::default(), Pages::default(), Vec::new());
+        let message = |from_set| Envelope { from_set, ..Envelope::default() }.split(&[1; 200]).collect::<Vec<_>>();
+        for from_set in [1, 2].repeat(101) {
+            message(from_set).iter().for_each(|slot| overflow.push(slot, &mut pages));
+        }
+        overflow.shed(SetId(1), &mut pages, drop);
+        overflow.drain(&mut pages, |slot| {
+            drained.push(*slot);
+            true
+        });
+        assert_eq!(drained.len(), (75 + 101) * 7);
+        assert!(drained.chunks(7).all(|slots| slots == message(slots[0].from_set)));
     }
 
     #[test]

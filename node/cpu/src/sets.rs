@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringfleet_abi::{Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex};
+use ringfleet_abi::{
+    DeadReason, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
+};
 use ringfleet_actor::TypeDescriptor;
 pub(crate) use ringfleet_device::shard_map::ShardMap;
 
@@ -111,6 +113,17 @@ impl SetTable {
     #[inline]
     pub(crate) fn get_mut(&mut self, set: u16) -> Option<&mut SetEntry> {
         self.entries.get_mut(set as usize)?.as_deref_mut()
+    }
+
+    /// The open shard that a message is for, with its set and type; or why it cannot be handled here.
+    pub(crate) fn open_shard(
+        &self,
+        envelope: &Envelope,
+    ) -> Result<(&SetEntry, &Shard, &'static TypeDescriptor), DeadReason> {
+        let entry = self.get(envelope.to_set).ok_or(DeadReason::NoSuchSet)?;
+        let index = entry.map.shard_of(envelope.to_key).ok_or(DeadReason::NoSuchKey)?;
+        let shard = entry.local[index.0 as usize].as_deref().ok_or(DeadReason::NotResident)?;
+        Ok((entry, shard, entry.ty.ok_or(DeadReason::NotResident)?))
     }
 
     /// Whether a message is for a shard for which messages are held.

@@ -19,6 +19,17 @@ use crate::table::KeyTable;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ShardFull;
 
+/// Splits a generation: a million million activations of one residence, sixteen million residences.
+const RESIDENCE_SHIFT: u32 = 40;
+
+/// How far a walk over a shard's slots has come. Actors do not move, so it meets each at most once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cursor {
+    residence: u64,
+    next: u64,
+    end: u64,
+}
+
 /// A resident shard.
 #[derive(Debug)]
 pub(crate) struct Shard {
@@ -95,6 +106,34 @@ impl Shard {
         self.blocks.iter().flatten().flat_map(|block| layout.slots_in(*block))
     }
 
+    /// A walk over the slots that the shard has now.
+    pub(crate) fn cursor(&self, layout: &SlotLayout) -> Cursor {
+        Cursor { residence: self.generation >> RESIDENCE_SHIFT, next: 0, end: layout.first_of(self.blocks.len()) }
+    }
+
+    /// Whether the cursor was made by this residence of the shard.
+    pub(crate) fn owns(&self, cursor: &Cursor) -> bool {
+        cursor.residence == self.generation >> RESIDENCE_SHIFT
+    }
+
+    /// The next actor of a walk that is active and has not failed.
+    pub(crate) fn next_active(&self, layout: &SlotLayout, cursor: &mut Cursor) -> Option<SlotRef> {
+        while cursor.next < cursor.end {
+            let index = cursor.next as u32;
+            let Some(slot) = self.slot(layout, index) else {
+                cursor.next = layout.first_of(layout.block_of(index) + 1);
+                continue;
+            };
+            cursor.next += 1;
+            // SAFETY: as in `has_key`.
+            let header = unsafe { slot.header.as_ref() };
+            if header.is_live() && !header.has_failed() {
+                return Some(slot);
+            }
+        }
+        None
+    }
+
     fn has_key(&self, layout: &SlotLayout, index: u32, key: ActorKey) -> bool {
         // SAFETY: slots of this shard's blocks, which only this worker follows.
         self.slot(layout, index).is_some_and(|slot| unsafe { slot.header.as_ref() }.key == key)
@@ -161,8 +200,7 @@ impl Shard {
 
     /// Numbers the generations of this residence apart from those of all others of its worker.
     pub(crate) fn residence(mut self, number: u64) -> Self {
-        // A million million activations of one residence, sixteen million residences.
-        self.generation = number << 40;
+        self.generation = number << RESIDENCE_SHIFT;
         self
     }
 

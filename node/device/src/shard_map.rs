@@ -47,6 +47,11 @@ impl ShardMap {
         }
     }
 
+    /// The same as [`KeySpace::key_in`].
+    pub fn key_in(&self, shard: ShardIndex) -> Option<ActorKey> {
+        self.keys.key_in(self.shards, shard)
+    }
+
     /// Of the images of a shard of the set with this tag and type.
     pub fn schema(&self, tag: u32, shard: ShardIndex, ty: &TypeDescriptor) -> Schema {
         Schema::new(tag, self.keys, self.shards, shard, ty.layout_hash, ty.state_bytes)

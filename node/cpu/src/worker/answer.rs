@@ -1,9 +1,11 @@
 //! What becomes of messages that are not handled: refusals and gates, dead letters, and verdicts (C3, C4, C7, C9).
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
-use ringfleet_abi::{Consumer, DeadReason, Envelope, Flags, Hlc, Verdict, VerdictBody};
+use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::{Consumer, DeadReason, Envelope, Failure, Hlc, Verdict, VerdictBody};
 
-use super::Core;
+use super::compound::{Framing, frame};
+use super::{Core, slots_of};
 use crate::memory::HeapRing;
 
 /// Where a message came from.
@@ -16,32 +18,59 @@ pub(super) enum Origin {
 
 impl Core {
     /// There has been no room for clients for long: refuses what they sent as long as the egress ring has room, so that what other nodes'
-    /// actors sent behind it is handled. Says how many of the first `count` envelopes were taken.
+    /// actors sent behind it is handled. Takes the messages that begin in the first `count` slots; says how many slots that were.
     pub(super) fn run_ingress_of_actors(&mut self, input: &mut Consumer<HeapRing>, count: u32) -> u32 {
-        for done in 0..count {
-            let envelope = input.peek_ref(0);
-            if !envelope.from_client() || !self.is_resident(envelope) {
-                self.run_ingress(input, 1);
+        let mut done = 0;
+        while done < count && !self.out.is_overdrawn() {
+            let Some(framing) = frame(input, 0) else { break };
+            let envelope = input.peek(0);
+            let has_begun = self.expansions.contains_key(&self.source);
+            if framing == Framing::Broken || has_begun || !envelope.from_client() || !self.is_resident(&envelope) {
+                match self.run_ingress(input, 1) {
+                    0 => break,
+                    taken => done += taken,
+                }
                 continue;
             }
             if !self.out.lanes[self.out.egress as usize].has_room() {
-                return done;
+                break;
             }
-            let (envelope, origin) = (*envelope, self.next_origin());
+            let origin = self.next_origin(&envelope);
             self.refuse(&envelope, origin, Verdict::Busy);
-            input.release(1);
+            input.release(slots_of(&envelope) as u32);
+            done += slots_of(&envelope) as u32;
         }
-        count
+        done
     }
 
-    /// A client's ask was handled: without a reply it is told so.
-    pub(super) fn answer_silence(&mut self, envelope: &Envelope, origin: Origin) {
-        let replied = self.sends.iter().any(|(_, sent)| {
-            sent.flags().has(Flags::REPLY) && sent.to_set == envelope.from_set && sent.to_key == envelope.from_key
-        });
-        if !replied {
-            self.verdict(envelope, origin, Verdict::NoReply, 0);
+    /// Whether a message of the ingress may be handled. If not, it has been refused or dead-lettered.
+    #[inline(always)]
+    pub(super) fn admit(&mut self, envelope: &Envelope, origin: Origin) -> bool {
+        if envelope.from_client() && self.is_gated(envelope) {
+            self.refuse(envelope, origin, Verdict::Busy);
+            return false;
         }
+        if envelope.hlc > self.hlc_max && !is_on(Mutant::StampAheadMerged) {
+            self.out.counters.stamps_ahead += 1;
+            self.reject(envelope, origin, DeadReason::StampAhead, Failure::default());
+            return false;
+        }
+        true
+    }
+
+    /// Counts a message that is accepted from the ingress. Those of rings are counted where they are taken.
+    #[inline(always)]
+    pub(super) fn accept(&mut self, envelope: &Envelope, origin: Origin) {
+        if origin != Origin::Ring {
+            self.out.counters.ingress_in += slots_of(envelope);
+        }
+    }
+
+    /// Accepts a message and dead-letters it.
+    #[cold]
+    pub(super) fn reject(&mut self, envelope: &Envelope, origin: Origin, reason: DeadReason, failure: Failure) {
+        self.accept(envelope, origin);
+        self.dead_letter(envelope, origin, reason, failure);
     }
 
     /// A control envelope of the ingress: a gate marker opens its shard's gate; anything else is no message and is
@@ -76,13 +105,13 @@ impl Core {
         if let Some(shard) = self.shard_mut(envelope) {
             shard.gate_closed = true;
         }
-        self.out.counters.refused += 1;
-        self.verdict(envelope, origin, verdict, 0);
+        self.out.counters.refused += slots_of(envelope);
+        self.verdict(envelope, origin, verdict, Failure::default());
     }
 
     /// Ends a message that is not handled; a client that sent it is told.
     #[cold]
-    pub(super) fn dead_letter(&mut self, envelope: &Envelope, origin: Origin, reason: DeadReason, fault: u32) {
+    pub(super) fn dead_letter(&mut self, envelope: &Envelope, origin: Origin, reason: DeadReason, failure: Failure) {
         self.out.dead(envelope, reason);
         if origin == Origin::Ring || !envelope.from_client() {
             return;
@@ -93,17 +122,14 @@ impl Core {
             DeadReason::NotResident => Verdict::NotResident,
             _ => Verdict::BadMessage,
         };
-        self.verdict(
-            envelope,
-            origin,
-            verdict,
-            if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { fault },
-        );
+        let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { failure.fault };
+        self.verdict(envelope, origin, verdict, Failure { fault, ..failure });
     }
 
-    pub(super) fn verdict(&mut self, envelope: &Envelope, origin: Origin, verdict: Verdict, fault: u32) {
+    pub(super) fn verdict(&mut self, envelope: &Envelope, origin: Origin, verdict: Verdict, failure: Failure) {
         let Origin::Ingress(position) = origin else { return };
-        let body = VerdictBody { position, fault, worker: self.index, kind: envelope.kind };
-        self.out.push_verdict(&Envelope::verdict(envelope, verdict, body, Hlc(self.now_hlc)));
+        let body = VerdictBody { position, fault: failure.fault, worker: self.index, kind: envelope.kind };
+        self.out
+            .push_verdict(&Envelope::verdict(envelope, verdict, body, Hlc(self.now_hlc)).with_fault_site(failure.site));
     }
 }

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use ringfleet_abi::limits::OVERFLOW_DEFAULT;
 use ringfleet_abi::{DeadLetters, DeadReason, Envelope, SetId, Status, WorkerIndex};
 
-use super::execute::FIRED;
+use super::execute::is_fired;
 use super::round::OVERLOAD_NS;
-use super::{Core, NS_PER_MS, Outbox, Worker};
+use super::{Core, NS_PER_MS, Outbox, Worker, slots_of};
 use crate::sync::{AtomicBool, AtomicU64};
 
 /// Between two reports of dead letters, or of a backlog that changes little.
@@ -157,11 +157,11 @@ impl Worker {
         for overflow in out.lanes.iter_mut().map(|lane| &mut lane.spill).chain([&mut out.held]) {
             overflow.shed(set, &mut out.pages, |envelope| {
                 // A fired timer's slot takes its entry along; a captured timer lives on in its image.
-                if envelope.flags().has(FIRED) && fired.entry(set.0).or_default().pop_back().flatten().is_none() {
+                if is_fired(&envelope) && fired.entry(set.0).or_default().pop_back().flatten().is_none() {
                     captured += 1;
                 } else {
                     dead += 1;
-                    sample.get_or_insert(envelope);
+                    sample = sample.or((!envelope.is_continuation()).then_some(envelope));
                 }
             });
         }
@@ -179,9 +179,12 @@ impl Worker {
 }
 
 impl Outbox {
+    /// Dead-letters a message. Its first slot stands for all, and the others are ignored.
     #[cold]
     pub(super) fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
-        self.count_dead(DeadLetters::of(envelope, reason, 1));
+        if !envelope.is_continuation() {
+            self.count_dead(DeadLetters::of(envelope, reason, slots_of(envelope)));
+        }
     }
 
     fn count_dead(&mut self, letters: DeadLetters) {

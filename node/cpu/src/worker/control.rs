@@ -1,6 +1,6 @@
 //! Controls, each between two batches.
 
-use ringfleet_abi::{Control, ControlWord, DeadReason, Envelope, Epoch, SetId, ShardId, Status, WorkerIndex};
+use ringfleet_abi::{Control, ControlWord, DeadReason, Envelope, Epoch, Failure, SetId, ShardId, Status, WorkerIndex};
 
 use super::{Core, Worker};
 use crate::sets::NewSet;
@@ -155,11 +155,12 @@ impl Core {
     }
 
     /// Reports a failed actor, unless the status ring is half full: then it is only counted.
-    pub(super) fn report_failure(&mut self, set: u16, key: u64, fault: u32) {
+    pub(super) fn report_failure(&mut self, set: u16, key: u64, failure: Failure) {
         let half = self.status.capacity() / 2;
         if self.status.credit() > half || self.status.free() > half {
             let actor = ringfleet_abi::ActorId::new(SetId(set), key);
-            self.report(Status::ActorFailed { actor, fault });
+            self.report(Status::ActorFailed { actor, fault: failure.fault });
+            self.report(Status::ActorFailedAt { actor, failure });
         }
     }
 }

@@ -5,12 +5,14 @@ use std::slice;
 use std::sync::atomic::Ordering;
 
 use ringfleet_abi::envelope::FLAGS_SHIFT;
+use ringfleet_abi::limits::{BROADCAST_SLOTS_MAX, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Consumer, DeadReason, Draws, Envelope, Flags, Hlc, RestartMode, SetId, Verdict};
+use ringfleet_abi::{Consumer, DeadReason, Draws, Envelope, Failure, Flags, Hlc, RestartMode, SetId, Verdict};
 use ringfleet_actor::{Ctx, Fault, Target, TypeDescriptor};
 
 use super::answer::Origin;
-use super::{Core, NS_PER_MS, Outbox};
+use super::compound::is_compound;
+use super::{Core, NS_PER_MS, Outbox, slots_of};
 use crate::arena::{Header, SlotRef};
 use crate::memory::HeapRing;
 use crate::sets::SetTable;
@@ -21,15 +23,20 @@ use crate::timers::Timer;
 /// staging sixteen at once: a burst of fetches fills the processor's miss buffers and then stands still.
 const AHEAD: u32 = 8;
 
-/// In the own lane this flag marks a fired timer; it is the next of `fired`. Elsewhere the flag is refused.
-pub(super) const FIRED: Flags = Flags::SPARE;
+/// In the own lane this flag marks a fired timer; it is the next of `fired`.
+const FIRED: Flags = Flags::SPARE;
+
+/// Whether this slot of a lane is a fired timer. Broadcasts have the flag too.
+pub(super) fn is_fired(envelope: &Envelope) -> bool {
+    envelope.flags().has(FIRED) && !envelope.is_broadcast()
+}
 
 /// Flags of what is no plain message.
-const SPECIAL_BITS: u16 = (Flags::MARKER.bits() | Flags::CONTROL.bits() | FIRED.bits()) << FLAGS_SHIFT;
+const SPECIAL_BITS: u16 = (Flags::MARKER.bits() | Flags::CONTROL.bits()) << FLAGS_SHIFT;
 
 /// What staging found out. A hint: the handling looks again at who lies in the slot.
 #[derive(Clone, Copy)]
-struct Staged {
+pub(super) struct Staged {
     slot: Option<SlotRef>,
     ty: Option<&'static TypeDescriptor>,
 }
@@ -50,20 +57,27 @@ fn prefetch<T>(at: *const T) {
 }
 
 impl Core {
-    /// Handles the first `count` messages of a ring between workers.
-    pub(super) fn run_ring(&mut self, input: &mut Consumer<HeapRing>, count: u32) {
-        self.run(input, count, Self::take_from_ring);
+    /// Handles the messages that begin in the first `count` slots of a ring between workers; says how many slots it took.
+    pub(super) fn run_ring(&mut self, input: &mut Consumer<HeapRing>, count: u32) -> u32 {
+        self.run(input, count, false, Self::take_from_ring)
     }
 
-    /// Handles the first `count` envelopes of the ingress.
-    pub(super) fn run_ingress(&mut self, input: &mut Consumer<HeapRing>, count: u32) {
-        self.run(input, count, Self::take_from_ingress);
+    /// The same for the ingress.
+    pub(super) fn run_ingress(&mut self, input: &mut Consumer<HeapRing>, count: u32) -> u32 {
+        self.run(input, count, true, Self::take_from_ingress)
     }
 
-    /// Takes the first `count` envelopes of an input in order, with their actors fetched [`AHEAD`] messages ahead, and
-    /// the table entries that lead to them twice as far.
+    /// Takes messages of an input in order, with their actors fetched [`AHEAD`] slots ahead, and the table entries that lead to them
+    /// twice as far. Ends early at a message that has to wait, or when the spill is overdrawn.
     #[inline(always)]
-    fn run(&mut self, input: &mut Consumer<HeapRing>, count: u32, take: impl Fn(&mut Self, &Envelope, Staged)) {
+    fn run(
+        &mut self,
+        input: &mut Consumer<HeapRing>,
+        count: u32,
+        is_ingress: bool,
+        take: impl Fn(&mut Self, &Envelope, Staged),
+    ) -> u32 {
+        let mut taken = 0;
         let mut staged = [NOTHING; AHEAD as usize];
         for at in 0..count.min(2 * AHEAD) {
             self.stage_table(input.peek_ref(at));
@@ -81,22 +95,35 @@ impl Core {
             if at + AHEAD < count {
                 staged[place] = self.stage(input.peek_ref(at + AHEAD));
             }
-            if is_on(Mutant::BatchReordered) && (at ^ 1) < count {
-                take(self, input.peek_ref(at ^ 1), NOTHING);
+            if at < taken {
                 continue;
             }
-            take(self, input.peek_ref(at), found);
+            let envelope = input.peek_ref(at);
+            if is_compound(envelope) {
+                let Some(slots) = self.take_compound(input, at, is_ingress, found) else { break };
+                taken += slots;
+            } else if is_on(Mutant::BatchReordered) && (at ^ 1) < count && !is_compound(input.peek_ref(at ^ 1)) {
+                take(self, input.peek_ref(at ^ 1), NOTHING);
+                taken += 1;
+            } else {
+                take(self, envelope, found);
+                taken += 1;
+            }
+            if self.out.is_overdrawn() {
+                break;
+            }
         }
-        input.release(count);
+        input.release(taken);
         self.credit_handled(self.credited.0);
+        taken
     }
 
     /// Credits a run of handlers to their set, and begins a run of `next`.
     fn credit_handled(&mut self, next: u16) {
-        let (set, since) = std::mem::replace(&mut self.credited, (next, self.out.counters.handled));
+        let (set, messages) = std::mem::replace(&mut self.credited, (next, 0));
         if let Some(handled) = self.sets.get(set).map(|entry| &entry.count.handled) {
             // One writer, and a number to be shown.
-            handled.store(handled.load(Ordering::Relaxed) + self.out.counters.handled - since, Ordering::Relaxed);
+            handled.store(handled.load(Ordering::Relaxed) + messages, Ordering::Relaxed);
         }
     }
 
@@ -158,6 +185,12 @@ impl Core {
         }
     }
 
+    /// The slot of a message's actor, if that is active or has failed.
+    pub(super) fn find_live(&self, envelope: &Envelope) -> Option<SlotRef> {
+        // SAFETY: slots of resident shards, see `SlotRef`.
+        self.find(envelope).filter(|slot| holds(unsafe { slot.header.as_ref() }, envelope.to_key))
+    }
+
     /// The slot of a message's actor.
     fn find(&self, envelope: &Envelope) -> Option<SlotRef> {
         let entry = self.sets.get(envelope.to_set)?;
@@ -171,56 +204,46 @@ impl Core {
             return self.take_special(envelope);
         }
         self.out.counters.ring_in += 1;
-        self.deliver(envelope, staged, Origin::Ring);
+        self.deliver(envelope, &[], staged, Origin::Ring);
     }
 
     #[inline(always)]
     fn take_from_ingress(&mut self, envelope: &Envelope, staged: Staged) {
-        let origin = self.next_origin();
+        let origin = self.next_origin(envelope);
         if envelope.is_control() {
-            return self.open_gate(envelope);
+            self.open_gate(envelope);
+        } else if self.admit(envelope, origin) {
+            self.deliver(envelope, &[], staged, origin);
         }
-        if envelope.from_client() && self.is_gated(envelope) {
-            return self.refuse(envelope, origin, Verdict::Busy);
-        }
-        if envelope.check().is_err() {
-            self.out.counters.ingress_in += 1;
-            return self.dead_letter(envelope, origin, DeadReason::BadMessage, 0);
-        }
-        if envelope.hlc > self.hlc_max && !is_on(Mutant::StampAheadMerged) {
-            self.out.counters.ingress_in += 1;
-            self.out.counters.stamps_ahead += 1;
-            return self.dead_letter(envelope, origin, DeadReason::StampAhead, 0);
-        }
-        self.deliver(envelope, staged, origin);
     }
 
+    /// Takes the slots of this message off the ingress.
     #[inline]
-    pub(super) fn next_origin(&mut self) -> Origin {
+    pub(super) fn next_origin(&mut self, envelope: &Envelope) -> Origin {
         let position = self.ingress_taken;
-        self.ingress_taken += 1;
+        self.ingress_taken += slots_of(envelope);
         Origin::Ingress(position)
     }
 
-    /// Handles a message: the actor is there in all but the first of its messages.
+    /// Handles a message: the actor is there in all but the first of its messages. `long` is the payload if it has several slots.
     #[inline(always)]
-    fn deliver(&mut self, envelope: &Envelope, staged: Staged, origin: Origin) {
+    pub(super) fn deliver(&mut self, envelope: &Envelope, long: &[u8], staged: Staged, origin: Origin) {
         if let (Some(slot), Some(ty)) = (staged.slot, staged.ty) {
             // SAFETY: no shard has left since staging, for that is done between batches.
             let header = unsafe { slot.header.as_ref() };
             if holds(header, envelope.to_key) && !header.has_failed() {
-                if origin != Origin::Ring {
-                    self.out.counters.ingress_in += 1;
-                }
-                return self.handle(envelope, slot, ty, origin);
+                self.accept(envelope, origin);
+                self.handle(envelope, long, slot, ty, origin);
+                return;
             }
         }
-        self.deliver_slowly(envelope, origin);
+        self.deliver_slowly(envelope, long, origin);
     }
 
     /// Handles a message whose actor was not where staging looked, or that cannot be handled.
     #[cold]
-    fn deliver_slowly(&mut self, envelope: &Envelope, origin: Origin) {
+    fn deliver_slowly(&mut self, envelope: &Envelope, long: &[u8], origin: Origin) {
+        let activations = self.out.counters.activations;
         let found = self.whereabouts(envelope).and_then(|(slot, ty)| match slot {
             Some(slot) => Ok((slot, ty)),
             // A message that no handler takes activates nobody.
@@ -232,16 +255,16 @@ impl Core {
                 self.refuse(envelope, origin, Verdict::ShardFull);
             }
             Err(reason) => {
-                if origin != Origin::Ring {
-                    self.out.counters.ingress_in += 1;
-                }
-                self.dead_letter(envelope, origin, reason, 0);
+                let failure = self.find_live(envelope).and_then(failure_of).unwrap_or_default();
+                self.reject(envelope, origin, reason, failure);
             }
             Ok((slot, ty)) => {
-                if origin != Origin::Ring {
-                    self.out.counters.ingress_in += 1;
+                self.accept(envelope, origin);
+                // Nor does one whose contents are invalid.
+                if !self.handle(envelope, long, slot, ty, origin) && self.out.counters.activations != activations {
+                    self.out.counters.activations = activations;
+                    self.remove(envelope, slot);
                 }
-                self.handle(envelope, slot, ty, origin);
             }
         }
     }
@@ -251,10 +274,7 @@ impl Core {
         &self,
         envelope: &Envelope,
     ) -> Result<(Option<SlotRef>, &'static TypeDescriptor), DeadReason> {
-        let entry = self.sets.get(envelope.to_set).ok_or(DeadReason::NoSuchSet)?;
-        let index = entry.map.shard_of(envelope.to_key).ok_or(DeadReason::NoSuchKey)?;
-        let shard = entry.local[index.0 as usize].as_deref().ok_or(DeadReason::NotResident)?;
-        let ty = entry.ty.ok_or(DeadReason::NotResident)?;
+        let (entry, shard, ty) = self.sets.open_shard(envelope)?;
         let Some(slot) = shard.locate(entry.arena.layout(), envelope.to_key) else { return Ok((None, ty)) };
         // SAFETY: slots of resident shards, see `SlotRef`.
         let header = unsafe { slot.header.as_ref() };
@@ -284,9 +304,16 @@ impl Core {
         Ok((slot, ty))
     }
 
-    /// Runs the handler of a live actor.
+    /// Runs the handler of a live actor. Returns false if no handler takes the message.
     #[inline(always)]
-    fn handle(&mut self, envelope: &Envelope, slot: SlotRef, ty: &'static TypeDescriptor, origin: Origin) {
+    pub(super) fn handle(
+        &mut self,
+        envelope: &Envelope,
+        long: &[u8],
+        slot: SlotRef,
+        ty: &'static TypeDescriptor,
+        origin: Origin,
+    ) -> bool {
         if envelope.to_set != self.credited.0 {
             self.credit_handled(envelope.to_set);
         }
@@ -301,29 +328,42 @@ impl Core {
             header.hlc().max(envelope.hlc).max(self.now_hlc) + 1
         };
         let mut ctx = Ctx::new(envelope.to(), envelope, Hlc(hlc), &mut self.sends, &mut keep.draws);
-        let outcome = (ty.handle)(state, envelope, &mut ctx);
-        let stopped = ctx.stopped();
-        if let Err(fault) = outcome {
-            header.set_hlc(hlc);
-            return self.fail(envelope, slot, ty, origin, fault);
+        if !long.is_empty() {
+            ctx.set_payload(long);
         }
-        let sends = self.sends.len();
+        let outcome = (ty.handle)(state, envelope, &mut ctx);
+        let (stopped, replied) = (ctx.stopped(), ctx.replied());
+        if let Err(fault) = outcome {
+            let site = ctx.fault_site();
+            header.set_hlc(hlc);
+            self.fail(envelope, slot, ty, origin, fault, site);
+            return fault != Fault::BadMessage || envelope.is_child_failed();
+        }
+        let (sends, slots) = (self.sends.len(), self.sends.slots());
+        if slots > MESSAGE_SLOTS_MAX && self.broadcast_slots() > BROADCAST_SLOTS_MAX {
+            header.set_hlc(hlc);
+            self.fail(envelope, slot, ty, origin, Fault::TooManySends, 0);
+            return true;
+        }
         // The stamps of the sends are the actor's too: its next handling comes after them.
         header.set_hlc(hlc + sends as u64);
         if u64::from(self.timers.len()) + sends as u64 > self.timers_max
             && !self.has_room_for_timers(envelope.to_set, self.timers_sent().into(), 0)
         {
-            return self.fail(envelope, slot, ty, origin, Fault::TimerFull);
+            self.fail(envelope, slot, ty, origin, Fault::TimerFull, 0);
+            return true;
         }
-        self.out.counters.handled += 1;
-        self.out.counters.sent += sends as u64;
+        self.credited.1 += 1;
+        self.out.counters.handled += slots_of(envelope);
+        self.out.counters.sent += slots as u64;
         self.send_all(slot);
-        if origin != Origin::Ring && envelope.flags().has(Flags::ASK) && envelope.from_client() {
-            self.answer_silence(envelope, origin);
+        if origin != Origin::Ring && envelope.flags().has(Flags::ASK) && envelope.from_client() && !replied {
+            self.verdict(envelope, origin, Verdict::NoReply, Failure::default());
         }
         if stopped {
             self.remove(envelope, slot);
         }
+        true
     }
 
     fn timers_sent(&self) -> u32 {
@@ -339,10 +379,15 @@ impl Core {
                 Target::Tag(tag) => match self.sets.by_tag(tag) {
                     Some(set) => {
                         envelope.to_set = set;
-                        self.out.send(&self.sets, envelope);
+                        if envelope.is_broadcast() {
+                            self.out.fan_out(&self.sets, envelope);
+                        } else {
+                            self.out.send(&self.sets, envelope);
+                        }
                     }
                     None => self.out.dead(envelope, DeadReason::NoSuchSet),
                 },
+                Target::Set(SetId::NONE) => self.out.dead(envelope, DeadReason::NoReplyTo),
                 Target::Set(_) => self.out.send(&self.sets, envelope),
                 Target::Timer { delay_ms } => {
                     let shard = self.sets.get(envelope.to_set).and_then(|entry| {
@@ -366,43 +411,62 @@ impl Core {
     /// A handling failed: it sends nothing, and its actor fails unless the message was none of its kinds. What becomes of the actor is
     /// its set's policy: it is restarted, or stays failed, and then the actor of its key in the parent set hears of it.
     #[cold]
-    fn fail(&mut self, envelope: &Envelope, slot: SlotRef, ty: &'static TypeDescriptor, origin: Origin, fault: Fault) {
+    fn fail(
+        &mut self,
+        envelope: &Envelope,
+        slot: SlotRef,
+        ty: &'static TypeDescriptor,
+        origin: Origin,
+        fault: Fault,
+        site: u32,
+    ) {
         let child_failed = fault == Fault::BadMessage && envelope.is_child_failed();
         if fault == Fault::BadMessage && !child_failed {
-            return self.dead_letter(envelope, origin, DeadReason::BadMessage, fault.code());
+            return self.dead_letter(
+                envelope,
+                origin,
+                DeadReason::BadMessage,
+                Failure { fault: fault.code(), site: 0 },
+            );
         }
-        let fault = if child_failed { Fault::ChildFailed } else { fault };
+        let (fault, site) = if child_failed { (Fault::ChildFailed, 0) } else { (fault, site) };
+        let failure = Failure { fault: fault.code(), site };
         self.out.counters.failures += 1;
-        self.report_failure(envelope.to_set, envelope.to_key, fault.code());
+        self.report_failure(envelope.to_set, envelope.to_key, failure);
         let budget = self.sets.get(envelope.to_set).map_or(RestartMode::Stop.budget(), |entry| entry.restart);
         // SAFETY: as in `handle`.
         let (header, keep) = unsafe { (&mut *slot.header.as_ptr(), &mut *slot.keep.as_ptr()) };
         let failed_at = Hlc(header.hlc());
         let restarted = budget.take(&mut keep.window, failed_at);
         if restarted {
-            self.out.counters.restarts += 1;
-            // SAFETY: as in `handle`.
-            let state = unsafe { state_of(slot, ty) };
-            state.fill(0);
-            (ty.init)(state);
-            if let Some(shard) = self.shard_mut(envelope) {
-                shard.renew(slot);
-            }
-        } else if budget.parent == 0 {
-            header.set_failed();
+            self.restart(envelope, slot, ty);
         } else {
-            // The stamp of the escalation is the actor's, too.
-            header.set_hlc(failed_at.plus(1).0);
+            // The stamp of an escalation is the actor's, too.
+            header.set_hlc(failed_at.plus((budget.parent != 0).into()).0);
             header.set_failed();
+            keep.window = failure.pack();
         }
         if child_failed {
             // It has done what it was sent for.
-            self.out.counters.handled += 1;
+            self.out.counters.handled += slots_of(envelope);
+            self.credited.1 += 1;
         } else {
-            self.dead_letter(envelope, origin, DeadReason::HandlerFailed, fault.code());
+            self.dead_letter(envelope, origin, DeadReason::HandlerFailed, failure);
         }
         if !restarted && budget.parent != 0 {
             self.escalate(envelope, budget.parent, failed_at.plus(1));
+        }
+    }
+
+    /// Gives the target of `envelope` its initial state and a new generation.
+    pub(super) fn restart(&mut self, envelope: &Envelope, slot: SlotRef, ty: &TypeDescriptor) {
+        self.out.counters.restarts += 1;
+        // SAFETY: as in `handle`.
+        let state = unsafe { state_of(slot, ty) };
+        state.fill(0);
+        (ty.init)(state);
+        if let Some(shard) = self.shard_mut(envelope) {
+            shard.renew(slot);
         }
     }
 
@@ -441,7 +505,7 @@ impl Core {
 
     /// Markers and fired timers.
     #[cold]
-    fn take_special(&mut self, envelope: &Envelope) {
+    pub(super) fn take_special(&mut self, envelope: &Envelope) {
         if self.take_marker(envelope) {
             return;
         }
@@ -452,7 +516,7 @@ impl Core {
         }
         let Some(timer) = self.next_fired(envelope.from_set) else { return };
         match self.timer_target(&timer).zip(self.sets.get(envelope.to_set).and_then(|entry| entry.ty)) {
-            Some((slot, ty)) => self.handle(&timer.envelope, slot, ty, Origin::Ring),
+            Some((slot, ty)) => _ = self.handle(&timer.envelope, &[], slot, ty, Origin::Ring),
             None => self.out.dead(envelope, DeadReason::ActorGone),
         }
     }
@@ -483,7 +547,7 @@ impl Core {
 impl Outbox {
     /// Routes a message by its set and key.
     #[inline(always)]
-    fn send(&mut self, sets: &SetTable, envelope: &Envelope) {
+    pub(super) fn send(&mut self, sets: &SetTable, envelope: &Envelope) {
         if envelope.to_set == SetId::CLIENT.0 {
             return self.send_to_client(envelope);
         }
@@ -538,9 +602,16 @@ fn holds(header: &Header, key: u64) -> bool {
     header.is_live() && header.key == key
 }
 
+/// Why and where the actor in a slot has failed, if it has.
+pub(super) fn failure_of(slot: SlotRef) -> Option<Failure> {
+    // SAFETY: slots of resident shards, see `SlotRef`.
+    let (header, keep) = unsafe { (slot.header.as_ref(), slot.keep.as_ref()) };
+    header.has_failed().then(|| Failure::unpack(keep.window))
+}
+
 /// Whether the type has a handler of this kind and length.
 fn takes(ty: &TypeDescriptor, envelope: &Envelope) -> bool {
-    ty.kinds.iter().any(|kind| kind.kind == envelope.kind && kind.bytes == envelope.payload_len())
+    ty.kinds.iter().any(|kind| kind.kind == envelope.kind && kind.bytes == envelope.message_len())
 }
 
 /// The state in a slot.

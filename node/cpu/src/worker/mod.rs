@@ -40,14 +40,20 @@
 //! ingress with a stamp too far ahead is dead-lettered; between workers stamps are this device's own. Actors that are
 //! activated begin at their shard's floor.
 //!
-//! **C7.** A message is counted where it enters (ingress, or sent by a successful handler) and where it ends; in
+//! **Long messages and broadcasts** may push more than that room. A batch ends as soon as the spill is over its limit, so the excess is at
+//! most what one handler sends.
+//!
+//! **C7.** Counters count slots. A message is counted where it enters (ingress, or sent by a successful handler) and where it ends; in
 //! between it lies in exactly one ring, spill or wheel. Refused messages were never accepted and count only as
 //! `refused`.
 
 mod answer;
+mod broadcast;
 mod budget;
+mod compound;
 mod control;
 mod execute;
+mod operation;
 mod round;
 mod transfer;
 
@@ -67,6 +73,7 @@ use crate::outbound::{Lane, Pushed};
 use crate::overflow::{Overflow, Pages};
 use crate::parker::Parker;
 use crate::sets::{LANE_HOLD, LANE_NONE, LaneIndex, SetCounts, SetTable};
+use crate::shard::Cursor;
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64};
 use crate::timers::{Timer, TimerWheel};
 
@@ -199,8 +206,14 @@ struct Core {
     /// Stamps of the ingress beyond this are refused (C6).
     hlc_max: u64,
     now_ns: u64,
-    /// The set of the last handler, and the value of `handled` up to which sets have been credited.
+    /// The set of the last handler, and the messages that it has not been credited with yet.
     credited: (u16, u64),
+    /// The input that is being read.
+    source: usize,
+    /// By input: how far the broadcast at its head has been delivered.
+    expansions: BTreeMap<usize, Cursor>,
+    /// Copies of broadcasts that this input may still deliver in this batch.
+    copies_left: u32,
     /// Shards assigned here so far.
     residences: u64,
     /// Markers found in this round: worker and version.
@@ -217,6 +230,8 @@ struct Outbox {
     /// Messages that wait for a route, in the order sent.
     held: Overflow,
     pages: Pages,
+    /// The slots so far of a broadcast that is being sent.
+    broadcast: Vec<Envelope>,
     /// Dead letters that are not reported yet.
     dead: BTreeMap<(SetId, DeadReason), DeadLetters>,
     /// The limit of `spill_used` in this round.
@@ -238,6 +253,12 @@ impl Outbox {
             Pushed::Ring => self.counters.ring_out += 1,
             Pushed::Spill => self.count_spilled(),
         }
+    }
+
+    /// Whether the last handler has pushed more than the spill had room for.
+    #[inline(always)]
+    fn is_overdrawn(&self) -> bool {
+        self.spill_used > self.spill_max
     }
 
     fn count_spilled(&mut self) {
@@ -303,6 +324,7 @@ impl Worker {
             egress: config.workers,
             held: Overflow::default(),
             pages: Pages::default(),
+            broadcast: Vec::new(),
             dead: BTreeMap::new(),
             spill_max: config.spill_slots.into(),
             spill_used: 0,
@@ -322,6 +344,9 @@ impl Worker {
             hlc_max: 0,
             now_ns,
             credited: (0, 0),
+            source: 0,
+            expansions: BTreeMap::new(),
+            copies_left: 0,
             residences: 0,
             markers: Vec::new(),
             driver_news: true,
@@ -353,6 +378,12 @@ impl Worker {
     pub(crate) fn index(&self) -> u16 {
         self.core.index
     }
+}
+
+/// The slots of the message that begins with this one.
+#[inline(always)]
+fn slots_of(first: &Envelope) -> u64 {
+    u64::from(first.following_slots()) + 1
 }
 
 const NS_PER_MS: u64 = 1_000_000;

@@ -118,7 +118,7 @@ impl Worker {
         self.crowded_ns >= OVERLOAD_NS
     }
 
-    /// Takes inputs and handles them: a batch at most, and only as many as have room. Says how many were consumed.
+    /// Takes inputs and handles them: a batch at most, and only as many as have room. Says how many slots and copies of broadcasts that were.
     fn take_batch(&mut self) -> u32 {
         let sources = self.inputs.len();
         let (refused, crowded) = (self.core.out.counters.refused, self.is_crowded_for_long());
@@ -128,21 +128,22 @@ impl Worker {
             let is_ingress = at + 1 == sources;
             let quota = self.quota(From::Actors);
             let input = &mut self.inputs[at];
-            let most = quota.min(self.batch - taken);
+            let most = quota.min(self.batch.saturating_sub(taken));
             let count = if most == 0 { 0 } else { input.poll().min(most) };
             if count == 0 {
                 continue;
             }
+            let copies = if is_ingress && !crowded { self.quota(From::Clients).clamp(1, most) } else { most };
+            (self.core.source, self.core.copies_left) = (at, copies);
             taken += if !is_ingress {
-                self.core.run_ring(input, count);
-                count
+                self.core.run_ring(&mut self.inputs[at], count)
             } else if crowded {
-                self.core.run_ingress_of_actors(input, count)
+                self.core.run_ingress_of_actors(&mut self.inputs[at], count)
             } else {
                 let count = self.admitted(count);
-                self.core.run_ingress(&mut self.inputs[at], count);
-                count
+                self.core.run_ingress(&mut self.inputs[at], count)
             };
+            taken += copies - self.core.copies_left;
         }
         self.first = (self.first + 1) % sources;
         let overload = crowded && self.core.out.counters.refused > refused;

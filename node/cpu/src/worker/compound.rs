@@ -1,0 +1,87 @@
+//! Inputs that are not a plain one-slot message: long messages, broadcasts, operations, fired timers and malformed slots (C3, C7).
+
+use ringfleet_abi::envelope::{FLAGS_SHIFT, SLOTS_MASK, SLOTS_SHIFT};
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use ringfleet_abi::slots::join;
+use ringfleet_abi::{Consumer, DeadReason, Envelope, Failure, Flags};
+
+use super::answer::Origin;
+use super::execute::{Staged, is_fired};
+use super::{Core, slots_of};
+use crate::memory::HeapRing;
+
+const COMPOUND_BITS: u16 = SLOTS_MASK << SLOTS_SHIFT | Flags::SPARE.bits() << FLAGS_SHIFT;
+
+#[inline(always)]
+pub(super) fn is_compound(slot: &Envelope) -> bool {
+    (slot.bits & COMPOUND_BITS != 0) | (slot.payload_len() > PAYLOAD_BYTES_MAX)
+}
+
+/// Whether a slot begins a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Framing {
+    Whole,
+    Broken,
+}
+
+/// What begins at slot `at` of an input. `None` while the rest of the message has not arrived.
+pub(super) fn frame(input: &mut Consumer<HeapRing>, at: u32) -> Option<Framing> {
+    let first = input.peek_ref(at);
+    if first.is_continuation() || first.check_slot().is_err() || (first.is_control() && is_compound(first)) {
+        return Some(Framing::Broken);
+    }
+    let end = at + slots_of(first) as u32;
+    let arrived = if end <= input.ready() { end } else { input.poll().min(end) };
+    if !(at + 1..arrived).all(|next| input.peek_ref(next).continues(input.peek_ref(next - 1))) {
+        return Some(Framing::Broken);
+    }
+    (arrived == end).then_some(Framing::Whole)
+}
+
+impl Core {
+    /// Takes the message that begins at slot `at`, and returns its slots. `None` if it stays at the head of its input for now.
+    #[inline(never)]
+    pub(super) fn take_compound(
+        &mut self,
+        input: &mut Consumer<HeapRing>,
+        at: u32,
+        is_ingress: bool,
+        staged: Staged,
+    ) -> Option<u32> {
+        let first = input.peek(at);
+        if !is_ingress && is_fired(&first) {
+            self.take_special(&first);
+            return Some(1);
+        }
+        let origin = if is_ingress { Origin::Ingress(self.ingress_taken) } else { Origin::Ring };
+        let mut buffer = [0; MESSAGE_BYTES_MAX];
+        let payload = match frame(input, at)? {
+            Framing::Whole => join((at..input.ready()).map(|at| input.peek_ref(at)), &mut buffer),
+            Framing::Broken => None,
+        };
+        let slots = match payload {
+            Some(payload) => {
+                let is_admitted =
+                    !is_ingress || self.expansions.contains_key(&self.source) || self.admit(&first, origin);
+                match is_admitted {
+                    true if first.is_broadcast() => self.expand(&first, payload, origin)?,
+                    true if first.is_operation() => self.operate(&first, origin),
+                    true => self.deliver(&first, payload, staged, origin),
+                    false => {}
+                }
+                slots_of(&first)
+            }
+            None => {
+                let alone = Envelope { bits: first.payload().len() as u16, ..first };
+                self.reject(&alone, origin, DeadReason::BadMessage, Failure::default());
+                1
+            }
+        };
+        if is_ingress {
+            self.ingress_taken += slots;
+        } else {
+            self.out.counters.ring_in += slots;
+        }
+        Some(slots as u32)
+    }
+}
