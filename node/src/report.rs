@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use ringfleet_actor::{FieldDescriptor, FieldType, KindDescriptor, TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::process::Facts;
 use ringfleet_proto::control::limits::GPU_TEXT_BYTES_MAX;
-use ringfleet_proto::control::{FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TypeReport};
+use ringfleet_proto::control::{
+    FieldReport, GpuReport, LinkReport, MessageReport, Scalar, Shape, TopicReport, TypeReport, TypedField,
+};
 
 /// The report of a GPU, without its links.
 pub(crate) fn gpu(facts: &Facts) -> GpuReport {
@@ -52,17 +54,25 @@ pub fn types(registry: &TypeRegistry) -> Vec<TypeReport> {
 #[must_use]
 pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
     let layout: Vec<String> = ty.state.iter().map(|field| format!("{}: {}", field.name, field.ty)).collect();
-    let mut enums = BTreeMap::new();
-    let mut note_enums = |prefix: &str, descriptors| {
+    let (sent, state) = (ty.sent_messages(), fields(ty.state));
+    let (mut enums, mut shapes) = (BTreeMap::new(), BTreeMap::new());
+    let mut describe = |prefix: &str, descriptors| {
         leaves(descriptors, &mut |field, ty| {
-            if let FieldType::Enum(_, _, variants) = ty {
-                let variants = variants.iter().map(|variant| (variant.name.to_owned(), variant.value));
-                enums.insert(format!("{prefix}{}", field.name), variants.collect());
+            let element = if let FieldType::Array(element, _) = ty { element } else { ty };
+            let path = format!("{prefix}{}", field.name);
+            match shape(element) {
+                Shape::Scalar(_) => {}
+                Shape::Enum { variants, .. } => _ = enums.insert(path, variants),
+                _ => _ = shapes.insert(path, shape(ty)),
             }
         });
     };
-    note_enums("", ty.state);
-    ty.kinds.iter().for_each(|kind| note_enums(&format!("{}::", kind.name), kind.fields));
+    describe("", ty.state);
+    // A handled message has the last word over a sent one of the same name.
+    sent.iter().chain(ty.kinds).for_each(|kind| describe(&format!("{}::", kind.name), kind.fields));
+    let described: usize = state.iter().map(|field| TypedField::from(field).shape.bytes()).sum();
+    // A descriptor without code was written by hand, and may just omit fields.
+    let padding_bytes = if ty.code.tree.is_empty() { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
     TypeReport {
         name: ty.name.to_owned(),
         width: ty.width.to_string(),
@@ -71,11 +81,14 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
         state_bytes: ty.state_bytes as u32,
         max_sends: ty.max_sends as u16,
         layout: format!("{{ {} }}", layout.join(", ")),
-        state: fields(ty.state),
+        state,
         handles: ty.kinds.iter().map(message).collect(),
-        replies: ty.sends.iter().map(message).collect(),
+        replies: sent.iter().map(message).collect(),
         enums,
-        ..TypeReport::default()
+        shapes,
+        padding_bytes,
+        topics: ty.topics().into_iter().map(|(name, kind)| TopicReport { name: name.to_owned(), kind }).collect(),
+        files: ty.source_files().into_iter().map(str::to_owned).collect(),
     }
 }
 
@@ -94,7 +107,7 @@ fn fields(descriptors: &[FieldDescriptor]) -> Vec<FieldReport> {
     flat
 }
 
-/// Visits every scalar and array of scalars, with the type of the scalar.
+/// Visits every scalar, array of scalars, string and vector, with its type.
 fn leaves(descriptors: &[FieldDescriptor], visit: &mut dyn FnMut(FieldReport, &FieldType)) {
     for field in descriptors {
         flatten(field.name.to_owned(), &field.ty, field.offset, visit);
@@ -103,8 +116,7 @@ fn leaves(descriptors: &[FieldDescriptor], visit: &mut dyn FnMut(FieldReport, &F
 
 fn flatten(name: String, ty: &FieldType, offset: usize, into: &mut dyn FnMut(FieldReport, &FieldType)) {
     let mut push = |scalar: Scalar, count: usize| {
-        let element = if let FieldType::Array(element, _) = ty { element } else { ty };
-        into(FieldReport { name: name.clone(), scalar, count: count as u16, offset_bytes: offset as u16 }, element);
+        into(FieldReport { name: name.clone(), scalar, count: count as u16, offset_bytes: offset as u16 }, ty);
     };
     match ty {
         FieldType::Struct(_, inner) => {
@@ -120,17 +132,43 @@ fn flatten(name: String, ty: &FieldType, offset: usize, into: &mut dyn FnMut(Fie
                 }
             }
         },
-        other => {
-            if let Some(scalar) = scalar(other) {
-                push(scalar, 0);
-            }
+        other => match scalar(other) {
+            Some(scalar) => push(scalar, 0),
+            None => push(Scalar::U8, other.bytes()),
+        },
+    }
+}
+
+fn shape(ty: &FieldType) -> Shape {
+    let number = scalar(ty).unwrap_or(Scalar::U8);
+    match *ty {
+        FieldType::Bool => Shape::Bool,
+        FieldType::String(capacity) => Shape::String { capacity: capacity as u16 },
+        FieldType::Enum(_, _, variants) => {
+            let variants = variants.iter().map(|variant| (variant.name.to_owned(), variant.value)).collect();
+            Shape::Enum { scalar: number, variants }
         }
+        FieldType::Array(element, len) => Shape::Array { element: Box::new(shape(element)), len: len as u16 },
+        FieldType::Vector(element, capacity) => Shape::Vector {
+            element: Box::new(shape(element)),
+            capacity: capacity as u16,
+            items_offset: element.vector_head() as u16,
+        },
+        FieldType::Struct(_, fields) => {
+            let field = |field: &FieldDescriptor| TypedField {
+                name: field.name.to_owned(),
+                offset_bytes: field.offset as u16,
+                shape: shape(&field.ty),
+            };
+            Shape::Struct { bytes: ty.bytes() as u16, fields: fields.iter().map(field).collect() }
+        }
+        _ => Shape::Scalar(number),
     }
 }
 
 fn scalar(ty: &FieldType) -> Option<Scalar> {
     Some(match ty {
-        FieldType::U8 => Scalar::U8,
+        FieldType::U8 | FieldType::Bool => Scalar::U8,
         FieldType::U16 => Scalar::U16,
         FieldType::U32 => Scalar::U32,
         FieldType::U64 => Scalar::U64,
@@ -143,9 +181,12 @@ fn scalar(ty: &FieldType) -> Option<Scalar> {
         FieldType::F32 => Scalar::F32,
         FieldType::F64 => Scalar::F64,
         FieldType::Enum(_, number, _) => return scalar(number),
-        FieldType::Array(..) | FieldType::Struct(..) => return None,
+        FieldType::Array(..) | FieldType::Struct(..) | FieldType::String(_) | FieldType::Vector(..) => return None,
     })
 }
+
+#[cfg(test)]
+mod record_tests;
 
 #[cfg(test)]
 mod tests {

@@ -1,46 +1,61 @@
 //! For generated code only; no part of the interface.
+#![allow(unsafe_code, reason = "views a state's bytes as its type")]
 
-use bytemuck::checked::CheckedCastError;
-use ringfleet_abi::Envelope;
+use std::marker::PhantomData;
+
+use ringfleet_abi::{Envelope, Failure};
 
 pub use bytemuck;
 pub use ringfleet_abi::hash::fnv1a16;
 pub use ringfleet_abi::limits::STATE_BYTES_MAX;
 pub use ringfleet_ir::Externals;
 
-pub use crate::code::{push_const, push_message, push_type};
+pub use crate::bounded::Bounded;
+pub use crate::code::{push_const, push_message, push_topic, push_type};
 pub use crate::descriptor::text_hash;
 pub use crate::function::{Device, call, called, code_of, function_code, hash_with, never, run};
-pub use crate::plain::{Part, layout_hash};
+pub use crate::plain::{Align, Aligned, Part, clear_gaps, gaps_are_zero, layout_hash};
 
-use crate::actor::Actor;
+use crate::actor::{Actor, Handles};
+use crate::bounded::BoundedVec;
+use crate::code::{Code, source_files};
 use crate::ctx::Ctx;
-use crate::descriptor::KindDescriptor;
+use crate::descriptor::{KindDescriptor, TypeDescriptor, Width};
 use crate::fault::Fault;
+use crate::function::FunctionCode;
 use crate::message::Message;
+use crate::ops::Fuel;
+use crate::plain::Plain;
 
 /// Puts the state of an actor that has just been activated into its slot, whatever was there.
 ///
 /// # Panics
 /// If the slot is too small: a bug of the device.
 pub fn init<A: Actor>(slot: &mut [u8]) {
-    slot[..size_of::<A>()].copy_from_slice(bytemuck::bytes_of(&A::initial()));
+    slot[..size_of::<A>()].copy_from_slice(bytemuck::bytes_of(&A::initial().raw()));
 }
 
-/// The state in its slot.
+/// Runs a handler on the state in its slot.
 ///
 /// # Errors
-/// [`Fault::OutOfBounds`] if an enum in it has the number of no variant: handlers cannot write one.
+/// [`Fault::OutOfBounds`] if a `bool`, enum or length in the state is out of range, which no handler can cause. Otherwise the handler's.
 ///
 /// # Panics
 /// If the device handed over a slot that is too small or not aligned: a bug of the device.
 #[inline(always)]
-pub fn state_of<A: Actor>(slot: &mut [u8]) -> Result<&mut A, Fault> {
-    match bytemuck::checked::try_from_bytes_mut(&mut slot[..size_of::<A>()]) {
-        Ok(state) => Ok(state),
-        Err(CheckedCastError::InvalidBitPattern) => Err(Fault::OutOfBounds),
-        Err(_) => panic!("a device hands over state slots that are aligned to 16 bytes"),
+pub fn with_state<A: Actor>(slot: &mut [u8], handler: impl FnOnce(&mut A) -> Result<(), Fault>) -> Result<(), Fault> {
+    let raw = bytemuck::try_from_bytes_mut::<A::Raw>(&mut slot[..size_of::<A>()]);
+    let raw = raw.expect("a device hands over state slots that are aligned to 16 bytes");
+    if !A::valid(raw) {
+        return Err(Fault::OutOfBounds);
     }
+    let state = std::ptr::from_mut(raw).cast::<A>();
+    // SAFETY: `Raw` has the layout of `A`, and the bits are valid.
+    let outcome = handler(unsafe { &mut *state });
+    // Assigning a struct leaves its padding uninitialised. Handlers do not unwind, so this always runs before the slot is read as bytes.
+    // SAFETY: these are the bytes of the slot, and the handler's borrow has ended.
+    A::clear_padding_at(unsafe { std::slice::from_raw_parts_mut(state.cast(), size_of::<A>()) }, 0);
+    outcome
 }
 
 /// The message that is being handled.
@@ -56,14 +71,132 @@ pub fn message_of<M: Message>(incoming: &Envelope, ctx: &Ctx<'_>) -> Result<M, F
     M::from_payload(payload).ok_or(Fault::BadMessage)
 }
 
+/// Tells the device where a handler has failed.
+#[inline(always)]
+pub fn report_site(ctx: &mut Ctx<'_>, fuel: &Fuel, file: &'static str, calls: &[&'static FunctionCode]) {
+    // Only values go to the cold function, so that `fuel` can stay in registers.
+    let (failed_in, line) = fuel.location();
+    ctx.set_fault_site(site(failed_in, line, file, calls));
+}
+
+#[cold]
+fn site(failed_in: Option<&str>, line: u32, file: &'static str, calls: &[&'static FunctionCode]) -> u32 {
+    let index = failed_in.map_or(Some(0), |own| source_files(file, calls).iter().position(|file| *file == own));
+    index.map_or(0, |index| Failure::site_of(index, line))
+}
+
 /// The descriptor of a message.
 #[must_use]
 pub const fn kind_of<M: Message>() -> KindDescriptor {
     KindDescriptor { name: M::NAME, kind: M::KIND, bytes: size_of::<M>(), fields: M::FIELDS }
 }
 
-/// What a `for` of a handler walks over: the elements of an array, copied.
+/// The message of a timer, which the actor itself has to handle.
 #[inline(always)]
-pub fn elements<T: Copy, const N: usize>(array: [T; N]) -> std::array::IntoIter<T, N> {
-    array.into_iter()
+pub fn timer<A: Handles<M>, M: Message>(message: &M) -> &M {
+    message
+}
+
+/// Facts about a message or actor type.
+///
+/// If `T` is neither, the items of [`Fallback`] apply instead. Generated code states each bound in one place only, so a missing attribute
+/// gives one error, not one per use.
+#[derive(Debug)]
+pub struct Probe<T>(PhantomData<T>);
+
+impl<M: Message> Probe<M> {
+    /// The message's descriptor.
+    pub const MESSAGE: KindDescriptor = kind_of::<M>();
+    /// Its kind.
+    pub const KIND: u16 = M::KIND;
+
+    /// See [`push_message`].
+    pub fn push_message(externals: &mut Externals) {
+        push_message::<M>(externals);
+    }
+}
+
+impl<A: Actor> Probe<A> {
+    /// The actor type's descriptor, without handlers.
+    pub const ACTOR: TypeDescriptor = TypeDescriptor {
+        name: A::NAME,
+        width: A::WIDTH,
+        state_bytes: size_of::<A>(),
+        max_sends: A::MAX_SENDS,
+        text_hash: A::TEXT_HASH,
+        layout_hash: layout_hash(A::STATE),
+        state: A::STATE,
+        init: init::<A>,
+        code: Code { state: A::TYPE, ..Code::NONE },
+        ..NO_ACTOR
+    };
+
+    /// See [`with_state`].
+    ///
+    /// # Errors
+    /// As there.
+    #[inline(always)]
+    pub fn with_state(slot: &mut [u8], handler: impl FnOnce(&mut A) -> Result<(), Fault>) -> Result<(), Fault> {
+        with_state(slot, handler)
+    }
+}
+
+const NO_ACTOR: TypeDescriptor = TypeDescriptor {
+    name: "",
+    width: Width::Lane,
+    state_bytes: 0,
+    max_sends: 0,
+    text_hash: 0,
+    layout_hash: 0,
+    state: &[],
+    kinds: &[],
+    sends: &[],
+    init: |_| (),
+    handle: |_, _, _| Err(Fault::BadMessage),
+    code: Code::NONE,
+};
+
+/// Stand-ins for the items of [`Probe`] in code that has an error elsewhere.
+#[allow(missing_docs, clippy::missing_errors_doc)]
+pub trait Fallback {
+    type Probed;
+    const MESSAGE: KindDescriptor = KindDescriptor { name: "", kind: 0, bytes: 0, fields: &[] };
+    const KIND: u16 = 0;
+    const ACTOR: TypeDescriptor = NO_ACTOR;
+
+    fn push_message(_: &mut Externals) {}
+
+    fn with_state(_: &mut [u8], _: impl FnOnce(&mut Self::Probed) -> Result<(), Fault>) -> Result<(), Fault> {
+        Err(Fault::BadMessage)
+    }
+}
+
+impl<T> Fallback for Probe<T> {
+    type Probed = T;
+}
+
+/// A condition as a type, for implementations that depend on a constant.
+#[derive(Debug)]
+pub struct If<const CONDITION: bool>;
+
+/// Implemented by `If<true>`. The lifetime defers the check from the `impl` to its use.
+pub trait Holds<'a> {}
+
+impl Holds<'_> for If<true> {}
+
+/// What a `for` of a handler walks over by value.
+#[diagnostic::on_unimplemented(
+    message = "a `for` in a handler cannot iterate over `{Self}`",
+    label = "not a range, array or `BoundedVec`; for a reference to one, call `.iter()`"
+)]
+pub trait Elements: IntoIterator {}
+
+impl<T: Copy, const N: usize> Elements for [T; N] {}
+
+impl<T: Plain, const N: usize> Elements for BoundedVec<T, N> {}
+
+/// The elements of an array or vector, copied.
+#[inline(always)]
+pub fn elements<E: Elements>(list: E) -> E::IntoIter {
+    list.into_iter()
 }

@@ -3,16 +3,22 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use bytemuck::{CheckedBitPattern, NoUninit};
+use bytemuck::CheckedBitPattern;
 use ringfleet_abi::ActorKey;
 use ringfleet_abi::hash::fnv1a32;
 
+use crate::address::SetRef;
 use crate::descriptor::{TypeDescriptor, Width};
 use crate::message::Message;
 use crate::plain::{FieldDescriptor, Plain};
 
 /// An actor type: the state. Implemented by `#[actor]`.
-pub trait Actor: Plain + NoUninit + CheckedBitPattern {
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not an actor type",
+    label = "not an actor type",
+    note = "put `#[actor(name = \"..\")]` on the struct"
+)]
+pub trait Actor: Plain + CheckedBitPattern {
     /// The type's name, and the name of the set that `Type::at(key)` addresses.
     const NAME: &'static str;
     /// How much of a GPU works on one message.
@@ -27,6 +33,20 @@ pub trait Actor: Plain + NoUninit + CheckedBitPattern {
 
     /// The state of an actor that has just been activated.
     fn initial() -> Self;
+
+    /// All active actors of the set that is named like this type.
+    #[must_use]
+    #[inline]
+    fn all() -> SetRef<Self> {
+        const { SetRef::named(Self::NAME) }
+    }
+
+    /// All active actors of the set `set`.
+    #[must_use]
+    #[inline]
+    fn all_in(set: &str) -> SetRef<Self> {
+        SetRef::named(set)
+    }
 }
 
 /// An actor type with its handlers. Implemented by `#[handlers]`.

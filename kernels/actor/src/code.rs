@@ -1,19 +1,20 @@
 //! The handlers as data: what the macro has read of their text, and the program that `ringfleet-ir` makes of it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use ringfleet_abi::{ActorId, Hlc, SetId};
+use ringfleet_abi::{ActorId, Failure, Hlc, SetId};
 use ringfleet_ir::externals::ExternalMessage;
-use ringfleet_ir::infer::{actor_id, actor_ref, hlc, set_id};
+use ringfleet_ir::infer::{actor_id, actor_ref, hlc, reply_to, set_id};
 use ringfleet_ir::ty::{Float, Int, Ty};
 use ringfleet_ir::{Error, Externals, Program, Source, Text};
 
 use crate::actor::{Actor, ActorRef};
-use crate::descriptor::TypeDescriptor;
+use crate::address::{ReplyTo, Topic};
+use crate::descriptor::{KindDescriptor, TypeDescriptor};
 use crate::function::FunctionCode;
 use crate::message::Message;
-use crate::plain::{FieldType, Part, fnv};
+use crate::plain::{FieldType, Part, Plain, fnv};
 
 /// What the macro has read of the handlers of a type.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +37,14 @@ impl Code {
         Code { file: "", tree: &[], state: FieldType::Struct("", &[]), externals: |_| (), calls: &[] };
 }
 
+/// What can only be read from a type's program.
+#[derive(Debug)]
+struct Facts {
+    code_hash: u64,
+    sent: Vec<KindDescriptor>,
+    may_broadcast: bool,
+}
+
 impl TypeDescriptor {
     /// Equal hashes run the same code, in whatever build: it is of the texts, and of the program that is made of them, with the values of
     /// constants and the state of an actor that has just been activated. Lines and files are not in it.
@@ -43,17 +52,79 @@ impl TypeDescriptor {
     /// The first call makes the program, some milliseconds for a large type; later ones look it up.
     #[must_use]
     pub fn code_hash(&'static self) -> u64 {
-        static KNOWN: Mutex<BTreeMap<usize, u64>> = Mutex::new(BTreeMap::new());
+        self.facts().code_hash
+    }
+
+    /// Every message that the handlers send: [`TypeDescriptor::sends`], then those whose types only inference finds.
+    #[must_use]
+    pub fn sent_messages(&'static self) -> Vec<KindDescriptor> {
+        self.facts().sent.clone()
+    }
+
+    /// Ring slots of the longest message that the type handles or sends.
+    #[must_use]
+    pub fn message_slots(&'static self) -> usize {
+        let bytes = self.kinds.iter().chain(&self.facts().sent).map(|kind| kind.bytes).max();
+        ringfleet_abi::slots::slots_for(bytes.unwrap_or(0))
+    }
+
+    /// Whether the handlers may call `ctx.broadcast`.
+    #[must_use]
+    pub fn may_broadcast(&'static self) -> bool {
+        self.facts().may_broadcast
+    }
+
+    /// The topics that the handlers publish to, each with the kind of its message.
+    #[must_use]
+    pub fn topics(&self) -> Vec<(&'static str, u16)> {
+        let mut externals = Externals::default();
+        (self.code.externals)(&mut externals);
+        externals.topics
+    }
+
+    /// The source files of the code, in the order in which fault sites number them.
+    #[must_use]
+    pub fn source_files(&self) -> Vec<&'static str> {
+        source_files(self.code.file, self.code.calls)
+    }
+
+    /// The source location of a fault site, as `file:line`.
+    #[must_use]
+    pub fn fault_location(&self, site: u32) -> Option<String> {
+        let (file, line) = Failure::split_site(site)?;
+        Some(format!("{}:{line}", self.source_files().get(file)?))
+    }
+
+    fn facts(&'static self) -> Arc<Facts> {
+        static KNOWN: Mutex<BTreeMap<usize, Arc<Facts>>> = Mutex::new(BTreeMap::new());
         // A descriptor is one static.
         let at = std::ptr::from_ref(self).addr();
         if let Some(known) = KNOWN.lock().unwrap_or_else(PoisonError::into_inner).get(&at) {
-            return *known;
+            return Arc::clone(known);
         }
         // What has no program runs its native functions only, and those are of the text.
-        let hash =
-            self.program().map_or(self.text_hash, |program| fnv(self.text_hash, &program.without_places().to_bytes()));
-        KNOWN.lock().unwrap_or_else(PoisonError::into_inner).insert(at, hash);
-        hash
+        let mut facts = Facts { code_hash: self.text_hash, sent: self.sends.to_vec(), may_broadcast: true };
+        let source = self.source();
+        let texts = std::iter::once(&source.handlers).chain(&source.functions);
+        let structs: Vec<FieldType> =
+            texts.flat_map(|text| &text.externals.origins).filter_map(|ty| ty.downcast_ref().copied()).collect();
+        if let Ok(program) = ringfleet_ir::build(source) {
+            for message in program.sent_messages() {
+                let (bytes, kind) = (program.bytes(message.ty), message.kind);
+                let found = structs.iter().find_map(|ty| match *ty {
+                    FieldType::Struct(name, fields) if name == message.name && ty.bytes() == bytes => {
+                        Some(KindDescriptor { name, kind, bytes, fields })
+                    }
+                    _ => None,
+                });
+                facts.sent.extend(found.filter(|found| !self.sends.iter().any(|known| known.name == found.name)));
+            }
+            facts.may_broadcast = program.calls("broadcast");
+            facts.code_hash = fnv(self.text_hash, &program.without_places().to_bytes());
+        }
+        let facts = Arc::new(facts);
+        KNOWN.lock().unwrap_or_else(PoisonError::into_inner).insert(at, Arc::clone(&facts));
+        facts
     }
 
     /// The program of this type, verified.
@@ -61,6 +132,10 @@ impl TypeDescriptor {
     /// # Errors
     /// What the native handlers can do and a program cannot; a gap of Ringfleet, since the macro refuses what is not in the subset.
     pub fn program(&self) -> Result<Program, Error> {
+        ringfleet_ir::build(self.source())
+    }
+
+    fn source(&self) -> Source<'static> {
         let mut externals = Externals::default();
         (self.code.externals)(&mut externals);
         let state = ty_of(&mut externals, &self.code.state);
@@ -68,22 +143,33 @@ impl TypeDescriptor {
         let mut known = Vec::new();
         let calls = positions(&mut known, self.code.calls);
         let handlers = Text { file: self.code.file, tree: self.code.tree, externals, calls };
-        let mut functions: Vec<Text<'_>> = Vec::new();
+        let mut functions: Vec<Text<'static>> = Vec::new();
         while let Some(code) = known.get(functions.len()).copied() {
             let mut externals = functions.last().map_or(&handlers, |last| last).externals.beside();
             (code.externals)(&mut externals);
             let calls = positions(&mut known, code.calls);
             functions.push(Text { file: code.file, tree: code.tree, externals, calls });
         }
-        ringfleet_ir::build(Source {
+        Source {
             name: self.name,
             handlers,
             functions,
             state,
             initial: slot.bytes_mut().to_vec(),
             max_sends: self.max_sends,
-        })
+        }
     }
+}
+
+/// The file of some handlers and those of all free functions that they reach.
+pub(crate) fn source_files(handlers: &'static str, calls: &[&'static FunctionCode]) -> Vec<&'static str> {
+    let (mut known, mut at) = (Vec::new(), 0);
+    positions(&mut known, calls);
+    while let Some(code) = known.get(at).copied() {
+        positions(&mut known, code.calls);
+        at += 1;
+    }
+    ringfleet_ir::source_files(handlers, known.iter().map(|code| code.file))
 }
 
 /// Where these functions are in the list, at whose end new ones are put. A function is one static, whoever calls it.
@@ -113,9 +199,25 @@ fn ty_of(externals: &mut Externals, ty: &FieldType) -> Ty {
         FieldType::F32 => Ty::Float(Float::F32),
         FieldType::F64 => Ty::Float(Float::F64),
         FieldType::Array(element, len) => Ty::Array(Box::new(ty_of(externals, element)), *len as u32),
+        FieldType::Bool => Ty::Bool,
+        FieldType::String(capacity) => Ty::text(*capacity),
+        FieldType::Vector(element, capacity) => {
+            Ty::Vector(Box::new(ty_of(externals, element)), Box::new(Ty::Capacity(*capacity as u32)))
+        }
+        FieldType::Struct(..) if *ty == ReplyTo::TYPE => reply_to(),
         FieldType::Struct(name, fields) => {
-            let fields = fields.iter().map(|field| (field.name.to_owned(), ty_of(externals, &field.ty))).collect();
-            externals.structure(name, fields)
+            let padding = |bytes: usize| {
+                (bytes > 0).then(|| (String::new(), Ty::Array(Box::new(Ty::Int(Int::U8)), bytes as u32)))
+            };
+            let (mut all, mut end) = (Vec::new(), 0);
+            for field in *fields {
+                all.extend(padding(field.offset.saturating_sub(end)));
+                all.push((field.name.to_owned(), ty_of(externals, &field.ty)));
+                end = field.offset + field.ty.bytes();
+            }
+            all.extend(padding(ty.bytes() - end));
+            externals.origins.push(Arc::new(*ty));
+            externals.structure(name, all)
         }
         FieldType::Enum(name, number, variants) => {
             let number = match number {
@@ -142,7 +244,12 @@ pub trait Known {
     /// The type.
     #[doc(hidden)]
     fn ty(externals: &mut Externals) -> Ty;
-    /// The bytes of a value, without padding.
+    /// The type of a constant, which for a string depends on its length.
+    #[doc(hidden)]
+    fn constant_ty(&self, externals: &mut Externals) -> Ty {
+        Self::ty(externals)
+    }
+    /// The bytes of a value. Only plain structs have padding.
     #[doc(hidden)]
     fn bytes(&self) -> Vec<u8>;
 }
@@ -175,12 +282,23 @@ macro_rules! known {
 }
 
 known! {
-    bool: Ty::Bool, |x| vec![u8::from(*x)];
     usize: Ty::Int(Int::Usize), |x| (*x as u64).to_le_bytes().to_vec();
     isize: Ty::Int(Int::Isize), |x| (*x as i64).to_le_bytes().to_vec();
     Hlc: hlc(), |x| x.0.to_le_bytes().to_vec();
     SetId: set_id(), |x| x.0.to_le_bytes().to_vec();
     ActorId: actor_id(), |x| [&x.set.0.to_le_bytes()[..], &x.key.to_le_bytes()[..]].concat();
+}
+
+impl Known for &str {
+    fn ty(_: &mut Externals) -> Ty {
+        Ty::text(0)
+    }
+    fn constant_ty(&self, _: &mut Externals) -> Ty {
+        Ty::text(self.len())
+    }
+    fn bytes(&self) -> Vec<u8> {
+        [&(self.len() as u16).to_le_bytes(), self.as_bytes()].concat()
+    }
 }
 
 impl<A: Actor> Known for ActorRef<A> {
@@ -220,8 +338,17 @@ pub fn push_type<T: Known>(externals: &mut Externals) {
 /// For generated code: the next constant.
 #[doc(hidden)]
 pub fn push_const<T: Known>(externals: &mut Externals, value: &T) {
-    let ty = T::ty(externals);
+    let ty = value.constant_ty(externals);
     externals.consts.push((ty, value.bytes()));
+}
+
+/// For generated code: the next constant, which is a topic.
+#[doc(hidden)]
+pub fn push_topic<M: Message>(externals: &mut Externals, topic: Topic<M>) {
+    push_const(externals, &topic.tag());
+    if !externals.topics.contains(&(topic.name(), M::KIND)) {
+        externals.topics.push((topic.name(), M::KIND));
+    }
 }
 
 /// For generated code: the next message.

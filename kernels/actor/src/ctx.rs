@@ -9,6 +9,7 @@ use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, TIMER_DELAY_MS_MAX};
 use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId};
 
 use crate::actor::{ActorRef, Handles};
+use crate::address::{ReplyTo, SetRef, Topic};
 use crate::fault::Fault;
 use crate::message::{Message, header};
 use crate::sends::{SendBuffer, Target};
@@ -26,7 +27,8 @@ pub struct Ctx<'a> {
     draws: &'a Cell<Draws>,
     max_sends: usize,
     stopped: bool,
-    replied: bool,
+    /// A cell, for the same reason as `draws`.
+    replied: Cell<bool>,
     fault_site: u32,
 }
 
@@ -46,7 +48,7 @@ impl<'a> Ctx<'a> {
             draws: Cell::from_mut(draws),
             max_sends: MAX_SENDS_DEFAULT,
             stopped: false,
-            replied: false,
+            replied: Cell::new(false),
             fault_site: 0,
         }
     }
@@ -61,7 +63,7 @@ impl<'a> Ctx<'a> {
     #[must_use]
     #[inline]
     pub fn replied(&self) -> bool {
-        self.replied
+        self.replied.get()
     }
 
     /// For devices: the source line at which the handler failed, as a `Failure::site`; 0 if unknown.
@@ -69,6 +71,10 @@ impl<'a> Ctx<'a> {
     #[inline]
     pub fn fault_site(&self) -> u32 {
         self.fault_site
+    }
+
+    pub(crate) fn set_fault_site(&mut self, site: u32) {
+        self.fault_site = site;
     }
 
     #[inline]
@@ -107,16 +113,55 @@ impl<'a> Ctx<'a> {
     pub fn reply<M: Message>(&mut self, message: &M) -> Result<(), Fault> {
         let flags = if self.incoming.flags().has(Flags::ASK) { Flags::REPLY } else { Flags::NONE };
         let to = self.incoming.from();
-        self.replied = true;
+        self.replied.set(true);
         self.send(Target::Set(to.set), to, message, flags)
     }
 
-    /// Tells this actor something, `delay_ms` from now.
+    /// Promises to answer the current message later, and returns the address for [`Ctx::reply_to`]. A client's ask then stays open until
+    /// the reply or its timeout.
+    #[must_use]
+    #[inline]
+    pub fn defer_reply(&self) -> ReplyTo {
+        self.replied.set(true);
+        ReplyTo::new(self.incoming.from())
+    }
+
+    /// Answers a message whose reply was deferred, by this actor or another. An actor receives the answer as an ordinary message.
+    ///
+    /// # Errors
+    /// [`Fault::TooManySends`] fails the handling.
+    #[inline]
+    pub fn reply_to<M: Message>(&mut self, to: ReplyTo, message: &M) -> Result<(), Fault> {
+        let to = to.sender();
+        *self.replied.get_mut() |= to == self.incoming.from();
+        self.send(Target::Set(to.set), to, message, if to.set == SetId::CLIENT { Flags::REPLY } else { Flags::NONE })
+    }
+
+    /// Publishes a message to the subscribers of a topic.
+    ///
+    /// # Errors
+    /// [`Fault::TooManySends`] fails the handling.
+    #[inline]
+    pub fn publish<M: Message>(&mut self, topic: Topic<M>, message: &M) -> Result<(), Fault> {
+        self.send(Target::Set(SetId::CLIENT), ActorId::topic(topic.tag()), message, Flags::NONE)
+    }
+
+    /// Tells every active actor of a set. Each receives it after this actor's earlier messages to it. It counts as one send.
+    ///
+    /// # Errors
+    /// [`Fault::TooManySends`] fails the handling.
+    #[inline]
+    pub fn broadcast<A: Handles<M>, M: Message>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
+        self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
+    }
+
+    /// Tells this actor something, `delay_ms` from now. The message has at most 32 bytes.
     ///
     /// # Errors
     /// [`Fault::TooManySends`] and [`Fault::DelayTooLong`] fail the handling.
     #[inline]
     pub fn after<M: Message>(&mut self, delay_ms: u32, message: &M) -> Result<(), Fault> {
+        const { assert!(M::SLOTS == 1, "the message of a timer has at most 32 bytes: keep the rest in the state") };
         if delay_ms > TIMER_DELAY_MS_MAX {
             return Err(Fault::DelayTooLong);
         }

@@ -67,7 +67,7 @@ pub struct TypeDescriptor {
     pub state: &'static [FieldDescriptor],
     /// The messages it handles.
     pub kinds: &'static [KindDescriptor],
-    /// The messages its handlers make: what `reply`, `tell` and `after` are called with.
+    /// The sent messages whose types the handlers' text names. [`TypeDescriptor::sent_messages`] has all.
     pub sends: &'static [KindDescriptor],
     /// Writes the state of an actor that has just been activated. The slice is as for [`HandleFn`].
     pub init: fn(state: &mut [u8]),

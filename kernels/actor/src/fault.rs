@@ -5,16 +5,16 @@ use std::fmt;
 /// Why a handling failed. The handling has sent nothing then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// The actor type has no handler of this kind, the payload has another length, or an enum in it has the number of no
-    /// variant. The only fault that leaves the actor as it was: it is returned before any handler runs.
+    /// The actor type has no handler of this kind, the payload has another length, or its bytes are
+    /// invalid. The only fault that leaves the actor as it was: it is returned before any handler runs.
     BadMessage,
     /// The result of an operation does not fit its type, or a shift is as wide as its operand.
     Overflow,
     /// A division or remainder by zero.
     DivideByZero,
-    /// An index beyond the end of an array, or an enum in the state that has the number of no variant.
+    /// A bad index, a string or vector beyond its capacity, or an invalid `bool`, enum or length in the state.
     OutOfBounds,
-    /// More tells, replies and timers than the type's `max_sends`.
+    /// More sends than the type's `max_sends`.
     TooManySends,
     /// More loop iterations than one message may take.
     OutOfFuel,

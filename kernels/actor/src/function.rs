@@ -128,8 +128,12 @@ pub fn called<C: DeviceCall<T, K, F>, T, K, F>(call: C) -> Call<T, K, F> {
 /// Those of the function.
 #[doc(hidden)]
 #[inline(always)]
-pub fn run<T, K, F: FnOnce(&Fuel) -> Result<T, Fault>>(call: Call<T, K, F>, fuel: &Fuel) -> Result<T, Fault> {
-    (call.body)(fuel)
+pub fn run<T, K: Device, F: FnOnce(&Fuel) -> Result<T, Fault>>(call: Call<T, K, F>, fuel: &Fuel) -> Result<T, Fault> {
+    let result = (call.body)(fuel);
+    if result.is_err() {
+        fuel.leaving(K::CODE.file);
+    }
+    result
 }
 
 /// For generated code: the text of the function that `called` would call.

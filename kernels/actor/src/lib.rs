@@ -49,7 +49,8 @@
 //! | module | for |
 //! |---|---|
 //! | [`plain`](mod@plain), [`message`](mod@message), [`actor`](mod@actor) | what the macros implement |
-//! | [`ctx`], [`sends`] | what a handler may do, and how a device reads what it did |
+//! | [`bounded`] | strings and vectors with a fixed capacity |
+//! | [`ctx`], [`address`], [`sends`] | what a handler may do, and how a device reads what it did |
 //! | [`descriptor`] | what a process knows about an actor type |
 //! | [`code`] | the handlers as data: `ringfleet-ir`'s program of a type |
 //! | [`function`](mod@function) | free functions with `#[device_fn]` that handlers call |
@@ -63,6 +64,8 @@
 extern crate self as ringfleet_actor;
 
 pub mod actor;
+pub mod address;
+pub mod bounded;
 pub mod code;
 pub mod ctx;
 pub mod descriptor;
@@ -79,6 +82,8 @@ pub mod testing;
 pub mod __private;
 
 pub use actor::{Actor, ActorRef, Behaviour, Handles};
+pub use address::{ReplyTo, SetRef, Topic};
+pub use bounded::{BoundedString, BoundedVec, CapacityError};
 pub use code::Code;
 pub use ctx::Ctx;
 pub use descriptor::{KindDescriptor, TypeDescriptor, TypeRegistry, TypeRegistryError, Width};
@@ -93,7 +98,9 @@ pub use sends::{SendBuffer, Target};
 
 /// Everything that a file with actors needs.
 pub mod prelude {
-    pub use crate::{Actor, ActorRef, Ctx, Message, TypeRegistry, math, types};
+    pub use crate::{
+        Actor, ActorRef, BoundedString, BoundedVec, Ctx, Message, ReplyTo, Topic, TypeRegistry, math, types,
+    };
     pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
 }
 

@@ -33,7 +33,7 @@ pub trait Message: Plain + CheckedBitPattern {
     #[must_use]
     #[inline]
     fn from_payload(bytes: &[u8]) -> Option<Self> {
-        Plain::from_bytes(bytes)
+        <Self as Plain>::from_bytes(bytes)
     }
 
     /// The slots of this message, not yet stamped.

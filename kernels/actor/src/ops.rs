@@ -11,9 +11,14 @@ use crate::plain::{Part, Plain};
 
 pub use ringfleet_ir::FUEL_PER_MESSAGE;
 
-/// The loop iterations that are left to a handling.
+/// The loop iterations that are left to a handling, and where it has failed.
 #[derive(Debug)]
-pub struct Fuel(Cell<u32>);
+pub struct Fuel {
+    left: Cell<u32>,
+    line: Cell<u32>,
+    /// The file of the free function that failed; `None` for the file of the handlers.
+    file: Cell<Option<&'static str>>,
+}
 
 impl Default for Fuel {
     fn default() -> Self {
@@ -26,7 +31,26 @@ impl Fuel {
     #[must_use]
     #[inline(always)]
     pub const fn new() -> Self {
-        Fuel(Cell::new(FUEL_PER_MESSAGE))
+        Fuel { left: Cell::new(FUEL_PER_MESSAGE), line: Cell::new(0), file: Cell::new(None) }
+    }
+
+    /// For generated code: passes on the result of an operation, and records its line if it has failed.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn at<T>(&self, result: Result<T, Fault>, line: u32) -> Result<T, Fault> {
+        if result.is_err() {
+            self.line.set(line);
+        }
+        result
+    }
+
+    /// Records the file of a free function that a fault is leaving. The innermost one counts.
+    pub(crate) fn leaving(&self, file: &'static str) {
+        self.file.set(self.file.get().or(Some(file)));
+    }
+
+    pub(crate) fn location(&self) -> (Option<&'static str>, u32) {
+        (self.file.get(), self.line.get())
     }
 
     /// One iteration less.
@@ -35,9 +59,9 @@ impl Fuel {
     /// [`Fault::OutOfFuel`] if none is left.
     #[inline(always)]
     pub fn burn(&self) -> Result<(), Fault> {
-        match self.0.get().checked_sub(1) {
+        match self.left.get().checked_sub(1) {
             Some(left) => {
-                self.0.set(left);
+                self.left.set(left);
                 Ok(())
             }
             None => Err(Fault::OutOfFuel),
@@ -127,7 +151,6 @@ macro_rules! stored {
 
 stored! {
     [] ();
-    [] bool;
     [] usize;
     [] isize;
     [] Hlc;
@@ -184,6 +207,7 @@ compared! {
     [] f32;
     [] f64;
     [] bool;
+    [] str;
     [] usize;
     [] isize;
     [] Hlc;
@@ -192,7 +216,7 @@ compared! {
     [A: Actor] ActorRef<A>;
 }
 
-impl<T: Compared> Compared for &T {
+impl<T: Compared + ?Sized> Compared for &T {
     #[inline(always)]
     fn same(&self, other: &Self) -> bool {
         T::same(self, other)
@@ -269,7 +293,9 @@ macro_rules! ordered {
 
 ordered!(bool, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64);
 
-impl<T: Ordered> Ordered for &T {}
+impl Ordered for str {}
+
+impl<T: Ordered + ?Sized> Ordered for &T {}
 
 /// `a < b`
 #[inline(always)]
@@ -559,6 +585,15 @@ pub fn shr<T: Integer, D: Integer>(a: T, bits: D) -> Result<T, Fault> {
 #[inline(always)]
 pub fn at<T, const N: usize>(array: &[T; N], index: usize) -> Result<&T, Fault> {
     array.get(index).ok_or(Fault::OutOfBounds)
+}
+
+/// The element that `list[index]` reads, of an array, vector or string.
+///
+/// # Errors
+/// [`Fault::OutOfBounds`].
+#[inline(always)]
+pub fn element<T>(list: &[T], index: usize) -> Result<&T, Fault> {
+    list.get(index).ok_or(Fault::OutOfBounds)
 }
 
 /// The element that `array[index] = ..` writes.

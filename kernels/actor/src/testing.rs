@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfleet_abi::hash::fnv1a32;
-use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SessionId, SetId};
+use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
+use ringfleet_abi::slots::{Assembler, join};
+use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Failure, Flags, Hlc, SessionId, SetId};
 use ringfleet_ir::Program;
 use ringfleet_ir::interp::{Machine, Sent};
 
 use crate::actor::{Actor, ActorRef, Behaviour, Handles};
+use crate::address::{SetRef, Topic};
 use crate::ctx::Ctx;
 use crate::descriptor::{TypeDescriptor, TypeRegistry};
 use crate::fault::Fault;
@@ -60,10 +63,14 @@ impl StateSlot {
 pub struct Effects {
     /// Messages that were handled.
     pub handled: usize,
-    /// What was sent, in order.
+    /// The slots of what was sent, in order.
     pub sends: Vec<(Target, Envelope)>,
-    /// The first fault that failed the actor, and the index of its message. Later messages were not handled.
+    /// The first fault that failed the actor, and the index of its message's first envelope. Later messages were not handled.
     pub failed: Option<(usize, Fault)>,
+    /// Where it failed; see [`TypeDescriptor::fault_location`].
+    pub fault_site: u32,
+    /// Handled messages whose sender got a reply or the promise of one.
+    pub replied: usize,
     /// Messages refused with [`Fault::BadMessage`]: the actor went on.
     pub refused: usize,
     /// Whether the actor stopped. Later messages were not handled.
@@ -74,11 +81,29 @@ impl Effects {
     /// The sent messages of type `M`, in order.
     #[must_use]
     pub fn sent<M: Message>(&self) -> Vec<M> {
-        self.sends.iter().filter_map(|(_, envelope)| M::from_envelope(envelope)).collect()
+        messages(self.sends.iter().map(|(_, slot)| slot))
+    }
+
+    /// The messages published to a topic, in order.
+    #[must_use]
+    pub fn published<M: Message>(&self, topic: Topic<M>) -> Vec<M> {
+        messages(self.sends.iter().map(|(_, slot)| slot).filter(|slot| slot.as_publish() == Some(topic.tag())))
     }
 }
 
-/// An envelope from the test's client to `to` that asks.
+/// The messages of type `M` in a sequence of slots.
+fn messages<'a, M: Message>(slots: impl IntoIterator<Item = &'a Envelope>) -> Vec<M> {
+    let mut assembler = Assembler::default();
+    let slots = slots.into_iter().filter(|slot| slot.kind == M::KIND);
+    slots.filter_map(|slot| M::from_payload(assembler.push(slot)?.1)).collect()
+}
+
+/// Removes the slots that `wanted` selects, and returns their messages.
+fn take<M: Message>(slots: &mut Vec<Envelope>, wanted: impl Fn(&Envelope) -> bool) -> Vec<M> {
+    messages(&slots.extract_if(.., |slot| slot.kind == M::KIND && wanted(slot)).collect::<Vec<_>>())
+}
+
+/// An envelope from the test's client to `to` that asks. For a message of more than 32 bytes, use [`Message::to_slots`].
 #[must_use]
 pub fn ask<M: Message>(to: ActorId, message: &M) -> Envelope {
     message.to_envelope(ActorId::client(CLIENT, 1), to, Flags::ASK)
@@ -90,33 +115,21 @@ pub fn tell<M: Message>(to: ActorId, message: &M) -> Envelope {
     message.to_envelope(ActorId::client(CLIENT, 0), to, Flags::NONE)
 }
 
-/// Lets one actor of the set that is named like its type handle `envelopes` in order. The handling of the n-th (from 0) is stamped `n + 1` milliseconds.
+/// Lets one actor of the set that is named like its type handle `envelopes` in order. A long message is its consecutive slots. The
+/// message that starts at index n is stamped `n + 1` milliseconds.
 pub fn drive(ty: &TypeDescriptor, state: &mut [u8], envelopes: &[Envelope]) -> Effects {
-    let mut effects = Effects::default();
     let mut sends = SendBuffer::new();
     let mut draws = Draws::new(fnv1a32(ty.name.as_bytes()));
-    for (at, envelope) in envelopes.iter().enumerate() {
-        let hlc = Hlc::from_wall_ms(at as u64 + 1);
+    drive_with(envelopes, |envelope, payload, hlc, effects| {
         let mut ctx = Ctx::new(envelope.to(), envelope, hlc, &mut sends, &mut draws);
-        let outcome = (ty.handle)(state, envelope, &mut ctx);
-        let stopped = ctx.stopped();
-        match outcome {
-            Ok(()) => {
-                effects.handled += 1;
-                effects.sends.extend(sends.iter().map(|(target, envelope)| (target, *envelope)));
-            }
-            Err(Fault::BadMessage) => effects.refused += 1,
-            Err(fault) => {
-                effects.failed = Some((at, fault));
-                return effects;
-            }
-        }
-        if stopped {
-            effects.stopped = true;
-            return effects;
-        }
-    }
-    effects
+        ctx.set_payload(payload);
+        (ty.handle)(state, envelope, &mut ctx)
+            .map_err(|fault| Failure { fault: fault.code(), site: ctx.fault_site() })?;
+        effects.stopped = ctx.stopped();
+        effects.replied += usize::from(ctx.replied());
+        effects.sends.extend(sends.iter().map(|(target, envelope)| (target, *envelope)));
+        Ok(())
+    })
 }
 
 /// As [`drive`], but the program of the type runs in the interpreter.
@@ -130,27 +143,40 @@ pub fn drive_program(
 ) -> Result<Effects, ringfleet_ir::Error> {
     let machine = Machine::new(program, FUEL_PER_MESSAGE)?;
     let mut draws = Draws::new(fnv1a32(program.name.as_bytes()));
-    let mut effects = Effects::default();
-    for (at, envelope) in envelopes.iter().enumerate() {
-        match machine.handle(state, envelope, Hlc::from_wall_ms(at as u64 + 1).0, &mut draws) {
-            Ok(did) => {
-                effects.handled += 1;
-                effects.sends.extend(did.sends.into_iter().map(|(sent, envelope)| (target(sent), envelope)));
-                if did.stopped {
-                    effects.stopped = true;
-                    return Ok(effects);
-                }
+    Ok(drive_with(envelopes, |envelope, payload, hlc, effects| {
+        let did = machine.handle_message(state, envelope, payload, hlc.0, &mut draws)?;
+        effects.stopped = did.stopped;
+        effects.replied += usize::from(did.replied);
+        effects.sends.extend(did.sends.into_iter().map(|(sent, envelope)| (target(sent), envelope)));
+        Ok(())
+    }))
+}
+
+fn drive_with(
+    envelopes: &[Envelope],
+    mut handle: impl FnMut(&Envelope, &[u8], Hlc, &mut Effects) -> Result<(), Failure>,
+) -> Effects {
+    let (mut effects, mut buffer, mut at) = (Effects::default(), [0; MESSAGE_BYTES_MAX], 0);
+    while at < envelopes.len() && !effects.stopped {
+        let Some(payload) = join(&envelopes[at..], &mut buffer) else {
+            effects.refused += 1;
+            at += 1;
+            continue;
+        };
+        match handle(&envelopes[at], payload, Hlc::from_wall_ms(at as u64 + 1), &mut effects) {
+            Ok(()) => effects.handled += 1,
+            Err(failure) if failure.fault == Fault::BadMessage.code() => effects.refused += 1,
+            Err(Failure { fault, site }) => {
+                return Effects {
+                    failed: Fault::from_code(fault).map(|fault| (at, fault)),
+                    fault_site: site,
+                    ..effects
+                };
             }
-            Err(code) => match Fault::from_code(code) {
-                Some(Fault::BadMessage) => effects.refused += 1,
-                fault => {
-                    effects.failed = fault.map(|fault| (at, fault));
-                    return Ok(effects);
-                }
-            },
         }
+        at += 1 + usize::from(envelopes[at].following_slots());
     }
-    Ok(effects)
+    effects
 }
 
 fn target(sent: Sent) -> Target {
@@ -171,6 +197,11 @@ pub struct Town {
     queue: VecDeque<Envelope>,
     timers: BTreeMap<(u64, u64), Envelope>,
     replies: Vec<Envelope>,
+    published: Vec<Envelope>,
+    /// The number of the next ask. It only advances past an ask that is still open.
+    ask: u32,
+    /// One for each entry of `failed`.
+    failure_locations: Vec<Option<String>>,
     dead: BTreeSet<(u16, ActorKey)>,
     sends: Box<SendBuffer>,
     now_ms: u64,
@@ -201,6 +232,9 @@ impl Town {
             queue: VecDeque::new(),
             timers: BTreeMap::new(),
             replies: Vec::new(),
+            published: Vec::new(),
+            ask: 1,
+            failure_locations: Vec::new(),
             dead: BTreeSet::new(),
             sends: Box::default(),
             now_ms: 1,
@@ -214,16 +248,38 @@ impl Town {
 
     /// Tells an actor something, as a client, and lets the town run until nothing is left to do.
     pub fn tell<A: Handles<M>, M: Message>(&mut self, to: ActorRef<A>, message: &M) {
-        self.enter(to, message, ActorId::client(CLIENT, 0), Flags::NONE);
-        self.run();
+        self.enter(to.set_tag(), to.key(), message, 0, Flags::NONE);
     }
 
-    /// Asks an actor something, as a client, and gives its first reply.
+    /// Tells every active actor of a set, as a client.
+    pub fn broadcast<A: Handles<M>, M: Message>(&mut self, to: SetRef<A>, message: &M) {
+        self.enter(to.set_tag(), 0, message, 0, Flags::BROADCAST);
+    }
+
+    /// Asks an actor something, as a client, and gives the first slot of its first reply. [`Town::request`] decodes the reply.
     pub fn ask<A: Handles<M>, M: Message>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
-        self.replies.clear();
-        self.enter(to, message, ActorId::client(CLIENT, 1), Flags::ASK);
-        self.run();
-        self.replies.first().copied()
+        self.answers(to, message).first().copied()
+    }
+
+    /// Asks an actor something, as a client, and gives its first reply if that is an `R`.
+    pub fn request<R: Message, M: Message>(&mut self, to: ActorRef<impl Handles<M>>, message: &M) -> Option<R> {
+        R::from_slots(&self.answers(to, message))
+    }
+
+    /// Takes the replies of type `R` that no call has returned: deferred replies, and replies to tells.
+    pub fn take_replies<R: Message>(&mut self) -> Vec<R> {
+        take(&mut self.replies, |_| true)
+    }
+
+    /// Takes what has been published to a topic, in order.
+    pub fn take_published<M: Message>(&mut self, topic: Topic<M>) -> Vec<M> {
+        take(&mut self.published, |slot| slot.as_publish() == Some(topic.tag()))
+    }
+
+    /// The `file:line` of the failure at this index of [`Town::failed`], if a handler ran.
+    #[must_use]
+    pub fn failure_location(&self, index: usize) -> Option<&str> {
+        self.failure_locations.get(index)?.as_deref()
     }
 
     /// A copy of an actor's state; `None` if it was never activated.
@@ -245,30 +301,52 @@ impl Town {
         &self.types
     }
 
-    fn enter<A: Actor, M: Message>(&mut self, to: ActorRef<A>, message: &M, from: ActorId, flags: Flags) {
-        match self.sets.get(&to.set_tag()) {
+    /// Asks, and takes the slots of the replies.
+    fn answers<A: Actor, M: Message>(&mut self, to: ActorRef<A>, message: &M) -> Vec<Envelope> {
+        let (asker, before) = (ActorId::client(CLIENT, self.ask), self.replies.len());
+        self.enter(to.set_tag(), to.key(), message, self.ask, Flags::ASK);
+        let answers: Vec<_> = self.replies.extract_if(before.., |slot| slot.to() == asker).collect();
+        self.ask += u32::from(answers.is_empty());
+        answers
+    }
+
+    fn enter<M: Message>(&mut self, tag: u32, key: ActorKey, message: &M, ask: u32, flags: Flags) {
+        match self.sets.get(&tag) {
             Some((set, _)) => {
-                let envelope = message.to_envelope(from, ActorId::new(*set, to.key()), flags);
-                self.queue.push_back(envelope);
+                self.queue.extend(message.to_slots(ActorId::client(CLIENT, ask), ActorId::new(*set, key), flags));
             }
             None => self.astray += 1,
         }
+        self.run();
     }
 
     fn run(&mut self) {
+        let mut assembler = Assembler::default();
         loop {
-            if let Some(envelope) = self.queue.pop_front() {
-                self.handle(&envelope);
+            if let Some(slot) = self.queue.pop_front() {
+                if let Some((first, payload)) = assembler.push(&slot) {
+                    self.deliver(first, payload);
+                }
             } else if let Some(((due_ms, _), envelope)) = self.timers.pop_first() {
                 self.now_ms = self.now_ms.max(due_ms);
-                self.handle(&envelope);
+                self.handle(&envelope, envelope.payload());
             } else {
                 return;
             }
         }
     }
 
-    fn handle(&mut self, envelope: &Envelope) {
+    fn deliver(&mut self, envelope: &Envelope, payload: &[u8]) {
+        if !envelope.is_broadcast() {
+            return self.handle(envelope, payload);
+        }
+        let actors = self.actors.range((envelope.to_set, 0)..=(envelope.to_set, ActorKey::MAX)).map(|(name, _)| *name);
+        for (_, to_key) in actors.filter(|name| !self.dead.contains(name)).collect::<Vec<_>>() {
+            self.handle(&Envelope { to_key, ..*envelope }, payload);
+        }
+    }
+
+    fn handle(&mut self, envelope: &Envelope, payload: &[u8]) {
         let to = envelope.to();
         let Some((tag, (_, ty))) = self.sets.iter().find(|(_, (set, _))| *set == to.set) else {
             self.astray += 1;
@@ -281,9 +359,12 @@ impl Town {
         let new = || (StateSlot::new(ty), Draws::new(*tag));
         let (slot, draws) = self.actors.entry((to.set.0, to.key)).or_insert_with(new);
         let mut ctx = Ctx::new(to, envelope, Hlc::from_wall_ms(self.now_ms), &mut self.sends, draws);
+        ctx.set_payload(payload);
         let outcome = (ty.handle)(slot.bytes_mut(), envelope, &mut ctx);
         let stopped = ctx.stopped();
         if let Err(fault) = outcome {
+            self.failure_locations.resize(self.failed.len(), None);
+            self.failure_locations.push(ty.fault_location(ctx.fault_site()));
             self.failed.push((*envelope, fault));
             if fault != Fault::BadMessage {
                 self.dead.insert((to.set.0, to.key));
@@ -297,6 +378,7 @@ impl Town {
         for (target, envelope) in self.sends.iter() {
             let mut envelope = *envelope;
             match target {
+                _ if envelope.as_publish().is_some() => self.published.push(envelope),
                 Target::Set(SetId::CLIENT) => self.replies.push(envelope),
                 Target::Set(_) => self.queue.push_back(envelope),
                 Target::Timer { delay_ms } => {
@@ -308,7 +390,7 @@ impl Town {
                         envelope.to_set = set.0;
                         self.queue.push_back(envelope);
                     }
-                    None => self.astray += 1,
+                    None => self.astray += u64::from(!envelope.is_continuation()),
                 },
             }
         }

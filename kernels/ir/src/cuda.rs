@@ -7,14 +7,20 @@
 
 use std::fmt::Write as _;
 
+use ringfleet_abi::Envelope;
+use ringfleet_abi::envelope::FLAGS_SHIFT;
+
+use crate::ctx::Invocation;
 use crate::program::{
-    Arg, BlockId, CtxValue, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, StmtKind, Target, Type,
-    TypeId, Value, Variant,
+    Arg, BlockId, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId, Value,
 };
 use crate::show::op_name;
 use crate::ty::{Float, Int};
-use crate::verify::with_enums;
+use crate::verify::Strictness;
 use crate::{Error, FUEL_PER_MESSAGE};
+
+mod intrinsics;
+mod validation;
 
 /// Device code of a type: what the kernel's build takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,24 +42,20 @@ pub struct DeviceCode {
 /// # Errors
 /// What the text cannot say.
 pub fn device_code(program: &Program) -> Result<DeviceCode, Error> {
-    let mut emit = Emit { program, file: "", out: String::new(), depth: 0, user: 0, implied: 0, fresh: true };
+    let mut emit = Emit { program, file: "", site: 0, out: String::new(), depth: 0, user: 0, implied: 0, fresh: true };
     emit.all()?;
     let state_bytes = (program.initial.len() as u32).next_multiple_of(16).max(16);
-    let (name, max_sends, draws) = (program.name.clone(), program.max_sends, draws(program));
+    let (name, max_sends) = (program.name.clone(), program.max_sends);
+    let draws = program.calls("random") || program.calls("random_below");
     Ok(DeviceCode { name, state_bytes, max_sends, draws, text: emit.out })
-}
-
-fn draws(program: &Program) -> bool {
-    let is_draw = |kind: &StmtKind| {
-        matches!(kind, StmtKind::Set { value: Value::Ctx(CtxValue::Random) | Value::RandomBelow(_), .. })
-    };
-    program.functions.iter().flat_map(|function| function.blocks.iter().flatten()).any(|stmt| is_draw(&stmt.kind))
 }
 
 struct Emit<'a> {
     program: &'a Program,
     /// The file of the function that is being written.
     file: &'a str,
+    /// The fault site of the statement that is being written.
+    site: u32,
     out: String,
     depth: usize,
     /// The user's line of what was written last.
@@ -122,6 +124,16 @@ impl Emit<'_> {
     fn all(&mut self) -> Result<(), Error> {
         let program = self.program;
         self.line(&format!("static constexpr u32 MAX_SENDS = {};", program.max_sends));
+        match program.message_slots() {
+            1 => self.line("typedef Ctx<MAX_SENDS> rf_context;"),
+            slots => {
+                self.line(&format!("static constexpr u32 MESSAGE_SLOTS = {slots};"));
+                self.line("typedef Ctx<MAX_SENDS, MESSAGE_SLOTS> rf_context;");
+            }
+        }
+        if program.types.iter().any(|ty| matches!(ty, Type::Bounded { .. })) {
+            self.line(include_str!("cuda/bounded.cuh"));
+        }
         for at in 0..program.types.len() as TypeId {
             self.type_def(at);
         }
@@ -146,7 +158,6 @@ impl Emit<'_> {
         }
         self.line("};");
         self.line(&format!("static_assert(sizeof(State) == {state_bytes}, \"the layout of the state\");"));
-        self.checks_of_enums();
         self.line("RF_FN void init(State &state) {");
         if bytes > 0 {
             self.init("state.own", program.state, &program.initial, 1);
@@ -163,48 +174,9 @@ impl Emit<'_> {
         Ok(())
     }
 
-    /// Functions that say whether messages and states are values, where some bits are none.
-    fn checks_of_enums(&mut self) {
-        let program = self.program;
-        let with = with_enums(program);
-        let mut wanted = vec![false; program.types.len()];
-        wanted[program.state as usize] = true;
-        for handler in &program.handlers {
-            wanted[program.messages[handler.message as usize].ty as usize] = true;
-        }
-        for (at, ty) in program.types.iter().enumerate().rev().filter(|(at, _)| with[*at]) {
-            if wanted[at] {
-                match ty {
-                    Type::Array { element, .. } => wanted[*element as usize] = true,
-                    Type::Struct { fields, .. } => fields.iter().for_each(|field| wanted[field.ty as usize] = true),
-                    _ => {}
-                }
-            }
-        }
-        for (at, ty) in program.types.iter().enumerate().filter(|(at, _)| with[*at] && wanted[*at]) {
-            let test = match ty {
-                Type::Enum { variants, .. } => ranges(variants),
-                Type::Array { element, len } => {
-                    let (name, check) = (self.ty(at as TypeId), check_name(*element));
-                    self.line(&format!("RF_FN bool {}(const {name} &value) {{", check_name(at as TypeId)));
-                    self.line("    bool good = true;");
-                    self.line(&format!("    for (u32 at = 0; at < {len}; at++) good &= {check}(value.at[at]);"));
-                    self.line("    return good;\n}");
-                    continue;
-                }
-                Type::Struct { fields, .. } => {
-                    let checked = fields.iter().enumerate().filter(|(_, field)| with[field.ty as usize]);
-                    let checks: Vec<String> = checked
-                        .map(|(at, field)| format!("{}(value.{})", check_name(field.ty), field_name(at, &field.name)))
-                        .collect();
-                    checks.join(" && ")
-                }
-                // Plain data has none of these.
-                _ => continue,
-            };
-            let name = self.ty(at as TypeId);
-            self.line(&format!("RF_FN bool {}(const {name} &value) {{ return {test}; }}", check_name(at as TypeId)));
-        }
+    /// The statement that ends a function with a fault at the current site.
+    fn fault(&self, code: &str) -> String {
+        format!("return rf_ctx.site = {}u, {code};", self.site)
     }
 
     /// Functions, each behind all that it calls.
@@ -234,6 +206,10 @@ impl Emit<'_> {
             Type::Float(Float::F32) => "float".to_owned(),
             Type::Float(Float::F64) => "double".to_owned(),
             Type::Array { element, len } => format!("rf_array<{}, {len}>", self.ty(*element)),
+            Type::Bounded { element, capacity, .. } => {
+                let head = self.program.bounded(ty).map_or(2, |layout| layout.head);
+                format!("rf_bounded<{}, {capacity}, {head}>", self.ty(*element))
+            }
             Type::Struct { name, .. } => format!("T{ty}_{}", clean(name)),
             Type::Tuple(_) | Type::Option(_) => format!("T{ty}"),
         }
@@ -266,10 +242,13 @@ impl Emit<'_> {
                 if let StmtKind::Set { value: Value::Op(Op::Eq | Op::Ne, operands), .. } = &stmt.kind {
                     wanted[self.operand_type(function, operands[0]) as usize] = true;
                 }
+                if let StmtKind::Bounded { op: crate::program::BoundedOp::Contains, args, .. } = &stmt.kind {
+                    wanted[self.operand_type(function, args[0]) as usize] = true;
+                }
             }
         }
         let parts = |ty: &Type| match ty {
-            Type::Array { element, .. } => vec![*element],
+            Type::Array { element, .. } | Type::Bounded { element, .. } => vec![*element],
             Type::Option(inner) => vec![*inner],
             Type::Struct { fields, .. } => fields.iter().map(|field| field.ty).collect(),
             Type::Tuple(parts) => parts.clone(),
@@ -283,9 +262,14 @@ impl Emit<'_> {
         for (at, ty) in program.types.iter().enumerate().filter(|(at, ty)| wanted[*at] && !is_number(ty)) {
             let same = |part: TypeId, name: &str| self.same(part, &format!("a.{name}"), &format!("b.{name}"));
             let test = match ty {
-                Type::Array { element, len } => {
+                Type::Array { element, len } | Type::Bounded { element, capacity: len, .. } => {
                     let (name, test) = (self.ty(at as TypeId), same(*element, "at[at]"));
                     self.line(&format!("RF_FN bool {}(const {name} &a, const {name} &b) {{", same_name(at as TypeId)));
+                    let mut len = len.to_string();
+                    if matches!(ty, Type::Bounded { .. }) {
+                        self.line("    if (a.len() != b.len()) return false;");
+                        len = "a.len()".to_owned();
+                    }
                     self.line(&format!(
                         "    for (u32 at = 0; at < {len}; at++) {{\n        if (!({test})) return false;\n    }}"
                     ));
@@ -359,6 +343,19 @@ impl Emit<'_> {
                     self.init(&format!("{place}.p{at}"), part, &bytes[offset..offset + program.bytes(part)], depth);
                 }
             }
+            Type::Bounded { element, capacity, .. } => {
+                let Some(layout) = program.bounded(ty) else { return };
+                let len = layout.len(bytes);
+                self.line(&format!("{pad}{place}.start({len});"));
+                for (at, bytes) in layout.used(bytes).chunks(layout.element).enumerate() {
+                    self.init(&format!("{place}.at[{at}]"), *element, bytes, depth);
+                }
+                if len < layout.capacity {
+                    self.line(&format!("{pad}for (u32 i{depth} = {len}; i{depth} < {capacity}; i{depth}++) {{"));
+                    self.init(&format!("{place}.at[i{depth}]"), *element, &vec![0; layout.element], depth + 1);
+                    self.line(&format!("{pad}}}"));
+                }
+            }
             Type::Option(inner) => {
                 self.line(&format!("{pad}{place}.some = {};", bytes[0] != 0));
                 self.init(&format!("{place}.value"), *inner, &bytes[1..], depth);
@@ -412,7 +409,7 @@ impl Emit<'_> {
                 format!("{constant}{}{reference}{}", self.ty(local.ty), local_name(function, at))
             })
             .collect();
-        params.push("Ctx<MAX_SENDS> &rf_ctx".to_owned());
+        params.push("rf_context &rf_ctx".to_owned());
         params.push("u32 &rf_fuel".to_owned());
         if let Some(gives) = function.gives {
             params.push(format!("{} &rf_out", self.ty(gives)));
@@ -450,7 +447,17 @@ impl Emit<'_> {
 
     fn stmt(&mut self, function: &Function, line: u32, stmt: &StmtKind, jumps: &mut Jumps) -> Result<(), Error> {
         let operand = |emit: &Self, operand| emit.operand(function, operand);
+        self.site = self.program.site(function, line);
         match stmt {
+            StmtKind::Set { value: Value::Ctx(_) | Value::RandomBelow(_), .. }
+            | StmtKind::Ctx { .. }
+            | StmtKind::Send { .. }
+            | StmtKind::Fail(_)
+            | StmtKind::Stop => {
+                let text = Invocation::decode(stmt).map(|invocation| self.invocation(function, &invocation));
+                self.piece(line, &text.unwrap_or_default());
+            }
+            StmtKind::Bounded { op, on, args, to } => self.piece(line, &self.bounded(function, *op, on, args, *to)),
             StmtKind::Set { to, value } => self.set(function, line, to, value),
             StmtKind::Check(place) => {
                 let checks = self.checks(function, place);
@@ -488,6 +495,7 @@ impl Emit<'_> {
                 self.piece(self.user, "}");
             }
             StmtKind::Loop { head, cond, body } => {
+                let out_of_fuel = self.fault("FAULT_OUT_OF_FUEL");
                 self.piece(line, "for (;;) {");
                 let outer = jumps.looping.replace(*body);
                 self.nested(function, *head, jumps)?;
@@ -496,7 +504,7 @@ impl Emit<'_> {
                     let cond = operand(self, *cond);
                     self.piece(line, &format!("if (!{cond}) break;"));
                 }
-                self.piece(line, "if (rf_fuel == 0) return FAULT_OUT_OF_FUEL; rf_fuel--;");
+                self.piece(line, &format!("if (rf_fuel == 0) {out_of_fuel} rf_fuel--;"));
                 self.depth -= 1;
                 self.piece(line, "{");
                 self.nested(function, *body, jumps)?;
@@ -520,23 +528,7 @@ impl Emit<'_> {
                 let give = value.map(|value| format!("rf_out = {}; ", operand(self, value))).unwrap_or_default();
                 self.piece(line, &format!("{give}return FAULT_NONE;"));
             }
-            StmtKind::Fail(code) => {
-                let code = operand(self, *code);
-                self.piece(line, &format!("return FAULT_USER | (u32){code} << 16;"));
-            }
-            StmtKind::Unreachable => self.piece(line, "return FAULT_OUT_OF_BOUNDS;"),
-            StmtKind::Send { to, message, body } => {
-                let kind = self.program.messages[*message as usize].kind;
-                let body = operand(self, *body);
-                let call = match to {
-                    Target::Actor { tag, key } => format!("tell({}, {}, ", operand(self, *tag), operand(self, *key)),
-                    Target::Sender => "reply(".to_owned(),
-                    Target::Later { delay_ms } => format!("after({}, ", operand(self, *delay_ms)),
-                };
-                self.piece(line, &format!("rf_ctx.{call}(u16){kind:#06x}, {body});"));
-                self.piece(line, "if (rf_ctx.fault != FAULT_NONE) return rf_ctx.fault;");
-            }
-            StmtKind::Stop => self.piece(line, "rf_ctx.stop();"),
+            StmtKind::Unreachable => self.piece(line, &self.fault("FAULT_OUT_OF_BOUNDS")),
         }
         Ok(())
     }
@@ -560,7 +552,7 @@ impl Emit<'_> {
     }
 
     fn set(&mut self, function: &Function, line: u32, to: &Place, value: &Value) {
-        let ty = self.type_of(function, to);
+        let ty = self.program.place_type(function, to);
         let checks = self.checks(function, to);
         let place = self.place(function, to);
         if checks.is_empty() || matches!(value, Value::Use(_)) {
@@ -573,34 +565,30 @@ impl Emit<'_> {
         }
     }
 
-    fn type_of(&self, function: &Function, place: &Place) -> TypeId {
-        let mut ty = function.locals[place.root as usize].ty;
-        for step in &place.steps {
-            ty = match (step, &self.program.types[ty as usize]) {
-                (Step::Field(at), _) => self.program.part(ty, *at).map_or(ty, |(_, part)| part),
-                (_, Type::Array { element, .. }) => *element,
-                _ => ty,
-            };
-        }
-        ty
-    }
-
     /// The checks of the indices of a place, outer arrays first.
     fn checks(&self, function: &Function, place: &Place) -> String {
         let mut ty = function.locals[place.root as usize].ty;
         let mut text = String::new();
-        for step in &place.steps {
-            ty = match (step, &self.program.types[ty as usize]) {
-                (Step::Index(at), Type::Array { element, len }) => {
-                    if !self.is_below(*at, *len) {
-                        let at = self.operand(function, *at);
-                        let _ = write!(text, "if ({at} >= {len}u) return FAULT_OUT_OF_BOUNDS; ");
-                    }
-                    *element
+        for (depth, step) in place.steps.iter().enumerate() {
+            let bound = match (step, &self.program.types[ty as usize]) {
+                (Step::Index(at), Type::Array { len, .. }) if !self.is_below(*at, *len) => {
+                    Some((at, format!("{len}u")))
                 }
-                (Step::Field(at), _) => self.program.part(ty, *at).map_or(ty, |(_, part)| part),
-                _ => ty,
+                (Step::Index(at), Type::Bounded { .. }) => {
+                    let outer = Place { root: place.root, steps: place.steps[..depth].to_vec() };
+                    Some((at, format!("{}.len()", self.place(function, &outer))))
+                }
+                _ => None,
             };
+            if let Some((at, len)) = bound {
+                let _ = write!(
+                    text,
+                    "if ({} >= {len}) {} ",
+                    self.operand(function, *at),
+                    self.fault("FAULT_OUT_OF_BOUNDS")
+                );
+            }
+            ty = self.program.step_type(ty, *step);
         }
         text
     }
@@ -625,7 +613,7 @@ impl Emit<'_> {
                     let _ = write!(text, ".p{at}");
                     ty = parts[*at as usize];
                 }
-                (Step::Index(at), Type::Array { element, .. }) => {
+                (Step::Index(at), Type::Array { element, .. } | Type::Bounded { element, .. }) => {
                     let _ = write!(text, ".at[{}]", self.operand(function, *at));
                     ty = *element;
                 }
@@ -683,14 +671,9 @@ impl Emit<'_> {
             }
             Value::IsSome(value) => format!("{to} = {}.some;", operand(value)),
             Value::Inner(value) => format!("{to} = {}.value;", operand(value)),
-            Value::Ctx(CtxValue::Key) => format!("{to} = rf_ctx.key();"),
-            Value::Ctx(CtxValue::Now) => format!("{to} = rf_ctx.now();"),
-            Value::Ctx(CtxValue::Random) => format!("{to} = rf_ctx.random();"),
-            Value::RandomBelow(bound) => {
-                format!("if (const u32 rf = rf_ctx.random_below({}, {to})) return rf;", operand(bound))
-            }
-            Value::Ctx(CtxValue::SenderSet) => format!("{to} = rf_ctx.message.from_set;"),
-            Value::Ctx(CtxValue::SenderKey) => format!("{to} = rf_ctx.message.from_key;"),
+            Value::Some(value) => format!("{to}.some = true; {to}.value = {};", operand(value)),
+            // These are invocations.
+            Value::Ctx(_) | Value::RandomBelow(_) => String::new(),
         }
     }
 
@@ -702,7 +685,7 @@ impl Emit<'_> {
             Op::Gt => infix(">"),
             Op::Ge => infix(">="),
             Op::Arith(_, Mode::Checked) | Op::Clamp => {
-                format!("if (const u32 rf = rf_{}({}, {to})) return rf;", op_name(op), x.join(", "))
+                format!("if (const u32 rf = rf_{}({}, {to})) {}", op_name(op), x.join(", "), self.fault("rf"))
             }
             Op::Arith(arith, Mode::Optional) => {
                 let call = format!("rf_{}({}, {to}.value)", arith.name(), x.join(", "));
@@ -717,30 +700,40 @@ impl Emit<'_> {
 
     fn handle(&mut self) {
         let program = self.program;
-        self.line("RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {");
+        let valid_state = self.validator("rf_valid_state", program.state, Strictness::Safe);
+        let valid_messages: Vec<_> = (0..)
+            .zip(&program.handlers)
+            .map(|(at, handler): (u32, _)| {
+                let ty = program.messages[handler.message as usize].ty;
+                self.validator(&format!("rf_valid_{at}"), ty, Strictness::Canonical)
+            })
+            .collect();
+        self.line("RF_FN u32 handle(State &state, const Envelope &message, rf_context &ctx) {");
         self.line(&format!("    u32 fuel = {FUEL_PER_MESSAGE};"));
         let own = if program.initial.is_empty() { "nothing" } else { "state.own" };
         if program.initial.is_empty() {
             self.line(&format!("    {} nothing;", self.ty(program.state)));
         }
-        let with = with_enums(program);
         self.line("    switch (message.kind) {");
-        for handler in &program.handlers {
+        for (handler, valid) in program.handlers.iter().zip(valid_messages) {
             let message = &program.messages[handler.message as usize];
             let bytes = program.bytes(message.ty);
             self.line(&format!("    case {:#06x}: {{ // {}", message.kind, clean(&message.name)));
-            self.line(&format!("        if (len_of(message) != {bytes}) return FAULT_BAD_MESSAGE;"));
+            // The length and the number of slots, in one comparison.
+            let bits = Envelope::default().split(&vec![0; bytes]).next().map_or(0, |first| first.bits);
+            let mask = (1_u16 << FLAGS_SHIFT) - 1;
+            self.line(&format!("        if ((message.bits & {mask}) != {bits}) return FAULT_BAD_MESSAGE;"));
+            if let Some(valid) = valid {
+                // The bytes are checked before they become a typed value: a `bool` of 7 is undefined behaviour.
+                self.line(&format!("        const auto bytes = ctx.body<rf_array<u64, {}>>();", bytes.div_ceil(8)));
+                self.line(&format!("        if (!{valid}((const rf_u8 *)&bytes)) return FAULT_BAD_MESSAGE;"));
+            }
             let ty = self.ty(message.ty);
             let name = function_name(program, handler.function);
-            let body = if bytes == 0 { "{}".to_owned() } else { format!(" = body_of<{ty}>(message)") };
+            let body = if bytes == 0 { "{}".to_owned() } else { format!(" = ctx.body<{ty}>()") };
             self.line(&format!("        const {ty} body{body};"));
-            if with[message.ty as usize] {
-                let check = check_name(message.ty);
-                self.line(&format!("        if (!{check}(body)) return FAULT_BAD_MESSAGE;"));
-            }
-            if with[program.state as usize] {
-                let check = check_name(program.state);
-                self.line(&format!("        if (!{check}({own})) return FAULT_OUT_OF_BOUNDS;"));
+            if let Some(valid) = &valid_state {
+                self.line(&format!("        if (!{valid}((const rf_u8 *)&{own})) return FAULT_OUT_OF_BOUNDS;"));
             }
             self.line(&format!("        return {name}({own}, body, ctx, fuel);\n    }}"));
         }
@@ -756,28 +749,6 @@ pub(crate) fn is_number(ty: &Type) -> bool {
 /// The function that says whether two values of a type with parts are equal.
 fn same_name(ty: TypeId) -> String {
     format!("rf_same_{ty}")
-}
-
-/// The function that says whether plain data of a type is a value.
-fn check_name(ty: TypeId) -> String {
-    format!("rf_valid_{ty}")
-}
-
-/// Whether `value` is the number of one of these variants, which are in the order of their numbers.
-fn ranges(variants: &[Variant]) -> String {
-    let mut ranges: Vec<(u32, u32)> = Vec::new();
-    for variant in variants {
-        match ranges.last_mut() {
-            Some((_, last)) if last.checked_add(1) == Some(variant.value) => *last = variant.value,
-            _ => ranges.push((variant.value, variant.value)),
-        }
-    }
-    let range = |(first, last): &(u32, u32)| match (first, last) {
-        (0, last) => format!("value <= {last}u"),
-        (first, last) if first == last => format!("value == {first}u"),
-        (first, last) => format!("(value >= {first}u && value <= {last}u)"),
-    };
-    ranges.iter().map(range).collect::<Vec<_>>().join(" || ")
 }
 
 fn int_name(int: Int) -> &'static str {
@@ -820,7 +791,7 @@ pub(crate) fn visit_consts(function: &Function, run: &mut dyn FnMut(u32)) {
     for stmt in function.blocks.iter().flatten() {
         match &stmt.kind {
             StmtKind::Set { value: Value::Use(value) | Value::Repeat(value), .. } => operand(value),
-            StmtKind::Set { value: Value::IsSome(value) | Value::Inner(value) | Value::RandomBelow(value), .. } => {
+            StmtKind::Set { value: Value::IsSome(value) | Value::Inner(value) | Value::Some(value), .. } => {
                 operand(value);
             }
             StmtKind::Set { value: Value::Op(_, values), .. } => values.iter().for_each(&mut operand),
@@ -833,7 +804,8 @@ pub(crate) fn visit_consts(function: &Function, run: &mut dyn FnMut(u32)) {
                 }
             }),
             StmtKind::Return(Some(value)) => operand(value),
-            StmtKind::Send { body, .. } => operand(body),
+            StmtKind::Send { body, .. } | StmtKind::Ctx { message: Some((_, body)), .. } => operand(body),
+            StmtKind::Bounded { args, .. } => args.iter().for_each(&mut operand),
             _ => {}
         }
     }

@@ -1,5 +1,8 @@
 //! What only rustc knows of the names in a tree: layouts, values of constants, kinds of messages.
 
+use std::any::Any;
+use std::sync::Arc;
+
 use crate::ty::{Int, Ty};
 
 /// A named struct. Values of constants hold its fields one after the other.
@@ -7,7 +10,7 @@ use crate::ty::{Int, Ty};
 pub struct StructDef {
     /// Its name.
     pub name: String,
-    /// Names and types of its fields, in the order of their offsets.
+    /// Names and types of its fields, in the order of their offsets. Padding is a byte array without a name.
     pub fields: Vec<(String, Ty)>,
 }
 
@@ -46,6 +49,11 @@ pub struct Externals {
     pub consts: Vec<(Ty, Vec<u8>)>,
     /// Messages.
     pub messages: Vec<ExternalMessage>,
+    /// Topics, with the kinds of their messages.
+    pub topics: Vec<(&'static str, u16)>,
+    /// The caller's own descriptions of the structs that it has added.
+    #[doc(hidden)]
+    pub origins: Vec<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Externals {

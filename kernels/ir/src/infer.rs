@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::Error;
 use crate::externals::Externals;
-use crate::raw::{AssignOp, BinaryOp, Block, CheckedOp, CtxCall, End, Expr, ExprKind, Function, Len, Lit, Over, Pat};
+use crate::raw::{AssignOp, BinaryOp, Block, CheckedOp, End, Expr, ExprKind, Function, Len, Lit, Over, Pat};
 use crate::raw::{Receiver, Stmt, Type};
 use crate::ty::{Float, Int, Ty};
+use crate::{Error, bounded, ctx};
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -166,6 +166,10 @@ impl Infer<'_> {
             Ty::Tuple(parts) => Ty::Tuple(parts.iter().map(|part| self.settled(part)).collect()),
             Ty::Option(inner) => Ty::Option(Box::new(self.settled(&inner))),
             Ty::Ref(inner) => Ty::Ref(Box::new(self.settled(&inner))),
+            Ty::Vector(element, capacity) => {
+                Ty::Vector(Box::new(self.settled(&element)), Box::new(self.settled(&capacity)))
+            }
+            Ty::Text(capacity) => Ty::Text(Box::new(self.settled(&capacity))),
             other => other,
         }
     }
@@ -202,9 +206,15 @@ impl Infer<'_> {
             (Ty::Tuple(a), Ty::Tuple(b)) if a.len() == b.len() => {
                 a.iter().zip(b).try_for_each(|(a, b)| self.same(a, b))
             }
-            (Ty::Option(a), Ty::Option(b)) | (Ty::Ref(a), Ty::Ref(b)) => self.same(a, b),
+            (Ty::Option(a), Ty::Option(b)) | (Ty::Ref(a), Ty::Ref(b)) | (Ty::Text(a), Ty::Text(b)) => self.same(a, b),
+            (Ty::Vector(a, m), Ty::Vector(b, n)) => self.same(a, b).and_then(|()| self.same(m, n)),
             _ => self.wrong(format!("`{a}` is not `{b}`")),
         }
+    }
+
+    /// Like `same`, but strings of different capacities can be compared.
+    fn comparable(&mut self, a: &Ty, b: &Ty) -> Result<()> {
+        if matches!((self.found(a), self.found(b)), (Ty::Text(_), Ty::Text(_))) { Ok(()) } else { self.same(a, b) }
     }
 
     /// The type of a value that comes from one of two ways.
@@ -268,6 +278,7 @@ impl Infer<'_> {
             Lit::Int { .. } => self.fresh(Variable::Int),
             Lit::Float { suffix: Some(float), .. } => Ty::Float(*float),
             Lit::Float { .. } => self.fresh(Variable::Float),
+            Lit::Text(text) => Ty::text(text.len()),
         }
     }
 
@@ -289,11 +300,11 @@ impl Infer<'_> {
             }
             Pat::Lit(lit) => {
                 let lit = self.lit(lit);
-                self.same(&lit, ty)
+                self.comparable(&lit, ty)
             }
             Pat::Const(at) => {
                 let constant = self.constant(*at)?;
-                self.same(&constant, ty)
+                self.comparable(&constant, ty)
             }
             Pat::Range { start, end, .. } => {
                 for end in [start, end].into_iter().flatten() {
@@ -341,6 +352,11 @@ impl Infer<'_> {
         Ok(self.behind(&ty))
     }
 
+    fn element(&mut self, list: &Expr) -> Result<Ty> {
+        let list = self.target(list)?;
+        list.element().map_or_else(|| self.wrong(format!("`{list}` has no elements")), Ok)
+    }
+
     /// The type behind references.
     fn behind(&self, ty: &Ty) -> Ty {
         let mut ty = self.found(ty);
@@ -376,10 +392,7 @@ impl Infer<'_> {
             }
             ExprKind::Index { base, index } => {
                 self.expect(index, &Ty::Int(Int::Usize))?;
-                match self.target(base)? {
-                    Ty::Array(element, _) => *element,
-                    other => return self.wrong(format!("`{other}` has no elements")),
-                }
+                self.element(base)?
             }
             ExprKind::Deref(value) => match self.expr(value).map(|ty| self.found(&ty))? {
                 Ty::Ref(inner) => *inner,
@@ -396,6 +409,8 @@ impl Infer<'_> {
             }
             ExprKind::Checked { operands, .. } => self.all(operands)?,
             ExprKind::Binary { op, left, right } => {
+                // A new string takes its capacity from the other side.
+                let is_new = [left, right].iter().any(|side| matches!(side.kind, ExprKind::NewText(_)));
                 let (left, right) = (self.target(left)?, self.target(right)?);
                 match op {
                     BinaryOp::Both | BinaryOp::Either => {
@@ -405,7 +420,11 @@ impl Infer<'_> {
                     }
                     BinaryOp::And | BinaryOp::Or | BinaryOp::Xor => self.join(left, right)?,
                     _ => {
-                        self.same(&left, &right)?;
+                        if is_new {
+                            self.same(&left, &right)?
+                        } else {
+                            self.comparable(&left, &right)?
+                        }
                         Ty::Bool
                     }
                 }
@@ -459,12 +478,17 @@ impl Infer<'_> {
                 self.expect(key, &Ty::Int(Int::U64))?;
                 actor_ref()
             }
-            ExprKind::Ctx { call, args, message } => self.ctx(*call, args, *message)?,
-            ExprKind::Struct { ty, fields } => {
+            ExprKind::Ctx { call, args, .. } => self.ctx(*call, args)?,
+            ExprKind::NewText(_) => Ty::Text(Box::new(self.fresh(Variable::Any))),
+            ExprKind::NewVector => Ty::Vector(Box::new(self.fresh(Variable::Any)), Box::new(self.fresh(Variable::Any))),
+            ExprKind::Struct { ty, fields, base } => {
                 let ty = self.written(ty)?;
                 for (name, value) in fields {
                     let field = self.field(&ty, name)?;
                     self.expect(value, &field)?;
+                }
+                if let Some(base) = base {
+                    self.expect(base, &ty)?;
                 }
                 ty
             }
@@ -534,10 +558,7 @@ impl Infer<'_> {
                         self.expect(to, &from)?;
                         from
                     }
-                    Over::Array(array) => match self.target(array)? {
-                        Ty::Array(element, _) => *element,
-                        other => return self.wrong(format!("`{other}` has no elements")),
-                    },
+                    Over::Array(array) => self.element(array)?,
                 };
                 self.pat(pat, &element)?;
                 self.loops.insert(*id, None);
@@ -593,34 +614,49 @@ impl Infer<'_> {
         }
     }
 
-    fn ctx(&mut self, call: CtxCall, args: &[Expr], message: Option<u32>) -> Result<Ty> {
-        let message = message.and_then(|at| self.externals.messages.get(at as usize)).map(|message| message.ty.clone());
-        let wanted: Vec<Ty> = match (call, message) {
-            (CtxCall::Tell, Some(message)) => vec![actor_ref(), Ty::Ref(Box::new(message))],
-            (CtxCall::Reply, Some(message)) => vec![Ty::Ref(Box::new(message))],
-            (CtxCall::After, Some(message)) => vec![Ty::Int(Int::U32), Ty::Ref(Box::new(message))],
-            (CtxCall::Fail, _) => vec![Ty::Int(Int::U16)],
-            (CtxCall::RandomBelow, _) => vec![Ty::Int(Int::U64)],
-            (CtxCall::Tell | CtxCall::Reply | CtxCall::After, None) => return self.wrong("a send without message"),
-            _ => Vec::new(),
-        };
-        if wanted.len() != args.len() {
+    fn ctx(&mut self, call: u32, args: &[Expr]) -> Result<Ty> {
+        let Some(call) = ctx::CALLS.get(call as usize).filter(|call| call.params.len() == args.len()) else {
             return self.wrong("a call of the `Ctx` with other arguments");
+        };
+        for (arg, param) in args.iter().zip(call.params) {
+            if param.is_message() {
+                self.expr(arg)?;
+            } else {
+                self.expect(arg, &param.ty())?;
+            }
         }
-        for (arg, ty) in args.iter().zip(&wanted) {
-            self.expect(arg, ty)?;
+        Ok(call.gives.ty())
+    }
+
+    /// A method of a vector or string.
+    fn bounded(&mut self, on: &Ty, method: bounded::Method, args: &[Expr]) -> Result<Ty> {
+        let (Ty::Vector(..) | Ty::Text(_), Some(element), true) = (on, on.element(), args.len() == method.params.len())
+        else {
+            return self.wrong(format!("`{on}` has no method `{}`", method.name));
+        };
+        let ty = |kind| match kind {
+            bounded::Kind::Unit => Ty::Unit,
+            bounded::Kind::Bool => Ty::Bool,
+            bounded::Kind::Index => Ty::Int(Int::Usize),
+            bounded::Kind::Part if matches!(on, Ty::Text(_)) => on.clone(),
+            bounded::Kind::Element | bounded::Kind::Part => element.clone(),
+            bounded::Kind::Optional => Ty::Option(Box::new(element.clone())),
+        };
+        for (arg, param) in args.iter().zip(method.params) {
+            let found = self.target(arg)?;
+            match on {
+                Ty::Text(_) => self.comparable(&found, &ty(*param))?,
+                _ => self.same(&found, &ty(*param))?,
+            }
         }
-        Ok(match call {
-            CtxCall::Sender => Ty::Struct(ACTOR_ID),
-            CtxCall::Key | CtxCall::Random | CtxCall::RandomBelow => Ty::Int(Int::U64),
-            CtxCall::Now => Ty::Struct(HLC),
-            CtxCall::Fail => Ty::Never,
-            _ => Ty::Unit,
-        })
+        Ok(ty(method.gives))
     }
 
     fn method(&mut self, receiver: &Expr, name: &str, args: &[Expr]) -> Result<Ty> {
         let on = self.target(receiver)?;
+        if let Some(method) = bounded::method(name) {
+            return self.bounded(&on, method, args);
+        }
         let (int, float) = match &on {
             Ty::Int(int) => (Some(*int), None),
             Ty::Float(float) => (None, Some(*float)),
@@ -641,7 +677,7 @@ impl Infer<'_> {
         Ok(match (name, int, float, &on) {
             ("is_some" | "is_none", _, _, Ty::Option(_)) => Ty::Bool,
             ("unwrap_or", _, _, Ty::Option(inner)) => (**inner).clone(),
-            ("len", _, _, Ty::Array(..)) => Ty::Int(Int::Usize),
+            ("len", _, _, Ty::Array(..) | Ty::Vector(..) | Ty::Text(_)) => Ty::Int(Int::Usize),
             ("wall_ms", _, _, Ty::Struct(HLC)) => Ty::Int(Int::U64),
             ("counter", _, _, Ty::Struct(HLC)) => Ty::Int(Int::U16),
             ("unsigned_abs" | "abs_diff", Some(int), _, _) => Ty::Int(int.unsigned()),
@@ -681,6 +717,14 @@ pub(crate) const ACTOR_ID: u32 = BUILT_IN + 1;
 pub(crate) const SET_ID: u32 = BUILT_IN + 2;
 /// `Hlc`
 pub(crate) const HLC: u32 = BUILT_IN + 3;
+/// `ReplyTo`
+const REPLY_TO: u32 = BUILT_IN + 4;
+
+/// `ReplyTo`
+#[must_use]
+pub fn reply_to() -> Ty {
+    Ty::Struct(REPLY_TO)
+}
 
 /// `ActorRef`
 #[must_use]
@@ -712,6 +756,9 @@ pub(crate) fn built_in(at: u32) -> Vec<(&'static str, Ty)> {
         ACTOR_REF => vec![("tag", Ty::Int(Int::U32)), ("key", Ty::Int(Int::U64))],
         ACTOR_ID => vec![("set", set_id()), ("key", Ty::Int(Int::U64))],
         SET_ID => vec![("0", Ty::Int(Int::U16))],
+        REPLY_TO => {
+            vec![("key", Ty::Int(Int::U64)), ("set", Ty::Int(Int::U16)), ("", Ty::Array(Box::new(Ty::Int(Int::U8)), 6))]
+        }
         _ => vec![("0", Ty::Int(Int::U64))],
     }
 }
@@ -722,6 +769,7 @@ pub(crate) fn built_in_name(at: u32) -> &'static str {
         ACTOR_REF => "ActorRef",
         ACTOR_ID => "ActorId",
         SET_ID => "SetId",
+        REPLY_TO => "ReplyTo",
         _ => "Hlc",
     }
 }

@@ -3,17 +3,16 @@
 //! All values lie in one list of bytes: the state, the message, then the locals of the functions that are running. A reference is
 //! the offset of what it refers to.
 
-use ringfleet_abi::limits::TIMER_DELAY_MS_MAX;
-use ringfleet_abi::{Draws, Envelope, Flags, SetId};
+use ringfleet_abi::{ActorId, Draws, Envelope, Failure, Flags, SetId};
 
-use crate::Error;
-use crate::fault;
+use crate::ctx::Invocation;
 use crate::program::{
-    Arg, BlockId, CtxValue, Function, LocalKind, Op, Operand, Place, Program, Step, StmtKind, Target, Type, TypeId,
+    Arg, BlockId, BoundedOp, Function, LocalId, LocalKind, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId,
     Value,
 };
 use crate::scalar::{self, Outcome, Scalar};
-use crate::verify::{scalar_of, valid, verify, with_enums};
+use crate::verify::{Strictness, scalar_of, valid, verify};
+use crate::{Error, bounded, fault};
 
 /// Where a message goes. The envelope holds the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,10 +28,12 @@ pub enum Sent {
 /// What a handling did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// What it sent, in order.
+    /// The slots of what it sent, in order.
     pub sends: Vec<(Sent, Envelope)>,
     /// Whether the actor stopped.
     pub stopped: bool,
+    /// Whether it replied to the sender, or promised to.
+    pub replied: bool,
     /// Fuel that it burnt.
     pub burnt: u32,
 }
@@ -43,8 +44,6 @@ pub struct Machine<'a> {
     program: &'a Program,
     /// Of each function: the offsets of its locals, and the bytes of all of them.
     frames: Vec<(Vec<usize>, usize)>,
-    /// Of each type: whether there are enums in it.
-    with_enums: Vec<bool>,
     fuel: u32,
 }
 
@@ -60,11 +59,44 @@ enum Flow {
 struct Run<'a> {
     machine: &'a Machine<'a>,
     memory: Vec<u8>,
-    incoming: &'a Envelope,
-    hlc: u64,
-    draws: &'a mut Draws,
+    handling: Handling<'a>,
     fuel: u32,
-    effects: Effects,
+    /// The site of the innermost statement that has faulted.
+    site: Option<u32>,
+}
+
+/// What the calls of `Ctx` work on.
+pub(crate) struct Handling<'a> {
+    pub incoming: &'a Envelope,
+    pub hlc: u64,
+    pub draws: &'a mut Draws,
+    pub effects: Effects,
+    /// The kind and payload of the current call's message.
+    message: (u16, Vec<u8>),
+    sends: u32,
+    max_sends: u32,
+}
+
+impl Handling<'_> {
+    /// Sends the current call's message.
+    pub fn send(&mut self, sent: Sent, to: ActorId, flags: Flags) -> Result<[u64; 2], u32> {
+        if self.sends >= self.max_sends {
+            return Err(fault::TOO_MANY_SENDS);
+        }
+        self.sends += 1;
+        let mut header = Envelope {
+            to_key: to.key,
+            from_key: self.incoming.to_key,
+            hlc: self.hlc.saturating_add(self.sends.into()),
+            to_set: to.set.0,
+            from_set: self.incoming.to_set,
+            kind: self.message.0,
+            ..Envelope::default()
+        };
+        header.set_flags(if self.incoming.flags().has(Flags::TRACE) { flags.with(Flags::TRACE) } else { flags });
+        self.effects.sends.extend(header.split(&self.message.1).map(|slot| (sent, slot)));
+        Ok([0; 2])
+    }
 }
 
 /// Where the locals of a running function are.
@@ -90,7 +122,7 @@ impl<'a> Machine<'a> {
             (at.collect(), end)
         };
         let frames = program.functions.iter().map(frame).collect();
-        Ok(Self { program, frames, with_enums: with_enums(program), fuel })
+        Ok(Self { program, frames, fuel })
     }
 
     /// Handles one message. On a fault the state is half changed; on [`fault::BAD_MESSAGE`] it is as it was. `draws` are those of the
@@ -99,34 +131,46 @@ impl<'a> Machine<'a> {
     /// # Errors
     /// The code of a fault.
     pub fn handle(&self, state: &mut [u8], incoming: &Envelope, hlc: u64, draws: &mut Draws) -> Result<Effects, u32> {
-        let handler = self
-            .program
-            .handlers
-            .iter()
-            .find(|handler| self.program.messages[handler.message as usize].kind == incoming.kind)
-            .ok_or(fault::BAD_MESSAGE)?;
-        let message = self.program.messages[handler.message as usize].ty;
-        let bytes = self.program.bytes(message);
-        if incoming.payload_len() != bytes || !self.is_value(message, &incoming.payload[..bytes]) {
-            return Err(fault::BAD_MESSAGE);
-        }
-        let state_bytes = self.program.initial.len();
-        if !self.is_value(self.program.state, &state[..state_bytes]) {
-            return Err(fault::OUT_OF_BOUNDS);
-        }
-        let mut memory = state[..state_bytes].to_vec();
-        memory.extend_from_slice(&incoming.payload[..bytes]);
-        let effects = Effects::default();
-        let mut run = Run { machine: self, memory, incoming, hlc, draws, fuel: self.fuel, effects };
-        let outcome = run.call(handler.function, vec![0, state_bytes]);
-        state[..state_bytes].copy_from_slice(&run.memory[..state_bytes]);
-        run.effects.burnt = self.fuel - run.fuel;
-        outcome.map(|_| run.effects)
+        self.handle_message(state, incoming, incoming.payload(), hlc, draws).map_err(|failure| failure.fault)
     }
 
-    /// Whether plain data of a type is a value: every enum in it is one of its variants.
-    fn is_value(&self, ty: TypeId, bytes: &[u8]) -> bool {
-        !self.with_enums[ty as usize] || valid(self.program, ty, bytes)
+    /// Like [`Machine::handle`], for a message of any size: its first slot and its whole payload.
+    ///
+    /// # Errors
+    /// The code and site of a fault.
+    pub fn handle_message(
+        &self,
+        state: &mut [u8],
+        incoming: &Envelope,
+        payload: &[u8],
+        hlc: u64,
+        draws: &mut Draws,
+    ) -> Result<Effects, Failure> {
+        let program = self.program;
+        let failure = |fault| Failure { fault, site: 0 };
+        let message = |handler: &crate::program::Handler| &program.messages[handler.message as usize];
+        let handler = program.handlers.iter().find(|handler| message(handler).kind == incoming.kind);
+        let handler = handler.ok_or(failure(fault::BAD_MESSAGE))?;
+        let ty = message(handler).ty;
+        let bytes = program.bytes(ty);
+        if (incoming.message_len(), payload.len()) != (bytes, bytes)
+            || !valid(program, ty, payload, Strictness::Canonical)
+        {
+            return Err(failure(fault::BAD_MESSAGE));
+        }
+        let state = &mut state[..program.initial.len()];
+        if !valid(program, program.state, state, Strictness::Safe) {
+            return Err(failure(fault::OUT_OF_BOUNDS));
+        }
+        let (effects, max_sends) = (Effects::default(), program.max_sends);
+        let handling = Handling { incoming, hlc, draws, effects, message: (0, Vec::new()), sends: 0, max_sends };
+        let mut run = Run { machine: self, memory: [&*state, payload].concat(), handling, fuel: self.fuel, site: None };
+        let outcome = run.call(handler.function, vec![0, state.len()]);
+        state.copy_from_slice(&run.memory[..state.len()]);
+        match outcome {
+            Ok(_) => Ok(Effects { burnt: self.fuel - run.fuel, ..run.handling.effects }),
+            Err(fault) => Err(Failure { fault, site: run.site.unwrap_or(0) }),
+        }
     }
 }
 
@@ -164,9 +208,13 @@ impl Run<'_> {
 
     fn block(&mut self, frame: &Frame<'_>, id: BlockId) -> Result<Flow, u32> {
         for stmt in &frame.function.blocks[id as usize] {
-            match self.stmt(frame, &stmt.kind)? {
-                Flow::Next => {}
-                other => return Ok(other),
+            match self.stmt(frame, &stmt.kind) {
+                Ok(Flow::Next) => {}
+                Ok(other) => return Ok(other),
+                Err(fault) => {
+                    self.site = self.site.or_else(|| Some(self.program().site(frame.function, stmt.line)));
+                    return Err(fault);
+                }
             }
         }
         Ok(Flow::Next)
@@ -174,8 +222,14 @@ impl Run<'_> {
 
     fn stmt(&mut self, frame: &Frame<'_>, stmt: &StmtKind) -> Result<Flow, u32> {
         match stmt {
+            StmtKind::Set { value: Value::Ctx(_) | Value::RandomBelow(_), .. }
+            | StmtKind::Ctx { .. }
+            | StmtKind::Send { .. }
+            | StmtKind::Fail(_)
+            | StmtKind::Stop => self.invoke(frame, stmt)?,
+            StmtKind::Bounded { op, on, args, to } => self.bounded(frame, *op, on, args, *to)?,
             StmtKind::Set { to, value } => {
-                let ty = self.type_of(frame, to);
+                let ty = self.program().place_type(frame.function, to);
                 let value = self.value(frame, value, ty)?;
                 let (at, _) = self.place(frame, to)?;
                 self.memory[at..at + value.len()].copy_from_slice(&value);
@@ -223,13 +277,7 @@ impl Run<'_> {
             }
             StmtKind::Leave(block) => return Ok(Flow::Leave(*block)),
             StmtKind::Return(value) => return Ok(Flow::Return(*value)),
-            StmtKind::Fail(code) => {
-                let code = self.read(frame, *code);
-                return Err(fault::USER | u32::from(u16::from_le_bytes([code[0], code[1]])) << 16);
-            }
             StmtKind::Unreachable => return Err(fault::OUT_OF_BOUNDS),
-            StmtKind::Send { to, message, body } => self.send(frame, *to, *message, *body)?,
-            StmtKind::Stop => self.effects.stopped = true,
         }
         Ok(Flow::Next)
     }
@@ -253,55 +301,63 @@ impl Run<'_> {
         }
     }
 
-    fn send(&mut self, frame: &Frame<'_>, to: Target, message: u32, body: Operand) -> Result<(), u32> {
-        let number = |run: &Self, operand| {
-            let mut word = [0; 8];
-            let bytes = run.read(frame, operand);
-            word[..bytes.len()].copy_from_slice(&bytes);
-            u64::from_le_bytes(word)
+    fn invoke(&mut self, frame: &Frame<'_>, stmt: &StmtKind) -> Result<(), u32> {
+        // Verified: it decodes.
+        let Some(Invocation { call, args, message, results }) = Invocation::decode(stmt) else { return Ok(()) };
+        let words: Vec<u64> = args.iter().map(|arg| self.bits(frame, *arg) as u64).collect();
+        if let Some((message, body)) = message {
+            self.handling.message = (self.program().messages[message as usize].kind, self.read(frame, body));
+        }
+        for (to, word) in results.into_iter().zip((call.run)(&mut self.handling, &words)?) {
+            self.store(frame, to, word);
+        }
+        Ok(())
+    }
+
+    /// Stores the lower bytes of `word`.
+    fn store(&mut self, frame: &Frame<'_>, to: Option<LocalId>, word: u64) {
+        let Some(to) = to else { return };
+        let (at, bytes) = (frame.at[to as usize], self.program().bytes(frame.function.locals[to as usize].ty));
+        self.memory[at..at + bytes].copy_from_slice(&word.to_le_bytes()[..bytes]);
+    }
+
+    fn bounded(
+        &mut self,
+        frame: &Frame<'_>,
+        op: BoundedOp,
+        on: &Place,
+        args: &[Operand],
+        to: Option<LocalId>,
+    ) -> Result<(), u32> {
+        let program = self.machine.program;
+        let (at, ty) = self.place(frame, on)?;
+        // Verified: it is a vector or string.
+        let (Some(layout), &Type::Bounded { element, is_text, .. }) =
+            (program.bounded(ty), &program.types[ty as usize])
+        else {
+            return Ok(());
         };
-        let incoming = self.incoming;
-        let me = incoming.to();
-        let mut flags = Flags::NONE;
-        let (sent, to_set, to_key) = match to {
-            Target::Actor { tag, key } => (Sent::Tag(number(self, tag) as u32), SetId::NONE, number(self, key)),
-            Target::Sender => {
-                if incoming.flags().has(Flags::ASK) {
-                    flags = Flags::REPLY;
-                }
-                let from = incoming.from();
-                (Sent::Set(from.set), from.set, from.key)
+        let mut data = args.last().map(|arg| self.read(frame, *arg)).unwrap_or_default();
+        if is_text && let Some(other) = args.last().and_then(|arg| program.bounded(self.operand_type(frame, *arg))) {
+            data = other.used(&data).to_vec();
+        }
+        let range = at..at + program.bytes(ty);
+        let used = layout.used(&self.memory[range.clone()]);
+        let word = match op {
+            BoundedOp::Len => (used.len() / layout.element) as u64,
+            BoundedOp::Contains if !is_text => {
+                used.chunks(layout.element).any(|one| self.same(element, one, &data)).into()
             }
-            Target::Later { delay_ms } => {
-                let delay_ms = number(self, delay_ms) as u32;
-                if delay_ms > TIMER_DELAY_MS_MAX {
-                    return Err(fault::DELAY_TOO_LONG);
-                }
-                (Sent::Timer(delay_ms), me.set, me.key)
+            BoundedOp::Contains | BoundedOp::StartsWith | BoundedOp::EndsWith | BoundedOp::Compare => {
+                bounded::query_text(op, used, &data).into()
+            }
+            BoundedOp::Append => return layout.edit(&mut self.memory[range], op, 0, &data),
+            BoundedOp::Insert | BoundedOp::Remove | BoundedOp::Truncate => {
+                let index = self.bits(frame, args[0]) as usize;
+                return layout.edit(&mut self.memory[range], op, index, &data);
             }
         };
-        if self.effects.sends.len() >= self.program().max_sends as usize {
-            return Err(fault::TOO_MANY_SENDS);
-        }
-        if incoming.flags().has(Flags::TRACE) {
-            flags = flags.with(Flags::TRACE);
-        }
-        let bytes = self.read(frame, body);
-        let mut envelope = Envelope {
-            to_key,
-            from_key: me.key,
-            hlc: self.hlc.saturating_add(self.effects.sends.len() as u64 + 1),
-            to_set: to_set.0,
-            from_set: me.set.0,
-            kind: self.program().messages[message as usize].kind,
-            bits: bytes.len() as u16,
-            ..Envelope::default()
-        };
-        envelope.payload[..bytes.len()].copy_from_slice(&bytes);
-        if flags != Flags::NONE {
-            envelope.set_flags(flags);
-        }
-        self.effects.sends.push((sent, envelope));
+        self.store(frame, to, word);
         Ok(())
     }
 
@@ -330,19 +386,6 @@ impl Run<'_> {
         u128::from_le_bytes(word)
     }
 
-    /// The type of a place, indices unchecked.
-    fn type_of(&self, frame: &Frame<'_>, place: &Place) -> TypeId {
-        let mut ty = frame.function.locals[place.root as usize].ty;
-        for step in &place.steps {
-            ty = match (step, &self.program().types[ty as usize]) {
-                (Step::Field(at), _) => self.program().part(ty, *at).map_or(ty, |(_, part)| part),
-                (_, Type::Array { element, .. }) => *element,
-                _ => ty,
-            };
-        }
-        ty
-    }
-
     /// Where a place is, and its type.
     fn place(&self, frame: &Frame<'_>, place: &Place) -> Result<(usize, TypeId), u32> {
         let mut at = frame.at[place.root as usize];
@@ -363,6 +406,12 @@ impl Run<'_> {
                     at += index as usize * self.program().bytes(*element);
                     ty = *element;
                 }
+                (Step::Index(index), Type::Bounded { element, .. }) => {
+                    let index = self.bits(frame, index) as usize;
+                    let layout = self.program().bounded(ty).filter(|layout| index < layout.len(&self.memory[at..]));
+                    at += layout.ok_or(fault::OUT_OF_BOUNDS)?.offset(index);
+                    ty = *element;
+                }
                 _ => {}
             }
         }
@@ -370,7 +419,6 @@ impl Run<'_> {
     }
 
     fn value(&mut self, frame: &Frame<'_>, value: &Value, to: TypeId) -> Result<Vec<u8>, u32> {
-        let number = |value: u128, bytes: usize| value.to_le_bytes()[..bytes].to_vec();
         Ok(match value {
             Value::Use(operand) => self.read(frame, *operand),
             Value::Load(place) => {
@@ -387,16 +435,9 @@ impl Run<'_> {
             }
             Value::IsSome(operand) => vec![self.read(frame, *operand)[0]],
             Value::Inner(operand) => self.read(frame, *operand)[1..].to_vec(),
-            Value::Ctx(CtxValue::Key) => number(self.incoming.to_key.into(), 8),
-            Value::Ctx(CtxValue::Now) => number(self.hlc.into(), 8),
-            Value::Ctx(CtxValue::Random) => number(self.draws.random(self.incoming.to_key).into(), 8),
-            Value::RandomBelow(bound) => {
-                let bound = self.bits(frame, *bound) as u64;
-                let below = self.draws.random_below(self.incoming.to_key, bound).ok_or(fault::DIVIDE_BY_ZERO)?;
-                number(below.into(), 8)
-            }
-            Value::Ctx(CtxValue::SenderKey) => number(self.incoming.from_key.into(), 8),
-            Value::Ctx(CtxValue::SenderSet) => number(self.incoming.from_set.into(), 2),
+            Value::Some(operand) => [vec![1], self.read(frame, *operand)].concat(),
+            // These are invocations.
+            Value::Ctx(_) | Value::RandomBelow(_) => Vec::new(),
         })
     }
 
@@ -406,6 +447,10 @@ impl Run<'_> {
         if let Type::Array { element, .. } = &program.types[ty as usize] {
             let bytes = program.bytes(*element).max(1);
             return a.chunks(bytes).zip(b.chunks(bytes)).all(|(a, b)| self.same(*element, a, b));
+        }
+        if let (Some(layout), Type::Bounded { element, .. }) = (program.bounded(ty), &program.types[ty as usize]) {
+            let mut pairs = layout.used(a).chunks(layout.element).zip(layout.used(b).chunks(layout.element));
+            return layout.len(a) == layout.len(b) && pairs.all(|(a, b)| self.same(*element, a, b));
         }
         if let Type::Option(inner) = &program.types[ty as usize] {
             return a[0] == b[0] && self.same(*inner, &a[1..], &b[1..]);

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`raw`] | the tree that the macro writes: names are resolved, types are not known |
 //! | [`externals`] | what only rustc knows of those names |
+//! | [`ctx`], [`bounded`] | the calls of `Ctx` and the methods of strings and vectors, as tables |
 //! | [`ty`], [`infer`] | types while they are being found out, and how |
 //! | [`program`], [`lower`] | the typed program, and the step to it |
 //! | [`verify`] | types, bounds, stack and calls of a program of unknown origin (C9, C11) |
@@ -23,6 +24,8 @@
 //!
 //! Deliberately absent: recursion, pointers, allocation, and any operation whose result depends on the machine.
 
+pub mod bounded;
+pub mod ctx;
 pub mod cuda;
 pub mod externals;
 pub mod fault;
@@ -104,4 +107,10 @@ pub fn build(source: Source<'_>) -> Result<Program, Error> {
 pub fn tree_bytes(tree: &raw::Program) -> Vec<u8> {
     // A tree is made of numbers, texts and lists: there is nothing that cannot be written.
     postcard::to_stdvec(tree).unwrap_or_default()
+}
+
+/// The source files of a type, in the order in which fault sites number them: that of the handlers, then the others by name.
+pub fn source_files<'a>(handlers: &'a str, others: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    let others: std::collections::BTreeSet<_> = others.into_iter().filter(|file| *file != handlers).collect();
+    std::iter::once(handlers).chain(others).collect()
 }

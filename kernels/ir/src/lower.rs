@@ -12,7 +12,9 @@ use crate::raw::{self, Expr, ExprKind, Lit, Receiver};
 use crate::ty::{Float, Int, Ty};
 use crate::{Error, Source, Text};
 
+mod bounded;
 mod control;
+mod ctx;
 mod exprs;
 mod methods;
 mod patterns;
@@ -78,6 +80,7 @@ pub fn lower(source: Source<'_>) -> Result<Program> {
             let lowering = Lowering {
                 types: &mut types,
                 consts: &mut consts,
+                messages: &mut messages,
                 externals: &unit.externals,
                 callees: &callees,
                 typed,
@@ -194,7 +197,13 @@ impl Types<'_> {
                 variants.sort_by_key(|variant| variant.value);
                 Type::Enum { name: def.name.clone(), number: def.number, variants }
             }
-            Ty::Unit | Ty::Never | Ty::Ref(_) | Ty::Var(_) => {
+            Ty::Vector(_, capacity) | Ty::Text(capacity) => {
+                let (Ty::Capacity(capacity), Some(element)) = (&**capacity, ty.element()) else {
+                    return Err(Error::new(0, "the capacity of a string or vector is not known: write its type"));
+                };
+                Type::Bounded { element: self.id(&element)?, capacity: *capacity, is_text: matches!(ty, Ty::Text(_)) }
+            }
+            Ty::Unit | Ty::Never | Ty::Ref(_) | Ty::Var(_) | Ty::Capacity(_) => {
                 return Err(Error::new(0, format!("`{ty}` is not a type of values")));
             }
         };
@@ -252,6 +261,7 @@ struct Looping {
 struct Lowering<'a, 'e> {
     types: &'a mut Types<'e>,
     consts: &'a mut Consts,
+    messages: &'a mut Vec<Message>,
     externals: &'a Externals,
     callees: &'a Callees,
     typed: Typed,
@@ -391,6 +401,7 @@ impl Lowering<'_, '_> {
     fn lit(&mut self, lit: &Lit, ty: &Ty) -> Result<Operand> {
         match (lit, ty) {
             (Lit::Bool(value), _) => self.boolean(*value),
+            (Lit::Text(text), _) => self.text(text, &Ty::text(text.len())),
             (Lit::Int { negative, value, .. }, Ty::Int(int)) => {
                 // rustc has refused what does not fit: a literal that does not has been given another type here.
                 let most = u128::MAX >> (128 - int.bits() + u32::from(int.signed()));
@@ -430,6 +441,8 @@ impl Lowering<'_, '_> {
             }
             ExprKind::Checked { operands, .. } => operands.iter().all(Self::is_simple),
             ExprKind::Binary { left, right, .. } => Self::is_simple(left) && Self::is_simple(right),
+            ExprKind::NewText(_) | ExprKind::NewVector => true,
+            ExprKind::Method { name, .. } if crate::bounded::method(name).is_some_and(|method| method.mutates) => false,
             ExprKind::Method { receiver, args, .. } => Self::is_simple(receiver) && args.iter().all(Self::is_simple),
             ExprKind::Tuple(parts) | ExprKind::Array(parts) => parts.iter().all(Self::is_simple),
             _ => false,

@@ -4,8 +4,12 @@
 //! the order of evaluation. Types and blocks are tables; a type refers to types before it and a block to blocks behind it, so
 //! that reading a program never recurses deeper than the checked nesting of its blocks.
 
+use ringfleet_abi::Failure;
+use ringfleet_abi::slots::slots_for;
 use serde::{Deserialize, Serialize};
 
+use crate::bounded::Layout;
+use crate::ctx::Invocation;
 use crate::ty::{Float, Int};
 
 /// The format of [`Program`]; another one is not read.
@@ -61,7 +65,7 @@ pub enum Type {
         /// How many.
         len: u32,
     },
-    /// A struct. Its fields follow each other without padding.
+    /// A struct. Its fields follow each other; padding is a field without a name, which is zero.
     Struct {
         /// Its name.
         name: String,
@@ -80,6 +84,15 @@ pub enum Type {
         number: Int,
         /// Its variants, in the order of their numbers.
         variants: Vec<Variant>,
+    },
+    /// A vector or string: see [`crate::bounded`].
+    Bounded {
+        /// Type of its elements; `u8` for a string.
+        element: TypeId,
+        /// The most elements that it holds.
+        capacity: u32,
+        /// Whether it is a string.
+        is_text: bool,
     },
 }
 
@@ -244,6 +257,51 @@ pub enum StmtKind {
     },
     /// `ctx.stop()`
     Stop,
+    /// A call of `Ctx` that has no statement of its own.
+    Ctx {
+        /// A position in [`crate::ctx::CALLS`].
+        call: u32,
+        /// The integers that its arguments consist of.
+        args: Vec<Operand>,
+        /// What it sends: a position in [`Program::messages`], and the body.
+        message: Option<(u32, Operand)>,
+        /// Where each integer of its result goes, if anywhere.
+        results: Vec<Option<LocalId>>,
+    },
+    /// An operation on a vector or string.
+    Bounded {
+        /// Which.
+        op: BoundedOp,
+        /// The vector or string.
+        on: Place,
+        /// With what.
+        args: Vec<Operand>,
+        /// Where its result goes, if it has one.
+        to: Option<LocalId>,
+    },
+}
+
+/// An operation on a vector or string. It uses no fuel. A bad index or a lack of room faults and changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BoundedOp {
+    /// The length, as `usize`.
+    Len,
+    /// Whether a vector has this element, or a string this substring.
+    Contains,
+    /// Whether a string starts with another.
+    StartsWith,
+    /// Whether a string ends with another.
+    EndsWith,
+    /// The order of two strings by their bytes: -1, 0 or 1, as `i8`.
+    Compare,
+    /// Inserts an element into a vector at an index.
+    Insert,
+    /// Removes the element of a vector at an index.
+    Remove,
+    /// Shortens it to at most this length.
+    Truncate,
+    /// Appends one string to another.
+    Append,
 }
 
 /// Whom a message is sent to.
@@ -324,6 +382,8 @@ pub enum Value {
     Ctx(CtxValue),
     /// `u64`: the actor's next random number below this `u64`, which is not 0.
     RandomBelow(Operand),
+    /// An `Option` that holds this.
+    Some(Operand),
 }
 
 /// What a handling knows.
@@ -490,20 +550,96 @@ pub enum Op {
     FromBits,
 }
 
+/// See [`Program::bytes`].
+pub(crate) fn bytes_of(types: &[Type], ty: TypeId) -> usize {
+    match &types[ty as usize] {
+        Type::Bool => 1,
+        Type::Int(int) | Type::Enum { number: int, .. } => int.bits() as usize / 8,
+        Type::Float(float) => float.bits() as usize / 8,
+        Type::Array { element, len } => bytes_of(types, *element).saturating_mul(*len as usize),
+        Type::Struct { fields, .. } => fields.iter().map(|field| bytes_of(types, field.ty)).sum(),
+        Type::Tuple(parts) => parts.iter().map(|part| bytes_of(types, *part)).sum(),
+        Type::Option(inner) => 1 + bytes_of(types, *inner),
+        Type::Bounded { element, capacity, .. } => {
+            bytes_of(types, *element).saturating_mul(*capacity as usize).saturating_add(head_of(types, *element))
+        }
+    }
+}
+
+/// Bytes before the first element of a vector: its length, padded to the element's alignment.
+fn head_of(types: &[Type], element: TypeId) -> usize {
+    match &types[element as usize] {
+        Type::Array { element, .. } | Type::Bounded { element, .. } => head_of(types, *element),
+        Type::Struct { fields, .. } => fields.iter().map(|field| head_of(types, field.ty)).max().unwrap_or(2),
+        Type::Tuple(_) | Type::Option(_) => 2,
+        _ => bytes_of(types, element).max(2),
+    }
+}
+
 impl Program {
     /// Bytes of a value of this type: parts follow each other without padding; an `Option` has one byte before its value.
     #[must_use]
     pub fn bytes(&self, ty: TypeId) -> usize {
-        match &self.types[ty as usize] {
-            Type::Bool => 1,
-            Type::Int(int) => int.bits() as usize / 8,
-            Type::Float(float) => float.bits() as usize / 8,
-            Type::Array { element, len } => self.bytes(*element).saturating_mul(*len as usize),
-            Type::Struct { fields, .. } => fields.iter().map(|field| self.bytes(field.ty)).sum(),
-            Type::Tuple(parts) => parts.iter().map(|part| self.bytes(*part)).sum(),
-            Type::Option(inner) => 1 + self.bytes(*inner),
-            Type::Enum { number, .. } => number.bits() as usize / 8,
+        bytes_of(&self.types, ty)
+    }
+
+    /// The layout of a vector or string.
+    pub(crate) fn bounded(&self, ty: TypeId) -> Option<Layout> {
+        let Type::Bounded { element, capacity, .. } = self.types[ty as usize] else { return None };
+        Some(Layout { head: head_of(&self.types, element), element: self.bytes(element), capacity: capacity as usize })
+    }
+
+    /// The type of a place, without checking its indices.
+    pub(crate) fn place_type(&self, function: &Function, place: &Place) -> TypeId {
+        place.steps.iter().fold(function.locals[place.root as usize].ty, |ty, step| self.step_type(ty, *step))
+    }
+
+    pub(crate) fn step_type(&self, ty: TypeId, step: Step) -> TypeId {
+        match (step, &self.types[ty as usize]) {
+            (Step::Field(at), Type::Struct { fields, .. }) => fields[at as usize].ty,
+            (Step::Field(at), Type::Tuple(parts)) => parts[at as usize],
+            (_, Type::Array { element, .. } | Type::Bounded { element, .. }) => *element,
+            _ => ty,
         }
+    }
+
+    /// Ring slots of the longest message that it handles or sends.
+    #[must_use]
+    pub fn message_slots(&self) -> usize {
+        self.messages.iter().map(|message| slots_for(self.bytes(message.ty))).max().unwrap_or(1)
+    }
+
+    /// Whether its code contains the call of `Ctx` with this name.
+    #[must_use]
+    pub fn calls(&self, name: &str) -> bool {
+        self.invocations().any(|invocation| invocation.call.name == name)
+    }
+
+    /// The messages that it sends, each once.
+    #[must_use]
+    pub fn sent_messages(&self) -> Vec<&Message> {
+        let sent: std::collections::BTreeSet<u32> = self.invocations().filter_map(|it| Some(it.message?.0)).collect();
+        sent.into_iter().filter_map(|at| self.messages.get(at as usize)).collect()
+    }
+
+    fn invocations(&self) -> impl Iterator<Item = Invocation> {
+        let stmts = self.functions.iter().flat_map(|function| function.blocks.iter().flatten());
+        stmts.filter_map(|stmt| Invocation::decode(&stmt.kind))
+    }
+
+    /// Its source files, in the order in which fault sites number them.
+    #[must_use]
+    pub fn files(&self) -> Vec<&str> {
+        let others = self.functions.iter().map(|function| function.file.as_str()).filter(|file| !file.is_empty());
+        crate::source_files(&self.file, others)
+    }
+
+    /// The fault site of a line of a function.
+    pub(crate) fn site(&self, function: &Function, line: u32) -> u32 {
+        if function.file.is_empty() {
+            return Failure::site_of(0, line);
+        }
+        self.files().iter().position(|file| *file == function.file).map_or(0, |file| Failure::site_of(file, line))
     }
 
     /// Offset and type of a part of a struct or tuple.

@@ -180,6 +180,8 @@ pub enum Lit {
         /// Its suffix.
         suffix: Option<Float>,
     },
+    /// A string.
+    Text(String),
 }
 
 /// An expression.
@@ -260,31 +262,6 @@ pub enum AssignOp {
     Bits(BinaryOp),
 }
 
-/// A call of the `Ctx`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CtxCall {
-    /// `ctx.tell(to, &message)`
-    Tell,
-    /// `ctx.reply(&message)`
-    Reply,
-    /// `ctx.after(delay, &message)`
-    After,
-    /// `ctx.sender()`
-    Sender,
-    /// `ctx.key()`
-    Key,
-    /// `ctx.now()`
-    Now,
-    /// `ctx.stop()`
-    Stop,
-    /// `ctx.fail(code)`
-    Fail,
-    /// `ctx.random()`
-    Random,
-    /// `ctx.random_below(bound)`
-    RandomBelow,
-}
-
 /// What an expression is.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names of Rust's own grammar")]
@@ -356,16 +333,23 @@ pub enum ExprKind {
         tag: u32,
         key: Box<Expr>,
     },
-    /// `ctx.name(..)`; for sends the message's position among the externals' messages.
+    /// `ctx.name(..)`; `call` is a position in [`crate::ctx::CALLS`]. If the text names the type of a sent message, `message` is its position
+    /// among the externals' messages.
     Ctx {
-        call: CtxCall,
+        call: u32,
         args: Vec<Expr>,
         message: Option<u32>,
     },
     Struct {
         ty: Type,
         fields: Vec<(String, Expr)>,
+        /// `..base`
+        base: Option<Box<Expr>>,
     },
+    /// A `BoundedString` with this text, of whatever capacity its use demands.
+    NewText(String),
+    /// An empty `BoundedVec`, of whatever type its use demands.
+    NewVector,
     Tuple(Vec<Expr>),
     Array(Vec<Expr>),
     Repeat {
@@ -439,6 +423,6 @@ pub enum Over {
         /// Whether the end belongs to it.
         inclusive: bool,
     },
-    /// The elements of an array.
+    /// The elements of an array or vector.
     Array(Box<Expr>),
 }

@@ -2,8 +2,9 @@
 
 use std::fmt::{self, Write as _};
 
+use crate::ctx::Invocation;
 use crate::program::{
-    Arg, CtxValue, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, StmtKind, Target, Type, TypeId, Value,
+    Arg, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId, Value,
 };
 
 /// A program as text.
@@ -29,8 +30,8 @@ impl fmt::Display for Show<'_> {
         )?;
         for ty in &program.types {
             if let Type::Struct { name, fields } = ty {
-                let fields: Vec<String> =
-                    fields.iter().map(|field| format!("{}: {}", field.name, self.ty(field.ty))).collect();
+                let named = fields.iter().filter(|field| !field.name.is_empty());
+                let fields: Vec<String> = named.map(|field| format!("{}: {}", field.name, self.ty(field.ty))).collect();
                 writeln!(f, "struct {name} {{ {} }}", fields.join(", "))?;
             }
             if let Type::Enum { name, number, variants } = ty {
@@ -60,6 +61,8 @@ impl Show<'_> {
                 format!("({})", parts.iter().map(|part| self.ty(*part)).collect::<Vec<_>>().join(", "))
             }
             Type::Option(inner) => format!("Option<{}>", self.ty(*inner)),
+            Type::Bounded { capacity, is_text: true, .. } => format!("BoundedString<{capacity}>"),
+            Type::Bounded { element, capacity, .. } => format!("BoundedVec<{}, {capacity}>", self.ty(*element)),
         }
     }
 
@@ -87,6 +90,17 @@ impl Show<'_> {
         for stmt in &function.blocks[id as usize] {
             let pad = "    ".repeat(depth);
             match &stmt.kind {
+                StmtKind::Set { value: Value::Ctx(_) | Value::RandomBelow(_), .. }
+                | StmtKind::Ctx { .. }
+                | StmtKind::Send { .. }
+                | StmtKind::Fail(_)
+                | StmtKind::Stop => writeln!(f, "{pad}{}", self.invocation(function, &stmt.kind).unwrap_or_default())?,
+                StmtKind::Bounded { op, on, args, to } => {
+                    let args: Vec<String> = args.iter().map(|arg| self.operand(function, *arg)).collect();
+                    let to = to.map(|to| format!("{} = ", name(function, to))).unwrap_or_default();
+                    let op = snake_case(&format!("{op:?}"));
+                    writeln!(f, "{pad}{to}{}.{op}({})", self.place(function, on), args.join(", "))?;
+                }
                 StmtKind::Set { to, value } => {
                     writeln!(f, "{pad}{} = {}", self.place(function, to), self.value(function, value))?;
                 }
@@ -128,22 +142,22 @@ impl Show<'_> {
                 StmtKind::Leave(block) => writeln!(f, "{pad}leave {block}")?,
                 StmtKind::Return(None) => writeln!(f, "{pad}return")?,
                 StmtKind::Return(Some(value)) => writeln!(f, "{pad}return {}", self.operand(function, *value))?,
-                StmtKind::Fail(code) => writeln!(f, "{pad}fail {}", self.operand(function, *code))?,
                 StmtKind::Unreachable => writeln!(f, "{pad}unreachable")?,
-                StmtKind::Send { to, message, body } => {
-                    let message = &self.0.messages[*message as usize].name;
-                    let operand = |operand| self.operand(function, operand);
-                    let to = match to {
-                        Target::Actor { tag, key } => format!("tell {} {}", operand(*tag), operand(*key)),
-                        Target::Sender => "reply".to_owned(),
-                        Target::Later { delay_ms } => format!("after {}", operand(*delay_ms)),
-                    };
-                    writeln!(f, "{pad}{to} {message} {}", operand(*body))?;
-                }
-                StmtKind::Stop => writeln!(f, "{pad}stop")?,
             }
         }
         Ok(())
+    }
+
+    fn invocation(&self, function: &Function, stmt: &StmtKind) -> Option<String> {
+        let Invocation { call, args, message, results } = Invocation::decode(stmt)?;
+        let mut args: Vec<String> = args.iter().map(|arg| self.operand(function, *arg)).collect();
+        if let Some((message, body)) = message {
+            args.push(format!("{} {}", self.0.messages[message as usize].name, self.operand(function, body)));
+        }
+        let results: Vec<String> =
+            results.iter().map(|to| to.map_or("_".to_owned(), |to| name(function, to))).collect();
+        let to = if results.is_empty() { String::new() } else { format!("{} = ", results.join(", ")) };
+        Some(format!("{to}ctx.{}({})", call.name, args.join(", ")))
     }
 
     fn operand(&self, function: &Function, operand: Operand) -> String {
@@ -155,6 +169,11 @@ impl Show<'_> {
 
     fn constant(&self, at: u32) -> String {
         let constant = &self.0.consts[at as usize];
+        if let (Type::Bounded { is_text: true, .. }, Some(layout)) =
+            (&self.0.types[constant.ty as usize], self.0.bounded(constant.ty))
+        {
+            return format!("{:?}", String::from_utf8_lossy(layout.used(&constant.bytes)));
+        }
         let mut word = [0; 16];
         let Some(lower) = word.get_mut(..constant.bytes.len()) else { return format!("const{at}") };
         lower.copy_from_slice(&constant.bytes);
@@ -190,7 +209,7 @@ impl Show<'_> {
                     text += &format!(".{at}");
                     ty = parts[*at as usize];
                 }
-                (Step::Index(at), Type::Array { element, .. }) => {
+                (Step::Index(at), Type::Array { element, .. } | Type::Bounded { element, .. }) => {
                     text += &format!("[{}]", self.operand(function, *at));
                     ty = *element;
                 }
@@ -212,12 +231,9 @@ impl Show<'_> {
             Value::Repeat(value) => format!("[{}; ..]", operand(value)),
             Value::IsSome(value) => format!("is_some({})", operand(value)),
             Value::Inner(value) => format!("inner({})", operand(value)),
-            Value::Ctx(CtxValue::Key) => "ctx.key".to_owned(),
-            Value::Ctx(CtxValue::Now) => "ctx.now".to_owned(),
-            Value::Ctx(CtxValue::Random) => "ctx.random".to_owned(),
-            Value::RandomBelow(bound) => format!("ctx.random_below({})", operand(bound)),
-            Value::Ctx(CtxValue::SenderSet) => "ctx.sender.set".to_owned(),
-            Value::Ctx(CtxValue::SenderKey) => "ctx.sender.key".to_owned(),
+            Value::Some(value) => format!("some({})", operand(value)),
+            // These are invocations.
+            Value::Ctx(_) | Value::RandomBelow(_) => String::new(),
         }
     }
 }
@@ -234,15 +250,17 @@ pub(crate) fn op_name(op: Op) -> String {
         Op::Arith(arith, Mode::Wrapping) => format!("wrapping_{}", arith.name()),
         Op::Arith(arith, Mode::Saturating) => format!("saturating_{}", arith.name()),
         Op::Arith(arith, Mode::Optional) => format!("checked_{}", arith.name()),
-        other => {
-            let mut text = String::new();
-            for c in format!("{other:?}").chars() {
-                if c.is_ascii_uppercase() && !text.is_empty() {
-                    text.push('_');
-                }
-                text.push(c.to_ascii_lowercase());
-            }
-            text
-        }
+        other => snake_case(&format!("{other:?}")),
     }
+}
+
+pub(crate) fn snake_case(name: &str) -> String {
+    let mut text = String::new();
+    for c in name.chars() {
+        if c.is_ascii_uppercase() && !text.is_empty() {
+            text.push('_');
+        }
+        text.push(c.to_ascii_lowercase());
+    }
+    text
 }

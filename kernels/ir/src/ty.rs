@@ -156,11 +156,32 @@ pub enum Ty {
     Option(Box<Ty>),
     /// `&T`, `&mut T`
     Ref(Box<Ty>),
+    /// `BoundedVec`: the element, and the capacity as a [`Ty::Capacity`] or a variable.
+    Vector(Box<Ty>, Box<Ty>),
+    /// `BoundedString`, or a string literal: the capacity, as for a vector.
+    Text(Box<Ty>),
+    /// The capacity of a vector or string.
+    Capacity(u32),
     /// Not known yet: a position in a list of variables.
     Var(u32),
 }
 
 impl Ty {
+    /// A string of this capacity.
+    #[must_use]
+    pub fn text(capacity: usize) -> Ty {
+        Ty::Text(Box::new(Ty::Capacity(capacity as u32)))
+    }
+
+    /// The type of the elements of an array or vector, or of the bytes of a string.
+    pub(crate) fn element(&self) -> Option<Ty> {
+        match self {
+            Ty::Array(element, _) | Ty::Vector(element, _) => Some((**element).clone()),
+            Ty::Text(_) => Some(Ty::Int(Int::U8)),
+            _ => None,
+        }
+    }
+
     /// Without references.
     #[must_use]
     pub fn target(&self) -> &Ty {
@@ -191,6 +212,9 @@ impl fmt::Display for Ty {
             }
             Ty::Option(inner) => write!(f, "Option<{inner}>"),
             Ty::Ref(inner) => write!(f, "&{inner}"),
+            Ty::Vector(element, capacity) => write!(f, "BoundedVec<{element}, {capacity}>"),
+            Ty::Text(capacity) => write!(f, "BoundedString<{capacity}>"),
+            Ty::Capacity(capacity) => write!(f, "{capacity}"),
             Ty::Var(_) => f.write_str("_"),
         }
     }

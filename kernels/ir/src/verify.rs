@@ -6,17 +6,22 @@
 
 use std::collections::BTreeSet;
 
-use ringfleet_abi::limits::{MAX_SENDS_LIMIT, PAYLOAD_BYTES_MAX, STATE_BYTES_MAX};
+use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
 
 use crate::Error;
+use crate::ctx::Invocation;
 use crate::program::{
-    Arg, Arith, BlockId, CtxValue, FORMAT, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, Stmt,
-    StmtKind, Target, Type, TypeId, Value, Variant,
+    Arg, Arith, BlockId, FORMAT, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, Stmt, StmtKind, Type,
+    TypeId, Value, Variant,
 };
 use crate::scalar::Scalar;
 use crate::ty::{Float, Int};
 
 mod calls;
+mod intrinsics;
+mod values;
+
+pub(crate) use values::{Strictness, valid};
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -67,7 +72,7 @@ pub fn verify(program: &Program) -> Result<()> {
         if bytes(constant.ty) != Some(constant.bytes.len()) {
             return wrong("a constant of another length than its type");
         }
-        if !valid(program, constant.ty, &constant.bytes) {
+        if !valid(program, constant.ty, &constant.bytes, Strictness::Canonical) {
             return wrong("a constant that is no value of its type");
         }
     }
@@ -80,7 +85,7 @@ pub fn verify(program: &Program) -> Result<()> {
     if !is_plain(program.state) || program.initial.len() != program.bytes(program.state) {
         return wrong("the state is not plain data of the length of its initial value");
     }
-    if !valid(program, program.state, &program.initial) {
+    if !valid(program, program.state, &program.initial, Strictness::Canonical) {
         return wrong("an initial state that is no value of its type");
     }
     if program.initial.len() > STATE_BYTES_MAX {
@@ -90,8 +95,8 @@ pub fn verify(program: &Program) -> Result<()> {
         return wrong("a handling would send too many messages");
     }
     for message in &program.messages {
-        if !is_plain(message.ty) || program.bytes(message.ty) > PAYLOAD_BYTES_MAX || message.kind == 0 {
-            return wrong("a message that is not plain data of at most 32 bytes, or without kind");
+        if !is_plain(message.ty) || program.bytes(message.ty) > MESSAGE_BYTES_MAX || message.kind == 0 {
+            return wrong("a message that is not plain data of at most 512 bytes, or without kind");
         }
     }
     let mut kinds = BTreeSet::new();
@@ -127,7 +132,7 @@ fn check_types(program: &Program) -> Result<()> {
             Type::Enum { .. } => {
                 return Err(Error::new(0, "an enum without 0, with variants out of order, or of another number"));
             }
-            Type::Array { element, .. } => vec![*element],
+            Type::Array { element, .. } | Type::Bounded { element, .. } => vec![*element],
             Type::Option(inner) => vec![*inner],
             Type::Tuple(parts) => parts.clone(),
             Type::Struct { fields, .. } => fields.iter().map(|field| field.ty).collect(),
@@ -141,11 +146,21 @@ fn check_types(program: &Program) -> Result<()> {
             Type::Array { len, .. } => each.saturating_mul(*len as usize),
             Type::Bool | Type::Int(_) | Type::Float(_) | Type::Enum { .. } => program.bytes(at as TypeId),
             Type::Option(_) => each + 1,
+            Type::Bounded { .. } => program.bytes(at as TypeId),
             _ => each,
         };
         let count = parts.iter().fold(1_usize, |sum, part| sum.saturating_add(nodes[*part as usize]));
         if depth > TYPE_DEPTH_MAX || size > STACK_BYTES_MAX || count > TYPE_NODES_MAX {
             return Err(Error::new(0, "a type that is too large or nested too deeply"));
+        }
+        if let Type::Bounded { element, capacity, is_text } = *ty {
+            let fits = match is_text {
+                true => program.types[element as usize] == Type::Int(Int::U8),
+                false => plain(program, element) && c_align(program, at as TypeId).is_some(),
+            };
+            if !fits || capacity > u16::MAX.into() {
+                return Err(Error::new(0, "a vector needs plain, non-empty elements and a capacity of 1 to 65535"));
+            }
         }
         depths.push(depth);
         sizes.push(size);
@@ -163,27 +178,12 @@ fn is_enum(number: Int, variants: &[Variant]) -> bool {
         && variants.last().is_some_and(|last| u64::from(last.value) >> number.bits() == 0)
 }
 
-/// For every type whether there are enums in it: whether some bits are no value.
-pub(crate) fn with_enums(program: &Program) -> Vec<bool> {
-    let mut with: Vec<bool> = Vec::new();
-    for ty in &program.types {
-        with.push(match ty {
-            Type::Enum { .. } => true,
-            Type::Bool | Type::Int(_) | Type::Float(_) => false,
-            Type::Array { element: inner, .. } | Type::Option(inner) => with[*inner as usize],
-            Type::Tuple(parts) => parts.iter().any(|part| with[*part as usize]),
-            Type::Struct { fields, .. } => fields.iter().any(|field| with[field.ty as usize]),
-        });
-    }
-    with
-}
-
-/// Whether every pattern of bits is a value, but for enums.
+/// Whether a state or message may contain it.
 fn plain(program: &Program, ty: TypeId) -> bool {
     match &program.types[ty as usize] {
         Type::Int(int) => !matches!(int, Int::Usize | Int::Isize),
-        Type::Float(_) | Type::Enum { .. } => true,
-        Type::Array { element, .. } => plain(program, *element),
+        Type::Bool | Type::Float(_) | Type::Enum { .. } => true,
+        Type::Array { element, .. } | Type::Bounded { element, .. } => plain(program, *element),
         Type::Struct { fields, .. } => fields.iter().all(|field| plain(program, field.ty)),
         _ => false,
     }
@@ -193,7 +193,9 @@ fn plain(program: &Program, ty: TypeId) -> bool {
 /// begins where the one before it ends, aligned, and nothing is padded. `None`: C would lay it out in another way.
 fn c_align(program: &Program, ty: TypeId) -> Option<usize> {
     match &program.types[ty as usize] {
-        Type::Array { element, len } => (*len > 0).then(|| c_align(program, *element)).flatten(),
+        Type::Array { element, len } | Type::Bounded { element, capacity: len, .. } => {
+            (*len > 0).then(|| c_align(program, *element)).flatten()
+        }
         Type::Struct { fields, .. } => {
             let (mut end, mut align) = (0_usize, None);
             for field in fields {
@@ -207,33 +209,6 @@ fn c_align(program: &Program, ty: TypeId) -> Option<usize> {
             align.filter(|align| end.is_multiple_of(*align))
         }
         _ => Some(program.bytes(ty)),
-    }
-}
-
-/// Whether the bytes are a value: of the right length, a `bool` is 0 or 1, and an enum one of its variants.
-pub(crate) fn valid(program: &Program, ty: TypeId, bytes: &[u8]) -> bool {
-    match &program.types[ty as usize] {
-        Type::Bool => bytes[0] < 2,
-        Type::Int(_) | Type::Float(_) => true,
-        Type::Enum { variants, .. } => {
-            let mut word = [0; 4];
-            word[..bytes.len()].copy_from_slice(bytes);
-            variants.binary_search_by_key(&u32::from_le_bytes(word), |variant| variant.value).is_ok()
-        }
-        Type::Array { element, .. } => {
-            let size = program.bytes(*element);
-            size == 0 || bytes.chunks(size).all(|bytes| valid(program, *element, bytes))
-        }
-        Type::Option(inner) => bytes[0] < 2 && valid(program, *inner, &bytes[1..]),
-        Type::Tuple(_) | Type::Struct { .. } => {
-            let parts = program.parts(ty).unwrap_or_default();
-            let mut rest = bytes;
-            parts.iter().all(|part| {
-                let (own, behind) = rest.split_at(program.bytes(*part));
-                rest = behind;
-                valid(program, *part, own)
-            })
-        }
     }
 }
 
@@ -329,6 +304,9 @@ impl<'a> Check<'a> {
     }
 
     fn stmt(&mut self, id: BlockId, stmt: &Stmt, mut set: Set, depth: usize) -> Result<Set> {
+        if let Some(invocation) = Invocation::decode(&stmt.kind) {
+            return self.invocation(&invocation, set);
+        }
         match &stmt.kind {
             StmtKind::Set { to, value } => {
                 self.value(value, self.target(to, &set)?, &set)?;
@@ -392,26 +370,11 @@ impl<'a> Check<'a> {
                 }
                 set = None;
             }
-            StmtKind::Fail(code) => {
-                self.scalar_is(*code, Scalar::Int(Int::U16), &set)?;
-                set = None;
-            }
             StmtKind::Unreachable => set = None,
-            StmtKind::Send { to, message, body } => {
-                match to {
-                    Target::Actor { tag, key } => {
-                        self.scalar_is(*tag, Scalar::Int(Int::U32), &set)?;
-                        self.scalar_is(*key, Scalar::Int(Int::U64), &set)?;
-                    }
-                    Target::Sender => {}
-                    Target::Later { delay_ms } => self.scalar_is(*delay_ms, Scalar::Int(Int::U32), &set)?,
-                }
-                let body = self.operand(*body, &set)?;
-                if self.program.messages.get(*message as usize).map(|message| message.ty) != Some(body) {
-                    return self.wrong("a message of another type");
-                }
+            StmtKind::Bounded { op, on, args, to } => self.bounded(*op, on, args, *to, &mut set)?,
+            StmtKind::Ctx { .. } | StmtKind::Send { .. } | StmtKind::Fail(_) | StmtKind::Stop => {
+                return self.wrong("an unknown call of the `Ctx`");
             }
-            StmtKind::Stop => {}
         }
         Ok(set)
     }
@@ -482,7 +445,7 @@ impl<'a> Check<'a> {
                     Some(part) => part,
                     None => return self.wrong("a field that is not there"),
                 },
-                (Step::Index(at), Type::Array { element, .. }) => {
+                (Step::Index(at), Type::Array { element, .. } | Type::Bounded { element, .. }) => {
                     self.scalar_is(*at, Scalar::Int(Int::Usize), set)?;
                     *element
                 }
@@ -561,14 +524,9 @@ impl<'a> Check<'a> {
                 let ty = self.operand(*operand, set)?;
                 matches!(self.program.types[ty as usize], Type::Option(inner) if inner == to)
             }
-            Value::Ctx(CtxValue::Key | CtxValue::Now | CtxValue::SenderKey | CtxValue::Random) => {
-                self.scalar(to) == Some(Scalar::Int(Int::U64))
-            }
-            Value::RandomBelow(bound) => {
-                self.scalar_is(*bound, Scalar::Int(Int::U64), set)?;
-                self.scalar(to) == Some(Scalar::Int(Int::U64))
-            }
-            Value::Ctx(CtxValue::SenderSet) => self.scalar(to) == Some(Scalar::Int(Int::U16)),
+            Value::Some(operand) => self.program.types[to as usize] == Type::Option(self.operand(*operand, set)?),
+            // Valid uses of these are invocations.
+            Value::Ctx(_) | Value::RandomBelow(_) => false,
         };
         if fits { Ok(()) } else { self.wrong(format!("a value of another type: {value:?}")) }
     }

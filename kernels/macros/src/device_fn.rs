@@ -25,13 +25,13 @@ pub fn device_fn(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
         Ok(item) => item,
         Err(_) => {
             let first: TokenStream = item.into_iter().take(2).collect();
-            return Err(Error::new_spanned(first, "`#[device_fn]` stands on a free function"));
+            return Err(Error::new_spanned(first, "`#[device_fn]` applies to a free function"));
         }
     };
     if let Some(receiver) = sig.receiver() {
         return Err(Error::new_spanned(
             receiver,
-            "`#[device_fn]` stands on a free function; the functions of an `impl` with `#[handlers]` need no attribute",
+            "`#[device_fn]` applies to a free function; the functions of an `impl` with `#[handlers]` need no attribute",
         ));
     }
     let item = ImplItemFn { attrs, vis, defaultness: None, sig, block: *block };

@@ -37,10 +37,12 @@ pub fn plain(item: &ItemEnum) -> Result<TokenStream> {
         #item
         // SAFETY: the enum has no data and a variant whose number is 0, or the macro would have refused it.
         unsafe impl #krate::__private::bytemuck::Zeroable for #ident {}
-        impl #krate::Plain for #ident {
+        // SAFETY: the enum is stored as this number, and `valid` accepts only its variants.
+        unsafe impl #krate::Plain for #ident {
             const TYPE: #krate::FieldType =
                 #krate::FieldType::Enum(#name, &<#number as #krate::Plain>::TYPE, &[#(#descriptors),*]);
             type Raw = #number;
+            type Head = <#number as #krate::Plain>::Head;
             #[inline(always)]
             fn raw(self) -> #number {
                 self as #number

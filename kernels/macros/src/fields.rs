@@ -1,9 +1,9 @@
 //! The fields of messages and states: which types they may have, and where they lie.
 //!
-//! `repr(C)` without padding: every field starts where the one before it ends. Where all types are known to the macro it computes
-//! the layout and reports at the field; where a field is another struct, generated asserts do the same.
+//! The layout is `repr(C)`. Where all types are known to the macro it computes the size and reports at the field that exceeds the limit.
+//! Otherwise a generated assertion checks it.
 
-use syn::{Error, Expr, Ident, Lit, Result, Type};
+use syn::{Error, Expr, ExprLit, GenericArgument, Ident, Lit, PathArguments, Result, Type};
 
 use crate::text;
 
@@ -13,6 +13,8 @@ struct Layout {
     bytes: usize,
     align: usize,
 }
+
+const BYTE: Layout = Layout { bytes: 1, align: 1 };
 
 /// What the fields belong to, for error messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +63,10 @@ pub fn check(owner: Owner, item: &syn::ItemStruct, bytes_max: usize) -> Result<F
     for field in named {
         let Some(ident) = field.ident.clone() else { continue };
         if let Some(attr) = field.attrs.iter().find(|attr| attr.path().is_ident("cfg")) {
-            push(&mut errors, Error::new_spanned(attr, "fields are always there: builds that differ could not talk"));
+            push(
+                &mut errors,
+                Error::new_spanned(attr, "`#[cfg]` is not allowed on a field: every build must have the same layout"),
+            );
         }
         match layout_of(owner, &ident, &field.ty) {
             Ok(layout) => layouts.push(layout),
@@ -75,7 +80,7 @@ pub fn check(owner: Owner, item: &syn::ItemStruct, bytes_max: usize) -> Result<F
     let known = layouts.iter().all(Option::is_some);
     if known {
         let layouts: Vec<Layout> = layouts.into_iter().flatten().collect();
-        check_layout(owner, item, &fields, &layouts, bytes_max)?;
+        check_size(owner, &fields, &layouts, bytes_max)?;
     }
     Ok(Fields { fields, known })
 }
@@ -88,45 +93,14 @@ pub fn push(errors: &mut Option<Error>, error: Error) {
     }
 }
 
-fn check_layout(
-    owner: Owner,
-    item: &syn::ItemStruct,
-    fields: &[(Ident, Type)],
-    layouts: &[Layout],
-    bytes_max: usize,
-) -> Result<()> {
+fn check_size(owner: Owner, fields: &[(Ident, Type)], layouts: &[Layout], bytes_max: usize) -> Result<()> {
     let mut end = 0_usize;
-    let mut align = 1_usize;
     for ((ident, _), layout) in fields.iter().zip(layouts) {
-        let gap = end.next_multiple_of(layout.align) - end;
-        if gap != 0 {
-            return Err(Error::new(
-                ident.span(),
-                format!(
-                    "{gap} bytes of padding before field `{ident}`: its type is aligned to {} bytes and the fields before it \
-                     end at byte {end}; order the fields from the most aligned to the least, or put `_pad: [u8; {gap}]` \
-                     before it",
-                    layout.align
-                ),
-            ));
-        }
-        end += layout.bytes;
-        align = align.max(layout.align);
+        end = end.next_multiple_of(layout.align).saturating_add(layout.bytes);
+        // The limits are multiples of every alignment, so trailing padding cannot exceed them.
         if end > bytes_max {
             return Err(Error::new(ident.span(), too_long(owner, ident, end, bytes_max)));
         }
-    }
-    let gap = end.next_multiple_of(align) - end;
-    if gap != 0 {
-        let last = fields.last().map_or(&item.ident, |(ident, _)| ident);
-        return Err(Error::new(
-            last.span(),
-            format!(
-                "{gap} bytes of padding after field `{last}`: `{}` is aligned to {align} bytes and its fields end at byte \
-                 {end}; add `_pad: [u8; {gap}]` after it",
-                item.ident
-            ),
-        ));
     }
     Ok(())
 }
@@ -152,14 +126,7 @@ fn layout_of(owner: Owner, field: &Ident, ty: &Type) -> Result<Option<Layout>> {
         Type::Group(inner) => layout_of(owner, field, &inner.elem),
         Type::Array(array) => {
             let element = layout_of(owner, field, &array.elem)?;
-            let len = match &array.len {
-                Expr::Lit(lit) => match &lit.lit {
-                    Lit::Int(int) => int.base10_parse::<usize>().ok(),
-                    _ => None,
-                },
-                _ => None,
-            };
-            let known = element.zip(len);
+            let known = element.zip(literal(&array.len));
             Ok(known.map(|(element, len)| Layout { bytes: element.bytes.saturating_mul(len), align: element.align }))
         }
         Type::Path(path) if path.qself.is_none() => {
@@ -168,20 +135,48 @@ fn layout_of(owner: Owner, field: &Ident, ty: &Type) -> Result<Option<Layout>> {
             if let Some(bytes) = scalar_bytes(&name) {
                 return Ok(Some(Layout { bytes, align: bytes }));
             }
+            let arguments: Vec<&GenericArgument> = match &last.arguments {
+                PathArguments::AngleBracketed(list) => list.args.iter().collect(),
+                _ => Vec::new(),
+            };
+            let capacity = match arguments.last() {
+                Some(GenericArgument::Const(capacity)) => literal(capacity),
+                _ => None,
+            };
+            let bounded = |element: Option<Layout>| match element.zip(capacity) {
+                Some((_, 0)) => refuse("its capacity must be at least 1"),
+                known => Ok(known.map(|(Layout { bytes, align }, capacity)| Layout {
+                    bytes: bytes.saturating_mul(capacity).saturating_add(align.max(2)),
+                    align,
+                })),
+            };
+            match (name.as_str(), &arguments[..]) {
+                ("bool", _) => return Ok(Some(BYTE)),
+                ("BoundedString", _) => return bounded(Some(BYTE)),
+                ("BoundedVec", [GenericArgument::Type(element), _]) => {
+                    return bounded(layout_of(owner, field, element)?);
+                }
+                _ => {}
+            }
             match instead_of(&name) {
                 Some(instead) => refuse(instead),
                 None if !last.arguments.is_empty() => {
-                    refuse("types with parameters are not plain data; write a struct with `#[plain]`")
+                    refuse("generic types are not plain data; write a struct with `#[plain]`")
                 }
                 None => Ok(None),
             }
         }
-        Type::Reference(_) | Type::Ptr(_) => {
-            refuse("an address means nothing on another device; hold the value itself")
-        }
+        Type::Reference(_) | Type::Ptr(_) => refuse("a pointer is not valid on another device; store the value itself"),
         Type::Tuple(_) => refuse("the layout of a tuple is not fixed; write a struct with `#[plain]`"),
-        Type::Slice(_) => refuse("it has no fixed size; use an array such as `[u8; 16]`"),
-        _ => refuse("use a fixed-size integer, `f32`, `f64`, an array of those, or a struct with `#[plain]`"),
+        Type::Slice(_) => refuse("it has no fixed size; use an array or `BoundedVec<T, N>`"),
+        _ => refuse("use a number, `bool`, `BoundedString`, `BoundedVec`, array or `#[plain]` type"),
+    }
+}
+
+fn literal(expr: &Expr) -> Option<usize> {
+    match expr {
+        Expr::Lit(ExprLit { lit: Lit::Int(int), .. }) => int.base10_parse().ok(),
+        _ => None,
     }
 }
 
@@ -200,16 +195,15 @@ pub fn scalar_bytes(name: &str) -> Option<usize> {
 /// What to write instead of a well-known type that is not plain.
 fn instead_of(name: &str) -> Option<&'static str> {
     Some(match name {
-        "bool" => "not every byte is a `bool`; use `u8` with 0 and 1, or a bit of a flags field",
         "char" => "not every number is a `char`; use `u32`",
         "usize" => "its size differs between machines; use `u64`",
         "isize" => "its size differs between machines; use `i64`",
-        "String" | "str" => "text has no fixed size; use an array such as `[u8; 16]`",
+        "String" | "str" => "it has no fixed size; use `BoundedString<N>`, which holds up to N bytes",
         "Vec" | "VecDeque" | "HashMap" | "BTreeMap" | "HashSet" | "BTreeSet" => {
-            "it has no fixed size; use an array and a count"
+            "it has no fixed size; use `BoundedVec<T, N>`, which holds up to N elements"
         }
-        "Box" | "Rc" | "Arc" | "Cow" => "an address means nothing on another device; hold the value itself",
-        "Option" => "use a value that means none, or a flag beside it",
+        "Box" | "Rc" | "Arc" | "Cow" => "a pointer is not valid on another device; store the value itself",
+        "Option" => "use a sentinel value, or add a `bool` field",
         "Cell" | "RefCell" | "Mutex" | "RwLock" => "an actor handles one message at a time; hold the value itself",
         "Duration" | "Instant" | "SystemTime" => "use `u64` milliseconds",
         _ => return None,

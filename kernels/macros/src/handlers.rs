@@ -9,7 +9,7 @@ use syn::{Attribute, Error, FnArg, ImplItem, ImplItemFn, ItemImpl, Pat, Result, 
 
 use crate::fields::push;
 use crate::ir::{Function, Param, Program, Receiver, Role};
-use crate::lower::{Known, Lowering};
+use crate::lower::{Known, Lowering, Scope};
 use crate::native::Native;
 use crate::paths::actor_crate;
 use crate::structs::type_name;
@@ -27,7 +27,7 @@ pub fn handlers(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
         Ok(item) => item,
         Err(_) => {
             let first: TokenStream = item.into_iter().take(2).collect();
-            return Err(Error::new_spanned(first, "`#[handlers]` stands on an `impl` block of an actor"));
+            return Err(Error::new_spanned(first, "`#[handlers]` applies to an `impl` block of an actor"));
         }
     };
     let actor = actor_ident(&item)?;
@@ -64,6 +64,7 @@ pub fn read(item: &ItemImpl, actor: &Ident, is_actor: bool) -> Result<Program> {
     for item in &item.items {
         match item {
             ImplItem::Fn(function) => functions.push(function),
+            ImplItem::Const(constant) if types::is_str(&constant.ty) => consts.push(constant.clone()),
             ImplItem::Const(constant) => match types::check(&constant.ty, Place::Value) {
                 Ok(()) => consts.push(constant.clone()),
                 Err(error) => push(&mut errors, error),
@@ -151,7 +152,13 @@ pub fn function_of(function: &ImplItemFn, known: &Known<'_>) -> Result<Function>
     {
         messages.push((name, message.path.clone()));
     }
-    let mut lowering = Lowering { known, ctx, messages, calls: Vec::new(), sends: Vec::new() };
+    let mut lowering = Lowering {
+        known,
+        ctx,
+        scope: Scope { messages, references: Vec::new() },
+        calls: Vec::new(),
+        sends: Vec::new(),
+    };
     let body = lowering.block(&function.block)?;
     let Lowering { calls, sends, .. } = lowering;
     Ok(Function {
@@ -318,12 +325,15 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
     let handled = handled_messages(program);
     let messages: Vec<&Type> = handled.iter().map(|(_, message)| *message).collect();
     // One set of names for the arms, which have the spans of the user's types, and for the function around them.
-    let [state, incoming, ctx] = ["state", "incoming", "ctx"].map(|name| Ident::new(name, Span::mixed_site()));
+    let [state, incoming, ctx, body, outcome] =
+        ["__state", "__incoming", "__ctx", "__body", "__outcome"].map(|name| Ident::new(name, Span::mixed_site()));
+    let probe = quote!(#krate::__private::Probe);
     let arms = handled.iter().map(|(name, message)| {
-        quote_spanned! { message.span() =>
-            <#message as #krate::Message>::KIND => {
-                let message = #krate::__private::message_of::<#message>(#incoming, #ctx)?;
-                #krate::__private::state_of::<#actor>(#state)?.#name(&message, #ctx, &#fuel)
+        let krate = native.krate_at(message.span());
+        quote! {
+            #probe::<#message>::KIND => {
+                let #body = #krate::__private::message_of::<#message>(#incoming, #ctx)?;
+                #probe::<#actor>::with_state(#state, |#state| #state.#name(&#body, #ctx, &#fuel))
             }
         }
     });
@@ -342,54 +352,54 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
             #(#consts)*
             #(#functions)*
         }
-        #(impl #krate::Handles<#messages> for #actor {})*
-        #asserts
+        // With `for<'a>`, a bound that fails is no error here. It is reported once, elsewhere.
+        #(impl #krate::Handles<#messages> for #actor
+            where for<'a> #actor: #krate::Actor, for<'a> #messages: #krate::Message {})*
         impl #krate::Behaviour for #actor {
             const DESCRIPTOR: &'static #krate::TypeDescriptor = {
+                #[allow(unused_imports)]
+                use #krate::__private::Fallback as _;
+                #asserts
                 // The user's constants and functions are named in here, too.
-                const __KINDS: &[#krate::KindDescriptor] = &[#(#krate::__private::kind_of::<#messages>()),*];
-                const __SENDS: &[#krate::KindDescriptor] = &[#(#krate::__private::kind_of::<#sends>()),*];
+                const __ACTOR: #krate::TypeDescriptor = #probe::<#actor>::ACTOR;
+                const __KINDS: &[#krate::KindDescriptor] = &[#(#probe::<#messages>::MESSAGE),*];
+                const __SENDS: &[#krate::KindDescriptor] = &[#(#probe::<#sends>::MESSAGE),*];
                 const __CALLS: &[&#krate::FunctionCode] = &[#(#calls),*];
-                fn __init(state: &mut [u8]) {
-                    #krate::__private::init::<#actor>(state);
-                }
                 fn __handle(
                     #state: &mut [u8],
                     #incoming: &#krate::Envelope,
                     #ctx: &mut #krate::Ctx<'_>,
                 ) -> ::core::result::Result<(), #krate::Fault> {
-                    #ctx.allow_sends(<#actor as #krate::Actor>::MAX_SENDS);
+                    #ctx.allow_sends(const { __ACTOR.max_sends });
                     let #fuel = #krate::Fuel::new();
-                    match #incoming.kind {
+                    let #outcome = match #incoming.kind {
                         #(#arms)*
-                        _ => ::core::result::Result::Err(#krate::Fault::BadMessage),
+                        _ => return ::core::result::Result::Err(#krate::Fault::BadMessage),
+                    };
+                    if #outcome.is_err() {
+                        #krate::__private::report_site(#ctx, &#fuel, ::core::file!(), __CALLS);
                     }
+                    #outcome
                 }
                 &#krate::TypeDescriptor {
-                    name: <#actor as #krate::Actor>::NAME,
-                    width: <#actor as #krate::Actor>::WIDTH,
-                    state_bytes: ::core::mem::size_of::<#actor>(),
-                    max_sends: <#actor as #krate::Actor>::MAX_SENDS,
                     text_hash: #krate::__private::text_hash(
-                        <#actor as #krate::Actor>::TEXT_HASH,
+                        __ACTOR.text_hash,
                         #krate::__private::hash_with(#text_hash, __CALLS),
                         __KINDS,
                         __SENDS,
                     ),
-                    layout_hash: #krate::__private::layout_hash(<#actor as #krate::Actor>::STATE),
-                    state: <#actor as #krate::Actor>::STATE,
                     kinds: __KINDS,
                     sends: __SENDS,
-                    init: __init,
                     handle: __handle,
                     code: #krate::Code {
                         file: ::core::file!(),
                         tree: #bytes,
-                        state: <#actor as #krate::Plain>::TYPE,
+                        state: __ACTOR.code.state,
                         // A closure: constants are named by `Self` too.
                         externals: |#list: &mut #krate::__private::Externals| { let _ = &#list; #externals },
                         calls: __CALLS,
                     },
+                    ..__ACTOR
                 }
             };
         }
@@ -422,7 +432,8 @@ fn kind_asserts(krate: &TokenStream, handled: &[(&Ident, &Type)]) -> TokenStream
             );
             asserts.extend(quote_spanned! { message.span() =>
                 const _: () = ::core::assert!(
-                    <#message as #krate::Message>::KIND != <#earlier as #krate::Message>::KIND,
+                    #krate::__private::Probe::<#message>::KIND != #krate::__private::Probe::<#earlier>::KIND
+                        || #krate::__private::Probe::<#message>::KIND == 0,
                     #text
                 );
             });

@@ -3,7 +3,8 @@
 //! `lower` makes it, backends read it. Arithmetic that may fail, indices and loops are nodes of their own, so that no backend
 //! can forget a check. Types appear where the text names them; leaves (literals, patterns, names) are kept as syntax.
 
-use proc_macro2::{Ident, Span};
+use proc_macro2::{Ident, Span, TokenStream};
+use ringfleet_ir::{bounded, ctx};
 use syn::{Lifetime, Lit, Member, Pat, Path, Type};
 
 /// All functions of one `#[handlers]` block.
@@ -158,15 +159,37 @@ pub enum ExprKind {
     /// `ctx.name(..)`
     Ctx {
         ctx: Ident,
-        call: CtxCall,
+        /// Its position in the table of calls, and its entry.
+        call: (u32, &'static ctx::Call),
         name: Ident,
         args: Vec<Expr>,
-        /// The message of a send.
+        /// The type of a sent message, if the text names it.
         message: Option<Path>,
     },
     Struct {
         path: Path,
         fields: Vec<(Member, Expr)>,
+        /// `..base`
+        base: Option<Box<Expr>>,
+    },
+    /// A value that is the same every time, such as `Type::default()`. Programs hold it as a constant.
+    Constant(TokenStream),
+    /// The constant that names a topic.
+    Topic(Path),
+    /// The target of a broadcast.
+    Set(TokenStream),
+    /// A new `BoundedString` with this text, and the native code that makes it.
+    NewText(String, TokenStream),
+    /// A new `BoundedVec`: the native code that makes it.
+    NewVector(TokenStream),
+    /// `text.as_str()`
+    AsStr(Box<Expr>),
+    /// A method of a string or vector.
+    Bounded {
+        receiver: Box<Expr>,
+        method: bounded::Method,
+        name: Ident,
+        args: Vec<Expr>,
     },
     Tuple(Vec<Expr>),
     Array(Vec<Expr>),
@@ -174,7 +197,7 @@ pub enum ExprKind {
         element: Box<Expr>,
         len: Box<Expr>,
     },
-    /// `&x` or `&mut x`, as an argument.
+    /// `&x` or `&mut x`, as an argument or the value of a `let`.
     Ref {
         mutable: bool,
         value: Box<Expr>,
@@ -252,17 +275,4 @@ pub enum AssignOp {
     Checked(CheckedOp),
     /// `&= |= ^=`
     Bits(syn::BinOp),
-}
-
-/// What a call of the `Ctx` does, as far as backends differ.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum CtxCall {
-    /// May fail the handling: `tell`, `reply`, `after`.
-    Send,
-    /// `sender`, `key`, `now`, `stop`, `random`
-    Plain,
-    /// May fail the handling, and is no send: `random_below`.
-    Bounded,
-    /// `fail`: ends the handling.
-    Fail,
 }

@@ -16,7 +16,8 @@
 //! | `calls` | the call graph, which has no cycles |
 //! | `native` | the backend for CPU devices |
 //! | `tree` | the backend for everything else: names resolved, as bytes |
-//! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout without padding |
+//! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout and padding |
+//! | `recovery` | stand-ins for rejected items, so that one mistake gives one error |
 //! | `enums` | `#[plain]` on enums |
 //! | `text` | hashes of source text |
 //!
@@ -36,18 +37,19 @@ mod methods;
 mod native;
 mod paths;
 mod patterns;
+mod recovery;
 mod structs;
 mod text;
 mod tree;
 mod types;
 
-/// Makes a struct a message: plain data of at most 32 bytes, without padding.
+/// Makes a struct a message: plain data of at most 512 bytes.
 ///
-/// Fields are fixed-size integers, `f32`, `f64`, arrays of those, and structs and enums with `#[plain]`. The struct gets `repr(C)`,
-/// `Clone` and `Copy`. Its kind is a hash of its name.
+/// Fields are fixed-size integers, `f32`, `f64`, `bool`, `BoundedString`, `BoundedVec`, `ReplyTo`, arrays, and structs and enums with
+/// `#[plain]`. The struct gets `repr(C)`, `Clone` and `Copy`. Its kind is a hash of its name.
 #[proc_macro_attribute]
 pub fn message(attr: TokenStream, item: TokenStream) -> TokenStream {
-    structs::message(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()
+    structs::message(attr.into(), item.clone().into()).unwrap_or_else(|error| recovery::data(item.into(), error)).into()
 }
 
 /// Makes a struct, or an enum without data, plain data, so that it can be a field of a message or of a state.
@@ -56,7 +58,7 @@ pub fn message(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// It gets `Clone`, `Copy`, `PartialEq` and `Eq`. A message with a number that is none of its variants is the fault `bad_message`.
 #[proc_macro_attribute]
 pub fn plain(attr: TokenStream, item: TokenStream) -> TokenStream {
-    structs::plain(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()
+    structs::plain(attr.into(), item.clone().into()).unwrap_or_else(|error| recovery::data(item.into(), error)).into()
 }
 
 /// Makes a struct the state of an actor type: `#[actor(name = "flights.carrier", width = lane, max_sends = 8)]`.
@@ -66,18 +68,18 @@ pub fn plain(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// * `max_sends`: the most messages that one handling may send, 8 by default, at most 64;
 /// * `init = zero`: a new actor's state is all zeroes; by default it is `Default::default()`.
 ///
-/// The state is plain data of at most 4,096 bytes, without padding.
+/// The state is plain data of at most 4,096 bytes.
 #[proc_macro_attribute]
 pub fn actor(attr: TokenStream, item: TokenStream) -> TokenStream {
-    structs::actor(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()
+    structs::actor(attr.into(), item.clone().into()).unwrap_or_else(|error| recovery::data(item.into(), error)).into()
 }
 
 /// Makes the functions of an `impl` block the handlers of an actor.
 ///
 /// `fn on_..(&mut self, m: &Message, ctx: &mut Ctx)` is a handler. Other functions are helpers of the handlers; they take
-/// and give values, `&` and `&mut` only as parameters, and the `ctx` if they need it. Constants belong to the block.
+/// and give values, `&` and `&mut` as parameters, and the `ctx` if they need it. Constants belong to the block.
 ///
-/// The text is a subset of Rust: numbers, plain structs, tuples, fixed arrays; `let`, assignments, `if`, `match`,
+/// The text is a subset of Rust: numbers, plain structs, tuples, arrays, bounded strings and vectors; `let`, assignments, `if`, `match`,
 /// `while`, `loop`, `for` over ranges and arrays; calls of helpers, of `Ctx`, and of the methods of numbers that cannot
 /// fail (`wrapping_*`, `checked_*`, `saturating_*`, `min`, `leading_zeros`, `sqrt`, ...). Whatever else is written is a compile
 /// error that says what to write instead.
@@ -86,7 +88,9 @@ pub fn actor(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// loop burns fuel. All these functions are private to the handlers: in the emitted code their signatures differ.
 #[proc_macro_attribute]
 pub fn handlers(attr: TokenStream, item: TokenStream) -> TokenStream {
-    handlers::handlers(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()
+    handlers::handlers(attr.into(), item.clone().into())
+        .unwrap_or_else(|error| recovery::handlers(item.into(), error))
+        .into()
 }
 
 /// Makes a free function one that handlers call, on every device.
@@ -99,7 +103,9 @@ pub fn handlers(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// `run`.
 #[proc_macro_attribute]
 pub fn device_fn(attr: TokenStream, item: TokenStream) -> TokenStream {
-    device_fn::device_fn(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()
+    device_fn::device_fn(attr.into(), item.clone().into())
+        .unwrap_or_else(|error| recovery::function(item.into(), error))
+        .into()
 }
 
 /// The functions of `ringfleet_actor::math` as native code. Not for users.

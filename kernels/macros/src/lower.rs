@@ -4,17 +4,24 @@
 //! function are reported together where that makes sense: statement by statement.
 
 use proc_macro2::{Ident, Span};
-use quote::ToTokens;
+use quote::{ToTokens, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Error, Expr as Syntax, Lit, Pat, Path, Result, UnOp};
 
 use crate::calls::recursion;
 use crate::fields::push;
-use crate::ir::{Arm, AssignOp, Block, CheckedOp, CtxCall, Expr, ExprKind, Let, Over, Receiver, Stmt};
+use crate::ir::{Arm, AssignOp, Block, CheckedOp, Expr, ExprKind, Let, Over, Receiver, Stmt};
 use crate::math;
 use crate::methods::{self, Method};
 use crate::patterns;
 use crate::types::{self, Place};
+
+mod bounded;
+mod ctx;
+mod sugar;
+
+/// The error for a literal that handlers do not have.
+pub const OTHER_LITERALS: &str = "this kind of literal is not supported in a handler: use a number, `b'x'` or a string";
 
 /// The functions that may be called by name.
 pub struct Known<'a> {
@@ -35,15 +42,26 @@ pub struct Lowering<'a> {
     pub known: &'a Known<'a>,
     /// The parameter of type `&mut Ctx`.
     pub ctx: Option<Ident>,
-    /// Names with the message they hold: the handler's parameter, and locals made by a struct literal.
-    pub messages: Vec<(Ident, Path)>,
+    pub scope: Scope,
     pub calls: Vec<Ident>,
     pub sends: Vec<Path>,
+}
+
+/// What the text says about the names that are in scope.
+#[derive(Clone)]
+pub struct Scope {
+    /// Names with the message they hold: the handler's parameter, and locals made by a struct literal.
+    pub messages: Vec<(Ident, Path)>,
+    /// Names that a `let` has bound to a reference.
+    pub references: Vec<Ident>,
 }
 
 /// What is written instead of `helper(&self)`, and of `free(&self)`.
 const HELPER: &str = "make the helper a method: `self.helper(..)`";
 const FREE: &str = "a free function has no `self`: give it the fields that it needs";
+
+const NO_OPTION: &str =
+    "a handler cannot construct an `Option`, only unpack one that a method returns; use a sentinel value or a `bool`";
 
 /// Functions and modules have lower-case names, types and their variants have not.
 fn is_type(name: &Ident) -> bool {
@@ -60,7 +78,19 @@ fn expr(kind: ExprKind, span: Span) -> Result<Expr> {
 }
 
 impl Lowering<'_> {
+    /// Forgets afterwards what `read` has bound.
+    fn scoped<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let outer = self.scope.clone();
+        let result = read(self);
+        self.scope = outer;
+        result
+    }
+
     pub fn block(&mut self, block: &syn::Block) -> Result<Block> {
+        self.scoped(|lowering| lowering.stmts(block))
+    }
+
+    fn stmts(&mut self, block: &syn::Block) -> Result<Block> {
         let mut stmts = Vec::new();
         let mut errors = None;
         for stmt in &block.stmts {
@@ -79,7 +109,9 @@ impl Lowering<'_> {
         match stmt {
             syn::Stmt::Local(local) => self.local(local),
             syn::Stmt::Expr(syntax, semi) => Ok(Stmt::Expr { expr: self.boxed(syntax)?, semi: semi.is_some() }),
-            syn::Stmt::Macro(stmt) => self.refuse_macro(&stmt.mac),
+            syn::Stmt::Macro(stmt) => {
+                Ok(Stmt::Expr { expr: Box::new(self.macro_call(&stmt.mac)?), semi: stmt.semi_token.is_some() })
+            }
             syn::Stmt::Item(item) => refuse(item, "items stand beside the handlers, not inside them"),
         }
     }
@@ -95,12 +127,6 @@ impl Lowering<'_> {
         let (init, otherwise) = match &local.init {
             None => (None, None),
             Some(init) => {
-                if let Syntax::Reference(reference) = &*init.expr {
-                    return refuse(
-                        reference.and_token,
-                        "references are not stored: copy the value, or use the place itself",
-                    );
-                }
                 let otherwise = match &init.diverge {
                     None => None,
                     Some((_, syntax)) => match &**syntax {
@@ -108,12 +134,20 @@ impl Lowering<'_> {
                         other => return refuse(other, "`else` has a block"),
                     },
                 };
-                (Some(self.expr(&init.expr)?), otherwise)
+                let value = match &*init.expr {
+                    Syntax::Reference(reference) => self.reference(reference)?,
+                    other => self.expr(other)?,
+                };
+                (Some(value), otherwise)
             }
         };
         self.bind(pat)?;
-        if let (Pat::Ident(ident), Some(Expr { kind: ExprKind::Struct { path, .. }, .. })) = (pat, &init) {
-            self.messages.push((ident.ident.clone(), path.clone()));
+        match (pat, init.as_ref().map(|init| &init.kind)) {
+            (Pat::Ident(name), Some(ExprKind::Struct { path, .. })) => {
+                self.scope.messages.push((name.ident.clone(), path.clone()));
+            }
+            (Pat::Ident(name), Some(ExprKind::Ref { .. })) => self.scope.references.push(name.ident.clone()),
+            _ => {}
         }
         Ok(Stmt::Let(Box::new(Let { pat: pat.clone(), ty: ty.cloned(), init, otherwise })))
     }
@@ -126,7 +160,8 @@ impl Lowering<'_> {
             if self.ctx.as_ref() == Some(&name) {
                 return refuse(&name, format!("`{name}` is the `Ctx` of this function: use another name"));
             }
-            self.messages.retain(|(known, _)| *known != name);
+            self.scope.messages.retain(|(known, _)| *known != name);
+            self.scope.references.retain(|known| *known != name);
         }
         Ok(())
     }
@@ -135,11 +170,31 @@ impl Lowering<'_> {
         Ok(Box::new(self.expr(syntax)?))
     }
 
+    fn reference(&mut self, reference: &syn::ExprReference) -> Result<Expr> {
+        let value = self.boxed(&reference.expr)?;
+        expr(ExprKind::Ref { mutable: reference.mutability.is_some(), value }, reference.span())
+    }
+
+    /// An operand of arithmetic. As in Rust, a reference to a number stands for the number.
+    fn number(&mut self, syntax: &Syntax) -> Result<Expr> {
+        let value = self.expr(syntax)?;
+        match &value.kind {
+            ExprKind::Path(path) if self.scope.references.iter().any(|name| path.is_ident(name)) => {
+                let span = value.span;
+                expr(ExprKind::Deref(Box::new(value)), span)
+            }
+            _ => Ok(value),
+        }
+    }
+
     fn all<'s>(&mut self, list: impl IntoIterator<Item = &'s Syntax>) -> Result<Vec<Expr>> {
         list.into_iter().map(|syntax| self.expr(syntax)).collect()
     }
 
     pub fn expr(&mut self, syntax: &Syntax) -> Result<Expr> {
+        if let Some(plain) = sugar::expand(syntax)? {
+            return self.expr(&plain);
+        }
         let span = syntax.span();
         let kind = match syntax {
             Syntax::Paren(paren) => return self.expr(&paren.expr),
@@ -147,7 +202,10 @@ impl Lowering<'_> {
             Syntax::Lit(lit) => literal(&lit.lit, false)?,
             Syntax::Path(path) => self.path(path)?,
             Syntax::Field(field) => ExprKind::Field { base: self.base(&field.base)?, member: field.member.clone() },
-            Syntax::Index(index) => ExprKind::Index { base: self.base(&index.expr)?, index: self.index(&index.index)? },
+            Syntax::Index(index) => ExprKind::Index {
+                base: self.base(sugar::without_as_bytes(&index.expr))?,
+                index: self.index(&index.index)?,
+            },
             Syntax::Unary(unary) => self.unary(unary)?,
             Syntax::Binary(binary) => self.binary(binary)?,
             Syntax::Assign(assign) => {
@@ -176,12 +234,12 @@ impl Lowering<'_> {
             }
             Syntax::If(branch) => self.branch(branch)?,
             Syntax::Match(matching) => self.matching(matching)?,
-            Syntax::While(looping) => {
-                let cond = self.condition(&looping.cond)?;
-                ExprKind::While { label: label(&looping.label), cond, body: self.block(&looping.body)? }
-            }
+            Syntax::While(looping) => self.scoped(|lowering| {
+                let cond = lowering.condition(&looping.cond)?;
+                Ok(ExprKind::While { label: label(&looping.label), cond, body: lowering.block(&looping.body)? })
+            })?,
             Syntax::Loop(looping) => ExprKind::Loop { label: label(&looping.label), body: self.block(&looping.body)? },
-            Syntax::ForLoop(looping) => self.for_loop(looping)?,
+            Syntax::ForLoop(looping) => self.scoped(|lowering| lowering.for_loop(looping))?,
             Syntax::Break(leave) => {
                 let value = leave.expr.as_ref().map(|value| self.boxed(value)).transpose()?;
                 ExprKind::Break { label: leave.label.clone(), value }
@@ -189,22 +247,22 @@ impl Lowering<'_> {
             Syntax::Continue(next) => ExprKind::Continue { label: next.label.clone() },
             Syntax::Return(leave) => ExprKind::Return(leave.expr.as_ref().map(|value| self.boxed(value)).transpose()?),
             Syntax::Reference(reference) => {
-                return refuse(reference.and_token, "references are arguments of `ctx` calls and helpers only");
+                return refuse(reference.and_token, "a reference can only be an argument or the value of a `let`");
             }
-            Syntax::Macro(call) => return self.refuse_macro(&call.mac),
+            Syntax::Macro(call) => return self.macro_call(&call.mac),
             other => return refuse(other, not_in_the_subset(other)),
         };
         expr(kind, span)
     }
 
-    fn refuse_macro<T>(&self, mac: &syn::Macro) -> Result<T> {
+    fn macro_call(&mut self, mac: &syn::Macro) -> Result<Expr> {
         let name = mac.path.segments.last().map(|last| last.ident.to_string()).unwrap_or_default();
         let instead = match name.as_str() {
             "assert" | "assert_eq" | "assert_ne" | "debug_assert" | "panic" | "unreachable" | "todo"
             | "unimplemented" => "write an `if` and `ctx.fail(code)`",
-            "println" | "print" | "eprintln" | "dbg" | "format" | "write" => "there is no text: send a message",
-            "vec" => "there is no allocation: use an array in the state",
-            "matches" => "write `match a { pattern => true, _ => false }`",
+            "println" | "print" | "eprintln" | "dbg" | "format" | "write" => "publish a message",
+            "vec" => "use an array or a `BoundedVec`",
+            "matches" => return self.expr(&sugar::matches(mac)?),
             _ => "write out what it stands for",
         };
         refuse(&mac.path, format!("macros do not run in a handler: instead of `{name}!`, {instead}"))
@@ -251,7 +309,7 @@ impl Lowering<'_> {
             }
             let name = ident.to_string();
             if name == "None" {
-                return refuse(path, "an `Option` comes from a `checked_` method only; use a value that means none");
+                return refuse(path, NO_OPTION);
             }
             return Ok(ExprKind::Path(path.path.clone()));
         }
@@ -284,7 +342,7 @@ impl Lowering<'_> {
                     refuse(unary, "`self` is used by its fields and helpers only")
                 }
                 Syntax::Path(_) => Ok(ExprKind::Deref(self.boxed(value)?)),
-                other => refuse(other, "`*` goes before a parameter that is a reference"),
+                other => refuse(other, "`*` applies only to the name of a reference"),
             },
             _ => refuse(unary, "this operator is not in the subset"),
         }
@@ -295,26 +353,29 @@ impl Lowering<'_> {
             matches!(binary.op, syn::BinOp::BitAndAssign(_) | syn::BinOp::BitOrAssign(_) | syn::BinOp::BitXorAssign(_));
         if bits || assign_op(&binary.op).is_some() {
             let op = assign_op(&binary.op).map_or(AssignOp::Bits(binary.op), AssignOp::Checked);
-            let value = self.boxed(&binary.right)?;
+            let value = Box::new(self.number(&binary.right)?);
             return Ok(ExprKind::AssignOp { op, place: self.place(&binary.left)?, value });
         }
-        let (left, right) = (self.expr(&binary.left)?, self.expr(&binary.right)?);
-        Ok(match checked_op(&binary.op) {
-            Some(op) => ExprKind::Checked { op, operands: vec![left, right] },
-            None => ExprKind::Binary { op: binary.op, left: Box::new(left), right: Box::new(right) },
-        })
+        if let Some(op) = checked_op(&binary.op) {
+            return Ok(ExprKind::Checked {
+                op,
+                operands: vec![self.number(&binary.left)?, self.number(&binary.right)?],
+            });
+        }
+        let (left, right) = (Box::new(self.compared(&binary.left)?), Box::new(self.compared(&binary.right)?));
+        Ok(ExprKind::Binary { op: binary.op, left, right })
     }
 
     fn condition(&mut self, syntax: &Syntax) -> Result<Box<Expr>> {
         let Syntax::Let(cond) = syntax else { return self.boxed(syntax) };
-        let value = self.boxed(&cond.expr)?;
+        let value = Box::new(self.compared(&cond.expr)?);
         self.bind(&cond.pat)?;
         Ok(Box::new(expr(ExprKind::LetCond { pat: (*cond.pat).clone(), value }, cond.span())?))
     }
 
     fn branch(&mut self, branch: &syn::ExprIf) -> Result<ExprKind> {
-        let cond = self.condition(&branch.cond)?;
-        let then = self.block(&branch.then_branch)?;
+        let (cond, then) =
+            self.scoped(|lowering| Ok((lowering.condition(&branch.cond)?, lowering.block(&branch.then_branch)?)))?;
         let otherwise = match &branch.else_branch {
             Some((_, syntax)) => Some(self.boxed(syntax)?),
             None => None,
@@ -323,16 +384,14 @@ impl Lowering<'_> {
     }
 
     fn matching(&mut self, matching: &syn::ExprMatch) -> Result<ExprKind> {
-        let value = self.boxed(&matching.expr)?;
-        let mut arms = Vec::new();
-        for arm in &matching.arms {
-            self.bind(&arm.pat)?;
-            let guard = match &arm.guard {
-                Some((_, syntax)) => Some(self.expr(syntax)?),
-                None => None,
-            };
-            arms.push(Arm { pat: arm.pat.clone(), guard, body: self.expr(&arm.body)? });
-        }
+        let value = Box::new(self.compared(&matching.expr)?);
+        let read = |lowering: &mut Self, arm: &syn::Arm| {
+            lowering.bind(&arm.pat)?;
+            let guard = arm.guard.as_ref().map(|(_, guard)| lowering.expr(guard)).transpose()?;
+            Ok(Arm { pat: arm.pat.clone(), guard, body: lowering.expr(&arm.body)? })
+        };
+        let arms =
+            matching.arms.iter().map(|arm| self.scoped(|lowering| read(lowering, arm))).collect::<Result<_>>()?;
         Ok(ExprKind::Match { value, arms })
     }
 
@@ -349,9 +408,6 @@ impl Lowering<'_> {
                 let inclusive = matches!(range.limits, syn::RangeLimits::Closed(_));
                 Over::Range { from: self.boxed(from)?, to: self.boxed(to)?, inclusive }
             }
-            Syntax::Reference(reference) => {
-                return refuse(reference, "write `for x in self.array`: the elements are copied");
-            }
             other => Over::Array(self.boxed(other)?),
         };
         self.bind(&looping.pat)?;
@@ -364,15 +420,21 @@ impl Lowering<'_> {
     }
 
     fn struct_literal(&mut self, literal: &syn::ExprStruct) -> Result<ExprKind> {
-        if let Some(rest) = &literal.rest {
-            return refuse(rest, "write all fields of the struct");
-        }
         let fields = literal
             .fields
             .iter()
             .map(|field| Ok((field.member.clone(), self.expr(&field.expr)?)))
             .collect::<Result<_>>()?;
-        Ok(ExprKind::Struct { path: literal.path.clone(), fields })
+        let path = literal.path.clone();
+        let base = match literal.rest.as_deref() {
+            None => None,
+            Some(Syntax::Call(call)) if bounded::is_bare_default(call) => {
+                let default = quote_spanned!(call.span()=> <#path as ::core::default::Default>::default());
+                Some(Box::new(expr(ExprKind::Constant(default), call.span())?))
+            }
+            Some(base) => Some(self.boxed(base)?),
+        };
+        Ok(ExprKind::Struct { path, fields, base })
     }
 
     fn call(&mut self, call: &syn::ExprCall) -> Result<ExprKind> {
@@ -424,8 +486,11 @@ impl Lowering<'_> {
             };
             return refuse(function, instead);
         }
+        if let Some(kind) = bounded::constructor(call, path)? {
+            return Ok(kind);
+        }
         if **name == "Some" {
-            return refuse(call, "an `Option` comes from a `checked_` method only; use a value that means none");
+            return refuse(call, NO_OPTION);
         }
         if let Some(arguments) = path.segments.iter().find(|segment| !segment.arguments.is_empty()) {
             return refuse(&arguments.arguments, "there are no generic calls here");
@@ -444,10 +509,7 @@ impl Lowering<'_> {
             return refuse(function, advice);
         }
         if **name == "default" {
-            return refuse(
-                function,
-                "`default` does not run on a device: write the fields, or name a constant that stands beside the handlers",
-            );
+            return refuse(function, "name the type, as in `Point::default()`");
         }
         if segments.iter().any(|segment| is_type(segment)) {
             let instead = match self.known.is_free {
@@ -495,16 +557,10 @@ impl Lowering<'_> {
     fn arguments<'s>(&mut self, args: impl IntoIterator<Item = &'s Syntax>, instead: &str) -> Result<Vec<Expr>> {
         args.into_iter()
             .map(|syntax| match syntax {
-                Syntax::Reference(reference) => {
-                    let value = match &*reference.expr {
-                        Syntax::Path(path) if path.path.is_ident("self") => {
-                            return refuse(reference, instead);
-                        }
-                        value => self.boxed(value)?,
-                    };
-                    let mutable = reference.mutability.is_some();
-                    expr(ExprKind::Ref { mutable, value }, reference.span())
-                }
+                Syntax::Reference(reference) => match &*reference.expr {
+                    Syntax::Path(path) if path.path.is_ident("self") => refuse(reference, instead),
+                    _ => self.reference(reference),
+                },
                 Syntax::Path(path) if self.ctx.is_some() && path.path.get_ident() == self.ctx.as_ref() => {
                     expr(ExprKind::Path(path.path.clone()), path.span())
                 }
@@ -529,6 +585,9 @@ impl Lowering<'_> {
                 return self.ctx_call(ident, call);
             }
         }
+        if let Some(text) = bounded::literal_into(call) {
+            return Ok(text);
+        }
         let wants = |args: usize| {
             if call.args.len() == args {
                 return Ok(());
@@ -540,8 +599,18 @@ impl Lowering<'_> {
             return refuse(name, format!("`{name}` does not run on a device: {advice}"));
         }
         // In a chain of methods the first that is refused says what to write instead of the chain.
-        let receiver = self.boxed(&call.receiver)?;
+        let receiver = if name == "len" { sugar::without_as_bytes(&call.receiver) } else { &call.receiver };
+        let receiver = Box::new(self.number(receiver)?);
         match method {
+            Method::Bounded(method) => {
+                wants(method.params.len())?;
+                Ok(ExprKind::Bounded {
+                    receiver,
+                    method,
+                    name: name.clone(),
+                    args: self.bounded_arguments(&method, call)?,
+                })
+            }
             Method::Plain { args } => {
                 wants(args)?;
                 Ok(ExprKind::Method { receiver, name: name.clone(), args: self.all(&call.args)? })
@@ -575,91 +644,6 @@ impl Lowering<'_> {
             ),
         }
     }
-
-    fn ctx_call(&mut self, ctx: Ident, call: &syn::ExprMethodCall) -> Result<ExprKind> {
-        let name = call.method.clone();
-        let (kind, args) = match name.to_string().as_str() {
-            "tell" => (CtxCall::Send, 2),
-            "reply" => (CtxCall::Send, 1),
-            "after" => (CtxCall::Send, 2),
-            "fail" => (CtxCall::Fail, 1),
-            "sender" | "key" | "now" | "stop" | "random" => (CtxCall::Plain, 0),
-            "random_below" => (CtxCall::Bounded, 1),
-            _ => {
-                return refuse(
-                    &name,
-                    format!(
-                        "`Ctx` has no `{name}`: there are tell, reply, after, sender, key, now, random, random_below, fail and stop"
-                    ),
-                );
-            }
-        };
-        if self.known.is_free && kind == CtxCall::Send {
-            return refuse(
-                &name,
-                "handlers and their helpers send, for an actor type lists what it sends: give back what is to be sent",
-            );
-        }
-        if call.args.len() != args {
-            return refuse(&name, format!("`ctx.{name}` takes {args} arguments"));
-        }
-        let mut lowered = Vec::new();
-        let mut message = None;
-        for (at, syntax) in call.args.iter().enumerate() {
-            if kind == CtxCall::Send && at + 1 == args {
-                let (value, path) = self.message(&name, syntax)?;
-                lowered.push(value);
-                message = Some(path);
-            } else {
-                lowered.push(self.expr(syntax)?);
-            }
-        }
-        Ok(ExprKind::Ctx { ctx, call: kind, name, args: lowered, message })
-    }
-
-    /// The message of a send. Its type has to be in the text: the descriptor lists what an actor sends.
-    fn message(&mut self, call: &Ident, syntax: &Syntax) -> Result<(Expr, Path)> {
-        let span = syntax.span();
-        let before = if call == "reply" { "" } else { ".., " };
-        let advice = format!("write the message as a struct in the call: `ctx.{call}({before}&Report {{ .. }})`");
-        match syntax {
-            Syntax::Reference(reference) if reference.mutability.is_none() => {
-                let value = self.boxed(&reference.expr)?;
-                let path = match &value.kind {
-                    ExprKind::Struct { path, .. } => Some(path.clone()),
-                    ExprKind::Path(path) => path.get_ident().and_then(|ident| {
-                        let known = self.messages.iter().rev().find(|(name, _)| name == ident);
-                        let unit_struct = ident.to_string().starts_with(|c: char| c.is_uppercase());
-                        known.map(|(_, message)| message.clone()).or_else(|| unit_struct.then(|| path.clone()))
-                    }),
-                    _ => None,
-                };
-                let Some(path) = path else { return refuse(syntax, advice) };
-                self.note_send(call, syntax, path.clone())?;
-                Ok((expr(ExprKind::Ref { mutable: false, value }, span)?, path))
-            }
-            // The message that is being handled: a reference already.
-            Syntax::Path(path) => {
-                let known =
-                    path.path.get_ident().and_then(|ident| self.messages.iter().find(|(name, _)| name == ident));
-                let Some((_, message)) = known else { return refuse(syntax, advice) };
-                let message = message.clone();
-                self.note_send(call, syntax, message.clone())?;
-                Ok((expr(ExprKind::Path(path.path.clone()), span)?, message))
-            }
-            _ => refuse(syntax, advice),
-        }
-    }
-
-    fn note_send(&mut self, call: &Ident, syntax: &Syntax, message: Path) -> Result<()> {
-        let name = message.segments.last().map(|last| last.ident.to_string()).unwrap_or_default();
-        if call == "after" && !self.known.handled.contains(&name) {
-            let actor = self.known.actor;
-            return refuse(syntax, format!("a timer is a tell to oneself, and `{actor}` has no handler of `{name}`"));
-        }
-        self.sends.push(message);
-        Ok(())
-    }
 }
 
 fn is_range(syntax: &Syntax) -> bool {
@@ -673,9 +657,9 @@ fn is_range(syntax: &Syntax) -> bool {
 fn allocates(ty: &str) -> Option<&'static str> {
     match ty {
         "Vec" | "VecDeque" | "HashMap" | "HashSet" | "BTreeMap" | "BTreeSet" | "Box" | "Rc" | "Arc" => {
-            Some("there is no allocation: use an array in the state and a count")
+            Some("handlers cannot allocate: use a `BoundedVec`")
         }
-        "String" => Some("there is no text in a handler: use numbers"),
+        "String" => Some("handlers cannot allocate: use a `BoundedString`"),
         _ => None,
     }
 }
@@ -687,7 +671,11 @@ fn label(label: &Option<syn::Label>) -> Option<syn::Lifetime> {
 fn literal(lit: &Lit, negative: bool) -> Result<ExprKind> {
     match lit {
         Lit::Int(_) | Lit::Float(_) | Lit::Bool(_) | Lit::Byte(_) => Ok(ExprKind::Lit { negative, lit: lit.clone() }),
-        other => refuse(other, "there is no text in a handler: use numbers"),
+        Lit::Str(text) => refuse(
+            text,
+            "a string literal can only be compared or passed to a string method; to store it, add `.into()`",
+        ),
+        other => refuse(other, OTHER_LITERALS),
     }
 }
 
@@ -719,7 +707,9 @@ fn assign_op(op: &syn::BinOp) -> Option<CheckedOp> {
 
 fn not_in_the_subset(syntax: &Syntax) -> &'static str {
     match syntax {
-        Syntax::Closure(_) => "there are no closures on a device: write a helper function",
+        Syntax::Closure(_) => {
+            "only `retain`, `any`, `all` and `position` take a closure in a handler: write a helper function"
+        }
         Syntax::Async(_) | Syntax::Await(_) => {
             "a handler runs to its end: tell an actor, or use `ctx.after`, instead of waiting"
         }

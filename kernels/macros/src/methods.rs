@@ -1,5 +1,7 @@
 //! The methods that handlers may call on values, and what to write instead of others.
 
+use ringfleet_ir::bounded;
+
 use crate::ir::CheckedOp;
 
 /// What a method name means.
@@ -8,12 +10,17 @@ pub enum Method {
     Plain { args: usize },
     /// May fail: becomes a checked operation.
     Checked { op: CheckedOp, args: usize },
+    /// Of a string or vector.
+    Bounded(bounded::Method),
     /// Not available, with advice.
     Refused(&'static str),
 }
 
 /// Looks a method up by its name.
 pub fn lookup(name: &str) -> Method {
+    if let Some(method) = bounded::method(name) {
+        return Method::Bounded(method);
+    }
     let plain = |args| Method::Plain { args };
     match name {
         "abs" => Method::Checked { op: CheckedOp::Abs, args: 0 },
@@ -48,17 +55,19 @@ pub fn lookup(name: &str) -> Method {
             Method::Refused("it panics on a zero divisor: write `/` or `%`, which fail the actor, or `checked_div`")
         }
         "clone" | "to_owned" | "copied" | "cloned" => Method::Refused("plain data is `Copy`: leave the call out"),
-        "iter" | "iter_mut" | "into_iter" | "enumerate" | "filter" | "fold" | "sum" | "zip" | "windows" | "chunks" => {
-            Method::Refused("there are no iterators: write `for x in self.array` or `for i in 0..n`")
-        }
-        "rev" => Method::Refused("there are no iterators: write `for i in 0..n`, and `n - 1 - i` for `i`"),
-        "step_by" => Method::Refused("there are no iterators: write a `while` loop that adds the step"),
+        "iter" | "iter_mut" | "into_iter" | "enumerate" | "filter" | "fold" | "sum" | "zip" | "windows" | "chunks"
+        | "find" | "count" | "any" | "all" | "position" | "bytes" => Method::Refused(
+            "iterators work only in `for x in list.iter()`, optionally with `.enumerate()`, and in `list.iter().any(..)`, `all` and \
+             `position`; write a `for` loop",
+        ),
+        "rev" => Method::Refused("write `for i in 0..n`, and use `n - 1 - i`"),
+        "step_by" => Method::Refused("write a `while` loop that adds the step"),
         "map" | "and_then" | "or" | "or_else" | "ok_or" | "map_or" | "unwrap_or_else" | "unwrap_or_default"
         | "is_some_and" => {
             Method::Refused("an `Option` is taken apart by `match`, `if let`, `let .. else` or `unwrap_or(value)`")
         }
-        "swap" | "sort" | "sort_unstable" | "fill" | "reverse" | "contains" | "is_empty" | "copy_from_slice" => {
-            Method::Refused("arrays have `len`, indices, `==` and `for x in self.array`: write a loop")
+        "swap" | "sort" | "sort_unstable" | "fill" | "reverse" | "copy_from_slice" | "extend" => {
+            Method::Refused("write a loop over the indices")
         }
         "add" | "sub" | "mul" | "div" | "rem" | "neg" | "not" | "shl" | "shr" | "eq" | "ne" | "lt" | "le" | "gt"
         | "ge" => Method::Refused("write the operator, as in `a + b` or `a == b`"),
@@ -89,12 +98,17 @@ pub fn lookup(name: &str) -> Method {
         "is_sign_negative" | "is_sign_positive" => {
             Method::Refused("write `a < 0.0`, or look at the first of `a.to_bits()`")
         }
-        "push" | "pop" | "insert" | "remove" | "extend" => {
-            Method::Refused("there is no allocation: use an array in the state and a count")
+        "as_str" => Method::Refused("it can only be compared, matched, or passed to a method of another string"),
+        "as_bytes" => Method::Refused("it can only be indexed or iterated over"),
+        "to_string" | "chars" | "trim" | "split" | "to_lowercase" | "to_uppercase" | "parse" => Method::Refused(
+            "strings have comparisons, `len`, `is_empty`, `starts_with`, `ends_with`, `contains`, `push_str`, `clear` and `as_bytes`",
+        ),
+        "into" | "try_into" | "try_from" => Method::Refused(
+            "convert a number with `x as u64` or `u64::from(x)`, a string literal with `\"text\".into()`, and a string with `push_str`",
+        ),
+        "get_mut" | "first_mut" | "last_mut" => {
+            Method::Refused("write `&mut list[index]`: a bad index fails the actor")
         }
-        "to_string" | "as_str" | "as_bytes" | "chars" => Method::Refused("there is no text: use numbers"),
-        "into" | "try_into" | "try_from" => Method::Refused("write the type: `x as u64` or `u64::from(x)`"),
-        "get" | "get_mut" | "first" | "last" => Method::Refused("write `array[index]`: a bad index fails the actor"),
         "exp" => Method::Refused("its last bits differ between CPU and GPU: write `math::exp(x)`"),
         "ln" => Method::Refused("its last bits differ between CPU and GPU: write `math::ln(x)`"),
         "sin" => Method::Refused("its last bits differ between CPU and GPU: write `math::sin(x)`"),
@@ -104,8 +118,8 @@ pub fn lookup(name: &str) -> Method {
             Method::Refused("its last bits differ between CPU and GPU: write it with `math::{exp, ln, sin, cos, pow}`")
         }
         _ => Method::Refused(
-            "values have the methods of numbers, such as `wrapping_add`, `min`, `leading_zeros` and `sqrt`; of anything else write a helper of \
-             this `impl` or a free function with `#[device_fn]`, and give it the value",
+            "only the listed methods of numbers, strings and vectors do; write a helper in this `impl` or a `#[device_fn]`, and pass it \
+             the value",
         ),
     }
 }

@@ -1,13 +1,16 @@
 //! The backend for CPU devices: from the checked form to Rust functions that return a `Fault` and cannot panic.
 //!
 //! Each function takes the fuel of the handling as one more parameter and gives `Result<_, Fault>`. Operations that may fail
-//! become calls of `ringfleet_actor::ops` followed by `?`. Sub-expressions keep the order in which Rust evaluates them; the
+//! become calls of `ringfleet_actor::ops` that record their line if they fail, followed by `?`. Sub-expressions keep the order in which Rust evaluates them; the
 //! value of an assignment comes before its place, as in Rust.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 
-use crate::ir::{AssignOp, Block, CheckedOp, CtxCall, Expr, ExprKind, Function, Let, Over, Receiver, Role, Stmt};
+use ringfleet_ir::{bounded, ctx};
+
+use crate::ir::{AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Let, Over, Receiver, Role, Stmt};
+use crate::tree::line;
 
 /// Emits functions of one actor.
 pub struct Native {
@@ -32,7 +35,7 @@ impl Native {
     }
 
     /// The path of the library as if it stood in the user's text: rustc reports what is wrong with a call at the path of its function.
-    fn krate_at(&self, span: Span) -> TokenStream {
+    pub fn krate_at(&self, span: Span) -> TokenStream {
         let at_span = |mut token: TokenTree| {
             token.set_span(span);
             token
@@ -95,11 +98,18 @@ impl Native {
         quote!({ #(#stmts)* })
     }
 
+    /// The value of an operation that may fail.
+    fn tried(&self, result: TokenStream, span: Span) -> TokenStream {
+        let (fuel, line) = (&self.fuel, line(span));
+        quote_spanned!(span=> #fuel.at(#result, #line)?)
+    }
+
     /// The body of a loop: every iteration burns fuel first.
-    fn body(&self, block: &Block) -> TokenStream {
+    fn body(&self, block: &Block, span: Span) -> TokenStream {
         let fuel = &self.fuel;
+        let burn = self.tried(quote!(#fuel.burn()), span);
         let stmts = block.stmts.iter().map(|stmt| self.stmt(stmt));
-        quote!({ #fuel.burn()?; #(#stmts)* })
+        quote!({ #burn; #(#stmts)* })
     }
 
     fn stmt(&self, stmt: &Stmt) -> TokenStream {
@@ -109,7 +119,8 @@ impl Native {
                 let ty = ty.as_ref().map(|ty| quote!(: #ty));
                 let init = init.as_ref().map(|init| {
                     let value = self.value(init);
-                    quote!(= #value)
+                    // Rust allows no block directly before the `else`.
+                    if otherwise.is_some() { quote!(= (#value)) } else { quote!(= #value) }
                 });
                 let otherwise = otherwise.as_ref().map(|block| {
                     let block = self.block(block);
@@ -143,7 +154,7 @@ impl Native {
             }
             ExprKind::Neg(value) => {
                 let (krate, value) = (self.krate_at(span), self.value(value));
-                quote_spanned!(span=> #krate::ops::neg(#value)?)
+                self.tried(quote_spanned!(span=> #krate::ops::neg(#value)), span)
             }
             ExprKind::Checked { op, operands } => self.checked(*op, &self.values(operands), span),
             ExprKind::Binary { op, left, right } => {
@@ -212,20 +223,24 @@ impl Native {
                     #krate::math::checked::#name(#(#args,)* #fuel)?
                 })
             }
-            ExprKind::Ctx { ctx, call, name, args, .. } => {
-                let args = self.values(args);
-                match call {
-                    CtxCall::Send | CtxCall::Bounded => quote_spanned!(span=> #ctx.#name(#(#args),*)?),
-                    CtxCall::Plain => quote_spanned!(span=> #ctx.#name(#(#args),*)),
-                    CtxCall::Fail => quote_spanned!(span=> return ::core::result::Result::Err(#ctx.#name(#(#args),*))),
-                }
+            ExprKind::Ctx { ctx, call: (_, call), name, args, .. } => self.ctx_call(ctx, call, name, args, span),
+            ExprKind::Constant(value)
+            | ExprKind::Set(value)
+            | ExprKind::NewText(_, value)
+            | ExprKind::NewVector(value) => value.clone(),
+            ExprKind::Topic(path) => quote_spanned!(span=> #path),
+            ExprKind::AsStr(text) => {
+                let text = self.bounded_receiver(text, span);
+                quote_spanned!(span=> #text.as_str())
             }
-            ExprKind::Struct { path, fields } => {
+            ExprKind::Bounded { receiver, method, name, args } => self.bounded(receiver, method, name, args, span),
+            ExprKind::Struct { path, fields, base } => {
+                let base = base.iter().map(|base| self.place(base, Access::Shared));
                 let fields = fields.iter().map(|(member, value)| {
                     let value = self.stored(value);
                     quote_spanned!(span=> #member: #value)
                 });
-                quote_spanned!(span=> (#path { #(#fields),* }))
+                quote_spanned!(span=> (#path { #(#fields,)* #(..#base)* }))
             }
             ExprKind::Tuple(values) => {
                 let values = values.iter().map(|value| self.stored(value));
@@ -249,6 +264,60 @@ impl Native {
             }
             _ => self.control(expr),
         }
+    }
+
+    fn ctx_call(&self, ctx: &Ident, call: &ctx::Call, name: &Ident, args: &[Expr], span: Span) -> TokenStream {
+        let krate = self.krate_at(span);
+        let args = args.iter().zip(call.params).map(|(arg, param)| match (self.value(arg), param) {
+            (message, ctx::Kind::Timer) => quote_spanned!(span=> #krate::__private::timer::<Self, _>(#message)),
+            (value, _) => value,
+        });
+        let result = quote_spanned!(span=> #ctx.#name(#(#args),*));
+        let (fuel, line) = (&self.fuel, line(span));
+        match (call.gives, call.faults) {
+            (ctx::Kind::Never, _) => {
+                quote_spanned!(span=> return #fuel.at(::core::result::Result::Err(#result), #line))
+            }
+            (_, true) => self.tried(result, span),
+            (_, false) => result,
+        }
+    }
+
+    fn bounded_receiver(&self, receiver: &Expr, span: Span) -> TokenStream {
+        let (krate, place) = (self.krate_at(span), self.place(receiver, Access::Shared));
+        quote_spanned!(span=> #krate::__private::Bounded::value(&#place))
+    }
+
+    /// A method of a string or vector. The arguments are evaluated before the receiver is borrowed, so they may read it.
+    fn bounded(
+        &self,
+        receiver: &Expr,
+        method: &bounded::Method,
+        name: &Ident,
+        args: &[Expr],
+        span: Span,
+    ) -> TokenStream {
+        let names: Vec<Ident> = (0..args.len()).map(|at| Ident::new(&format!("__argument{at}"), span)).collect();
+        let args = args.iter().zip(method.params).map(|(arg, param)| match param {
+            bounded::Kind::Element => self.stored(arg),
+            _ => self.value(arg),
+        });
+        let receiver =
+            if method.mutates { self.place(receiver, Access::Mut) } else { self.bounded_receiver(receiver, span) };
+        // The methods of `str` and slices return references or compare with `PartialEq`, and devices do neither.
+        let native = match method.name {
+            "get" => "copy_of",
+            "first" => "copy_of_first",
+            "last" => "copy_of_last",
+            "contains" => "has_part",
+            "starts_with" => "has_prefix",
+            "ends_with" => "has_suffix",
+            other => other,
+        };
+        let native = Ident::new(native, name.span());
+        let call = quote_spanned!(span=> #receiver.#native(#(#names),*));
+        let call = if method.faults { self.tried(call, span) } else { call };
+        quote_spanned!(span=> (match (#(#args,)*) { (#(#names,)*) => #call }))
     }
 
     fn control(&self, expr: &Expr) -> TokenStream {
@@ -280,15 +349,15 @@ impl Native {
                 quote_spanned!(span=> match #value { #(#arms)* })
             }
             ExprKind::While { label, cond, body } => {
-                let (label, cond, body) = (label_of(label), self.value(cond), self.body(body));
+                let (label, cond, body) = (label_of(label), self.value(cond), self.body(body, span));
                 quote_spanned!(span=> #label while #cond #body)
             }
             ExprKind::Loop { label, body } => {
-                let (label, body) = (label_of(label), self.body(body));
+                let (label, body) = (label_of(label), self.body(body, span));
                 quote_spanned!(span=> #label loop #body)
             }
             ExprKind::For { label, pat, over, body } => {
-                let (label, body) = (label_of(label), self.body(body));
+                let (label, body) = (label_of(label), self.body(body, span));
                 let over = match over {
                     Over::Range { from, to, inclusive } => {
                         let (from, to) = (self.value(from), self.value(to));
@@ -328,13 +397,13 @@ impl Native {
             ExprKind::Index { base, index } => {
                 let (base, index) = (self.place(base, access), self.value(index));
                 // The index is computed before the array is borrowed: it may read the array.
-                match access {
-                    Access::Shared => quote_spanned!(span=>
-                        (*{ let __index: usize = #index; #krate::ops::at(&#base, __index)? })),
-                    // A method, for what is a reference already is not borrowed anew.
-                    Access::Mut => quote_spanned!(span=>
-                        (*{ let __index: usize = #index; #krate::ops::at_mut(#base.as_mut_slice(), __index)? })),
-                }
+                // Methods, for what is a reference already is not borrowed anew.
+                let element = match access {
+                    Access::Shared => quote_spanned!(span=> #krate::ops::element(#base.as_slice(), __index)),
+                    Access::Mut => quote_spanned!(span=> #krate::ops::at_mut(#base.as_mut_slice(), __index)),
+                };
+                let element = self.tried(element, span);
+                quote_spanned!(span=> (*{ let __index: usize = #index; #element }))
             }
             _ => self.value(expr),
         }
@@ -343,7 +412,8 @@ impl Native {
     /// A copy of an element.
     fn element(&self, base: &Expr, index: &Expr, span: Span) -> TokenStream {
         let (krate, base, index) = (self.krate_at(span), self.place(base, Access::Shared), self.value(index));
-        quote_spanned!(span=> ({ let __index: usize = #index; let __element = *#krate::ops::at(&#base, __index)?; __element }))
+        let element = self.tried(quote_spanned!(span=> #krate::ops::element(#base.as_slice(), __index)), span);
+        quote_spanned!(span=> ({ let __index: usize = #index; let __element = *#element; __element }))
     }
 
     /// What a `for` walks over, by value.
@@ -357,7 +427,7 @@ impl Native {
     fn checked(&self, op: CheckedOp, operands: &[TokenStream], span: Span) -> TokenStream {
         let krate = self.krate_at(span);
         let name = Ident::new(function_of(op), span);
-        quote_spanned!(span=> #krate::ops::#name(#(#operands),*)?)
+        self.tried(quote_spanned!(span=> #krate::ops::#name(#(#operands),*)), span)
     }
 
     /// A value on its way into a field, an element or a part of a tuple.
@@ -427,7 +497,7 @@ fn is_local(place: &Expr) -> bool {
     matches!(place.kind, ExprKind::Path(_))
 }
 
-/// Whether an expression is a number or a `bool` whatever its names mean. What is compared with it is one, too, and needs no function: there are
+/// Whether an expression is a number, a `bool` or a `&str` whatever its names mean. What is compared with it is one, too, and needs no function: there are
 /// many comparisons, and each function costs time to compile.
 fn is_number(expr: &Expr) -> bool {
     matches!(
@@ -436,6 +506,7 @@ fn is_number(expr: &Expr) -> bool {
             | ExprKind::Cast { .. }
             | ExprKind::Checked { .. }
             | ExprKind::Neg(_)
+            | ExprKind::AsStr(_)
             | ExprKind::Binary { .. }
     )
 }

@@ -58,7 +58,7 @@ pub fn check(pat: &Pat, names: &mut Vec<Ident>) -> Result<()> {
 
 fn check_literal(lit: &Lit) -> Result<()> {
     match lit {
-        Lit::Int(_) | Lit::Bool(_) | Lit::Byte(_) | Lit::Float(_) => Ok(()),
-        other => Err(Error::new_spanned(other, "there is no text in a handler: use numbers")),
+        Lit::Int(_) | Lit::Bool(_) | Lit::Byte(_) | Lit::Float(_) | Lit::Str(_) => Ok(()),
+        other => Err(Error::new_spanned(other, crate::lower::OTHER_LITERALS)),
     }
 }

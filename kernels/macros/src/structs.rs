@@ -1,8 +1,8 @@
 //! `#[message]`, `#[plain]` and `#[actor]` on structs.
 
 use proc_macro2::{Span, TokenStream};
-use quote::{ToTokens, format_ident, quote, quote_spanned};
-use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, MAX_SENDS_LIMIT, PAYLOAD_BYTES_MAX, STATE_BYTES_MAX};
+use quote::{ToTokens, quote, quote_spanned};
+use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, MAX_SENDS_LIMIT, MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
 use syn::meta::ParseNestedMeta;
 use syn::parse::Parser;
 use syn::{Attribute, Error, Ident, ItemEnum, ItemStruct, LitInt, LitStr, Result};
@@ -15,12 +15,12 @@ use crate::{enums, text};
 pub fn message(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
     refuse_arguments("message", &attr)?;
     let item = parse_struct("#[message]", item)?;
-    let checked = fields::check(Owner::Message, &item, PAYLOAD_BYTES_MAX)?;
+    let checked = fields::check(Owner::Message, &item, MESSAGE_BYTES_MAX)?;
     let krate = actor_crate();
     let ident = &item.ident;
     let name = ident.to_string();
     let plain = plain_impls(&krate, &item, &checked);
-    let size = size_assert(&krate, &item, &checked, PAYLOAD_BYTES_MAX, "a message has at most 32 bytes");
+    let size = size_assert(&item, &checked, MESSAGE_BYTES_MAX, "a message has at most 512 bytes");
     Ok(quote! {
         #plain
         #size
@@ -56,7 +56,7 @@ pub fn actor(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let (ident, vis) = (&item.ident, &item.vis);
     let ActorArguments { name, max_sends, zeroed } = arguments;
     let plain = plain_impls(&krate, &item, &checked);
-    let size = size_assert(&krate, &item, &checked, STATE_BYTES_MAX, "the state of an actor has at most 4096 bytes");
+    let size = size_assert(&item, &checked, STATE_BYTES_MAX, "the state of an actor has at most 4096 bytes");
     let initial = if zeroed {
         quote! { #krate::__private::bytemuck::Zeroable::zeroed() }
     } else {
@@ -187,7 +187,7 @@ fn refuse_arguments(attribute: &str, attr: &TokenStream) -> Result<()> {
 fn parse_struct(attribute: &str, item: TokenStream) -> Result<ItemStruct> {
     let item: ItemStruct = match syn::parse2(item.clone()) {
         Ok(item) => item,
-        Err(_) => return Err(Error::new_spanned(first_tokens(item), format!("`{attribute}` stands on a struct"))),
+        Err(_) => return Err(Error::new_spanned(first_tokens(item), format!("`{attribute}` applies to a struct"))),
     };
     if !item.generics.params.is_empty() {
         return Err(Error::new_spanned(
@@ -211,7 +211,6 @@ fn plain_impls(krate: &TokenStream, item: &ItemStruct, checked: &Fields) -> Toke
     let name = ident.to_string();
     let derives = [("Clone", quote!(::core::clone::Clone)), ("Copy", quote!(::core::marker::Copy))];
     let missing = derives.iter().filter(|(name, _)| !derives_already(&item.attrs, name)).map(|(_, path)| path);
-    let asserts = layout_asserts(krate, item, checked);
     let names: Vec<&Ident> = checked.fields.iter().map(|(field, _)| field).collect();
     let types: Vec<&syn::Type> = checked.fields.iter().map(|(_, ty)| ty).collect();
     let descriptors = checked.fields.iter().map(|(field, ty)| {
@@ -224,60 +223,70 @@ fn plain_impls(krate: &TokenStream, item: &ItemStruct, checked: &Fields) -> Toke
             }
         }
     });
+    let offsets: Vec<TokenStream> = names.iter().map(|field| quote!(::core::mem::offset_of!(#ident, #field))).collect();
+    let size = quote!(::core::mem::size_of::<#ident>());
+    let ends = offsets.iter().zip(&types).map(|(offset, ty)| quote!(#offset + ::core::mem::size_of::<#ty>()));
+    let starts = offsets.iter().skip(1).chain([&size]);
+    let private = quote!(#krate::__private);
     quote! {
         #[derive(#(#missing),*)]
         #[repr(C)]
         #item
         const _: () = {
-            /// The struct with numbers in place of enums. No type in its fields has this name.
+            /// The padding behind each field.
+            const __GAPS: &[(usize, usize)] = &[#((#ends, #starts)),*];
+            /// The bytes of the struct, with its alignment. No type in its fields has this name.
             #[derive(::core::clone::Clone, ::core::marker::Copy)]
             #[repr(C)]
-            pub struct __Bits {
-                #(#names: <#types as #krate::Plain>::Raw,)*
-            }
-            // SAFETY: all fields are `Pod`. The layout is that of the struct, for every field has the size and the alignment of its
-            // counterpart; there is no padding, for every field starts where the one before it ends and the last one ends the struct
-            // (asserted below).
-            unsafe impl #krate::__private::bytemuck::Zeroable for __Bits {}
+            pub struct __Bits([#ident; 0], [u8; #size]);
+            // SAFETY: it consists of bytes, and its size is a multiple of its alignment.
+            unsafe impl #private::bytemuck::Zeroable for __Bits {}
             // SAFETY: as above.
-            unsafe impl #krate::__private::bytemuck::Pod for __Bits {}
-            // SAFETY: all fields are `Plain` (asserted below by type), hence `Zeroable`.
-            unsafe impl #krate::__private::bytemuck::Zeroable for #ident {}
-            // SAFETY: the struct is `repr(C)` without padding (asserted below), and there is none in what is `Plain`.
-            unsafe impl #krate::__private::bytemuck::NoUninit for #ident {}
-            // SAFETY: `__Bits` has the layout of the struct, and what is `Plain` says of every field whether its bits are a value.
-            unsafe impl #krate::__private::bytemuck::CheckedBitPattern for #ident {
+            unsafe impl #private::bytemuck::Pod for __Bits {}
+            // SAFETY: all fields are `Plain`, hence `Zeroable`.
+            unsafe impl #private::bytemuck::Zeroable for #ident {}
+            // SAFETY: only for a struct without padding, in itself or in its fields.
+            unsafe impl #private::bytemuck::NoUninit for #ident
+            where
+                for<'a> #private::If<{ !<#ident as #krate::Plain>::PADDED }>: #private::Holds<'a>,
+            {
+            }
+            // SAFETY: `__Bits` has the layout of the struct, and `valid` checks every field.
+            unsafe impl #private::bytemuck::CheckedBitPattern for #ident {
                 type Bits = __Bits;
                 #[inline(always)]
                 fn is_valid_bit_pattern(bits: &__Bits) -> bool {
                     <#ident as #krate::Plain>::valid(bits)
                 }
             }
-            impl #krate::Plain for #ident {
+            // SAFETY: as above, and all padding is in `__GAPS` or inside a field.
+            unsafe impl #krate::Plain for #ident {
                 const TYPE: #krate::FieldType = #krate::FieldType::Struct(#name, &[#(#descriptors),*]);
                 type Raw = __Bits;
-                #[inline]
-                fn raw(self) -> __Bits {
-                    __Bits { #(#names: <#types as #krate::Plain>::raw(self.#names),)* }
+                type Head = <#private::Align<{ ::core::mem::align_of::<#ident>() }> as #private::Aligned>::Head;
+                #[inline(always)]
+                fn valid(__bits: &__Bits) -> bool {
+                    true #(&& <#types as #krate::Plain>::valid_at(&__bits.1, #offsets))*
                 }
                 #[inline(always)]
-                fn valid(bits: &__Bits) -> bool {
-                    let _ = bits;
-                    true #(&& <#types as #krate::Plain>::valid(&bits.#names))*
+                fn well_formed(__bits: &__Bits) -> bool {
+                    (!<Self as #krate::Plain>::PADDED || #private::gaps_are_zero(&__bits.1, __GAPS))
+                        #(&& <#types as #krate::Plain>::well_formed_at(&__bits.1, #offsets))*
+                }
+                #[inline(always)]
+                fn clear_padding(__bytes: &mut [::core::mem::MaybeUninit<u8>]) {
+                    #private::clear_gaps(__bytes, __GAPS);
+                    #(<#types as #krate::Plain>::clear_padding_at(__bytes, #offsets);)*
                 }
             }
-            impl #krate::__private::Part for #ident {}
+            impl #private::Part for #ident {}
             impl #krate::ops::Compared for #ident {
                 #[inline(always)]
-                fn same(&self, other: &Self) -> bool {
-                    let _ = other;
-                    true #(&& #krate::ops::Compared::same(&self.#names, &other.#names))*
+                fn same(&self, __other: &Self) -> bool {
+                    true #(&& <#types as #krate::Plain>::same_as(&self.#names, &__other.#names))*
                 }
             }
-            ::core::assert!(::core::mem::size_of::<__Bits>() == ::core::mem::size_of::<#ident>());
-            ::core::assert!(::core::mem::align_of::<__Bits>() == ::core::mem::align_of::<#ident>());
         };
-        #asserts
     }
 }
 
@@ -293,49 +302,12 @@ pub fn derives_already(attrs: &[Attribute], name: &str) -> bool {
     })
 }
 
-/// What the `unsafe impl`s stand on. Where the macro knows the layout it has reported what is wrong before; these asserts are the proof
-/// that does not depend on it.
-fn layout_asserts(krate: &TokenStream, item: &ItemStruct, checked: &Fields) -> TokenStream {
-    let ident = &item.ident;
-    let mut end = quote!(0usize);
-    let mut asserts = TokenStream::new();
-    for (at, (field, ty)) in checked.fields.iter().enumerate() {
-        let is_plain = format_ident!("field_{at}_is_plain");
-        let text = format!(
-            "padding before field `{field}`: order the fields from the most aligned to the least, or add a pad field"
-        );
-        asserts.extend(quote_spanned! { syn::spanned::Spanned::span(ty) =>
-            const _: fn() = || {
-                fn #is_plain<T: #krate::Plain>() {}
-                #is_plain::<#ty>();
-            };
-        });
-        asserts.extend(quote_spanned! { field.span() =>
-            const _: () = ::core::assert!(::core::mem::offset_of!(#ident, #field) == #end, #text);
-        });
-        end = quote!(#end + ::core::mem::size_of::<#ty>());
-    }
-    let last = checked.fields.last().map_or(ident, |(field, _)| field);
-    let text = format!("padding after field `{last}`: add a pad field after it");
-    asserts.extend(quote_spanned! { last.span() =>
-        const _: () = ::core::assert!(::core::mem::size_of::<#ident>() == #end, #text);
-    });
-    asserts
-}
-
-fn size_assert(
-    krate: &TokenStream,
-    item: &ItemStruct,
-    checked: &Fields,
-    bytes_max: usize,
-    rule: &str,
-) -> Option<TokenStream> {
+fn size_assert(item: &ItemStruct, checked: &Fields, bytes_max: usize, rule: &str) -> Option<TokenStream> {
     if checked.known {
         return None;
     }
     let ident = &item.ident;
     let text = format!("`{ident}` is too long: {rule}");
-    let _ = krate;
     Some(quote_spanned! { ident.span() =>
         const _: () = ::core::assert!(::core::mem::size_of::<#ident>() <= #bytes_max, #text);
     })

@@ -108,6 +108,14 @@ impl Names<'_> {
         self.consts.at(value.to_string(), || quote_spanned!(span=> #krate::__private::push_const(#list, &(#value));))
     }
 
+    fn topic(&mut self, path: &Path) -> u32 {
+        let (krate, list) = (self.krate, &self.list);
+        self.consts.at(
+            format!("topic {}", path.to_token_stream()),
+            || quote_spanned!(path.span()=> #krate::__private::push_topic(#list, #path);),
+        )
+    }
+
     /// A free function, by a call of it that is never made.
     fn call(&mut self, path: &Path, args: &[Expr], span: Span) -> u32 {
         let krate = self.krate;
@@ -125,7 +133,7 @@ impl Names<'_> {
     fn message(&mut self, path: &impl ToTokens) -> u32 {
         let (krate, list) = (self.krate, &self.list);
         self.messages
-            .at(path.to_token_stream().to_string(), || quote!(#krate::__private::push_message::<#path>(#list);))
+            .at(path.to_token_stream().to_string(), || quote!(#krate::__private::Probe::<#path>::push_message(#list);))
     }
 }
 
@@ -373,7 +381,11 @@ impl<'a, 'k> Reader<'a, 'k> {
     }
 
     fn is_reference(&self, expr: &raw::Expr) -> bool {
-        matches!(expr.kind, raw::ExprKind::Local(at) if self.references.contains(&at))
+        match expr.kind {
+            raw::ExprKind::Local(at) => self.references.contains(&at),
+            raw::ExprKind::Ref { .. } => true,
+            _ => false,
+        }
     }
 
     fn all(&mut self, exprs: &[Expr]) -> Result<Vec<raw::Expr>> {
@@ -432,7 +444,7 @@ impl<'a, 'k> Reader<'a, 'k> {
                 value: self.boxed(value)?,
             },
             ExprKind::Cast { value, ty } => To::Cast { value: self.boxed(value)?, ty: self.ty(ty)? },
-            ExprKind::Method { receiver, name, args } => {
+            ExprKind::Method { receiver, name, args } | ExprKind::Bounded { receiver, name, args, .. } => {
                 To::Method { receiver: self.boxed(receiver)?, name: name.to_string(), args: self.all(args)? }
             }
             ExprKind::Convert { function, args } => self.convert(function, args, expr.span)?,
@@ -448,18 +460,24 @@ impl<'a, 'k> Reader<'a, 'k> {
                 To::Free { function, args: self.arguments(args)? }
             }
             ExprKind::Actor { function, args } => self.actor(function, args, expr.span)?,
-            ExprKind::Ctx { name, args, message, .. } => {
+            ExprKind::Ctx { call: (call, _), args, message, .. } => {
                 let message = message.as_ref().map(|message| self.names.message(message));
-                To::Ctx { call: ctx_call(name)?, args: self.all(args)?, message }
+                To::Ctx { call: *call, args: self.all(args)?, message }
             }
-            ExprKind::Struct { path, fields } => {
+            ExprKind::Constant(value) => To::Const(self.names.constant(value.clone(), expr.span)),
+            ExprKind::Topic(path) => To::Const(self.names.topic(path)),
+            ExprKind::Set(set) => To::Const(self.names.constant(quote!(#set.set_tag()), expr.span)),
+            ExprKind::NewText(text, _) => To::NewText(text.clone()),
+            ExprKind::NewVector(_) => To::NewVector,
+            ExprKind::AsStr(text) => self.kind(text)?,
+            ExprKind::Struct { path, fields, base } => {
                 let ty: Type = syn::parse2(path.to_token_stream())?;
                 let ty = raw::Type::Named(self.names.ty(&ty));
                 let fields = fields
                     .iter()
                     .map(|(member, value)| Ok((member_name(member), self.expr(value)?)))
                     .collect::<Result<_>>()?;
-                To::Struct { ty, fields }
+                To::Struct { ty, fields, base: base.as_deref().map(|base| self.boxed(base)).transpose()? }
             }
             ExprKind::Tuple(parts) => To::Tuple(self.all(parts)?),
             ExprKind::Array(elements) => To::Array(self.all(elements)?),
@@ -587,7 +605,7 @@ impl<'a, 'k> Reader<'a, 'k> {
     }
 }
 
-fn line(span: Span) -> u32 {
+pub fn line(span: Span) -> u32 {
     span.start().line as u32
 }
 
@@ -599,7 +617,7 @@ fn member_name(member: &Member) -> String {
 }
 
 /// `SCREAMING_CASE`, as in expressions.
-fn is_constant(ident: &Ident) -> bool {
+pub fn is_constant(ident: &Ident) -> bool {
     let name = ident.to_string();
     name.starts_with(|c: char| c.is_ascii_uppercase())
         && name.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
@@ -627,7 +645,8 @@ fn literal(lit: &Lit, negative: bool) -> Result<raw::Lit> {
             let (negative, digits) = signed(float.base10_digits());
             raw::Lit::Float { negative, digits, suffix: Float::by_name(float.suffix()) }
         }
-        other => return Err(Error::new_spanned(other, "there is no text in a handler: use numbers")),
+        Lit::Str(text) => raw::Lit::Text(text.value()),
+        other => return Err(Error::new_spanned(other, crate::lower::OTHER_LITERALS)),
     })
 }
 
@@ -663,21 +682,5 @@ fn binary(op: &syn::BinOp) -> Result<raw::BinaryOp> {
         BinOp::Gt(_) => raw::BinaryOp::Gt,
         BinOp::Ge(_) => raw::BinaryOp::Ge,
         other => return Err(Error::new_spanned(other, "this operator is not in the subset")),
-    })
-}
-
-fn ctx_call(name: &Ident) -> Result<raw::CtxCall> {
-    Ok(match name.to_string().as_str() {
-        "tell" => raw::CtxCall::Tell,
-        "reply" => raw::CtxCall::Reply,
-        "after" => raw::CtxCall::After,
-        "sender" => raw::CtxCall::Sender,
-        "key" => raw::CtxCall::Key,
-        "now" => raw::CtxCall::Now,
-        "stop" => raw::CtxCall::Stop,
-        "fail" => raw::CtxCall::Fail,
-        "random" => raw::CtxCall::Random,
-        "random_below" => raw::CtxCall::RandomBelow,
-        _ => return Err(Error::new_spanned(name, "`Ctx` has no such call")),
     })
 }

@@ -39,6 +39,11 @@ pub fn is_scalar_name(ident: &Ident) -> bool {
     scalar_bytes(&name).is_some() || matches!(name.as_str(), "bool" | "usize" | "isize")
 }
 
+/// Whether it is `&str`, which only a constant may be.
+pub fn is_str(ty: &Type) -> bool {
+    matches!(ty, Type::Reference(reference) if matches!(&*reference.elem, Type::Path(path) if path.path.is_ident("str")))
+}
+
 /// Refuses what GPU code cannot carry.
 pub fn check(ty: &Type, place: Place) -> Result<()> {
     let refuse = |instead: &str| {
@@ -54,7 +59,7 @@ pub fn check(ty: &Type, place: Place) -> Result<()> {
         Type::Reference(reference) if place == Place::Param && reference.lifetime.is_none() => {
             check(&reference.elem, Place::Value)
         }
-        Type::Reference(_) => refuse("references are parameters of helpers only; copy the value"),
+        Type::Reference(_) => refuse("only parameters can have a reference type; omit the type, or copy the value"),
         Type::Path(path) => check_path(ty, path, &refuse),
         Type::Slice(_) => refuse("it has no fixed size; use an array"),
         Type::ImplTrait(_) | Type::TraitObject(_) => refuse("there are no trait objects; write the type"),
@@ -70,10 +75,10 @@ fn check_path(ty: &Type, path: &syn::TypePath, refuse: &dyn Fn(&str) -> Result<(
         return refuse("write the type itself");
     }
     match name.as_str() {
-        "ActorRef" => Ok(()),
-        "String" | "str" | "char" => refuse("there is no text; use numbers or an array such as `[u8; 16]`"),
+        "ActorRef" | "BoundedString" | "BoundedVec" => Ok(()),
+        "String" | "str" | "char" => refuse("use `BoundedString<N>`"),
         "Vec" | "VecDeque" | "HashMap" | "BTreeMap" | "Box" | "Rc" | "Arc" => {
-            refuse("there is no allocation; use an array in the state and a count")
+            refuse("handlers cannot allocate; use `BoundedVec<T, N>`")
         }
         "Option" | "Result" => refuse(
             "an `Option` lives only in the `match`, `if let` or `let .. else` that takes it apart; use a value that means none",

@@ -20,7 +20,6 @@ impl A {
         let all = 0..4;
         let letter = m.n as char;
         let address = &raw const self.n;
-        let small = matches!(m.n, 0..=3);
         let items = Vec::new();
         let name = String::from("x");
         let four = const { 4 };

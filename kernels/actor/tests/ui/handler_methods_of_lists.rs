@@ -18,9 +18,8 @@ impl A {
     fn on_go(&mut self, m: &Go, ctx: &mut Ctx) {
         self.list.swap(0, 1);
         self.list.sort();
-        if self.list.contains(&m.n) {}
-        for (i, x) in self.list.iter().enumerate() {}
-        for x in self.list.iter_mut() {}
+        for pair in self.list.iter().enumerate() {}
+        let any = self.list.iter().any(|x| return true);
         for i in (0..4).rev() {}
         for i in (0..4).step_by(2) {}
         let most = self.list.iter().max();

@@ -2,7 +2,7 @@ use ringfleet_actor::prelude::*;
 
 #[message]
 pub struct M {
-    pub a: [u64; 4],
+    pub a: [u64; 64],
     pub b: u8,
 }
 

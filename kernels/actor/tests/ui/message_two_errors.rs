@@ -2,7 +2,7 @@ use ringfleet_actor::prelude::*;
 
 #[message]
 pub struct M {
-    pub a: bool,
+    pub a: usize,
     pub b: char,
 }
 

@@ -24,7 +24,7 @@ impl Random {
 }
 
 /// A message with random fields: often small, sometimes extreme, and now and then of another length or kind.
-fn message(random: &mut Random, kind: &KindDescriptor) -> Envelope {
+fn message(random: &mut Random, kind: &KindDescriptor) -> Vec<Envelope> {
     let mut payload = vec![0_u8; kind.bytes];
     for chunk in payload.chunks_mut(4) {
         let value = match random.below(8) {
@@ -35,8 +35,10 @@ fn message(random: &mut Random, kind: &KindDescriptor) -> Envelope {
         };
         chunk.copy_from_slice(&value.to_le_bytes()[..chunk.len()]);
     }
-    for field in kind.fields {
-        choose_variants(random, &field.ty, &mut payload[field.offset..]);
+    make_valid(random, &FieldType::Struct(kind.name, kind.fields), &mut payload);
+    if kind.bytes > 32 && random.below(8) == 0 {
+        let at = random.below(kind.bytes as u64) as usize;
+        payload[at] = [1, 2, 0x80, 0xc0, 0xed, 0xff][random.below(6) as usize];
     }
     let (from, flags) = match random.below(3) {
         0 => (ActorId::new(SetId(9), random.next()), Flags::NONE),
@@ -45,25 +47,48 @@ fn message(random: &mut Random, kind: &KindDescriptor) -> Envelope {
     };
     if random.below(50) == 0 {
         payload.push(0);
-        payload.truncate(32);
+        payload.truncate(512);
     }
     let number = if random.below(50) == 0 { kind.kind ^ 1 } else { kind.kind };
-    Envelope::new(from, ActorId::new(SetId(3), 77), number, flags, &payload).expect("it fits")
+    Envelope::new(from, ActorId::new(SetId(3), 77), number, flags, &[]).expect("it fits").split(&payload).collect()
 }
 
-/// Puts the number of a variant into most enums; others stay what they are by chance, and most likely nothing.
-fn choose_variants(random: &mut Random, ty: &FieldType, bytes: &mut [u8]) {
+/// Turns random bytes into a value of the type. A few enums and `bool`s stay as they are, and most likely invalid.
+fn make_valid(random: &mut Random, ty: &FieldType, bytes: &mut [u8]) {
+    let bytes = &mut bytes[..ty.bytes()];
     match ty {
+        FieldType::Bool if random.below(100) != 0 => bytes[0] &= 1,
+        FieldType::String(capacity) => {
+            const PIECES: [&str; 8] = ["a", "b", "OR", "ID", "\0", "é", "€", "🦀"];
+            let text: String = (0..random.below(5)).map(|_| PIECES[random.below(8) as usize]).collect();
+            let len = text.floor_char_boundary(*capacity);
+            bytes.fill(0);
+            bytes[..2].copy_from_slice(&(len as u16).to_le_bytes());
+            bytes[2..2 + len].copy_from_slice(&text.as_bytes()[..len]);
+        }
+        FieldType::Vector(element, capacity) => {
+            let (len, head) = (random.below(*capacity as u64 + 1) as usize, element.vector_head());
+            bytes[..head].fill(0);
+            bytes[..2].copy_from_slice(&(len as u16).to_le_bytes());
+            let (used, unused) = bytes[head..].split_at_mut(len * element.bytes());
+            used.chunks_mut(element.bytes()).for_each(|bytes| make_valid(random, element, bytes));
+            unused.fill(0);
+        }
         FieldType::Enum(_, number, variants) if random.below(24) != 0 => {
             let variant = variants[random.below(variants.len() as u64) as usize];
             bytes[..number.bytes()].copy_from_slice(&variant.value.to_le_bytes()[..number.bytes()]);
         }
         FieldType::Struct(_, fields) => {
-            fields.iter().for_each(|field| choose_variants(random, &field.ty, &mut bytes[field.offset..]));
+            let mut end = 0;
+            for field in *fields {
+                bytes[end..field.offset].fill(0);
+                make_valid(random, &field.ty, &mut bytes[field.offset..]);
+                end = field.offset + field.ty.bytes();
+            }
+            bytes[end..].fill(0);
         }
         FieldType::Array(element, _) => {
-            let elements = bytes[..ty.bytes()].chunks_mut(element.bytes());
-            elements.for_each(|bytes| choose_variants(random, element, bytes));
+            bytes.chunks_mut(element.bytes()).for_each(|bytes| make_valid(random, element, bytes));
         }
         _ => {}
     }
@@ -76,7 +101,7 @@ pub fn stream(random: &mut Random, ty: usize, kinds: &[KindDescriptor]) -> Strea
         let kind = random.below(kinds.len() as u64) as usize;
         message(random, &kinds[kind])
     };
-    let envelopes = (0..count).map(&mut one).collect();
+    let envelopes = (0..count).flat_map(&mut one).collect();
     Stream { ty, envelopes }
 }
 

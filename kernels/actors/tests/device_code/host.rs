@@ -27,6 +27,7 @@ pub fn compile(name: &str, programs: &[Program]) -> Host {
     let mut text = String::from("#include \"ops.cuh\"\n");
     let mut calls = String::new();
     let mut state_bytes = Vec::new();
+    let sent_bytes = programs.iter().map(|program| program.max_sends as usize * (40 + 32 * program.message_slots()));
     for (index, program) in programs.iter().enumerate() {
         let ty = DeviceType::from(device_code(program).expect("a verified program has device code"));
         text += &ty.source(index);
@@ -34,7 +35,7 @@ pub fn compile(name: &str, programs: &[Program]) -> Host {
         let _ = write!(calls, " case {index}: run<{space}::Type>({space}::OWN_TAG, in, count, out); break;");
         state_bytes.push(ty.state_bytes as usize);
     }
-    let _ = writeln!(text, "#define RUN_TYPES{calls}");
+    let _ = writeln!(text, "#define RUN_TYPES{calls}\n#define SENT_BYTES {}", sent_bytes.max().unwrap_or(0));
     text += "#line 1 \"run.cu\"\n";
     text += RUN;
     Host { binary: compile_text(name, &text), state_bytes }
@@ -113,8 +114,10 @@ impl Host {
 
     fn read(&self, stream: &Stream, bytes: &mut Bytes<'_>) -> (Effects, Vec<u8>) {
         let mut effects = Effects::default();
-        for at in 0..stream.envelopes.len() {
-            match Fault::from_code(bytes.word()) {
+        for at in (0..stream.envelopes.len()).filter(|at| !stream.envelopes[*at].is_continuation()) {
+            let fault = Fault::from_code(bytes.word());
+            effects.fault_site = fault.map_or(0, |_| bytes.word());
+            match fault {
                 Some(Fault::BadMessage) => {
                     effects.refused += 1;
                     continue;
@@ -126,6 +129,7 @@ impl Host {
                 None => effects.handled += 1,
             }
             effects.stopped = bytes.word() != 0;
+            effects.replied += bytes.word() as usize;
             for _ in 0..bytes.word() {
                 let (how, detail) = (bytes.word(), bytes.word());
                 let envelope: Envelope = bytemuck::pod_read_unaligned(bytes.take(64));
@@ -134,7 +138,14 @@ impl Host {
                     2 => Target::Timer { delay_ms: detail },
                     _ => Target::Set(SetId(envelope.to_set)),
                 };
+                // The first slot is compared as the device wrote it, including the bytes behind a short payload.
+                let payload =
+                    [&envelope.payload[..], bytes.take(32 * usize::from(envelope.following_slots()))].concat();
+                assert!(payload[envelope.message_len()..].iter().all(|byte| *byte == 0), "the last slot is not zeroed");
                 effects.sends.push((target, envelope));
+                effects
+                    .sends
+                    .extend(envelope.split(&payload[..envelope.message_len()]).skip(1).map(|slot| (target, slot)));
             }
             if effects.stopped {
                 break;

@@ -9,6 +9,7 @@ mod functions;
 mod graph;
 mod host;
 mod math;
+mod records;
 #[path = "../schedule/mod.rs"]
 mod schedule;
 mod txmon;
@@ -230,7 +231,7 @@ fn a_state_with_the_number_of_no_variant_is_refused_by_programs_and_device_code(
     });
     assert_eq!(damaged.collect::<Vec<_>>(), (8..8 + 8 + 5).collect::<Vec<_>>());
     let text = ringfleet_ir::cuda::device_code(&program).expect("device code").text;
-    assert!(text.contains("(state.own)) return FAULT_OUT_OF_BOUNDS;"), "{text}");
+    assert!(text.contains("&state.own)) return FAULT_OUT_OF_BOUNDS;"), "{text}");
 }
 
 /// Doubles of all sizes and kinds, and none of their bits may differ.
@@ -244,7 +245,9 @@ fn transcendental_functions_do_the_same_natively_as_programs_and_as_device_code(
 
 #[test]
 fn programs_survive_being_sent() {
-    for ty in ringfleet_actors::types().into_iter().chain(enums::types()).chain(functions::types()) {
+    for ty in
+        ringfleet_actors::types().into_iter().chain(enums::types()).chain(functions::types()).chain(records::types())
+    {
         let program = ty.program().expect("a shipped type");
         let bytes = program.to_bytes();
         assert_eq!(ringfleet_ir::Program::from_bytes(&bytes).expect("its own bytes"), program);
@@ -257,7 +260,9 @@ fn programs_survive_being_sent() {
 fn broken_programs_are_refused_or_harmless() {
     let mut random = Random(99);
     let (mut refused, mut ran) = (0, 0);
-    for ty in ringfleet_actors::types().into_iter().chain(enums::types()).chain(functions::types()) {
+    for ty in
+        ringfleet_actors::types().into_iter().chain(enums::types()).chain(functions::types()).chain(records::types())
+    {
         let good = ty.program().expect("a shipped type").to_bytes();
         for _ in 0..400 {
             let mut bytes = good.clone();
@@ -281,4 +286,23 @@ fn broken_programs_are_refused_or_harmless() {
         }
     }
     assert!(refused > 500 && ran > 50, "{refused} refused, {ran} ran: this says too little");
+}
+
+/// Nodes only share a set if these agree. Update an entry when its actor is edited, never for a change to the compiler.
+#[test]
+fn unchanged_actors_keep_their_code_and_layout_hashes() {
+    let registry = TypeRegistry::new(ringfleet_actors::types()).expect("no name twice");
+    for (name, code, layout) in [
+        ("counter", 0x6b26c7a2ff16bbef, 0xf9ecffd6f377f3ec),
+        ("hop", 0xd6ffebfeb34d1f6c, 0x25c92326fbf3255a),
+        ("flights.aircraft", 0x9947096831963355, 0xcd49fe2adb45e365),
+        ("graph.group", 0x6da273ffc425e2b8, 0x86f7657b3388b78),
+        ("graph.vertex", 0xec7dd7b513abf097, 0xbbe02476e9018bc6),
+        ("txmon.account", 0xdb8b55f48c9977f3, 0x7822ee9d3583410),
+        ("bank", 0xbe7b3a425b37b022, 0xb57bcbba8492cf44),
+        ("stress.forktree", 0xab9262029c9f641b, 0x5e5aa6d1b1cd7cf1),
+    ] {
+        let ty = registry.by_name(name).expect("a shipped type");
+        assert_eq!((ty.code_hash(), ty.layout_hash), (code, layout), "{name}");
+    }
 }

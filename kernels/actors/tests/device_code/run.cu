@@ -1,5 +1,5 @@
 // Runs streams of messages through actor types: on the host (C++17), or, compiled by nvcc, on a GPU with one thread per stream.
-// Input, for each stream: type, count, then `count` times an envelope and the stamp of its handling. Output, for each stream: for each
+// Input, for each stream: type, count, then `count` times a slot and a stamp; a message has that of its first. Output, for each stream: for each
 // message its fault or what it did, then the state; handlings behind a fault that failed the actor, or behind its stop, are left out.
 // The types come before this text; RUN_TYPES calls them by number.
 #include <cstdio>
@@ -29,22 +29,30 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
         u64 hlc;
         memcpy(&message, in + at * ENTRY_BYTES, 64);
         memcpy(&hlc, in + at * ENTRY_BYTES + 64, 8);
-        Ctx<A::MAX_SENDS> ctx(message, hlc);
+        typename A::Context ctx(message, hlc);
+        const u32 following = following_slots(message.bits);
+        if constexpr (A::SLOTS > 1)
+            for (u32 k = 0; k < following && k + 1 < A::SLOTS; k++)
+                memcpy(&ctx.rest_in[k * 4], in + (at + 1 + k) * ENTRY_BYTES + 32, 32);
+        at += following;
         ctx.keep = &keep;
         ctx.tag = tag;
         u32 fault = A::handle(state, message, ctx);
         if (fault == FAULT_NONE) fault = ctx.fault;
         out.word(fault);
         if (fault != FAULT_NONE) {
+            out.word(ctx.site);
             over = fault != FAULT_BAD_MESSAGE;
             continue;
         }
         out.word(ctx.stopped ? 1 : 0);
+        out.word(ctx.replied ? 1 : 0);
         out.word(ctx.sends);
         for (u32 k = 0; k < ctx.sends; k++) {
             out.word(ctx.out[k].how);
             out.word(ctx.out[k].detail);
             out.put(&ctx.out[k].envelope, 64);
+            if constexpr (A::SLOTS > 1) out.put(ctx.rest_out[k], following_slots(ctx.out[k].envelope.bits) * 32);
         }
         over = ctx.stopped;
     }
@@ -55,8 +63,8 @@ RF_FN void run_type(u32 type, const unsigned char *in, u32 count, Out &out) {
     switch (type) { RUN_TYPES }
 }
 
-// The most that one stream puts out.
-static size_t most(u32 count) { return 4096 + 64 + (size_t)count * (12 + 64 * ENTRY_BYTES); }
+// The most that one stream puts out. SENT_BYTES is the most that one handling of these types sends.
+static size_t most(u32 count) { return 4096 + 64 + (size_t)count * (16 + SENT_BYTES); }
 
 #if defined(__CUDACC__)
 __global__ void run_all(const unsigned char *in, const u64 *from, unsigned char *out, const u64 *to, u32 *lengths, u32 streams) {

@@ -2,7 +2,7 @@
 
 use super::patterns::alternatives;
 use super::{Bound, Looping, Lowering, Result};
-use crate::program::{Arith, LocalId, Mode, Op, Operand, StmtKind, Value};
+use crate::program::{Arith, BoundedOp, LocalId, Mode, Op, Operand, Place, Step, StmtKind, Value};
 use crate::raw::{Arm, BinaryOp, Block, Expr, ExprKind, Over, Pat, Stmt, Type};
 use crate::ty::{Int, Ty};
 
@@ -36,7 +36,7 @@ impl Lowering<'_, '_> {
                 Bound::Local(to) => return self.into(init, Some(to)),
                 Bound::Unit => return self.operand(init).map(|_| ()),
                 _ => {
-                    let place = self.place(init, true)?;
+                    let place = self.checked_place(init)?;
                     self.bound[*local as usize] = Bound::Alias(place);
                     return Ok(());
                 }
@@ -239,7 +239,7 @@ impl Lowering<'_, '_> {
         head: impl FnOnce(&mut Self) -> Result<Option<Operand>>,
         run: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<()> {
-        let mut cond = None;
+        let (mut cond, line) = (None, self.line);
         let (head, _) = self.inside(|lowering| {
             cond = head(lowering)?;
             Ok(())
@@ -250,6 +250,7 @@ impl Lowering<'_, '_> {
             run(lowering)
         })?;
         let left = self.loops.remove(&id).is_some_and(|looping| looping.left);
+        self.line = line;
         self.emit(StmtKind::Loop { head, cond, body });
         self.dead |= cond.is_none() && !left;
         Ok(())
@@ -291,22 +292,29 @@ impl Lowering<'_, '_> {
             }
             Over::Array(array) => {
                 let ty = self.ty(array).target().clone();
-                let Ty::Array(element, len) = &ty else { return self.wrong("a `for` over something else") };
+                let Some(element) = ty.element() else { return self.wrong("a `for` over something else") };
                 let operand = self.operand(array)?;
                 let operand = self.kept(operand, &ty)?;
                 let root = self.root(operand, &ty)?;
                 let zero = self.int(Int::Usize, 0)?;
-                let end = self.int(Int::Usize, (*len).into())?;
+                let end = match ty {
+                    Ty::Array(_, len) => self.int(Int::Usize, len.into())?,
+                    _ => self.query(
+                        BoundedOp::Len,
+                        &Place { root, steps: Vec::new() },
+                        Vec::new(),
+                        &Ty::Int(Int::Usize),
+                    )?,
+                };
                 let at = self.local(&Ty::Int(Int::Usize), "")?;
                 self.set(at, Value::Use(zero));
-                let element = (**element).clone();
                 self.looping(
                     id,
                     None,
                     |lowering| lowering.op(&Ty::Bool, Op::Lt, vec![Operand::Local(at), end]).map(Some),
                     |lowering| {
-                        let steps = vec![crate::program::Step::Index(Operand::Local(at))];
-                        let load = Value::Load(crate::program::Place { root, steps });
+                        let steps = vec![Step::Index(Operand::Local(at))];
+                        let load = Value::Load(Place { root, steps });
                         let value = lowering.temp(&element, load)?;
                         lowering.advance(at, Int::Usize)?;
                         lowering.bind(pat, value, &element)?;

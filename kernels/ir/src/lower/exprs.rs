@@ -2,8 +2,8 @@
 
 use super::{Bound, Lowering, Result};
 use crate::infer::{self, Signature};
-use crate::program::{Arg, Arith, CtxValue, LocalId, Mode, Op, Operand, Place, Step, StmtKind, Target, Value};
-use crate::raw::{AssignOp, BinaryOp, CheckedOp, CtxCall, Expr, ExprKind, Receiver};
+use crate::program::{Arg, Arith, LocalId, Mode, Op, Operand, Place, Step, StmtKind, Value};
+use crate::raw::{AssignOp, BinaryOp, CheckedOp, Expr, ExprKind, Receiver};
 use crate::ty::{Int, Ty};
 
 impl Lowering<'_, '_> {
@@ -76,11 +76,12 @@ impl Lowering<'_, '_> {
                 let callee = self.callees.free.get(*function as usize);
                 self.helper(callee, args, to)?;
             }
-            ExprKind::Ctx {
-                call: CtxCall::Sender | CtxCall::Key | CtxCall::Now | CtxCall::Random | CtxCall::RandomBelow,
-                ..
-            } => self.pure(expr, to)?,
-            ExprKind::Ctx { call, args, message } => self.ctx(*call, args, *message)?,
+            ExprKind::Ctx { call, args, message } => self.ctx(*call, args, *message, to)?,
+            ExprKind::Method { receiver, name, args }
+                if matches!(self.ty(receiver).target(), Ty::Vector(..) | Ty::Text(_)) =>
+            {
+                self.bounded(receiver, name, args, to)?;
+            }
             ExprKind::Block(_)
             | ExprKind::If { .. }
             | ExprKind::Match { .. }
@@ -144,23 +145,9 @@ impl Lowering<'_, '_> {
                 let key = self.operand(key)?;
                 Value::Aggregate(vec![self.external(*tag)?, key])
             }
-            ExprKind::Ctx { call: CtxCall::Key, .. } => Value::Ctx(CtxValue::Key),
-            ExprKind::Ctx { call: CtxCall::Random, .. } => Value::Ctx(CtxValue::Random),
-            ExprKind::Ctx { call: CtxCall::RandomBelow, args, .. } => {
-                let [bound] = &args[..] else { return self.wrong("a call of the `Ctx` with other arguments") };
-                Value::RandomBelow(self.operand(bound)?)
-            }
-            ExprKind::Ctx { call: CtxCall::Now, .. } => {
-                let now = self.temp(&Ty::Int(Int::U64), Value::Ctx(CtxValue::Now))?;
-                Value::Aggregate(vec![now])
-            }
-            ExprKind::Ctx { .. } => {
-                let set = self.temp(&Ty::Int(Int::U16), Value::Ctx(CtxValue::SenderSet))?;
-                let set = self.temp(&infer::set_id(), Value::Aggregate(vec![set]))?;
-                let key = self.temp(&Ty::Int(Int::U64), Value::Ctx(CtxValue::SenderKey))?;
-                Value::Aggregate(vec![set, key])
-            }
-            ExprKind::Struct { fields, .. } => self.structure(ty, fields)?,
+            ExprKind::NewText(text) => Value::Use(self.text(text, ty)?),
+            ExprKind::NewVector => Value::Use(self.zero(ty)?),
+            ExprKind::Struct { fields, base, .. } => self.structure(ty, fields, base.as_deref())?,
             ExprKind::Tuple(parts) => Value::Aggregate(self.parts(parts)?),
             ExprKind::Array(elements) => Value::Array(self.parts(elements)?),
             ExprKind::Repeat { element, .. } => {
@@ -177,22 +164,48 @@ impl Lowering<'_, '_> {
         operands.into_iter().zip(exprs).map(|(operand, expr)| self.stored(operand, &self.ty(expr))).collect()
     }
 
-    fn structure(&mut self, ty: &Ty, fields: &[(String, Expr)]) -> Result<Value> {
-        let operands = self.operands(&fields.iter().map(|(_, expr)| expr).collect::<Vec<_>>())?;
-        let names: Vec<String> = match ty {
-            Ty::Struct(at) if *at < infer::BUILT_IN => {
-                self.types.externals.structs[*at as usize].fields.iter().map(|(name, _)| name.clone()).collect()
+    /// The fields of a struct, including padding.
+    pub(super) fn fields(&self, ty: &Ty) -> Result<Vec<(String, Ty)>> {
+        match ty {
+            Ty::Struct(at) if *at < infer::BUILT_IN => Ok(self.types.externals.structs[*at as usize].fields.clone()),
+            Ty::Struct(at) => Ok(infer::built_in(*at).into_iter().map(|(name, ty)| (name.to_owned(), ty)).collect()),
+            _ => self.wrong(format!("`{ty}` is not a struct")),
+        }
+    }
+
+    fn structure(&mut self, ty: &Ty, fields: &[(String, Expr)], base: Option<&Expr>) -> Result<Value> {
+        let mut operands = self.operands(&fields.iter().map(|(_, expr)| expr).collect::<Vec<_>>())?;
+        if base.is_some_and(|base| !Self::is_simple(base)) {
+            for (operand, (_, expr)) in operands.iter_mut().zip(fields) {
+                *operand = self.kept(*operand, &self.ty(expr))?;
             }
-            _ => return self.wrong(format!("`{ty}` cannot be written as a literal")),
-        };
+        }
+        let base = base.map(|base| self.checked_place(base)).transpose()?;
         let mut parts = Vec::new();
-        for name in &names {
-            let Some(at) = fields.iter().position(|(field, _)| field == name) else {
-                return self.wrong(format!("no value for field `{name}`"));
-            };
-            parts.push(self.stored(operands[at], &self.ty(&fields[at].1))?);
+        for (field, (name, ty)) in (0..).zip(self.fields(ty)?) {
+            parts.push(match (fields.iter().position(|(written, _)| *written == name), &base) {
+                (Some(at), _) => self.stored(operands[at], &self.ty(&fields[at].1))?,
+                _ if name.is_empty() => self.zero(&ty)?,
+                (None, Some(base)) => {
+                    let mut place = base.clone();
+                    place.steps.push(Step::Field(field));
+                    self.temp(&ty, Value::Load(place))?
+                }
+                (None, None) => return self.wrong(format!("no value for field `{name}`")),
+            });
         }
         Ok(Value::Aggregate(parts))
+    }
+
+    /// What an expression names, with its indices checked now and fixed.
+    pub(super) fn checked_place(&mut self, expr: &Expr) -> Result<Place> {
+        let place = self.place(expr, true)?;
+        if place.steps.iter().any(|step| matches!(step, Step::Index(_))) {
+            let line = std::mem::replace(&mut self.line, expr.line);
+            self.emit(StmtKind::Check(place.clone()));
+            self.line = line;
+        }
+        Ok(place)
     }
 
     fn binary(&mut self, op: BinaryOp, left: &Expr, right: &Expr) -> Result<Value> {
@@ -210,10 +223,11 @@ impl Lowering<'_, '_> {
             _ => Op::Ge,
         };
         // Native code compares nothing else.
-        if matches!(op, Op::Lt | Op::Le | Op::Gt | Op::Ge) && !matches!(ty, Ty::Bool | Ty::Int(_) | Ty::Float(_)) {
+        let is_ordered = matches!(ty, Ty::Bool | Ty::Int(_) | Ty::Float(_) | Ty::Text(_));
+        if matches!(op, Op::Lt | Op::Le | Op::Gt | Op::Ge) && !is_ordered {
             return self.wrong(format!("`{ty}` has no order"));
         }
-        Ok(Value::Op(op, operands))
+        self.comparison(op, &ty, operands[0], operands[1])
     }
 
     /// A local with this value.
@@ -356,11 +370,7 @@ impl Lowering<'_, '_> {
         }
         for (at, (arg, ty)) in args.iter().zip(&params).enumerate() {
             if matches!(ty, Ty::Ref(_)) {
-                let place = self.place(arg, true)?;
-                if place.steps.iter().any(|step| matches!(step, Step::Index(_))) {
-                    self.emit(StmtKind::Check(place.clone()));
-                }
-                lowered.push(Arg::Ref(place));
+                lowered.push(Arg::Ref(self.checked_place(arg)?));
             } else {
                 let mut operand = self.operand(arg)?;
                 if !args[at + 1..].iter().all(Self::is_simple) {
@@ -374,48 +384,6 @@ impl Lowering<'_, '_> {
             other => other,
         };
         self.emit(StmtKind::Call { function, args: lowered, to });
-        Ok(())
-    }
-
-    fn ctx(&mut self, call: CtxCall, args: &[Expr], message: Option<u32>) -> Result<()> {
-        let to = match (call, args) {
-            (CtxCall::Stop, _) => {
-                self.emit(StmtKind::Stop);
-                return Ok(());
-            }
-            (CtxCall::Fail, [code]) => {
-                let code = self.operand(code)?;
-                self.emit(StmtKind::Fail(code));
-                return Ok(());
-            }
-            (CtxCall::Tell, [to, body]) => {
-                let (tag, mut key) = match &to.kind {
-                    ExprKind::Actor { tag, key } => (self.external(*tag)?, self.operand(key)?),
-                    _ => {
-                        let actor = self.operand(to)?;
-                        let root = self.root(actor, &infer::actor_ref())?;
-                        let load = |at| Value::Load(Place { root, steps: vec![Step::Field(at)] });
-                        (self.temp(&Ty::Int(Int::U32), load(0))?, self.temp(&Ty::Int(Int::U64), load(1))?)
-                    }
-                };
-                if !Self::is_simple(body) {
-                    key = self.kept(key, &Ty::Int(Int::U64))?;
-                }
-                (Target::Actor { tag, key }, body)
-            }
-            (CtxCall::Reply, [body]) => (Target::Sender, body),
-            (CtxCall::After, [delay, body]) => {
-                let mut delay_ms = self.operand(delay)?;
-                if !Self::is_simple(body) {
-                    delay_ms = self.kept(delay_ms, &Ty::Int(Int::U32))?;
-                }
-                (Target::Later { delay_ms }, body)
-            }
-            _ => return self.wrong("a call of the `Ctx` with other arguments"),
-        };
-        let Some(message) = message else { return self.wrong("a send without message") };
-        let body = self.operand(to.1)?;
-        self.emit(StmtKind::Send { to: to.0, message, body });
         Ok(())
     }
 }

@@ -12,11 +12,11 @@ impl Lowering<'_, '_> {
             Pat::Wild | Pat::Bind(_) => None,
             Pat::Lit(lit) => {
                 let lit = self.lit(lit, ty)?;
-                Some(self.op(&Ty::Bool, Op::Eq, vec![value, lit])?)
+                Some(self.equals(ty, value, lit)?)
             }
             Pat::Const(at) => {
                 let constant = self.external(*at)?;
-                Some(self.op(&Ty::Bool, Op::Eq, vec![value, constant])?)
+                Some(self.equals(ty, value, constant)?)
             }
             Pat::Range { start, end, inclusive } => {
                 let mut test = None;
@@ -70,6 +70,11 @@ impl Lowering<'_, '_> {
                 Some(self.op(&Ty::Bool, Op::Not, vec![some])?)
             }
         })
+    }
+
+    fn equals(&mut self, ty: &Ty, value: Operand, constant: Operand) -> Result<Operand> {
+        let equal = self.comparison(Op::Eq, ty, value, constant)?;
+        self.temp(&Ty::Bool, equal)
     }
 
     fn both(&mut self, a: Option<Operand>, b: Option<Operand>) -> Result<Option<Operand>> {

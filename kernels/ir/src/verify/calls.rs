@@ -114,6 +114,11 @@ fn assignments(program: &Program, ty: TypeId, bytes: &[u8]) -> usize {
             }
             bytes.chunks(size).map(|one| assignments(program, *element, one)).sum()
         }
+        Type::Bounded { element, .. } => program.bounded(ty).map_or(0, |layout| {
+            let used: usize =
+                layout.used(bytes).chunks(layout.element).map(|one| assignments(program, *element, one)).sum();
+            used + 3 + assignments(program, *element, &vec![0; layout.element])
+        }),
         Type::Option(inner) => 1 + assignments(program, *inner, &bytes[1..]),
         _ => {
             let Some(parts) = program.parts(ty) else { return 1 };

@@ -1,8 +1,0 @@
-use ringfleet_actor::prelude::*;
-
-#[message]
-pub struct M {
-    pub late: bool,
-}
-
-fn main() {}

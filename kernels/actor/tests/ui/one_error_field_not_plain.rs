@@ -1,0 +1,35 @@
+use ringfleet_actor::prelude::*;
+
+#[derive(Clone, Copy)]
+pub struct Name {
+    pub id: u32,
+}
+
+#[message]
+pub struct Bid {
+    pub price: u64,
+    pub name: Name,
+}
+
+#[message]
+pub struct Close {}
+
+#[actor(name = "lot")]
+#[derive(Default)]
+pub struct Lot {
+    best: u64,
+}
+
+#[handlers]
+impl Lot {
+    fn on_bid(&mut self, m: &Bid, ctx: &mut Ctx) {
+        self.best = m.price;
+    }
+
+    fn on_close(&mut self, _m: &Close, _ctx: &mut Ctx) {}
+}
+
+fn main() {
+    let mut town = ringfleet_actor::testing::Town::new(TypeRegistry::new(types![Lot]).unwrap());
+    town.tell(Lot::at(1), &Close {});
+}
