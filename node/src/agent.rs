@@ -13,6 +13,7 @@
 mod migration;
 mod redeploy;
 mod storage;
+mod streams;
 
 use std::{
     collections::BTreeMap,
@@ -275,6 +276,9 @@ impl Agent {
                 () = timer.as_mut() => timer_at = Instant::ZERO,
             }
         };
+        if matches!(ended, Ended::Stopped) {
+            self.serve_last_publishes().await;
+        }
         self.finish(ended).await
     }
 
@@ -356,6 +360,7 @@ impl Agent {
                 LinkEvent::Up(link) => {
                     tracing::info!(peer = %link.peer_name, link = %link.id, version = link.version, "link up");
                     self.proto.link_up(now, link.id, link.peer, link.version);
+                    link.role().into_iter().for_each(|role| self.proto.set_link_role(link.id, role));
                     self.links.insert(link.id, *link);
                 }
                 LinkEvent::Answers(id, frame) => self.handle_frame(now, id, Lane::Answers, &frame),
@@ -445,6 +450,7 @@ impl Agent {
                     });
                     self.returns.lose(known_as, closed.device);
                 }
+                DeviceEvent::Status(status) if streams::collect_snapshot(&mut self.proto, pump, status) => {}
                 DeviceEvent::Status(status) => {
                     tracing::trace!(%device, ?status, "device");
                     if let Status::WorkerLost { worker } = status {
@@ -651,6 +657,7 @@ impl Agent {
         let faults = &mut self.faults;
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;
+            snapshot.topics = self.proto.topic_stats();
             snapshot.shards_failed = shards_failed;
             snapshot.shards_detoured = shards_detoured;
             snapshot.overload.update(&self.env, self.proto.take_flow_report(), self.view.as_deref());

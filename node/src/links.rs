@@ -92,6 +92,11 @@ pub struct Link {
 }
 
 impl Link {
+    /// The role in the peer's certificate.
+    pub(crate) fn role(&self) -> Option<ringfleet_proto::control::Role> {
+        ringfleet_proto::control::Role::from_name(self.connection.peer().role().as_str())
+    }
+
     /// Queues a frame; `false` if so much waits already that the peer does not read.
     #[must_use]
     pub fn send(&self, lane: Lane, frame: Vec<u8>) -> bool {

@@ -24,6 +24,7 @@
 mod durability;
 mod health;
 mod overload;
+mod topics;
 mod traffic;
 
 use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
@@ -46,6 +47,7 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     durability::render(&page, &snapshot.groups)?;
     health::render(&page, snapshot)?;
     overload::render(&page, &snapshot.overload)?;
+    topics::render(&page, &snapshot.topics)?;
     traffic::render(&page, snapshot)?;
     let mut families = page.registry.gather();
     families.extend(traffic::histograms(snapshot));

@@ -98,6 +98,8 @@ pub struct Snapshot {
     pub overload: crate::overload::Overload,
     #[doc(hidden)]
     pub groups: BTreeMap<String, crate::storage::GroupMetrics>,
+    #[doc(hidden)]
+    pub topics: ringfleet_proto::node::TopicStats,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).

@@ -25,7 +25,7 @@ pub struct ClientConfig {
     /// Settings of links. `None`: those of the loopback interface if the first coordinator is on it, else those of a network.
     pub link: Option<LinkConfig>,
     /// Messages of one session that are taken and not yet acknowledged. At the bound `tell` waits (C9). More hides a longer
-    /// round trip, and holds 64 bytes each.
+    /// round trip, and holds 64 bytes each. A long message counts once for each 32 bytes of its payload.
     pub window: usize,
     /// The versions of the data protocol that it speaks with nodes.
     pub versions: Versions,

@@ -27,8 +27,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::hlc::check_ahead;
-use ringfleet_abi::limits::LEASE_GRACE_MS;
+use ringfleet_abi::limits::{LEASE_GRACE_MS, MESSAGE_SLOTS_MAX, SHARDS_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::operation::Failure;
+use ringfleet_abi::slots::Assembler;
 use ringfleet_abi::{Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_link::Endpoint;
@@ -36,6 +38,7 @@ use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, Re
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::outbound::EnqueueError;
 use ringfleet_proto::wire::failed_tells::FailedTells;
+use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, Versions, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -44,6 +47,7 @@ use crate::coordinators::Coordinators;
 use crate::error::{AskError, CallError, ChannelLost, RefusedReason, TellError, UnknownReason};
 use crate::link::{self, LinkTask};
 use crate::session::{Counters, Reply, SetRoute, Shared};
+use crate::streams::Streams;
 
 /// How long one long poll of the directory waits. Short enough to notice a leader that died meanwhile.
 const WATCH_WAIT: Duration = Duration::from_secs(2);
@@ -70,6 +74,11 @@ const INBOX_MAX: usize = 1024;
 const INPUTS_PER_TURN: usize = 256;
 /// Envelopes sent to one node that it has not said to have accepted.
 const PEER_WINDOW: usize = ringfleet_proto::limits::PEER_WINDOW;
+
+/// Between two looks for asks that were handled and not answered.
+const DEFERRED_EVERY: Duration = Duration::from_millis(20);
+/// Slots by which the last message that a session takes may exceed its window: a broadcast to the largest set.
+const OVERSHOOT_MAX: usize = SHARDS_MAX as usize * MESSAGE_SLOTS_MAX;
 
 /// What comes to the driver from its own tasks.
 #[derive(Debug)]
@@ -120,6 +129,18 @@ struct Peer {
     redial_after: Duration,
     /// The failed tells that this node has reported.
     failed: FailedTells,
+    /// A long reply may span two frames.
+    replies: Box<Assembler>,
+}
+
+/// Where an ask lies that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    shard: ShardId,
+    /// Of its first slot in its channel, since the session began.
+    position: u64,
+    /// Whether only [`STREAMS_SINCE`] carries it.
+    is_extended: bool,
 }
 
 struct Driver {
@@ -138,9 +159,13 @@ struct Driver {
     inbox: mpsc::Receiver<Input>,
     sender: mpsc::Sender<Input>,
     clock: HlcClock,
-    /// Where asks lie that have not ended: shard, and position in its channel since the session began.
-    asks: IdMap<u32, (ShardId, u64)>,
-    /// Messages that have left the front of each channel, by packed shard.
+    asks: IdMap<u32, Sent>,
+    /// Whether an ask was handled and waits for a deferred reply, which any node may send; and when to look again.
+    deferred: (bool, Instant),
+    /// Whether the session has sent a message that only [`STREAMS_SINCE`] carries.
+    is_extended: bool,
+    streams: Streams,
+    /// Slots that have left the front of each channel, by packed shard.
     left: IdMap<u32, u64>,
     /// The queue's other half: swapped with it, so that neither allocates in a steady state.
     taken: Vec<Envelope>,
@@ -153,7 +178,7 @@ pub(crate) async fn run(
     endpoint: Endpoint,
     versions: Versions,
     coordinators: Coordinators,
-    directory: Directory,
+    directory: Arc<Directory>,
     (handles, mut closed): (oneshot::Receiver<Infallible>, watch::Receiver<()>),
 ) {
     let (session, known) = (shared.session.0, shared.clone());
@@ -184,17 +209,16 @@ async fn drive(
     endpoint: Endpoint,
     versions: Versions,
     coordinators: Coordinators,
-    directory: Directory,
+    directory: Arc<Directory>,
 ) {
     let (sender, inbox) = mpsc::channel(INBOX_MAX);
     let env = shared.env.clone();
     let window = usize::try_from(shared.window).unwrap_or(usize::MAX);
     // The session's window bounds all of them, so no channel is ever at its bound (asserted at `enqueue`): a tell waits for room
     // as long as it takes, and only its caller gives up.
-    let bound = window.saturating_add(1);
+    let bound = window.saturating_add(OVERSHOOT_MAX + 1);
     let config = OutboundConfig { channel_max: bound, peer_max: bound, total_max: bound, peer_window: PEER_WINDOW };
     let _keep = keep(&env, coordinators.clone(), shared.session, sender.clone());
-    let directory = Arc::new(directory);
     let _watch = watch(&env, coordinators, directory.clone(), sender.clone());
     let mut driver = Driver {
         outbound: Outbound::new(Source::Client(shared.session), config),
@@ -212,6 +236,9 @@ async fn drive(
         sender,
         clock: HlcClock::default(),
         asks: IdMap::default(),
+        deferred: (false, Instant::ZERO),
+        is_extended: false,
+        streams: Streams::new(directory.clone()),
         left: IdMap::default(),
         taken: Vec::new(),
         is_expired: false,
@@ -304,12 +331,13 @@ impl Driver {
             self.take_queue();
             self.take_back();
             self.outbound.handle_timeout(now);
+            let due = [self.serve_streams(now), self.expect_deferred(now)];
             self.dial_wanted(now);
             self.send_frames();
             self.handle_events();
             let redial = self.peers.values().filter(|peer| peer.link.is_none()).map(|peer| peer.redial_at).min();
             let timeout = self.outbound.poll_timeout().map(Instant::from_ns);
-            let wake = redial.into_iter().chain(timeout).min().unwrap_or(Instant::FAR_FUTURE);
+            let wake = due.into_iter().chain([redial, timeout]).flatten().min().unwrap_or(Instant::FAR_FUTURE);
             timer.as_mut().reset(wake);
             let shared = self.shared.clone();
             let first = tokio::select! {
@@ -338,7 +366,8 @@ impl Driver {
         let mut last_owner = Incarnation(0);
         for envelope in &mut taken {
             // C6: stamps of one session only grow. Without the wall clock: nodes refuse what is ahead of theirs.
-            envelope.hlc = self.clock.tick(0).0;
+            envelope.hlc = if envelope.is_continuation() { self.clock.last() } else { self.clock.tick(0) }.0;
+            self.is_extended |= envelope.check().is_err();
             let set = envelope.to().set;
             let route = self.routes.get(&set.0);
             let index = route.and_then(|route| route.keys.shard_of(route.shards, envelope.to_key));
@@ -365,10 +394,44 @@ impl Driver {
 
     /// Remembers where an ask lies, to take it back at its deadline.
     fn note_ask(&mut self, shard: ShardId, index: usize, envelope: &Envelope) {
-        if let Some((_, number @ 1..)) = envelope.from().as_client() {
-            let left = self.left.get(&shard.pack()).copied().unwrap_or_default();
-            self.asks.insert(number, (shard, left + index as u64));
+        if let Some((_, number @ 1..)) = envelope.from().as_client()
+            && !envelope.is_continuation()
+        {
+            let position = self.left.get(&shard.pack()).copied().unwrap_or_default() + index as u64;
+            self.asks.insert(number, Sent { shard, position, is_extended: envelope.check().is_err() });
         }
+    }
+
+    /// Sends the requests of subscriptions and exports. Returns when they have more without an event.
+    fn serve_streams(&mut self, now: Now) -> Option<Instant> {
+        let opened = std::mem::take(&mut self.shared.lock().opened);
+        self.streams.add(opened);
+        let (mut requests, mut dial) = (Vec::new(), Vec::new());
+        let due = self.streams.poll(Instant::from_ns(now.mono_ns), &mut requests, &mut dial);
+        dial.into_iter().for_each(|node| self.want(node));
+        for (node, request) in requests {
+            if let Some(link) = self.peers.get(&node).and_then(|peer| peer.link.as_ref()) {
+                link.request(request.encode());
+            }
+        }
+        due
+    }
+
+    /// Connects to every node while a reply is deferred. Returns when to look again.
+    fn expect_deferred(&mut self, now: Now) -> Option<Instant> {
+        let now = Instant::from_ns(now.mono_ns);
+        if self.asks.is_empty() {
+            self.deferred.0 = false;
+            return None;
+        }
+        if self.deferred.1 <= now {
+            let is_handled = |sent: &Sent| self.left.get(&sent.shard.pack()).is_some_and(|left| sent.position < *left);
+            self.deferred = (self.asks.values().any(is_handled), now + DEFERRED_EVERY);
+            if self.deferred.0 {
+                self.members.keys().copied().collect::<Vec<_>>().into_iter().for_each(|node| self.want(node));
+            }
+        }
+        Some(self.deferred.1)
     }
 
     /// Takes back asks whose deadline has passed, where they were provably not executed (C4). No event may wait: see `run`; what comes
@@ -376,18 +439,19 @@ impl Driver {
     fn take_back(&mut self) {
         let given_up = std::mem::take(&mut self.shared.lock().given_up);
         for number in given_up {
-            let Some((shard, position)) = self.asks.remove(&number) else { continue };
+            let Some(Sent { shard, position, .. }) = self.asks.remove(&number) else { continue };
             let left = self.left.get(&shard.pack()).copied().unwrap_or_default();
             let index = position.checked_sub(left).and_then(|index| usize::try_from(index).ok());
-            let taken = index.is_some_and(|index| self.outbound.give_up(shard, index).is_ok());
-            if taken {
-                // What lay behind it has moved up by one.
-                for (other, at) in self.asks.values_mut() {
-                    *at -= u64::from(*other == shard && *at > position);
+            let taken = index.and_then(|index| self.outbound.give_up(shard, index).ok());
+            if let Some(continuations) = taken.map(|first| u64::from(first.following_slots())) {
+                // What lay behind it has moved up.
+                for other in self.asks.values_mut().filter(|other| other.shard == shard && other.position > position) {
+                    other.position -= 1 + continuations;
                 }
+                self.shared.release(continuations);
                 self.shared.acknowledge(|counters| counters.acked += 1);
             }
-            let end = if taken || is_on(Mutant::UnknownAsRefused) {
+            let end = if taken.is_some() || is_on(Mutant::UnknownAsRefused) {
                 AskError::Refused(RefusedReason::Deadline)
             } else {
                 AskError::Unknown(UnknownReason::Deadline)
@@ -403,6 +467,10 @@ impl Driver {
 
     /// Ends a message whose set has left the directory between its taking and its sending.
     fn end_unsent(&mut self, shard: ShardId, envelope: &Envelope) {
+        if envelope.is_continuation() {
+            return;
+        }
+        self.shared.release(envelope.following_slots().into());
         if let Some((_, number @ 1..)) = envelope.from().as_client() {
             let reason = RefusedReason::NotSent(TellError::NoSuchSet { set: shard.set });
             self.end_ask(number, Err(AskError::Refused(reason)));
@@ -419,6 +487,7 @@ impl Driver {
         if let Some(member) = self.members.get(&owner) {
             let peer = Peer {
                 failed: FailedTells::default(),
+                replies: Box::default(),
                 member: member.clone(),
                 link: None,
                 is_up: false,
@@ -475,8 +544,9 @@ impl Driver {
                 OutboundEvent::Moved { .. } => sum.moved += 1,
                 OutboundEvent::Lost { shard, generation, after_seq, reason, messages } => {
                     tracing::info!(%shard, generation, after_seq, %reason, messages = messages.len(), "channel lost");
-                    let lost = messages.len() as u64;
-                    *self.left.entry(shard.pack()).or_default() += lost;
+                    *self.left.entry(shard.pack()).or_default() += messages.len() as u64;
+                    let lost = messages.iter().filter(|slot| !slot.is_continuation()).count() as u64;
+                    self.shared.release(messages.len() as u64 - lost);
                     for envelope in &messages {
                         if let Some((_, number @ 1..)) = envelope.from().as_client() {
                             let unknown = AskError::Unknown(UnknownReason::ChannelLost(reason));
@@ -488,6 +558,9 @@ impl Driver {
             }
         }
         if sum != Counters::default() {
+            let continuations = self.outbound.take_handled_continuations();
+            sum.acked -= continuations;
+            self.shared.release(continuations);
             self.shared.acknowledge(|counters| {
                 counters.acked += sum.acked;
                 counters.busy_retries += sum.busy_retries;
@@ -512,6 +585,7 @@ impl Driver {
                 peer.version = version;
                 peer.redial_after = REDIAL_FIRST;
                 self.outbound.peer_up(now, incarnation);
+                self.streams.link(incarnation, Some(version));
             }
             Input::Down { incarnation, link, reason } => self.handle_down(now, incarnation, link, &reason),
             Input::Frame { incarnation, link, frame } => {
@@ -537,6 +611,7 @@ impl Driver {
         peer.redial_after = Backoff::new(REDIAL_FIRST, REDIAL_MAX).after(peer.redial_after);
         if was_up {
             self.outbound.peer_down(incarnation);
+            self.streams.link(incarnation, None);
         }
         // A node that has nothing of ours is dialled again when there is something.
         if !self.members.contains_key(&incarnation) || !self.has_waiting(incarnation) {
@@ -546,7 +621,7 @@ impl Driver {
     }
 
     fn has_waiting(&self, owner: Incarnation) -> bool {
-        self.waiting().any(|by| by == owner)
+        self.deferred.0 || self.streams.need(owner) || self.waiting().any(|by| by == owner)
     }
 
     /// The owners of shards for which something waits.
@@ -558,6 +633,10 @@ impl Driver {
     }
 
     fn handle_frame(&mut self, now: Now, incarnation: Incarnation, version: u16, frame: &[u8]) -> Result<(), String> {
+        if let Some(response) = Response::decode(version, frame).map_err(|error| error.to_string())? {
+            self.streams.handle(Instant::from_ns(now.mono_ns), incarnation, response);
+            return Ok(());
+        }
         match decode_at(version, frame).map_err(|error| error.to_string())? {
             Frame::Answers(answers) => {
                 if answers.source != Source::Client(self.shared.session) {
@@ -577,14 +656,15 @@ impl Driver {
                         .filter(Envelope::is_control)
                         .filter_map(|envelope| peer.failed.hear(&envelope))
                     {
-                        self.shared.report_failed(&failed);
+                        self.shared
+                            .report_failed(&failed, (self.is_extended && version < STREAMS_SINCE).then_some(version));
                     }
                 }
                 if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.clock.last().wall_ms() {
                     tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
                     return Ok(());
                 }
-                replies.envelopes().for_each(|envelope| self.handle_reply(now, envelope));
+                replies.envelopes().for_each(|envelope| self.handle_reply(now, incarnation, envelope));
                 Ok(())
             }
             Frame::Goodbye(reason) => Err(format!("the node closed the link: {}", reason.name())),
@@ -594,7 +674,7 @@ impl Driver {
         }
     }
 
-    fn handle_reply(&mut self, now: Now, envelope: Envelope) {
+    fn handle_reply(&mut self, now: Now, node: Incarnation, envelope: Envelope) {
         // C6: what the session sends after a reply is stamped later than it. A stamp too far ahead is not merged.
         let stamp = envelope.stamp();
         if !is_on(Mutant::ReplyNotMerged)
@@ -606,21 +686,38 @@ impl Driver {
         if number == 0 {
             return;
         }
+        let Some(peer) = self.peers.get_mut(&node) else { return };
         let end = if envelope.flags().has(Flags::CONTROL) {
             let Some((verdict, body)) = envelope.as_verdict() else { return };
+            let is_too_new =
+                peer.version < STREAMS_SINCE && self.asks.get(&number).is_some_and(|sent| sent.is_extended);
+            if verdict == Verdict::HandlerFailed {
+                self.shared
+                    .lock()
+                    .sites
+                    .note(envelope.from(), Failure { fault: body.fault, site: envelope.fault_site() });
+            }
             Err(match verdict {
+                Verdict::BadMessage if is_too_new => AskError::Refused(RefusedReason::Unsupported {
+                    node: peer.member.name.clone(),
+                    version: peer.version,
+                }),
+                Verdict::BadMessage if body.fault == FAULT_NOT_ALLOWED => AskError::Refused(RefusedReason::NotAllowed),
                 Verdict::HandlerFailed | Verdict::NoReply => {
                     AskError::Failed { actor: Box::new(self.shared.asked(envelope.from())), verdict, fault: body.fault }
                 }
                 verdict => AskError::Refused(RefusedReason::Verdict(verdict)),
             })
+        } else if envelope.flags().has(Flags::PARTIAL_REPLY) {
+            return self.shared.add_part(number, envelope.payload());
         } else {
-            Ok(Reply::new(envelope))
+            let Some((first, payload)) = peer.replies.push(&envelope) else { return };
+            Ok(Reply::new(first.kind, payload))
         };
         self.end_ask(number, end);
     }
 
-    fn adopt(&mut self, now: Now, directory: &Directory) {
+    fn adopt(&mut self, now: Now, directory: &Arc<Directory>) {
         if directory.index < self.directory_index {
             return;
         }
@@ -641,5 +738,6 @@ impl Driver {
         let wanted: BTreeSet<Incarnation> = self.waiting().collect();
         wanted.into_iter().for_each(|owner| self.want(owner));
         self.shared.adopt(directory);
+        self.streams.adopt(directory);
     }
 }

@@ -3,9 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
 use ringfleet_abi::{DeadReason, LostReason, SetId, ShardId, Verdict};
 use ringfleet_link::{BindError, ConnectError};
 use ringfleet_proto::control::Refusal;
+use ringfleet_proto::wire::streams::STREAMS_SINCE;
 
 /// Why a client could not be made.
 #[derive(Debug, thiserror::Error)]
@@ -71,11 +73,71 @@ pub enum TellError {
         /// The key.
         key: u64,
     },
-    /// The payload is over 32 bytes.
-    #[error("a payload of {bytes} bytes, 32 are allowed in one message")]
+    /// The payload is over 512 bytes.
+    #[error("a payload of {bytes} bytes, {MESSAGE_BYTES_MAX} are allowed in one message")]
     PayloadLength {
         /// Its length.
         bytes: usize,
+    },
+    /// The session has ended.
+    #[error("the session has ended: {reason}")]
+    Ended {
+        /// Why.
+        reason: String,
+    },
+}
+
+/// Why a non-blocking tell was not taken.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TryTellError {
+    /// The session's window has no room now.
+    #[error("the session's window is full")]
+    Busy,
+    /// The batch would not fit even into an empty window.
+    #[error("a batch of {slots} slots exceeds the session's window of {window}")]
+    TooLarge {
+        /// One for each 32 bytes of each message.
+        slots: usize,
+        /// The window.
+        window: usize,
+    },
+    /// A message is invalid, or the session has ended.
+    #[error(transparent)]
+    Invalid(#[from] TellError),
+}
+
+/// Why a subscription or an export has nothing to give.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StreamError {
+    /// There was no answer in time.
+    #[error("timed out waiting for {waiting_for}")]
+    Timeout {
+        /// What did not answer.
+        waiting_for: String,
+    },
+    /// A node speaks a data protocol without subscriptions and exports.
+    #[error("node {node} speaks data protocol {version}; subscriptions and exports need {STREAMS_SINCE}")]
+    Unsupported {
+        /// The node's name.
+        node: String,
+        /// The version of the connection.
+        version: u16,
+    },
+    /// The cluster cannot serve it.
+    #[error("{reason}")]
+    Refused {
+        /// Why.
+        reason: String,
+    },
+    /// A published message is not of the subscription's type. It is skipped.
+    #[error("a message of kind {kind:#06x} is not a valid `{expected}`")]
+    WrongMessage {
+        /// The name of the subscription's type.
+        expected: &'static str,
+        /// The kind of the message.
+        kind: u16,
     },
     /// The session has ended.
     #[error("the session has ended: {reason}")]
@@ -119,7 +181,7 @@ pub struct ChannelLost {
 
 /// A tell that reached its node and became a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a tell to {actor} was not handled: {reason}{}", fault_text(*.fault))]
+#[error("a tell to {actor} was not handled: {reason}{}{}", fault_text(*.fault), old_text(*.old_protocol))]
 #[non_exhaustive]
 pub struct FailedTell {
     /// Its target.
@@ -130,6 +192,10 @@ pub struct FailedTell {
     pub reason: DeadReason,
     /// The code of the fault if the handler failed, else 0.
     pub fault: u32,
+    /// Where the actor failed, for [`Session::locate_site`](crate::Session::locate_site); 0 if unknown.
+    pub site: u32,
+    /// The data protocol of the node, if it may have rejected a long message or a broadcast for being too old.
+    pub old_protocol: Option<u16>,
 }
 
 /// How an ask ended without an answer (C4): exactly one of three ways.
@@ -184,6 +250,19 @@ pub enum RefusedReason {
     /// The deadline passed, and it was not sent, or a node had refused it as busy or moved.
     #[error("timed out before a node accepted it")]
     Deadline,
+    /// The node speaks a data protocol without long messages, inspection and restarts.
+    #[error(
+        "node {node} speaks data protocol {version}; messages over 32 bytes, inspection and restarts need {STREAMS_SINCE}"
+    )]
+    Unsupported {
+        /// The node's name.
+        node: String,
+        /// The version of the connection.
+        version: u16,
+    },
+    /// The role of the client's certificate does not allow it (C11).
+    #[error("only the operator role may restart actors")]
+    NotAllowed,
 }
 
 /// Why the fate of an ask is not known.
@@ -198,6 +277,13 @@ pub enum UnknownReason {
     /// The session ended.
     #[error("the session has ended: {0}")]
     Ended(String),
+}
+
+fn old_text(version: Option<u16>) -> String {
+    let text = |old| {
+        format!(" (its node speaks data protocol {old}; messages over 32 bytes and broadcasts need {STREAMS_SINCE})")
+    };
+    version.map(text).unwrap_or_default()
 }
 
 /// ` (fault)`, or nothing.

@@ -1,4 +1,4 @@
-//! Host client: calls to the coordinators, and sessions that tell and ask actors.
+//! Host client: calls to the coordinators, and sessions that tell and ask actors, subscribe to topics and export states.
 //!
 //! ```text
 //!   Client ──call──▶ Coordinators ──▶ whichever coordinator leads        (C1: retried under one operation id)
@@ -20,14 +20,27 @@ mod client;
 mod coordinators;
 mod driver;
 mod error;
+mod export;
 mod link;
+mod operations;
 mod recovery;
+mod send;
+mod service;
 mod session;
+mod streams;
+mod subscription;
 
 pub use client::{Client, ClientConfig};
 pub use error::{
-    AskError, Asked, CallError, ChannelLost, ClientError, FailedTell, FlushError, RefusedReason, TellError,
-    UnknownReason,
+    AskError, Asked, CallError, ChannelLost, ClientError, FailedTell, FlushError, RefusedReason, StreamError,
+    TellError, TryTellError, UnknownReason,
 };
+pub use export::{Export, StateBatch};
+pub use operations::ActorState;
 pub use recovery::Recovered;
+pub use ringfleet_abi::operation::Failure;
+pub use ringfleet_proto::subscription::{Gap, GapReason};
+pub use ringfleet_proto::wire::streams::StateRow;
+pub use service::{Ask, Request};
 pub use session::{Counters, Reply, Session, Tell};
+pub use subscription::{Event, Published, Subscription, TopicOf, TypedSubscription, WhenSlow};

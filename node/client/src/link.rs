@@ -38,6 +38,8 @@ pub(crate) struct LinkTask {
     id: u64,
     // Unbounded as a type only: what lies in it was not accepted yet, and the protocol's window for one peer bounds that (C9).
     frames: mpsc::UnboundedSender<Vec<u8>>,
+    // Bounded by the windows of streams: each request answers a frame. They take the answers lane, which a node always reads.
+    requests: mpsc::UnboundedSender<Vec<u8>>,
     _task: TaskHandle,
 }
 
@@ -49,6 +51,11 @@ impl LinkTask {
     /// Hands a frame over. A link that is ending drops it; the driver hears of the end and sends again.
     pub(crate) fn send(&self, frame: Vec<u8>) {
         let _ = self.frames.send(frame);
+    }
+
+    /// The same for a request of a subscription or an export.
+    pub(crate) fn request(&self, frame: Vec<u8>) {
+        let _ = self.requests.send(frame);
     }
 }
 
@@ -69,10 +76,11 @@ impl From<String> for End {
 /// Starts a link task.
 pub(crate) fn start(target: Target) -> LinkTask {
     let (frames, outgoing) = mpsc::unbounded_channel();
+    let (requests, requested) = mpsc::unbounded_channel();
     let (id, env) = (target.link, target.env.clone());
     let task = async move {
         let (incarnation, link, inbox) = (target.incarnation, target.link, target.inbox.clone());
-        let input = match run(target, outgoing).await {
+        let input = match run(target, [outgoing, requested]).await {
             Ok(()) => Input::Down { incarnation, link, reason: "closed".to_owned() },
             Err(End::Down(reason)) => Input::Down { incarnation, link, reason },
             Err(End::Expired) => Input::Expired,
@@ -80,10 +88,10 @@ pub(crate) fn start(target: Target) -> LinkTask {
         // The driver has ended: nobody is left to be told.
         let _ = inbox.send(input).await;
     };
-    LinkTask { id, frames, _task: env.spawn("client link", task).abort_on_drop() }
+    LinkTask { id, frames, requests, _task: env.spawn("client link", task).abort_on_drop() }
 }
 
-async fn run(target: Target, mut outgoing: mpsc::UnboundedReceiver<Vec<u8>>) -> Result<(), End> {
+async fn run(target: Target, [mut outgoing, mut requested]: [mpsc::UnboundedReceiver<Vec<u8>>; 2]) -> Result<(), End> {
     let connecting = target.env.timeout(DIAL_LIMIT, open(&target));
     let (connection, mut lanes, version) =
         connecting.await.map_err(|elapsed| format!("dialling {}: {elapsed}", target.addr))??;
@@ -92,6 +100,7 @@ async fn run(target: Target, mut outgoing: mpsc::UnboundedReceiver<Vec<u8>>) -> 
     let ended = tokio::select! {
         biased;
         ended = write(&mut lanes.data_out, &mut outgoing) => ended,
+        ended = write(&mut lanes.answers_out, &mut requested) => ended,
         ended = read(&target, &mut lanes.answers_in) => ended,
     };
     connection.close(ringfleet_link::code::NORMAL, "the session closes the link");

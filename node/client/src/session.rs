@@ -6,19 +6,19 @@
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::Duration;
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
-use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
     ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
-    VerdictBody,
 };
 use ringfleet_actor::{Actor, ActorRef, Handles, Message};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Endpoint;
-use ringfleet_proto::control::Directory;
+use ringfleet_proto::control::{Directory, TypeReport};
 use ringfleet_proto::wire::Versions;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
@@ -26,7 +26,9 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError, UnknownReason};
+use crate::operations::Sites;
 use crate::recovery::{Recovered, Recoveries};
+use crate::streams::Registered;
 
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
@@ -44,34 +46,64 @@ pub struct Tell<'a> {
     pub key: ActorKey,
     /// Which message.
     pub kind: u16,
-    /// Its payload, at most 32 bytes.
+    /// Its payload, at most 512 bytes.
     pub payload: &'a [u8],
 }
 
 /// The answer of an actor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Reply {
     /// Which message.
     pub kind: u16,
-    envelope: Envelope,
+    len: u16,
+    payload: [u8; MESSAGE_BYTES_MAX],
 }
 
 impl Reply {
-    pub(crate) fn new(envelope: Envelope) -> Self {
-        Self { kind: envelope.kind, envelope }
+    pub(crate) fn new(kind: u16, bytes: &[u8]) -> Self {
+        let mut payload = [0; MESSAGE_BYTES_MAX];
+        payload[..bytes.len()].copy_from_slice(bytes);
+        Self { kind, len: bytes.len() as u16, payload }
     }
 
     /// Its payload.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        self.envelope.payload()
+        &self.payload[..self.len.into()]
     }
 
     /// The message, if it is of this kind.
     #[must_use]
     pub fn message<M: Message>(&self) -> Option<M> {
-        M::from_envelope(&self.envelope)
+        M::from_payload(self.payload()).filter(|_| self.kind == M::KIND)
     }
+}
+
+impl std::fmt::Debug for Reply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reply").field("kind", &self.kind).field("payload", &self.payload()).finish()
+    }
+}
+
+/// A reply, and the partial replies before it.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) reply: Reply,
+    pub(crate) parts: Vec<u8>,
+}
+
+type Answered = oneshot::Receiver<Result<Answer, AskError>>;
+
+/// An ask that has not ended.
+#[derive(Debug)]
+struct Waiter {
+    end: oneshot::Sender<Result<Answer, AskError>>,
+    parts: Vec<u8>,
+}
+
+/// The bytes of a typed message, without an allocation.
+fn payload_of<M: Message>(message: &M) -> Reply {
+    message.with_payload(|bytes| Reply::new(M::KIND, bytes))
 }
 
 /// What a session did so far.
@@ -106,7 +138,7 @@ impl Counters {
 /// and not [flushed](Session::flush) before the last handle goes may never be sent.
 #[derive(Clone, Debug)]
 pub struct Session {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     /// Nothing is ever sent: the driver ends when the last handle drops it.
     _handles: Arc<oneshot::Sender<Infallible>>,
 }
@@ -117,6 +149,8 @@ pub(crate) struct Shared {
     pub(crate) env: Env,
     pub(crate) session: SessionId,
     pub(crate) window: u64,
+    pub(crate) coordinators: Coordinators,
+    directory: Mutex<Arc<Directory>>,
     state: Mutex<State>,
     /// The driver has something to take.
     pub(crate) work: Notify,
@@ -138,15 +172,25 @@ pub(crate) struct State {
     /// Asks whose deadline has passed or whose caller has gone: the driver takes back what it can.
     pub(crate) given_up: Vec<u32>,
     /// Asks that wait for their end, by number.
-    asks: HashMap<u32, oneshot::Sender<Result<Reply, AskError>>>,
+    asks: HashMap<u32, Waiter>,
     last_ask: u32,
     pub(crate) counters: Counters,
+    /// Slots of outstanding messages beyond their first.
+    continuations: u64,
+    /// Services that wait for room.
+    pub(crate) wakers: Vec<Waker>,
+    /// Subscriptions and exports that the driver has not taken yet.
+    pub(crate) opened: Vec<(u32, Registered)>,
+    pub(crate) last_stream: u32,
+    pub(crate) types: Vec<Arc<TypeReport>>,
+    pub(crate) sites: Sites,
     lost: VecDeque<ChannelLost>,
-    failed: VecDeque<(ActorId, DeadReason, VerdictBody)>,
+    /// The NACK, its reason, and the node's protocol if that is too old.
+    failed: VecDeque<(Envelope, DeadReason, Option<u16>)>,
     /// Messages lost since the last flush, and the first report.
     lost_since_flush: u64,
     first_lost: Option<ChannelLost>,
-    ended: Option<String>,
+    pub(crate) ended: Option<String>,
     recoveries: Recoveries,
 }
 
@@ -167,10 +211,13 @@ impl Session {
         window: usize,
         running: watch::Receiver<()>,
     ) -> Self {
+        let directory = Arc::new(directory);
         let shared = Arc::new(Shared {
             env: env.clone(),
             session,
             window: window as u64,
+            coordinators: coordinators.clone(),
+            directory: Mutex::new(directory.clone()),
             state: Mutex::default(),
             work: Notify::new(),
             progress: Notify::new(),
@@ -193,6 +240,18 @@ impl Session {
     #[must_use]
     pub fn counters(&self) -> Counters {
         self.shared.lock().counters
+    }
+
+    /// The latest directory that it has seen.
+    #[must_use]
+    pub fn directory(&self) -> Arc<Directory> {
+        self.shared.directory.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether it has ended: the cluster evicted it, or its client was closed. Then only a new session helps.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.shared.lock().ended.is_some()
     }
 
     /// The set of this name; waits a moment for a set that was applied just now.
@@ -238,7 +297,12 @@ impl Session {
     /// [`TellError`]; then it was not taken.
     pub async fn tell_to<A: Handles<M>, M: Message>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
         let set = self.set_by_tag(to.set_tag()).await?;
-        self.tell(set, to.key(), M::KIND, &message.to_payload()[..size_of::<M>()]).await
+        // Copied only if it has to wait.
+        let take = |payload: &[u8]| self.shared.take(&[Tell { set, key: to.key(), kind: M::KIND, payload }]);
+        if message.with_payload(take) == Ok(1) {
+            return Ok(());
+        }
+        self.tell(set, to.key(), M::KIND, payload_of(message).payload()).await
     }
 
     /// Asks an actor and waits for its answer, at most `limit` (C4). Without one it ends up to 50 ms later, because it also says whether
@@ -254,9 +318,14 @@ impl Session {
         payload: &[u8],
         limit: Duration,
     ) -> Result<Reply, AskError> {
+        Ok(self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply)
+    }
+
+    /// An ask or an operation.
+    pub(crate) async fn request(&self, tell: Tell<'_>, flags: Flags, limit: Duration) -> Result<Answer, AskError> {
         let limit = if is_on(Mutant::AskLate) { limit * 2 } else { limit };
         let deadline = self.shared.env.now() + limit;
-        let (number, mut answer) = self.queue_ask(Tell { set, key, kind, payload }, deadline).await?;
+        let (number, mut answer) = self.queue_ask(tell, flags, deadline).await?;
         // Also when the caller stops waiting: nobody would take the answer.
         let _given_up = GiveUp { shared: &self.shared, number };
         if let Ok(end) = self.shared.env.timeout_at(deadline, &mut answer).await {
@@ -289,7 +358,7 @@ impl Session {
         let not_sent = |error| AskError::Refused(RefusedReason::NotSent(error));
         let set = self.set_by_tag(of.set_tag()).await.map_err(not_sent)?;
         let left = deadline - self.shared.env.now();
-        let reply = self.ask(set, of.key(), M::KIND, &message.to_payload()[..size_of::<M>()], left).await?;
+        let reply = self.ask(set, of.key(), M::KIND, payload_of(message).payload(), left).await?;
         reply.message().ok_or_else(|| {
             let actor = Box::new(self.shared.asked(ActorId::new(set, of.key())));
             AskError::Failed { actor, verdict: ringfleet_abi::Verdict::NoReply, fault: 0 }
@@ -338,19 +407,16 @@ impl Session {
     /// The next tell that became a dead letter, if there is one. The latest 1,024 are kept; [`Counters::refused`] counts all.
     #[must_use]
     pub fn poll_failed(&self) -> Option<FailedTell> {
-        let (actor, reason, body) = self.shared.lock().failed.pop_front()?;
+        let (nack, reason, old_protocol) = self.shared.lock().failed.pop_front()?;
+        let (actor, (_, body)) = (self.shared.asked(nack.from()), nack.as_verdict()?);
         let fault = if reason == DeadReason::HandlerFailed { body.fault } else { 0 };
-        Some(FailedTell { actor: self.shared.asked(actor), kind: body.kind, reason, fault })
+        Some(FailedTell { actor, kind: body.kind, reason, fault, site: nack.fault_site(), old_protocol })
     }
 
-    async fn queue_ask(
-        &self,
-        tell: Tell<'_>,
-        deadline: Instant,
-    ) -> Result<(u32, oneshot::Receiver<Result<Reply, AskError>>), AskError> {
+    async fn queue_ask(&self, tell: Tell<'_>, flags: Flags, deadline: Instant) -> Result<(u32, Answered), AskError> {
         let not_sent = |error| AskError::Refused(RefusedReason::NotSent(error));
         loop {
-            match self.shared.take_ask(&tell) {
+            match self.shared.take_ask(&tell, flags) {
                 Ok(Some(asked)) => return Ok(asked),
                 Ok(None) => {
                     if self.shared.env.timeout_at(deadline, self.wait_for_room()).await.is_err() {
@@ -369,7 +435,7 @@ impl Session {
     }
 
     /// Waits until there is room in the window, or the session has ended.
-    async fn wait_for_room(&self) {
+    pub(crate) async fn wait_for_room(&self) {
         loop {
             // Registered before looking: a wake-up between looking and waiting is not missed.
             let progress = self.shared.progress.notified();
@@ -377,7 +443,7 @@ impl Session {
             progress.as_mut().enable();
             {
                 let state = self.shared.lock();
-                if state.counters.outstanding() < self.shared.window || state.ended.is_some() {
+                if state.slots() < self.shared.window || state.ended.is_some() {
                     return;
                 }
             }
@@ -385,7 +451,7 @@ impl Session {
         }
     }
 
-    async fn wait_for_set(&self, set: SetId) -> Result<(), TellError> {
+    pub(crate) async fn wait_for_set(&self, set: SetId) -> Result<(), TellError> {
         let found = self.wait_for(|state| state.sets.contains_key(&set.0).then_some(())).await;
         found.ok_or_else(|| self.without_set(set))
     }
@@ -433,64 +499,48 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts as many of `tells` into the queue as there is room for, and says how many.
+    /// Puts as many of `tells` into the queue as there is room for, and says how many. The last may exceed the window by its further slots.
     fn take(&self, tells: &[Tell<'_>]) -> Result<usize, (usize, TellError)> {
         let mut state = self.lock();
-        let was_empty = state.queue.is_empty();
-        let room = self.window.saturating_sub(state.counters.outstanding());
-        let room = usize::try_from(room).unwrap_or(usize::MAX).min(tells.len());
+        state.check_open().map_err(|error| (0, error))?;
+        let queued = state.queue.len();
+        let full =
+            queued.saturating_add(usize::try_from(self.window.saturating_sub(state.slots())).unwrap_or(usize::MAX));
         let from = ActorId::client(self.session, 0);
-        let mut outcome = Ok(room);
+        let (mut taken, mut error) = (0, None);
         // Looked up again only where the set changes.
         let mut known: Option<(SetId, SetRoute)> = None;
-        for (at, tell) in tells[..room].iter().enumerate() {
-            let envelope = match known {
-                Some((set, route)) if set == tell.set => envelope(from, tell, route, Flags::NONE),
+        while let Some(tell) = tells.get(taken).filter(|_| state.queue.len() < full) {
+            let checked = match known {
+                Some((set, route)) if set == tell.set => check(tell, route),
                 _ => state.route(tell.set).and_then(|route| {
                     known = Some((tell.set, route));
-                    envelope(from, tell, route, Flags::NONE)
+                    check(tell, route)
                 }),
             };
-            match envelope {
-                Ok(envelope) => state.queue.push(envelope),
-                Err(error) => {
-                    outcome = Err((at, error));
-                    break;
-                }
+            if let Err(invalid) = checked {
+                error = Some(invalid);
+                break;
             }
+            state.push(from, tell, Flags::NONE);
+            taken += 1;
         }
-        let taken = match &outcome {
-            Ok(taken) | Err((taken, _)) => *taken,
-        };
-        if let Some(reason) = &state.ended {
-            let reason = reason.clone();
-            let kept = state.queue.len() - taken;
-            state.queue.truncate(kept);
-            return Err((0, TellError::Ended { reason }));
-        }
-        state.counters.sent += taken as u64;
         drop(state);
         // The driver takes everything once it is awake: only the first message after it slept wakes it.
-        if was_empty && taken > 0 {
+        if queued == 0 && taken > 0 {
             self.work.notify_one();
         }
-        outcome
+        error.map_or(Ok(taken), |error| Err((taken, error)))
     }
 
     /// Puts an ask into the queue; `None` if there is no room.
-    #[allow(clippy::type_complexity)]
-    fn take_ask(
-        &self,
-        tell: &Tell<'_>,
-    ) -> Result<Option<(u32, oneshot::Receiver<Result<Reply, AskError>>)>, TellError> {
+    fn take_ask(&self, tell: &Tell<'_>, flags: Flags) -> Result<Option<(u32, Answered)>, TellError> {
         let mut state = self.lock();
-        if let Some(reason) = &state.ended {
-            return Err(TellError::Ended { reason: reason.clone() });
-        }
-        if state.counters.outstanding() >= self.window {
+        state.check_open()?;
+        if state.slots() >= self.window {
             return Ok(None);
         }
-        let route = state.route(tell.set)?;
+        check(tell, state.route(tell.set)?)?;
         let number = loop {
             // Numbers come round after four billion asks; 0 means tell.
             state.last_ask = state.last_ask.wrapping_add(1).max(1);
@@ -498,11 +548,9 @@ impl Shared {
                 break state.last_ask;
             }
         };
-        let envelope = envelope(ActorId::client(self.session, number), tell, route, Flags::ASK)?;
-        let (sender, receiver) = oneshot::channel();
-        state.asks.insert(number, sender);
-        state.queue.push(envelope);
-        state.counters.sent += 1;
+        let (end, receiver) = oneshot::channel();
+        state.asks.insert(number, Waiter { end, parts: Vec::new() });
+        state.push(ActorId::client(self.session, number), tell, flags);
         drop(state);
         self.work.notify_one();
         Ok(Some((number, receiver)))
@@ -519,16 +567,24 @@ impl Shared {
     }
 
     /// Ends an ask; an ask that has ended before is left alone (C4).
-    pub(crate) fn end_ask(&self, number: u32, end: Result<Reply, AskError>) {
+    pub(crate) fn end_ask(&self, number: u32, result: Result<Reply, AskError>) {
         let waiter = self.lock().asks.remove(&number);
-        if let Some(waiter) = waiter {
+        if let Some(Waiter { end, parts }) = waiter {
             // The caller has stopped waiting: that is an end, too.
-            let _ = waiter.send(end);
+            let _ = end.send(result.map(|reply| Answer { reply, parts }));
+        }
+    }
+
+    /// Keeps a part of an inspected state for the reply that follows.
+    pub(crate) fn add_part(&self, number: u32, part: &[u8]) {
+        if let Some(waiter) = self.lock().asks.get_mut(&number).filter(|waiter| waiter.parts.len() < STATE_BYTES_MAX) {
+            waiter.parts.extend_from_slice(part);
         }
     }
 
     /// Takes over what a directory says.
-    pub(crate) fn adopt(&self, directory: &Directory) {
+    pub(crate) fn adopt(&self, directory: &Arc<Directory>) {
+        *self.directory.lock().unwrap_or_else(PoisonError::into_inner) = directory.clone();
         let mut state = self.lock();
         state.sets = directory
             .sets
@@ -552,11 +608,24 @@ impl Shared {
     /// Counts acknowledged messages and lets waiters look.
     pub(crate) fn acknowledge(&self, count: impl FnOnce(&mut Counters)) {
         count(&mut self.lock().counters);
+        self.notify_room();
+    }
+
+    /// Frees the slots, beyond their first, of messages that are about to be acknowledged or reported lost.
+    pub(crate) fn release(&self, continuations: u64) {
+        if continuations > 0 {
+            self.lock().continuations -= continuations;
+        }
+    }
+
+    fn notify_room(&self) {
+        let wakers = std::mem::take(&mut self.lock().wakers);
+        wakers.into_iter().for_each(Waker::wake);
         self.progress.notify_waiters();
     }
 
     /// Records tells that were not handled.
-    pub(crate) fn report_failed(&self, failed: &FailedTells) {
+    pub(crate) fn report_failed(&self, failed: &FailedTells, old_protocol: Option<u16>) {
         let answer = &failed.latest;
         let Some((verdict, body)) = answer.as_verdict() else { return };
         let reason = match verdict {
@@ -571,7 +640,7 @@ impl Shared {
         if state.failed.len() == LOST_EVENTS_MAX {
             state.failed.pop_front();
         }
-        state.failed.push_back((actor, reason, body));
+        state.failed.push_back((*answer, reason, old_protocol.filter(|_| reason == DeadReason::BadMessage)));
         // The other reasons are the application's own; this one is a loss.
         if failed.stamp_ahead > 0 {
             let index = state.route(actor.set).ok().and_then(|route| route.keys.shard_of(route.shards, actor.key));
@@ -600,19 +669,19 @@ impl Shared {
         }
         state.lost.push_back(lost);
         drop(state);
-        self.progress.notify_waiters();
+        self.notify_room();
     }
 
     /// Ends the session for everybody who waits.
     pub(crate) fn end(&self, reason: &str) {
         let mut state = self.lock();
         state.ended.get_or_insert_with(|| reason.to_owned());
-        let asks = std::mem::take(&mut state.asks);
+        let (asks, _streams) = (std::mem::take(&mut state.asks), std::mem::take(&mut state.opened));
         drop(state);
         for waiter in asks.into_values() {
-            let _ = waiter.send(Err(AskError::Unknown(UnknownReason::Ended(reason.to_owned()))));
+            let _ = waiter.end.send(Err(AskError::Unknown(UnknownReason::Ended(reason.to_owned()))));
         }
-        self.progress.notify_waiters();
+        self.notify_room();
     }
 
     fn end_reason(&self) -> String {
@@ -633,19 +702,41 @@ impl Drop for GiveUp<'_> {
 }
 
 impl State {
-    fn route(&self, set: SetId) -> Result<SetRoute, TellError> {
+    pub(crate) fn route(&self, set: SetId) -> Result<SetRoute, TellError> {
         self.sets.get(&set.0).copied().ok_or(TellError::NoSuchSet { set })
+    }
+
+    pub(crate) fn check_open(&self) -> Result<(), TellError> {
+        self.ended.as_ref().map_or(Ok(()), |reason| Err(TellError::Ended { reason: reason.clone() }))
+    }
+
+    /// How much of the window is in use.
+    pub(crate) fn slots(&self) -> u64 {
+        self.counters.outstanding() + self.continuations
+    }
+
+    /// Queues a message that has passed [`check`].
+    #[inline]
+    pub(crate) fn push(&mut self, from: ActorId, tell: &Tell<'_>, flags: Flags) {
+        self.counters.sent += 1;
+        let to = ActorId::new(tell.set, tell.key);
+        if let Ok(envelope) = Envelope::new(from, to, tell.kind, flags, tell.payload) {
+            self.queue.push(envelope);
+        } else if let Ok(header) = Envelope::new(from, to, tell.kind, flags, &[]) {
+            let slots = header.split(tell.payload);
+            self.continuations += slots.len() as u64 - 1;
+            self.queue.extend(slots);
+        }
     }
 }
 
-fn envelope(from: ActorId, tell: &Tell<'_>, route: SetRoute, flags: Flags) -> Result<Envelope, TellError> {
-    if tell.payload.len() > PAYLOAD_BYTES_MAX {
+#[inline]
+pub(crate) fn check(tell: &Tell<'_>, route: SetRoute) -> Result<(), TellError> {
+    if tell.payload.len() > MESSAGE_BYTES_MAX {
         return Err(TellError::PayloadLength { bytes: tell.payload.len() });
     }
     if route.keys.shard_of(route.shards, tell.key).is_none() {
         return Err(TellError::NoSuchKey { set: tell.set, key: tell.key });
     }
-    let to = ActorId::new(tell.set, tell.key);
-    Envelope::new(from, to, tell.kind, flags, tell.payload)
-        .map_err(|_| TellError::PayloadLength { bytes: tell.payload.len() })
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! What an agent counts (C7).
 //!
-//! Messages that pass through an agent, markers and verdicts not counted. After every step, exactly:
+//! Messages that pass through an agent, markers and verdicts not counted. A long message counts once for each slot. After every step, exactly:
 //!
 //! ```text
 //!   client_in + node_in - taken_back + egress_in + timers_captured
@@ -40,7 +40,7 @@ pub struct Ledger {
     pub ingress_done: u64,
     /// Messages that other nodes (or this one's other devices) have acknowledged as handled.
     pub node_out: u64,
-    /// Replies handed to the links of clients.
+    /// Replies handed to the links of clients, and messages published to topics.
     pub replies_out: u64,
     /// Messages dead-lettered by the agent, by reason.
     pub dead: [u64; DeadReason::COUNT],

@@ -27,6 +27,8 @@ pub mod node;
 pub mod now;
 pub mod outbound;
 pub mod peer;
+#[doc(hidden)]
+pub mod subscription;
 pub mod table;
 #[doc(hidden)]
 pub mod telemetry;

@@ -5,7 +5,7 @@ use ringfleet_abi::limits::ENVELOPE_BYTES;
 use crate::control::limits::{MEMBERS_MAX, SHARDS_TOTAL_MAX};
 use crate::wire::{DELIVER_HEADER_BYTES, RUN_HEADER_BYTES};
 
-/// Envelopes of one `Deliver` frame. The rest goes into the next frame.
+/// Envelopes of one `Deliver` frame, not counting the rest of its last message. The rest goes into the next frame.
 pub const FRAME_ENVELOPES_MAX: usize = 1024;
 /// Bytes of one frame of either lane. The link layer refuses a longer one by its length prefix and ends the link.
 pub const FRAME_BYTES_MAX: usize = 256 << 10;

@@ -13,6 +13,7 @@ use ringfleet_proto::control::view::{
 };
 use ringfleet_proto::control::{Durability, FailureView, Keys, NodeView};
 use ringfleet_proto::now::NS_PER_MS;
+use ringfleet_proto::wire::streams::Response;
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, PROTOCOL_MAX, RunHeader, decode as decode_frame,
 };
@@ -127,6 +128,18 @@ impl Dice<'_> {
         envelope
     }
 
+    /// One envelope, or a long message that may lack its first or last slot.
+    fn message(&mut self, to: ShardId) -> Vec<Envelope> {
+        let first = self.envelope(to);
+        let long = || first.split(&[1; 100]);
+        match self.byte() % 16 {
+            13 => long().collect(),
+            14 => long().skip(1).collect(),
+            15 => long().take(3).collect(),
+            _ => vec![first],
+        }
+    }
+
     fn deliver(&mut self, source: Source) -> Vec<u8> {
         let mut bytes = Vec::new();
         let header = DeliverHeader {
@@ -137,7 +150,7 @@ impl Dice<'_> {
         let mut writer = DeliverWriter::new(&mut bytes, &header);
         for _ in 0..1 + self.byte() % 3 {
             let shard = self.shard();
-            let envelopes: Vec<Envelope> = (0..1 + self.byte() % 4).map(|_| self.envelope(shard)).collect();
+            let envelopes: Vec<Envelope> = (0..1 + self.byte() % 4).flat_map(|_| self.message(shard)).collect();
             let run = RunHeader {
                 shard,
                 count: envelopes.len() as u32,
@@ -202,8 +215,13 @@ impl Rig {
                 Action::Device { control: Control::RouteCommit { version }, .. } => {
                     self.proto.handle_status(self.now, DEVICE, Status::RouteFlushed { version });
                 }
+                Action::Device { control: Control::Snapshot { shard, .. }, .. } => {
+                    self.proto.handle_snapshot(shard, None)
+                }
                 Action::Send { frame, .. } => {
-                    decode_frame(&frame).expect("a node sends frames that can be read");
+                    let is_response =
+                        Response::decode(PROTOCOL_MAX, &frame).expect("a response that can be read").is_some();
+                    assert!(is_response || decode_frame(&frame).is_ok(), "a node sends frames that can be read");
                     self.proto.recycle(frame);
                 }
                 _ => {}
@@ -254,6 +272,8 @@ impl Rig {
             })
             .collect();
         self.proto.handle_egress(self.now, DEVICE, &egress);
+        let publish = |message: &Envelope| Envelope { to_set: SetId::CLIENT.0, to_key: 7, ..*message };
+        self.proto.handle_egress(self.now, DEVICE, &egress.iter().map(publish).collect::<Vec<_>>());
     }
 
     fn step(&mut self, dice: &mut Dice<'_>, seeds: &[Vec<u8>]) {
@@ -295,7 +315,7 @@ impl Rig {
 
 #[test]
 fn sequences_of_frames_of_linked_peers() {
-    let seeds = wire::frames();
+    let seeds = [wire::frames(), wire::requests()].concat();
     fuzz!(|plan| {
         let mut rig = Rig::new();
         let mut dice = Dice(plan);

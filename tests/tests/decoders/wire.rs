@@ -3,6 +3,8 @@
 use ringfleet_abi::{
     ActorId, Envelope, Epoch, Flags, Incarnation, LostReason, NodeId, SessionId, SetId, ShardId, ShardIndex,
 };
+use ringfleet_proto::subscription::Merger;
+use ringfleet_proto::wire::streams::{Position, Refusal, Request, Response, StateRow};
 use ringfleet_proto::wire::transfer::{FilterState, Trailer, Transfer};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, Hello, PROTOCOL_MAX, PROTOCOL_MIN, RepliesWriter,
@@ -152,6 +154,59 @@ fn transfers_of_migrating_shards() {
         }
         if let Ok((trailer, image_len)) = bounded(&bytes, 4, || Trailer::decode(&bytes)) {
             assert_eq!(trailer.encode(), bytes[image_len..]);
+        }
+    });
+}
+
+/// One request of each kind.
+pub fn requests() -> Vec<Vec<u8>> {
+    let requests = [
+        Request::Subscribe { id: 1, topic: 7, skip: false, from: None, consumed: 0 },
+        Request::Subscribe { id: 1, topic: 7, skip: true, from: Some(1), consumed: 1 },
+        Request::Scan { id: 2, shard: ShardId::new(SetId(1), ShardIndex(0)), from_key: 0, failed_only: false },
+        Request::Consumed { id: 1, count: 2, idle_view: 0 },
+        Request::Cancel { id: 1 },
+    ];
+    requests.iter().map(Request::encode).collect()
+}
+
+#[test]
+fn frames_of_subscriptions_and_exports() {
+    let long: Vec<Envelope> = envelope(1).split(&[7; 70]).collect();
+    let responses = [
+        Response::Published {
+            id: 1,
+            at: Position { first: 5, view: 10, losses: 0, idle: false },
+            slots: bytemuck::cast_slice(&long),
+        },
+        Response::States { id: 2, state_bytes: 16, last: true, rows: &[1; 80] },
+        Response::Refused { id: 2, refusal: Refusal::Retry },
+    ];
+    let encode = |response: &Response<'_>| {
+        let mut frame = Vec::new();
+        response.encode(&mut frame);
+        frame
+    };
+    let seeds = [requests(), responses.iter().map(encode).collect()].concat();
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        if let Ok(Some(request)) = bounded(&bytes, 0, || Request::decode(PROTOCOL_MAX, &bytes)) {
+            assert_eq!(Request::decode(PROTOCOL_MAX, &request.encode()), Ok(Some(request)));
+            assert!(Request::decode(3, &bytes).is_err());
+        }
+        let Ok(Some(response)) = bounded(&bytes, 0, || Response::decode(PROTOCOL_MAX, &bytes)) else { return };
+        assert_eq!(Response::decode(PROTOCOL_MAX, &encode(&response)), Ok(Some(response)));
+        match response {
+            Response::Published { at, slots, .. } => {
+                let mut merger = Merger::new(1, 7, false);
+                merger.handle_directory(&crate::node::view());
+                [1, 1, 2].into_iter().for_each(|node| merger.handle_published(Incarnation(node), at, slots));
+                while merger.poll_item().is_some() {}
+            }
+            Response::States { state_bytes, rows, .. } => {
+                assert!(StateRow::all(rows, state_bytes).all(|row| row.state.len() == state_bytes));
+            }
+            Response::Refused { .. } => {}
         }
     });
 }

@@ -127,10 +127,12 @@ access_table! {
     Status          "status"            [0 0 0 1 1];
     /// Deliver messages from actors of another node (asked of a node).
     Deliver         "deliver"           [0 1 0 0 0];
-    /// Tell an actor (asked of a node).
+    /// Tell an actor, or broadcast (asked of a node).
     Tell            "tell"              [0 0 1 0 1];
-    /// Ask an actor (asked of a node).
+    /// Ask an actor, read states, or subscribe (asked of a node).
     Ask             "ask"               [0 0 1 0 1];
+    /// Reset a failed actor (asked of a node).
+    Restart         "restart"           [0 0 0 0 1];
     /// List actors by node and worker: the ctl asks for `nodes`, then reads the open metrics page of each.
     Actors          "actors"            [0 0 0 1 1];
     /// Report migrations, failed shards, load and the node's profile.

@@ -39,6 +39,7 @@ const OPERATOR: &[Verb] = &[
     Status,
     Tell,
     Ask,
+    Verb::Restart,
     Actors,
     Migrate,
     Groups,

@@ -20,6 +20,7 @@ use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::operation::OPERATION_RESTART;
 use ringfleet_abi::{
     DeadLetters, DeadReason, Envelope, Flags, Hlc, KeySpace, LostReason, NodeId, SessionId, SetId, ShardId, Verdict,
     VerdictBody,
@@ -28,9 +29,11 @@ use ringfleet_abi::{
 use super::residence::{Placed, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
 use super::{NodeProto, SetEntry};
+use crate::control::{Role, Verb, allowed};
 use crate::inbound::{Admission, busy};
 use crate::now::Now;
 use crate::peer::{LinkId, Source};
+use crate::wire::streams::{FAULT_NOT_ALLOWED, STREAMS_SINCE};
 use crate::wire::{Answer, Deliver, Run};
 
 /// Flags that no message from outside may carry.
@@ -43,23 +46,50 @@ struct Gatekeeper {
     set: SetEntry,
     session: Option<SessionId>,
     wall_ms: u64,
+    /// Whether it is a client whose version has only plain one-slot messages.
+    is_old: bool,
+    role: Role,
+    /// Slots left of the current message, and the decision on its first.
+    following: (u8, Result<(), DeadReason>),
 }
 
 impl Gatekeeper {
-    /// Checks one envelope and, if it is a client's, puts the session's name into it (C11).
+    /// Checks the envelope at `at` of the run and, if it is a client's, puts the session's name into it (C11). All slots of a message get
+    /// the same decision.
     #[inline]
-    fn admit(&self, envelope: &mut Envelope) -> Result<(), DeadReason> {
+    fn admit(&mut self, envelope: &mut Envelope, run: &Run<'_>, at: usize) -> Result<(), DeadReason> {
+        let is_whole = self.following.0 > 0 || envelope.following_slots() == 0 || is_whole(run, at);
         if let Some(session) = self.session {
             envelope.from_set = SetId::CLIENT.0;
             envelope.from_key = u64::from(session.0) << 32 | envelope.from_key & u64::from(u32::MAX);
-            if envelope.flags().has(Flags::REPLY) {
+        }
+        if self.following.0 > 0 {
+            self.following.0 -= 1;
+        } else if is_whole && !envelope.is_continuation() {
+            self.following = (envelope.following_slots(), self.check(envelope));
+        } else {
+            self.following = (0, Err(DeadReason::BadMessage));
+        }
+        self.following.1
+    }
+
+    fn forbids(&self, envelope: &Envelope) -> bool {
+        envelope.is_operation() && envelope.kind == OPERATION_RESTART && !allowed(self.role, Verb::Restart)
+    }
+
+    #[inline]
+    fn check(&self, envelope: &Envelope) -> Result<(), DeadReason> {
+        if self.session.is_some() {
+            if envelope.flags().has(Flags::REPLY) && !envelope.is_broadcast() {
                 return Err(DeadReason::BadMessage);
             }
         } else if envelope.from_client() {
             // A node speaks for its actors only.
             return Err(DeadReason::BadMessage);
         }
-        if envelope.check().is_err() || CONTROL_FLAGS.iter().any(|flag| envelope.flags().has(*flag)) {
+        let is_valid =
+            envelope.check().is_ok() || !self.is_old && envelope.check_slot().is_ok() && !self.forbids(envelope);
+        if !is_valid || CONTROL_FLAGS.iter().any(|flag| envelope.flags().has(*flag)) {
             return Err(DeadReason::BadMessage);
         }
         if envelope.to_set != self.shard.set.0 {
@@ -74,6 +104,17 @@ impl Gatekeeper {
         }
         Ok(())
     }
+}
+
+/// Whether the run has all slots of the message that begins at `at`.
+fn is_whole(run: &Run<'_>, at: usize) -> bool {
+    let mut slots = run.envelopes(at);
+    let Some(mut last) = slots.next() else { return false };
+    while last.following_slots() > 0 {
+        let Some(next) = slots.next().filter(|next| next.continues(&last)) else { return false };
+        last = next;
+    }
+    true
 }
 
 impl NodeProto {
@@ -153,17 +194,19 @@ impl NodeProto {
         };
         let Some(set) = self.sets.get(shard.set.0 as usize).copied().flatten() else { return };
         let session = if let Source::Client(session) = of { Some(session) } else { None };
-        let keeper = Gatekeeper { shard, set, session, wall_ms: now.wall_ms };
+        let link = session.and_then(|session| self.links.get(&self.clients.get(&session.0)?.0));
+        let (is_old, role) = link.map_or((false, Role::Node), |link| (link.version < STREAMS_SINCE, link.role));
+        let mut keeper = Gatekeeper { shard, set, session, wall_ms: now.wall_ms, is_old, role, following: (0, Ok(())) };
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
         let mut good = 0;
         let pending = self.devices[device].workers[worker].pending();
-        for mut envelope in run.envelopes(skip as usize) {
-            let verdict = keeper.admit(&mut envelope);
+        for (mut envelope, at) in run.envelopes(skip as usize).zip(skip as usize..) {
+            let verdict = keeper.admit(&mut envelope, run, at);
             let queue = &mut self.devices[device].workers[worker];
             match verdict {
                 Ok(()) => {
-                    if client && envelope.flags().has(Flags::ASK) {
+                    if client && envelope.flags().has(Flags::ASK) && !envelope.is_continuation() {
                         self.traffic.asked(now.mono_ns, shard.set.0, envelope.from_key);
                     }
                     queue.push(envelope);
@@ -177,7 +220,7 @@ impl NodeProto {
                     queue.book(What::Dead(reason), slot, source, client, filter, next, 1);
                     next += 1;
                     good = 0;
-                    self.tell_dead(now, &envelope, reason);
+                    self.tell_dead(now, &envelope, reason, keeper.forbids(&envelope));
                 }
             }
         }
@@ -208,10 +251,11 @@ impl NodeProto {
     }
 
     /// Tells a client that its message is not one.
-    fn tell_dead(&mut self, now: Now, envelope: &Envelope, reason: DeadReason) {
+    fn tell_dead(&mut self, now: Now, envelope: &Envelope, reason: DeadReason, is_forbidden: bool) {
         self.flow.note_dead(DeadLetters::of(envelope, reason, 1));
-        if envelope.from_client() {
+        if envelope.from_client() && !envelope.is_continuation() {
             let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { 0 };
+            let fault = if is_forbidden { FAULT_NOT_ALLOWED } else { fault };
             let body = VerdictBody { position: u64::MAX, fault, worker: u16::MAX, kind: envelope.kind };
             let answer = Envelope::verdict(envelope, Verdict::BadMessage, body, Hlc::from_wall_ms(now.wall_ms));
             self.reply(&answer);
@@ -330,7 +374,7 @@ impl NodeProto {
     }
 
     /// Books envelopes out of a shard; a shard that leaves goes with the last one.
-    fn settled(&mut self, slot: u32, count: u64) {
+    pub(super) fn settled(&mut self, slot: u32, count: u64) {
         if let Some(resident) = &mut self.residents[slot as usize] {
             resident.outstanding -= count;
             if resident.outstanding == 0 {

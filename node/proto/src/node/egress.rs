@@ -1,66 +1,153 @@
 //! Messages that come out of devices: to other nodes, to clients, verdicts (C3, C4, C7).
 
-use ringfleet_abi::{DeadLetters, DeadReason, DeviceIndex, Envelope, LostReason, SetId, Verdict};
+use ringfleet_abi::{DeadLetters, DeadReason, DeviceIndex, Envelope, LostReason, SetId, ShardId, Verdict, VerdictBody};
 
 use super::NodeProto;
 use super::deliver::shard_of;
 use crate::action::Action;
 use crate::limits::FRAME_REPLIES_MAX;
 use crate::outbound::EnqueueError;
-use crate::peer::Lane;
+use crate::peer::{Lane, LinkId};
 use crate::wire::RepliesWriter;
 use crate::wire::failed_tells::FailedTells;
+use crate::wire::streams::STREAMS_SINCE;
 
 /// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
 const FAILING_SESSIONS_MAX: usize = 65_536;
 
 impl NodeProto {
+    /// Splits a batch into messages. A batch may end inside one.
+    pub(super) fn egress_batch(&mut self, device: DeviceIndex, mut slots: &[Envelope]) {
+        let mut partial = std::mem::take(&mut self.devices[usize::from(device.0)].partial);
+        while let [first, rest @ ..] = slots {
+            if partial.is_empty() && first.following_slots() == 0 && !first.is_continuation() {
+                self.egress(device, std::slice::from_ref(first));
+            } else if partial.last().map_or(!first.is_continuation(), |last| first.continues(last)) {
+                partial.push(*first);
+                if first.following_slots() == 0 {
+                    self.egress(device, &partial);
+                    partial.clear();
+                }
+            } else {
+                // A fragment: the member that wrote it was lost.
+                let fragment = if partial.is_empty() { &slots[..1] } else { &partial };
+                self.count_egress(device, fragment);
+                self.dead_message(fragment, DeadReason::DeviceLost);
+                if !std::mem::take(&mut partial).is_empty() {
+                    continue;
+                }
+            }
+            slots = rest;
+        }
+        self.devices[usize::from(device.0)].partial = partial;
+    }
+
     #[inline]
-    pub(super) fn egress(&mut self, device: DeviceIndex, envelope: &Envelope) {
+    fn count_egress(&mut self, device: DeviceIndex, slots: &[Envelope]) {
+        self.ledger.egress_in += slots.len() as u64;
+        self.devices[usize::from(device.0)].account.egress_in += slots.len() as u64;
+    }
+
+    /// Routes the slots of one message, which share their fate.
+    #[inline(always)]
+    fn egress(&mut self, device: DeviceIndex, message: &[Envelope]) {
+        let (envelope, slots) = (&message[0], message.len() as u64);
         if envelope.is_control() {
             return self.verdict(device, envelope);
         }
-        self.ledger.egress_in += 1;
-        self.devices[usize::from(device.0)].account.egress_in += 1;
+        self.count_egress(device, message);
         if envelope.to_set == SetId::CLIENT.0 {
-            if self.hold_reply(envelope) {
-                return;
-            }
-            if self.reply(envelope) {
-                self.ledger.replies_out += 1;
-            } else {
-                self.dead(envelope, DeadReason::ClientGone);
-            }
-            return;
+            return self.egress_to_client(message);
         }
         let set = SetId(envelope.to_set);
         let Some(entry) = self.sets.get(usize::from(set.0)).copied().flatten() else {
-            return self.dead(envelope, DeadReason::NoSuchSet);
+            return self.dead_message(message, DeadReason::NoSuchSet);
         };
         let Some(shard) = shard_of(set, entry.keys, entry.shards, envelope.to_key) else {
-            return self.dead(envelope, DeadReason::NoSuchKey);
+            return self.dead_message(message, DeadReason::NoSuchKey);
         };
         let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
         let resident = slot.and_then(|slot| self.residents[slot as usize].as_ref());
         if resident.is_some_and(|resident| resident.routed && resident.device == device) {
             // No worker sends this: it held such messages until it had the direct route (`detours`), by which later ones may have overtaken it.
-            self.ledger.lost[LostReason::ShardRestarted as usize] += 1;
+            self.ledger.lost[LostReason::ShardRestarted as usize] += slots;
             return;
         }
         // C9: what its peers sent to a lost member through rings comes here now, at their rate. It must not hold up what they send to others.
         if !self.outbound.is_nearly_empty() && self.is_lost_in(device, shard) {
-            return self.dead(envelope, DeadReason::DeviceLost);
+            return self.dead_message(message, DeadReason::DeviceLost);
         }
-        match self.outbound.enqueue_egress(shard, envelope) {
+        if envelope.check().is_err() {
+            self.warn_if_old(shard);
+        }
+        match message.iter().try_for_each(|slot| self.outbound.enqueue_egress(shard, slot)) {
             Ok(()) => {}
-            Err(EnqueueError::NoRoom) => self.ledger.lost[LostReason::Undeliverable as usize] += 1,
-            Err(EnqueueError::NoSuchShard) => self.dead(envelope, DeadReason::NoSuchSet),
+            Err(EnqueueError::NoRoom) => self.ledger.lost[LostReason::Undeliverable as usize] += slots,
+            Err(EnqueueError::NoSuchShard) => self.dead_message(message, DeadReason::NoSuchSet),
         }
     }
 
+    /// Explains the dead letters that a node of an older release makes of long messages and broadcasts.
+    fn warn_if_old(&mut self, shard: ShardId) {
+        let link = self.outbound.owner(shard).and_then(|(_, owner)| self.links.get_mut(&self.nodes.get(&owner.0)?.0));
+        if let Some(link) = link.filter(|link| link.version < STREAMS_SINCE && !link.warned) {
+            link.warned = true;
+            tracing::warn!(
+                %shard,
+                version = link.version,
+                "long messages and broadcasts need data protocol {STREAMS_SINCE}; upgrade the node of this shard, or it dead-letters them"
+            );
+        }
+    }
+
+    fn egress_to_client(&mut self, message: &[Envelope]) {
+        let Some(topic) = message[0].as_publish() else {
+            // A journal holds all slots of a reply or none.
+            if self.is_too_long(message) || !message.iter().all(|slot| self.hold_reply(slot)) {
+                self.reply_message(message);
+            }
+            return;
+        };
+        if message[0].check_slot().is_err() {
+            return self.dead_message(message, DeadReason::BadMessage);
+        }
+        self.ledger.replies_out += message.len() as u64;
+        self.topics.publish(topic, message);
+    }
+
+    fn link_of(&self, reply: &Envelope) -> Option<LinkId> {
+        self.clients.get(&reply.to().as_client()?.0.0).copied()
+    }
+
+    /// Whether the client would take the first slot for the whole reply.
+    fn is_too_long(&self, reply: &[Envelope]) -> bool {
+        reply.len() > 1 && self.link_of(&reply[0]).is_some_and(|link| self.version_of(link) < STREAMS_SINCE)
+    }
+
+    /// Hands an actor's reply to its client.
+    pub(super) fn reply_message(&mut self, message: &[Envelope]) {
+        let first = &message[0];
+        let Some(link) = self.link_of(first) else { return self.park(message) };
+        if self.is_too_long(message) {
+            let ask = Envelope { to_set: first.from_set, to_key: first.from_key, ..*first };
+            let ask = Envelope { from_set: first.to_set, from_key: first.to_key, ..ask };
+            self.reply(&Envelope::verdict(&ask, Verdict::NoReply, VerdictBody::default(), first.stamp()));
+            if self.links.get_mut(&link.0).is_some_and(|link| !std::mem::replace(&mut link.warned, true)) {
+                tracing::warn!(%link, "replies of more than 32 bytes need data protocol {STREAMS_SINCE}; upgrade this client");
+            }
+            return self.dead_message(message, DeadReason::BadMessage);
+        }
+        message.iter().for_each(|slot| _ = self.reply(slot));
+        self.ledger.replies_out += message.len() as u64;
+    }
+
     pub(super) fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
-        self.flow.note_dead(DeadLetters::of(envelope, reason, 1));
-        self.ledger.dead[reason as usize] += 1;
+        self.dead_message(std::slice::from_ref(envelope), reason);
+    }
+
+    pub(super) fn dead_message(&mut self, message: &[Envelope], reason: DeadReason) {
+        self.flow.note_dead(DeadLetters::of(&message[0], reason, message.len() as u64));
+        self.ledger.dead[reason as usize] += message.len() as u64;
     }
 
     fn verdict(&mut self, device: DeviceIndex, envelope: &Envelope) {

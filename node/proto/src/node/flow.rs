@@ -95,6 +95,11 @@ impl Flow {
         Self { budget: QUEUE_BYTES_DEFAULT / MESSAGE_BYTES, stale: true, ..Self::default() }
     }
 
+    /// The queue memory, in messages.
+    pub fn budget(&self) -> usize {
+        self.budget as usize
+    }
+
     /// Whether clients of this set get `Busy`.
     pub fn refuses(&self, set: SetId) -> bool {
         self.cluster.all || self.cluster.sets.contains_key(&set)
@@ -115,8 +120,9 @@ impl Flow {
         self.stale = true;
     }
 
-    /// The backpressure that this node's queues call for. `queues` is the budget less timers; `slow` has congested a link.
-    fn pressure(&self, queues: u64, slow: Option<SetId>) -> Pressure {
+    /// The backpressure that this node's queues call for. `queues` is the budget less timers; `slow` has congested a link, and
+    /// `publishers` a subscriber.
+    fn pressure(&self, queues: u64, slow: Option<SetId>, publishers: &BTreeMap<SetId, u64>) -> Pressure {
         // Hysteresis: pressure ends a quarter below where it began.
         let above = |used: u64, limit: u64, was: bool| used > if was { limit - limit / 4 } else { limit };
         let (mut sets, mut healthy) = (BTreeMap::new(), 0);
@@ -125,7 +131,8 @@ impl Flow {
             if !shedding && !self.peers.values().any(|(_, said)| said.sets.get(&set) == Some(&true)) {
                 healthy += messages;
             }
-            if above(messages, SET_BACKLOG_MAX.min(queues / 8), self.own.sets.contains_key(&set)) || slow == Some(set) {
+            let is_slow = slow == Some(set) || publishers.contains_key(&set);
+            if above(messages, SET_BACKLOG_MAX.min(queues / 8), self.own.sets.contains_key(&set)) || is_slow {
                 sets.insert(set, shedding);
             }
         }
@@ -213,10 +220,14 @@ impl NodeProto {
         for (&(_, set), messages) in self.devices.iter().flat_map(|device| &device.flow.backlog) {
             *backlog.entry(set).or_default() += messages;
         }
+        for (&set, messages) in &self.topics.congested {
+            *backlog.entry(set).or_default() += messages;
+        }
         let flow = &mut self.flow;
         let timers = backlog.remove(&SetId::NONE).unwrap_or(0).min(flow.budget / 2);
         let queues = flow.budget - timers;
         let used = unsent + self.devices.iter().map(|device| device.flow.used()).sum::<u64>();
+        let used = used + self.topics.congested.values().sum::<u64>();
         (flow.backlog, flow.used, flow.peak) = (backlog, used + timers, flow.peak.max(used + timers));
         flow.runaways.retain(|_, until_ns| *until_ns > now_ns);
         let stuck =
@@ -228,7 +239,7 @@ impl NodeProto {
             self.shed(set);
             return self.evaluate();
         }
-        flow.own = flow.pressure(queues, slow);
+        flow.own = flow.pressure(queues, slow, &self.topics.congested);
         self.share_pressure();
         self.grant(queues, used, unsent);
         let flow = &mut self.flow;

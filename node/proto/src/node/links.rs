@@ -9,7 +9,7 @@ use ringfleet_abi::backoff::Backoff;
 
 use super::{NodeProto, ProtocolError};
 use crate::action::Action;
-use crate::control::NodeView;
+use crate::control::{NodeView, Role};
 use crate::limits::{CONNECT_MS_FIRST, CONNECT_MS_MAX, HELD_FRAMES_MAX, VIEW_WAIT_MS_MAX};
 use crate::now::{NS_PER_MS, Now};
 use crate::peer::{CloseReason, LinkId, PeerIdentity, Source};
@@ -20,6 +20,9 @@ pub(super) struct Link {
     pub peer: PeerIdentity,
     /// The version of the data protocol that both ends agreed on.
     pub version: u16,
+    pub role: Role,
+    /// Whether the log says that its version is too old for what actors send.
+    pub warned: bool,
     /// Frames that wait for a younger view or for the own lease, in order.
     pub held: VecDeque<Vec<u8>>,
     /// When a link whose first frame waits for a view is given up.
@@ -65,7 +68,8 @@ impl NodeProto {
         if let Some(old) = old {
             self.close(now, old, CloseReason::Replaced);
         }
-        let fresh = Link { peer, version, held: VecDeque::new(), held_until_ns: 0, replies: Vec::new() };
+        let (held, replies) = (VecDeque::new(), Vec::new());
+        let fresh = Link { peer, version, role: Role::Client, warned: false, held, held_until_ns: 0, replies };
         self.links.insert(link.0, fresh);
         self.inbound.set_link(peer.source(), Some(link));
         match peer {
@@ -90,6 +94,7 @@ impl NodeProto {
                 if let Some(totals) = self.failed_tells.get(&session).copied() {
                     self.reply(&totals.to_envelope());
                 }
+                self.unpark(session);
             }
         }
     }
@@ -122,6 +127,8 @@ impl NodeProto {
                 }
             }
             PeerIdentity::Client { session } => {
+                self.topics.link_down(now.mono_ns, link);
+                self.scans.link_down(link);
                 if self.clients.get(&session.0) == Some(&link) {
                     self.clients.remove(&session.0);
                     self.inbound.set_link(Source::Client(session), None);

@@ -202,6 +202,7 @@ impl NodeProto {
         (self.members[member].here, self.members[member].report_ns) = (false, None);
         self.reset_flow(self.members[member].device, self.members[member].workers.clone());
         self.give_up_pending(member, LostReason::ShardRestarted);
+        self.topics.note_loss();
         let Self { inbound, resident_of, residents, .. } = self;
         let resident = |shard| resident_of.of(shard).and_then(|slot| residents[slot.checked_sub(1)? as usize]);
         // A migration keeps the filters of its shard, which may yet resume on another device.

@@ -34,7 +34,7 @@
 //! **What a client may flood.** A client's messages are accepted only while no node asks for backpressure on their set (`flow`).
 //!
 //! Deliberately absent: payloads in controls, per-message timers, ordering between different senders, and any retry of
-//! replies: a reply whose client has no link here is a dead letter, its ask ends as Unknown at its deadline (C4).
+//! replies: a reply whose client does not connect soon (`parked`) is a dead letter, its ask ends as Unknown at its deadline (C4).
 
 mod deliver;
 mod detours;
@@ -46,9 +46,13 @@ mod links;
 mod lost;
 mod measurements;
 mod migration;
+mod parked;
+mod requests;
 mod residence;
+mod scans;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod worker;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -71,6 +75,10 @@ use self::migration::Migration;
 #[doc(hidden)]
 pub use self::migration::{RestoreTimers, ShardImage};
 use self::residence::{Placed, Resident};
+#[doc(hidden)]
+pub use self::scans::ShardRows;
+#[doc(hidden)]
+pub use self::topics::TopicStats;
 use self::worker::WorkerQueue;
 use crate::action::Action;
 use crate::control::NodeView;
@@ -85,6 +93,7 @@ use crate::peer::{Lane, LinkId, Source};
 use crate::table::ShardTable;
 use crate::telemetry::TrafficMeter;
 use crate::wire::failed_tells::FailedTells;
+use crate::wire::streams::Request;
 use crate::wire::transfer::Transfer;
 use crate::wire::{Answer, AnswersWriter, Frame, WireError, decode, decode_at};
 
@@ -205,6 +214,8 @@ struct DevicePort {
     detours: Detours,
     /// Where the next turn of `poll_ingress` begins.
     turn: usize,
+    /// The first slots of a message whose others are in the next batch of egress.
+    partial: Vec<Envelope>,
 }
 
 impl DevicePort {
@@ -226,6 +237,7 @@ impl DevicePort {
             urgent: false,
             detours: Detours::default(),
             turn: 0,
+            partial: Vec::new(),
         }
     }
 
@@ -275,6 +287,9 @@ pub struct NodeProto {
     flow: Flow,
     inbound: Inbound,
     outbound: Outbound,
+    parked: parked::Parked,
+    topics: topics::Topics,
+    scans: scans::Scans,
 
     // Links.
     links: IdMap<u64, Link>,
@@ -339,6 +354,9 @@ impl NodeProto {
             flow: Flow::new(),
             inbound,
             outbound,
+            parked: parked::Parked::default(),
+            topics: topics::Topics::default(),
+            scans: scans::Scans::default(),
             links: IdMap::default(),
             nodes: IdMap::default(),
             clients: IdMap::default(),
@@ -373,6 +391,7 @@ impl NodeProto {
         }
         self.live = view.members.iter().map(|member| (member.incarnation, ())).collect();
         self.outbound.handle_view(now, view);
+        self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
         self.see_groups(now, view);
         self.see_migrations(now, view);
@@ -431,9 +450,7 @@ impl NodeProto {
     pub fn handle_egress(&mut self, now: Now, device: DeviceIndex, envelopes: &[Envelope]) {
         self.now = now;
         self.outbound.set_now(now);
-        for envelope in envelopes {
-            self.egress(device, envelope);
-        }
+        self.egress_batch(device, envelopes);
         self.regulate();
     }
 
@@ -458,13 +475,13 @@ impl NodeProto {
     }
 
     /// Appends up to `room` envelopes for the ingress of `device`, in order for each worker and never more than its ring takes;
-    /// they count as pushed. Returns how many.
+    /// they count as pushed. The last message may exceed `room`: none is cut. Returns how many.
     pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Vec<Envelope>, room: usize) -> usize {
         let port = &mut self.devices[usize::from(device.0)];
         let workers = port.workers.len();
         let mut taken = 0;
         for turn in 0..workers {
-            if taken == room {
+            if taken >= room {
                 break;
             }
             let at = (port.turn + turn) % workers;
@@ -500,6 +517,14 @@ impl NodeProto {
             };
             self.now = now;
             self.handle_transfer(id, from, transfer);
+            return Ok(());
+        }
+        if let Some(request) = Request::decode(link.version, bytes)? {
+            let (Lane::Answers, Source::Client(session)) = (lane, peer.source()) else {
+                return Err(ProtocolError::WrongLane);
+            };
+            self.now = now;
+            self.handle_request(id, session, request);
             return Ok(());
         }
         match (lane, decode_at(link.version, bytes)?) {
@@ -567,6 +592,7 @@ impl NodeProto {
             self.regulate();
         }
         self.inbound.expire(now.mono_ns);
+        self.expire_parked();
         self.report_left();
         self.settle_routes();
         self.dial(now);
@@ -585,7 +611,9 @@ impl NodeProto {
         let held = if self.held_links == 0 { None } else { self.links.values().filter_map(Link::held_until_ns).min() };
         let (left, detours) = (self.left_due_ns(), self.detours_due_ns());
         let due = [self.outbound.poll_timeout(), relief, self.inbound.next_sweep(), acks, dials, held, left, detours];
-        due.into_iter().flatten().chain(self.migrations_due_ns()).chain(self.groups_due_ns()).min()
+        let streams = [self.topics.due_ns, self.scans.due_ns].into_iter().filter(|_| !fenced);
+        let due = due.into_iter().chain(streams).chain([self.parked.due_ns()]);
+        due.flatten().chain(self.migrations_due_ns()).chain(self.groups_due_ns()).min()
     }
 
     /// The next thing to do. Nothing is sent while the lease is over.
@@ -613,6 +641,9 @@ impl NodeProto {
                 Polled::Action(action) => return Some(action),
                 Polled::Looped => continue,
                 Polled::Nothing => {}
+            }
+            if self.advance_topics() || self.advance_scans() {
+                continue;
             }
             if !self.advance_migrations() && !self.advance_groups() {
                 return None;
@@ -723,6 +754,7 @@ impl NodeProto {
         ledger.node_out += out.handled;
         ledger.outbound_now = out.queued_now + self.messages_migrating() + self.durable.in_custody();
         ledger.pending_now = self.pending_now;
+        ledger.outbound_now += self.parked.len();
         ledger.channels_lost = out.channels_lost;
         ledger.busy_answers = inbound.busy_answers;
         ledger.moved_answers = inbound.moved_answers;
@@ -737,6 +769,7 @@ impl NodeProto {
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
         self.fenced_for_ever = true;
         let lost: u64 = (0..self.members.len()).map(|member| self.give_up_pending(member, reason)).sum();
+        let lost = lost + self.abandon_parked(reason);
         lost + self.outbound.abandon(reason) + self.abandon_migrations(reason) + self.abandon_groups(reason)
     }
 

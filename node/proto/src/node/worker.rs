@@ -185,10 +185,17 @@ impl WorkerQueue {
         });
     }
 
-    /// Hands out up to `room` envelopes for the device, no more than its ring takes.
+    /// Hands out up to `room` envelopes for the device, no more than its ring takes. It ends between two messages: beyond `room` if the ring
+    /// has space for that.
     pub fn take(&mut self, into: &mut Vec<Envelope>, room: usize) -> usize {
         let free = self.capacity.saturating_sub(self.pushed_total - self.done_total) as usize;
-        let count = free.min(room).min(self.pending.len());
+        let mut count = free.min(room).min(self.pending.len());
+        if let Some(last) = count.checked_sub(1) {
+            count += usize::from(self.pending[last].following_slots());
+            if count > free {
+                count = self.pending.range(..=last).rposition(|slot| !slot.is_continuation()).unwrap_or(0);
+            }
+        }
         into.extend(self.pending.drain(..count));
         self.pushed_total += count as u64;
         count

@@ -72,6 +72,7 @@ impl Outbound {
             let queue = &mut channel.unacked;
             let doomed = (sent..before).rev().filter(|&at| queue[at].from_set == set.0);
             let Some(first) = doomed.take((before - sent).div_ceil(4)).last() else { continue };
+            let Some(first) = (sent..=first).rfind(|&at| !queue[at].is_continuation()) else { continue };
             sample = Some(queue[first]);
             let mut kept = first;
             for at in first..before {

@@ -118,6 +118,16 @@ impl Channel {
         }
     }
 
+    /// The slots, other than the first, of the messages that end at or before sequence `through`.
+    pub fn continuations(&self, through: u64) -> u64 {
+        let slots = self.unacked.iter().take(through.saturating_sub(self.base - 1) as usize);
+        let ends = |(at, slot): (usize, &Envelope)| {
+            let following = u64::from(slot.following_slots());
+            (!slot.is_continuation() && self.base + at as u64 + following <= through).then_some(following)
+        };
+        slots.enumerate().filter_map(ends).sum()
+    }
+
     pub fn len(&self) -> usize {
         self.unacked.len()
     }
@@ -173,7 +183,11 @@ impl Channel {
             self.sent_through = self.sent_through.max(accepted);
             self.backoff_ms = 0;
         }
-        let count = (handled + 1).saturating_sub(self.base);
+        let mut count = (handled + 1).saturating_sub(self.base);
+        // A message leaves whole, so that a loss report names all that was not handled whole.
+        while count > 0 && self.unacked[count as usize - 1].following_slots() > 0 {
+            count -= 1;
+        }
         self.unacked.drain(..count as usize);
         self.base += count;
         self.carried_through = self.carried_through.max(self.base - 1);
@@ -236,11 +250,13 @@ impl Channel {
         lost
     }
 
-    /// The next run of at most `room` envelopes; they count as sent.
+    /// The next run: `room` envelopes at most, and the rest of the last message. They count as sent.
     pub fn take_run(&mut self, room: usize, epoch: Epoch) -> (RunHeader, (&[Envelope], &[Envelope])) {
         let first_seq = self.sent_through + 1;
         let from = (first_seq - self.base) as usize;
-        let count = (self.unacked.len() - from).min(room);
+        let left = self.unacked.len() - from;
+        let last = left.min(room) - 1;
+        let count = left.min(last + 1 + usize::from(self.unacked[from + last].following_slots()));
         self.sent_through += count as u64;
         self.maybe_through = self.maybe_through.max(self.sent_through);
         let header = RunHeader {

@@ -99,6 +99,8 @@ pub struct Outbound {
     stats: OutboundStats,
     events: VecDeque<OutboundEvent>,
     with_events: bool,
+    /// Handled slots that were not the first of their message. Counted from the first long message that a client enqueues.
+    continuations: Option<u64>,
 }
 
 impl Outbound {
@@ -126,6 +128,7 @@ impl Outbound {
             stats: OutboundStats::default(),
             events: VecDeque::new(),
             with_events: true,
+            continuations: None,
         }
     }
 
@@ -154,6 +157,11 @@ impl Outbound {
         OutboundStats { queued_now: self.total as u64, ..self.stats }
     }
 
+    /// How many slots of the `Handled` events since the last call were not the first of their message.
+    pub fn take_handled_continuations(&mut self) -> u64 {
+        self.continuations.as_mut().map_or(0, std::mem::take)
+    }
+
     // ---- messages ----
 
     /// The time of what follows; every `handle_*` tells it too.
@@ -168,13 +176,16 @@ impl Outbound {
         slot.map_or(0, |slot| self.channels[slot as usize].len())
     }
 
-    /// Appends a message; returns its position in the channel's queue.
+    /// Appends a slot; returns its position in the channel's queue. The slots of a message must follow each other with no other call
+    /// between them. Only the first can be refused.
     ///
     /// # Errors
     /// [`EnqueueError`]; the message has not been taken then.
     pub fn enqueue(&mut self, shard: ShardId, envelope: &Envelope) -> Result<usize, EnqueueError> {
         let slot = self.channel_of(shard)?;
-        if self.room(shard) == 0 {
+        if envelope.is_continuation() {
+            self.continuations.get_or_insert(0);
+        } else if self.room(shard) == 0 {
             return Err(EnqueueError::NoRoom);
         }
         Ok(self.push(slot, envelope))
@@ -187,14 +198,15 @@ impl Outbound {
     #[inline]
     pub fn enqueue_egress(&mut self, shard: ShardId, envelope: &Envelope) -> Result<(), EnqueueError> {
         let slot = self.channel_of(shard)?;
-        if self.is_undeliverable(slot) {
+        if self.is_undeliverable(slot) && !envelope.is_continuation() {
             return Err(EnqueueError::NoRoom);
         }
         self.push(slot, envelope);
         Ok(())
     }
 
-    /// Takes back the `index`-th waiting message of a channel, if it was provably not executed; later ones move up.
+    /// Takes back the message that begins at a channel's `index`-th waiting slot, if it was provably not executed; later ones move up.
+    /// Returns its first slot.
     ///
     /// # Errors
     /// [`GiveUpError`] if it may have been executed or does not wait.
@@ -202,15 +214,17 @@ impl Outbound {
         let slot =
             self.routes.of(shard).and_then(|route| route.channel.checked_sub(1)).ok_or(GiveUpError::NotWaiting)?;
         let channel = &mut self.channels[slot as usize];
-        if index >= channel.len() {
+        if channel.unacked.get(index).is_none_or(Envelope::is_continuation) {
             return Err(GiveUpError::NotWaiting);
         }
         // Nothing behind `maybe_through` bears its number outside of this channel: it was never sent, or refused since.
         if channel.base + index as u64 <= channel.maybe_through {
             return Err(GiveUpError::MaybeExecuted);
         }
-        let envelope = channel.unacked.remove(index).ok_or(GiveUpError::NotWaiting)?;
-        self.removed(slot, 1);
+        let envelope = channel.unacked[index];
+        let end = channel.len().min(index + 1 + usize::from(envelope.following_slots()));
+        channel.unacked.drain(index..end);
+        self.removed(slot, (end - index) as u64);
         Ok(envelope)
     }
 
@@ -233,8 +247,12 @@ impl Outbound {
                 // A recovery undoes what was only accepted, and this answer may be from before one: such messages are sent again.
                 let journaled = self.routes.of(channel.shard).is_some_and(|route| route.journaled);
                 let most = if journaled { channel.sent_through.max(handled_through) } else { u64::MAX };
+                let continuations = self.continuations.map(|sum| sum + channel.continuations(handled_through));
                 match channel.acknowledge(accepted_through.min(most), handled_through) {
-                    Some(count) => self.handled(slot, count),
+                    Some(count) => {
+                        self.continuations = continuations;
+                        self.handled(slot, count);
+                    }
                     None => self.stats.impossible_answers += 1,
                 }
             }
@@ -303,7 +321,7 @@ impl Outbound {
                 let before = channel.in_transit();
                 let (run, pieces) = channel.take_run(room, target.epoch);
                 writer.run(&run, pieces);
-                room -= run.count as usize;
+                room = room.saturating_sub(run.count as usize);
                 sent += u64::from(run.count);
                 self.transit_changed(slot, before);
                 self.list(slot);

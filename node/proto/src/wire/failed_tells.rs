@@ -53,7 +53,7 @@ impl FailedTells {
             Self {
                 count: count.checked_sub(self.count).filter(|missed| *missed > 0)?,
                 stamp_ahead: stamp_ahead.saturating_sub(self.stamp_ahead),
-                latest: Self::of_nack(&with_payload_len(envelope, NACK_BYTES))?.latest,
+                latest: Self::of_nack(&with_payload_len(envelope, NACK_BYTES))?.latest.with_fault_site(0),
             }
         } else {
             Self::of_nack(envelope)?

@@ -27,6 +27,8 @@ pub mod failed_tells;
 mod hello;
 pub(crate) mod pressure;
 mod replies;
+#[doc(hidden)]
+pub mod streams;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]

@@ -128,7 +128,7 @@ impl<'a> Cast<'a> {
     /// Lets the caller of `role` do `verb`.
     pub async fn play(&mut self, role: Role, verb: Verb) -> Result<Outcome> {
         match verb {
-            Verb::Deliver | Verb::Tell | Verb::Ask => Data { cast: self, role }.play(verb).await,
+            Verb::Deliver | Verb::Tell | Verb::Ask | Verb::Restart => Data { cast: self, role }.play(verb).await,
             Verb::Actors => self.list_actors(role).await,
             _ => self.control(role, verb).await,
         }

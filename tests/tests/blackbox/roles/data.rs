@@ -7,6 +7,7 @@ use ringfleet::local::Kind;
 use ringfleet_abi::{ActorId, Envelope, Flags, Hlc, Incarnation, NodeId, SetId};
 use ringfleet_actor::Message as _;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
+use ringfleet_client::{AskError, RefusedReason};
 use ringfleet_link::{Alpn, ConnectError, Connection, Lanes, Role as LinkRole, code};
 use ringfleet_proto::control::{Directory, Role, Verb};
 use ringfleet_proto::wire::{self, Answer, DeliverHeader, DeliverWriter, Frame, Hello, RunHeader, Versions};
@@ -33,6 +34,7 @@ impl Data<'_, '_> {
             (Verb::Deliver, _) => self.pose_as_node().await,
             (_, Role::Node) => self.pose_as_client(verb).await,
             (Verb::Tell, _) => self.tell().await,
+            (Verb::Restart, _) => self.restart().await,
             _ => self.ask().await,
         }
     }
@@ -171,6 +173,15 @@ impl Data<'_, '_> {
         session.flush().await?;
         self.cast.made_adds(1);
         Ok(Outcome::Accepted)
+    }
+
+    async fn restart(&mut self) -> Result<Outcome> {
+        let session = self.cast.session(self.role)?;
+        match session.restart(session.set("counter").await?, KEY, PATIENCE).await {
+            Ok(false) => Ok(Outcome::Accepted),
+            Err(AskError::Refused(RefusedReason::NotAllowed)) => Ok(Outcome::Refused),
+            other => bail!("restarting an actor that has not failed: {other:?}"),
+        }
     }
 
     async fn ask(&mut self) -> Result<Outcome> {

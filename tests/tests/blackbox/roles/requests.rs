@@ -108,7 +108,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
             let request = RestoreRequest { store: "none".into(), checkpoint, sets: Vec::new(), streams: Vec::new() };
             admin(vec![AdminVerb::Restore(Box::new(request))])
         }
-        Verb::Deliver | Verb::Tell | Verb::Ask | Verb::Actors => Ok(Vec::new()),
+        Verb::Deliver | Verb::Tell | Verb::Ask | Verb::Restart | Verb::Actors => Ok(Vec::new()),
     }
 }
 

@@ -8,6 +8,7 @@ use ringfleet_abi::{
 };
 
 use super::net::{Rng, fields, payload};
+use super::topics::{TOPIC, stretched, whole};
 use crate::node::{RestoreTimers, ShardImage};
 
 /// What was handled where, and whether it was in order.
@@ -122,6 +123,10 @@ pub struct Device {
     pub no_room_percent: u64,
     /// Whether each actor always sends to the same one of a few, so that consecutive messages of a pair are close in time.
     pub fixed_receivers: bool,
+    /// Whether actors send long messages.
+    pub long: bool,
+    /// Whether actors publish once for each message that they handle.
+    pub publishes: bool,
     pub sent: u64,
     pub handled: u64,
     pub dead: u64,
@@ -152,6 +157,8 @@ impl Device {
             images: Vec::new(),
             no_room_percent: 0,
             fixed_receivers: false,
+            long: false,
+            publishes: false,
             sent: 0,
             handled: 0,
             dead: 0,
@@ -168,6 +175,7 @@ impl Device {
     }
 
     pub fn push(&mut self, envelopes: &[Envelope]) {
+        whole(envelopes);
         for envelope in envelopes {
             let shard = match envelope.as_gate_marker() {
                 Some(shard) => shard,
@@ -432,7 +440,7 @@ impl Device {
         }
         let shard = self.shard_of(envelope.to()).expect("checked").pack();
         if envelope.from_client() {
-            if rng.percent(self.refuse_percent) {
+            if !envelope.is_continuation() && rng.percent(self.refuse_percent) {
                 self.workers[at].gates.insert(shard);
             }
             if self.workers[at].gates.contains(&shard) {
@@ -454,7 +462,14 @@ impl Device {
             return;
         };
         assert!(!self.closed.contains(&shard), "C8: {to} gets a message while its shard is paused");
+        if envelope.is_continuation() {
+            self.handled += 1;
+            return;
+        }
         let lineage = self.lineages[&shard];
+        if self.publishes {
+            self.tell_as(to, lineage, ActorId::topic(TOPIC), 0, wall_ms);
+        }
         checker.lineages.insert((shard, lineage));
         let (sender, seq, hops) = fields(&envelope);
         checker.handle(sender, to, seq);
@@ -483,8 +498,10 @@ impl Device {
         *seq += 1;
         let mut message = Envelope::new(from, to, 9, Flags::NONE, &payload(me, *seq, hops)).expect("fits");
         message.hlc = Hlc::from_wall_ms(wall_ms).0;
-        self.sent += 1;
-        self.place(message);
+        for slot in stretched(message, self.long) {
+            self.sent += 1;
+            if to.set == SetId::CLIENT { self.egress.push_back(slot) } else { self.place(slot) }
+        }
     }
 
     fn place(&mut self, message: Envelope) {

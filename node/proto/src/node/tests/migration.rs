@@ -24,7 +24,7 @@ pub struct Migrations {
 }
 
 impl Net {
-    fn with_migrations(seed: u64, faults: Faults) -> Self {
+    pub fn with_migrations(seed: u64, faults: Faults) -> Self {
         let mut net = Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults);
         net.migrations.enabled = true;
         net.nodes
@@ -104,7 +104,7 @@ impl Net {
     }
 
     /// Runs traffic while random shards migrate and, now and then, the coordinator aborts one in whatever step it is.
-    fn churn(&mut self, steps: u64, abort_percent: u64) {
+    pub fn churn(&mut self, steps: u64, abort_percent: u64) {
         for _ in 0..steps / 20 {
             let (shard, node) = (self.rng.below(self.view.shards.len() as u64), self.rng.below(3));
             self.migrate(shard as usize, node as usize);
@@ -126,7 +126,7 @@ impl Net {
         assert!(nodes().all(|node| node.migrations.is_empty()), "seed {seed}");
     }
 
-    fn assert_lossless(&mut self, seed: u64) {
+    pub fn assert_lossless(&mut self, seed: u64) {
         self.assert_settles(seed);
         self.assert_conserved();
         let dead: u64 = self.nodes.iter().flat_map(|node| &node.devices).map(|device| device.dead).sum();

@@ -11,4 +11,5 @@ mod lost;
 mod migration;
 mod net;
 mod scenarios;
+mod topics;
 mod units;

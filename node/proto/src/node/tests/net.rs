@@ -10,6 +10,7 @@ use ringfleet_abi::{
 use super::device::{Checker, Device};
 use super::durability::Groups;
 use super::migration::Migrations;
+use super::topics::{Reader, stretched, whole};
 use crate::action::Action;
 use crate::control::view::{DeviceView, MemberView, SetState, SetView, ShardState, ShardView};
 use crate::control::{Durability, FailureView, Keys, NodeView};
@@ -151,6 +152,9 @@ pub struct Net {
     pub migrations: Migrations,
     pub groups: Groups,
     pub cuts: u64,
+    /// Whether clients send long messages, and links speak a version that has them.
+    pub long: bool,
+    pub reader: Option<Reader>,
     lapse_until: Vec<u64>,
     devices: u16,
     pub devices_lost: u64,
@@ -307,6 +311,8 @@ impl Net {
             migrations: Migrations::default(),
             groups: Groups::default(),
             cuts: 0,
+            long: false,
+            reader: None,
             lapse_until: vec![0; shape.nodes],
             devices: shape.devices,
             devices_lost: 0,
@@ -358,11 +364,12 @@ impl Net {
         let from = ActorId::new(SetId(77), u64::from(ask) * (of.asks + 1));
         let mut envelope = Envelope::new(from, target, 9, flags, &body).expect("fits");
         envelope.hlc = Hlc::from_wall_ms(wall_ms).0;
-        if of.outbound.enqueue(shard, &envelope).is_err() {
+        let slots = stretched(envelope, self.long);
+        if slots.iter().any(|slot| of.outbound.enqueue(shard, slot).is_err()) {
             return false;
         }
         *seq += 1;
-        of.enqueued += 1;
+        of.enqueued += slots.len() as u64;
         of.asks += u64::from(ask);
         true
     }
@@ -584,6 +591,7 @@ impl Net {
         for at in 0..self.clients.len() {
             self.run_client(at);
         }
+        self.run_reader();
         self.check();
     }
 
@@ -626,10 +634,11 @@ impl Net {
                 node.proto.handle_lease(now, now.mono_ns + LEASE_MS * NS_PER_MS, now.wall_ms + LEASE_MS);
             }
         }
-        for client in &mut self.clients {
+        for (at, client) in self.clients.iter_mut().enumerate() {
             while client.views.front().is_some_and(|(due, _)| *due <= now.mono_ns) {
                 let (_, view) = client.views.pop_front().expect("seen");
                 client.outbound.handle_view(now, &view);
+                self.reader.iter_mut().filter(|_| at == 0).for_each(|reader| reader.merger.handle_directory(&view));
             }
         }
     }
@@ -639,8 +648,8 @@ impl Net {
     }
 
     /// Connections speak all versions in turn.
-    fn version(wire: usize) -> u16 {
-        PROTOCOL_MIN + (wire as u16) % (PROTOCOL_MAX - PROTOCOL_MIN + 1)
+    fn version(&self, wire: usize) -> u16 {
+        if self.long { PROTOCOL_MAX } else { PROTOCOL_MIN + (wire as u16) % (PROTOCOL_MAX - PROTOCOL_MIN + 1) }
     }
 
     fn connect(&mut self, from: End, node: usize) {
@@ -662,7 +671,7 @@ impl Net {
         };
         let incarnation = Incarnation(self.nodes[node].incarnation);
         let migrates = self.migrations.enabled && matches!(from, End::Node(_));
-        let version = if migrates { PROTOCOL_MAX } else { Self::version(wire) };
+        let version = if migrates { PROTOCOL_MAX } else { self.version(wire) };
         self.nodes[node].proto.link_up(now, Self::link_id(wire, 1), identity, version);
         match from {
             End::Node(at) => {
@@ -738,8 +747,11 @@ impl Net {
                 End::Client(at) => {
                     let End::Node(node) = self.wires[wire].ends[1 - end] else { return };
                     let peer = Incarnation(self.nodes[node].incarnation);
-                    let client = &mut self.clients[at];
-                    match decode_at(Self::version(wire), &frame).expect("a frame") {
+                    if self.read_published(peer, &frame) {
+                        continue;
+                    }
+                    let (version, client) = (self.version(wire), &mut self.clients[at]);
+                    match decode_at(version, &frame).expect("a frame") {
                         Frame::Answers(answers) => {
                             assert_eq!(answers.source, client.outbound.source());
                             answers.iter().for_each(|answer| client.outbound.handle_answer(now, peer, &answer));
@@ -759,7 +771,7 @@ impl Net {
         }
     }
 
-    fn send(&mut self, wire: usize, from_end: usize, lane: Lane, frame: Vec<u8>) {
+    pub fn send(&mut self, wire: usize, from_end: usize, lane: Lane, frame: Vec<u8>) {
         if self.wires[wire].cut {
             return;
         }
@@ -871,12 +883,12 @@ impl Net {
                 OutboundEvent::Handled { count, .. } => client.handled += count,
                 OutboundEvent::Busy { shard, index } => {
                     client.busy += 1;
-                    if give_up && client.outbound.give_up(shard, index).is_ok() {
-                        client.taken_back += 1;
+                    if give_up && let Ok(first) = client.outbound.give_up(shard, index) {
+                        client.taken_back += 1 + u64::from(first.following_slots());
                     }
                 }
                 OutboundEvent::Moved { .. } => {}
-                OutboundEvent::Lost { messages, .. } => client.lost += messages.len() as u64,
+                OutboundEvent::Lost { messages, .. } => client.lost += whole(&messages),
             }
         }
     }

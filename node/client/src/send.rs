@@ -1,0 +1,88 @@
+//! Tells that are queued all at once or not at all: the non-blocking ones, and broadcasts.
+
+use ringfleet_abi::slots::slots_for;
+use ringfleet_abi::{ActorId, ActorKey, Flags, SetId, ShardIndex};
+use ringfleet_actor::{Handles, Message};
+
+use crate::error::{TellError, TryTellError};
+use crate::session::{Session, Shared, State, Tell, check};
+
+impl Session {
+    /// Takes a message if the window has room for it now.
+    ///
+    /// # Errors
+    /// [`TryTellError`]; then it was not taken.
+    pub fn try_tell(&self, set: SetId, key: ActorKey, kind: u16, payload: &[u8]) -> Result<(), TryTellError> {
+        self.try_tell_many(&[Tell { set, key, kind, payload }])
+    }
+
+    /// Takes all of these messages if the window has room for them now, and none otherwise.
+    ///
+    /// # Errors
+    /// [`TryTellError`]; then none was taken.
+    pub fn try_tell_many(&self, tells: &[Tell<'_>]) -> Result<(), TryTellError> {
+        let state = self.shared.lock();
+        state.check_open()?;
+        tells.iter().try_for_each(|tell| check(tell, state.route(tell.set)?))?;
+        let slots = tells.iter().map(|tell| slots_for(tell.payload.len())).sum();
+        let window = self.shared.window as usize;
+        if slots > window {
+            return Err(TryTellError::TooLarge { slots, window });
+        }
+        if state.slots() as usize + slots > window {
+            return Err(TryTellError::Busy);
+        }
+        self.shared.queue_all(state, tells.iter().copied(), Flags::NONE);
+        Ok(())
+    }
+
+    /// Takes a message for every active actor of a set. Each gets it after all that this session sent to it before, and no actor is
+    /// activated. It counts as one message per shard, and [`Session::flush`] waits until every actor has handled it.
+    ///
+    /// # Errors
+    /// [`TellError`]; then it was not taken for any shard.
+    pub async fn broadcast(&self, set: SetId, kind: u16, payload: &[u8]) -> Result<(), TellError> {
+        self.wait_for_set(set).await?;
+        while !self.shared.take_broadcast(set, kind, payload)? {
+            self.wait_for_room().await;
+        }
+        Ok(())
+    }
+
+    /// [`Session::broadcast`] to the set of this name, checked at compile time.
+    ///
+    /// # Errors
+    /// [`TellError`]; then it was not taken for any shard.
+    pub async fn broadcast_to<A: Handles<M>, M: Message>(&self, set: &str, message: &M) -> Result<(), TellError> {
+        let set = self.set(set).await?;
+        self.broadcast(set, M::KIND, &message.with_payload(<[u8]>::to_vec)).await
+    }
+}
+
+impl Shared {
+    /// Returns false if the window is full. Otherwise the broadcast may exceed it, so that a dropped future never leaves half of one.
+    fn take_broadcast(&self, set: SetId, kind: u16, payload: &[u8]) -> Result<bool, TellError> {
+        let state = self.lock();
+        state.check_open()?;
+        let route = state.route(set)?;
+        let keys = (0..route.shards).filter_map(|index| route.keys.key_in(route.shards, ShardIndex(index)));
+        let tells = keys.map(|key| Tell { set, key, kind, payload });
+        tells.clone().try_for_each(|tell| check(&tell, route))?;
+        let has_room = state.slots() < self.window;
+        if has_room {
+            self.queue_all(state, tells, Flags::BROADCAST);
+        }
+        Ok(has_room)
+    }
+
+    fn queue_all<'a>(
+        &self,
+        mut state: std::sync::MutexGuard<'_, State>,
+        tells: impl Iterator<Item = Tell<'a>>,
+        flags: Flags,
+    ) {
+        tells.for_each(|tell| state.push(ActorId::client(self.session, 0), &tell, flags));
+        drop(state);
+        self.work.notify_one();
+    }
+}

@@ -1,0 +1,237 @@
+//! Subscriptions to topics.
+
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use ringfleet_abi::hash::fnv1a32;
+use ringfleet_abi::limits::ENVELOPE_BYTES;
+use ringfleet_abi::slots::Assembler;
+use ringfleet_abi::{ActorKey, Envelope, Hlc, Incarnation, SetId};
+use ringfleet_actor::Message;
+use ringfleet_env::Instant;
+use ringfleet_proto::control::Directory;
+use ringfleet_proto::subscription::{Gap, Item, Merger};
+use ringfleet_proto::wire::streams::{Request, Response, slots};
+
+use crate::error::StreamError;
+use crate::session::Session;
+use crate::streams::{Handle, Links, Stream};
+
+/// What happens when a subscriber falls behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WhenSlow {
+    /// Nodes keep the messages, and clients of the publishing sets wait until the subscriber catches up.
+    #[default]
+    Backpressure,
+    /// Nodes drop the oldest messages, and the subscriber gets a [`Gap`] with their number.
+    Skip,
+}
+
+/// What a subscriber gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event<M = Vec<u8>> {
+    /// The next message.
+    Message(Published<M>),
+    /// Messages are, or may be, missing here.
+    Gap(Gap),
+}
+
+/// A message of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Published<M = Vec<u8>> {
+    /// The publisher's set.
+    pub set: SetId,
+    /// The publisher's key.
+    pub key: ActorKey,
+    /// When it was published. It rises with each message of a publisher.
+    pub timestamp: Hlc,
+    /// The message's kind.
+    pub kind: u16,
+    /// The message, or its bytes.
+    pub message: M,
+}
+
+#[derive(Debug)]
+struct Subscribing {
+    id: u64,
+    merger: Merger,
+    members: Vec<(Incarnation, String)>,
+}
+
+impl Stream for Subscribing {
+    fn adopt(&mut self, directory: &Arc<Directory>, links: &Links) {
+        self.merger.handle_directory(directory);
+        self.members = directory.members.iter().map(|member| (member.incarnation(), member.name.clone())).collect();
+        self.members.iter().for_each(|(node, _)| self.merger.handle_link(*node, links.contains_key(node)));
+    }
+
+    fn nodes(&self) -> Vec<Incarnation> {
+        self.members.iter().map(|(node, _)| *node).collect()
+    }
+
+    fn handle(&mut self, _: Instant, node: Incarnation, response: Response<'_>) -> Result<(), StreamError> {
+        let Response::Published { at, slots, .. } = response else {
+            let name = self.members.iter().find(|(member, _)| *member == node).map_or("", |(_, name)| name);
+            return Err(StreamError::Refused { reason: format!("node {name} has reached its limit of subscriptions") });
+        };
+        self.merger.handle_published(node, at, slots);
+        Ok(())
+    }
+
+    fn poll_request(&mut self, _: Instant) -> Option<(Incarnation, Request)> {
+        self.merger.poll_request()
+    }
+
+    fn ids(&self) -> Vec<u64> {
+        vec![self.id]
+    }
+}
+
+/// The messages of a topic as bytes, in each publisher's order. Dropping it unsubscribes.
+#[derive(Debug)]
+pub struct Subscription {
+    handle: Handle<Subscribing>,
+    batch: Vec<u8>,
+    /// Bytes of the batch that were read.
+    read: usize,
+    assembler: Box<Assembler>,
+}
+
+/// The messages of a topic, in each publisher's order. Dropping it unsubscribes.
+#[derive(Debug)]
+pub struct TypedSubscription<M> {
+    bytes: Subscription,
+    message: PhantomData<fn() -> M>,
+}
+
+impl Session {
+    /// Subscribes to the topic of this name. Every message that is published after this returns is delivered or reported as a gap.
+    ///
+    /// # Errors
+    /// [`StreamError`], also if a node has not confirmed the subscription within `timeout`.
+    pub async fn subscribe(
+        &self,
+        topic: &str,
+        when_slow: WhenSlow,
+        timeout: Duration,
+    ) -> Result<Subscription, StreamError> {
+        let handle = Handle::open(self, |id| {
+            let merger = Merger::new(id, fnv1a32(topic.as_bytes()), when_slow == WhenSlow::Skip);
+            Subscribing { id, merger, members: Vec::new() }
+        });
+        let established = poll_fn(|cx| handle.poll(cx, |stream| stream.merger.waiting_for().is_none().then_some(())));
+        self.shared.env.timeout(timeout, established).await.map_err(|_| {
+            let who = handle.look(|stream| stream.merger.waiting_for().unwrap_or("the cluster").to_owned());
+            StreamError::Timeout { waiting_for: format!("{who} to confirm the subscription") }
+        })??;
+        Ok(Subscription { handle, batch: Vec::new(), read: 0, assembler: Box::default() })
+    }
+
+    /// [`Session::subscribe`] for a topic whose messages are of type `M`.
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub async fn subscribe_to<M: Message>(
+        &self,
+        topic: impl TopicOf<M>,
+        when_slow: WhenSlow,
+        timeout: Duration,
+    ) -> Result<TypedSubscription<M>, StreamError> {
+        let bytes = self.subscribe(topic.topic_name(), when_slow, timeout).await?;
+        Ok(TypedSubscription { bytes, message: PhantomData })
+    }
+}
+
+/// Names a topic with messages of type `M`: a `Topic<M>`, or its name.
+pub trait TopicOf<M> {
+    /// The topic's name.
+    fn topic_name(&self) -> &str;
+}
+
+impl<M> TopicOf<M> for &str {
+    fn topic_name(&self) -> &str {
+        self
+    }
+}
+
+impl Subscription {
+    /// The next message or gap. Cancelling the future loses nothing.
+    ///
+    /// # Errors
+    /// [`StreamError`] if the subscription has ended.
+    pub async fn next(&mut self) -> Result<Event, StreamError> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// The next message or gap, if one has arrived.
+    ///
+    /// # Errors
+    /// [`StreamError`] if the subscription has ended.
+    pub fn try_next(&mut self) -> Result<Option<Event>, StreamError> {
+        at_once(|cx| self.poll_next(cx))
+    }
+
+    /// [`Subscription::next`], for adapting it to a `Stream`.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Event, StreamError>> {
+        self.poll_decoded(cx, |_, payload| Ok(payload.to_vec()))
+    }
+
+    fn poll_decoded<M>(
+        &mut self,
+        cx: &Context<'_>,
+        decode: impl Fn(&Envelope, &[u8]) -> Result<M, StreamError>,
+    ) -> Poll<Result<Event<M>, StreamError>> {
+        loop {
+            for slot in slots(&self.batch[self.read..]) {
+                self.read += ENVELOPE_BYTES;
+                if let Some((first, payload)) = self.assembler.push(&slot) {
+                    let (set, key, timestamp, kind) =
+                        (SetId(first.from_set), first.from_key, first.stamp(), first.kind);
+                    let message = decode(first, payload)?;
+                    return Poll::Ready(Ok(Event::Message(Published { set, key, timestamp, kind, message })));
+                }
+            }
+            match ready!(self.handle.poll(cx, |stream| stream.merger.poll_item()))? {
+                Item::Messages(batch) => (self.batch, self.read) = (batch, 0),
+                Item::Gap(gap) => return Poll::Ready(Ok(Event::Gap(gap))),
+            }
+        }
+    }
+}
+
+impl<M: Message> TypedSubscription<M> {
+    /// The next message or gap. Cancelling the future loses nothing.
+    ///
+    /// # Errors
+    /// [`StreamError`]. Only after [`StreamError::WrongMessage`] does the subscription continue.
+    pub async fn next(&mut self) -> Result<Event<M>, StreamError> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// The next message or gap, if one has arrived.
+    ///
+    /// # Errors
+    /// As [`TypedSubscription::next`].
+    pub fn try_next(&mut self) -> Result<Option<Event<M>>, StreamError> {
+        at_once(|cx| self.poll_next(cx))
+    }
+
+    /// [`TypedSubscription::next`], for adapting it to a `Stream`.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Event<M>, StreamError>> {
+        self.bytes.poll_decoded(cx, |first, payload| {
+            let message = M::from_payload(payload).filter(|_| first.kind == M::KIND);
+            message.ok_or(StreamError::WrongMessage { expected: M::NAME, kind: first.kind })
+        })
+    }
+}
+
+fn at_once<T>(poll: impl FnOnce(&mut Context<'_>) -> Poll<Result<T, StreamError>>) -> Result<Option<T>, StreamError> {
+    match poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result.map(Some),
+        Poll::Pending => Ok(None),
+    }
+}

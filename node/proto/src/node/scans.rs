@@ -1,0 +1,205 @@
+//! Exports: a node takes a snapshot of a running shard and sends its actors as the client consumes them (C9).
+//!
+//! A snapshot counts as outstanding work of its shard, so captures and releases wait for it. Once taken it does not depend on the shard.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ringfleet_abi::{ActorKey, Control, DeviceIndex, Epoch, ShardId};
+
+use super::NodeProto;
+use super::residence::State;
+use crate::action::Action;
+use crate::limits::FRAME_BYTES_MAX;
+use crate::now::NS_PER_MS;
+use crate::peer::{Lane, LinkId};
+use crate::wire::streams::{HEADER_BYTES, ROW_HEADER_BYTES, Refusal, Response, StateRow};
+
+/// Scans per node, including those that wait. One more is told to retry.
+const SCANS_MAX: usize = 1024;
+/// Snapshots that devices take at a time.
+const SNAPSHOTS_MAX: usize = 4;
+/// No snapshot starts while so many bytes of others are held.
+const HELD_BYTES_MAX: usize = 64 << 20;
+/// Frames of a scan that the application has not taken.
+const WINDOW_FRAMES: u64 = 4;
+/// A snapshot whose client consumes nothing is dropped after this time if others wait for its memory, and after the longer one anyway.
+const IDLE_MS: [u64; 2] = [1_000, 30_000];
+
+/// The actors of a snapshot, by key.
+#[doc(hidden)]
+pub trait ShardRows: fmt::Debug + Send + Sync {
+    /// How many.
+    fn count(&self) -> usize;
+    /// One of them. All have states of one size.
+    fn row(&self, at: usize) -> StateRow<'_>;
+}
+
+#[derive(Debug)]
+struct Scan {
+    link: LinkId,
+    id: u64,
+    shard: ShardId,
+    from_key: ActorKey,
+    failed_only: bool,
+    has_begun: bool,
+    rows: Option<Box<dyn ShardRows>>,
+    next_row: usize,
+    sent: u64,
+    consumed: u64,
+    active_ns: u64,
+}
+
+impl Scan {
+    fn held_bytes(&self) -> usize {
+        let rows = self.rows.as_ref().filter(|rows| rows.count() > 0);
+        rows.map_or(0, |rows| rows.count() * (ROW_HEADER_BYTES + rows.row(0).state.len()))
+    }
+
+    /// Writes the next frame, and returns whether it is the last.
+    fn write(&mut self, rows: &dyn ShardRows, frame: &mut Vec<u8>) -> bool {
+        let state_bytes = if rows.count() == 0 { 0 } else { rows.row(0).state.len() };
+        frame.resize(HEADER_BYTES, 0);
+        while self.next_row < rows.count() && frame.len() + ROW_HEADER_BYTES + state_bytes <= FRAME_BYTES_MAX {
+            let row = rows.row(self.next_row);
+            if row.key >= self.from_key && (row.failure.is_some() || !self.failed_only) {
+                row.encode(frame);
+            }
+            self.next_row += 1;
+        }
+        let (last, mut header) = (self.next_row == rows.count(), Vec::new());
+        Response::States { id: self.id, state_bytes, last, rows: &[] }.encode(&mut header);
+        frame[..HEADER_BYTES].copy_from_slice(&header);
+        self.sent += 1;
+        last
+    }
+}
+
+/// All scans of a node, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Scans {
+    scans: Vec<Scan>,
+    /// Snapshots that a device has not answered, with the residence that they were asked of.
+    snapshots: BTreeMap<ShardId, (DeviceIndex, Epoch)>,
+    pub due_ns: Option<u64>,
+}
+
+impl Scans {
+    /// Queues a scan. Returns false at the limit.
+    pub fn start(&mut self, link: LinkId, id: u64, shard: ShardId, from_key: ActorKey, failed_only: bool) -> bool {
+        self.cancel(link, id);
+        let has_room = self.scans.len() < SCANS_MAX;
+        self.scans.extend(has_room.then_some(Scan {
+            link,
+            id,
+            shard,
+            from_key,
+            failed_only,
+            has_begun: false,
+            rows: None,
+            next_row: 0,
+            sent: 0,
+            consumed: 0,
+            active_ns: 0,
+        }));
+        has_room
+    }
+
+    pub fn consumed(&mut self, now_ns: u64, link: LinkId, id: u64, frames: u64) {
+        if let Some(scan) = self.scans.iter_mut().find(|scan| (scan.link, scan.id) == (link, id)) {
+            (scan.consumed, scan.active_ns) = (frames.min(scan.sent), now_ns);
+        }
+    }
+
+    pub fn cancel(&mut self, link: LinkId, id: u64) {
+        self.scans.retain(|scan| (scan.link, scan.id) != (link, id));
+    }
+
+    pub fn link_down(&mut self, link: LinkId) {
+        self.scans.retain(|scan| scan.link != link);
+    }
+}
+
+impl NodeProto {
+    /// Whether the device's next image of this shard, or its failure to make one, is for [`NodeProto::handle_snapshot`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_exporting(&self, shard: ShardId) -> bool {
+        self.scans.snapshots.get(&shard).is_some_and(|asked| self.slot_of_snapshot(shard, *asked).is_some())
+    }
+
+    /// A device answered [`Control::Snapshot`]. Without rows the client is told to retry.
+    #[doc(hidden)]
+    pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>) {
+        let asked = self.scans.snapshots.remove(&shard);
+        if let Some(slot) = asked.and_then(|asked| self.slot_of_snapshot(shard, asked)) {
+            self.settled(slot, 1);
+        }
+        let waits = |scan: &&mut Scan| scan.shard == shard && scan.has_begun && scan.rows.is_none();
+        if let Some(scan) = self.scans.scans.iter_mut().find(waits) {
+            (scan.rows, scan.active_ns) = (rows, self.now.mono_ns);
+        }
+    }
+
+    /// `None` if the device that was asked is lost.
+    fn slot_of_snapshot(&self, shard: ShardId, asked: (DeviceIndex, Epoch)) -> Option<u32> {
+        let slot = self.resident_of.of(shard)?.checked_sub(1)?;
+        self.residents[slot as usize].filter(|resident| (resident.device, resident.device_epoch) == asked).map(|_| slot)
+    }
+
+    /// Returns false if the shard is not running here.
+    fn begin_snapshot(&mut self, shard: ShardId) -> bool {
+        let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
+        let resident = slot.and_then(|slot| self.residents[slot as usize].as_mut());
+        let Some(resident) = resident.filter(|resident| resident.state == State::Live) else { return false };
+        resident.outstanding += 1;
+        let (device, epoch) = (resident.device, resident.device_epoch);
+        self.scans.snapshots.insert(shard, (device, epoch));
+        self.submit(device, Control::Snapshot { shard, epoch });
+        true
+    }
+
+    /// Starts snapshots and sends frames. Returns whether there are new actions.
+    pub(super) fn advance_scans(&mut self) -> bool {
+        self.scans.due_ns = None;
+        if self.scans.scans.is_empty() {
+            return false;
+        }
+        let (mut scans, mut snapshots) =
+            (std::mem::take(&mut self.scans.scans), std::mem::take(&mut self.scans.snapshots));
+        snapshots.retain(|shard, asked| self.slot_of_snapshot(*shard, *asked).is_some());
+        self.scans.snapshots = snapshots;
+        let has_memory = scans.iter().map(Scan::held_bytes).sum::<usize>() < HELD_BYTES_MAX;
+        let is_contended = !has_memory && scans.iter().any(|scan| !scan.has_begun);
+        scans.retain_mut(|scan| {
+            let is_taking = self.scans.snapshots.contains_key(&scan.shard);
+            let goes_on = if let Some(rows) = scan.rows.take() {
+                while scan.sent < scan.consumed + WINDOW_FRAMES {
+                    let mut frame = self.spare_frame();
+                    let is_last = scan.write(&*rows, &mut frame);
+                    self.actions.push_back(Action::Send { link: scan.link, lane: Lane::Answers, frame });
+                    if is_last {
+                        return false;
+                    }
+                }
+                scan.rows = Some(rows);
+                let due_ns = scan.active_ns + IDLE_MS[usize::from(!is_contended)] * NS_PER_MS;
+                self.scans.due_ns = Some(self.scans.due_ns.map_or(due_ns, |other| other.min(due_ns)));
+                self.now.mono_ns < due_ns
+            } else if scan.has_begun {
+                is_taking
+            } else if has_memory && !is_taking && self.scans.snapshots.len() < SNAPSHOTS_MAX {
+                scan.has_begun = true;
+                self.begin_snapshot(scan.shard)
+            } else {
+                true
+            };
+            if !goes_on {
+                self.refuse_request(scan.link, scan.id, Refusal::Retry);
+            }
+            goes_on
+        });
+        self.scans.scans = scans;
+        !self.actions.is_empty()
+    }
+}
