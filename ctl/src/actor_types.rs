@@ -1,7 +1,7 @@
 //! Actor types by name: those linked into this binary, else those that nodes report.
 
-use ringfleet_abi::hash::fnv1a64;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, TypeInfo, TypeReport};
+use ringfleet_records::Keys;
 
 use crate::app::{App, Cluster, unexpected};
 use crate::error::{CtlError, CtlResult};
@@ -66,23 +66,26 @@ pub enum KeyForm {
     Text,
 }
 
+impl KeyForm {
+    pub(crate) fn keys(self, actor_type: &str) -> Keys {
+        let form = match self {
+            Self::Auto => ringfleet_records::KeyForm::Auto,
+            Self::U64 => ringfleet_records::KeyForm::U64,
+            Self::Text => ringfleet_records::KeyForm::Text,
+        };
+        Keys::new(form, actor_type)
+    }
+}
+
 /// The key that `text` names for actors of the type `actor_type`.
 pub fn key(form: KeyForm, actor_type: &str, text: &str) -> CtlResult<u64> {
-    let number = || match text.strip_prefix("0x") {
-        Some(hex) => u64::from_str_radix(&hex.replace('_', ""), 16).ok(),
-        None => text.parse().ok(),
-    };
-    match form {
-        KeyForm::Text => Ok(fnv1a64(text.as_bytes())),
-        KeyForm::U64 => number().ok_or_else(|| CtlError::usage(format!("reading the key `{text}`"), "not a number")),
-        KeyForm::Auto => {
-            Ok(ringfleet_actors::key_of(actor_type, text).or_else(number).unwrap_or_else(|| fnv1a64(text.as_bytes())))
-        }
-    }
+    form.keys(actor_type).parse(text).map_err(|_| CtlError::usage(format!("reading the key `{text}`"), "not a number"))
 }
 
 #[cfg(test)]
 mod tests {
+    use ringfleet_abi::hash::fnv1a64;
+
     use super::*;
 
     #[test]

@@ -1,1 +1,63 @@
 //! Converts messages and actor state to and from CSV, JSON, Arrow and Parquet.
+//!
+//! The conversions follow the type reports of a cluster, so the actor types need not be linked.
+//!
+//! | Item | Job |
+//! |---|---|
+//! | [`Layout`] | The fields of one message or state: bytes to and from JSON, and a JSON Schema |
+//! | [`Keys`] | Text to actor keys |
+//! | [`read`] | Rows of CSV, JSON Lines and Parquet files, by column name |
+//! | [`Encoder`] | Those rows to keys and payloads |
+//! | [`write`](mod@write) | Keys and states to files |
+//! | `arrow` | The same for Arrow record batches (feature `arrow`) |
+//!
+//! A value that does not fit its field is an error. It is never truncated, wrapped or guessed.
+
+#[cfg(feature = "arrow")]
+pub mod arrow;
+mod cell;
+mod decode;
+mod encode;
+mod error;
+mod formulas;
+pub mod json;
+mod keys;
+mod layout;
+mod names;
+mod number;
+pub mod read;
+mod rows;
+mod schema;
+#[cfg(test)]
+mod tests;
+pub mod write;
+
+pub use error::{Error, ErrorKind, MessageError};
+pub use keys::{KeyError, KeyForm, Keys};
+pub use layout::Layout;
+pub use rows::{Encoder, Rows};
+
+/// A file format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Delimited text with a header.
+    Csv,
+    /// One JSON object per line.
+    JsonLines,
+    /// Apache Parquet (feature `parquet`).
+    Parquet,
+}
+
+impl Format {
+    /// The format that a file name suggests. A final `.gz` is ignored.
+    #[must_use]
+    pub fn of_path(path: &std::path::Path) -> Option<Self> {
+        let name = path.file_name()?.to_string_lossy().to_lowercase();
+        match name.strip_suffix(".gz").unwrap_or(&name).rsplit_once('.')?.1 {
+            "csv" | "tsv" | "tab" => Some(Self::Csv),
+            "jsonl" | "ndjson" | "json" => Some(Self::JsonLines),
+            "parquet" | "pq" => Some(Self::Parquet),
+            _ => None,
+        }
+    }
+}

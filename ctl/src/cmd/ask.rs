@@ -1,12 +1,12 @@
 //! `ringfleet ask SET KEY MESSAGE [JSON]`
 
+use ringfleet_records::Layout;
 use serde_json::{Value, json};
 
 use crate::actor_types as types;
 use crate::app::App;
 use crate::cmd::tell::{TellArgs, ask_error, fields, open_session, prepare};
 use crate::error::{CtlError, CtlResult};
-use crate::message;
 use crate::out;
 
 /// The arguments of `ask` are those of `tell`.
@@ -24,8 +24,10 @@ pub async fn run(app: &App, args: &AskArgs) -> CtlResult {
     let reply = reply.map_err(|error| ask_error(&attempt, &error))?;
     let value = match types::answered(&prepared.ty, reply.kind) {
         Some(answer) => {
-            let fields =
-                message::decode(&answer.fields, reply.payload()).map_err(|error| CtlError::failed(&attempt, error))?;
+            let fields = Layout::of_message(&prepared.ty, answer)
+                .with_enum_numbers()
+                .decode(reply.payload())
+                .map_err(|error| CtlError::failed(&attempt, error))?;
             json!({ "message": answer.name, "fields": fields })
         }
         // The type does not say what it answers: the bytes are all there is.
@@ -39,7 +41,7 @@ pub async fn run(app: &App, args: &AskArgs) -> CtlResult {
         let mut text = format!("{}\n", value["message"].as_str().unwrap_or(""));
         for (name, field) in fields {
             let shown = match field {
-                Value::String(text) => text,
+                Value::String(text) => out::escape_controls(&text),
                 other => other.to_string(),
             };
             text += &format!("  {name}: {shown}\n");

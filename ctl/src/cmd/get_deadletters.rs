@@ -7,13 +7,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::join_all;
 use ringfleet_node::overload::{DeadLetterRow, DeadLetterSample};
 use ringfleet_proto::control::{NodeInfo, NodeState, TypeInfo};
+use ringfleet_records::Layout;
 use serde::Serialize;
 
 use crate::app::Cluster;
 use crate::cmd::get::{directory, nodes};
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format, Table, thousands};
-use crate::{actor_types, http, message};
+use crate::{actor_types, http};
 
 const ATTEMPT: &str = "listing dead letters";
 /// Samples shown per set and reason.
@@ -88,16 +89,16 @@ async fn page(cluster: &Cluster, node: &NodeInfo) -> CtlResult<Vec<DeadLetterRow
 /// Names the message by the set's own type if possible; a message that the set sent may belong to any type.
 fn describe(sample: &DeadLetterSample, node: &str, types: &[TypeInfo], code_hash: Option<u64>) -> Sample {
     let own = types.iter().filter(|ty| Some(ty.report.code_hash) == code_hash);
-    let known = own.chain(types).find_map(|ty| actor_types::answered(&ty.report, sample.kind));
+    let known = own.chain(types).find_map(|ty| Some((&ty.report, actor_types::answered(&ty.report, sample.kind)?)));
     let time = UNIX_EPOCH + Duration::from_millis(sample.time_ms.min(TIME_MS_MAX));
     Sample {
         time: humantime::format_rfc3339_millis(time).to_string(),
         node: node.to_owned(),
         key: sample.key,
-        message: known.map_or_else(|| format!("{:#06x}", sample.kind), |known| known.name.clone()),
+        message: known.map_or_else(|| format!("{:#06x}", sample.kind), |(_, known)| known.name.clone()),
         fields: known
             .zip(sample.payload.as_ref())
-            .and_then(|(known, payload)| message::decode(&known.fields, payload).ok()),
+            .and_then(|((ty, known), payload)| Layout::of_message(ty, known).with_enum_numbers().decode(payload).ok()),
     }
 }
 

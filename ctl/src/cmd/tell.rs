@@ -4,6 +4,7 @@ use clap::Args;
 use ringfleet_abi::Verdict;
 use ringfleet_client::{AskError, Session};
 use ringfleet_proto::control::{SetView, TypeReport};
+use ringfleet_records::Layout;
 use serde::Serialize;
 
 use crate::actor_types::{self as types, KeyForm};
@@ -11,7 +12,6 @@ use crate::app::{App, Cluster, call_error};
 use crate::cmd::get::directory;
 use crate::document;
 use crate::error::{CtlError, CtlResult, chain};
-use crate::message;
 use crate::out;
 
 /// Which actor, which message. The same for `tell` and `ask`.
@@ -63,7 +63,8 @@ pub async fn prepare(app: &App, cluster: &Cluster, args: &TellArgs, fields: &str
     let form = if args.key_u64 { KeyForm::U64 } else { args.key_form };
     let key = types::key(form, &set.actor_type, &args.key)?;
     let handled = types::handled(&ty, &args.message)?;
-    let payload = message::encode(handled, fields)
+    let payload = Layout::of_message(&ty, handled)
+        .encode_text(fields)
         .map_err(|error| CtlError::usage(format!("building the message {}", handled.name), error))?;
     let kind = handled.kind;
     Ok(Prepared { set, ty, key, kind, payload })

@@ -12,6 +12,7 @@
 mod control;
 mod coordinator;
 mod device;
+mod files;
 mod node;
 mod text;
 mod wire;

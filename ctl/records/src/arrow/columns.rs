@@ -1,0 +1,232 @@
+//! Cells of Arrow arrays. Each array is downcast once per batch.
+
+use std::borrow::Cow;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types as t;
+use arrow_array::{Array, ArrayRef, LargeStringArray, RecordBatch, StringArray, StringViewArray};
+use arrow_buffer::{ArrowNativeType, BooleanBuffer, NullBuffer, ScalarBuffer};
+use arrow_schema::{DataType, Fields, Schema, TimeUnit};
+use serde_json::Value;
+
+use crate::cell::Cell;
+use crate::error::{Error, ErrorKind};
+use crate::names;
+use crate::read::Column;
+use crate::rows::Row;
+
+/// Where the wanted columns are in a schema.
+#[derive(Debug)]
+pub(crate) struct Binding {
+    /// For each wanted column, its name and the positions that lead to it through struct columns.
+    paths: Vec<Option<(String, Vec<usize>)>>,
+    fields: Fields,
+}
+
+impl Binding {
+    pub fn new(schema: &Schema, wanted: &[Column]) -> Result<Self, Error> {
+        let mut leaves = Vec::new();
+        add_leaves(schema.fields(), "", &[], &mut leaves);
+        let names: Vec<&String> = leaves.iter().map(|(name, _)| name).collect();
+        let paths = names::bind(&names, wanted)?.into_iter().map(|at| at.map(|at| leaves[at].clone())).collect();
+        Ok(Self { paths, fields: schema.fields().clone() })
+    }
+
+    /// The top-level columns that are used.
+    #[cfg(feature = "parquet")]
+    pub fn roots(&self) -> Vec<usize> {
+        self.paths.iter().flatten().map(|(_, path)| path[0]).collect()
+    }
+
+    /// A cursor before the first row of the batch.
+    pub fn cursor(&self, batch: &RecordBatch) -> Result<Cursor, Error> {
+        let changed = || Error::new(ErrorKind::Format, "a record batch has other columns than the schema");
+        if !batch.schema_ref().fields().iter().map(|it| it.name()).eq(self.fields.iter().map(|it| it.name())) {
+            return Err(changed());
+        }
+        let open = |(name, path): &(String, Vec<usize>)| {
+            let (mut array, mut outer_nulls) = (batch.column(path[0]), None);
+            for at in &path[1..] {
+                outer_nulls = NullBuffer::union(outer_nulls.as_ref(), array.nulls());
+                array = array.as_struct_opt().and_then(|array| array.columns().get(*at)).ok_or_else(changed)?;
+            }
+            let mut cells = Cells::of(array).map_err(|error| error.at(format_args!("column `{name}`")))?;
+            cells.nulls = NullBuffer::union(outer_nulls.as_ref(), cells.nulls.as_ref());
+            Ok(cells)
+        };
+        let columns = self.paths.iter().map(|path| path.as_ref().map(open).transpose());
+        Ok(Cursor { columns: columns.collect::<Result<_, Error>>()?, passed: 0, rows: batch.num_rows() })
+    }
+}
+
+fn add_leaves(fields: &Fields, prefix: &str, path: &[usize], leaves: &mut Vec<(String, Vec<usize>)>) {
+    for (at, field) in fields.iter().enumerate() {
+        let (name, path) = (format!("{prefix}{}", field.name()), [path, &[at]].concat());
+        match field.data_type() {
+            DataType::Struct(inner) => add_leaves(inner, &format!("{name}."), &path, leaves),
+            _ => leaves.push((name, path)),
+        }
+    }
+}
+
+/// The current row of a batch.
+#[derive(Default)]
+pub(crate) struct Cursor {
+    columns: Vec<Option<Cells>>,
+    /// Rows up to and including the current one.
+    passed: usize,
+    rows: usize,
+}
+
+impl Cursor {
+    pub fn advance(&mut self) -> bool {
+        let has_more = self.passed < self.rows;
+        self.passed += usize::from(has_more);
+        has_more
+    }
+}
+
+impl Row for Cursor {
+    #[inline]
+    fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        let cells = self.columns.get(column).and_then(Option::as_ref);
+        Ok(cells.map_or(Cell::Null, |cells| cells.get(self.passed - 1)))
+    }
+}
+
+struct Cells {
+    nulls: Option<NullBuffer>,
+    values: Values,
+}
+
+enum Values {
+    Null,
+    Bool(BooleanBuffer),
+    Signed(ScalarBuffer<i64>),
+    Unsigned(ScalarBuffer<u64>),
+    Float(ScalarBuffer<f64>),
+    /// With the scale.
+    Decimal(ScalarBuffer<i128>, i8),
+    /// With the nanoseconds per unit.
+    Time(ScalarBuffer<i64>, i128),
+    Utf8(StringArray),
+    LargeUtf8(LargeStringArray),
+    Utf8View(StringViewArray),
+    Dictionary(Vec<usize>, Box<Cells>),
+    /// With the offset of each list, and the end of the last.
+    List(Vec<usize>, Box<Cells>),
+    Struct(Vec<(String, Cells)>),
+}
+
+fn widen<T: t::ArrowPrimitiveType, Wide: ArrowNativeType + From<T::Native>>(array: &ArrayRef) -> ScalarBuffer<Wide> {
+    array.as_primitive::<T>().values().iter().map(|value| Wide::from(*value)).collect()
+}
+
+impl Cells {
+    fn of(array: &ArrayRef) -> Result<Self, Error> {
+        let inner = |array: &ArrayRef| Self::of(array).map(Box::new);
+        let values = match array.data_type() {
+            DataType::Null => Values::Null,
+            DataType::Boolean => Values::Bool(array.as_boolean().values().clone()),
+            DataType::Int8 => Values::Signed(widen::<t::Int8Type, _>(array)),
+            DataType::Int16 => Values::Signed(widen::<t::Int16Type, _>(array)),
+            DataType::Int32 => Values::Signed(widen::<t::Int32Type, _>(array)),
+            DataType::Int64 => Values::Signed(array.as_primitive::<t::Int64Type>().values().clone()),
+            DataType::UInt8 => Values::Signed(widen::<t::UInt8Type, _>(array)),
+            DataType::UInt16 => Values::Signed(widen::<t::UInt16Type, _>(array)),
+            DataType::UInt32 => Values::Signed(widen::<t::UInt32Type, _>(array)),
+            DataType::UInt64 => Values::Unsigned(array.as_primitive::<t::UInt64Type>().values().clone()),
+            DataType::Float16 => Values::Float(widen::<t::Float16Type, _>(array)),
+            DataType::Float32 => Values::Float(widen::<t::Float32Type, _>(array)),
+            DataType::Float64 => Values::Float(array.as_primitive::<t::Float64Type>().values().clone()),
+            DataType::Decimal32(_, scale) => Values::Decimal(widen::<t::Decimal32Type, _>(array), *scale),
+            DataType::Decimal64(_, scale) => Values::Decimal(widen::<t::Decimal64Type, _>(array), *scale),
+            DataType::Decimal128(_, scale) => Values::Decimal(widen::<t::Decimal128Type, _>(array), *scale),
+            DataType::Date32 => Values::Time(widen::<t::Date32Type, _>(array), 86_400_000_000_000),
+            DataType::Date64 => Values::Time(widen::<t::Date64Type, _>(array), 1_000_000),
+            DataType::Timestamp(unit, _) | DataType::Duration(unit) => {
+                let data = array.to_data();
+                let nanos = match unit {
+                    TimeUnit::Second => 1_000_000_000,
+                    TimeUnit::Millisecond => 1_000_000,
+                    TimeUnit::Microsecond => 1_000,
+                    TimeUnit::Nanosecond => 1,
+                };
+                Values::Time(ScalarBuffer::new(data.buffers()[0].clone(), data.offset(), data.len()), nanos)
+            }
+            DataType::Utf8 => Values::Utf8(array.as_string().clone()),
+            DataType::LargeUtf8 => Values::LargeUtf8(array.as_string().clone()),
+            DataType::Utf8View => Values::Utf8View(array.as_string_view().clone()),
+            DataType::Dictionary(..) => match array.as_any_dictionary() {
+                dictionary if dictionary.values().is_empty() => Values::Null,
+                dictionary => Values::Dictionary(dictionary.normalized_keys(), inner(dictionary.values())?),
+            },
+            DataType::List(_) => {
+                let list = array.as_list::<i32>();
+                Values::List(list.offsets().iter().map(|at| at.as_usize()).collect(), inner(list.values())?)
+            }
+            DataType::LargeList(_) => {
+                let list = array.as_list::<i64>();
+                Values::List(list.offsets().iter().map(|at| at.as_usize()).collect(), inner(list.values())?)
+            }
+            DataType::FixedSizeList(_, size) => {
+                let offsets = (0..=array.len()).map(|at| at * size.as_usize()).collect();
+                Values::List(offsets, inner(array.as_fixed_size_list().values())?)
+            }
+            DataType::Struct(fields) => {
+                let members = fields.iter().zip(array.as_struct().columns());
+                let members = members.map(|(field, array)| Ok((field.name().clone(), Self::of(array)?)));
+                Values::Struct(members.collect::<Result<_, Error>>()?)
+            }
+            other => return Err(Error::new(ErrorKind::Format, format_args!("the type {other} is not supported"))),
+        };
+        Ok(Self { nulls: array.nulls().cloned(), values })
+    }
+
+    #[inline]
+    fn get(&self, at: usize) -> Cell<'_> {
+        if self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(at)) {
+            return Cell::Null;
+        }
+        match &self.values {
+            Values::Bool(values) => Cell::Bool(values.value(at)),
+            Values::Signed(values) => Cell::Int(values[at].into()),
+            Values::Unsigned(values) => Cell::Int(values[at].into()),
+            Values::Float(values) => Cell::Float(values[at]),
+            Values::Utf8(values) => Cell::Text(Cow::Borrowed(values.value(at))),
+            _ => self.get_rare(at),
+        }
+    }
+
+    fn get_rare(&self, at: usize) -> Cell<'_> {
+        match &self.values {
+            Values::Decimal(values, 0) => Cell::Int(values[at]),
+            Values::Decimal(values, scale) => Cell::Text(format!("{}e{}", values[at], -i32::from(*scale)).into()),
+            Values::Time(values, nanos) => Cell::Nanos(i128::from(values[at]) * nanos),
+            Values::LargeUtf8(values) => Cell::Text(Cow::Borrowed(values.value(at))),
+            Values::Utf8View(values) => Cell::Text(Cow::Borrowed(values.value(at))),
+            Values::Dictionary(keys, values) => values.get(keys[at]),
+            Values::List(offsets, items) => {
+                Cell::Nested(Cow::Owned((offsets[at]..offsets[at + 1]).map(|at| items.json(at)).collect()))
+            }
+            Values::Struct(members) => {
+                Cell::Nested(Cow::Owned(members.iter().map(|(name, cells)| (name.clone(), cells.json(at))).collect()))
+            }
+            _ => Cell::Null,
+        }
+    }
+
+    /// An element of a list.
+    fn json(&self, at: usize) -> Value {
+        match self.get(at) {
+            Cell::Null => Value::Null,
+            Cell::Bool(value) => Value::Bool(value),
+            Cell::Int(value) => i64::try_from(value).map_or_else(|_| value.to_string().into(), Value::from),
+            Cell::Float(value) if value.is_finite() => value.into(),
+            Cell::Float(value) => value.to_string().into(),
+            Cell::Text(text) => Value::String(text.into_owned()),
+            Cell::Nested(value) => value.into_owned(),
+            time @ Cell::Nanos(_) => Value::String(time.shown()),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Arrow record batches to messages, and states or messages to record batches.
+
+mod builder;
+mod columns;
+
+use arrow_array::RecordBatch;
+use arrow_schema::Schema;
+
+pub use self::builder::BatchBuilder;
+pub(crate) use self::columns::Binding;
+#[cfg(feature = "parquet")]
+pub(crate) use self::columns::Cursor;
+use crate::{Encoder, Error, Keys, Layout, Rows};
+
+/// Makes one message of each row of record batches.
+///
+/// Columns match fields by name, and the members of a struct column match `outer.inner`. Other columns are ignored.
+/// Any type is accepted whose values fit the field. A timestamp fits an integer field whose name ends in a unit, such as `_ms`.
+#[derive(Debug)]
+pub struct BatchEncoder {
+    encoder: Encoder,
+    binding: Binding,
+    rows: u64,
+}
+
+impl BatchEncoder {
+    /// For batches of this schema. The key column may also be a field of the message.
+    pub fn new(layout: &Layout, schema: &Schema, key_column: &str, keys: &Keys) -> Result<Self, Error> {
+        let encoder = Encoder::new(layout, key_column, keys)?;
+        Ok(Self { binding: Binding::new(schema, encoder.columns())?, encoder, rows: 0 })
+    }
+
+    /// Appends the batch to `rows`. After an error they hold the rows before the bad one.
+    /// Errors number rows from 1, across calls.
+    pub fn encode(&mut self, batch: &RecordBatch, rows: &mut Rows) -> Result<(), Error> {
+        let mut cursor = self.binding.cursor(batch)?;
+        while cursor.advance() {
+            self.rows += 1;
+            self.encoder.encode_row(&cursor, rows).map_err(|(column, error)| {
+                error.at(format_args!("row {}, column `{}`", self.rows, self.encoder.columns()[column].name))
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! Bytes to values. Any bytes decode: a length is clamped to its capacity, and an unknown variant is its number.
+
+use std::borrow::Cow;
+
+use ringfleet_proto::control::Scalar;
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+use crate::encode::is_signed;
+use crate::error::{MessageError, escape_controls};
+use crate::layout::{Kind, LENGTH_BYTES, Layout};
+
+impl Layout {
+    /// The fields in `bytes` as a flat JSON object. Bytes after the last field are ignored.
+    pub fn decode(&self, bytes: &[u8]) -> Result<Value, MessageError> {
+        self.check(bytes.len())?;
+        serde_json::to_value(View::Struct(self, bytes)).map_err(|error| MessageError::NotJson(error.to_string()))
+    }
+
+    /// Each field's name and value, in order, for a terminal: control characters are escaped.
+    pub fn to_text(&self, bytes: &[u8]) -> Result<Vec<(String, String)>, MessageError> {
+        self.check(bytes.len())?;
+        let text = |value: View<'_>| escape_controls(&value.to_plain());
+        Ok(self.fields.iter().map(|it| (it.name.clone(), text(it.kind.view(&bytes[it.range()])))).collect())
+    }
+}
+
+/// A value that borrows its bytes. It serialises as JSON.
+pub(crate) enum View<'a> {
+    Bool(bool),
+    Signed(i64),
+    Unsigned(u64),
+    Single(f32),
+    Double(f64),
+    /// Also what JSON has no number for: integers beyond 64 bits, NaN and the infinities.
+    Text(Cow<'a, str>),
+    List(Items<'a>),
+    Struct(&'a Layout, &'a [u8]),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Items<'a> {
+    pub element: &'a Kind,
+    bytes: &'a [u8],
+    len: usize,
+}
+
+impl<'a> Items<'a> {
+    /// The bytes of each.
+    pub fn iter(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
+        let size = self.element.bytes();
+        (0..self.len).map(move |at| &self.bytes[at * size..][..size])
+    }
+}
+
+impl Kind {
+    /// `bytes` are exactly those of this type.
+    pub fn view<'a>(&'a self, bytes: &'a [u8]) -> View<'a> {
+        let length = |capacity: usize| usize::from(u16::from_le_bytes([bytes[0], bytes[1]])).min(capacity);
+        match self {
+            Self::Number(scalar) => number(*scalar, bytes),
+            Self::Bool => View::Bool(bytes[0] != 0),
+            Self::Enum { scalar, variants } => match number(*scalar, bytes) {
+                View::Unsigned(value) => {
+                    let variant = variants.iter().find(|(_, known)| u64::from(*known) == value);
+                    variant.map_or(View::Unsigned(value), |(name, _)| View::Text(Cow::Borrowed(name)))
+                }
+                other => other,
+            },
+            Self::Text { capacity } => View::Text(String::from_utf8_lossy(&bytes[LENGTH_BYTES..][..length(*capacity)])),
+            Self::Array { element, len } => View::List(Items { element, bytes, len: *len }),
+            Self::Vector { element, capacity, items_offset } => {
+                View::List(Items { element, bytes: &bytes[*items_offset..], len: length(*capacity) })
+            }
+            Self::Struct(layout) => View::Struct(layout, bytes),
+        }
+    }
+}
+
+fn number(scalar: Scalar, bytes: &[u8]) -> View<'static> {
+    // Sign or zero extension to 16 bytes makes every width one case.
+    let is_negative = is_signed(scalar) && bytes.last().is_some_and(|last| last & 0x80 != 0);
+    let mut wide = [if is_negative { 0xFF } else { 0 }; 16];
+    wide[..bytes.len()].copy_from_slice(bytes);
+    let bits = u128::from_le_bytes(wide);
+    let text = |text: String| View::Text(Cow::Owned(text));
+    match scalar {
+        Scalar::F32 => match f32::from_bits(bits as u32) {
+            value if value.is_finite() => View::Single(value),
+            value => text(value.to_string()),
+        },
+        Scalar::F64 => match f64::from_bits(bits as u64) {
+            value if value.is_finite() => View::Double(value),
+            value => text(value.to_string()),
+        },
+        _ if is_signed(scalar) => {
+            i64::try_from(bits as i128).map_or_else(|_| text((bits as i128).to_string()), View::Signed)
+        }
+        _ => u64::try_from(bits).map_or_else(|_| text(bits.to_string()), View::Unsigned),
+    }
+}
+
+impl View<'_> {
+    /// Text as it is, and anything else as JSON.
+    pub fn to_plain(&self) -> Cow<'_, str> {
+        match self {
+            Self::Text(text) => Cow::Borrowed(text),
+            other => Cow::Owned(serde_json::to_string(other).unwrap_or_default()),
+        }
+    }
+}
+
+impl Serialize for View<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Bool(value) => serializer.serialize_bool(*value),
+            Self::Signed(value) => serializer.serialize_i64(*value),
+            Self::Unsigned(value) => serializer.serialize_u64(*value),
+            Self::Single(value) => serializer.serialize_f32(*value),
+            Self::Double(value) => serializer.serialize_f64(*value),
+            Self::Text(text) => serializer.serialize_str(text),
+            Self::List(items) => serializer.collect_seq(items.iter().map(|bytes| items.element.view(bytes))),
+            Self::Struct(layout, bytes) => {
+                serializer.collect_map(layout.fields.iter().map(|it| (&it.name, it.kind.view(&bytes[it.range()]))))
+            }
+        }
+    }
+}

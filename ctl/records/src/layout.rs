@@ -1,0 +1,184 @@
+//! The fields of one message or state, with their types and offsets.
+
+use std::fmt;
+use std::ops::Range;
+
+use ringfleet_proto::control::{FieldReport, MessageReport, Scalar, Shape, TypeReport, TypedField};
+
+use crate::error::MessageError;
+use crate::number;
+
+/// Strings and vectors begin with their length, a little-endian `u16`.
+pub(crate) const LENGTH_BYTES: usize = 2;
+
+/// How the bytes of a message or a state are laid out. Make it once and reuse it.
+///
+/// Fields of nested structs are flattened, and named `outer.inner`.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    pub(crate) fields: Vec<Field>,
+    bytes: usize,
+    /// Where the last field ends. Reports come from other processes, so this may exceed `bytes`.
+    extent: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    pub name: String,
+    pub kind: Kind,
+    offset: usize,
+    end: usize,
+    /// Nanoseconds per unit, if the name ends in a unit of time.
+    pub time_unit: Option<i128>,
+}
+
+/// A type. Everything inside it lies within its `bytes()`.
+#[derive(Clone, Debug)]
+pub(crate) enum Kind {
+    Number(Scalar),
+    Bool,
+    Enum { scalar: Scalar, variants: Vec<(String, u32)> },
+    Text { capacity: usize },
+    Array { element: Box<Kind>, len: usize },
+    Vector { element: Box<Kind>, capacity: usize, items_offset: usize },
+    Struct(Layout),
+}
+
+impl Layout {
+    /// Of a message that the type handles, replies with or publishes.
+    #[must_use]
+    pub fn of_message(ty: &TypeReport, message: &MessageReport) -> Self {
+        Self::new(ty.message_fields(message).iter().map(Field::of).collect(), message.payload_bytes.into())
+    }
+
+    /// Of the type's state.
+    #[must_use]
+    pub fn of_state(ty: &TypeReport) -> Self {
+        Self::new(ty.state_fields().iter().map(Field::of).collect(), ty.state_bytes as usize)
+    }
+
+    /// Of fields without their type's report. Enums and `bool`s are then numbers, and strings and vectors arrays of bytes.
+    #[must_use]
+    pub fn of_fields(fields: &[FieldReport], bytes: usize) -> Self {
+        Self::new(fields.iter().map(|field| Field::of(&field.into())).collect(), bytes)
+    }
+
+    pub(crate) fn new(fields: Vec<Field>, bytes: usize) -> Self {
+        Self { extent: fields.iter().map(|field| field.end).max().unwrap_or(0), fields, bytes }
+    }
+
+    /// The same layout, with enums decoded as their numbers instead of their names.
+    #[must_use]
+    pub fn with_enum_numbers(mut self) -> Self {
+        self.fields.iter_mut().for_each(|field| field.kind.forget_variants());
+        self
+    }
+
+    /// The size of the message or state.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The name of the key's column in an export: `key`, with underscores in front until no field has that name.
+    #[must_use]
+    pub fn key_column(&self) -> String {
+        let mut name = "key".to_owned();
+        while self.fields.iter().any(|field| field.name == name) {
+            name.insert(0, '_');
+        }
+        name
+    }
+
+    /// Whether every field lies within so many bytes.
+    #[inline]
+    pub(crate) fn check(&self, bytes: usize) -> Result<(), MessageError> {
+        if self.extent <= bytes {
+            return Ok(());
+        }
+        let outside = self.fields.iter().find(|field| field.end > bytes);
+        Err(MessageError::Descriptor { field: outside.map(|field| field.name.clone()).unwrap_or_default(), bytes })
+    }
+}
+
+impl Field {
+    pub fn new(name: &str, offset: usize, kind: Kind) -> Self {
+        let end = offset.saturating_add(kind.bytes());
+        Self { name: name.to_owned(), kind, offset, end, time_unit: number::time_unit(name) }
+    }
+
+    fn of(field: &TypedField) -> Self {
+        Self::new(&field.name, field.offset_bytes.into(), Kind::of(&field.shape))
+    }
+
+    #[inline]
+    pub fn range(&self) -> Range<usize> {
+        self.offset..self.end
+    }
+}
+
+impl Kind {
+    fn of(shape: &Shape) -> Self {
+        match shape {
+            Shape::Scalar(scalar) => Self::Number(*scalar),
+            Shape::Bool => Self::Bool,
+            Shape::Enum { scalar, variants } => {
+                let mut variants: Vec<_> = variants.clone().into_iter().collect();
+                variants.sort_by_key(|(_, value)| *value);
+                Self::Enum { scalar: *scalar, variants }
+            }
+            Shape::String { capacity } => Self::Text { capacity: usize::from(*capacity) },
+            Shape::Array { element, len } => Self::Array { element: Box::new(Self::of(element)), len: (*len).into() },
+            Shape::Vector { element, capacity, items_offset } => Self::Vector {
+                element: Box::new(Self::of(element)),
+                capacity: usize::from(*capacity),
+                items_offset: usize::from(*items_offset).max(LENGTH_BYTES),
+            },
+            Shape::Struct { bytes, fields } => {
+                Self::Struct(Layout::new(fields.iter().map(Field::of).collect(), usize::from(*bytes)))
+            }
+        }
+    }
+
+    fn forget_variants(&mut self) {
+        match self {
+            Self::Enum { scalar, .. } => *self = Self::Number(*scalar),
+            Self::Array { element, .. } | Self::Vector { element, .. } => element.forget_variants(),
+            Self::Struct(layout) => layout.fields.iter_mut().for_each(|field| field.kind.forget_variants()),
+            Self::Number(_) | Self::Bool | Self::Text { .. } => {}
+        }
+    }
+
+    /// The size, which for an element is also the distance to the next.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Number(scalar) | Self::Enum { scalar, .. } => scalar.bytes(),
+            Self::Bool => 1,
+            Self::Text { capacity } => LENGTH_BYTES + capacity,
+            Self::Array { element, len } => element.bytes().saturating_mul(*len),
+            Self::Vector { element, capacity, items_offset } => {
+                element.bytes().saturating_mul(*capacity).saturating_add(*items_offset)
+            }
+            Self::Struct(layout) => layout.bytes.max(layout.extent),
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(scalar) => f.write_str(scalar.name()),
+            Self::Bool => f.write_str("true or false"),
+            Self::Enum { variants, .. } => {
+                write!(f, "one of {}", variants.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", "))
+            }
+            Self::Text { capacity } => write!(f, "text of at most {capacity} bytes"),
+            Self::Array { element, len } => write!(f, "[{element}; {len}]"),
+            Self::Vector { element, capacity, .. } => write!(f, "[{element}; at most {capacity}]"),
+            Self::Struct(layout) => {
+                let fields: Vec<_> = layout.fields.iter().map(|it| format!("{}: {}", it.name, it.kind)).collect();
+                write!(f, "{{ {} }}", fields.join(", "))
+            }
+        }
+    }
+}

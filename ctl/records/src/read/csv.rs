@@ -1,0 +1,263 @@
+//! Delimited text. The header is the first line that names the wanted columns, and it decides the delimiter.
+//!
+//! The `csv` crate splits rows. It accepts any input and does not say which cells were quoted, so the raw bytes of each row
+//! are kept too: they give exact line numbers, reveal a quote that is never closed, and tell padding from quoted spaces.
+
+use std::borrow::Cow;
+use std::io::{self, BufReader, Read};
+
+use ::csv::{ByteRecord, ReaderBuilder};
+
+use super::lines::{FENCE, LineCount, Lines};
+use super::{Column, Options, Place, Table, not_utf8};
+use crate::cell::Cell;
+use crate::error::{Error, ErrorKind};
+use crate::number::Punctuation;
+use crate::rows::Row;
+use crate::{formulas, names};
+
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// Lines that may precede the header, not counting blank lines and `#` comments.
+const TITLE_LINES_MAX: usize = 100;
+
+pub(super) struct Csv {
+    reader: ::csv::Reader<Tap>,
+    header: Header,
+    options: Options,
+    record: ByteRecord,
+    /// For each cell of the record, whether it was quoted. Empty if none was.
+    quoted: Vec<bool>,
+    count: LineCount,
+    line: u64,
+    /// The number of cells of the first row, which may have empty ones that the header lacks.
+    first_cells: Option<usize>,
+}
+
+struct Header {
+    delimiter: u8,
+    names: Vec<String>,
+    /// The number of columns up to the last one with a name.
+    named: usize,
+    positions: Vec<Option<usize>>,
+}
+
+fn builder(delimiter: u8) -> ReaderBuilder {
+    let mut builder = ReaderBuilder::new();
+    builder.delimiter(delimiter).has_headers(false).flexible(true);
+    builder
+}
+
+impl Header {
+    fn find(lines: &mut Lines, wanted: &[Column]) -> Result<Self, Error> {
+        // What to report if no line matches: the one with most of the columns, else the widest.
+        let mut closest: Option<((usize, usize), Error)> = None;
+        let (mut line, mut titles) = (Vec::new(), 0);
+        while titles <= TITLE_LINES_MAX {
+            if !lines.read(&mut line).map_err(|error| error.at(Place::Line(lines.number)))? {
+                break;
+            }
+            let place = Place::Line(lines.number);
+            if line.contains(&0) {
+                let text = "it has NUL bytes: this is not text, or UTF-16 without a byte-order mark";
+                return Err(Error::new(ErrorKind::Encoding, text).at(place));
+            }
+            let is_comment = line.starts_with(b"#");
+            titles += usize::from(!is_comment);
+            let candidates = DELIMITERS.into_iter().rev().filter(|it| *it == b',' || line.contains(it));
+            let score = |names: &[String]| {
+                (wanted.iter().filter(|it| !names::matches(names, it, wanted).is_empty()).count(), names.len())
+            };
+            let splits = candidates.map(|delimiter| (delimiter, split(&line, delimiter)));
+            let Some((delimiter, names)) = splits.max_by_key(|(_, names)| score(names)) else { continue };
+            match names::bind(&names, wanted) {
+                Ok(positions) => {
+                    let named = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+                    return Ok(Self { delimiter, names, named, positions });
+                }
+                Err(error) => {
+                    let (found, width) = score(&names);
+                    let score = (found, if is_comment { 0 } else { width });
+                    if closest.as_ref().is_none_or(|(best, _)| score > *best) {
+                        closest = Some((score, error.at(place)));
+                    }
+                }
+            }
+        }
+        Err(closest.map_or_else(|| Error::new(ErrorKind::Format, "it is empty"), |(_, error)| error))
+    }
+}
+
+fn split(line: &[u8], delimiter: u8) -> Vec<String> {
+    let record = builder(delimiter).from_reader(line).into_byte_records().next().and_then(Result::ok);
+    let name = |cell| String::from_utf8_lossy(cell).trim().trim_matches('"').to_owned();
+    record.iter().flatten().map(name).collect()
+}
+
+impl Csv {
+    pub fn open(mut lines: Lines, wanted: &[Column], options: &Options) -> Result<Self, Error> {
+        let header = Header::find(&mut lines, wanted)?;
+        let tap = Tap { text: lines.text, kept: Vec::new(), kept_from: 0, row_from: 0, bytes_max: lines.bytes_max };
+        Ok(Self {
+            reader: builder(header.delimiter).buffer_capacity(64 << 10).from_reader(tap),
+            header,
+            options: options.clone(),
+            record: ByteRecord::new(),
+            quoted: Vec::new(),
+            count: lines.count,
+            line: lines.number,
+            first_cells: None,
+        })
+    }
+
+    fn read_record(&mut self) -> Result<bool, Error> {
+        let read = self.reader.read_byte_record(&mut self.record);
+        let end = self.reader.position().byte();
+        let raw = self.reader.get_mut().take_row(end);
+        let is_break = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        let (blank, raw) = raw.split_at(raw.iter().take_while(|byte| is_break(byte)).count());
+        let (row, row_end) = raw.split_at(raw.len() - raw.iter().rev().take_while(|byte| is_break(byte)).count());
+        self.count.add(blank);
+        self.line = self.count.ended + 1;
+        let has_quotes = memchr::memchr(b'"', row).is_some();
+        if has_quotes {
+            self.count.add(row);
+        }
+        self.count.skip_text();
+        self.count.add(row_end);
+        self.quoted.clear();
+        if !read.map_err(|error| Error::new(ErrorKind::Io, error))? {
+            return Ok(false);
+        }
+        if has_quotes {
+            // Not an error of one row: an open quote may have swallowed the following ones.
+            let scanned = scan_quotes(row, self.header.delimiter, &mut self.quoted);
+            scanned.map_err(|cause| Error::new(ErrorKind::Format, cause))?;
+        }
+        Ok(true)
+    }
+
+    /// Blank rows, a code fence, and the header again where files were concatenated.
+    fn is_filler(&self) -> bool {
+        let is_name = |(cell, name): (&[u8], &String)| names::alike(&String::from_utf8_lossy(cell), name);
+        let has_digit_first = self.record.as_slice().first().is_some_and(u8::is_ascii_digit);
+        self.record.as_slice().trim_ascii().is_empty()
+            || self.record.len() == 1 && self.record.as_slice().starts_with(FENCE)
+            || !has_digit_first
+                && self.record.len() == self.header.names.len()
+                && self.record.len() > 1
+                && self.record.iter().zip(&self.header.names).all(is_name)
+    }
+
+    fn check_width(&mut self) -> Result<(), Error> {
+        let (cells, Header { names, named, .. }) = (self.record.len(), &self.header);
+        let has_surplus = cells > *named && self.record.iter().skip(*named).any(|cell| !cell.trim_ascii().is_empty());
+        if !has_surplus && (cells >= *named || self.options.short_rows) {
+            let first_cells = *self.first_cells.get_or_insert(cells);
+            if cells <= names.len() || cells == first_cells {
+                return Ok(());
+            }
+        }
+        let hint = if cells > *named { "; a value that contains the delimiter needs quotes" } else { "" };
+        Err(Error::new(ErrorKind::Row, format_args!("expected {named} columns, found {cells}{hint}")))
+    }
+}
+
+/// Notes which cells of a raw row are quoted, and checks that each quote is closed at the end of its cell.
+fn scan_quotes(row: &[u8], delimiter: u8, quoted: &mut Vec<bool>) -> Result<(), &'static str> {
+    let mut rest = row;
+    loop {
+        let is_quoted = rest.starts_with(b"\"");
+        // A doubled quote reads as two quoted parts.
+        while let Some(inside) = rest.strip_prefix(b"\"") {
+            rest = &inside[memchr::memchr(b'"', inside).ok_or("a quote is never closed")? + 1..];
+        }
+        let end = memchr::memchr(delimiter, rest);
+        let after = &rest[..end.unwrap_or(rest.len())];
+        if is_quoted && !after.trim_ascii().is_empty() {
+            return Err("text follows a closing quote; write a quote inside a quoted value as two quotes");
+        }
+        quoted.push(is_quoted && after.is_empty());
+        match end {
+            Some(end) => rest = &rest[end + 1..],
+            None => return Ok(()),
+        }
+    }
+}
+
+impl Row for Csv {
+    fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        let Some((at, bytes)) = self.header.positions[column].and_then(|at| Some((at, self.record.get(at)?))) else {
+            return Ok(Cell::Null);
+        };
+        let mut text = str::from_utf8(bytes).map_err(|_| not_utf8())?;
+        if self.quoted.get(at) != Some(&true) {
+            text = text.trim();
+            // After `, ` the csv crate takes quotes for text.
+            if bytes.starts_with(b" ")
+                && let Some(inside) = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'))
+            {
+                return Ok(Cell::Text(Cow::Owned(inside.replace("\"\"", "\""))));
+            }
+        }
+        Ok(Cell::Text(Cow::Borrowed(if self.options.verbatim { text } else { formulas::unguarded(text) })))
+    }
+
+    fn punctuation(&self) -> Punctuation {
+        super::punctuation(&self.options, self.header.delimiter)
+    }
+}
+
+impl Table for Csv {
+    fn advance(&mut self) -> Result<bool, Error> {
+        while self.read_record()? {
+            if !self.is_filler() {
+                return self.check_width().map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn place(&self) -> Place {
+        Place::Line(self.line)
+    }
+
+    fn is_buffered(&self) -> bool {
+        memchr::memchr2(b'\n', b'\r', self.reader.get_ref().unread().trim_ascii_start()).is_some()
+    }
+}
+
+/// Keeps the bytes that the csv crate has read since the start of the current row, and bounds them.
+struct Tap {
+    text: BufReader<Box<dyn Read + Send>>,
+    kept: Vec<u8>,
+    /// The offsets in the stream of `kept` and of the current row.
+    kept_from: u64,
+    row_from: u64,
+    bytes_max: usize,
+}
+
+impl Tap {
+    fn unread(&self) -> &[u8] {
+        &self.kept[(self.row_from - self.kept_from) as usize..]
+    }
+
+    /// The raw bytes of the row that ends at this offset.
+    fn take_row(&mut self, end: u64) -> &[u8] {
+        let start = std::mem::replace(&mut self.row_from, end);
+        &self.kept[(start - self.kept_from) as usize..(end - self.kept_from) as usize]
+    }
+}
+
+impl Read for Tap {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.kept.drain(..(self.row_from - self.kept_from) as usize);
+        self.kept_from = self.row_from;
+        if self.kept.len() > self.bytes_max {
+            let text = format!("the row is longer than {} bytes; is a quote not closed?", self.bytes_max);
+            return Err(io::Error::other(text));
+        }
+        let bytes = self.text.read(buffer)?;
+        self.kept.extend_from_slice(&buffer[..bytes]);
+        Ok(bytes)
+    }
+}

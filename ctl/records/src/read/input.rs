@@ -1,0 +1,162 @@
+//! From a path or a stream to decompressed, decoded content of a known format.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use encoding_rs::Encoding;
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use flate2::read::MultiGzDecoder;
+
+use super::Options;
+use super::lines::Lines;
+use crate::Format;
+use crate::error::{Error, ErrorKind, excerpt};
+
+type Stream = Box<dyn Read + Send>;
+
+const BUFFER_BYTES: usize = 64 << 10;
+const GZIP: &[u8] = b"\x1f\x8b";
+const PARQUET: &[u8] = b"PAR1";
+/// Signatures of files that users may expect to work, and what to do instead.
+const UNSUPPORTED: [(&[u8], &str); 5] = [
+    (b"PK\x03\x04", "it is a ZIP archive or a spreadsheet; save it as CSV"),
+    (b"\xd0\xcf\x11\xe0", "it is an Excel workbook; save it as CSV"),
+    (b"\x28\xb5\x2f\xfd", "it is compressed with zstd; pipe it through `zstd -dc`"),
+    (b"\xfd7zX", "it is compressed with xz; pipe it through `xz -dc`"),
+    (b"BZh9", "it is compressed with bzip2; pipe it through `bzip2 -dc`"),
+];
+
+/// The bytes of a file, a pipe or any other stream.
+pub struct Input {
+    stream: Stream,
+    /// A second handle, if it is a regular file.
+    #[cfg_attr(not(feature = "parquet"), allow(dead_code))]
+    file: Option<File>,
+    named_format: Option<Format>,
+    progress: Progress,
+}
+
+/// How much of the input has been consumed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    read_bytes: Arc<AtomicU64>,
+    total_bytes: Option<u64>,
+}
+
+pub(super) enum Content {
+    Csv(Lines),
+    JsonLines(Lines),
+    #[cfg(feature = "parquet")]
+    Parquet(File),
+}
+
+impl Input {
+    /// Opens a file or a named pipe. `-` is stdin.
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        if path == Path::new("-") {
+            return Ok(Self::from_reader(io::stdin()));
+        }
+        let file = File::open(path)?;
+        let metadata = file.metadata()?;
+        let second = metadata.is_file().then(|| file.try_clone()).transpose()?;
+        let progress = Progress { total_bytes: metadata.is_file().then_some(metadata.len()), ..Progress::default() };
+        Ok(Self { stream: Box::new(file), file: second, named_format: Format::of_path(path), progress })
+    }
+
+    /// Reads from any stream.
+    pub fn from_reader(reader: impl Read + Send + 'static) -> Self {
+        Self { stream: Box::new(reader), file: None, named_format: None, progress: Progress::default() }
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        self.progress.clone()
+    }
+
+    pub(super) fn content(self, options: &Options) -> Result<Content, Error> {
+        let (mut head, mut stream) = peek(Box::new(Counted(self.stream, self.progress.read_bytes)))?;
+        let is_gzip = head.starts_with(GZIP);
+        if is_gzip {
+            (head, stream) = peek(Box::new(Gzip(MultiGzDecoder::new(stream))))?;
+        }
+        if let Some((_, advice)) = UNSUPPORTED.iter().find(|(signature, _)| head == *signature) {
+            return Err(Error::new(ErrorKind::Format, advice));
+        }
+        if options.format.map_or(head == PARQUET, |format| format == Format::Parquet) {
+            #[cfg(feature = "parquet")]
+            return Ok(Content::Parquet(self.file.filter(|_| !is_gzip).map_or_else(|| spool(stream), Ok)?));
+            #[cfg(not(feature = "parquet"))]
+            return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
+        }
+        let encoding = options.encoding.as_deref().map(|label| {
+            let unknown = || Error::new(ErrorKind::Format, format_args!("unknown encoding `{}`", excerpt(label)));
+            Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(unknown)
+        });
+        // UTF-8 passes through, so that invalid bytes are errors instead of replacement characters.
+        let encoding = encoding.transpose()?.filter(|encoding| *encoding != encoding_rs::UTF_8);
+        let mut builder = DecodeReaderBytesBuilder::new();
+        builder.encoding(encoding).utf8_passthru(true).strip_bom(true).bom_override(true);
+        let mut text = BufReader::with_capacity(BUFFER_BYTES, Box::new(builder.build(stream)) as Stream);
+        let is_json = match options.format {
+            Some(format) => format == Format::JsonLines,
+            None => match (text.fill_buf()?.trim_ascii_start(), self.named_format) {
+                (_, Some(Format::JsonLines)) | ([b'{', ..], _) => true,
+                ([b'[', ..], named) => named != Some(Format::Csv),
+                _ => false,
+            },
+        };
+        let lines = Lines::new(text, options.row_bytes_max);
+        Ok(if is_json { Content::JsonLines(lines) } else { Content::Csv(lines) })
+    }
+}
+
+impl std::fmt::Debug for Input {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Input").field("progress", &self.progress).finish_non_exhaustive()
+    }
+}
+
+impl Progress {
+    pub fn fraction(&self) -> Option<f64> {
+        let total = self.total_bytes.filter(|total| *total > 0)?;
+        Some((self.read_bytes.load(Ordering::Relaxed) as f64 / total as f64).min(1.0))
+    }
+}
+
+/// The first four bytes, and the stream with them put back.
+fn peek(mut stream: Stream) -> io::Result<(Vec<u8>, Stream)> {
+    let mut head = Vec::new();
+    (&mut stream).take(4).read_to_end(&mut head)?;
+    Ok((head.clone(), Box::new(Cursor::new(head).chain(stream))))
+}
+
+#[cfg(feature = "parquet")]
+fn spool(mut stream: Stream) -> Result<File, Error> {
+    let copy = |mut file: File| io::copy(&mut stream, &mut file).map(|_| file);
+    tempfile::tempfile().and_then(copy).map_err(|error| Error::from(error).at("copying it to a temporary file"))
+}
+
+struct Counted(Stream, Arc<AtomicU64>);
+
+impl Read for Counted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.0.read(buffer)?;
+        self.1.fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+}
+
+/// Says in errors that they are about the compression.
+struct Gzip(MultiGzDecoder<Stream>);
+
+impl Read for Gzip {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::other("the gzip data is truncated"),
+            io::ErrorKind::InvalidInput => io::Error::other(format!("the gzip data is corrupt: {error}")),
+            _ => error,
+        })
+    }
+}

@@ -1,0 +1,205 @@
+//! Reads the rows of a CSV, JSON Lines or Parquet file, with columns chosen by name.
+//!
+//! Input is read once, from front to back, so pipes work, and memory does not grow with the number of rows. Gzip is
+//! detected by content. Only Parquet needs random access: from a pipe it is first copied to a temporary file.
+
+mod csv;
+mod input;
+mod json_lines;
+mod lines;
+#[cfg(feature = "parquet")]
+mod parquet;
+
+use std::borrow::Cow;
+use std::fmt;
+
+pub use self::input::Input;
+use self::input::{Content, Progress};
+use crate::Format;
+use crate::cell::Cell;
+use crate::error::{Error, ErrorKind};
+use crate::number::{self, Punctuation};
+use crate::rows::Row;
+
+/// A column that is wanted. Its name matches exactly, or else without regard to case, spaces and punctuation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Column {
+    pub(crate) name: String,
+    pub(crate) optional: bool,
+}
+
+impl Column {
+    /// A column that the file must have.
+    #[must_use]
+    pub fn required(name: &str) -> Self {
+        Self { name: name.to_owned(), optional: false }
+    }
+
+    /// A column whose values are null if the file lacks it.
+    #[must_use]
+    pub fn optional(name: &str) -> Self {
+        Self { name: name.to_owned(), optional: true }
+    }
+}
+
+/// What cannot be told from a file's content.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// `None`: detected from the content and the file's name.
+    pub format: Option<Format>,
+    /// A label such as `windows-1252`. `None`: UTF-8, or what a byte-order mark says.
+    pub encoding: Option<String>,
+    /// The decimal mark of a CSV file, `.` or `,`. If it is given, numbers may have thousands separators.
+    pub decimal_mark: Option<char>,
+    /// Keep the apostrophe in CSV text such as `'=1+1`.
+    pub verbatim: bool,
+    /// Accept CSV rows that end before their last columns.
+    pub short_rows: bool,
+    /// The longest line or CSV row.
+    pub row_bytes_max: usize,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            format: None,
+            encoding: None,
+            decimal_mark: None,
+            verbatim: false,
+            short_rows: false,
+            row_bytes_max: 16 << 20,
+        }
+    }
+}
+
+/// Where a row is, counted from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The line of a text file on which it begins.
+    Line(u64),
+    /// Its number in a Parquet file.
+    Row(u64),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Line(line) => write!(f, "line {line}"),
+            Self::Row(row) => write!(f, "row {row}"),
+        }
+    }
+}
+
+/// The rows of one format.
+trait Table: Row + Send {
+    fn advance(&mut self) -> Result<bool, Error>;
+
+    fn place(&self) -> Place;
+
+    /// Whether the next row has at least begun to arrive.
+    fn is_buffered(&self) -> bool;
+
+    /// The share of the rows that has been read, if their number is known.
+    fn fraction(&self) -> Option<f64> {
+        None
+    }
+}
+
+/// A cursor over the rows of a file.
+pub struct Reader {
+    table: Box<dyn Table>,
+    columns: Vec<Column>,
+    progress: Progress,
+}
+
+impl Reader {
+    /// Reads up to the first row. The accessors number columns by their position in `columns`.
+    pub fn open(input: Input, columns: &[Column], options: &Options) -> Result<Self, Error> {
+        let progress = input.progress();
+        let table: Box<dyn Table> = match input.content(options)? {
+            Content::Csv(lines) => Box::new(csv::Csv::open(lines, columns, options)?),
+            Content::JsonLines(lines) => Box::new(json_lines::JsonLines::new(lines, columns)),
+            #[cfg(feature = "parquet")]
+            Content::Parquet(file) => Box::new(parquet::Parquet::open(file, columns)?),
+        };
+        Ok(Self { table, columns: columns.to_vec(), progress })
+    }
+
+    /// Moves to the next row; `false` at the end. Reading can continue after an error that [is of one row](Error::is_of_row).
+    pub fn advance(&mut self) -> Result<bool, Error> {
+        self.table.advance().map_err(|error| error.at(self.place()))
+    }
+
+    /// Where the current row is.
+    #[must_use]
+    pub fn place(&self) -> Place {
+        self.table.place()
+    }
+
+    /// Whether more input is at hand. If not, [`Reader::advance`] may wait for a pipe, so pass on the rows read so far.
+    #[must_use]
+    pub fn is_buffered(&self) -> bool {
+        self.table.is_buffered()
+    }
+
+    /// The share of the input that has been read, if its size is known.
+    #[must_use]
+    pub fn fraction(&self) -> Option<f64> {
+        self.table.fraction().or_else(|| self.progress.fraction())
+    }
+
+    /// Whether the current row has no value in this column, not even an empty one.
+    #[must_use]
+    pub fn is_null(&self, column: usize) -> bool {
+        matches!(self.table.cell(column), Ok(Cell::Null))
+    }
+
+    /// A value of the current row as text. Null is empty.
+    pub fn text(&self, column: usize) -> Result<Cow<'_, str>, Error> {
+        Ok(match self.table.cell(column).map_err(|error| self.locate(column, error))? {
+            Cell::Null => Cow::Borrowed(""),
+            Cell::Text(text) => text,
+            Cell::Nested(value) => Cow::Owned(value.to_string()),
+            other => Cow::Owned(other.shown()),
+        })
+    }
+
+    /// As [`Reader::text`], but a whole number in any spelling becomes plain digits, and a marker such as `NA` becomes empty.
+    /// So does a timestamp, in a column whose name ends in a unit such as `_ms`.
+    pub fn integer_text(&self, column: usize) -> Result<Cow<'_, str>, Error> {
+        let cell = self.table.cell(column).map_err(|error| self.locate(column, error))?;
+        match cell {
+            Cell::Text(text) if text.parse::<i64>().is_ok() && !text.starts_with('+') => return Ok(text),
+            _ if cell.is_missing() => return Ok(Cow::Borrowed("")),
+            _ => {}
+        }
+        let unit = number::time_unit(&self.columns[column].name);
+        match crate::encode::integer(&cell, self.table.punctuation(), unit) {
+            Ok((is_negative, magnitude)) => Ok(format!("{}{magnitude}", if is_negative { "-" } else { "" }).into()),
+            Err(_) => self.text(column),
+        }
+    }
+
+    pub(crate) fn row(&self) -> &(dyn Row + '_) {
+        &*self.table
+    }
+
+    pub(crate) fn locate(&self, column: usize, error: Error) -> Error {
+        error.at(format_args!("{}, column `{}`", self.place(), self.columns[column].name))
+    }
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader").field("place", &self.place()).finish_non_exhaustive()
+    }
+}
+
+fn not_utf8() -> Error {
+    Error::new(ErrorKind::Encoding, "the text is not UTF-8")
+}
+
+fn punctuation(options: &Options, delimiter: u8) -> Punctuation {
+    let unmarked = if delimiter == b';' { Punctuation::Unknown } else { Punctuation::Plain };
+    options.decimal_mark.map_or(unmarked, Punctuation::Mark)
+}

@@ -1,0 +1,162 @@
+//! Rows to keys and payloads.
+
+use std::borrow::Cow;
+
+use crate::cell::Cell;
+use crate::error::{Error, ErrorKind};
+use crate::keys::Keys;
+use crate::layout::{Kind, Layout};
+use crate::names;
+use crate::number::Punctuation;
+use crate::read::{Column, Reader};
+
+/// A batch of encoded rows.
+#[derive(Clone, Debug, Default)]
+pub struct Rows {
+    keys: Vec<u64>,
+    /// Where each row's payload ends.
+    ends: Vec<usize>,
+    payloads: Vec<u8>,
+}
+
+impl Rows {
+    /// No rows.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// How many rows there are.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Whether there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// Removes the rows and keeps their memory.
+    pub fn clear(&mut self) {
+        self.keys.clear();
+        self.ends.clear();
+        self.payloads.clear();
+    }
+
+    /// Appends a row.
+    pub fn push(&mut self, key: u64, bytes: &[u8]) {
+        self.payloads.extend_from_slice(bytes);
+        self.keys.push(key);
+        self.ends.push(self.payloads.len());
+    }
+
+    /// Each row's key and payload.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &[u8])> {
+        (0..self.len()).map(|at| {
+            let start = at.checked_sub(1).map_or(0, |before| self.ends[before]);
+            (self.keys[at], &self.payloads[start..self.ends[at]])
+        })
+    }
+}
+
+/// The current row of some table. Columns are numbered as they were asked for.
+pub(crate) trait Row {
+    fn cell(&self, column: usize) -> Result<Cell<'_>, Error>;
+
+    fn punctuation(&self) -> Punctuation {
+        Punctuation::Plain
+    }
+}
+
+/// Makes one message of each row.
+#[derive(Clone, Debug)]
+pub struct Encoder {
+    layout: Layout,
+    keys: Keys,
+    /// The key's, then one for each field.
+    columns: Vec<Column>,
+    /// For each field, its bytes where a row has no value.
+    defaults: Vec<Option<Vec<u8>>>,
+}
+
+impl Encoder {
+    /// Takes the key from `key_column`, and each field from the column of its name.
+    pub fn new(layout: &Layout, key_column: &str, keys: &Keys) -> Result<Self, Error> {
+        layout.check(layout.bytes())?;
+        let names = [key_column].into_iter().chain(layout.fields.iter().map(|field| field.name.as_str()));
+        Ok(Self {
+            layout: layout.clone(),
+            keys: keys.clone(),
+            columns: names.map(Column::required).collect(),
+            defaults: vec![None; layout.fields.len()],
+        })
+    }
+
+    /// Takes `field` from a column with another name.
+    pub fn rename(&mut self, field: &str, column: &str) -> Result<(), Error> {
+        let at = self.position(field)?;
+        self.columns[at + 1].name = column.to_owned();
+        Ok(())
+    }
+
+    /// Uses `value` for `field` if its column does not exist, and in rows where it is null, empty or a marker such as `NA`.
+    pub fn set_default(&mut self, field: &str, value: &str) -> Result<(), Error> {
+        let at = self.position(field)?;
+        let field = &self.layout.fields[at];
+        let mut bytes = vec![0; field.kind.bytes()];
+        field.put(&Cell::Text(Cow::Borrowed(value)), Punctuation::Plain, &mut bytes)?;
+        self.defaults[at] = Some(bytes);
+        self.columns[at + 1].optional = true;
+        Ok(())
+    }
+
+    fn position(&self, field: &str) -> Result<usize, Error> {
+        let known: Vec<&str> = self.layout.fields.iter().map(|field| field.name.as_str()).collect();
+        known.iter().position(|name| *name == field).ok_or_else(|| {
+            Error::new(ErrorKind::Value, format_args!("no field `{field}`; the fields are {}", names::list(&known)))
+        })
+    }
+
+    /// The columns to open a [`Reader`] with.
+    #[must_use]
+    pub fn columns(&self) -> &[Column] {
+        &self.columns
+    }
+
+    /// Appends the reader's current row. After an error `rows` is as before.
+    pub fn encode(&self, reader: &Reader, rows: &mut Rows) -> Result<(), Error> {
+        self.encode_row(reader.row(), rows).map_err(|(column, error)| reader.locate(column, error))
+    }
+
+    /// An error comes with the number of its column.
+    pub(crate) fn encode_row(&self, row: &(impl Row + ?Sized), rows: &mut Rows) -> Result<(), (usize, Error)> {
+        let punctuation = row.punctuation();
+        let key = row.cell(0).and_then(|cell| self.keys.of_cell(&cell, punctuation)).map_err(|error| (0, error))?;
+        let start = rows.payloads.len();
+        rows.payloads.resize(start + self.layout.bytes(), 0);
+        for (at, (field, default)) in self.layout.fields.iter().zip(&self.defaults).enumerate() {
+            let bytes = &mut rows.payloads[start..][field.range()];
+            let put = row.cell(at + 1).and_then(|cell| {
+                let is_missing = || match (&field.kind, &cell) {
+                    (Kind::Text { .. }, Cell::Text(text)) => text.is_empty(),
+                    (Kind::Enum { variants, .. }, Cell::Text(text)) if variants.iter().any(|it| it.0 == *text) => false,
+                    _ => cell.is_missing(),
+                };
+                match default {
+                    Some(default) if is_missing() => bytes.copy_from_slice(default),
+                    _ => field.put(&cell, punctuation, bytes)?,
+                }
+                Ok(())
+            });
+            if let Err(error) = put {
+                rows.payloads.truncate(start);
+                return Err((at + 1, error));
+            }
+        }
+        rows.keys.push(key);
+        rows.ends.push(rows.payloads.len());
+        Ok(())
+    }
+}

@@ -1,0 +1,239 @@
+//! Writes keys and states as CSV, JSON Lines or Parquet, in bounded memory.
+//!
+//! The first column is the key, and each field follows in its own. [`read`](crate::read) gives back the same bytes.
+
+use std::io::{self, Write};
+
+use flate2::write::GzEncoder;
+
+use crate::decode::View;
+use crate::error::{Error, ErrorKind};
+use crate::layout::{Kind, Layout};
+use crate::{Format, formulas};
+
+/// Text is written in pieces of about this size.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// How to write, apart from the format.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// Do not put an apostrophe before CSV text that a spreadsheet would evaluate.
+    pub verbatim: bool,
+    /// Compress the output.
+    pub gzip: bool,
+}
+
+enum Output {
+    Plain(Box<dyn Write + Send>),
+    Gzip(Box<GzEncoder<Box<dyn Write + Send>>>),
+}
+
+impl Output {
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Plain(mut output) => output.flush(),
+            Self::Gzip(output) => output.finish()?.flush(),
+        }
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(output) => output.write(bytes),
+            Self::Gzip(output) => output.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Plain(output) => output.flush(),
+            Self::Gzip(output) => output.flush(),
+        }
+    }
+}
+
+/// Writes rows of one layout. Nothing is complete before [`Writer::finish`].
+pub struct Writer(Sink);
+
+enum Sink {
+    Text(Box<Text>),
+    #[cfg(feature = "parquet")]
+    Parquet(Box<parquet_file::Parquet>),
+}
+
+impl Writer {
+    /// Starts a file.
+    pub fn new(
+        format: Format,
+        layout: &Layout,
+        output: Box<dyn Write + Send>,
+        options: Options,
+    ) -> Result<Self, Error> {
+        let Options { verbatim, gzip } = options;
+        let output = if gzip {
+            Output::Gzip(Box::new(GzEncoder::new(output, flate2::Compression::fast())))
+        } else {
+            Output::Plain(output)
+        };
+        if format == Format::Parquet {
+            #[cfg(feature = "parquet")]
+            return Ok(Self(Sink::Parquet(Box::new(parquet_file::Parquet::new(layout, output)?))));
+            #[cfg(not(feature = "parquet"))]
+            return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
+        }
+        let is_csv = format == Format::Csv;
+        let mut text = Text {
+            layout: layout.clone(),
+            key_column: layout.key_column(),
+            output,
+            is_csv,
+            verbatim,
+            buffer: Vec::new(),
+        };
+        if is_csv {
+            text.header();
+        }
+        Ok(Self(Sink::Text(Box::new(text))))
+    }
+
+    /// Adds a row.
+    pub fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), Error> {
+        match &mut self.0 {
+            Sink::Text(text) => text.push(key, bytes),
+            #[cfg(feature = "parquet")]
+            Sink::Parquet(parquet) => parquet.push(key, bytes),
+        }
+    }
+
+    /// Writes what is buffered, and a Parquet file's footer.
+    pub fn finish(self) -> Result<(), Error> {
+        match self.0 {
+            Sink::Text(mut text) => {
+                text.drain()?;
+                Ok(text.output.finish()?)
+            }
+            #[cfg(feature = "parquet")]
+            Sink::Parquet(parquet) => parquet.finish(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Writer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Writer").finish_non_exhaustive()
+    }
+}
+
+struct Text {
+    layout: Layout,
+    key_column: String,
+    output: Output,
+    is_csv: bool,
+    verbatim: bool,
+    buffer: Vec<u8>,
+}
+
+impl Text {
+    fn header(&mut self) {
+        self.buffer.extend_from_slice(self.key_column.as_bytes());
+        for field in &self.layout.fields {
+            self.buffer.push(b',');
+            csv_text(&field.name, self.verbatim, &mut self.buffer);
+        }
+        self.buffer.push(b'\n');
+    }
+
+    fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), Error> {
+        self.layout.check(bytes.len())?;
+        let unwritable = |error| Error::new(ErrorKind::Io, error);
+        let out = &mut self.buffer;
+        if !self.is_csv {
+            write!(out, "{{\"{}\":", self.key_column)?;
+        }
+        serde_json::to_writer(&mut *out, &key).map_err(unwritable)?;
+        for field in &self.layout.fields {
+            let value = field.kind.view(&bytes[field.range()]);
+            out.push(b',');
+            if !self.is_csv {
+                serde_json::to_writer(&mut *out, &field.name).map_err(unwritable)?;
+                out.push(b':');
+                serde_json::to_writer(&mut *out, &value).map_err(unwritable)?;
+            } else if matches!(value, View::Text(_) | View::List(_) | View::Struct(..)) {
+                csv_text(&value.to_plain(), self.verbatim || !matches!(field.kind, Kind::Text { .. }), out);
+            } else {
+                serde_json::to_writer(&mut *out, &value).map_err(unwritable)?;
+            }
+        }
+        out.extend_from_slice(if self.is_csv { b"\n" } else { b"}\n" });
+        if out.len() >= BUFFER_BYTES { self.drain() } else { Ok(()) }
+    }
+
+    fn drain(&mut self) -> Result<(), Error> {
+        self.output.write_all(&self.buffer)?;
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+/// Quotes more than the csv crate would: spaces at the ends, which a reader takes for padding, and the delimiters of other
+/// locales, at which a spreadsheet would start a new cell.
+fn csv_text(text: &str, verbatim: bool, out: &mut Vec<u8>) {
+    let guard = if !verbatim && formulas::needs_guard(text) { "'" } else { "" };
+    if text.contains([',', ';', '\t', '"', '\r', '\n']) || text.trim().len() != text.len() {
+        out.extend_from_slice(format!("\"{guard}{}\"", text.replace('"', "\"\"")).as_bytes());
+    } else {
+        out.extend_from_slice(guard.as_bytes());
+        out.extend_from_slice(text.as_bytes());
+    }
+}
+
+#[cfg(feature = "parquet")]
+mod parquet_file {
+    use parquet::arrow::ArrowWriter;
+    use parquet::basic::Compression;
+    use parquet::file::properties::WriterProperties;
+
+    use super::{Error, ErrorKind, Layout, Output};
+    use crate::arrow::BatchBuilder;
+
+    const BATCH_ROWS: usize = 4096;
+    /// A row group is held in memory until it is complete.
+    const GROUP_ROWS_MAX: usize = 128 << 10;
+    const GROUP_BYTES_MAX: usize = 32 << 20;
+
+    pub struct Parquet {
+        builder: BatchBuilder,
+        writer: ArrowWriter<Output>,
+    }
+
+    fn unwritable(error: parquet::errors::ParquetError) -> Error {
+        Error::new(ErrorKind::Io, error)
+    }
+
+    impl Parquet {
+        pub fn new(layout: &Layout, output: Output) -> Result<Self, Error> {
+            let builder = BatchBuilder::new(layout);
+            let properties = WriterProperties::builder()
+                .set_compression(Compression::SNAPPY)
+                .set_max_row_group_row_count(Some(GROUP_ROWS_MAX))
+                .set_max_row_group_bytes(Some(GROUP_BYTES_MAX));
+            let writer =
+                ArrowWriter::try_new(output, builder.schema(), Some(properties.build())).map_err(unwritable)?;
+            Ok(Self { builder, writer })
+        }
+
+        pub fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), Error> {
+            self.builder.push(key, bytes)?;
+            if self.builder.len() < BATCH_ROWS {
+                return Ok(());
+            }
+            self.writer.write(&self.builder.finish()).map_err(unwritable)
+        }
+
+        pub fn finish(mut self) -> Result<(), Error> {
+            self.writer.write(&self.builder.finish()).map_err(unwritable)?;
+            Ok(self.writer.into_inner().map_err(unwritable)?.finish()?)
+        }
+    }
+}

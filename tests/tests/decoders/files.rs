@@ -1,0 +1,67 @@
+//! The files that `load` and the demos read.
+
+use std::io::Cursor;
+
+use ringfleet_proto::control::{FieldReport, Scalar, Shape, TypeReport};
+use ringfleet_records::read::{Input, Options, Reader};
+use ringfleet_records::write::{self, Writer};
+use ringfleet_records::{Encoder, Error, Format, KeyForm, Keys, Layout, Rows};
+
+use crate::{feed, fuzz};
+
+fn layout() -> Layout {
+    let field =
+        |name: &str, scalar, count, offset_bytes| FieldReport { name: name.into(), scalar, count, offset_bytes };
+    Layout::of_state(&TypeReport {
+        state_bytes: 32,
+        state: vec![field("at_ms", Scalar::I64, 0, 0), field("x", Scalar::U8, 2, 8), field("name", Scalar::U8, 22, 10)],
+        shapes: [("name".to_owned(), Shape::String { capacity: 20 })].into(),
+        ..TypeReport::default()
+    })
+}
+
+/// The rows up to the end or the first error that is not of one row.
+fn read(file: Vec<u8>, options: &Options) -> Rows {
+    let encoder = Encoder::new(&layout(), "key", &Keys::new(KeyForm::Auto, "t")).unwrap();
+    let mut rows = Rows::new();
+    let mut read = || -> Result<(), Error> {
+        let mut reader = Reader::open(Input::from_reader(Cursor::new(file.clone())), encoder.columns(), options)?;
+        loop {
+            match reader.advance().and_then(|more| more.then(|| encoder.encode(&reader, &mut rows)).transpose()) {
+                Ok(None) => return Ok(()),
+                Err(error) if !error.is_of_row() => return Err(error),
+                Err(error) => assert_eq!(error.to_string().lines().count(), 1, "one line: {error}"),
+                Ok(Some(())) => {}
+            }
+        }
+    };
+    if let Err(error) = read() {
+        assert_eq!(error.to_string().lines().count(), 1, "one line: {error}");
+    }
+    rows
+}
+
+#[test]
+fn rows_of_text_files() {
+    let seeds = [
+        "key,at_ms,x,name\n1,2.0e1,\"[1,2]\",'=a\r\n\nb,2024-03-01T10:00:00+01:00,\"[0,255]\",\" \"\"\n\"\n",
+        "\u{feff}Title\r\rKey; At MS; X; Name;\r7; 1.234; [3,4]; \"é\";\r",
+        "{\"key\":1,\"at_ms\":-1e3,\"x\":[1,2.0],\"name\":\"\\\"1.5\"}\n{\"KEY\":\"k\",\"at_ms\":NaN}",
+    ];
+    let seeds = seeds.map(|seed| seed.as_bytes().to_vec());
+    let copy = tempfile::NamedTempFile::new().unwrap();
+    let path = copy.path();
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        let decimal_mark = (bytes.len() % 2 == 0).then_some(',');
+        let rows = read(bytes, &Options { decimal_mark, ..Options::default() });
+        if rows.is_empty() {
+            return;
+        }
+        let file = Box::new(std::fs::File::create(path).unwrap());
+        let mut writer = Writer::new(Format::Csv, &layout(), file, write::Options::default()).unwrap();
+        rows.iter().for_each(|(key, bytes)| writer.push(key, bytes).unwrap());
+        writer.finish().unwrap();
+        assert!(read(std::fs::read(path).unwrap(), &Options::default()).iter().eq(rows.iter()));
+    });
+}
