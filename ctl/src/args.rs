@@ -118,6 +118,8 @@ pub enum Verb {
     Tell(cmd::tell::TellArgs),
     /// Send a message to an actor and print its reply.
     Ask(cmd::ask::AskArgs),
+    /// Send one message per row of a CSV, JSON Lines or Parquet file.
+    Load(cmd::load::LoadArgs),
     /// Change how many workers a set may occupy.
     Scale(cmd::scale::ScaleArgs),
     /// Move a running shard to another node, device or worker.

@@ -41,6 +41,7 @@ pub mod bench;
 pub mod cmd;
 pub mod devices;
 pub mod document;
+mod files;
 mod gpu_probe;
 mod health;
 mod hex_fields;

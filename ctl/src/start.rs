@@ -128,6 +128,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Describe(verb) => cmd::describe::run(app, &verb).await,
         Verb::Tell(args) => cmd::tell::run(app, &args).await,
         Verb::Ask(args) => cmd::ask::run(app, &args).await,
+        Verb::Load(args) => cmd::load::run(app, &args).await,
         Verb::Scale(args) => cmd::scale::run(app, &args).await,
         Verb::Move(verb) => cmd::migrate::move_shard::run(app, &verb).await,
         Verb::Drain(verb) => cmd::migrate::drain::run(app, &verb).await,

@@ -22,6 +22,7 @@ pub mod get;
 mod get_deadletters;
 pub mod get_devices;
 mod get_manifests;
+pub mod load;
 pub mod migrate;
 pub mod new;
 pub mod node;

@@ -7,6 +7,7 @@ mod clock;
 mod devices;
 mod faults;
 mod fence;
+mod files;
 mod flow;
 mod inspecting;
 mod log;

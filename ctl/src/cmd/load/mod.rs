@@ -1,0 +1,155 @@
+//! `ringfleet load SET MESSAGE FILE --key COLUMN`: one message per row of a file.
+//!
+//! A thread parses batches of rows into a short queue, and one session sends them in the file's order. The session's window
+//! and the queue bound the memory.
+
+mod parse;
+mod send;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use ringfleet_proto::control::TypeReport;
+use ringfleet_records::write::{self, Writer};
+use ringfleet_records::{Format, Layout};
+use serde::Serialize;
+
+use self::parse::{Batches, Source};
+use crate::actor_types::{self, KeyForm};
+use crate::app::App;
+use crate::cmd::tell::open_session;
+use crate::error::{CtlError, CtlResult};
+use crate::files::{self, FileFormat, Meter, Stdout, count};
+use crate::out;
+
+/// Arguments of `load`.
+#[derive(Debug, Args)]
+pub struct LoadArgs {
+    /// Name of the set.
+    set: String,
+    /// Name of the message type. Each field comes from the column of its name.
+    message: String,
+    /// A CSV, JSON Lines or Parquet file, optionally gzipped, or `-` for stdin.
+    file: PathBuf,
+    /// The column with the actors' keys [default: `key`, as in an export].
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// How to interpret the keys.
+    #[arg(long, value_enum, default_value_t)]
+    key_form: KeyForm,
+    /// Take a field from a column with another name. Repeatable.
+    #[arg(long, value_name = "FIELD=COLUMN", value_parser = assignment)]
+    column: Vec<(String, String)>,
+    /// The value of a field whose column is absent, null, empty or NA. Repeatable.
+    #[arg(long, value_name = "FIELD=VALUE", value_parser = assignment)]
+    default: Vec<(String, String)>,
+    /// File format [default: detected].
+    #[arg(long, value_enum)]
+    format: Option<FileFormat>,
+    /// Text encoding, such as windows-1252 or shift_jis [default: UTF-8, or as the byte-order mark says].
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
+    /// The decimal mark of a CSV file. With it, numbers may have thousands separators.
+    #[arg(long, value_enum, value_name = "MARK")]
+    decimal: Option<DecimalMark>,
+    /// Keep the apostrophe in CSV text such as '=1+1.
+    #[arg(long)]
+    verbatim: bool,
+    /// Skip this many data rows, to continue a load that stopped.
+    #[arg(long, value_name = "ROWS", default_value_t = 0)]
+    skip: u64,
+    /// Send nothing: check every row and print it as JSON.
+    #[arg(long)]
+    dry_run: bool,
+    /// With --dry-run: SET names an actor type of this binary, and no cluster is contacted.
+    #[arg(long, requires = "dry_run")]
+    linked: bool,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum DecimalMark {
+    /// 1,234.5
+    Point,
+    /// 1.234,5
+    Comma,
+}
+
+fn assignment(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected a field, `=` and a value")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+#[derive(Debug, Serialize)]
+struct Loaded<'a> {
+    set: &'a str,
+    message: &'a str,
+    rows: u64,
+    seconds: f64,
+}
+
+/// Sends the rows, and waits until all are handled.
+pub async fn run(app: &App, args: &LoadArgs) -> CtlResult {
+    let name = if args.file.as_os_str() == "-" { "stdin".into() } else { args.file.display().to_string() };
+    load(app, args).await.map_err(|error| error.during(format!("loading {name}")))
+}
+
+async fn load(app: &App, args: &LoadArgs) -> CtlResult {
+    if args.linked {
+        return dry_run(args, &linked_type(app, &args.set)?).await;
+    }
+    let cluster = app.cluster()?;
+    let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
+    if args.dry_run {
+        return dry_run(args, &ty).await;
+    }
+    let message = actor_types::handled(&ty, &args.message)?;
+    let source = Source::new(args, &ty.name, &Layout::of_message(&ty, message))?;
+    let session = open_session(&cluster).await?;
+    let mut meter = Meter::start(&app.env);
+    let sender =
+        send::Sender { env: &app.env, session: &session, set, kind: message.kind, timeout: app.global.deadline };
+    let rows = sender.send(source.start()?, args.skip, &mut meter).await?;
+    let loaded = Loaded { set: &args.set, message: &args.message, rows, seconds: meter.seconds() };
+    drop(meter);
+    out::print(app.global.output, &loaded, |loaded| {
+        format!("loaded {} into {} in {:.1} s\n", count(loaded.rows, "row"), loaded.set, loaded.seconds)
+    })
+}
+
+fn linked_type(app: &App, name: &str) -> CtlResult<TypeReport> {
+    let ty = app.types.iter().find(|ty| ty.name == name).ok_or_else(|| {
+        let known: Vec<&str> = app.types.iter().map(|ty| ty.name).collect();
+        CtlError::usage(format!("finding actor type {name}"), format!("not in this build; it has {}", known.join(", ")))
+    })?;
+    Ok(ringfleet_node::report::type_report(ty))
+}
+
+async fn dry_run(args: &LoadArgs, ty: &TypeReport) -> CtlResult {
+    let layout = Layout::of_message(ty, actor_types::handled(ty, &args.message)?);
+    let batches = Source::new(args, &ty.name, &layout)?.start()?;
+    let stdout = Stdout::default();
+    match print_rows(batches, &layout, stdout.clone()).await {
+        Ok(rows) => out::say(format_args!("checked {}; nothing was sent", count(rows, "row"))),
+        Err(_) if stdout.is_closed() => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+async fn print_rows(mut batches: Batches, layout: &Layout, stdout: Stdout) -> CtlResult<u64> {
+    let unwritable = |error| CtlError::failed("writing to stdout", error);
+    let writer = Writer::new(Format::JsonLines, layout, Box::new(stdout), write::Options::default());
+    let mut writer = writer.map_err(unwritable)?;
+    let mut rows = 0;
+    let parsed = loop {
+        match batches.next().await {
+            Ok(Some(batch)) => {
+                batch.rows.iter().try_for_each(|(key, bytes)| writer.push(key, bytes)).map_err(unwritable)?;
+                rows += batch.rows.len() as u64;
+            }
+            end => break end,
+        }
+    };
+    writer.finish().map_err(unwritable)?;
+    parsed.map(|_| rows)
+}

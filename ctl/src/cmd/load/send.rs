@@ -1,0 +1,123 @@
+//! Sends the batches, and says what became of the rows if it has to stop.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use ringfleet_abi::SetId;
+use ringfleet_client::{Counters, FailedTell, Session, Tell};
+use ringfleet_env::Env;
+
+use super::parse::Batches;
+use crate::error::{CtlError, CtlResult, Exit, chain};
+use crate::files::{Meter, count};
+use crate::out::thousands;
+use crate::settings::asked_to_stop;
+
+pub struct Sender<'a> {
+    pub env: &'a Env,
+    pub session: &'a Session,
+    pub set: SetId,
+    pub kind: u16,
+    /// How long the cluster may acknowledge nothing.
+    pub timeout: Duration,
+}
+
+impl Sender<'_> {
+    /// Returns the number of rows, all of which were handled. `skipped` rows precede the batches in the file.
+    pub async fn send(&self, batches: Batches, skipped: u64, meter: &mut Meter) -> CtlResult<u64> {
+        let interrupted = || Err(CtlError::new(Exit::Failed, "interrupted"));
+        let mut first_failed = None;
+        let mut ended = tokio::select! {
+            ended = self.tell_all(batches, meter, &mut first_failed) => ended,
+            () = asked_to_stop() => interrupted(),
+        };
+        // Also after a bad row or an interrupt: the user must learn where to continue.
+        if !ended.as_ref().is_err_and(|error| error.exit == Exit::Unreachable) {
+            let flushed = tokio::select! {
+                flushed = self.while_acknowledged(self.session.flush()) => flushed,
+                () = asked_to_stop() => interrupted(),
+            };
+            ended = ended.and(flushed);
+        }
+        let counters = self.session.counters();
+        let failed = first_failed.or_else(|| self.session.poll_failed()).map(|failed| format!("first: {failed}"));
+        match ended {
+            Ok(()) if counters.refused == 0 => Ok(counters.sent),
+            Ok(()) => {
+                let (sent, refused) = (count(counters.sent, "row"), thousands(counters.refused));
+                let text =
+                    format!("sent all {sent}, but {refused} became dead letters; {}", failed.unwrap_or_default());
+                Err(CtlError::new(Exit::Failed, text))
+            }
+            Err(error) => {
+                // Exit code 2 promises that nothing was sent.
+                let exit = if error.exit == Exit::Usage && counters.sent > 0 { Exit::Failed } else { error.exit };
+                Err(CtlError::new(exit, format!("{}; {}", error.text, account(&counters, skipped))))
+            }
+        }
+    }
+
+    async fn tell_all(&self, mut batches: Batches, meter: &mut Meter, failed: &mut Option<FailedTell>) -> CtlResult {
+        while let Some(batch) = batches.next().await? {
+            let tell = |(key, payload)| Tell { set: self.set, key, kind: self.kind, payload };
+            let tells: Vec<Tell<'_>> = batch.rows.iter().map(tell).collect();
+            self.while_acknowledged(self.session.tell_many(&tells)).await?;
+            let counters = self.session.counters();
+            if counters.lost > 0 {
+                return self.while_acknowledged(self.session.flush()).await;
+            }
+            if counters.refused > 0 && failed.is_none() {
+                *failed = self.session.poll_failed();
+            }
+            meter.update(counters.sent, batch.fraction);
+        }
+        Ok(())
+    }
+
+    /// Waits for as long as acknowledgements keep arriving.
+    async fn while_acknowledged<E: std::error::Error>(&self, wait: impl Future<Output = Result<(), E>>) -> CtlResult {
+        let mut wait = pin!(wait);
+        loop {
+            let acked = self.session.counters().acked;
+            match self.env.timeout(self.timeout, &mut wait).await {
+                Ok(done) => return done.map_err(|error| CtlError::new(Exit::Failed, chain(&error))),
+                Err(_) if self.session.counters().acked > acked => {}
+                Err(_) => {
+                    let waited = humantime::format_duration(self.timeout);
+                    return Err(CtlError::new(Exit::Unreachable, format!("no acknowledgement for {waited}")));
+                }
+            }
+        }
+    }
+}
+
+/// What became of the rows that were sent.
+fn account(counters: &Counters, skipped: u64) -> String {
+    let Counters { sent, acked, lost, refused, .. } = *counters;
+    let dead = if refused == 0 { String::new() } else { format!(" ({} as dead letters)", thousands(refused)) };
+    if sent == 0 {
+        "nothing was sent".to_owned()
+    } else if acked == sent {
+        format!("already loaded: {}{dead}; continue with --skip {}", count(sent, "row"), skipped + sent)
+    } else {
+        let (acked, unknown) = (thousands(acked), thousands(counters.outstanding() + lost));
+        format!(
+            "already sent: {}, of which {acked} were handled{dead} and {unknown} may or may not be",
+            count(sent, "row")
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_to_continue_is_named_only_if_every_sent_row_was_handled() {
+        let counters = |sent, acked, lost| Counters { sent, acked, lost, ..Counters::default() };
+        assert_eq!(account(&counters(0, 0, 0), 5), "nothing was sent");
+        assert_eq!(account(&counters(1000, 1000, 0), 5), "already loaded: 1,000 rows; continue with --skip 1005");
+        let unknown = "already sent: 10 rows, of which 6 were handled and 4 may or may not be";
+        assert_eq!(account(&counters(10, 6, 1), 0), unknown);
+    }
+}
