@@ -20,6 +20,7 @@ mod checks;
 pub mod flights;
 pub mod graph;
 mod half_way;
+mod input;
 mod leader;
 mod progress;
 mod quiet;
@@ -78,7 +79,7 @@ pub struct DemoArgs {
     /// Sample application to run.
     #[arg(long, value_enum, default_value_t)]
     pub app: AppName,
-    /// Input file, gzipped if its name ends in .gz [default: the built-in data].
+    /// CSV, JSON Lines or Parquet file, optionally gzipped, or `-` for stdin [default: the built-in data].
     #[arg(long, value_name = "FILE", visible_alias = "events")]
     pub input: Option<PathBuf>,
     /// Number of nodes.

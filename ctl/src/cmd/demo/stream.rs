@@ -1,11 +1,7 @@
-//! Input of applications, and messages told in batches through one session.
+//! Messages told in batches through one session.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::time::Duration;
 
-use flate2::read::GzDecoder;
 use ringfleet_abi::SetId;
 use ringfleet_actor::Message;
 use ringfleet_client::{Session, Tell};
@@ -17,13 +13,6 @@ use crate::error::{CtlError, CtlResult, chain};
 pub const BATCH: usize = 512;
 /// How long an application may stand still before it is given up.
 pub const STALL_PATIENCE: Duration = Duration::from_secs(60);
-
-/// Opens a file, gzipped if its name ends in .gz.
-pub fn open_file(path: &Path) -> CtlResult<Box<dyn BufRead + Send>> {
-    let file = File::open(path).map_err(|error| CtlError::usage(format!("reading {}", path.display()), error))?;
-    let zipped = path.extension().is_some_and(|extension| extension == "gz");
-    Ok(if zipped { Box::new(BufReader::new(GzDecoder::new(file))) } else { Box::new(BufReader::new(file)) })
-}
 
 /// Tells each actor its message, in order. Waits for room, not for their handling.
 pub async fn tell_batch<M: Message>(

@@ -102,6 +102,10 @@ fn parse_line(line: &[u8]) -> Result<Event<'_>, LineProblem> {
     if found != columns.len() {
         return Err(LineProblem::Columns { found });
     }
+    Event::from_columns(columns)
+}
+
+fn event(columns: [&str; 12]) -> Result<Event<'_>, LineProblem> {
     let [month, day, sched, carrier, flight, tail, origin, dest, dep_delay, arr_delay, air_time, distance] = columns;
     number("sched_dep_minute", sched, 0..=1440, "0 to 1440")?;
     number("flight", flight, 0..=99_999, "a flight number")?;
@@ -171,7 +175,15 @@ fn tail_number(value: &str) -> Result<Option<&str>, LineProblem> {
     Ok(Some(value))
 }
 
-impl Event<'_> {
+impl<'a> Event<'a> {
+    /// Checks the values of one row, in the order of [`HEADER`].
+    ///
+    /// # Errors
+    /// The first value that is wrong.
+    pub fn from_columns(columns: [&'a str; 12]) -> Result<Self, LineProblem> {
+        event(columns)
+    }
+
     /// The message to the aircraft.
     #[must_use]
     pub fn message(&self) -> Flight {

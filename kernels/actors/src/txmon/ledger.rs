@@ -63,6 +63,14 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// Checks the values of one row, in the order of [`HEADER`].
+    ///
+    /// # Errors
+    /// The first value that is wrong.
+    pub fn from_columns(columns: [&str; 6]) -> Result<Self, LedgerProblem> {
+        transaction(columns)
+    }
+
     /// The account that it is posted to: the payer, or the one with the deposit.
     #[must_use]
     pub fn account(&self) -> u32 {
@@ -149,19 +157,27 @@ impl Ledger {
         }
         let mut ledger = Self::default();
         for (bytes, line) in lines {
-            let transaction = parse_line(bytes.trim_ascii_end()).map_err(|what| at(line, what))?;
-            if ledger.transactions.last().is_some_and(|before| before.time_ms > transaction.time_ms) {
-                return Err(at(line, LedgerProblem::Order));
-            }
-            if ledger.transactions.len() >= u32::MAX as usize {
-                return Err(at(line, LedgerProblem::TooMany));
-            }
-            ledger.transactions.push(transaction);
+            parse_line(bytes.trim_ascii_end()).and_then(|it| ledger.push(it)).map_err(|what| at(line, what))?;
         }
         if ledger.transactions.is_empty() {
             return Err(at(2, LedgerProblem::Empty));
         }
         Ok(ledger)
+    }
+
+    /// Appends a transaction.
+    ///
+    /// # Errors
+    /// If it happened before the last one, or there are too many.
+    pub fn push(&mut self, transaction: Transaction) -> Result<(), LedgerProblem> {
+        if self.transactions.last().is_some_and(|before| before.time_ms > transaction.time_ms) {
+            return Err(LedgerProblem::Order);
+        }
+        if self.transactions.len() >= u32::MAX as usize {
+            return Err(LedgerProblem::TooMany);
+        }
+        self.transactions.push(transaction);
+        Ok(())
     }
 
     /// The text.
@@ -196,9 +212,10 @@ impl Ledger {
 fn parse_line(bytes: &[u8]) -> Result<Transaction, LedgerProblem> {
     let line = str::from_utf8(bytes).map_err(|_| LedgerProblem::NotUtf8)?;
     let fields: Vec<&str> = line.split(',').collect();
-    let &[time, kind, payer, payee, cents, label] = fields.as_slice() else {
-        return Err(LedgerProblem::Fields { found: fields.len() });
-    };
+    transaction(fields.as_slice().try_into().map_err(|_| LedgerProblem::Fields { found: fields.len() })?)
+}
+
+fn transaction([time, kind, payer, payee, cents, label]: [&str; 6]) -> Result<Transaction, LedgerProblem> {
     let time_ms = number(time).filter(|time_ms| *time_ms <= TIME_MS_MAX).ok_or_else(|| wrong("time_ms", time))?;
     let kind = Kind::ALL.into_iter().find(|it| it.name() == kind).ok_or_else(|| wrong("kind", kind))?;
     let account = |field, text| number(text).and_then(|it| u32::try_from(it).ok()).ok_or_else(|| wrong(field, text));

@@ -1,6 +1,7 @@
 //! The `flights` application: real events, told in order to the aircraft.
 
 pub mod feed;
+mod read;
 pub mod results;
 
 use std::path::Path;

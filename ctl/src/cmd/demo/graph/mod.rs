@@ -1,12 +1,11 @@
 //! The `graph` application: edges are told to the vertices, and the rest is asked now and then how far it is.
 
+mod read;
 mod run;
 
-use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-use flate2::read::GzDecoder;
 use ringfleet_actors::graph::list;
 use ringfleet_actors::graph::serial;
 use ringfleet_actors::graph::tables::Results;
@@ -15,14 +14,9 @@ use ringfleet_actors::graph::vertex::{RankAsked, Ranked, Vertex};
 use crate::cmd::demo::application::{Application, Stage};
 use crate::cmd::demo::ask::ask_all;
 use crate::cmd::demo::checks::Checks;
-use crate::cmd::demo::stream::open_file;
-use crate::error::{CtlError, CtlResult};
+use crate::error::CtlResult;
 use crate::out;
 
-/// The graph that is built in: WordNet 3.0, under the licence at its top.
-static BUILT_IN: &[u8] = ringfleet_demo_data::WORDNET;
-/// Bytes of a list. A longer one is refused.
-const LIST_BYTES_MAX: u64 = 1 << 30;
 /// Rounds of PageRank.
 const ROUNDS: u32 = 20;
 /// How far a rank may be from that of a computation in floating point, relative to it.
@@ -39,19 +33,7 @@ impl Graph {
     /// # Errors
     /// What is wrong with the file, and in which line.
     pub fn open(path: Option<&Path>) -> CtlResult<Self> {
-        let (reader, name): (Box<dyn Read>, _) = match path {
-            Some(path) => (open_file(path)?, path.display().to_string()),
-            None => (Box::new(GzDecoder::new(BUILT_IN)), "the built-in graph".to_owned()),
-        };
-        let attempt = format!("reading {name}");
-        let mut text = Vec::new();
-        let read = reader.take(LIST_BYTES_MAX + 1).read_to_end(&mut text);
-        let bytes = read.map_err(|error| CtlError::usage(&attempt, error))?;
-        if bytes as u64 > LIST_BYTES_MAX {
-            return Err(CtlError::usage(attempt, format!("more than {LIST_BYTES_MAX} bytes")));
-        }
-        let graph = list::Graph::parse(&text).map_err(|error| CtlError::usage(attempt, error))?;
-        Ok(Self { graph })
+        Ok(Self { graph: read::graph(path)? })
     }
 }
 

@@ -1,8 +1,8 @@
 //! The `txmon` application: transactions are told to their accounts, and at the close of a day accounts are swept for round trips.
 
+mod read;
 mod run;
 
-use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,12 +16,8 @@ use ringfleet_actors::txmon::tables::{AlertRow, Results};
 use crate::cmd::demo::application::{Application, Stage};
 use crate::cmd::demo::ask::{ask_all, ask_each};
 use crate::cmd::demo::checks::Checks;
-use crate::cmd::demo::stream::open_file;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
-
-/// Bytes of a ledger. A longer one is refused.
-const LEDGER_BYTES_MAX: u64 = 1 << 30;
 
 /// The application with its ledger.
 pub struct Txmon {
@@ -35,15 +31,7 @@ impl Txmon {
     /// What is wrong with the file, and in which line.
     pub fn open(path: Option<&Path>) -> CtlResult<Self> {
         let Some(path) = path else { return Ok(Self { ledger: Model::BUILT_IN.ledger() }) };
-        let attempt = format!("reading {}", path.display());
-        let mut text = Vec::new();
-        let read = open_file(path)?.take(LEDGER_BYTES_MAX + 1).read_to_end(&mut text);
-        let bytes = read.map_err(|error| CtlError::usage(&attempt, error))?;
-        if bytes as u64 > LEDGER_BYTES_MAX {
-            return Err(CtlError::usage(attempt, format!("more than {LEDGER_BYTES_MAX} bytes")));
-        }
-        let ledger = ledger::Ledger::parse(&text).map_err(|error| CtlError::usage(attempt, error))?;
-        Ok(Self { ledger })
+        Ok(Self { ledger: read::ledger(path)? })
     }
 }
 

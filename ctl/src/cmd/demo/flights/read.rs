@@ -1,0 +1,104 @@
+//! Flight events from a file, one at a time.
+
+use std::borrow::Cow;
+use std::path::Path;
+
+use ringfleet_actors::flights::csv::{Event, HEADER};
+use ringfleet_records::Error;
+use ringfleet_records::read::{Column, Input, Options, Reader};
+
+use crate::cmd::demo::input::Table;
+use crate::error::{CtlError, CtlResult};
+use crate::files::count;
+
+/// The rows of the built-in file.
+const BUILT_IN_EVENTS: u64 = 336_776;
+
+/// Where the events come from.
+pub struct Events {
+    table: Table,
+    lines: u64,
+}
+
+impl Events {
+    /// Opens a file, or the built-in public-domain data of the US Bureau of Transportation Statistics.
+    pub fn open(path: Option<&Path>) -> CtlResult<Self> {
+        let columns: Vec<Column> = HEADER.split(',').map(Column::required).collect();
+        let start = |input, name: &str| Table::new(input, name, &columns, &Options::default());
+        let Some(path) = path else {
+            let table = start(Input::from_reader(ringfleet_demo_data::FLIGHTS), "built-in events")?;
+            return Ok(Self { table, lines: BUILT_IN_EVENTS });
+        };
+        let name = path.display().to_string();
+        let unreadable = |error: &dyn std::error::Error| CtlError::usage(format!("reading {name}"), error);
+        // It is read twice, because half-way is a place in the stream. A pipe can be read only once, so it is copied.
+        let mut copy = None;
+        if !path.is_file() {
+            let mut file = tempfile::NamedTempFile::new().map_err(|error| unreadable(&error))?;
+            let copied = if path.as_os_str() == "-" {
+                std::io::copy(&mut std::io::stdin(), &mut file)
+            } else {
+                std::fs::File::open(path).and_then(|mut pipe| std::io::copy(&mut pipe, &mut file))
+            };
+            copied.map_err(|error| unreadable(&error))?;
+            copy = Some(file);
+        }
+        let path = copy.as_ref().map_or(path, |copy| copy.path());
+        let open = || start(Input::open(path).map_err(|error| unreadable(&error))?, &name);
+        let lines = Self { table: open()?, lines: 0 }.check()?;
+        Ok(Self { table: open()?, lines })
+    }
+
+    /// Counts the rows. A few malformed ones are skipped later, but if most are, the file is not what it should be.
+    fn check(mut self) -> CtlResult<u64> {
+        let (mut malformed, mut first) = (0, None);
+        while let Some(parsed) = self.next(|_| ())? {
+            self.lines += 1;
+            if let Err(cause) = parsed {
+                malformed += 1;
+                first.get_or_insert(cause);
+            }
+        }
+        match first {
+            Some(first) if malformed * 2 > self.lines => {
+                Err(self.table.error(format_args!("{malformed} of {} malformed; {first}", count(self.lines, "row"))))
+            }
+            _ if self.lines == 0 => Err(self.table.error("no events in it")),
+            _ => Ok(self.lines),
+        }
+    }
+
+    /// How many rows there are, malformed ones included.
+    pub fn lines(&self) -> u64 {
+        self.lines
+    }
+
+    /// Passes the next event to `take`, or says where and why the row is malformed. `None` at the end.
+    pub(super) fn next(&mut self, take: impl FnOnce(&Event<'_>)) -> CtlResult<Option<Result<(), String>>> {
+        match self.table.reader.advance() {
+            Ok(true) => {}
+            Ok(false) => return Ok(None),
+            Err(error) if error.is_of_row() => return Ok(Some(Err(error.to_string()))),
+            Err(error) => return Err(self.table.error(error)),
+        }
+        let reader = &self.table.reader;
+        Ok(Some(values(reader).map_err(|error| error.to_string()).and_then(|values| {
+            let event = Event::from_columns(values.each_ref().map(|value| &**value));
+            event.map(|event| take(&event)).map_err(|cause| format!("{}: {cause}", reader.place()))
+        })))
+    }
+}
+
+/// The current row in the spelling of the built-in file.
+fn values(reader: &Reader) -> Result<[Cow<'_, str>; 12], Error> {
+    /// The carrier, the tail number and the two airports.
+    const CODES: [usize; 4] = [3, 5, 6, 7];
+    let mut values = [const { Cow::Borrowed("") }; 12];
+    for (column, value) in values.iter_mut().enumerate() {
+        *value = if CODES.contains(&column) { reader.text(column)? } else { reader.integer_text(column)? };
+        if CODES.contains(&column) && value.bytes().any(|byte| byte.is_ascii_lowercase()) {
+            value.to_mut().make_ascii_uppercase();
+        }
+    }
+    Ok(values)
+}

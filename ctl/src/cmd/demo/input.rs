@@ -1,0 +1,44 @@
+//! The input files of the applications, read as `load` reads them.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use ringfleet_records::read::{Column, Input, Options, Reader};
+
+use crate::error::{CtlError, CtlResult};
+
+/// Rows, and the name of their file for errors.
+pub struct Table {
+    pub reader: Reader,
+    name: String,
+}
+
+impl Table {
+    /// Opens a file, a pipe, or stdin for `-`.
+    pub fn open(path: &Path, columns: &[Column], options: &Options) -> CtlResult<Self> {
+        let name = path.display().to_string();
+        let input = Input::open(path).map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
+        Self::new(input, &name, columns, options)
+    }
+
+    pub fn new(input: Input, name: &str, columns: &[Column], options: &Options) -> CtlResult<Self> {
+        let reader = Reader::open(input, columns, options);
+        let reader = reader.map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
+        Ok(Self { reader, name: name.to_owned() })
+    }
+
+    /// Moves to the next row; `false` at the end.
+    pub fn advance(&mut self) -> CtlResult<bool> {
+        self.reader.advance().map_err(|error| self.error(error))
+    }
+
+    /// Something is wrong with the file.
+    pub fn error(&self, cause: impl Display) -> CtlError {
+        CtlError::usage(format!("reading {}", self.name), cause)
+    }
+
+    /// Something is wrong with the current row.
+    pub fn row_error(&self, cause: impl Display) -> CtlError {
+        self.error(format_args!("{}: {cause}", self.reader.place()))
+    }
+}
