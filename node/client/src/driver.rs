@@ -160,6 +160,8 @@ struct Driver {
     sender: mpsc::Sender<Input>,
     clock: HlcClock,
     asks: IdMap<u32, Sent>,
+    /// Replies that came from another shard before their ask was durable (C5).
+    early: BTreeMap<u32, Reply>,
     /// Whether an ask was handled and waits for a deferred reply, which any node may send; and when to look again.
     deferred: (bool, Instant),
     /// Whether the session has sent a message that only [`STREAMS_SINCE`] carries.
@@ -236,6 +238,7 @@ async fn drive(
         sender,
         clock: HlcClock::default(),
         asks: IdMap::default(),
+        early: BTreeMap::new(),
         deferred: (false, Instant::ZERO),
         is_extended: false,
         streams: Streams::new(directory.clone()),
@@ -462,7 +465,32 @@ impl Driver {
 
     fn end_ask(&mut self, number: u32, end: Result<Reply, AskError>) {
         self.asks.remove(&number);
+        self.early.remove(&number);
         self.shared.end_ask(number, end);
+    }
+
+    /// Whether an ask to a journaled set is not acknowledged yet.
+    fn awaits_journal(&self, number: u32) -> Option<ShardId> {
+        let sent = self.asks.get(&number).filter(|sent| self.outbound.is_journaled(sent.shard))?;
+        (sent.position >= self.left.get(&sent.shard.pack()).copied().unwrap_or_default()).then_some(sent.shard)
+    }
+
+    /// The asked shard's node holds its replies until the ask is durable. Another shard's wait here.
+    fn is_early(&self, number: u32, reply: &Envelope) -> bool {
+        self.awaits_journal(number).is_some_and(|asked| {
+            let route = self.routes.get(&reply.from_set).filter(|_| reply.from_set == asked.set.0);
+            route.and_then(|route| route.keys.shard_of(route.shards, reply.from_key)) != Some(asked.index)
+        })
+    }
+
+    fn end_early_asks(&mut self) {
+        for (number, reply) in std::mem::take(&mut self.early) {
+            if self.awaits_journal(number).is_some() {
+                self.early.insert(number, reply);
+            } else {
+                self.end_ask(number, Ok(reply));
+            }
+        }
     }
 
     /// Ends a message whose set has left the directory between its taking and its sending.
@@ -558,6 +586,7 @@ impl Driver {
             }
         }
         if sum != Counters::default() {
+            self.end_early_asks();
             let continuations = self.outbound.take_handled_continuations();
             sum.acked -= continuations;
             self.shared.release(continuations);
@@ -712,7 +741,12 @@ impl Driver {
             return self.shared.add_part(number, envelope.payload());
         } else {
             let Some((first, payload)) = peer.replies.push(&envelope) else { return };
-            Ok(Reply::new(first.kind, payload))
+            let reply = Reply::new(first.kind, payload);
+            if self.is_early(number, &envelope) {
+                self.early.insert(number, reply);
+                return;
+            }
+            Ok(reply)
         };
         self.end_ask(number, end);
     }

@@ -95,6 +95,7 @@ impl NodeProto {
                     self.reply(&totals.to_envelope());
                 }
                 self.unpark(session);
+                self.offer_unclaimed(session);
             }
         }
     }

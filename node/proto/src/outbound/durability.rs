@@ -1,12 +1,19 @@
 //! Channels to durable sets: frozen and recorded for a cut, purged by a rollback (C5).
 
-use ringfleet_abi::{LostReason, SetId};
+use ringfleet_abi::{LostReason, SetId, ShardId};
 
 use super::Outbound;
 use super::channel::Gate;
 use crate::durable::ChannelCut;
 
 impl Outbound {
+    /// Whether this client's messages to the shard are acknowledged only once they are durable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_journaled(&self, shard: ShardId) -> bool {
+        self.routes.of(shard).is_some_and(|route| route.journaled)
+    }
+
     /// Sends nothing to these sets. Channels to all others resume without a backoff.
     pub(crate) fn freeze(&mut self, sets: Vec<SetId>) {
         if sets == self.frozen {

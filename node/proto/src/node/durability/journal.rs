@@ -222,17 +222,14 @@ impl NodeProto {
         }
         let (group, messages) = (&mut self.durable.groups[at], u64::from(!envelope.is_control()));
         match &group.recovery {
-            Some(_) if matches!(group.phase, Phase::Stopping(_)) => {
-                self.ledger.lost[LostReason::ShardRestarted as usize] += messages;
-            }
-            Some(recovery) => {
+            Some(recovery) if !matches!(group.phase, Phase::Stopping(_)) => {
                 self.ledger.replies_out += messages;
                 // Session numbers of another cluster mean other clients here.
                 if !recovery.is_foreign {
                     self.keep_unclaimed(envelope);
                 }
             }
-            None => {
+            _ => {
                 let journal = &mut group.journal;
                 journal.held_replies += messages;
                 journal.asks.get_mut(&envelope.to_key).unwrap_or(&mut journal.open.replies).push(*envelope);

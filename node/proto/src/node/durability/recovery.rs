@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfleet_abi::{DeviceIndex, ShardId};
+use ringfleet_abi::{DeviceIndex, SessionId, ShardId};
 
 use super::paused::Step;
 use super::{Group, Phase};
@@ -86,6 +86,8 @@ impl NodeProto {
     }
 
     pub(super) fn stop_group(&mut self, group: &mut Group) -> Option<Phase> {
+        // The last replies of the old shards.
+        self.discard_journal(group);
         let sets = &group.view.sets;
         self.outbound.drop_between(sets);
         if let Phase::Stopping(Some(flush)) = &group.phase {
@@ -218,6 +220,9 @@ impl NodeProto {
         self.durable.jobs.extend(group.set_problem(None));
         self.durable.jobs.push_back(group.report(event));
         group.recovery = None;
+        let mut sessions: Vec<u32> = self.clients.keys().copied().collect();
+        sessions.sort_unstable();
+        sessions.into_iter().for_each(|session| self.offer_unclaimed(SessionId(session)));
         Some(Phase::Running)
     }
 }

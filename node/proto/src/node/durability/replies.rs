@@ -1,6 +1,7 @@
 //! Durable replies that their client has not received: those of a replay, and those that found no connection (C4, C5).
 //!
-//! The client resends an unacknowledged ask, the duplicate filter drops it, and the reply comes from here.
+//! The client resends an unacknowledged ask, the duplicate filter drops it, and the reply comes from here. An ask with a deferred reply
+//! is acknowledged and not resent, so a session is also offered its newest replies. A client ignores those that it does not wait for.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,10 +16,27 @@ use crate::wire::RunHeader;
 const CHANNEL_SLOTS_MAX: usize = 4 << 10;
 /// Slots kept in all; the oldest session's are dropped.
 const SLOTS_MAX: usize = 256 << 10;
+/// Replies offered to a session, from all shards together.
+const OFFERED_MAX: usize = 4 << 10;
+
+#[derive(Debug, Default)]
+struct Replies {
+    slots: VecDeque<Envelope>,
+    is_offered: bool,
+}
+
+impl Replies {
+    /// All slots of the newest `count` asks.
+    fn newest(&mut self, count: usize) -> &[Envelope] {
+        let slots = self.slots.make_contiguous();
+        let asks = slots.chunk_by(|one, next| one.to_key == next.to_key);
+        &slots[slots.len() - asks.rev().take(count).map(<[Envelope]>::len).sum::<usize>()..]
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Unclaimed {
-    by_channel: BTreeMap<(SessionId, ShardId), VecDeque<Envelope>>,
+    by_channel: BTreeMap<(SessionId, ShardId), Replies>,
     slots: usize,
 }
 
@@ -27,14 +45,14 @@ impl NodeProto {
         let (Some((session, 1..)), Some(shard)) = (reply.to().as_client(), sender(&self.sets, reply)) else { return };
         let Unclaimed { by_channel, slots } = &mut self.durable.unclaimed;
         let replies = by_channel.entry((session, shard)).or_default();
-        if replies.len() == CHANNEL_SLOTS_MAX {
-            replies.pop_front();
-        } else {
-            *slots += 1;
+        if replies.slots.len() == CHANNEL_SLOTS_MAX {
+            let oldest = replies.slots.iter().take_while(|slot| slot.to_key == replies.slots[0].to_key).count();
+            *slots -= replies.slots.drain(..oldest).len();
         }
-        replies.push_back(*reply);
+        replies.slots.push_back(*reply);
+        (replies.is_offered, *slots) = (false, *slots + 1);
         if *slots > SLOTS_MAX {
-            *slots -= by_channel.pop_first().map_or(0, |(_, replies)| replies.len());
+            *slots -= by_channel.pop_first().map_or(0, |(_, replies)| replies.slots.len());
         }
     }
 
@@ -42,18 +60,29 @@ impl NodeProto {
     pub(super) fn forget_unclaimed(&mut self, sets: &[u16]) {
         let Unclaimed { by_channel, slots } = &mut self.durable.unclaimed;
         by_channel.retain(|(_, shard), _| !sets.contains(&shard.set.0));
-        *slots = by_channel.values().map(VecDeque::len).sum();
+        *slots = by_channel.values().map(|replies| replies.slots.len()).sum();
     }
 
-    /// Sends as many of the newest replies as the client has duplicates to resend. It ignores those that it does not wait for.
+    /// Sends a connected session the newest replies of each shard, once.
+    pub(in crate::node) fn offer_unclaimed(&mut self, session: SessionId) {
+        let later = self.durable.unclaimed.by_channel.range_mut((session, ShardId::default())..);
+        let channels = later.take_while(|((of, _), _)| *of == session).map(|(_, replies)| replies);
+        let channels: Vec<&mut Replies> = channels.filter(|replies| !replies.is_offered).collect();
+        let (each, mut offered) = (OFFERED_MAX.div_ceil(channels.len().max(1)), Vec::new());
+        for replies in channels {
+            replies.is_offered = true;
+            offered.extend_from_slice(replies.newest(each));
+        }
+        offered.iter().for_each(|reply| _ = self.reply(reply));
+    }
+
+    /// Sends as many of the newest replies as the client has duplicates to resend.
     #[inline]
     pub(super) fn resend_unclaimed(&mut self, source: u32, of: Source, run: &RunHeader) {
         let Source::Client(session) = of else { return };
         let Some(mut replies) = self.durable.unclaimed.by_channel.remove(&(session, run.shard)) else { return };
-        self.durable.unclaimed.slots -= replies.len();
+        self.durable.unclaimed.slots -= replies.slots.len();
         let duplicates = self.inbound.duplicates_from(source, run) as usize;
-        let asks = replies.make_contiguous().chunk_by(|one, next| one.to_key == next.to_key);
-        let wanted: usize = asks.rev().take(duplicates).map(<[Envelope]>::len).sum();
-        replies.range(replies.len() - wanted..).for_each(|reply| _ = self.reply(reply));
+        replies.newest(duplicates).iter().for_each(|reply| _ = self.reply(reply));
     }
 }
