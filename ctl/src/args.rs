@@ -79,8 +79,9 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
 
 /// The verbs.
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "there is one per process, and boxing a variant would change the API")]
 pub enum Verb {
-    /// Run a sample application on a temporary cluster, through a leader failover, and verify the results.
+    /// Run a sample application on a temporary cluster, through a node crash and a leader failover, and verify the results.
     #[cfg(feature = "demo")]
     Demo(cmd::demo::DemoArgs),
     /// Create a crate with an actor, a manifest, a unit test and a client.
@@ -134,6 +135,9 @@ pub enum Verb {
     Uncordon(cmd::migrate::drain::CordonArgs),
     /// Even out shards over workers.
     Rebalance(cmd::migrate::rebalance::RebalanceArgs),
+    /// Take, list, verify and restore checkpoints of durable sets.
+    #[command(subcommand)]
+    Checkpoint(cmd::checkpoint::CheckpointVerb),
     /// Delete a set with all its actors.
     Delete(cmd::delete::DeleteArgs),
     /// Show the cluster's health and summarise its state.

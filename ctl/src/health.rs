@@ -3,6 +3,7 @@
 use std::fmt;
 
 use indicatif::HumanBytes;
+use ringfleet_proto::control::durability::GroupInfo;
 use ringfleet_proto::control::{
     AdminAnswer, AdminVerb, ClusterStatus, CoordinatorInfo, NodeInfo, NodeState, SetInfo, SetState,
 };
@@ -11,6 +12,7 @@ use serde::Serialize;
 use crate::app::{Cluster, unexpected};
 use crate::cmd::get;
 use crate::error::CtlResult;
+use crate::groups;
 
 const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
 
@@ -39,6 +41,7 @@ pub struct ClusterState {
     nodes: Vec<NodeInfo>,
     coordinators: Vec<CoordinatorInfo>,
     sets: Vec<SetInfo>,
+    pub groups: Vec<GroupInfo>,
     now_s: u64,
 }
 
@@ -83,9 +86,13 @@ impl ClusterState {
             AdminAnswer::Status(status) => status,
             other => return Err(unexpected(attempt, &other)),
         };
-        let (nodes, coordinators, sets) =
-            tokio::try_join!(get::nodes(cluster), get::coordinators(cluster), get::sets(cluster))?;
-        Ok(Self { status, nodes, coordinators, sets, now_s: cluster.env.wall_ms() / 1000 })
+        let (nodes, coordinators, sets, groups) = tokio::try_join!(
+            get::nodes(cluster),
+            get::coordinators(cluster),
+            get::sets(cluster),
+            groups::list(cluster)
+        )?;
+        Ok(Self { status, nodes, coordinators, sets, groups, now_s: cluster.env.wall_ms() / 1000 })
     }
 
     pub fn live_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
@@ -98,6 +105,9 @@ impl ClusterState {
             problems.push("no node is alive".to_owned());
         }
         problems.extend(self.sets.iter().filter(|set| set.state == SetState::Active).filter_map(set_problem));
+        problems.extend(self.groups.iter().flat_map(|group| groups::problems(group, self.now_s * 1000)));
+        let of_groups: std::collections::BTreeSet<_> = self.groups.iter().flat_map(|group| &group.warnings).collect();
+        warnings.extend(of_groups.into_iter().cloned());
         let silent = self.coordinators.iter().filter(|coordinator| coordinator.unreachable);
         problems
             .extend(silent.map(|coordinator| format!("coordinator {} does not answer the leader", coordinator.name)));
@@ -151,7 +161,7 @@ mod tests {
             "releasing": 0, "in_effect": 8, "workers_used": 2, "code_hash": 1, "layout_hash": 1,
         });
         let (status, nodes, sets) = from_value(json!([status, [node("n1"), node("n2")], [set]])).unwrap();
-        ClusterState { status, nodes, sets, coordinators: Vec::new(), now_s: NOW_S }
+        ClusterState { status, nodes, sets, coordinators: Vec::new(), groups: Vec::new(), now_s: NOW_S }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //!   <folder>/ca/                   the cluster's CA
 //!            operator/ client/ viewer/   identities of people and programs
 //!            <process>/            identity, settings, log, and for a coordinator its data
+//!            store/                checkpoints and journals, unless the nodes are given a --store
 //!            cluster.yaml          what runs, to find it again
 //! ```
 //! Every process is this very executable with the verb `coordinator` or `node`, in a process group of its own, so that a Ctrl-C
@@ -45,6 +46,8 @@ const VALID_FOR: Duration = Duration::from_secs(365 * 24 * 3600);
 const POLL: Duration = Duration::from_millis(25);
 /// The file that says what runs.
 const STATE_FILE: &str = "cluster.yaml";
+/// The folder of the nodes' store.
+const STORE: &str = "store";
 /// The roles of people and programs that get an identity.
 const PEOPLE: [Role; 3] = [Role::Operator, Role::Client, Role::Viewer];
 
@@ -373,8 +376,10 @@ impl LocalCluster {
             _ => Command::new(&self.executable),
         };
         command.args(&process.args).stdin(Stdio::null()).stdout(log.try_clone().map_err(io)?).stderr(log);
-        // Its settings are all on its command line.
+        // It takes no settings from the environment of this process.
         command.env_remove("RINGFLEET_LOG").env_remove("RINGFLEET_CONFIG").env_remove("RINGFLEET_CONTEXT");
+        // Not a flag: an older executable would refuse it, and a cluster that an older one made has none.
+        command.env(crate::node_store::VARIABLE, self.folder.join(STORE));
         command.process_group(0);
         if self.die_with_parent {
             command.args(["--parent", &std::process::id().to_string()]);
@@ -456,7 +461,7 @@ impl LocalCluster {
     /// The folders that are its own, with everything in them.
     fn folders(&self) -> impl Iterator<Item = PathBuf> {
         let processes = self.processes.iter().map(|process| process.name.as_str());
-        let names = processes.chain(PEOPLE.iter().map(|role| role.as_str())).chain(["ca"]);
+        let names = processes.chain(PEOPLE.iter().map(|role| role.as_str())).chain(["ca", STORE]);
         names.map(|name| self.folder.join(name))
     }
 

@@ -117,6 +117,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Doctor(args) => cmd::doctor::run(app, &args),
         Verb::Bench(cmd::bench::BenchVerb::Bank(args)) => cmd::bench_bank::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Migrate(args)) => cmd::bench_migrate::run(app, &args).await,
+        Verb::Bench(cmd::bench::BenchVerb::Durability(args)) => cmd::bench_durability::run(app, &args).await,
         Verb::Bench(verb) => cmd::bench::run(app, &verb),
         Verb::Device(verb) => cmd::device::run(app, &verb),
         Verb::Ca(verb) => cmd::ca::run(app, &verb),
@@ -135,6 +136,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Cordon(args) => cmd::migrate::drain::run_cordon(app, &args, true).await,
         Verb::Uncordon(args) => cmd::migrate::drain::run_cordon(app, &args, false).await,
         Verb::Rebalance(args) => cmd::migrate::rebalance::run(app, &args).await,
+        Verb::Checkpoint(verb) => cmd::checkpoint::run(app, &verb).await,
         Verb::Delete(args) => cmd::delete::run(app, &args).await,
         #[cfg(feature = "top")]
         Verb::Top(args) => cmd::top::run(app, &args).await,

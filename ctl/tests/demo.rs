@@ -30,6 +30,7 @@ fn demonstrate(arguments: &str, expected: &str, checks: &[&str]) {
     let explained = stderr.contains("devices: n1 on cpu:2")
         && (stderr.contains("no GPU is used: ") || stderr.contains("is not used: "));
     assert!(explained || stderr.contains("devices: n1 on gpu:"), "{stderr}");
+    assert!(stderr.contains("killing node ") && stderr.contains("s after the kill from checkpoint "), "{stderr}");
     let (tables, sum) = stdout.split_once("MESSAGE ACCOUNTING, all nodes\n").expect("the sum is last");
     assert_eq!(tables, expected, "{stdout}");
     assert!(sum.contains(" + in flight 0 + dead-lettered 0 + lost 0"), "{sum}");

@@ -66,6 +66,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
     if done.is_empty() {
         return ended;
     }
+    crate::groups::warn(&cluster, &done.iter().map(|applied| applied.name.as_str()).collect::<Vec<_>>()).await;
     out::print(app.global.output, &done, |done| {
         done.iter().map(|applied| format!("{} {}\n", applied.name, change_word(applied.change))).collect()
     })?;

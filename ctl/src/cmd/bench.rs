@@ -26,6 +26,8 @@ pub enum BenchVerb {
     Bank(super::bench_bank::BankArgs),
     /// Measure live migration on a temporary local cluster: pause, effect on other shards, drain rate.
     Migrate(super::bench_migrate::MigrateArgs),
+    /// Measure checkpoints, the journal and a recovery on temporary local clusters, against volatile sets.
+    Durability(super::bench_durability::DurabilityArgs),
 }
 
 /// Arguments of `bench device`.

@@ -11,6 +11,7 @@ use crate::cmd::get_devices;
 use crate::cmd::migrate::show;
 use crate::cmd::status::failed_shards;
 use crate::error::CtlResult;
+use crate::groups;
 use crate::out::{self, thousands};
 
 /// What can be described.
@@ -57,11 +58,15 @@ async fn set(app: &App, name: &str) -> CtlResult {
     };
     let directory = directory(&cluster).await?;
     let rows: Vec<ShardRow> = detail.shards.iter().map(|shard| ShardRow::of(shard, &directory)).collect();
-    let value = json!({ "info": detail.info, "layout": detail.layout, "builds": detail.builds, "shards": rows });
-    out::print(app.global.output, &value, |_| format!("{}\n{}", set_page(&detail), shards_table(&rows)))
+    let group = groups::list(&cluster).await?.into_iter().find(|group| group.sets.iter().any(|set| set == name));
+    let recovery = group.iter().flat_map(|group| groups::properties(group, app.env.wall_ms())).collect();
+    let value = json!({
+        "info": detail.info, "layout": detail.layout, "builds": detail.builds, "shards": rows, "group": group,
+    });
+    out::print(app.global.output, &value, |_| format!("{}\n{}", set_page(&detail, recovery), shards_table(&rows)))
 }
 
-fn set_page(detail: &SetDetail) -> String {
+fn set_page(detail: &SetDetail, recovery: Vec<(&str, String)>) -> String {
     let (info, spec) = (&detail.info, &detail.info.document.spec);
     let word = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let nodes = if spec.placement.nodes.is_empty() { "anywhere".to_owned() } else { spec.placement.nodes.join(" ") };
@@ -94,6 +99,7 @@ fn set_page(detail: &SetDetail) -> String {
         ("layout", detail.layout.clone()),
     ];
     lines.extend(super::rollout::properties(detail));
+    lines.extend(recovery);
     out::properties(&lines)
 }
 

@@ -77,6 +77,9 @@ pub struct UpArgs {
     /// Duration of node leases [default: 3000].
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u32>,
+    /// Store for durable sets, as in `node --store`. `dev down` leaves it alone [default: `store` in the cluster's folder].
+    #[arg(long, value_name = "URL", value_parser = |text: &str| crate::node_store::location(text).map(|store| store.to_string()))]
+    pub store: Option<String>,
 }
 
 /// Arguments of `dev down`.
@@ -85,7 +88,7 @@ pub struct DownArgs {
     /// Where it is.
     #[command(flatten)]
     pub place: WhereArgs,
-    /// Keep the coordinators' data, certificates and logs for the next `dev up`.
+    /// Keep the coordinators' data, the store, certificates and logs for the next `dev up`.
     #[arg(long)]
     pub keep_data: bool,
 }
@@ -141,6 +144,7 @@ fn refuse_changes(args: &UpArgs, cluster: &LocalCluster) -> CtlResult {
         ("--nodes", args.nodes.is_none_or(|count| usize::from(count) == of(Kind::Node).count())),
         ("--workers", args.workers.is_none_or(|count| count.to_string() == told(Kind::Node, "--workers"))),
         ("--devices", devices.is_none_or(|list| list == told(Kind::Node, "--devices"))),
+        ("--store", args.store.as_ref().is_none_or(|store| store == told(Kind::Node, "--store"))),
         ("--lease-ms", args.lease_ms.is_none_or(|ms| ms.to_string() == told(Kind::Coordinator, "--lease-ms"))),
     ];
     match same.iter().find(|(_, same)| !same) {
@@ -181,6 +185,7 @@ async fn up(app: &App, args: &UpArgs) -> CtlResult {
             config.workers = args.workers.unwrap_or(config.workers);
             config.devices = announce_devices(args.devices.as_deref().unwrap_or("auto"), config.nodes, config.workers)?;
             config.lease_ms = Some(args.lease_ms.unwrap_or(LEASE_MS_DEFAULT));
+            config.node_args.extend(args.store.iter().flat_map(|store| ["--store".to_owned(), store.clone()]));
             config.log = app.global.log.clone().unwrap_or(config.log);
             LocalCluster::create(&app.env, &config)?
         }
@@ -386,7 +391,9 @@ mod tests {
         let folder = home.path().join("dev");
         let story = |env: Env| async move {
             let cluster = made(&env, &folder);
-            for other in ["--coordinators 1", "--nodes 5", "--workers 3", "--devices cpu:3", "--lease-ms 900"] {
+            for other in
+                ["--coordinators 1", "--nodes 5", "--workers 3", "--devices cpu:3", "--lease-ms 900", "--store /s"]
+            {
                 let error = dev(&env, &format!("up {other}"), &folder).await.expect_err("refused");
                 let flag = other.split(' ').next().expect("the flag");
                 assert!(error.exit == Exit::Usage && error.text.contains(&format!("a different {flag}; ")), "{error}");

@@ -65,6 +65,10 @@ pub struct NodeArgs {
     /// Folder for the records of suspect devices [default: ~/.local/state/ringfleet/CLUSTER/NODE].
     #[arg(long, value_name = "FOLDER")]
     pub state: Option<PathBuf>,
+    /// Where durable sets keep checkpoints and journals: a folder or s3://BUCKET/PREFIX that all nodes share, or `none`
+    /// [default: ~/.local/share/ringfleet/stores/CLUSTER].
+    #[arg(long, value_name = "URL", env = crate::node_store::VARIABLE)]
+    pub store: Option<String>,
     /// Cache folder for compiled GPU kernels [default: ~/.cache/ringfleet/cubin].
     #[arg(long, value_name = "FOLDER")]
     pub cubin_cache: Option<PathBuf>,
@@ -144,7 +148,7 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
     if let Some(parent) = args.parent {
         settings::die_with_parent(parent)?;
     }
-    let (config, options) = config(app, args)?;
+    let (config, options) = config(app, args).await?;
     if let Some(finding) = crate::udp_buffers::check() {
         tracing::warn!(granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }
@@ -166,7 +170,7 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
     })
 }
 
-fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOptions)> {
+async fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOptions)> {
     let from_file: NodeArgs = settings::load(flags.file.as_deref())?;
     let attempt = "reading the settings";
     let files = IdentityFiles::merged(
@@ -222,6 +226,8 @@ fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOptions)> {
     let own_state = || settings::state_folder().map(|all| all.join(peer.cluster()).join(peer.name()));
     let state = flags.state.or(from_file.state).or_else(own_state);
     let mut options = NodeOptions::default();
+    options.store =
+        crate::node_store::choose(&app.env, flags.store.or(from_file.store).as_deref(), peer.cluster()).await?;
     options.drain_timeout = flags.drain_timeout.or(from_file.drain_timeout);
     options.queue_memory_bytes =
         flags.queue_memory_mib.or(from_file.queue_memory_mib).map(|mib| u64::from(mib.get()) << 20);

@@ -1,12 +1,13 @@
 //! `ringfleet status`
 
 use ringfleet_proto::control::ClusterStatus;
+use ringfleet_proto::control::durability::GroupInfo;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::error::{CtlError, CtlResult};
 use crate::health::{ClusterState, Health};
-use crate::out;
+use crate::{groups, out};
 
 #[derive(Serialize)]
 struct Page<'a> {
@@ -14,6 +15,7 @@ struct Page<'a> {
     status: &'a ClusterStatus,
     #[serde(flatten)]
     health: &'a Health,
+    groups: &'a [GroupInfo],
 }
 
 /// Prints the cluster in one page.
@@ -30,7 +32,8 @@ pub(crate) async fn check(app: &App) -> CtlResult {
 async fn print(app: &App) -> CtlResult<Health> {
     let state = ClusterState::read(&app.cluster()?).await?;
     let health = state.health();
-    out::print(app.global.output, &Page { status: &state.status, health: &health }, |Page { status: s, .. }| {
+    let page = Page { status: &state.status, health: &health, groups: &state.groups };
+    out::print(app.global.output, &page, |Page { status: s, .. }| {
         let shards = format!(
             "{} resident ({} in effect{}), {} pending, {} releasing",
             s.shards_resident,
@@ -50,6 +53,13 @@ async fn print(app: &App) -> CtlResult<Health> {
             ("log index", format!("{} (placement {})", s.last_index, s.index)),
             ("lease", format!("{} ms", s.lease_ms)),
         ];
+        for group in &state.groups {
+            let (name, now_ms) = (&group.name, app.env.wall_ms());
+            lines.push(("checkpoint", format!("group {name}: {}", groups::last_checkpoint(group, now_ms))));
+            let finished = group.recovery.iter().filter(|last| last.finished_ms.is_some());
+            lines
+                .extend(finished.map(|last| ("recovery", format!("group {name}: {}", groups::recovery(last, now_ms)))));
+        }
         lines.extend(health.problems.iter().skip(1).map(|problem| ("problem", problem.clone())));
         lines.extend(health.warnings.iter().map(|warning| ("warning", warning.clone())));
         out::properties(&lines)

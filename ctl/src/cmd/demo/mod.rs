@@ -6,8 +6,9 @@
 //!                                                                        apply and use a second set
 //! ```
 //! The checks, all of which must hold for exit code 0:
+//! - early in the application a node was killed, and the journaled sets recovered (C5);
 //! - the leader was killed, and a second set was applied and used, before the application ended;
-//! - before that, a node was drained and another added, and every shard kept its state (C8);
+//! - in between, a node was drained and another added, and every shard kept its state (C8);
 //! - every message was acknowledged as handled, none lost (C3);
 //! - every result is equal to that of a computation written independently of the actors;
 //! - the conservation sum of all nodes is exact and nothing is in flight (C7);
@@ -17,6 +18,7 @@ mod application;
 mod ask;
 mod chaos;
 mod checks;
+mod crash;
 pub mod flights;
 pub mod graph;
 mod half_way;
@@ -34,6 +36,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use ringfleet_client::Session;
 use ringfleet_link::Role;
+use ringfleet_proto::control::Durability;
 use tempfile::TempDir;
 
 use crate::app::{App, Cluster};
@@ -100,6 +103,9 @@ pub struct DemoArgs {
     /// Cut each link between nodes and to the client for a second, at random moments.
     #[arg(long)]
     pub chaos: bool,
+    /// Run without checkpoints and journal, and kill no node.
+    #[arg(long)]
+    pub volatile: bool,
 }
 
 /// Runs the demonstration.
@@ -167,7 +173,8 @@ async fn story<A: Application>(
     cluster.wait_ready(app.env.now() + START_PATIENCE).await?;
 
     let mut operator = Cluster::of(&app.env, &cluster.context(Role::Operator), CALL_PATIENCE)?;
-    for located in document::parse(A::SETS.0, A::SETS.1)? {
+    for mut located in document::parse(A::SETS.0, A::SETS.1)? {
+        located.set.spec.durability = if args.volatile { Durability::Volatile } else { Durability::Journal };
         operator.deadline = app.env.now() + CALL_PATIENCE;
         let name = located.set.metadata.name.clone();
         apply::apply(&operator, located.set, &located.place, true).await?;
@@ -184,11 +191,14 @@ async fn story<A: Application>(
     let stage = Stage { env: &app.env, session: &session, progress: &progress, half_way: &half_way, span_min };
     let chaos = proxies.as_ref().map(|proxies| proxies.cut_links(&app.env));
     let running = application.run(&stage);
-    let mut migrated = false;
+    let (mut migrated, mut recovered) = (false, crash::Recovered::default());
     let meanwhile = async {
         tokio::select! {
             () = progress.started(&app.env) => {}
             () = half_way.reached() => {}
+        }
+        if !args.volatile {
+            recovered = crash::run(&operator, cluster, &progress).await?;
         }
         migrated = reshape::run(&operator, cluster, spare.as_deref(), &progress).await?;
         leader::kill_and_go_on(app, &operator, cluster, &session, &half_way, &progress).await
@@ -209,9 +219,9 @@ async fn story<A: Application>(
     let what = "a second set was applied and used before the application ended";
     checks.check(what, meanwhile.used, || meanwhile.what.clone());
     if migrated {
-        reshape::check(&operator, &mut checks).await?;
+        reshape::check(&operator, &recovered, &mut checks).await?;
     }
-    judge::<A>(told, &stage, &pages, &mut checks).await?;
+    judge::<A>(told, &stage, &pages, &recovered, &mut checks).await?;
     if let Some(proxies) = &proxies {
         let (links, cuts, dropped) = proxies.counts();
         out::say(format_args!("chaos: {cuts} cuts of {links} links, {dropped} datagrams dropped"));
@@ -224,7 +234,13 @@ async fn story<A: Application>(
 }
 
 /// Checks acknowledgements, results and the conservation sum, and prints the results.
-async fn judge<A: Application>(told: A::Told, stage: &Stage<'_>, pages: &[String], checks: &mut Checks) -> CtlResult {
+async fn judge<A: Application>(
+    told: A::Told,
+    stage: &Stage<'_>,
+    pages: &[String],
+    recovered: &crash::Recovered,
+    checks: &mut Checks,
+) -> CtlResult {
     let counters = stage.session.counters();
     let complete = counters.outstanding() == 0 && counters.lost == 0;
     checks.check("every message was acknowledged, none lost", complete, || format!("{counters:?}"));
@@ -236,8 +252,16 @@ async fn judge<A: Application>(told: A::Told, stage: &Stage<'_>, pages: &[String
     let sum = wait_quiet(stage.env, pages).await?;
     out::write_text(&format!("MESSAGE ACCOUNTING, all nodes\n{sum}\n"))?;
     checks.check("every message is accounted for", sum.holds() && sum.in_flight == 0, || format!("{sum:?}"));
-    let clean = sum.dead_lettered == 0 && sum.lost == 0;
-    checks.check("nothing was dead-lettered or lost between actors", clean, || format!("{sum:?}"));
+    let clean = sum.dead_lettered == 0 && sum.lost == recovered.discarded;
+    if recovered.discarded > 0 {
+        out::say(format_args!(
+            "the rollback discarded {} messages in flight, which count as lost",
+            recovered.discarded
+        ));
+    }
+    let what = "nothing was dead-lettered or lost between actors";
+    let what = if recovered.discarded > 0 { format!("{what}, except in the rollback") } else { what.to_owned() };
+    checks.check(&what, clean, || format!("{sum:?}"));
     Ok(())
 }
 

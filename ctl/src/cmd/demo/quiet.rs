@@ -42,7 +42,8 @@ pub async fn wait_quiet(env: &Env, pages: &[String]) -> CtlResult<Conservation> 
     }
 }
 
-async fn conservation(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
+/// The sum over all nodes now.
+pub async fn conservation(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
     let mut sum = Conservation::default();
     for page in pages {
         let text = http::get(env, page, "/metrics", PAGE_PATIENCE).await?;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use ringfleet_proto::control::{AdminVerb, Destination};
+use ringfleet_proto::control::{AdminVerb, Destination, ShardView};
 
 use crate::app::Cluster;
 use crate::cmd::demo::checks::Checks;
+use crate::cmd::demo::crash::Recovered;
 use crate::cmd::demo::progress::Progress;
 use crate::cmd::get;
 use crate::cmd::migrate::{drain::drain, move_shard::move_shard, rebalance::wait_moved, wait::shards};
@@ -13,11 +14,12 @@ use crate::error::{CtlError, CtlResult};
 use crate::local::LocalCluster;
 
 /// How long each step may take.
-const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Shards of each set that a single node moves.
 const LOCAL_MOVES: u16 = 4;
 
-fn renewed(operator: &Cluster) -> Cluster {
+/// The same cluster, with the time of one step.
+pub fn renewed(operator: &Cluster) -> Cluster {
     Cluster { client: operator.client.clone(), env: operator.env.clone(), deadline: operator.env.now() + STEP_TIMEOUT }
 }
 
@@ -69,11 +71,12 @@ async fn between_workers(operator: &Cluster, progress: &Progress) -> CtlResult<b
     Ok(moved > 0)
 }
 
-/// Checks that shards were migrated and that none started empty a second time.
-pub async fn check(operator: &Cluster, checks: &mut Checks) -> CtlResult {
+/// Checks that shards were migrated and that none was started again, other than by the recovery.
+pub async fn check(operator: &Cluster, recovered: &Recovered, checks: &mut Checks) -> CtlResult {
     let all = get::directory(&renewed(operator)).await?.shards;
     let moves: u32 = all.iter().map(|shard| shard.moves).sum();
-    let reset = all.iter().filter(|shard| shard.epoch != u64::from(shard.moves) + 1).count();
+    let started = |shard: &ShardView| recovered.epochs.get(&shard.shard_id()).copied().unwrap_or(1);
+    let reset = all.iter().filter(|shard| shard.epoch != u64::from(shard.moves) + started(shard)).count();
     let what = "shards migrated with their state before the application ended (C8)";
     checks.check(what, moves > 0 && reset == 0, || format!("{moves} migrations, {reset} shards reset"));
     Ok(())

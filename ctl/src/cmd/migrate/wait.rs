@@ -34,6 +34,8 @@ pub struct Waiter {
     timeout: Duration,
     started: Instant,
     shown: (Instant, String),
+    /// The command that shows further progress.
+    follow: &'static str,
 }
 
 impl Waiter {
@@ -41,14 +43,25 @@ impl Waiter {
     pub fn new(cluster: &Cluster, timeout: Duration) -> Self {
         let (started, per_request) = (cluster.env.now(), cluster.time_left());
         let cluster = Cluster { client: cluster.client.clone(), env: cluster.env.clone(), deadline: cluster.deadline };
-        Self { cluster, per_request, timeout, started, shown: (started, String::new()) }
+        Self {
+            cluster,
+            per_request,
+            timeout,
+            started,
+            shown: (started, String::new()),
+            follow: "ringfleet get migrations",
+        }
+    }
+
+    pub(crate) fn followed_by(self, follow: &'static str) -> Self {
+        Self { follow, ..self }
     }
 
     /// Shows `progress` if it is due, and sleeps until the next poll.
     pub async fn pause(&mut self, attempt: &str, progress: String) -> CtlResult {
         let now = self.cluster.env.now();
         if now - self.started >= self.timeout {
-            let cause = format!("timed out ({progress}); the cluster continues, see `ringfleet get migrations`");
+            let cause = format!("timed out ({progress}); the cluster continues, see `{}`", self.follow);
             return Err(CtlError::unreachable(attempt, cause));
         }
         if now - self.shown.0 >= PROGRESS_EVERY && progress != self.shown.1 {

@@ -1,0 +1,233 @@
+//! `ringfleet bench durability`: what checkpoints and the journal cost, and how long a recovery takes, on a temporary local cluster.
+
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::HumanBytes;
+use ringfleet_actor::prelude::*;
+use ringfleet_actors::counter::{Add, Count, Counter, Read};
+use ringfleet_client::{Session, Tell};
+use ringfleet_link::Role;
+use ringfleet_proto::control::{ActorSet, AdminVerb, Durability, Keys};
+use serde::Serialize;
+
+use crate::app::{App, Cluster};
+use crate::args::duration;
+use crate::cmd::bench_bank::Bank;
+use crate::cmd::{apply, get, tell};
+use crate::devices::devices_of_nodes;
+use crate::error::{CtlError, CtlResult, chain};
+use crate::local::{LocalCluster, LocalConfig};
+use crate::metrics::Metrics;
+use crate::out::{self, Table, thousands};
+use crate::settings::asked_to_stop;
+use crate::{groups, http};
+
+const ATTEMPT: &str = "measuring durability";
+/// How long any one step may take.
+const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+/// Transfers in flight.
+const CHAINS: u32 = 4096;
+/// Counters, and the tells of one call.
+const BATCH: u64 = 1024;
+const SHARDS: u16 = 64;
+const POLL: Duration = Duration::from_millis(20);
+
+/// Arguments of `bench durability`.
+#[derive(Debug, Args)]
+pub struct DurabilityArgs {
+    /// Actors in the set that is checkpointed.
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(64..=1 << 26))]
+    actors: u32,
+    /// How long each load runs. Make it several intervals.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
+    duration: Duration,
+    /// Time between checkpoints.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
+    interval: Duration,
+    /// Number of nodes.
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=16))]
+    nodes: u16,
+    /// Devices of the nodes: auto (a GPU each while there are some), or a list as for `node --devices`.
+    #[arg(long, value_name = "LIST", default_value = "cpu")]
+    devices: String,
+    /// The store, which keeps the objects afterwards [default: a temporary folder].
+    #[arg(long, value_name = "URL", value_parser = crate::node_store::location)]
+    store: Option<ringfleet_store::Location>,
+}
+
+#[derive(Debug, Serialize)]
+struct Run {
+    durability: Durability,
+    actor_messages_per_second: f64,
+    tells_per_second: f64,
+    /// Of the last checkpoint under the load between actors: the longest pause of a node, and the size.
+    pause_ms: Option<f64>,
+    checkpoint_bytes: Option<u64>,
+    /// The most resident memory of an agent, before the kill.
+    peak_bytes: Option<u64>,
+    /// From SIGKILL to a node until actors answer again, the lease included.
+    recovery_seconds: Option<f64>,
+}
+
+fn failed(error: impl std::error::Error) -> CtlError {
+    CtlError::failed(ATTEMPT, chain(&error))
+}
+
+/// Runs the benchmark. It fails if a transfer or a tell is missing or doubled.
+pub async fn run(app: &App, args: &DurabilityArgs) -> CtlResult {
+    let mut runs = Vec::new();
+    // A cluster each, so that peak memory is comparable.
+    for durability in [Durability::Volatile, Durability::Snapshot, Durability::Journal] {
+        let folder = tempfile::Builder::new().prefix("ringfleet-bench-").tempdir().map_err(failed)?;
+        let config = LocalConfig {
+            coordinators: 1,
+            nodes: args.nodes,
+            devices: devices_of_nodes(&args.devices, args.nodes)?,
+            node_args: args.store.iter().flat_map(|store| ["--store".to_owned(), store.to_string()]).collect(),
+            ..LocalConfig::new(folder.path().to_owned(), "bench")
+        };
+        let mut local = LocalCluster::create(&app.env, &config)?;
+        out::say(format_args!("{}: {} actors", word(durability), thousands(args.actors.into())));
+        let run = tokio::select! {
+            run = measure(app, args, &mut local, durability) => run,
+            () = asked_to_stop() => Err(CtlError::failed(ATTEMPT, "interrupted")),
+        };
+        // Dropping it kills the processes, which spares them a final checkpoint.
+        drop(local);
+        runs.push(run?);
+    }
+    out::print(app.global.output, &runs, |runs| table(runs))
+}
+
+async fn measure(app: &App, args: &DurabilityArgs, local: &mut LocalCluster, durability: Durability) -> CtlResult<Run> {
+    let (env, is_durable) = (&app.env, durability != Durability::Volatile);
+    local.start_all()?;
+    local.wait_ready(env.now() + STEP_TIMEOUT).await?;
+    let cluster = Cluster::of(env, &local.context(Role::Operator), 6 * STEP_TIMEOUT + 2 * args.duration)?;
+    for (name, count) in [("bank", args.actors.into()), ("counter", BATCH)] {
+        let mut set = ActorSet::new(name, name);
+        (set.spec.keys, set.spec.shards, set.spec.durability) = (Keys::Dense { count }, SHARDS, durability);
+        set.spec.recovery.interval_ms = u32::try_from(args.interval.as_millis()).ok().filter(|_| is_durable);
+        apply::apply(&cluster, set, "bench durability", true).await?;
+    }
+    let session = tell::open_session(&cluster).await?;
+    let bank = Bank::new(env, session.clone(), args.actors, STEP_TIMEOUT);
+    let started_ms = bank.start(CHAINS, false, args.duration).await?;
+    env.sleep(args.duration).await;
+    let last = groups::list(&cluster).await?.pop().and_then(|mut group| group.checkpoints.pop());
+    let last = last.filter(|last| last.checkpoint.time_ms > started_ms);
+    let pause_ms = pause_ms(&cluster, local).await?.filter(|_| last.is_some());
+    let totals = bank.finish(CHAINS).await?;
+    bank.check(CHAINS, &totals).map_err(|cause| CtlError::failed(ATTEMPT, cause))?;
+    let seconds = totals.last_ms.saturating_sub(started_ms).max(1) as f64 / 1e3;
+
+    let started = env.now();
+    let adds = tell_for(&cluster, &session, args.duration).await?;
+    let tells_per_second = (adds * BATCH) as f64 / (env.now() - started).as_secs_f64();
+    check_counters(&session, adds).await?;
+    let peak_bytes = local.nodes().filter_map(|node| peak_memory(node.pid?)).max();
+    let mut recovery_seconds = None;
+    if is_durable {
+        recovery_seconds = Some(recover(&cluster, local).await?.as_secs_f64());
+        let session = tell::open_session(&cluster).await?;
+        check_counters(&session, adds).await?;
+        let after = Bank::new(env, session, args.actors, STEP_TIMEOUT).finish(CHAINS).await?;
+        if after != totals {
+            return Err(CtlError::failed(ATTEMPT, format!("the bank had {totals:?}, and recovered {after:?}")));
+        }
+    }
+    Ok(Run {
+        durability,
+        actor_messages_per_second: 3.0 * totals.transfers as f64 / seconds,
+        tells_per_second,
+        pause_ms,
+        checkpoint_bytes: last.map(|last| last.bytes),
+        peak_bytes,
+        recovery_seconds,
+    })
+}
+
+/// Tells every counter as often as the time allows, and waits for the acknowledgements. Returns how often.
+async fn tell_for(cluster: &Cluster, session: &Session, time: Duration) -> CtlResult<u64> {
+    let (set, payload) = (session.set("counter").await.map_err(failed)?, Add { amount: 1 }.to_payload());
+    let tells: Vec<_> =
+        (0..BATCH).map(|key| Tell { set, key, kind: Add::KIND, payload: &payload[..size_of::<Add>()] }).collect();
+    let (end, mut adds) = (cluster.env.now() + time, 0);
+    while cluster.env.now() < end {
+        cluster.env.timeout(STEP_TIMEOUT, session.tell_many(&tells)).await.map_err(failed)?.map_err(failed)?;
+        adds += 1;
+    }
+    cluster.env.timeout(STEP_TIMEOUT, session.flush()).await.map_err(failed)?.map_err(failed)?;
+    Ok(adds)
+}
+
+/// Asks one counter of each shard.
+async fn check_counters(session: &Session, expected: u64) -> CtlResult {
+    for key in (0..BATCH).step_by(BATCH as usize / usize::from(SHARDS)) {
+        let Count { adds, .. } = session.ask_of(Counter::at(key), &Read {}, STEP_TIMEOUT).await.map_err(failed)?;
+        if adds != expected {
+            return Err(CtlError::failed(ATTEMPT, format!("counter {key} handled {adds} of {expected} tells")));
+        }
+    }
+    Ok(())
+}
+
+/// Takes a checkpoint, so that no journal is left to replay, then kills a node and restarts it.
+async fn recover(cluster: &Cluster, local: &mut LocalCluster) -> CtlResult<Duration> {
+    let (env, asked_ms) = (&cluster.env, cluster.env.wall_ms());
+    cluster.call(ATTEMPT, AdminVerb::Checkpoint { group: "default".to_owned() }).await?;
+    let group = async || groups::list(cluster).await?.pop().ok_or_else(|| CtlError::failed(ATTEMPT, "no group"));
+    while group().await?.checkpoints.last().is_none_or(|last| last.checkpoint.time_ms < asked_ms) {
+        env.sleep(POLL).await;
+    }
+    let before = group().await?.recovery;
+    let fullest = get::nodes(cluster).await?.into_iter().max_by_key(|node| node.shards);
+    let victim = fullest.ok_or_else(|| CtlError::failed(ATTEMPT, "no node"))?.name;
+    let killed_at = env.now();
+    local.kill(&victim).await?;
+    local.start(&victim)?;
+    while group().await.map(|now| !now.serving || now.recovery == before)? {
+        env.sleep(POLL).await;
+    }
+    Ok(env.now() - killed_at)
+}
+
+async fn pause_ms(cluster: &Cluster, local: &LocalCluster) -> CtlResult<Option<f64>> {
+    let mut pauses = Vec::new();
+    for node in local.nodes() {
+        let page = Metrics::parse(&http::get(&cluster.env, &node.http.to_string(), "/metrics", STEP_TIMEOUT).await?);
+        pauses.extend(page.named("ringfleet_node_checkpoint_pause_seconds").map(|sample| sample.value * 1e3));
+    }
+    Ok(pauses.into_iter().reduce(f64::max))
+}
+
+fn peak_memory(pid: i32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    Some(status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+fn word(durability: Durability) -> String {
+    format!("{durability:?}").to_lowercase()
+}
+
+fn table(runs: &[Run]) -> String {
+    let mut table =
+        Table::new(&["DURABILITY", "ACTOR MSG/S", "RATIO", "TELLS/S", "RATIO", "PAUSE", "SIZE", "MEMORY", "RECOVERY"]);
+    let shown = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let bytes = |bytes: Option<u64>| shown(bytes.map(|bytes| HumanBytes(bytes).to_string()));
+    for run in runs {
+        table.row([
+            word(run.durability),
+            thousands(run.actor_messages_per_second as u64),
+            format!("{:.2}", run.actor_messages_per_second / runs[0].actor_messages_per_second),
+            thousands(run.tells_per_second as u64),
+            format!("{:.2}", run.tells_per_second / runs[0].tells_per_second),
+            shown(run.pause_ms.map(|ms| format!("{ms:.1} ms"))),
+            bytes(run.checkpoint_bytes),
+            bytes(run.peak_bytes),
+            shown(run.recovery_seconds.map(|seconds| format!("{seconds:.1} s"))),
+        ]);
+    }
+    table.render()
+}

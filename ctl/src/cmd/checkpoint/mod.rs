@@ -1,0 +1,35 @@
+//! `ringfleet checkpoint create|list|verify|restore`
+
+mod create;
+mod list;
+mod restore;
+mod source;
+mod verify;
+
+use clap::Subcommand;
+
+use crate::app::App;
+use crate::error::CtlResult;
+
+/// The verbs of `checkpoint`.
+#[derive(Debug, Subcommand)]
+pub enum CheckpointVerb {
+    /// Take a checkpoint now, and wait until it is committed.
+    Create(create::CreateArgs),
+    /// List the checkpoints of the cluster, or all in a store.
+    List(list::ListArgs),
+    /// Read checkpoints and their journals in full, and name what is missing or corrupt.
+    Verify(verify::VerifyArgs),
+    /// Create the sets of a checkpoint in this cluster, with their state.
+    Restore(restore::RestoreArgs),
+}
+
+/// Carries the verb out.
+pub async fn run(app: &App, verb: &CheckpointVerb) -> CtlResult {
+    match verb {
+        CheckpointVerb::Create(args) => create::run(app, args).await,
+        CheckpointVerb::List(args) => list::run(app, args).await,
+        CheckpointVerb::Verify(args) => verify::run(app, args).await,
+        CheckpointVerb::Restore(args) => restore::run(app, args).await,
+    }
+}

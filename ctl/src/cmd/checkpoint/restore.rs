@@ -1,0 +1,103 @@
+//! `ringfleet checkpoint restore CHECKPOINT --store URL`
+
+use clap::Args;
+use ringfleet_proto::control::durability::{RestoreRequest, StoredSet};
+use ringfleet_proto::control::{AdminVerb, DeviceChoice, DeviceKind, NodeInfo, NodeState};
+use ringfleet_store::{Location, StoreError};
+
+use super::create::{WaitArgs, request};
+use super::list;
+use super::source::{attach, find, store_error};
+use crate::app::App;
+use crate::cmd::get;
+use crate::error::CtlResult;
+use crate::groups;
+use crate::out::{self, thousands};
+
+/// Arguments of `checkpoint restore`.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// FOLDER/ID as `checkpoint list` shows it, or FOLDER for its newest.
+    checkpoint: String,
+    /// The store that holds it. The cluster's nodes must use the same one.
+    #[arg(long, value_name = "URL", value_parser = crate::node_store::location)]
+    store: Location,
+    /// Name of the new recovery group [default: the checkpoint's].
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Restore the state at the checkpoint, without the messages that were acknowledged after it.
+    #[arg(long)]
+    no_journal: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
+    let attempt = format!("restoring {}", args.checkpoint);
+    let mut cluster = app.cluster()?;
+    let nodes = get::nodes(&cluster).await?;
+    let store = attach(&app.env, &args.store).await?;
+    let (checkpoint, manifest) = find(&store, &attempt, &args.checkpoint).await?;
+    let verified = store.verify(&checkpoint).await;
+    if let Some(error) = verified.problems.iter().find(|error| !(args.no_journal && is_in_journal(error))) {
+        let mut error = store_error(&attempt, error);
+        error.text.push_str("; nothing was restored");
+        return Err(error);
+    }
+    let (streams, journaled) = if args.no_journal {
+        (Vec::new(), 0)
+    } else {
+        let streams = store.streams_after(&manifest).await.map_err(|error| store_error(&attempt, &error))?;
+        (streams, verified.journal_messages)
+    };
+    out::say(format_args!(
+        "checkpoint {}/{} of {} is intact: {} actors, and {} messages to replay",
+        checkpoint.prefix,
+        checkpoint.id,
+        groups::timestamp(checkpoint.time_ms),
+        thousands(verified.actors),
+        thousands(journaled)
+    ));
+    let (mut sets, group) = (manifest.sets, args.group.clone().unwrap_or(manifest.group));
+    for stored in &mut sets {
+        fit(stored, &nodes).into_iter().for_each(out::say);
+        let policy = &mut stored.document.spec.recovery;
+        policy.group = args.group.clone().or(policy.group.take());
+    }
+    let verb = AdminVerb::Restore(Box::new(RestoreRequest { store: store.id().to_owned(), checkpoint, sets, streams }));
+    cluster.deadline = app.env.now() + app.global.deadline;
+    match request(&cluster, &attempt, verb, &group, &args.wait).await? {
+        Some(first) => {
+            out::say(format_args!("restored; this is the first checkpoint of the new group {group}"));
+            list::print(app, &[first])
+        }
+        None => Ok(()),
+    }
+}
+
+fn is_in_journal(error: &StoreError) -> bool {
+    matches!(error, StoreError::Missing { key } | StoreError::Corrupt { key, .. } if key.starts_with("journal/"))
+}
+
+/// Drops placement rules that name what this cluster does not have, and says which.
+fn fit(stored: &mut StoredSet, nodes: &[NodeInfo]) -> Vec<String> {
+    let (name, named) = (&stored.document.metadata.name, &mut stored.document.spec.placement.nodes);
+    let alive = || nodes.iter().filter(|node| node.state == NodeState::Alive);
+    let mut changes = Vec::new();
+    if !named.iter().all(|name| alive().any(|node| node.name == *name)) {
+        changes.push(format!("set {name}: placement.nodes is left out, since not all of {} run", named.join(", ")));
+        named.clear();
+    }
+    let allowed = alive().filter(|node| named.is_empty() || named.contains(&node.name));
+    let mut kinds = allowed.flat_map(|node| &node.devices).map(|device| device.kind);
+    let lacks = match stored.policy.device {
+        DeviceChoice::Auto => None,
+        DeviceChoice::Gpu => (!kinds.any(|kind| kind == DeviceKind::Gpu)).then_some("GPU"),
+        DeviceChoice::Cpu => (!kinds.any(|kind| kind == DeviceKind::Cpu)).then_some("CPU device"),
+    };
+    if let Some(kind) = lacks {
+        changes.push(format!("set {name}: placement.device becomes auto, since its nodes have no {kind}"));
+        stored.policy.device = DeviceChoice::Auto;
+    }
+    changes
+}

@@ -1,0 +1,64 @@
+//! While the application runs, a node is killed. Its sets go back to their checkpoint and replay the journal.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfleet_abi::ShardId;
+use ringfleet_proto::control::durability::GroupInfo;
+
+use crate::app::Cluster;
+use crate::cmd::demo::progress::Progress;
+use crate::cmd::demo::quiet::conservation;
+use crate::cmd::demo::reshape::{STEP_TIMEOUT, renewed};
+use crate::cmd::get;
+use crate::cmd::migrate::wait::shards;
+use crate::error::{CtlError, CtlResult};
+use crate::groups;
+use crate::local::LocalCluster;
+use crate::metrics::SETTLED_AFTER;
+
+/// Between two looks at the recovery.
+const POLL: Duration = Duration::from_millis(50);
+
+/// The cluster after the recovery, which later checks start from.
+#[derive(Default)]
+pub struct Recovered {
+    /// The epoch in which each shard was loaded.
+    pub epochs: BTreeMap<ShardId, u64>,
+    /// Messages in flight that the rollback discarded. The replay sends them again.
+    pub discarded: i128,
+}
+
+/// Kills the node with the most shards, starts it again, and waits until the application's sets have recovered.
+pub async fn run(operator: &Cluster, local: &mut LocalCluster, progress: &Progress) -> CtlResult<Recovered> {
+    let (operator, attempt) = (renewed(operator), "recovering from the loss of a node");
+    let (env, nodes) = (&operator.env, get::nodes(&operator).await?);
+    let victim = nodes.iter().max_by_key(|node| node.shards).ok_or_else(|| CtlError::failed(attempt, "no node"))?;
+    progress.say(&format!("killing node {} with its {} (SIGKILL)", victim.name, shards(victim.shards)));
+    local.kill(&victim.name).await?;
+    let killed_at = env.now();
+    local.start_and_wait(&victim.name, env.now() + STEP_TIMEOUT).await?;
+    let finished = |group: &GroupInfo| group.recovery.clone().filter(|recovery| recovery.finished_ms.is_some());
+    let recovery = loop {
+        let all = groups::list(&operator).await?;
+        if let Some(recovery) = all.first().and_then(finished) {
+            break recovery;
+        }
+        if operator.time_left() < STEP_TIMEOUT / 10 {
+            let problems: Vec<_> = all.iter().flat_map(|group| groups::problems(group, env.wall_ms())).collect();
+            return Err(CtlError::unreachable(attempt, format!("timed out: {}", problems.join("; "))));
+        }
+        env.sleep(POLL).await;
+    };
+    progress.say(&format!(
+        "recovered {:.1} s after the kill from checkpoint {}, and replayed {} messages",
+        (env.now() - killed_at).as_secs_f64(),
+        recovery.checkpoint.map_or(0, |checkpoint| checkpoint.id),
+        crate::out::thousands(recovery.replayed)
+    ));
+    let loaded = get::directory(&operator).await?.shards;
+    let epochs = loaded.iter().map(|shard| (shard.shard_id(), shard.epoch - u64::from(shard.moves))).collect();
+    env.sleep(SETTLED_AFTER).await;
+    let pages: Vec<_> = nodes.into_iter().map(|node| node.http_addr).collect();
+    Ok(Recovered { epochs, discarded: conservation(env, &pages).await?.lost })
+}
