@@ -28,6 +28,11 @@ to_json <"$scratch/all.yaml" >"$scratch/all.json"
 container='.spec.template.spec.containers[0]'
 prints '{"memory":"64Gi","nvidia.com/gpu":2}' rendered StatefulSet node "$container.resources.limits"
 prints --devices=gpu:0,1 rendered StatefulSet node "$container.args[] | select(startswith(\"--devices\"))"
+prints --store=s3://backups/prod rendered StatefulSet node "$container.args[] | select(startswith(\"--store\"))"
+prints s3-keys rendered Deployment ctl "$container.env[] | select(.name == \"AWS_ACCESS_KEY_ID\").valueFrom.secretKeyRef.name"
+render --set store.claim=shared >"$scratch/claim.yaml"
+kubernetes-validate --quiet --strict -k 1.32 "$scratch/claim.yaml"
+prints 2 grep -c 'claimName: "shared"' "$scratch/claim.yaml"
 prints example.com/ringfleet:20260101 rendered StatefulSet coordinator "$container.image"
 prints example.com/actors:2 rendered Deployment ctl "$container.image"
 prints prometheus rendered PodMonitor monitoring .metadata.labels.release
@@ -37,6 +42,7 @@ step "the chart refuses nonsense"
 for setting in image.repository= image.repository=ringfleet:1 coordinator.replicas=2 coordinator.leaseMs=5 \
     node.replicas=0 node.replica=3 node.gpus=9 node.gpus=all node.drainSeconds=0 node.persistence.size=2GB \
     node.resources.limits.memory=lots 'node.resources.limits.nvidia\.com/gpu=1' clusterName=Prod log.format=xml \
+    store.url=/folder store.url=s3://no-secret store.endpoint=minio:9000 \
     tls.provider=none tls.provider=cert-manager tls.trustedCa=ca.crt tls.days=1 monitoring.podMonitor.interval=5; do
     key=${setting%=*}
     refuses "${key##*[./]}" render --set "$setting"

@@ -124,6 +124,30 @@ CLUSTER = Board(
                 "lost": f"sum({rate('@messages_lost_total')})",
             },
         ),
+        Panel(
+            "Checkpoint age",
+            "s",
+            "How far a crash would set a recovery group back.",
+            by("group", f"time() - ({leader('@coordinator_checkpoint_timestamp_seconds')})"),
+        ),
+        Panel(
+            "Checkpoint size",
+            "bytes",
+            "The state in the last checkpoint, and what was written for it.",
+            {
+                "{{group}} state": f"sum by (group) ({leader('@coordinator_checkpoint_bytes')})",
+                "{{group}} written": f"sum by (group) ({leader('@coordinator_checkpoint_written_bytes')})",
+            },
+        ),
+        Panel(
+            "Recoveries and failed checkpoints",
+            "short",
+            "In the last five minutes.",
+            {
+                "{{group}} recoveries": "max by (group) (increase(@coordinator_recoveries_total[5m]))",
+                "{{group}} failed": 'max by (group) (increase(@coordinator_checkpoints_total{result="failed"}[5m]))',
+            },
+        ),
     ],
 )
 

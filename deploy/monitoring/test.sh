@@ -51,12 +51,15 @@ for i in 1 2 3; do
     start coordinator "c$i" "$net.$i" --data "c$i/data" --lease-ms 10000 --peers "c1=$net.1:7400,c2=$net.2:7400,c3=$net.3:7400"
     # A device in a process of its own exports the series that a GPU does.
     start node "n$i" "$net.$((i + 3))" --state "n$i/state" --coordinators "$coordinators" \
-        --devices process:cpu:1 --metrics-detail device
+        --devices process:cpu:1 --metrics-detail device --store store
 done
 prometheus --config.file prometheus.yaml --storage.tsdb.path data --web.listen-address "$net.1:9090" 2>prometheus.log &
 pids+=($!)
 eventually prints 3 nodes_alive
 ctl apply -f "$here/../tests/sets.yaml"
+ctl apply -f - <<END
+{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: durable}, spec: {type: counter, shards: 6, durability: journal}}
+END
 
 step "load, asks and migrations"
 "$ringfleet" --config context.yaml --context test bench bank --duration 45s --in-flight 256 &

@@ -69,6 +69,37 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetstatelost
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x20'}
+      - {series: 'ringfleet_coordinator_checkpoint_interval_seconds{job="ringfleet", instance="a", group="g"}', values: '10x20'}
+      - {series: 'ringfleet_coordinator_checkpoint_timestamp_seconds{job="ringfleet", instance="a", group="g"}', values: '0+60x10 600x10'}
+      - {series: 'ringfleet_coordinator_checkpoint_interval_seconds{job="ringfleet", instance="a", group="hourly"}', values: '3600x20'}
+      - {series: 'ringfleet_coordinator_checkpoint_timestamp_seconds{job="ringfleet", instance="a", group="hourly"}', values: '0x20'}
+    alert_rule_test:
+      - {alertname: RingfleetCheckpointOld, eval_time: 12m, exp_alerts: []}
+      - alertname: RingfleetCheckpointOld
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: critical, group: g}
+            exp_annotations:
+              summary: The last checkpoint of group g is overdue
+              runbook: docs/operate/runbook.md#ringfleetcheckpointold
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x20'}
+      - {series: 'ringfleet_coordinator_group_serving{job="ringfleet", instance="a", group="g"}', values: '1x10 0x2 1x10'}
+      - {series: 'ringfleet_coordinator_group_problems{job="ringfleet", instance="a", group="g"}', values: '0x12 1x10'}
+      - {series: 'ringfleet_coordinator_group_serving{job="ringfleet", instance="lagging", group="g"}', values: '0x20'}
+    alert_rule_test:
+      - {alertname: RingfleetGroupUnavailable, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetGroupUnavailable
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: critical, group: g}
+            exp_annotations:
+              summary: Group g cannot recover or cannot write to its store
+              runbook: docs/operate/runbook.md#ringfleetgroupunavailable
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="a", state="pending"}', values: '0x10 1x20'}
       - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x31'}
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="b", state="pending"}', values: '9x31'}

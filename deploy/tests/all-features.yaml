@@ -17,6 +17,7 @@ node:
   podAnnotations: {note: "a: b # c"}
   extraArgs: [--arena-mib=4096]
   extraEnv: [{name: TZ, value: UTC}]
+store: {url: "s3://backups/prod", region: eu-west-1, endpoint: "http://minio:9000", secret: s3-keys}
 tls: {provider: cert-manager, issuerRef: {name: private-ca}}
 networkPolicy: {clients: [], monitoring: []}
 monitoring:

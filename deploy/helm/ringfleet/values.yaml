@@ -70,6 +70,18 @@ node:
   tolerations: []
   priorityClassName: ""
 
+# Where durable sets keep checkpoints and journals. Without url or claim, only volatile sets are accepted.
+store:
+  # s3://BUCKET/PREFIX
+  url: ""
+  region: ""
+  # For a service other than AWS, such as http://minio:9000.
+  endpoint: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secret: ""
+  # Instead of url: a ReadWriteMany PersistentVolumeClaim, mounted at /store.
+  claim: ""
+
 # Reconciles the ActorSet resources of the release's namespace.
 controller:
   enabled: true

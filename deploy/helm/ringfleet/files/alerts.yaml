@@ -35,6 +35,20 @@ groups:
         annotations:
           summary: Shards have lost their state
           runbook: docs/operate/runbook.md#ringfleetstatelost
+      - alert: RingfleetCheckpointOld
+        expr: time() - max by (job, group) (ringfleet_coordinator_checkpoint_timestamp_seconds{job="ringfleet"} and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1) > 3 * max by (job, group) (ringfleet_coordinator_checkpoint_interval_seconds{job="ringfleet"}) + 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The last checkpoint of group {{ $labels.group }} is overdue
+          runbook: docs/operate/runbook.md#ringfleetcheckpointold
+      - alert: RingfleetGroupUnavailable
+        expr: max by (job, group) ((ringfleet_coordinator_group_serving{job="ringfleet"} == 0 or ringfleet_coordinator_group_problems{job="ringfleet"} > 0) and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Group {{ $labels.group }} cannot recover or cannot write to its store
+          runbook: docs/operate/runbook.md#ringfleetgroupunavailable
       - alert: RingfleetShardsPending
         expr: max by (job) (ringfleet_coordinator_shards{job="ringfleet", state="pending"} and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1) > 0
         for: 5m

@@ -7,6 +7,7 @@ Besides the role's values it reads: args, graceSeconds, readyDelaySeconds, claim
 {{- $metadata := include "ringfleet.metadata" (initial .) }}
 {{- $selector := dict "matchLabels" (include "ringfleet.selector" (initial .) | fromYaml) }}
 {{- $ownIssuer := eq $root.Values.tls.provider "chart" }}
+{{- $storeClaim := eq $role "node" | ternary $root.Values.store.claim "" }}
 {{- $persistent := dig "enabled" true $values.persistence -}}
 apiVersion: v1
 kind: Service
@@ -98,6 +99,7 @@ spec:
             {{- if eq $role "node" }}
             # By reference, so that resizing the coordinators does not restart the nodes.
             - {name: COORDINATORS, valueFrom: {configMapKeyRef: {name: ringfleet-context, key: coordinators}}}
+            {{- include "ringfleet.storeEnv" $root | nindent 12 }}
             {{- end }}
             {{- with $values.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -124,9 +126,15 @@ spec:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
             - {name: data, mountPath: /var/lib/ringfleet}
             - {name: tmp, mountPath: /tmp}
+            {{- if $storeClaim }}
+            - {name: store, mountPath: /store}
+            {{- end }}
       volumes:
         {{- include "ringfleet.tlsVolume" (initial .) | nindent 8 }}
         - {name: tmp, emptyDir: {}}
+        {{- with $storeClaim }}
+        - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
         {{- if not $persistent }}
         - {name: data, emptyDir: {}}
         {{- end }}

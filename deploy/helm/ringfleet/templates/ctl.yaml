@@ -25,11 +25,18 @@ data:
           command: [sh, -c, 'trap "exit 0" TERM; sleep infinity & wait']
           env:
             - {name: RINGFLEET_CONFIG, value: /etc/ringfleet/context/config.yaml}
+            {{- include "ringfleet.storeEnv" . | nindent 12 }}
           volumeMounts:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
             - {name: context, mountPath: /etc/ringfleet/context, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if .Values.store.claim }}
+            - {name: store, mountPath: /store, readOnly: true}
+            {{- end }}
       volumes: {{- include "ringfleet.tlsVolume" (list . "operator") | nindent 8 }}
         - {name: context, configMap: {name: ringfleet-context}}
         - {name: tmp, emptyDir: {}}
+        {{- with .Values.store.claim }}
+        - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
 {{- end }}

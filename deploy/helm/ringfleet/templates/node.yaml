@@ -18,6 +18,7 @@
   (print "--metrics-detail=" $values.metricsDetail)
   (print "--drain-timeout=" $values.drainSeconds "s")
   "--join-deadline=15m"
+  (print "--store=" (include "ringfleet.store" .))
   "--state=/var/lib/ringfleet/state"
   "--cubin-cache=/var/lib/ringfleet/cubin"
 }}
