@@ -91,6 +91,7 @@ run() {
     fi
     if [[ -n "${manifest:-}" ]]; then
         step migration cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_gpu_node
+        step recovery cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_killed_device_process
     else
         rows+=("$(printf '%-28s not run: it needs the repository' migration)")
     fi

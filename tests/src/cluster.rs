@@ -238,6 +238,17 @@ impl TestCluster {
         Ok(())
     }
 
+    /// The end of every process's log, to explain a failure.
+    #[must_use]
+    pub fn last_logs(&self) -> String {
+        let tail = |process: &Process| {
+            let log = std::fs::read_to_string(&process.log).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            format!("--- {}\n{}\n", process.name, lines[lines.len().saturating_sub(30)..].join("\n"))
+        };
+        self.local.processes().iter().map(tail).collect()
+    }
+
     /// Stops every process; fails if one had to be killed.
     pub async fn stop(mut self) -> Result<()> {
         let killed = self.local.stop_all(PATIENCE).await.map_err(anyhow::Error::msg)?;

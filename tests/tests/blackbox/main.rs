@@ -5,6 +5,7 @@
 mod bad_input;
 mod clock;
 mod devices;
+mod durability;
 mod faults;
 mod fence;
 mod files;

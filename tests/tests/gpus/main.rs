@@ -5,6 +5,7 @@
 #[path = "../../../node/gpu/tests/common/emulated.rs"]
 mod emulated;
 mod moves;
+mod recovery;
 #[path = "../blackbox/support.rs"]
 mod support;
 

@@ -1,0 +1,63 @@
+//! A MinIO server on the loopback interface.
+
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ringfleet::local::LocalConfig;
+use ringfleet_env::Env;
+use ringfleet_tests::cluster::PATIENCE;
+
+const BUCKET: &str = "state";
+const USER: &str = "ringfleet-test";
+const PASSWORD: &str = "not-a-secret";
+
+pub struct Minio {
+    server: Child,
+    address: String,
+    _data: tempfile::TempDir,
+}
+
+impl Minio {
+    pub async fn start(env: &Env) -> Result<Self> {
+        let data = tempfile::tempdir()?;
+        std::fs::create_dir_all(data.path().join("drive").join(BUCKET))?;
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        let server = Command::new("minio")
+            .args(["server", "--quiet", "--address", &address])
+            .arg(data.path().join("drive"))
+            .envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", PASSWORD)])
+            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CALLHOME_ENABLE", "off")])
+            .env("HOME", data.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn()
+            .context("starting `minio`, which must be on the PATH")?;
+        let (minio, deadline) = (Self { server, address, _data: data }, env.now() + PATIENCE);
+        while let Err(error) = ringfleet::http::get(env, &minio.address, "/minio/health/cluster", PATIENCE).await {
+            ensure!(env.now() < deadline, "MinIO is not ready: {error}");
+            env.sleep(Duration::from_millis(100)).await;
+        }
+        Ok(minio)
+    }
+
+    /// Makes it the store of a cluster. The processes get this endpoint and these keys, and no other environment.
+    pub fn serve(&self, config: &mut LocalConfig) {
+        let settings = format!(
+            "env -i AWS_ENDPOINT=http://{} AWS_ALLOW_HTTP=true AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID={USER} AWS_SECRET_ACCESS_KEY={PASSWORD}",
+            self.address
+        );
+        let host = super::host(&settings.split(' ').collect::<Vec<_>>());
+        config.hosts = vec![host; usize::from(config.coordinators + config.nodes)];
+        config.node_args = vec!["--store".to_owned(), format!("s3://{BUCKET}/test")];
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        // It has ended by itself otherwise.
+        let _ = self.server.kill();
+        let _ = self.server.wait();
+    }
+}

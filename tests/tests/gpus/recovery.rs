@@ -1,0 +1,54 @@
+//! A journaled set on GPUs survives the loss of a device process (C5).
+
+use ringfleet_proto::control::{AdminVerb, Durability};
+use ringfleet_tests::bank::{self, Bank};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+
+use crate::emulated;
+use crate::support::{BINARY, run};
+
+#[test]
+#[ignore = "needs a GPU"]
+fn a_killed_device_process_loses_no_acknowledged_deposit() {
+    run(async |env| {
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
+        })
+        .await?;
+        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 500)).await?;
+        let kill = async {
+            for _ in 0..2 {
+                bank.served(10).await;
+                let (before, checkpoint) = (bank::last_recovery(&cluster.client).await?, env.wall_ms());
+                let is_taken = async || {
+                    let last = bank::group(&cluster.client).await?.checkpoints.pop();
+                    Ok(last.is_some_and(|last| last.checkpoint.time_ms > checkpoint))
+                };
+                cluster.until("a checkpoint under load", is_taken).await?;
+                bank.served(4).await;
+                crate::kill(&cluster, 0)?;
+                let cause = bank::recovered(&cluster, before).await?.recovery.map(|recovery| recovery.cause);
+                anyhow::ensure!(cause.as_deref() == Some("device n1/0 was lost"), "{cause:?}");
+            }
+            Ok(())
+        };
+        bank.during(kill).await?;
+        println!("{} deposits", bank.audit().await?);
+
+        // A CPU device loads what the GPU wrote.
+        let before = bank::last_recovery(&cluster.client).await?;
+        cluster.client.call(AdminVerb::Checkpoint { group: "default".into() }, PATIENCE).await?;
+        cluster.local.kill("n1").await?;
+        let other = cluster.local.add_node("cpu", None)?;
+        cluster.local.start_and_wait(&other, env.now() + PATIENCE).await?;
+        bank::recovered(&cluster, before).await?;
+        bank.audit().await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_on_an_emulated_gpu() {
+    emulated::run(1, module_path!(), &["a_killed_device_process_loses_no_acknowledged_deposit"]);
+}
