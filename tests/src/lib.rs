@@ -5,6 +5,7 @@ pub mod bank;
 pub mod cluster;
 pub mod faults;
 pub mod moves;
+pub mod scribe;
 pub mod streams;
 pub mod wallet;
 
@@ -14,7 +15,7 @@ use ringfleet_actor::TypeDescriptor;
 #[must_use]
 pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
-    types.extend(ringfleet_actor::types![actors::Stage, actors::Player]);
+    types.extend(ringfleet_actor::types![actors::Stage, actors::Player, scribe::Scribe]);
     types.extend(wallet::selected());
     types
 }

@@ -10,7 +10,7 @@ use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_abi::slots::Assembler;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, Incarnation, SetId};
-use ringfleet_actor::Message;
+use ringfleet_actor::{Message, Topic};
 use ringfleet_env::Instant;
 use ringfleet_proto::control::Directory;
 use ringfleet_proto::subscription::{Gap, Item, Merger};
@@ -150,6 +150,12 @@ impl Session {
 pub trait TopicOf<M> {
     /// The topic's name.
     fn topic_name(&self) -> &str;
+}
+
+impl<M: Message> TopicOf<M> for Topic<M> {
+    fn topic_name(&self) -> &str {
+        self.name()
+    }
 }
 
 impl<M> TopicOf<M> for &str {

@@ -12,6 +12,7 @@ mod files;
 mod flow;
 mod inspecting;
 mod log;
+mod messaging;
 mod migration;
 mod operations;
 mod overload;
