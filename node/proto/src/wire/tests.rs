@@ -144,7 +144,7 @@ fn no_common_version_is_an_error_that_names_both_ranges() {
     let error = Versions::ALL.negotiate(&newer).expect_err("nothing in common");
     assert!(error.is_of_versions());
     let text = error.to_string();
-    assert!(text.contains("the peer speaks 4 to 5") && text.contains("this process 1 to 3"), "{text}");
+    assert!(text.contains("the peer speaks 5 to 6") && text.contains("this process 1 to 4"), "{text}");
     let mut other = every_frame().swap_remove(3);
     other[8] = b'X';
     assert_eq!(decode(&other).err(), Some(WireError::Magic));
