@@ -112,7 +112,7 @@ pub enum Verb {
     /// List nodes, coordinators, sets, shards or actors.
     #[command(subcommand, arg = switch("watch", "Print the list again whenever it changes").short('w').global(true))]
     Get(cmd::get::GetVerb),
-    /// Show one set, node or actor type in full.
+    /// Show one set, node, actor or actor type in full.
     #[command(subcommand)]
     Describe(cmd::describe::DescribeVerb),
     /// Send a message to an actor and wait until it has been handled.
@@ -121,6 +121,13 @@ pub enum Verb {
     Ask(cmd::ask::AskArgs),
     /// Send one message per row of a CSV, JSON Lines or Parquet file.
     Load(cmd::load::LoadArgs),
+    /// Send a message to every active actor of a set and wait until it has been handled.
+    Broadcast(cmd::broadcast::BroadcastArgs),
+    /// Print the messages that actors publish to a topic.
+    Subscribe(cmd::subscribe::SubscribeArgs),
+    /// Reset failed actors.
+    #[command(subcommand)]
+    Restart(cmd::failed::RestartVerb),
     /// Change how many workers a set may occupy.
     Scale(cmd::scale::ScaleArgs),
     /// Move a running shard to another node, device or worker.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::actor_types as types;
 use crate::app::App;
-use crate::cmd::tell::{TellArgs, ask_error, fields, open_session, prepare};
+use crate::cmd::tell::{TellArgs, fields, located_error, open_session, prepare};
 use crate::error::{CtlError, CtlResult};
 use crate::out;
 
@@ -21,7 +21,10 @@ pub async fn run(app: &App, args: &AskArgs) -> CtlResult {
     let session = open_session(&cluster).await.map_err(|error| error.during(&attempt))?;
     let set = prepared.set.set_id();
     let reply = session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()).await;
-    let reply = reply.map_err(|error| ask_error(&attempt, &error))?;
+    let reply = match reply {
+        Ok(reply) => reply,
+        Err(error) => return Err(located_error(&cluster, &session, &attempt, &error).await),
+    };
     let value = match types::answered(&prepared.ty, reply.kind) {
         Some(answer) => {
             let fields = Layout::of_message(&prepared.ty, answer)

@@ -27,6 +27,8 @@ pub enum DescribeVerb {
         /// Name of the node.
         name: String,
     },
+    /// An actor's state, without activating it.
+    Actor(super::inspect::ActorArgs),
     /// An actor type.
     Type {
         /// Name of the actor type.
@@ -44,6 +46,7 @@ pub async fn run(app: &App, verb: &DescribeVerb) -> CtlResult {
     match verb {
         DescribeVerb::Set { name } => set(app, name).await,
         DescribeVerb::Node { name } => node(app, name).await,
+        DescribeVerb::Actor(args) => super::inspect::describe(app, args).await,
         DescribeVerb::Migration { id } => show::describe(app, *id).await,
         DescribeVerb::Type { name } => crate::cmd::actor::show(app, name, false).await,
     }

@@ -58,6 +58,14 @@ pub enum GetVerb {
         /// Only nodes that hold shards of this set.
         set: Option<String>,
     },
+    /// Failed actors, with the source line at which each failed.
+    Failed {
+        /// Only this set.
+        set: Option<String>,
+        /// Show at most this many.
+        #[arg(long, value_name = "N", default_value_t = 1000)]
+        limit: usize,
+    },
     /// Migrations in progress and the last 256 finished ones.
     #[command(alias = "migration")]
     Migrations,
@@ -82,6 +90,7 @@ pub(crate) async fn render(cluster: &Cluster, format: out::Format, verb: &GetVer
         GetVerb::Shards { set } => {
             out::render(format, &shard_rows(cluster, set.as_deref()).await?, |rows| shards_table(rows))
         }
+        GetVerb::Failed { set, limit } => super::failed::render(cluster, format, set.as_deref(), *limit).await,
         GetVerb::Migrations => out::render(format, &show::list(cluster).await?, |all| show::table(all)),
         GetVerb::Actors { set } => {
             out::render(format, &actor_rows(cluster, set.as_deref()).await?, |rows| actors_table(rows))

@@ -85,6 +85,15 @@ pub fn ask_error(attempt: &str, error: &AskError) -> CtlError {
     }
 }
 
+/// [`ask_error`], with the source line at which a handler failed.
+pub(crate) async fn located_error(cluster: &Cluster, session: &Session, attempt: &str, error: &AskError) -> CtlError {
+    let plain = ask_error(attempt, error);
+    match session.locate(error, cluster.time_left()).await {
+        Some(location) => CtlError::new(plain.exit, format!("{} at {location}", plain.text)),
+        None => plain,
+    }
+}
+
 #[derive(Debug, Serialize)]
 struct Told {
     set: String,
@@ -105,7 +114,7 @@ pub async fn run(app: &App, args: &TellArgs) -> CtlResult {
     let asked = session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()).await;
     match asked {
         Ok(_) | Err(AskError::Failed { verdict: Verdict::NoReply, .. }) => {}
-        Err(error) => return Err(ask_error(&attempt, &error)),
+        Err(error) => return Err(located_error(&cluster, &session, &attempt, &error).await),
     }
     let told = Told { set: args.set.clone(), key: prepared.key, message: args.message.clone(), handled: true };
     out::print(app.global.output, &told, |told| format!("{} {} handled {}\n", told.set, args.key, told.message))

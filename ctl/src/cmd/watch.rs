@@ -48,7 +48,7 @@ fn framed(format: Format, text: &str) -> String {
 }
 
 /// Lets `get --watch | grep -m1 ...` end without waiting for another change.
-fn reader_is_gone() -> bool {
+pub(super) fn reader_is_gone() -> bool {
     // With no events requested, only errors and hangups are reported.
     poll(&mut [PollFd::new(&io::stdout(), PollFlags::empty())], Some(&Timespec::default())) == Ok(1)
 }

@@ -1,0 +1,106 @@
+//! `ringfleet get failed [SET]` and `ringfleet restart actor|failed`
+
+use clap::Subcommand;
+use futures_util::future::try_join_all;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::actor_types as types;
+use crate::app::{App, Cluster};
+use crate::cmd::inspect::{ActorArgs, FailureRow, OpenSet, stream_error, time};
+use crate::cmd::tell::{ask_error, open_session};
+use crate::error::{CtlError, CtlResult, chain};
+use crate::out::{self, Format, Table, thousands};
+
+/// What can be restarted.
+#[derive(Debug, Subcommand)]
+pub enum RestartVerb {
+    /// Reset one failed actor to its initial state.
+    Actor(ActorArgs),
+    /// Reset every failed actor of a set to its initial state.
+    Failed {
+        /// Name of the set.
+        set: String,
+    },
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    set: String,
+    key: u64,
+    time: String,
+    #[serde(flatten)]
+    failure: FailureRow,
+}
+
+/// The first `limit` failed actors of one set or of all.
+pub(crate) async fn render(cluster: &Cluster, format: Format, only: Option<&str>, limit: usize) -> CtlResult<String> {
+    let attempt = "listing failed actors";
+    let timeout = cluster.time_left();
+    let session = open_session(cluster).await.map_err(|error| error.during(attempt))?;
+    let all = || session.directory().sets.iter().map(|set| set.name.clone()).collect();
+    let (mut sets, mut rows, mut total) = (Vec::new(), Vec::<Row>::new(), 0_u64);
+    for name in only.map_or_else(all, |name| vec![name.to_owned()]) {
+        sets.push(OpenSet::find(session.clone(), cluster, attempt, &name).await?);
+    }
+    for OpenSet { set, ty, .. } in sets {
+        let mut failed =
+            session.failed_actors(set.set_id(), timeout).map_err(|error| CtlError::refused(attempt, chain(&error)))?;
+        while let Some(batch) = failed.next().await.map_err(|error| stream_error(attempt, &error))? {
+            total += batch.len() as u64;
+            rows.extend(batch.iter().take(limit - rows.len()).map(|actor| Row {
+                set: set.name.clone(),
+                key: actor.key,
+                time: time(actor.timestamp),
+                failure: FailureRow::of(&ty, actor.failure.unwrap_or_default()),
+            }));
+        }
+    }
+    if total > rows.len() as u64 {
+        out::say(format_args!("showing {} of {} failed actors; --limit shows more", rows.len(), thousands(total)));
+    }
+    rows.sort_by(|one, next| (&one.set, one.key).cmp(&(&next.set, next.key)));
+    out::render(format, &rows, |rows| {
+        let mut table = Table::new(&["SET", "KEY", "TIME", "FAULT", "LOCATION"]);
+        for Row { set, key, time, failure: FailureRow { fault, location } } in rows {
+            let location = location.clone().unwrap_or_else(|| "-".to_owned());
+            table.row([set.clone(), key.to_string(), time.clone(), fault.clone(), location]);
+        }
+        table.render()
+    })
+}
+
+/// Restarts.
+pub async fn restart(app: &App, verb: &RestartVerb) -> CtlResult {
+    match verb {
+        RestartVerb::Actor(args) => restart_one(app, args).await,
+        RestartVerb::Failed { set } => restart_all(app, set).await,
+    }
+}
+
+async fn restart_one(app: &App, args: &ActorArgs) -> CtlResult {
+    let attempt = format!("restarting {} {}", args.set, args.key);
+    let cluster = app.cluster()?;
+    let OpenSet { session, set, .. } = OpenSet::open(&cluster, &attempt, &args.set).await?;
+    let key = types::key(args.key_form, &set.actor_type, &args.key)?;
+    if !session.restart(set.set_id(), key, cluster.time_left()).await.map_err(|error| ask_error(&attempt, &error))? {
+        return Err(CtlError::refused(attempt, "the actor has not failed"));
+    }
+    let value = json!({ "set": set.name, "key": key, "restarted": 1 });
+    out::print(app.global.output, &value, |_| format!("{} {} restarted\n", args.set, args.key))
+}
+
+async fn restart_all(app: &App, name: &str) -> CtlResult {
+    let attempt = format!("restarting the failed actors of {name}");
+    let (cluster, timeout) = (app.cluster()?, app.global.deadline);
+    let OpenSet { session, set, .. } = OpenSet::open(&cluster, &attempt, name).await?;
+    let mut failed =
+        session.failed_actors(set.set_id(), timeout).map_err(|error| CtlError::refused(&attempt, chain(&error)))?;
+    let mut restarted = 0;
+    while let Some(batch) = failed.next().await.map_err(|error| stream_error(&attempt, &error))? {
+        let done = try_join_all(batch.iter().map(|actor| session.restart(set.set_id(), actor.key, timeout))).await;
+        restarted += done.map_err(|error| ask_error(&attempt, &error))?.into_iter().map(u64::from).sum::<u64>();
+    }
+    let value = json!({ "set": name, "restarted": restarted });
+    out::print(app.global.output, &value, |_| format!("{name}: {} restarted\n", thousands(restarted)))
+}

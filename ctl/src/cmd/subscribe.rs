@@ -1,0 +1,164 @@
+//! `ringfleet subscribe TOPIC`
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use ringfleet_abi::SetId;
+use ringfleet_client::{Event, Published, Session, Subscription, WhenSlow};
+use ringfleet_records::Layout;
+use serde_json::{Value, json};
+
+use crate::actor_types as types;
+use crate::app::{App, call_error};
+use crate::cmd::inspect::{stream_error, time};
+use crate::cmd::tell::open_session;
+use crate::cmd::watch::reader_is_gone;
+use crate::error::{CtlError, CtlResult};
+use crate::out::{self, Format};
+
+/// Output is written when this much has collected, or when no message waits.
+const BUFFER_BYTES: usize = 64 << 10;
+/// Between two looks at whether the reader of a quiet topic has gone.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for the cancellation to reach the nodes before the connections close.
+const UNSUBSCRIBE_TIME: Duration = Duration::from_millis(20);
+
+/// The arguments of `subscribe`.
+#[derive(Debug, Args)]
+pub struct SubscribeArgs {
+    /// Name of the topic.
+    pub topic: String,
+    /// What happens when the output is not read fast enough.
+    #[arg(long, value_enum, default_value_t)]
+    pub when_slow: SlowPolicy,
+    /// Exit after this many messages.
+    #[arg(long, value_name = "N")]
+    pub count: Option<u64>,
+}
+
+/// What happens when the output is not read fast enough.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum SlowPolicy {
+    /// Drop the oldest messages and print a gap.
+    #[default]
+    Skip,
+    /// Make the clients of the publishing sets wait.
+    Backpressure,
+}
+
+/// Prints messages until it is interrupted, its reader goes away or the count is reached.
+pub async fn run(app: &App, args: &SubscribeArgs) -> CtlResult {
+    let attempt = format!("subscribing to {}", args.topic);
+    let cluster = app.cluster()?;
+    let reported = types::reported(&cluster).await.map_err(|error| error.during(&attempt))?;
+    let known: BTreeSet<&str> =
+        reported.iter().flat_map(|ty| &ty.report.topics).map(|topic| topic.name.as_str()).collect();
+    if !known.contains(args.topic.as_str()) {
+        let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
+        return Err(CtlError::refused(attempt, format!("no actor type publishes to it; known topics: {known}")));
+    }
+    let session = open_session(&cluster).await.map_err(|error| error.during(&attempt))?;
+    let when_slow = if args.when_slow == SlowPolicy::Skip { WhenSlow::Skip } else { WhenSlow::Backpressure };
+    let subscription = session.subscribe(&args.topic, when_slow, cluster.time_left()).await;
+    let subscription = subscription.map_err(|error| stream_error(&attempt, &error))?;
+    out::say(format_args!("subscribed to {}", args.topic));
+    let mut printer = Printer { app, session, topic: &args.topic, kinds: BTreeMap::new(), text: String::new() };
+    let followed = printer.follow(subscription, args.count.unwrap_or(u64::MAX)).await;
+    let written = out::write_text(&printer.text);
+    app.env.sleep(UNSUBSCRIBE_TIME).await;
+    followed.and(written)
+}
+
+/// How messages of one kind from one set are printed.
+struct Kind {
+    set: String,
+    name: String,
+    layout: Option<Layout>,
+}
+
+struct Printer<'a> {
+    app: &'a App,
+    session: Session,
+    topic: &'a str,
+    /// By the publisher's set, its code and the message's kind.
+    kinds: BTreeMap<(SetId, u64, u16), Kind>,
+    text: String,
+}
+
+impl Printer<'_> {
+    async fn follow(&mut self, mut subscription: Subscription, mut count: u64) -> CtlResult {
+        let attempt = format!("following {}", self.topic);
+        while count > 0 {
+            let mut event = subscription.try_next().transpose();
+            if event.is_none() || self.text.len() >= BUFFER_BYTES {
+                out::write_text(&std::mem::take(&mut self.text))?;
+                if reader_is_gone() {
+                    break;
+                }
+            }
+            if event.is_none() {
+                event = self.app.env.timeout(IDLE_INTERVAL, subscription.next()).await.ok();
+            }
+            match event.transpose().map_err(|error| stream_error(&attempt, &error))? {
+                Some(Event::Message(published)) => {
+                    self.message(&published).await?;
+                    count -= 1;
+                }
+                Some(Event::Gap(gap)) if self.app.global.output == Format::Table => {
+                    _ = writeln!(self.text, "gap: {gap}")
+                }
+                Some(Event::Gap(gap)) => {
+                    self.value(
+                        json!({ "gap": { "reason": gap.reason.name(), "missed": gap.missed, "node": gap.node } }),
+                    )?;
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn message(&mut self, &Published { set, key, timestamp, kind, ref message, .. }: &Published) -> CtlResult {
+        let directory = self.session.directory();
+        let view = directory.sets.iter().find(|view| view.set == set.0);
+        let id = (set, view.map_or(0, |view| view.code_hash), kind);
+        if !self.kinds.contains_key(&id) {
+            let ty = match self.session.actor_type(set, self.app.global.deadline).await {
+                Err(error) if view.is_some() => return Err(call_error("looking up the publisher's type", &error)),
+                ty => ty.ok(),
+            };
+            let report = ty.as_ref().and_then(|ty| Some((ty, ty.published(self.topic, kind)?)));
+            let known = Kind {
+                set: view.map_or_else(|| set.to_string(), |view| view.name.clone()),
+                name: report.map_or_else(|| format!("{kind:#06x}"), |(_, report)| report.name.clone()),
+                layout: report.map(|(ty, report)| Layout::of_message(ty, report)),
+            };
+            self.kinds.insert(id, known);
+        }
+        let Kind { set, name, layout } = &self.kinds[&id];
+        // Without a matching description, as during a rollout, the bytes are all there is.
+        let fields = layout
+            .as_ref()
+            .filter(|layout| layout.bytes() == message.len())
+            .and_then(|layout| layout.decode(message).ok());
+        let hex = || message.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let fields = fields.unwrap_or_else(|| json!({ "bytes": hex() }));
+        if self.app.global.output == Format::Table {
+            let _ = writeln!(self.text, "{}  {set}/{key}  {name} {fields}", time(timestamp));
+            return Ok(());
+        }
+        self.value(json!({ "time": time(timestamp), "hlc": timestamp.0, "set": set, "key": key, "message": name, "fields": fields }))
+    }
+
+    /// A line of JSON or a YAML document.
+    fn value(&mut self, mut value: Value) -> CtlResult {
+        crate::hex_fields::add(&mut value);
+        let _ = match self.app.global.output {
+            Format::Yaml => write!(self.text, "---\n{}", out::render(Format::Yaml, &value, |_| String::new())?),
+            _ => writeln!(self.text, "{value}"),
+        };
+        Ok(())
+    }
+}
