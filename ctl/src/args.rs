@@ -104,6 +104,8 @@ pub enum Verb {
     Ca(cmd::ca::CaVerb),
     /// Run a coordinator in the foreground.
     Coordinator(cmd::coordinator::CoordinatorArgs),
+    /// Serve actors and topics over HTTP, in the foreground.
+    Gateway(cmd::gateway::GatewayArgs),
     /// Add or remove coordinators.
     #[command(subcommand)]
     Coordinators(cmd::coordinators::CoordinatorsVerb),

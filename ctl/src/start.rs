@@ -63,9 +63,9 @@ fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) ->
     if runs_actors(&cli.verb) {
         check_programs(&types)?;
     }
-    let stays = matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_) | Verb::Device(_));
+    let stays = matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_) | Verb::Gateway(_) | Verb::Device(_));
     logging::start(&cli.global, stays)?;
-    if matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_)) {
+    if matches!(cli.verb, Verb::Node(_) | Verb::Coordinator(_) | Verb::Gateway(_)) {
         logging::start_queue()?;
     }
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
@@ -122,6 +122,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Device(verb) => cmd::device::run(app, &verb),
         Verb::Ca(verb) => cmd::ca::run(app, &verb),
         Verb::Coordinator(args) => cmd::coordinator::run(app, args).await,
+        Verb::Gateway(args) => cmd::gateway::run(app, args).await,
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,
         Verb::Apply(args) => cmd::apply::run(app, &args).await,
         Verb::Get(verb) if switches.watch => cmd::watch::run(app, &verb).await,

@@ -5,6 +5,7 @@ pub mod bank;
 pub mod cluster;
 pub mod faults;
 pub mod moves;
+pub mod notebook;
 pub mod scribe;
 pub mod streams;
 pub mod wallet;
@@ -16,6 +17,7 @@ use ringfleet_actor::TypeDescriptor;
 pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
     types.extend(ringfleet_actor::types![actors::Stage, actors::Player, scribe::Scribe]);
+    types.extend(ringfleet_actor::types![notebook::Notebook]);
     types.extend(wallet::selected());
     types
 }

@@ -2,6 +2,8 @@
 //!
 //! Applications use it through the `ringfleet` crate.
 
+#[doc(hidden)]
+pub mod by_name;
 pub mod config;
 pub mod connect;
 pub mod error;

@@ -22,6 +22,7 @@ pub mod dev;
 pub mod device;
 pub mod doctor;
 pub mod failed;
+pub mod gateway;
 pub mod get;
 mod get_deadletters;
 pub mod get_devices;

@@ -10,6 +10,7 @@ mod faults;
 mod fence;
 mod files;
 mod flow;
+mod gateway;
 mod inspecting;
 mod log;
 mod messaging;

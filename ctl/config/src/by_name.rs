@@ -1,0 +1,138 @@
+//! Sets and messages by name, with JSON fields, for clients that do not link the actor types.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_abi::operation::Failure;
+use ringfleet_abi::{ActorKey, KeySpace, SetId};
+use ringfleet_actor::Fault;
+use ringfleet_client::{AskError, CallError, Client, Session, TellError};
+use ringfleet_proto::control::{MessageReport, SetView, TypeReport};
+use ringfleet_records::{KeyForm, Keys, Layout};
+use serde_json::{Value, json};
+
+use crate::error::chain;
+
+/// Why a name does not lead to a set or a message.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    #[error("there is no set `{0}`")]
+    UnknownSet(String),
+    #[error("set `{set}` has no message `{message}`; it handles {known}")]
+    UnknownMessage { set: String, message: String, known: String },
+    #[error("looking up the set: {0}")]
+    Unavailable(String),
+}
+
+impl From<CallError> for LookupError {
+    fn from(error: CallError) -> Self {
+        Self::Unavailable(chain(&error))
+    }
+}
+
+/// A set and its actor type.
+#[derive(Clone, Debug)]
+pub struct NamedSet {
+    pub view: SetView,
+    pub ty: Arc<TypeReport>,
+}
+
+impl NamedSet {
+    /// Needs no I/O for a set that the session has used before.
+    pub async fn find(client: &Client, session: &Session, name: &str, timeout: Duration) -> Result<Self, LookupError> {
+        let cached = || session.directory().sets.iter().find(|set| set.name == name).cloned();
+        let unknown = || LookupError::UnknownSet(name.to_owned());
+        if cached().is_none() {
+            // The session's directory may lag behind an `apply`. The coordinators know at once whether to wait for it.
+            if client.directory(timeout).await?.sets.iter().all(|set| set.name != name) {
+                return Err(unknown());
+            }
+            session.set(name).await.map_err(|error| match error {
+                TellError::Ended { .. } => LookupError::Unavailable(error.to_string()),
+                _ => unknown(),
+            })?;
+        }
+        Self::of(session, cached().ok_or_else(unknown)?, timeout).await
+    }
+
+    /// The set of a published message.
+    pub async fn with_id(session: &Session, id: SetId, timeout: Duration) -> Result<Self, LookupError> {
+        let view = session.directory().sets.iter().find(|set| set.set_id() == id).cloned();
+        Self::of(session, view.ok_or_else(|| LookupError::UnknownSet(id.to_string()))?, timeout).await
+    }
+
+    async fn of(session: &Session, view: SetView, timeout: Duration) -> Result<Self, LookupError> {
+        Ok(Self { ty: session.actor_type(view.set_id(), timeout).await?, view })
+    }
+
+    pub fn id(&self) -> SetId {
+        self.view.set_id()
+    }
+
+    pub fn keys(&self, form: KeyForm) -> Keys {
+        Keys::new(form, &self.view.actor_type)
+    }
+
+    /// Refuses a key beyond the end of a dense set.
+    pub fn check_key(&self, key: ActorKey) -> Result<ActorKey, String> {
+        let found = KeySpace::from(self.view.keys).shard_of(self.view.shards, key);
+        found.map(|_| key).ok_or_else(|| format!("set `{}` has no key {key}", self.view.name))
+    }
+
+    /// The kind and layout of a message that the set handles.
+    pub fn handled(&self, name: &str) -> Result<(u16, Layout), LookupError> {
+        let message = self.ty.handles.iter().find(|message| message.name == name).ok_or_else(|| {
+            let known: Vec<&str> = self.ty.handles.iter().map(|message| message.name.as_str()).collect();
+            let (set, message) = (self.view.name.clone(), name.to_owned());
+            LookupError::UnknownMessage { set, message, known: known.join(", ") }
+        })?;
+        Ok((message.kind, Layout::of_message(&self.ty, message)))
+    }
+
+    /// A message that the set replies with or publishes.
+    pub fn sent(&self, kind: u16) -> Option<&MessageReport> {
+        self.ty.replies.iter().chain(&self.ty.handles).find(|message| message.kind == kind)
+    }
+
+    /// The name and fields of a reply or a published message.
+    pub fn decode(&self, kind: u16, payload: &[u8]) -> (String, Value) {
+        let decoded = self.sent(kind).and_then(|message| {
+            Some((message.name.clone(), Layout::of_message(&self.ty, message).decode(payload).ok()?))
+        });
+        decoded.unwrap_or_else(|| undecoded(kind, payload))
+    }
+
+    /// The fields of an actor's state. Nodes pad it.
+    pub fn decode_state(&self, state: &[u8]) -> Result<Value, String> {
+        let layout = Layout::of_state(&self.ty);
+        let decoded = layout.decode(state.get(..layout.bytes()).unwrap_or(state));
+        decoded.map_err(|error| format!("decoding the state: {error}"))
+    }
+
+    /// Such as `overflow at src/lib.rs:42`.
+    pub fn describe_failure(&self, failure: Failure) -> String {
+        let fault =
+            Fault::from_code(failure.fault).map_or_else(|| failure.fault.to_string(), |fault| fault.to_string());
+        match self.ty.fault_location(failure.site) {
+            Some(location) => format!("{fault} at {location}"),
+            None => fault,
+        }
+    }
+}
+
+/// Stands in for a message whose type is unknown, as in `ringfleet ask`.
+pub fn undecoded(kind: u16, payload: &[u8]) -> (String, Value) {
+    let bytes: String = payload.iter().map(|byte| format!("{byte:02x}")).collect();
+    (format!("{kind:#06x}"), json!({ "bytes": bytes }))
+}
+
+/// The error's text, with the source line of a failed handler or the reason why a node cannot be reached.
+pub async fn explain(client: &Client, session: &Session, error: &AskError) -> String {
+    let detail = match error {
+        AskError::Failed { .. } => {
+            session.locate(error, Duration::from_secs(1)).await.map(|line| format!(" at {line}"))
+        }
+        _ => client.connection_errors().first().map(|cause| format!("; {cause}")),
+    };
+    chain(error) + &detail.unwrap_or_default()
+}

@@ -1,0 +1,200 @@
+//! The TLS certificate and bearer tokens, reloaded when their files change, and the role of a caller (C11).
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_config::yaml;
+use ringfleet_env::{Disk, Env};
+use ringfleet_link::PeerId;
+use ringfleet_proto::control::Role;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{RootCertStore, ServerConfig};
+use serde::Deserialize;
+use tokio::sync::watch;
+
+use crate::Options;
+use crate::error::{ApiResult, Code};
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+const TOKEN_BYTES_MIN: usize = 24;
+
+/// The certificate that a connection presented. TLS has verified it.
+#[derive(Clone, Debug)]
+pub struct ClientCertificate(pub CertificateDer<'static>);
+
+#[derive(Default)]
+pub struct Credentials {
+    pub tls: Option<Arc<ServerConfig>>,
+    /// Keyed by SHA-256, so that the time of a lookup says nothing about a token.
+    tokens: HashMap<Vec<u8>, Role>,
+    /// The files that these were made from.
+    contents: Vec<Vec<u8>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TokenFile {
+    tokens: Vec<Token>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Token {
+    name: String,
+    role: Role,
+    token: String,
+}
+
+impl Credentials {
+    pub fn load(disk: &dyn Disk, options: &Options) -> CtlResult<Self> {
+        let mut contents = Vec::new();
+        let mut read = |path: &Path| -> CtlResult<Vec<u8>> {
+            let bytes = disk.read(path).map_err(|error| CtlError::usage("reading the gateway's credentials", error))?;
+            contents.push(bytes.clone());
+            Ok(bytes)
+        };
+        let mut loaded = Self::default();
+        if let Some(path) = &options.tokens {
+            loaded.tokens = parse_tokens(&path.display().to_string(), &read(path)?)?;
+        }
+        if let Some((chain, key)) = &options.tls {
+            let client_ca = options.client_ca.as_deref().map(&mut read).transpose()?;
+            let attempt = format!("using the certificate {} with the key {}", chain.display(), key.display());
+            let config = tls_config(&read(chain)?, &read(key)?, client_ca.as_deref());
+            loaded.tls = Some(Arc::new(config.map_err(|error| CtlError::usage(attempt, error))?));
+        }
+        Ok(Self { contents, ..loaded })
+    }
+
+    /// A bearer token takes precedence over a certificate. A gateway without credentials takes everybody for a client.
+    pub fn role(&self, options: &Options, headers: &HeaderMap, peer: Option<&ClientCertificate>) -> ApiResult<Role> {
+        if !options.needs_credentials() {
+            return Ok(Role::Client);
+        }
+        if let Some(header) = headers.get(AUTHORIZATION) {
+            let words = header.to_str().ok().and_then(|header| header.split_once(' '));
+            let token =
+                words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
+            let role = token.and_then(|token| self.tokens.get(&digest(token)).copied());
+            return role
+                .ok_or_else(|| Code::Unauthenticated.because("the Authorization header has no valid bearer token"));
+        }
+        let missing = "send `Authorization: Bearer TOKEN` or a client certificate";
+        let ClientCertificate(certificate) = peer.ok_or_else(|| Code::Unauthenticated.because(missing))?;
+        let peer = PeerId::of_certificate(certificate).ok().filter(|peer| peer.cluster() == options.cluster);
+        let role = peer.and_then(|peer| Role::from_name(peer.role().as_str())).filter(|role| is_for_users(*role));
+        role.ok_or_else(|| {
+            Code::Forbidden.because("the certificate is not of a client, viewer or operator of this cluster")
+        })
+    }
+}
+
+/// Publishes new credentials whenever the files change. Invalid files leave the current ones in use.
+pub async fn reload(env: Env, options: Options, current: watch::Sender<Arc<Credentials>>) {
+    let mut last_error = None;
+    loop {
+        env.sleep(RELOAD_INTERVAL).await;
+        let (disk, options) = (env.disk(), options.clone());
+        match env.run_blocking(move || Credentials::load(&*disk, &options)).await {
+            Ok(loaded) => {
+                last_error = None;
+                if loaded.contents != current.borrow().contents {
+                    current.send_replace(Arc::new(loaded));
+                    tracing::info!("reloaded the credentials");
+                }
+            }
+            Err(error) if last_error.as_ref() != Some(&error) => {
+                tracing::warn!(%error, "cannot reload the credentials; keeping the current ones");
+                last_error = Some(error);
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+fn is_for_users(role: Role) -> bool {
+    matches!(role, Role::Client | Role::Viewer | Role::Operator)
+}
+
+fn digest(token: &str) -> Vec<u8> {
+    ring::digest::digest(&ring::digest::SHA256, token.as_bytes()).as_ref().to_vec()
+}
+
+fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Role>> {
+    let attempt = format!("reading {path}");
+    let text = yaml::decode(bytes).map_err(|error| CtlError::usage(&attempt, error))?;
+    // An empty file may be half-written. `tokens: []` revokes every token.
+    let file: TokenFile = yaml::single(path, &text)?.ok_or_else(|| CtlError::usage(&attempt, "the file is empty"))?;
+    let mut tokens = HashMap::new();
+    for Token { name, role, token } in file.tokens {
+        let cause = if !is_for_users(role) {
+            "must have the role client, viewer or operator".to_owned()
+        } else if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            format!("must have at least {TOKEN_BYTES_MIN} ASCII characters and no spaces")
+        } else if tokens.insert(digest(&token), role).is_some() {
+            "equals an earlier one".to_owned()
+        } else {
+            continue;
+        };
+        return Err(CtlError::usage(attempt, format!("token `{name}` {cause}")));
+    }
+    Ok(tokens)
+}
+
+fn tls_config(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<ServerConfig, Box<dyn std::error::Error>> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = match client_ca {
+        None => WebPkiClientVerifier::no_client_auth(),
+        Some(pem) => {
+            let mut roots = RootCertStore::empty();
+            for root in CertificateDer::pem_slice_iter(pem) {
+                roots.add(root?)?;
+            }
+            // Probes and token holders connect without a certificate; each request is authorised by itself.
+            WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
+                .allow_unauthenticated()
+                .build()?
+        }
+    };
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>()?;
+    if chain.is_empty() {
+        return Err("the certificate file has no PEM certificate".into());
+    }
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "the key file has no PEM private key")?;
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, key)?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    // A resumed session would skip the expiry check of the client's certificate.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_token_is_named_without_being_shown() {
+        let good = "{name: a, role: client, token: abcdefghijklmnopqrstuvwxyz}";
+        assert_eq!(parse_tokens("t.yaml", format!("tokens: [{good}]").as_bytes()).unwrap().len(), 1);
+        for (text, cause) in [
+            (String::new(), "the file is empty"),
+            (format!("tokens: [{}]", good.replace("client", "node")), "token `a` must have the role"),
+            (format!("tokens: [{}]", good.replace("xyz", "")), "token `a` must have at least 24"),
+            (format!("tokens: [{good}, {}]", good.replace("a,", "b,")), "token `b` equals an earlier one"),
+        ] {
+            let error = parse_tokens("t.yaml", text.as_bytes()).unwrap_err().text;
+            assert!(error.contains(cause) && !error.contains("abcdef"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Errors as HTTP statuses with a JSON body.
+
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use ringfleet_abi::Verdict;
+use ringfleet_client::{AskError, CallError, RefusedReason, TellError};
+use ringfleet_config::by_name::LookupError;
+use ringfleet_config::error::chain;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// The `code` of an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Code {
+    BadRequest,
+    Unauthenticated,
+    Forbidden,
+    NotFound,
+    NotActive,
+    MethodNotAllowed,
+    RequestTimeout,
+    ActorFailed,
+    TooLarge,
+    UnsupportedMediaType,
+    HandlerFailed,
+    NoReply,
+    Busy,
+    Lost,
+    Unavailable,
+    Timeout,
+}
+
+impl Code {
+    fn status(self) -> StatusCode {
+        match self {
+            Self::BadRequest => StatusCode::BAD_REQUEST,
+            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Self::Forbidden => StatusCode::FORBIDDEN,
+            Self::NotFound | Self::NotActive => StatusCode::NOT_FOUND,
+            Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
+            Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::ActorFailed => StatusCode::CONFLICT,
+            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            // Not 5xx, which proxies and client libraries retry: the message was executed.
+            Self::HandlerFailed | Self::NoReply => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Self::Lost => StatusCode::BAD_GATEWAY,
+            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+
+    /// Tells the caller whether a retry is safe (C4).
+    fn executed(self) -> &'static str {
+        match self {
+            Self::HandlerFailed | Self::NoReply => "yes",
+            Self::Lost | Self::Timeout => "unknown",
+            _ => "no",
+        }
+    }
+
+    pub fn because(self, message: impl ToString) -> ApiError {
+        ApiError { code: self, message: message.to_string() }
+    }
+
+    /// `was_busy`: a node answered `Busy` while the ask waited.
+    pub fn of_ask(error: &AskError, was_busy: bool) -> Self {
+        match error {
+            AskError::Refused(RefusedReason::Verdict(Verdict::Busy | Verdict::ShardFull)) => Self::Busy,
+            AskError::Refused(RefusedReason::Deadline) if was_busy => Self::Busy,
+            AskError::Refused(RefusedReason::Verdict(Verdict::ActorFailed)) => Self::ActorFailed,
+            AskError::Refused(RefusedReason::Verdict(Verdict::BadMessage)) => Self::BadRequest,
+            AskError::Refused(RefusedReason::NotSent(error)) => Self::of_tell(error),
+            AskError::Refused(_) => Self::Unavailable,
+            AskError::Failed { verdict: Verdict::NoReply, .. } => Self::NoReply,
+            AskError::Failed { .. } => Self::HandlerFailed,
+            AskError::Unknown(ringfleet_client::UnknownReason::Deadline) => Self::Timeout,
+            AskError::Unknown(_) => Self::Lost,
+        }
+    }
+
+    pub fn of_tell(error: &TellError) -> Self {
+        match error {
+            TellError::NoSuchSet { .. } => Self::NotFound,
+            TellError::Ended { .. } => Self::Unavailable,
+            _ => Self::BadRequest,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct ApiError {
+    pub code: Code,
+    pub message: String,
+}
+
+pub type ApiResult<T = Response> = Result<T, ApiError>;
+
+impl ApiError {
+    pub fn body(&self) -> Value {
+        // Messages quote the caller's input, which may be as long as the request.
+        let message = &self.message[..self.message.floor_char_boundary(1024)];
+        json!({ "error": { "code": self.code, "message": message, "executed": self.code.executed() } })
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let mut response = (self.code.status(), json_response(&self.body())).into_response();
+        let header = match self.code {
+            Code::Busy | Code::Unavailable => Some((RETRY_AFTER, HeaderValue::from_static("1"))),
+            Code::Unauthenticated => Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
+            _ => None,
+        };
+        response.headers_mut().extend(header);
+        response
+    }
+}
+
+impl From<LookupError> for ApiError {
+    fn from(error: LookupError) -> Self {
+        match error {
+            LookupError::Unavailable(_) => Code::Unavailable.because(error),
+            _ => Code::NotFound.because(error),
+        }
+    }
+}
+
+impl From<CallError> for ApiError {
+    fn from(error: CallError) -> Self {
+        Code::Unavailable.because(chain(&error))
+    }
+}
+
+pub fn json_response(body: &Value) -> Response {
+    ([(CONTENT_TYPE, "application/json")], format!("{body}\n")).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::LostReason;
+    use ringfleet_client::UnknownReason;
+
+    use super::*;
+
+    #[test]
+    fn only_an_ask_that_was_not_executed_invites_a_retry() {
+        let lost = UnknownReason::ChannelLost(LostReason::Undeliverable);
+        for (error, was_busy, status, executed) in [
+            (AskError::Refused(RefusedReason::Verdict(Verdict::Busy)), false, 429, "no"),
+            (AskError::Refused(RefusedReason::Deadline), true, 429, "no"),
+            (AskError::Refused(RefusedReason::Deadline), false, 503, "no"),
+            (AskError::Unknown(UnknownReason::Deadline), true, 504, "unknown"),
+            (AskError::Unknown(lost), true, 502, "unknown"),
+        ] {
+            let answer = Code::of_ask(&error, was_busy).because(&error);
+            assert_eq!(answer.body()["error"]["executed"], executed, "{error}");
+            let response = answer.into_response();
+            assert_eq!(response.status(), status, "{error}");
+            assert_eq!(response.headers().contains_key(RETRY_AFTER), executed == "no", "{error}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The OpenAPI 3.1 description of the sets that are deployed now.
+
+use std::collections::BTreeMap;
+
+use ringfleet_config::by_name::NamedSet;
+use ringfleet_proto::control::{MessageReport, Verb};
+use ringfleet_records::Layout;
+use serde_json::{Map, Value, json};
+
+use crate::batch;
+use crate::error::{ApiResult, json_response};
+use crate::request::Call;
+
+pub async fn serve(mut call: Call) -> ApiResult {
+    call.authorize(Verb::Types)?;
+    let session = call.session().await?;
+    let mut document = Document::default();
+    for view in &session.directory().sets {
+        let timeout = call.time_left();
+        match NamedSet::with_id(&session, view.set_id(), timeout).await {
+            Ok(set) => document.add(&set),
+            Err(_) => document.missing.push(view.name.clone()),
+        }
+    }
+    Ok(json_response(&document.finish(call.shared.options.tokens.is_some(), call.shared.options.client_ca.is_some())))
+}
+
+#[derive(Default)]
+struct Document {
+    paths: Map<String, Value>,
+    schemas: Map<String, Value>,
+    /// The schemas of each topic's events.
+    topics: BTreeMap<String, Vec<Value>>,
+    /// Sets whose actor type no live node reports.
+    missing: Vec<String>,
+}
+
+impl Document {
+    fn add(&mut self, set: &NamedSet) {
+        let name = &set.view.name;
+        let replies: Vec<Value> = set.ty.replies.iter().map(|reply| object(self.named_message(set, reply))).collect();
+        let reply = if replies.is_empty() { json!({ "type": "object" }) } else { json!({ "anyOf": replies }) };
+        let reply = self.schema(format!("{name}.reply"), reply);
+        let (actor, one_actor) = (format!("/v1/sets/{name}/actors/{{key}}"), ["key", "key_form", "timeout_ms"]);
+
+        for message in &set.ty.handles {
+            let (fields, kind) = (self.message(set, message), &message.name);
+            let batch = json!({
+                "type": "array",
+                "maxItems": batch::ITEMS_MAX,
+                "items": object(json!({ "key": { "type": ["integer", "string"] }, "fields": fields })),
+            });
+            let (told, summary) = (reference("schemas", "Told"), reference("schemas", "BatchResult"));
+            for (id, path, text, parameters, body, answer) in [
+                (
+                    "tell",
+                    format!("{actor}/tell/{kind}"),
+                    "and wait until it is handled",
+                    &one_actor[..],
+                    &fields,
+                    &told,
+                ),
+                ("ask", format!("{actor}/ask/{kind}"), "and return the reply", &one_actor[..], &fields, &reply),
+                ("batch", format!("/v1/sets/{name}/tell/{kind}"), "to many actors", &one_actor[1..], &batch, &summary),
+            ] {
+                let text = format!("Send {kind} {text}");
+                let mut post = operation(name, &format!("{id}.{kind}"), &text, parameters, content(answer));
+                post["requestBody"] = json!({ "required": true, "content": content(body) });
+                self.paths.insert(path, json!({ "post": post }));
+            }
+        }
+
+        let state = self.schema(format!("{name}.state"), Layout::of_state(&set.ty).json_schema());
+        let state = about_an_actor(json!({ "fields": state, "failure": { "type": ["string", "null"] } }));
+        let get = operation(name, "state", "Read an actor's state without activating it", &one_actor, content(&state));
+        self.paths.insert(actor, json!({ "get": get }));
+
+        for topic in &set.ty.topics {
+            if let Some(message) = set.sent(topic.kind) {
+                let event = about_an_actor(self.named_message(set, message));
+                self.topics.entry(topic.name.clone()).or_default().push(event);
+            }
+        }
+    }
+
+    /// Adds a component and refers to it.
+    fn schema(&mut self, name: String, schema: Value) -> Value {
+        // Component names are ASCII, and Rust names need not be.
+        let escape = |c: char| if c.is_ascii() { c.to_string() } else { format!("_{:x}", u32::from(c)) };
+        let name: String = name.chars().map(escape).collect();
+        self.schemas.insert(name.clone(), schema);
+        reference("schemas", &name)
+    }
+
+    fn message(&mut self, set: &NamedSet, message: &MessageReport) -> Value {
+        let schema = Layout::of_message(&set.ty, message).json_schema();
+        self.schema(format!("{}.{}", set.view.name, message.name), schema)
+    }
+
+    /// The properties `message` and `fields`.
+    fn named_message(&mut self, set: &NamedSet, message: &MessageReport) -> Value {
+        json!({ "message": { "type": "string", "const": message.name }, "fields": self.message(set, message) })
+    }
+
+    fn finish(mut self, tokens: bool, certificates: bool) -> Value {
+        for (topic, events) in std::mem::take(&mut self.topics) {
+            let event = self.schema(format!("topics.{topic}.event"), json!({ "anyOf": events }));
+            let stream = json!({ "text/event-stream": { "schema": event } });
+            let text = "Subscribe. The schema is that of a message's data; `gap` and `error` are the other event types";
+            let get = operation("topics", &topic, text, &["when_slow", "timeout_ms"], stream);
+            self.paths.insert(format!("/v1/topics/{topic}"), json!({ "get": get }));
+        }
+        let (text, count) = (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 0 }));
+        let failure = object(json!({ "key": count, "key_hex": text, "reason": text, "message": text }));
+        let failures = json!({ "type": "array", "items": failure });
+        let executed = json!({ "type": "string", "enum": ["no", "yes", "unknown"] });
+        let error = object(json!({ "code": text, "message": text, "executed": executed }));
+        self.schema("Told".into(), object(json!({ "handled": { "type": "boolean" } })));
+        self.schema("BatchResult".into(), object(json!({ "handled": count, "failed": count, "failures": failures })));
+        let error = self.schema("Error".into(), object(json!({ "error": error })));
+
+        let schemes = [(tokens, "token"), (certificates, "certificate")];
+        let security: Vec<_> = schemes.iter().filter(|(used, _)| *used).map(|(_, name)| json!({ *name: [] })).collect();
+        let mut description = "The actor sets that are deployed on this cluster.".to_owned();
+        if !self.missing.is_empty() {
+            description +=
+                &format!(" Left out because no live node has their actor type: {}.", self.missing.join(", "));
+        }
+        let query = |name: &str, schema: Value| json!({ "name": name, "in": "query", "schema": schema });
+        let choice = |values: &[&str]| json!({ "type": "string", "enum": values, "default": values[0] });
+        json!({
+            "openapi": "3.1.0",
+            "info": { "title": "Ringfleet gateway", "version": env!("CARGO_PKG_VERSION"), "description": description },
+            "security": security,
+            "paths": self.paths,
+            "components": {
+                "schemas": self.schemas,
+                "parameters": {
+                    "key": { "name": "key", "in": "path", "required": true, "schema": text },
+                    "key_form": query("key_form", choice(&["auto", "u64", "text"])),
+                    "when_slow": query("when_slow", choice(&["skip", "backpressure"])),
+                    "timeout_ms": query("timeout_ms", json!({ "type": "integer", "minimum": 1 })),
+                },
+                "responses": {
+                    "Busy": { "description": "Overloaded; nothing was executed", "content": content(&error) },
+                    "Error": { "description": "A retry is safe if `executed` is `no`", "content": content(&error) },
+                },
+                "securitySchemes": {
+                    "token": { "type": "http", "scheme": "bearer" },
+                    "certificate": { "type": "mutualTLS" },
+                },
+            },
+        })
+    }
+}
+
+fn operation(tag: &str, id: &str, summary: &str, parameters: &[&str], content: Value) -> Value {
+    json!({
+        "operationId": format!("{tag}.{id}"),
+        "tags": [tag],
+        "summary": summary,
+        "parameters": parameters.iter().map(|name| reference("parameters", name)).collect::<Vec<_>>(),
+        "responses": {
+            "200": { "description": "Success", "content": content },
+            "429": reference("responses", "Busy"),
+            "default": reference("responses", "Error"),
+        },
+    })
+}
+
+fn reference(kind: &str, name: &str) -> Value {
+    json!({ "$ref": format!("#/components/{kind}/{name}") })
+}
+
+fn content(schema: &Value) -> Value {
+    json!({ "application/json": { "schema": schema } })
+}
+
+/// An object whose properties are all required.
+fn object(properties: Value) -> Value {
+    let required: Vec<&String> = properties.as_object().into_iter().flat_map(Map::keys).collect();
+    json!({ "type": "object", "required": required, "properties": properties })
+}
+
+/// An object with these properties and those of `actors::about`.
+fn about_an_actor(mut properties: Value) -> Value {
+    for (kind, names) in [("string", ["set", "key_hex", "timestamp_hex"]), ("integer", ["key", "timestamp", "unix_ms"])]
+    {
+        for name in names {
+            properties[name] = json!({ "type": kind });
+        }
+    }
+    object(properties)
+}

@@ -1,0 +1,64 @@
+//! The routes and the state that they share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::routing::{get, post};
+use axum::{Router, middleware};
+use ringfleet_client::Client;
+use ringfleet_env::Env;
+use ringfleet_proto::control::Role;
+use tokio::sync::{Semaphore, watch};
+
+use crate::credentials::Credentials;
+use crate::error::{ApiResult, Code};
+use crate::sessions::Sessions;
+use crate::{Options, actors, batch, browser, openapi, topics};
+
+pub type Shared = Arc<GatewayState>;
+
+pub struct GatewayState {
+    pub env: Env,
+    pub options: Options,
+    pub client: Client,
+    pub sessions: Sessions,
+    pub credentials: watch::Sender<Arc<Credentials>>,
+    pub requests: Arc<Semaphore>,
+    pub subscriptions: Arc<Semaphore>,
+    pub stopping: watch::Sender<bool>,
+}
+
+impl GatewayState {
+    pub fn role(&self, request: &Parts) -> ApiResult<Role> {
+        self.credentials.borrow().role(&self.options, &request.headers, request.extensions.get())
+    }
+
+    pub async fn stopped(&self) {
+        // The sender is in `self`, so the wait cannot fail.
+        let _ = self.stopping.subscribe().wait_for(|stopping| *stopping).await;
+    }
+}
+
+pub fn router(shared: &Shared) -> Router {
+    Router::new()
+        .route("/v1/sets/{set}/actors/{key}", get(actors::state))
+        .route("/v1/sets/{set}/actors/{key}/tell/{message}", post(actors::tell))
+        .route("/v1/sets/{set}/actors/{key}/ask/{message}", post(actors::ask))
+        .route("/v1/sets/{set}/tell/{message}", post(batch::tell))
+        .route("/v1/topics/{topic}", get(topics::subscribe))
+        .route("/openapi.json", get(openapi::serve))
+        .route("/livez", get(async || "ok\n"))
+        .route("/readyz", get(ready))
+        .fallback(async || Code::NotFound.because("no such route; /openapi.json lists them"))
+        .method_not_allowed_fallback(async || Code::MethodNotAllowed.because("this route takes another method"))
+        .layer(middleware::from_fn_with_state(shared.clone(), browser::guard))
+        .with_state(shared.clone())
+}
+
+/// Anybody may call this, so it does not say why the cluster is unreachable.
+async fn ready(State(shared): State<Shared>) -> ApiResult<&'static str> {
+    let session = shared.sessions.shared(Duration::from_secs(1)).await;
+    session.map(|_| "ok\n").map_err(|_| Code::Unavailable.because("the gateway has no session with the cluster"))
+}

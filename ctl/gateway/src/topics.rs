@@ -1,0 +1,97 @@
+//! Topics as server-sent events.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::http::request::Parts;
+use axum::response::IntoResponse;
+use axum::response::sse::{self, KeepAlive, Sse};
+use futures_util::{StreamExt, stream};
+use ringfleet_client::{Event, Published, Session, Subscription};
+use ringfleet_config::by_name::{NamedSet, undecoded};
+use ringfleet_proto::control::{Verb, allowed};
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+
+use crate::actors::about;
+use crate::credentials::Credentials;
+use crate::error::{ApiResult, Code};
+use crate::request::Call;
+use crate::routes::Shared;
+
+/// The response starts once the subscription is in effect on every node.
+pub async fn subscribe(mut call: Call) -> ApiResult {
+    call.authorize(Verb::Ask)?;
+    let shared = call.shared.clone();
+    let mut credentials = shared.credentials.subscribe();
+    // They may have changed since this request was authenticated.
+    credentials.mark_changed();
+    let slot = shared.subscriptions.clone().try_acquire_owned().map_err(|_| {
+        Code::Busy.because(format!("the gateway has {} open subscriptions", shared.options.subscriptions_max))
+    })?;
+    let session = call.session().await?;
+    let (topic, timeout) = (call.parameter("topic").to_owned(), call.time_left());
+    let subscription = session.subscribe(&topic, call.when_slow, timeout).await;
+    let subscription = subscription.map_err(|error| Code::Unavailable.because(error))?;
+
+    // Topics have no replay, so a reader that reconnects may have missed messages. The ID makes browsers say so.
+    let first = match call.parts.headers.contains_key("last-event-id") {
+        true => gap("disconnected", None),
+        false => sse::Event::default().id("0").comment("subscribed"),
+    };
+    let feed = Feed { shared, request: call.parts, credentials, session, subscription, _slot: slot };
+    let events = stream::unfold(Some(feed), |feed| async move {
+        let mut feed = feed?;
+        Some(match feed.next().await {
+            Ok(event) => (event, Some(feed)),
+            Err(error) => (sse::Event::default().event("error").data(error.body().to_string()), None),
+        })
+    });
+    let events = stream::iter([first]).chain(events).map(Ok::<_, Infallible>);
+    // The header stops nginx from buffering the stream.
+    Ok(([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::new())).into_response())
+}
+
+fn gap(reason: &str, missed: Option<u64>) -> sse::Event {
+    sse::Event::default().event("gap").data(json!({ "reason": reason, "missed": missed }).to_string())
+}
+
+struct Feed {
+    shared: Shared,
+    request: Parts,
+    credentials: watch::Receiver<Arc<Credentials>>,
+    session: Session,
+    subscription: Subscription,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Feed {
+    async fn next(&mut self) -> ApiResult<sse::Event> {
+        loop {
+            let event = tokio::select! {
+                biased;
+                () = self.shared.stopped() => return Err(Code::Unavailable.because("the gateway is stopping")),
+                Ok(()) = self.credentials.changed() => None,
+                event = self.subscription.next() => Some(event.map_err(|error| Code::Unavailable.because(error))?),
+            };
+            match event {
+                Some(Event::Message(published)) => return Ok(message(&self.shared, &self.session, published).await),
+                Some(Event::Gap(lost)) => return Ok(gap(lost.reason.name(), lost.missed)),
+                None if allowed(self.shared.role(&self.request)?, Verb::Ask) => {}
+                None => return Err(Code::Forbidden.because("the token's role may no longer subscribe")),
+            }
+        }
+    }
+}
+
+async fn message(shared: &Shared, session: &Session, published: Published) -> sse::Event {
+    let Published { set, key, timestamp, kind, message: payload, .. } = published;
+    // The set may have been deleted since it published.
+    let (set, (message, fields)) = match NamedSet::with_id(session, set, shared.options.timeout).await {
+        Ok(set) => (set.view.name.clone(), set.decode(kind, &payload)),
+        Err(_) => (set.to_string(), undecoded(kind, &payload)),
+    };
+    let mut data = about(&set, key, timestamp);
+    (data["message"], data["fields"]) = (message.into(), fields);
+    sse::Event::default().id(timestamp.0.to_string()).data(data.to_string())
+}

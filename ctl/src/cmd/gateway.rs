@@ -1,0 +1,79 @@
+//! `ringfleet gateway`: serves the cluster's actors over HTTP.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::pin::pin;
+
+use clap::{Args, value_parser};
+use ringfleet_gateway::{Gateway, Options};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::json;
+
+use crate::app::App;
+use crate::error::CtlResult;
+use crate::out;
+use crate::settings::asked_to_stop;
+
+/// Arguments of `gateway`.
+#[derive(Debug, Args)]
+pub struct GatewayArgs {
+    /// Address to listen on. Any but loopback needs TLS, and --tokens or --client-certificates.
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7480")]
+    pub listen: SocketAddr,
+    /// The server's certificate chain (PEM).
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub tls_cert: Option<PathBuf>,
+    /// The server's private key (PEM).
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// YAML file of bearer tokens and their roles.
+    #[arg(long, value_name = "FILE")]
+    pub tokens: Option<PathBuf>,
+    /// Accept certificates from the cluster's CA, with the role that they name.
+    #[arg(long)]
+    pub client_certificates: bool,
+    /// Let pages of this web origin call the gateway, such as `https://app.example.com`. May be repeated.
+    #[arg(long, value_name = "ORIGIN")]
+    pub allow_origin: Vec<String>,
+    /// Largest request body.
+    #[arg(long, value_name = "KIB", default_value_t = 1024, value_parser = value_parser!(u32).range(1..=65_536))]
+    pub max_body_kib: u32,
+    /// Requests in progress; further ones get 429.
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..))]
+    pub max_requests: u16,
+    /// Open event streams; further ones get 429.
+    #[arg(long, value_name = "N", default_value_t = 64)]
+    pub max_subscriptions: u16,
+}
+
+/// Prints the URL, and serves until SIGTERM or SIGINT.
+pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
+    let cluster = app.context()?.cluster;
+    let options = Options {
+        listen: args.listen,
+        tls: args.tls_cert.zip(args.tls_key),
+        tokens: args.tokens,
+        client_ca: args.client_certificates.then_some(cluster.ca),
+        cluster: cluster.name,
+        allowed_origins: args.allow_origin,
+        timeout: app.global.deadline,
+        body_bytes_max: args.max_body_kib as usize * 1024,
+        requests_max: args.max_requests.into(),
+        subscriptions_max: args.max_subscriptions.into(),
+    };
+    // Each connection is a file. If the limit cannot be raised, connections wait in the listen queue.
+    let hard_limit = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: hard_limit, maximum: hard_limit });
+
+    let client = app.cluster()?.client;
+    let mut stop = pin!(asked_to_stop());
+    let gateway = tokio::select! {
+        biased;
+        () = &mut stop => return Ok(()),
+        started = Gateway::start(&app.env, client, options) => started?,
+    };
+    let url = gateway.url();
+    out::print(app.global.output, &json!({ "url": url }), |_| format!("listening on {url}\n"))?;
+    gateway.serve(stop).await;
+    Ok(())
+}
