@@ -48,6 +48,13 @@ for setting in image.repository= image.repository=ringfleet:1 coordinator.replic
     refuses "${key##*[./]}" render --set "$setting"
 done
 
+step "the gateway has only a client certificate, and needs TLS and credentials"
+prints ringfleet-client-tls rendered Deployment gateway '.spec.template.spec.volumes[0].secret.secretName'
+prints 7480 rendered NetworkPolicy gateway '.spec.ingress[0].ports[0].port'
+refuses gateway.tlsSecret render --set gateway.enabled=true,gateway.tokensSecret=tokens
+refuses gateway.tokensSecret render --set gateway.enabled=true,gateway.tlsSecret=tls
+refuses allowedOrigins render --set 'gateway.allowedOrigins[0]=*'
+
 step "every alert has a passing test and a runbook entry"
 promtool test rules tests/alerts.yaml
 rendered PrometheusRule monitoring .spec >"$scratch/rules.json"

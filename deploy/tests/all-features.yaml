@@ -18,6 +18,13 @@ node:
   extraArgs: [--arena-mib=4096]
   extraEnv: [{name: TZ, value: UTC}]
 store: {url: "s3://backups/prod", region: eu-west-1, endpoint: "http://minio:9000", secret: s3-keys}
+gateway:
+  enabled: true
+  tlsSecret: api-tls
+  tokensSecret: api-tokens
+  clientCertificates: true
+  allowedOrigins: ["https://app.example.com"]
+  extraArgs: [--max-requests=64]
 tls: {provider: cert-manager, issuerRef: {name: private-ca}}
 networkPolicy: {clients: [], monitoring: []}
 monitoring:

@@ -90,6 +90,30 @@ controller:
 ctl:
   enabled: true
 
+# The HTTP gateway: Service ringfleet-gateway, HTTPS on port 7480.
+gateway:
+  enabled: false
+  replicas: 2
+  # Required. A Secret of type kubernetes.io/tls for the name that callers use.
+  tlsSecret: ""
+  # Callers need a bearer token from the key tokens.yaml of this Secret, or a client certificate. Set at least one.
+  tokensSecret: ""
+  clientCertificates: false
+  # Web origins whose pages may call the gateway.
+  allowedOrigins: []
+  # ClusterIP, NodePort or LoadBalancer.
+  serviceType: ClusterIP
+  # NetworkPolicy peers that may reach it. Add your ingress controller, or an ipBlock for a load balancer.
+  callers:
+    - podSelector: {}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  extraArgs: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
 # Scheduling of the controller, issuer, ctl and cleanup pods.
 auxiliary:
   resources:

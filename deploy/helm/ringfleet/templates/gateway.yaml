@@ -1,0 +1,101 @@
+{{- $gateway := .Values.gateway | default dict }}
+{{- if $gateway.enabled }}
+{{- if not $gateway.tlsSecret }}{{ fail "gateway.enabled needs gateway.tlsSecret" }}{{ end }}
+{{- if not (or $gateway.tokensSecret $gateway.clientCertificates) }}
+{{- fail "gateway.enabled needs gateway.tokensSecret or gateway.clientCertificates" }}
+{{- end }}
+{{- $metadata := include "ringfleet.metadata" (list . "gateway") }}
+{{- $labels := include "ringfleet.selector" (list . "gateway") | fromYaml | toJson }}
+apiVersion: v1
+kind: Service
+metadata: {{- $metadata | nindent 2 }}
+spec:
+  type: {{ $gateway.serviceType }}
+  selector: {{ $labels }}
+  ports:
+    - {name: https, port: 7480, appProtocol: https}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- $metadata | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {{ $labels }}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{- $metadata | nindent 2 }}
+spec:
+  replicas: {{ $gateway.replicas }}
+  selector: {matchLabels: {{ $labels }}}
+  template: {{- include "ringfleet.pod" (list . "gateway" $gateway) | nindent 4 }}
+      automountServiceAccountToken: false
+      containers:
+        - name: gateway
+          {{- include "ringfleet.container" (list . $gateway) | nindent 10 }}
+          args:
+            - gateway
+            - --listen=0.0.0.0:7480
+            - --config=/etc/ringfleet/context/config.yaml
+            - --tls-cert=/etc/ringfleet/server/tls.crt
+            - --tls-key=/etc/ringfleet/server/tls.key
+            {{- if $gateway.tokensSecret }}
+            - --tokens=/etc/ringfleet/tokens/tokens.yaml
+            {{- end }}
+            {{- if $gateway.clientCertificates }}
+            - --client-certificates
+            {{- end }}
+            {{- range $gateway.allowedOrigins }}
+            - {{ print "--allow-origin=" . | quote }}
+            {{- end }}
+            - --log-format={{ .Values.log.format }}
+            {{- with .Values.log.filter }}
+            - {{ print "--log=" . | quote }}
+            {{- end }}
+            {{- range $gateway.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - {name: https, containerPort: 7480}
+          # Keeps serving while the Service stops routing to this pod.
+          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+          livenessProbe:
+            httpGet: {path: /livez, port: https, scheme: HTTPS}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          volumeMounts:
+            - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
+            - {name: context, mountPath: /etc/ringfleet/context, readOnly: true}
+            - {name: server, mountPath: /etc/ringfleet/server, readOnly: true}
+            {{- if $gateway.tokensSecret }}
+            - {name: tokens, mountPath: /etc/ringfleet/tokens, readOnly: true}
+            {{- end }}
+      volumes:
+        # A required key delays the mount until the issuer has filled the Secret. 288 is 0440.
+        - name: tls
+          secret:
+            secretName: ringfleet-client-tls
+            defaultMode: 288
+            items: [{key: ca.crt, path: ca.crt}, {key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
+        - {name: context, configMap: {name: ringfleet-context}}
+        - {name: server, secret: {secretName: {{ quote $gateway.tlsSecret }}, defaultMode: 288}}
+        {{- with $gateway.tokensSecret }}
+        - {name: tokens, secret: {secretName: {{ quote . }}, defaultMode: 288}}
+        {{- end }}
+{{- if and .Values.networkPolicy.enabled $gateway.callers }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- $metadata | nindent 2 }}
+spec:
+  podSelector: {matchLabels: {{ $labels }}}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7480, protocol: TCP}]
+      from: {{ toJson $gateway.callers }}
+{{- end }}
+{{- end }}
