@@ -1,1 +1,25 @@
-//! The native part of the Python client.
+//! `ringfleet._native`, the compiled part of the Python package. `python/ringfleet/_native.pyi` describes it.
+//!
+//! A call that may wait returns a `Pending`, which the blocking client waits for and the asyncio client awaits. Its future never
+//! touches the interpreter: arguments are converted before it starts, and its result after it ends.
+
+mod arrow;
+mod bulk;
+mod connection;
+mod error;
+mod pending;
+mod subscription;
+mod values;
+
+use pyo3::prelude::*;
+
+#[pymodule]
+fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+    module.add_function(wrap_pyfunction!(connection::connect, module)?)?;
+    module.add_class::<arrow::Batches>()?;
+    module.add_class::<bulk::Exporter>()?;
+    module.add_class::<connection::Connection>()?;
+    module.add_class::<pending::Pending>()?;
+    module.add_class::<subscription::Subscription>()
+}

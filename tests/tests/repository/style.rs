@@ -4,9 +4,17 @@ use crate::text::{Source, Token, file, files};
 
 /// Where time may pass: everybody else waits for a condition, through the environment.
 const SLEEPERS: &[&str] = &["node/env/"];
-/// Where `unsafe` may be allowed: the rings, the devices, and the code that the macros emit.
-const UNSAFE_ALLOWED: &[&str] =
-    &["kernels/abi/", "kernels/macros/", "node/device/", "node/cpu/", "node/cuda/", "node/process/", "node/gpu/"];
+/// Where `unsafe` may be allowed: the rings, the devices, the code that the macros emit, and Arrow's C interface.
+const UNSAFE_ALLOWED: &[&str] = &[
+    "kernels/abi/",
+    "kernels/macros/",
+    "node/device/",
+    "node/cpu/",
+    "node/cuda/",
+    "node/process/",
+    "node/gpu/",
+    "ctl/python/src/arrow.rs",
+];
 /// Crates whose logic is a function of its arguments.
 const PURE: &[&str] = &["node/proto/src/", "coordinator/core/src/"];
 const LINES_MAX: usize = 1_000;

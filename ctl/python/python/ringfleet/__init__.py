@@ -1,0 +1,43 @@
+"""Client for Ringfleet clusters. `ringfleet.aio` has the same calls for asyncio.
+
+with ringfleet.connect() as cluster:
+    cluster.tell("counter", 7, "Add", {"amount": 5})
+    print(cluster.ask("counter", 7, "Read")["total"])
+"""
+
+from . import aio
+from ._blocking import Connection, Subscription, connect
+from ._errors import (
+    ActorError,
+    BusyError,
+    ConfigError,
+    Error,
+    InvalidError,
+    RefusedError,
+    StreamError,
+    UnknownOutcomeError,
+)
+from ._native import __version__
+from ._types import ArrowStream, Gap, Published, Reply, State, Table
+
+__all__ = [
+    "ActorError",
+    "ArrowStream",
+    "BusyError",
+    "ConfigError",
+    "Connection",
+    "Error",
+    "Gap",
+    "InvalidError",
+    "Published",
+    "RefusedError",
+    "Reply",
+    "State",
+    "StreamError",
+    "Subscription",
+    "Table",
+    "UnknownOutcomeError",
+    "__version__",
+    "aio",
+    "connect",
+]

@@ -1,0 +1,135 @@
+"""The blocking client. Its calls release the GIL while they wait."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from os import PathLike
+from typing import final
+
+from . import _native
+from ._types import (
+    ArrowStream,
+    Fields,
+    Gap,
+    Key,
+    KeyForm,
+    Published,
+    Reply,
+    State,
+    Table,
+    WhenSlow,
+    arrow_stream,
+    take_event,
+)
+
+
+def connect(
+    context: str | None = None, *, config: str | PathLike[str] | None = None, timeout: float = 10.0
+) -> Connection:
+    """Connects to the cluster of a context; by default the one that the command line uses.
+
+    `timeout` is in seconds. It applies to connecting and to each later wait for the cluster.
+    """
+    return Connection(_native.connect(context, config, timeout).wait())
+
+
+@final
+class Connection:
+    """One session: its messages to an actor are handled in the order sent. Threads may share it."""
+
+    def __init__(self, native: _native.Connection) -> None:
+        self._native = native
+
+    def tell(
+        self, set: str, key: Key, message: str, fields: Fields | None = None, *, key_form: KeyForm = "auto"
+    ) -> None:
+        """Queues a message. It waits only under backpressure; `flush` waits until it is handled."""
+        self._native.tell(set, key, key_form, message, {} if fields is None else fields).wait()
+
+    def broadcast(self, set: str, message: str, fields: Fields | None = None) -> None:
+        """Queues a message for every active actor of the set, behind this connection's earlier messages."""
+        self._native.broadcast(set, message, {} if fields is None else fields).wait()
+
+    def ask(
+        self,
+        set: str,
+        key: Key,
+        message: str,
+        fields: Fields | None = None,
+        *,
+        key_form: KeyForm = "auto",
+        timeout: float | None = None,
+    ) -> Reply:
+        """Sends a message and returns the actor's reply."""
+        return Reply(*self._native.ask(set, key, key_form, message, {} if fields is None else fields, timeout).wait())
+
+    def state(self, set: str, key: Key, *, key_form: KeyForm = "auto") -> State | None:
+        """Reads an actor's state without activating it. Returns None if it is not active."""
+        state = self._native.state(set, key, key_form).wait()
+        return None if state is None else State(*state)
+
+    def flush(self) -> None:
+        """Waits until every queued message is handled. Raises if any failed or was lost since the last flush."""
+        self._native.flush().wait()
+
+    def subscribe(self, topic: str, *, when_slow: WhenSlow = "backpressure") -> Subscription:
+        """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
+        return Subscription(self._native.subscribe(topic, when_slow).wait())
+
+    def tell_table(
+        self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
+    ) -> int:
+        """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
+        return self._native.tell_table(set, message, arrow_stream(table), key, key_form).wait()
+
+    def export(self, set: str) -> Table:
+        """Flushes, then returns the state of every active actor."""
+        self.flush()
+        return Table(self._native.export(set).wait().read(True).wait())
+
+    def export_batches(self, set: str) -> Iterator[Table]:
+        """Like `export`, a few MiB at a time."""
+        self.flush()
+        exporter = self._native.export(set).wait()
+        while batch := exporter.read(False).wait():
+            yield Table(batch)
+
+    def close(self) -> None:
+        """Flushes and disconnects."""
+        self._native.close(True).wait()
+
+    def __enter__(self) -> Connection:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        # After an ordinary exception, what was told before it is still delivered. Ctrl-C does not wait for that.
+        self._native.close(kind is None or issubclass(kind, Exception)).wait()
+
+
+@final
+class Subscription:
+    """The events of a topic, in each publisher's order. Iteration ends when it is closed."""
+
+    def __init__(self, native: _native.Subscription) -> None:
+        self._native = native
+
+    def get(self, timeout: float | None = None) -> Published | Gap | None:
+        """Returns the next event, or None after `timeout` seconds or once the subscription is closed."""
+        while (event := take_event(self._native)) is None:
+            if not self._native.ready(timeout).wait():
+                break
+        return event
+
+    def close(self) -> None:
+        """Unsubscribes."""
+        self._native.close().wait()
+
+    def __iter__(self) -> Iterator[Published | Gap]:
+        while (event := self.get()) is not None:
+            yield event
+
+    def __enter__(self) -> Subscription:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

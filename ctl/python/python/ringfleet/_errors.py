@@ -1,0 +1,33 @@
+"""Exceptions. The native module finds them by name."""
+
+
+class Error(Exception):
+    """The base class of this package's exceptions."""
+
+
+class ConfigError(Error):
+    """The context or its certificates are missing or wrong."""
+
+
+class InvalidError(Error, ValueError):
+    """A set, key, message, field or row is wrong. It was not sent."""
+
+
+class RefusedError(Error):
+    """The call was not executed, so a retry is safe."""
+
+
+class BusyError(RefusedError):
+    """The cluster applied backpressure for the whole timeout."""
+
+
+class ActorError(Error):
+    """A handler failed or did not reply, or the actor had failed before."""
+
+
+class UnknownOutcomeError(Error):
+    """The messages may or may not be executed. Retry only if they are idempotent."""
+
+
+class StreamError(Error):
+    """A subscription or export could not start or continue."""

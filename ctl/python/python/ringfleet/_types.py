@@ -1,0 +1,118 @@
+"""What the blocking and the asyncio client take and return."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
+
+from . import _native
+from ._errors import InvalidError
+
+if TYPE_CHECKING:
+    import pandas
+    import polars
+    import pyarrow
+
+Key: TypeAlias = int | str
+KeyForm: TypeAlias = Literal["auto", "u64", "text"]
+Fields: TypeAlias = Mapping[str, object]
+WhenSlow: TypeAlias = Literal["backpressure", "skip"]
+
+
+class ArrowStream(Protocol):
+    """A PyArrow table or reader, a pandas or Polars DataFrame, or any other producer of Arrow batches."""
+
+    def __arrow_c_stream__(self) -> object: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Reply:
+    """An actor's reply. `reply["total"]` is short for `reply.fields["total"]`."""
+
+    message: str
+    fields: dict[str, Any]
+
+    def __getitem__(self, field: str) -> Any:
+        return self.fields[field]
+
+
+@dataclass(frozen=True, slots=True)
+class Published:
+    """A message on a topic, from the actor `key` of `set`. `timestamp >> 16` is in milliseconds since 1970."""
+
+    message: str
+    fields: dict[str, Any]
+    set: str
+    key: int
+    timestamp: int
+
+    def __getitem__(self, field: str) -> Any:
+        return self.fields[field]
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """Messages of a topic were missed here. `missed` is None if their number is unknown."""
+
+    reason: str
+    missed: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """An active actor. `failure` says why it failed, if it has."""
+
+    key: int
+    timestamp: int
+    fields: dict[str, Any]
+    failure: str | None
+
+    def __getitem__(self, field: str) -> Any:
+        return self.fields[field]
+
+
+class Table:
+    """Exported state in Arrow format: the column `key`, then one column per field."""
+
+    def __init__(self, batches: _native.Batches) -> None:
+        self._batches = batches
+
+    def __len__(self) -> int:
+        return len(self._batches)
+
+    def __repr__(self) -> str:
+        return f"<ringfleet.Table of {len(self)} rows: {', '.join(self._batches.columns())}>"
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self._batches.stream()
+
+    def to_arrow(self) -> pyarrow.Table:
+        """Needs PyArrow."""
+        import pyarrow
+
+        return pyarrow.table(self)
+
+    def to_pandas(self) -> pandas.DataFrame:
+        """Needs pandas and PyArrow."""
+        frame: pandas.DataFrame = self.to_arrow().to_pandas()
+        return frame
+
+    def to_polars(self) -> polars.DataFrame:
+        """Needs Polars."""
+        import polars
+
+        return polars.DataFrame(self)
+
+
+def arrow_stream(table: ArrowStream) -> object:
+    if not hasattr(table, "__arrow_c_stream__"):
+        raise InvalidError(f"expected a PyArrow table, or a pandas or Polars DataFrame, not {type(table).__name__}")
+    return table.__arrow_c_stream__()
+
+
+def take_event(subscription: _native.Subscription) -> Published | Gap | None:
+    event = subscription.take()
+    if event is None:
+        return None
+    return Gap(*event) if len(event) == 2 else Published(*event)

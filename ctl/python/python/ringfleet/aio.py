@@ -1,0 +1,154 @@
+"""The asyncio client. It has the calls of the blocking one, as coroutines.
+
+async with await ringfleet.aio.connect() as cluster:
+    reply = await cluster.ask("counter", 7, "Read")
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from os import PathLike
+from typing import TypeVar, final
+
+from . import _native
+from ._types import (
+    ArrowStream,
+    Fields,
+    Gap,
+    Key,
+    KeyForm,
+    Published,
+    Reply,
+    State,
+    Table,
+    WhenSlow,
+    arrow_stream,
+    take_event,
+)
+
+__all__ = ["Connection", "Subscription", "connect"]
+
+_T = TypeVar("_T")
+
+
+async def _run(pending: _native.Pending[_T]) -> _T:
+    result, awaitable = pending.start()
+    return result if awaitable is None else await awaitable
+
+
+async def connect(
+    context: str | None = None, *, config: str | PathLike[str] | None = None, timeout: float = 10.0
+) -> Connection:
+    """Connects to the cluster of a context; by default the one that the command line uses.
+
+    `timeout` is in seconds. It applies to connecting and to each later wait for the cluster.
+    """
+    return Connection(await _run(_native.connect(context, config, timeout)))
+
+
+@final
+class Connection:
+    """One session: its messages to an actor are handled in the order sent. A cancelled call may still be executed."""
+
+    def __init__(self, native: _native.Connection) -> None:
+        self._native = native
+
+    async def tell(
+        self, set: str, key: Key, message: str, fields: Fields | None = None, *, key_form: KeyForm = "auto"
+    ) -> None:
+        """Queues a message. It waits only under backpressure; `flush` waits until it is handled."""
+        await _run(self._native.tell(set, key, key_form, message, {} if fields is None else fields))
+
+    async def broadcast(self, set: str, message: str, fields: Fields | None = None) -> None:
+        """Queues a message for every active actor of the set, behind this connection's earlier messages."""
+        await _run(self._native.broadcast(set, message, {} if fields is None else fields))
+
+    async def ask(
+        self,
+        set: str,
+        key: Key,
+        message: str,
+        fields: Fields | None = None,
+        *,
+        key_form: KeyForm = "auto",
+        timeout: float | None = None,
+    ) -> Reply:
+        """Sends a message and returns the actor's reply."""
+        asking = self._native.ask(set, key, key_form, message, {} if fields is None else fields, timeout)
+        return Reply(*await _run(asking))
+
+    async def state(self, set: str, key: Key, *, key_form: KeyForm = "auto") -> State | None:
+        """Reads an actor's state without activating it. Returns None if it is not active."""
+        state = await _run(self._native.state(set, key, key_form))
+        return None if state is None else State(*state)
+
+    async def flush(self) -> None:
+        """Waits until every queued message is handled. Raises if any failed or was lost since the last flush."""
+        await _run(self._native.flush())
+
+    async def subscribe(self, topic: str, *, when_slow: WhenSlow = "backpressure") -> Subscription:
+        """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
+        return Subscription(await _run(self._native.subscribe(topic, when_slow)))
+
+    async def tell_table(
+        self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
+    ) -> int:
+        """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
+        return await _run(self._native.tell_table(set, message, arrow_stream(table), key, key_form))
+
+    async def export(self, set: str) -> Table:
+        """Flushes, then returns the state of every active actor."""
+        await self.flush()
+        exporter = await _run(self._native.export(set))
+        return Table(await _run(exporter.read(True)))
+
+    async def export_batches(self, set: str) -> AsyncIterator[Table]:
+        """Like `export`, a few MiB at a time."""
+        await self.flush()
+        exporter = await _run(self._native.export(set))
+        while batch := await _run(exporter.read(False)):
+            yield Table(batch)
+
+    async def close(self) -> None:
+        """Flushes and disconnects."""
+        await _run(self._native.close(True))
+
+    async def __aenter__(self) -> Connection:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        # After an ordinary exception, what was told before it is still delivered. Cancellation does not wait for that.
+        await _run(self._native.close(kind is None or issubclass(kind, Exception)))
+
+
+@final
+class Subscription:
+    """The events of a topic, in each publisher's order. Iteration ends when it is closed."""
+
+    def __init__(self, native: _native.Subscription) -> None:
+        self._native = native
+
+    async def get(self, timeout: float | None = None) -> Published | Gap | None:
+        """Returns the next event, or None after `timeout` seconds or once closed. Cancelling it loses no event."""
+        while (event := take_event(self._native)) is None:
+            if not await _run(self._native.ready(timeout)):
+                break
+        return event
+
+    async def close(self) -> None:
+        """Unsubscribes."""
+        await _run(self._native.close())
+
+    def __aiter__(self) -> Subscription:
+        return self
+
+    async def __anext__(self) -> Published | Gap:
+        if (event := await self.get()) is None:
+            raise StopAsyncIteration
+        return event
+
+    async def __aenter__(self) -> Subscription:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

@@ -1,0 +1,239 @@
+//! A session, and the calls that address one actor or set.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use pyo3::prelude::*;
+use pyo3::types::{PyBool, PyCapsule, PyFloat, PyInt};
+use ringfleet_client::{AskError, WhenSlow};
+use ringfleet_config::by_name::{NamedSet, explain};
+use ringfleet_config::connect::ConnectOptions;
+use ringfleet_records::KeyForm;
+use serde_json::Value;
+
+use crate::error::{Kind, Result};
+use crate::pending::{Output, Pending, env};
+use crate::subscription::Subscription;
+use crate::values::{Fields, seconds, to_json};
+use crate::{arrow, bulk};
+
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[pyfunction]
+pub fn connect(context: Option<String>, config: Option<PathBuf>, timeout: f64) -> PyResult<Pending> {
+    let timeout = seconds(timeout)?;
+    let mut options = ConnectOptions::new().timeout(timeout);
+    if let Some(context) = context {
+        options = options.context(context);
+    }
+    if let Some(config) = config {
+        options = options.config(config);
+    }
+    Ok(Pending::new(async move {
+        let session = options.connect().await?;
+        let cluster = Cluster { session, timeout, is_closed: false.into(), failures_reported: 0.into() };
+        Ok(Output::of(Connection(Arc::new(cluster))))
+    }))
+}
+
+pub struct Cluster {
+    pub session: ringfleet_config::connect::Connection,
+    pub timeout: Duration,
+    is_closed: AtomicBool,
+    /// The session's count of failed tells at the last flush.
+    failures_reported: AtomicU64,
+}
+
+impl Cluster {
+    pub async fn set(&self, name: &str, timeout: Duration) -> Result<NamedSet> {
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(Kind::Refused.because("the connection is closed"));
+        }
+        Ok(NamedSet::find(self.session.client(), &self.session, name, timeout).await?)
+    }
+
+    /// Gives up only when nothing was acknowledged for a whole timeout.
+    pub async fn flush(&self) -> Result<()> {
+        loop {
+            let acked = self.session.counters().acked;
+            match env().timeout(self.timeout, self.session.flush()).await {
+                Ok(flushed) => break flushed.map_err(|error| Kind::UnknownOutcome.because(error))?,
+                Err(_) if self.session.counters().acked > acked => {}
+                Err(_) => {
+                    let waiting = self.session.counters().outstanding();
+                    let cause = format!("{waiting} messages were not handled in time; they stay queued");
+                    return Err(Kind::UnknownOutcome.because(cause));
+                }
+            }
+        }
+        let total = self.session.counters().refused;
+        let failed = total.saturating_sub(self.failures_reported.fetch_max(total, Ordering::Relaxed));
+        let latest = std::iter::from_fn(|| self.session.poll_failed()).last();
+        let latest = latest.map(|failure| format!("; the latest: {failure}")).unwrap_or_default();
+        if failed == 0 { Ok(()) } else { Err(Kind::Actor.because(format!("{failed} of the tells failed{latest}"))) }
+    }
+
+    async fn queue(
+        &self,
+        telling: impl Future<Output = std::result::Result<(), ringfleet_client::TellError>>,
+    ) -> Result<Output> {
+        let queued = env().timeout(self.timeout, telling).await;
+        queued.map_err(|_| Kind::Busy.because("the session's window stayed full; the message was not sent"))??;
+        Ok(Output::none())
+    }
+
+    async fn answer<T>(&self, asking: impl Future<Output = std::result::Result<T, AskError>>) -> Result<T> {
+        let busy_before = self.session.counters().busy_retries;
+        match asking.await {
+            Ok(answer) => Ok(answer),
+            Err(error) => {
+                let kind = Kind::of_ask(&error, self.session.counters().busy_retries > busy_before);
+                Err(kind.because(explain(self.session.client(), &self.session, &error).await))
+            }
+        }
+    }
+}
+
+/// A key before its set is known.
+struct Key(Value, KeyForm);
+
+impl Key {
+    fn new(key: &Bound<'_, PyAny>, form: &str) -> PyResult<Self> {
+        let value = to_json(key)?;
+        // An integer beyond 64 bits has become a string, which would be hashed.
+        let is_too_wide = value.is_string() && key.is_instance_of::<PyInt>();
+        if is_too_wide || key.is_instance_of::<PyBool>() || key.is_instance_of::<PyFloat>() {
+            return Err(Kind::Invalid.because(format!("a key is a string or a 64-bit integer, not {key}")).into());
+        }
+        Ok(Self(value, key_form(form)?))
+    }
+
+    fn of(&self, set: &NamedSet) -> Result<u64> {
+        let key = set.keys(self.1).from_json(&self.0).map_err(|error| Kind::Invalid.because(error))?;
+        set.check_key(key).map_err(|error| Kind::Invalid.because(error))
+    }
+}
+
+fn key_form(text: &str) -> Result<KeyForm> {
+    text.parse().map_err(|_| Kind::Invalid.because("key_form must be auto, u64 or text"))
+}
+
+fn encode(set: &NamedSet, message: &str, fields: &Value) -> Result<(u16, Vec<u8>)> {
+    let (kind, layout) = set.handled(message)?;
+    Ok((kind, layout.encode(fields).map_err(|error| Kind::Invalid.because(format!("{message}: {error}")))?))
+}
+
+#[pyclass(frozen, module = "ringfleet._native")]
+pub struct Connection(Arc<Cluster>);
+
+#[pymethods]
+impl Connection {
+    fn tell(
+        &self,
+        set: String,
+        key: &Bound<'_, PyAny>,
+        form: &str,
+        message: String,
+        fields: &Bound<'_, PyAny>,
+    ) -> PyResult<Pending> {
+        let (cluster, key, fields) = (self.0.clone(), Key::new(key, form)?, to_json(fields)?);
+        Ok(Pending::new(async move {
+            let set = cluster.set(&set, cluster.timeout).await?;
+            let (kind, payload) = encode(&set, &message, &fields)?;
+            cluster.queue(cluster.session.tell(set.id(), key.of(&set)?, kind, &payload)).await
+        }))
+    }
+
+    fn broadcast(&self, set: String, message: String, fields: &Bound<'_, PyAny>) -> PyResult<Pending> {
+        let (cluster, fields) = (self.0.clone(), to_json(fields)?);
+        Ok(Pending::new(async move {
+            let set = cluster.set(&set, cluster.timeout).await?;
+            let (kind, payload) = encode(&set, &message, &fields)?;
+            cluster.queue(cluster.session.broadcast(set.id(), kind, &payload)).await
+        }))
+    }
+
+    fn ask(
+        &self,
+        set: String,
+        key: &Bound<'_, PyAny>,
+        form: &str,
+        message: String,
+        fields: &Bound<'_, PyAny>,
+        timeout: Option<f64>,
+    ) -> PyResult<Pending> {
+        let (cluster, key, fields) = (self.0.clone(), Key::new(key, form)?, to_json(fields)?);
+        let timeout = timeout.map_or(Ok(cluster.timeout), seconds)?;
+        Ok(Pending::new(async move {
+            let deadline = env().now() + timeout;
+            let set = cluster.set(&set, timeout).await?;
+            let (kind, payload) = encode(&set, &message, &fields)?;
+            let asking = cluster.session.ask(set.id(), key.of(&set)?, kind, &payload, deadline - env().now());
+            let reply = cluster.answer(asking).await?;
+            Ok(Output::of(Fields::of_message(&set, reply.kind, reply.payload())))
+        }))
+    }
+
+    fn state(&self, set: String, key: &Bound<'_, PyAny>, form: &str) -> PyResult<Pending> {
+        let (cluster, key) = (self.0.clone(), Key::new(key, form)?);
+        Ok(Pending::new(async move {
+            let set = cluster.set(&set, cluster.timeout).await?;
+            let actor = cluster.answer(cluster.session.inspect(set.id(), key.of(&set)?, cluster.timeout)).await?;
+            let Some(actor) = actor else { return Ok(Output::none()) };
+            let value = set.decode_state(&actor.state).map_err(|error| Kind::Refused.because(error))?;
+            let fields = Fields { value, shapes: set.ty.state_fields() };
+            let failure = actor.failure.map(|failure| set.describe_failure(failure));
+            Ok(Output::of((actor.key, actor.timestamp.0, fields, failure)))
+        }))
+    }
+
+    fn flush(&self) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { cluster.flush().await.map(|()| Output::none()) })
+    }
+
+    fn subscribe(&self, topic: String, when_slow: &str) -> PyResult<Pending> {
+        let when_slow = match when_slow {
+            "backpressure" => WhenSlow::Backpressure,
+            "skip" => WhenSlow::Skip,
+            _ => return Err(Kind::Invalid.because("when_slow must be backpressure or skip").into()),
+        };
+        let cluster = self.0.clone();
+        Ok(Pending::new(async move {
+            let events = cluster.session.subscribe(&topic, when_slow, cluster.timeout).await?;
+            Ok(Output::of(Subscription::new(cluster, events)))
+        }))
+    }
+
+    fn tell_table(
+        &self,
+        set: String,
+        message: String,
+        stream: &Bound<'_, PyCapsule>,
+        key: String,
+        form: &str,
+    ) -> PyResult<Pending> {
+        let (cluster, form, reader) = (self.0.clone(), key_form(form)?, arrow::import(stream)?);
+        Ok(Pending::new(async move {
+            let set = cluster.set(&set, cluster.timeout).await?;
+            bulk::tell(&cluster, &set, &message, reader, (&key, form)).await.map(Output::of)
+        }))
+    }
+
+    fn export(&self, set: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { bulk::Exporter::start(&cluster, &set).await.map(Output::of) })
+    }
+
+    fn close(&self, flush: bool) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move {
+            let was_closed = cluster.is_closed.swap(true, Ordering::Relaxed);
+            let flushed = if flush && !was_closed { cluster.flush().await } else { Ok(()) };
+            cluster.session.client().close(GOODBYE_TIMEOUT).await;
+            flushed.map(|()| Output::none())
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Errors, and the exception class of each.
+
+use pyo3::prelude::*;
+use pyo3::types::PyType;
+use ringfleet_abi::Verdict;
+use ringfleet_client::{AskError, RefusedReason, StreamError, TellError};
+use ringfleet_config::by_name::LookupError;
+use ringfleet_config::error::{CtlError, Exit};
+
+/// `NameError` in `ringfleet._errors` for each `Name`.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    Config,
+    Invalid,
+    Refused,
+    Busy,
+    Actor,
+    UnknownOutcome,
+    Stream,
+}
+
+#[derive(Debug)]
+pub struct Error {
+    pub kind: Kind,
+    pub message: String,
+}
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+impl Kind {
+    pub fn because(self, message: impl ToString) -> Error {
+        Error { kind: self, message: message.to_string() }
+    }
+
+    /// `was_busy`: a node answered `Busy` while the ask waited.
+    pub fn of_ask(error: &AskError, was_busy: bool) -> Self {
+        match error {
+            AskError::Refused(RefusedReason::Verdict(Verdict::Busy | Verdict::ShardFull)) => Self::Busy,
+            AskError::Refused(RefusedReason::Deadline) if was_busy => Self::Busy,
+            AskError::Refused(RefusedReason::Verdict(Verdict::ActorFailed)) | AskError::Failed { .. } => Self::Actor,
+            AskError::Refused(_) => Self::Refused,
+            AskError::Unknown(_) => Self::UnknownOutcome,
+        }
+    }
+}
+
+impl From<Error> for PyErr {
+    fn from(error: Error) -> Self {
+        Python::attach(|py| {
+            let name = format!("{:?}Error", error.kind);
+            let class = || Ok(py.import("ringfleet._errors")?.getattr(name)?.cast_into::<PyType>()?);
+            class().map_or_else(|failure: PyErr| failure, |class| PyErr::from_type(class, error.message))
+        })
+    }
+}
+
+impl From<LookupError> for Error {
+    fn from(error: LookupError) -> Self {
+        if matches!(error, LookupError::Unavailable(_)) { Kind::Refused } else { Kind::Invalid }.because(error)
+    }
+}
+
+impl From<TellError> for Error {
+    fn from(error: TellError) -> Self {
+        if matches!(error, TellError::Ended { .. }) { Kind::Refused } else { Kind::Invalid }.because(error)
+    }
+}
+
+impl From<StreamError> for Error {
+    fn from(error: StreamError) -> Self {
+        Kind::Stream.because(error)
+    }
+}
+
+/// An error of connecting.
+impl From<CtlError> for Error {
+    fn from(error: CtlError) -> Self {
+        if error.exit == Exit::Usage { Kind::Config } else { Kind::Refused }.because(error)
+    }
+}

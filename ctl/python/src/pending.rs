@@ -1,0 +1,94 @@
+//! One operation, waited for by a thread or by an event loop.
+
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use pyo3::IntoPyObjectExt;
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+use pyo3_async_runtimes::tokio::{future_into_py, get_runtime};
+use ringfleet_env::Env;
+
+use crate::error::Result;
+
+/// How often a blocked thread lets Python handle signals, such as Ctrl-C.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub fn env() -> &'static Env {
+    static ENV: OnceLock<Env> = OnceLock::new();
+    ENV.get_or_init(Env::tokio)
+}
+
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+type Conversion = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+
+/// A result that becomes a Python object once a thread is attached to the interpreter.
+pub struct Output(Conversion);
+
+impl Output {
+    pub fn of<T: for<'py> IntoPyObject<'py> + Send + 'static>(value: T) -> Self {
+        Self(Box::new(|py| value.into_py_any(py)))
+    }
+
+    pub fn none() -> Self {
+        Self(Box::new(|py| Ok(py.None())))
+    }
+}
+
+impl<'py> IntoPyObject<'py> for Output {
+    type Target = PyAny;
+    type Output = Bound<'py, PyAny>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        Ok((self.0)(py)?.into_bound(py))
+    }
+}
+
+#[pyclass(frozen, generic, module = "ringfleet._native")]
+pub struct Pending(Mutex<Option<BoxFuture<'static, Result<Output>>>>);
+
+impl Pending {
+    pub fn new(future: impl Future<Output = Result<Output>> + Send + 'static) -> Self {
+        Self(Mutex::new(Some(future.boxed())))
+    }
+
+    fn take(&self) -> PyResult<BoxFuture<'static, Result<Output>>> {
+        // The runtime's threads do not survive a fork, so a child would wait forever.
+        static PROCESS: OnceLock<u32> = OnceLock::new();
+        if *PROCESS.get_or_init(std::process::id) != std::process::id() {
+            return Err(PyRuntimeError::new_err("ringfleet cannot be used after a fork; use the `spawn` start method"));
+        }
+        lock(&self.0).take().ok_or_else(|| PyRuntimeError::new_err("this operation has already been started"))
+    }
+}
+
+#[pymethods]
+impl Pending {
+    /// Blocks without holding the GIL.
+    fn wait(&self, py: Python<'_>) -> PyResult<Output> {
+        let mut future = self.take()?;
+        let _runtime = get_runtime().enter();
+        loop {
+            match py.detach(|| get_runtime().block_on(env().timeout(SIGNAL_INTERVAL, &mut future))) {
+                Ok(outcome) => return Ok(outcome?),
+                Err(_) => py.check_signals()?,
+            }
+        }
+    }
+
+    /// Returns `(result, None)` if the operation ends at once, as most tells do, and `(None, awaitable)` otherwise.
+    fn start<'py>(&self, py: Python<'py>) -> PyResult<(Option<Output>, Option<Bound<'py, PyAny>>)> {
+        let mut future = self.take()?;
+        let _runtime = get_runtime().enter();
+        match (&mut future).now_or_never() {
+            Some(outcome) => Ok((Some(outcome?), None)),
+            None => Ok((None, Some(future_into_py(py, async { Ok(future.await?) })?))),
+        }
+    }
+}

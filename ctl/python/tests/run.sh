@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Builds the wheel, installs it into a fresh virtual environment, and tests it against a cluster of real processes.
+#
+# Usage: run.sh BINARY [MATURIN_ARGUMENT...], where BINARY is ringfleet-under-test. Needs maturin on the PATH.
+set -euo pipefail
+RINGFLEET_BINARY=$(realpath "$1")
+export RINGFLEET_BINARY PYTHONDONTWRITEBYTECODE=1
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+maturin build --profile dev --locked --out "$scratch" "${@:2}"
+python3 -m venv "$scratch/venv"
+install=("$scratch/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile)
+"${install[@]}" --no-index "$scratch"/*.whl
+# It must work without any optional package.
+"$scratch/venv/bin/python" -c 'import ringfleet; print("ringfleet", ringfleet.__version__)'
+"${install[@]}" -r tests/requirements.txt
+"$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests

@@ -1,0 +1,181 @@
+"""The installed wheel against a real cluster."""
+
+import asyncio
+import math
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+from importlib.resources import files
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pytest
+import ringfleet
+from ringfleet import Connection, Published
+
+NewSet = Callable[[str], str]
+TOPIC = "test.notebook"
+
+
+def note(number: int, **changes: object) -> dict[str, Any]:
+    return {"id": number, "text": f"nöte {number}", "urgent": True, "weight": 0.5, "wide": 1, "tags": [1, 2]} | changes
+
+
+def test_the_wheel_is_installed_with_its_types() -> None:
+    assert "site-packages" in ringfleet.__file__
+    assert all(files("ringfleet").joinpath(name).is_file() for name in ("py.typed", "_native.pyi"))
+
+
+def test_tells_and_broadcasts_are_handled_before_a_later_ask(cluster: Connection, new_set: NewSet) -> None:
+    name = new_set("counter")
+    assert cluster.state(name, "alice") is None
+    for amount in range(1, 101):
+        cluster.tell(name, "alice", "Add", {"amount": np.int32(amount)})
+    cluster.broadcast(name, "Add", {"amount": 1000})
+    assert cluster.ask(name, "alice", "Read") == ringfleet.Reply("Count", {"total": 6050, "adds": 101})
+    state = cluster.state(name, "alice")
+    assert state and (state["total"], state.failure) == (6050, None)
+
+
+def test_values_keep_their_python_types(cluster: Connection) -> None:
+    sent = note(2**64 - 1, text="007", wide=2**128 - 1, weight=-math.inf, tags=[])
+    assert cluster.ask("notebook", 2**64 - 1, "Memo", sent).fields == sent
+    assert math.isnan(cluster.ask("notebook", 1, "Memo", note(1, weight=math.nan))["weight"])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "cause"),
+    [
+        (("nothing", 1, "Add"), "no set `nothing`"),
+        (("counter", 1, "Sub"), "it handles Add, Read"),
+        (("counter", 1, "Add"), "missing field `amount`"),
+        (("counter", 1, "Add", {"amount": 2**63}), "amount"),
+        (("counter", 1, "Add", {"amount": object()}), "type object"),
+        (("counter", 2**64, "Read"), "64-bit integer"),
+        (("counter", 1.5, "Read"), "64-bit integer"),
+        (("notebook", 1, "Memo", note(1, text="x" * 201)), "text"),
+    ],
+)
+def test_bad_input_names_its_cause(cluster: Connection, arguments: Any, cause: str) -> None:
+    with pytest.raises(ringfleet.InvalidError, match=cause):
+        cluster.tell(*arguments)
+
+
+def test_connecting_fails_with_the_reason() -> None:
+    with pytest.raises(ringfleet.ConfigError, match="no context `prod`"):
+        ringfleet.connect("prod")
+    with pytest.raises(ringfleet.RefusedError, match="viewer"):
+        ringfleet.connect("dev-viewer")
+
+
+def test_a_failed_tell_is_raised_once_by_flush(cluster: Connection, new_set: NewSet) -> None:
+    name = new_set("counter")
+    for _ in range(2):
+        cluster.tell(name, 1, "Add", {"amount": 2**63 - 1})
+    with pytest.raises(ringfleet.ActorError, match="1 of the tells failed.*overflow"):
+        cluster.flush()
+    cluster.flush()
+    with pytest.raises(ringfleet.ActorError, match="actor_failed"):
+        cluster.ask(name, 1, "Read")
+    state = cluster.state(name, 1)
+    assert state and "counter.rs:" in str(state.failure)
+
+
+def test_leaving_the_block_delivers_and_closes(cluster: Connection, new_set: NewSet) -> None:
+    name = new_set("counter")
+    with pytest.raises(KeyError), ringfleet.connect() as other:
+        other.tell(name, 1, "Add", {"amount": 3})
+        raise KeyError
+    assert cluster.ask(name, 1, "Read")["total"] == 3
+    with pytest.raises(ringfleet.RefusedError, match="closed"):
+        other.tell(name, 1, "Add", {"amount": 3})
+
+
+@pytest.mark.parametrize("library", [pa.table, pd.DataFrame, pl.DataFrame])
+def test_tables_go_in_and_come_out(cluster: Connection, new_set: NewSet, library: Any) -> None:
+    name, rows = new_set("counter"), 10_000
+    assert cluster.export(name).to_arrow().column_names == ["key", "total", "adds"]
+    table = library({"amount": list(range(rows)), "unused": ["x"] * rows, "user": [row % 7 for row in range(rows)]})
+    assert cluster.tell_table(name, "Add", table, key="user") == rows
+    expected = {user: sum(range(user, rows, 7)) for user in range(7)}
+    exported = cluster.export(name)
+    assert exported.to_pandas().set_index("key")["total"].to_dict() == expected
+    assert dict(exported.to_polars().select("key", "total").iter_rows()) == expected
+    assert sum(len(batch) for batch in cluster.export_batches(name)) == 7
+
+
+def test_a_large_export_comes_in_several_batches(cluster: Connection, new_set: NewSet) -> None:
+    name, rows = new_set("test.notebook"), 25_000
+    frame = pl.DataFrame([note(row) for row in range(rows)])
+    cluster.tell_table(name, "Memo", frame, key="id")
+    batches = [batch.to_polars() for batch in cluster.export_batches(name)]
+    assert len(batches) > 1
+    assert pl.concat(batches).sort("key")["last"].to_list() == frame["text"].to_list()
+
+
+def test_exactly_the_rows_before_a_bad_one_are_sent(cluster: Connection, new_set: NewSet) -> None:
+    name = new_set("counter")
+    table = pa.table({"key": [1] * 6000, "amount": [1] * 5000 + [None] + [1] * 999})
+    with pytest.raises(ringfleet.InvalidError, match="`amount`.*the 5000 rows before it were sent"):
+        cluster.tell_table(name, "Add", table.to_reader(max_chunksize=4500))
+    assert cluster.ask(name, 1, "Read")["adds"] == 5000
+
+
+def test_a_subscription_keeps_each_publishers_order(cluster: Connection) -> None:
+    with cluster.subscribe(TOPIC) as notes:
+        assert notes.get(timeout=0.01) is None
+        for number in range(600):
+            cluster.tell("notebook", number % 3, "Memo", note(number))
+        events = [event for _ in range(600) if isinstance(event := notes.get(timeout=60), Published)]
+    assert list(notes) == []
+    for key in range(3):
+        own = [event for event in events if (event.set, event.key) == ("notebook", key)]
+        assert [event.fields for event in own] == [note(number) for number in range(key, 600, 3)]
+        assert [event.timestamp for event in own] == sorted({event.timestamp for event in own})
+
+
+def test_a_wait_lets_other_threads_and_ctrl_c_in(cluster: Connection) -> None:
+    with cluster.subscribe("quiet") as quiet, pytest.raises(KeyboardInterrupt):
+        threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT)).start()
+        quiet.get()
+
+
+def test_asyncio_has_the_same_calls_and_cancelling_loses_no_event(new_set: NewSet) -> None:
+    name = new_set("counter")
+
+    async def main() -> None:
+        async with await ringfleet.aio.connect(timeout=60) as cluster:
+            await cluster.tell_table(name, "Add", pa.table({"key": range(50), "amount": range(50)}))
+            replies = await asyncio.gather(*(cluster.ask(name, key, "Read") for key in range(50)))
+            assert [reply["total"] for reply in replies] == list(range(50))
+            assert len(await cluster.export(name)) == 50
+            assert [len(batch) async for batch in cluster.export_batches(name)] == [50]
+            with pytest.raises(ringfleet.ActorError, match="no_reply"):
+                await cluster.ask(name, 1, "Add", {"amount": 1})
+
+            async with await cluster.subscribe(TOPIC) as notes:
+                for number in range(50):
+                    waiting = asyncio.ensure_future(notes.get())
+                    await asyncio.sleep(0)
+                    await cluster.tell("notebook", 1, "Memo", note(number))
+                    await asyncio.sleep(number / 10_000)
+                    event = await notes.get(timeout=60) if waiting.cancel() else waiting.result()
+                    assert isinstance(event, Published) and event["id"] == number
+            assert [event async for event in notes] == []
+
+    asyncio.run(main())
+
+
+def test_the_examples_of_the_manual_run() -> None:
+    page = (Path(__file__).parents[3] / "docs/develop/python.md").read_text()
+    examples = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    printed = [subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120) for code in examples]
+    assert printed == ["Count 5\n", "[40, 20]\n", "[40, 20]\n"]
