@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Checks Ringfleet as users get it: tests/package.sh [STEP...]. Without arguments it runs every step.
 #
-#   packages   runs `cargo package`, and builds the binary from the unpacked archives alone
+#   unpack     runs `cargo package`, and unpacks the archives
+#   build      builds the binary from them alone
 #   demo       runs the demo with that binary
 #   tutorial   follows docs/tutorial.md with that binary; this builds and runs the crate of `ringfleet new`
 #   git        installs the last commit from a git URL, and runs its demo
@@ -35,7 +36,7 @@ for crate in json.load(sys.stdin)["packages"]:
         print(crate["name"] + "-" + crate["version"], os.path.relpath(os.path.dirname(crate["manifest_path"])))' "$1"
 }
 
-packages() {
+unpack() {
     local crate folder private patches=()
     mapfile -t private < <(members private | cut -d ' ' -f 2)
     cargo package --workspace --no-verify --allow-dirty --locked
@@ -53,6 +54,9 @@ packages() {
         patches+=("${crate%-*} = { path = \"crates/$crate\" }")
     done < <(members published)
     printf '%s\n' '[patch.crates-io]' "${patches[@]}" >>"$workspace/Cargo.toml"
+}
+
+build() {
     (cd "$workspace" && cargo build -p ringfleet)
     cp "$CARGO_TARGET_DIR/debug/ringfleet" "$installed"
 }
@@ -62,8 +66,8 @@ demo() {
 }
 
 tutorial() {
-    python3 tests/tutorial.py docs/tutorial.md >"$scratch/tutorial.sh"
-    # The new crate joins the copied workspace, and so reuses its build.
+    # The new crate joins the copied workspace to reuse its build. Source locations then start at that workspace's root.
+    python3 tests/tutorial.py docs/tutorial.md | sed 's| at src/| at bank/src/|' >"$scratch/tutorial.sh"
     rm -rf "$workspace/bank"
     grep -q '"bank"' "$workspace/Cargo.toml" || sed -i 's|^members = \[|&"bank",|' "$workspace/Cargo.toml"
     (cd "$workspace" && PATH="$workspace/bin:$CARGO_TARGET_DIR/debug:$PATH" bash "$scratch/tutorial.sh")
@@ -87,11 +91,11 @@ features() {
     fi
 }
 
-(($#)) || set -- packages demo tutorial git features
+(($#)) || set -- unpack build demo tutorial git features
 for step in "$@"; do
     echo "-- $step"
     case "$step" in
-    packages | demo | tutorial | features) "$step" ;;
+    unpack | build | demo | tutorial | features) "$step" ;;
     git) git_url ;;
     *) echo "unknown step '$step'" >&2 && exit 2 ;;
     esac
