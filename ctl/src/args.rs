@@ -123,6 +123,8 @@ pub enum Verb {
     Ask(cmd::ask::AskArgs),
     /// Send one message per row of a CSV, JSON Lines or Parquet file.
     Load(cmd::load::LoadArgs),
+    /// Write the state of every actor of a set as CSV, JSON Lines or Parquet.
+    Export(cmd::export::ExportArgs),
     /// Send a message to every active actor of a set and wait until it has been handled.
     Broadcast(cmd::broadcast::BroadcastArgs),
     /// Print the messages that actors publish to a topic.

@@ -3,6 +3,7 @@
 pub mod actors;
 pub mod bank;
 pub mod cluster;
+pub mod customer;
 pub mod faults;
 pub mod moves;
 pub mod notebook;
@@ -18,6 +19,7 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
     types.extend(ringfleet_actor::types![actors::Stage, actors::Player, scribe::Scribe]);
     types.extend(ringfleet_actor::types![notebook::Notebook]);
+    types.extend(ringfleet_actor::types![customer::Customer]);
     types.extend(wallet::selected());
     types
 }

@@ -91,7 +91,9 @@ impl Keys {
             _ => return Err(not_a_key()),
         };
         let is_own = self.form == KeyForm::Auto && self.own(text).is_some();
-        if self.form == KeyForm::Text || is_own || literal(text).is_some() {
+        // An address such as 192.168.100.200 only looks like a number with separators.
+        let is_address = || text.parse::<std::net::Ipv4Addr>().is_ok();
+        if self.form == KeyForm::Text || is_own || literal(text).is_some() || is_address() {
             return parse(text);
         }
         let ambiguous = |what| Error::new(ErrorKind::Key, format_args!("the key {} looks like {what}", cell.shown()));

@@ -24,6 +24,8 @@ pub enum BenchVerb {
     Device(DeviceArgs),
     /// Run transfers on the current cluster and check that no money is lost. Resets the accounts of the set `bank`.
     Bank(super::bench_bank::BankArgs),
+    /// Measure `load` and `export` against the Rust client, on a temporary local cluster.
+    Files(super::bench_files::FilesArgs),
     /// Measure live migration on a temporary local cluster: pause, effect on other shards, drain rate.
     Migrate(super::bench_migrate::MigrateArgs),
     /// Measure checkpoints, the journal and a recovery on temporary local clusters, against volatile sets.

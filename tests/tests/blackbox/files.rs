@@ -45,3 +45,38 @@ fn a_load_that_stops_says_where_to_continue_and_no_row_counts_twice() {
         cluster.stop().await
     });
 }
+
+#[test]
+fn an_export_in_each_format_loads_back_unchanged() {
+    run(async |env| -> Result<()> {
+        let cluster = TestCluster::start(&env, BINARY, |config| (config.coordinators, config.nodes) = (1, 2)).await?;
+        let succeeds = async |args: &str| {
+            let (code, said) = ctl(&cluster, args).await?;
+            ensure!(code == 0, "{args}: {said}");
+            let mut lines: Vec<String> =
+                said.lines().filter(|line| line.matches(',').count() >= 5).map(str::to_owned).collect();
+            lines.sort();
+            Ok(lines)
+        };
+        let mut lines = vec![
+            "key,name,balance,is_active,tier,scores".to_owned(),
+            "18446744073709551615,\"'=SUM(A1,\"\"x\"\")\",0.30000000000000004,true,Gold,\"[-1,2]\"".to_owned(),
+        ];
+        lines.extend((0..900).map(|key| format!("{key},Zoë {key},{key}.5,false,Basic,[]")));
+        std::fs::write(cluster.local.folder().join("customers.csv"), lines.join("\n"))?;
+        lines.sort();
+        cluster.apply_set("first", "test.customer", Keys::Hashed, 8, &[]).await?;
+        succeeds("load first Record customers.csv").await?;
+        ensure!(succeeds("export first").await? == lines);
+        for (set, file) in [("a", "all.csv.gz"), ("b", "all.jsonl"), ("c", "all.parquet")] {
+            cluster.apply_set(set, "test.customer", Keys::Hashed, 2, &[]).await?;
+            succeeds(&format!("export first {file}")).await?;
+            succeeds(&format!("load {set} Record {file}")).await?;
+            ensure!(succeeds(&format!("export {set}")).await? == lines, "{file}");
+        }
+
+        let (code, said) = ctl(&cluster, "load a Record all.jsonl --column balance=debt --default balance=-1").await?;
+        ensure!(code == 1 && said.contains("sent all 901 rows, but 901 became dead letters"), "{said}");
+        cluster.stop().await
+    });
+}
