@@ -1,11 +1,14 @@
 //! The demonstrations of `graph` on a graph of twelve vertices and of `txmon` on a ledger of thirty transactions: a cluster of real processes prints
-//! these tables and nothing else. And a cluster whose start is interrupted.
+//! these tables and nothing else. That of `nexmark`, against SQLite. And a cluster whose start is interrupted.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ringfleet::local::{LocalCluster, LocalConfig, Signal};
+use ringfleet_actors::nexmark::events::{Auction, Bid, Event, Person};
+use ringfleet_actors::nexmark::generator::Generator;
+use ringfleet_actors::nexmark::results::Results;
 use ringfleet_env::Env;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringfleet");
@@ -50,6 +53,61 @@ fn a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
     let checks = ["every trace completed", "match a serial computation"];
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1", LEDGER, &checks);
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 1 --coordinators 1", LEDGER, &checks);
+}
+
+/// Loads JSON rows `[table, value...]` from the first file into SQLite, and prints the rows of the queries in the second.
+const SQLITE: &str = r#"
+import json, sqlite3, sys
+db = sqlite3.connect(":memory:")
+db.executescript("""
+    CREATE TABLE person (id INTEGER PRIMARY KEY, name, city, state, time_ms);
+    CREATE TABLE auction (id INTEGER PRIMARY KEY, seller, category, time_ms, expires_ms);
+    CREATE TABLE bid (auction, bidder, price, channel, url, time_ms);
+""")
+for table, *row in json.load(open(sys.argv[1])):
+    db.execute(f"INSERT INTO {table} VALUES ({','.join('?' * len(row))})", row)
+for query in open(sys.argv[2]).read().split(";")[:-1]:
+    for row in db.execute(query):
+        print(*row, sep="|")
+"#;
+
+fn nexmark_in_sqlite() -> Results {
+    let row = |event| match event {
+        Event::Person(Person { id, name, city, state, time_ms, .. }) => {
+            serde_json::json!(["person", id, *name, *city, *state, time_ms])
+        }
+        Event::Auction(Auction { id, seller, category, time_ms, expires_ms, .. }) => {
+            serde_json::json!(["auction", id, seller, category, time_ms, expires_ms])
+        }
+        Event::Bid(Bid { auction, bidder, price, channel, url, time_ms }) => {
+            serde_json::json!(["bid", auction, bidder, price, *channel, *url, time_ms])
+        }
+    };
+    let events: serde_json::Value =
+        Generator::new(Generator::DEMO_SEED).take(Generator::DEMO_EVENTS).map(row).collect();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, events.to_string()).expect("written");
+    let queries = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nexmark.sql");
+    let output = Command::new("python3").args(["-X", "utf8", "-c", SQLITE]).arg(file.path()).arg(queries).output();
+    let output = output.expect("python3 is installed");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut results = Results::default();
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let (query, row) = line.split_once('|').expect("a query and its row");
+        results.add(query, row.to_owned());
+    }
+    results
+}
+
+/// The demo prints a checksum of all rows of each query.
+#[test]
+fn the_nexmark_rows_that_a_cluster_publishes_are_those_of_sqlite() {
+    let expected = nexmark_in_sqlite();
+    for (query, least) in [("q3", 100), ("q4", 5), ("q5", 54), ("q7", 11), ("q8", 100)] {
+        assert!(expected.rows(query).count() >= least, "{query}: {expected}");
+    }
+    let checks = ["match a serial computation"];
+    demonstrate("demo --app nexmark --nodes 2 --coordinators 1", &expected.to_string(), &checks);
 }
 
 #[test]

@@ -10,6 +10,7 @@
 //! | [`flights`] | `flights.aircraft`, `flights.carrier`, `flights.airport`: a year of real flights |
 //! | [`graph`] | `graph.vertex`, `graph.block`, `graph.group`, `graph.rounds`: PageRank and components of a real graph |
 //! | [`txmon`] | `txmon.account`, `txmon.case`, `txmon.desk`: transaction monitoring |
+//! | [`nexmark`] | `nexmark.seller`, `nexmark.lot`, `nexmark.category`, `nexmark.window`: streaming queries over auctions |
 //!
 //! Deliberately absent: I/O. Streams, files and clients belong to those who run the actors.
 
@@ -20,6 +21,7 @@ pub mod flights;
 pub mod graph;
 pub mod hop;
 pub mod hotspot;
+pub mod nexmark;
 pub mod roam;
 pub mod stress;
 pub mod txmon;
@@ -50,6 +52,10 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         stress::FanIn,
         stress::ForkTree,
         stress::Multiplier,
+        nexmark::category::Category,
+        nexmark::lot::Lot,
+        nexmark::seller::Seller,
+        nexmark::window::Window,
     ]
 }
 

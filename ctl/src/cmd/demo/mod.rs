@@ -24,10 +24,12 @@ pub mod graph;
 mod half_way;
 mod input;
 mod leader;
+mod nexmark;
 mod progress;
 mod quiet;
 mod reshape;
 mod stream;
+mod subscriber;
 mod txmon;
 
 use std::path::PathBuf;
@@ -74,6 +76,8 @@ pub enum AppName {
     Graph,
     /// Transaction monitoring from a CSV ledger [built in: one month of synthetic transactions].
     Txmon,
+    /// Five NEXMark queries over generated auctions, with results by subscription.
+    Nexmark,
 }
 
 /// Arguments of `demo`.
@@ -115,6 +119,7 @@ pub async fn run(app: &App, args: &DemoArgs) -> CtlResult {
         AppName::Flights => demonstrate(app, args, flights::Flights::open(input)?).await,
         AppName::Graph => demonstrate(app, args, graph::Graph::open(input)?).await,
         AppName::Txmon => demonstrate(app, args, txmon::Txmon::open(input)?).await,
+        AppName::Nexmark => demonstrate(app, args, nexmark::Nexmark::open(input)?).await,
     }
 }
 

@@ -1,0 +1,129 @@
+//! The `nexmark` application: generated events and watermarks go in, and the rows of five queries come out by subscription.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ringfleet_actors::nexmark::events::Event;
+use ringfleet_actors::nexmark::generator::Generator;
+use ringfleet_actors::nexmark::lot::{Lot, Watermark};
+use ringfleet_actors::nexmark::plan::{Pane, panes};
+use ringfleet_actors::nexmark::results::Results;
+use ringfleet_actors::nexmark::seller::Seller;
+use ringfleet_actors::nexmark::window::{Expected, Window};
+use ringfleet_actors::nexmark::{SETS_YAML, category, seller, serial, window};
+use ringfleet_client::{Session, TellError};
+
+use crate::cmd::demo::application::{Application, Stage};
+use crate::cmd::demo::checks::Checks;
+use crate::cmd::demo::stream::{STALL_PATIENCE, flush};
+use crate::cmd::demo::subscriber::Subscriber;
+use crate::error::{CtlError, CtlResult, chain};
+use crate::out;
+
+const ATTEMPT: &str = "streaming the events";
+/// The share of the stream, in thousandths, before which the second set must have been used.
+const HOLD_AT: u64 = 950;
+
+/// The application with its events.
+pub struct Nexmark {
+    events: Vec<Event>,
+}
+
+/// The events that were sent, and the rows that have come back.
+pub struct Streamed {
+    events: Vec<Event>,
+    watermarks: u64,
+    rows: Subscriber<Results>,
+}
+
+impl Nexmark {
+    /// Generates the events.
+    pub fn open(path: Option<&Path>) -> CtlResult<Self> {
+        match path {
+            Some(path) => {
+                Err(CtlError::usage(format!("reading {}", path.display()), "nexmark generates its own events"))
+            }
+            None => Ok(Self { events: Generator::new(Generator::DEMO_SEED).take(Generator::DEMO_EVENTS).collect() }),
+        }
+    }
+}
+
+impl Application for Nexmark {
+    type Told = Streamed;
+
+    const SETS: (&'static str, &'static str) = ("nexmark.yaml", SETS_YAML);
+    const UNIT: &'static str = "events";
+
+    fn units(&self) -> u64 {
+        self.events.len() as u64
+    }
+
+    async fn run(self, stage: &Stage<'_>) -> CtlResult<Streamed> {
+        let Stage { env, session, progress, half_way, span_min, .. } = *stage;
+        let rows = subscribe(stage).await?;
+        let (started, total) = (env.now(), self.units());
+        let (mut sent, mut watermarks) = (0, 0);
+        for pane in panes(&self.events) {
+            let told = env.timeout(STALL_PATIENCE, send(session, pane)).await;
+            let told =
+                told.map_err(|elapsed| CtlError::unreachable(ATTEMPT, format!("no room for messages: {elapsed}")))?;
+            told.map_err(|error| CtlError::failed(ATTEMPT, chain(&error)))?;
+            sent += pane.events.len() as u64;
+            watermarks += 1;
+            progress.told(sent);
+            half_way.pace(env).await;
+            if sent >= total / 2 {
+                half_way.reach();
+            }
+            if sent * 1000 >= total * HOLD_AT {
+                half_way.wait_done().await;
+            }
+            if let Some(span) = span_min {
+                env.sleep_until(started + span.mul_f64(sent as f64 / total as f64)).await;
+            }
+        }
+        flush(env, session, ATTEMPT).await?;
+        Ok(Streamed { events: self.events, watermarks, rows })
+    }
+
+    fn summary(told: &Streamed, took: Duration) -> String {
+        let events = out::thousands(told.events.len() as u64);
+        format!("{events} events and {} watermarks in {:.1} s", told.watermarks, took.as_secs_f64())
+    }
+
+    async fn judge(told: Streamed, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
+        let expected = serial::results(&told.events);
+        let (rows, difference) = told.rows.settle(stage.env, |rows| rows.difference(&expected)).await;
+        out::write_text(&rows.to_string())?;
+        let what = "the published rows of q3, q4, q5, q7 and q8 match a serial computation";
+        checks.check(what, difference.is_none(), || difference.clone().unwrap_or_default());
+        Ok(())
+    }
+}
+
+async fn subscribe(stage: &Stage<'_>) -> CtlResult<Subscriber<Results>> {
+    let mut rows = Subscriber::<Results>::new();
+    rows.follow(stage, seller::LOCAL_ITEMS, |rows, row| rows.add_local_item(&row.message)).await?;
+    rows.follow(stage, category::AVERAGES, |rows, row| rows.add_average(&row.message)).await?;
+    rows.follow(stage, window::HOT_ITEMS, |rows, row| rows.add_hot_item(&row.message)).await?;
+    rows.follow(stage, window::HIGHEST_BIDS, |rows, row| rows.add_highest_bid(&row.message)).await?;
+    rows.follow(stage, seller::NEW_SELLERS, |rows, row| rows.add_new_seller(&row.message)).await?;
+    Ok(rows)
+}
+
+async fn send(session: &Session, pane: Pane<'_>) -> Result<(), TellError> {
+    for event in pane.events {
+        match event {
+            Event::Person(person) => session.tell_to(Seller::at(person.id), person).await?,
+            Event::Auction(auction) => {
+                session.tell_to(Seller::at(auction.seller), auction).await?;
+                session.tell_to(Lot::at(auction.id), auction).await?;
+            }
+            Event::Bid(bid) => session.tell_to(Lot::at(bid.auction), bid).await?,
+        }
+    }
+    if pane.window_bids > 0 {
+        session.tell_to(Window::at(pane.end_ms), &Expected { bids: pane.window_bids }).await?;
+    }
+    session.broadcast_to::<Lot, _>("nexmark.lot", &Watermark { time_ms: pane.end_ms }).await
+}
