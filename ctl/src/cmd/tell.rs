@@ -1,6 +1,7 @@
 //! `ringfleet tell SET KEY MESSAGE [JSON]`
 
 use clap::Args;
+use futures_util::FutureExt as _;
 use ringfleet_abi::Verdict;
 use ringfleet_client::{AskError, Session};
 use ringfleet_proto::control::{SetView, TypeReport};
@@ -111,10 +112,21 @@ pub async fn run(app: &App, args: &TellArgs) -> CtlResult {
     let session = open_session(&cluster).await.map_err(|error| error.during(&attempt))?;
     let set = prepared.set.set_id();
     // As an ask: of a tell that is acknowledged nobody says whether its handler failed, or the actor had failed before.
-    let asked = session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()).await;
+    let mut ask = std::pin::pin!(session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()));
+    // A handler may defer its reply. A failure is reported before the acknowledgement, unless the connection broke in between.
+    let is_acknowledged = async {
+        let (flushed, counters) = (session.flush().await, session.counters());
+        // An ask that is taken back at its deadline counts as acknowledged, too.
+        flushed.is_ok() && counters.acked > 0 && counters.reconnects == 0 && app.env.now() < cluster.deadline
+    };
+    let asked = tokio::select! {
+        biased;
+        asked = &mut ask => Some(asked),
+        true = is_acknowledged => (&mut ask).now_or_never(),
+    };
     match asked {
-        Ok(_) | Err(AskError::Failed { verdict: Verdict::NoReply, .. }) => {}
-        Err(error) => return Err(located_error(&cluster, &session, &attempt, &error).await),
+        None | Some(Ok(_) | Err(AskError::Failed { verdict: Verdict::NoReply, .. })) => {}
+        Some(Err(error)) => return Err(located_error(&cluster, &session, &attempt, &error).await),
     }
     let told = Told { set: args.set.clone(), key: prepared.key, message: args.message.clone(), handled: true };
     out::print(app.global.output, &told, |told| format!("{} {} handled {}\n", told.set, args.key, told.message))
