@@ -13,7 +13,7 @@ use ringfleet_client::{
     Ask, AskError, Client, ClientConfig, Event, GapReason, RefusedReason, Session, StreamError, Tell, TryTellError,
     TypedSubscription, WhenSlow,
 };
-use ringfleet_proto::control::{ActorSet, Destination, Keys, PlacementPolicy, RebalanceMode};
+use ringfleet_proto::control::{ActorSet, Destination, Durability, Keys, PlacementPolicy, RebalanceMode};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use ringfleet_tests::scribe::{ARCHIVE, AwaitMark, LastNote, Mark, NOTES, Note, SCRIBE, Scribe, Spill, spill_location};
 use serde_json::{Value, json};
@@ -270,6 +270,7 @@ fn commands_show_state_and_failures_restart_actors_broadcast_and_subscribe() {
             (r#"broadcast test.scribe Mark {"notes":1}"#, 0, "test.scribe handled Mark in 4 shards"),
             ("broadcast test.scribe Nothing", 2, "has no message `Nothing`"),
             ("describe actor test.scribe 1", 0, "notes: 1 marks: 1 wrong: 0"),
+            ("tell test.scribe 1 AwaitMark", 0, "handled AwaitMark"),
             ("describe actor test.scribe 9 -o json", 0, r#""status": "inactive""#),
             ("describe actor test.scribe 2", 0, format!("status: failed failure: overflow at {at}").as_str()),
             ("describe actor nothing 2", 3, "no set `nothing`"),
@@ -291,6 +292,78 @@ fn commands_show_state_and_failures_restart_actors_broadcast_and_subscribe() {
         }
         assert_eq!(exported(&session, SCRIBE).await?, [(1, [1, 1, 0]), (2, [0; 3]), (3, [0; 3]), (4, [0; 3])].into());
         cluster.conserved().await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn an_export_resumes_on_another_node_without_a_hole_or_a_repeat() {
+    run(async |env| -> Result<()> {
+        // More frames than a node sends ahead.
+        const ACTORS: u64 = 4_000;
+        let mut cluster =
+            TestCluster::start(&env, BINARY, |config| (config.coordinators, config.nodes) = (1, 2)).await?;
+        cluster.apply(SCRIBE, Keys::Hashed, 1).await?;
+        let session = cluster.session().await?;
+        for key in 0..ACTORS {
+            session.tell_to(Scribe::at(key), &Mark { notes: 0 }).await?;
+        }
+        session.flush().await?;
+        let mut export = session.export(session.set(SCRIBE).await?, PATIENCE)?;
+        let mut keys: Vec<u64> = export.next().await?.context("a batch")?.iter().map(|row| row.key).collect();
+        let owner = if cluster.node("n1").await?.shards > 0 { "n1" } else { "n2" };
+        cluster.local.stop(owner, PATIENCE).await?;
+        while let Some(batch) = export.next().await? {
+            keys.extend(batch.iter().map(|row| row.key));
+        }
+        ensure!(keys.iter().copied().eq(0..ACTORS), "{} keys", keys.len());
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn a_subscriber_is_told_of_a_recovery_before_the_replay_repeats_long_messages() {
+    run(async |env| -> Result<()> {
+        let mut cluster =
+            TestCluster::start(&env, BINARY, |config| (config.coordinators, config.nodes) = (1, 2)).await?;
+        let mut set = ActorSet::new(SCRIBE, SCRIBE);
+        (set.spec.shards, set.spec.durability) = (SHARDS, Durability::Journal);
+        ringfleet::cmd::apply::apply(&operator(&cluster), set, "the test", true).await?;
+        let session = cluster.session().await?;
+        let mut notes = session.subscribe_to(NOTES, WhenSlow::Backpressure, PATIENCE).await?;
+        let round = async |seq: u64| {
+            for key in 0..KEYS {
+                session.tell_to(Scribe::at(key), &Note::new(seq, 1)).await?;
+            }
+            session.broadcast_to::<Scribe, _>(SCRIBE, &Mark { notes: seq }).await?;
+            anyhow::Ok(session.flush().await?)
+        };
+        round(1).await?;
+        let (exit, said) = ctl(&cluster, "checkpoint create --deadline 60s").await?;
+        ensure!(exit == 0, "{said}");
+        round(2).await?;
+        let victim = if cluster.node("n1").await?.shards > 0 { "n1" } else { "n2" };
+        cluster.local.kill(victim).await?;
+        cluster.until("the recovery", async || Ok(session.poll_recovered().is_some())).await?;
+        round(3).await?;
+        let expected: BTreeMap<u64, [u64; 3]> = (0..KEYS).map(|key| (key, [3, 3, 0])).collect();
+        assert_eq!(exported(&session, SCRIBE).await?, expected);
+        let (mut gaps, mut last) = (Vec::new(), BTreeMap::<u64, u64>::new());
+        while last.values().filter(|seq| **seq == 3).count() < KEYS as usize {
+            match env.timeout(PATIENCE, notes.next()).await?? {
+                Event::Gap(gap) => {
+                    gaps.push(gap.reason);
+                    if gap.reason == GapReason::Recovered {
+                        last.clear();
+                    }
+                }
+                Event::Message(published) => {
+                    let seq = published.message.seq;
+                    ensure!(last.insert(published.key, seq).is_none_or(|before| seq == before + 1), "{published:?}");
+                }
+            }
+        }
+        assert_eq!(gaps, [GapReason::NodeLost, GapReason::Recovered]);
         cluster.stop().await
     });
 }
