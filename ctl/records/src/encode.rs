@@ -146,10 +146,12 @@ pub(crate) fn integer(cell: &Cell<'_>, punctuation: Punctuation, unit: Option<i1
         Cell::Nanos(nanos) => nanos.div_euclid(unit.ok_or(NotRead::TimeUnit)?),
         Cell::Text(text) => match text.parse::<i64>() {
             Ok(value) => value.into(),
-            Err(_) => match number::whole(&number::plain(text, punctuation).map_err(|_| NotRead::Decimal)?) {
-                Some(value) => return Ok(value),
-                None => number::timestamp(text).ok_or(NotRead::Value)?.div_euclid(unit.ok_or(NotRead::TimeUnit)?),
-            },
+            Err(_) => {
+                match number::whole(&number::plain(text, punctuation.for_integers()).map_err(|_| NotRead::Decimal)?) {
+                    Some(value) => return Ok(value),
+                    None => number::timestamp(text).ok_or(NotRead::Value)?.div_euclid(unit.ok_or(NotRead::TimeUnit)?),
+                }
+            }
         },
         _ => return Err(NotRead::Value),
     };

@@ -100,7 +100,8 @@ impl Keys {
         if ["total", "totals", "subtotal", "grand total"].iter().any(|word| word.eq_ignore_ascii_case(text)) {
             return Err(ambiguous("the label of a totals row"));
         }
-        let plain = number::plain(text, punctuation).map_err(|_| ambiguous("a number with separators"))?;
+        let plain =
+            number::plain(text, punctuation.for_integers()).map_err(|_| ambiguous("a number with separators"))?;
         match number::whole(&plain) {
             // `12E3` may be a part number, but `1.23457E+11` has lost digits.
             Some(_) if plain.contains(['e', 'E']) && plain.contains(['.', '+']) => Err(ambiguous("a rounded number")),

@@ -10,8 +10,16 @@ pub(crate) enum Punctuation {
     Plain,
     /// As `Plain`, but `1.234` is refused: semicolon-separated files often come from locales where it means 1234.
     Unknown,
+    /// `Plain` for floats and `Unknown` for integers. Tabs say nothing about the locale, and `1.000` would pass as 1.
+    Probable,
     /// This decimal mark, and optional thousands separators.
     Mark(char),
+}
+
+impl Punctuation {
+    pub fn for_integers(self) -> Self {
+        if self == Self::Probable { Self::Unknown } else { self }
+    }
 }
 
 /// The number cannot be read without knowing the decimal mark.
@@ -22,7 +30,9 @@ const SPACES: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}'];
 /// Rewrites a number with a decimal point, an ASCII minus and no separators. Other text comes back unparsable.
 pub(crate) fn plain(text: &str, punctuation: Punctuation) -> Result<Cow<'_, str>, Ambiguous> {
     let text = text.trim();
-    if punctuation == Punctuation::Plain && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',') {
+    if matches!(punctuation, Punctuation::Plain | Punctuation::Probable)
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
+    {
         return Ok(Cow::Borrowed(text));
     }
     let unsigned = text.strip_prefix(['-', '\u{2212}']);

@@ -130,6 +130,9 @@ fn what_cannot_be_told_from_the_file_is_an_option() {
     assert!(sales_with(german, &point).is_err());
     assert_eq!(sales("id;name;unit_price;count\n1;a;1;1.000\n").unwrap_err().kind(), ErrorKind::Decimal);
 
+    assert_eq!(sales("id|name|unit_price|count\n1|a|1|1.000\n").unwrap_err().kind(), ErrorKind::Decimal);
+    assert_eq!(sales("id|name|unit_price|count\n1|a|1.125|1\n").unwrap()[0][1]["unit_price"], 1.125);
+
     let latin: Vec<u8> = CLEAN.chars().map(|c| c as u8).collect();
     assert_eq!(sales(&latin).unwrap_err().to_string(), "line 2, column `name`: the text is not UTF-8");
     assert_eq!(sales_with(latin, &Options { encoding: Some("latin1".into()), ..Options::default() }), Ok(clean()));

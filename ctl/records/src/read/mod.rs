@@ -200,6 +200,10 @@ fn not_utf8() -> Error {
 }
 
 fn punctuation(options: &Options, delimiter: u8) -> Punctuation {
-    let unmarked = if delimiter == b';' { Punctuation::Unknown } else { Punctuation::Plain };
+    let unmarked = match delimiter {
+        b',' => Punctuation::Plain,
+        b';' => Punctuation::Unknown,
+        _ => Punctuation::Probable,
+    };
     options.decimal_mark.map_or(unmarked, Punctuation::Mark)
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use ringfleet_records::read::{Column, Input, Options, Reader};
 
 use crate::error::{CtlError, CtlResult};
+use crate::out;
 
 /// Rows, and the name of their file for errors.
 pub struct Table {
@@ -34,11 +35,19 @@ impl Table {
 
     /// Something is wrong with the file.
     pub fn error(&self, cause: impl Display) -> CtlError {
-        CtlError::usage(format!("reading {}", self.name), cause)
+        CtlError::usage(format!("reading {}", self.name), out::escape_controls(&cause.to_string()))
     }
 
     /// Something is wrong with the current row.
     pub fn row_error(&self, cause: impl Display) -> CtlError {
         self.error(format_args!("{}: {cause}", self.reader.place()))
     }
+}
+
+/// Passes `read` the path of a file with this content.
+#[cfg(test)]
+pub fn with_file<T>(content: impl AsRef<[u8]>, read: impl FnOnce(&Path) -> CtlResult<T>) -> Result<T, String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, content).expect("written");
+    read(file.path()).map_err(|error| error.text.replace(&format!("reading {}: ", file.path().display()), ""))
 }

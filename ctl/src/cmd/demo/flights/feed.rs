@@ -75,7 +75,7 @@ pub async fn feed(mut events: Events, stage: &Stage<'_>) -> CtlResult<Fed> {
 fn malformed(fed: &mut Fed, error: &str) {
     fed.malformed += 1;
     if fed.malformed <= REPORTED_MAX {
-        out::say(format_args!("skipped {error}"));
+        out::say(format_args!("skipped {}", out::escape_controls(error)));
     } else if fed.malformed == REPORTED_MAX + 1 {
         out::say("further malformed lines are only counted");
     }

@@ -102,3 +102,31 @@ fn values(reader: &Reader) -> Result<[Cow<'_, str>; 12], Error> {
     }
     Ok(values)
 }
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_actors::flights::csv;
+
+    use super::*;
+    use crate::cmd::demo::input::with_file;
+
+    const ROW: &str = "1,1,315,UA,1545,N14228,EWR,IAH,2,11,227,1400";
+
+    /// For each row, whether it is the event of [`ROW`].
+    fn read(rows: &str) -> Result<Vec<bool>, String> {
+        let clean = csv::parse(2, ROW.as_bytes()).expect("an event");
+        with_file(format!("\u{feff}{HEADER}\n{rows}\n"), |path| {
+            let (mut events, mut same) = (Events::open(Some(path))?, Vec::new());
+            while events.next(|event| same.push(*event == clean))?.is_some() {}
+            Ok(same)
+        })
+    }
+
+    #[test]
+    fn saved_rows_give_the_clean_event_and_a_file_of_malformed_ones_is_refused() {
+        let saved = "1,1,315,\"UA\",1545,n14228,\"EWR\",IAH,2.0,11.0,227.0,1400";
+        assert_eq!(read(&format!("{ROW}\n{saved}\n1,2")), Ok(vec![true, true]));
+        let refused = "1 of 1 row malformed; line 2: month is `13`, expected 1 to 12";
+        assert_eq!(read(&ROW.replacen('1', "13", 1)), Err(refused.to_owned()));
+    }
+}

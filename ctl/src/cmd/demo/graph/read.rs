@@ -91,3 +91,29 @@ fn check_numbering(names: &[String], places: &[Place]) -> Result<(), String> {
         None => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cmd::demo::input::with_file;
+
+    fn read(text: &str) -> Result<Graph, String> {
+        with_file(text, |path| graph(Some(path)))
+    }
+
+    #[test]
+    fn a_saved_graph_gives_the_clean_edges_or_names_its_fault() {
+        let clean = Graph::parse(b"vertex\tto\na\t1 2\nb\t\nc\t0\n").expect("a graph");
+        for text in [
+            "# trimmed\nvertex\tto\na\t1 2\nb\nc\t0",
+            "\"to\",\"vertex\"\r\n\"1 2\",\"a\"\r\n\"\",\"b\"\r\n\"0.0\",\"c\"\r\n",
+            "{\"vertex\":\"a\",\"to\":[1,2]}\n{\"vertex\":\"b\",\"to\":[]}\n{\"vertex\":\"c\",\"to\":[0]}\n",
+        ] {
+            assert_eq!(read(text).as_ref(), Ok(&clean), "{text}");
+        }
+        let error = |text: &str| read(text).expect_err("a bad graph");
+        assert!(error("vertex\tto\n0\t1\n0\t2\n1\t2\n2\t0\n").starts_with("line 3: vertex 0 is also on line 2"));
+        assert!(error("vertex\tto\n1\t0\n0\t0\n").starts_with("line 2: the vertex named 1 is vertex 0"));
+        assert_eq!(error("vertex\tto\na 0\n"), "line 2: expected a name, a tab, and numbers of vertices");
+    }
+}
