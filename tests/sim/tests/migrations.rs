@@ -17,10 +17,12 @@ fn short_runs_migrate_shards_and_keep_the_contract() {
     }
 }
 
+/// Runs until both goals are met, and then reports every violation. `--nocapture` shows the progress.
 #[test]
 #[ignore = "full tier: migration"]
 fn full_migration_100_000_moves_with_faults_in_every_phase_keep_the_contract() {
     let mut total: BTreeMap<&str, u64> = BTreeMap::from([(COMMITTED, 0)]);
+    let mut violations = Vec::new();
     let scenarios = ["migrations", "migration-faults", "migration-chaos"].into_iter().cycle();
     for (seed, name) in (1..=1_000).zip(scenarios) {
         let scenario = by_name(name).expect("the scenario exists");
@@ -28,11 +30,17 @@ fn full_migration_100_000_moves_with_faults_in_every_phase_keep_the_contract() {
         let plan =
             Plan { seed, scenario, depth, seconds: scenario.seconds, mutant: None, trace: None, every_step: false };
         let report = run(&plan).expect("no trace is written");
-        assert_eq!(report.violation, None, "again: {}", report.command());
-        report.ops.into_iter().for_each(|(name, count)| *total.entry(name).or_default() += count);
-        if total[COMMITTED] >= 100_000 && AIMS.iter().all(|aim| total.contains_key(aim.name.as_str())) {
-            return println!("{seed} runs: {total:#?}");
+        report.ops.iter().chain(&report.faults).for_each(|(name, count)| *total.entry(name).or_default() += count);
+        let cases = AIMS.iter().filter(|aim| total.contains_key(aim.name.as_str())).count();
+        println!("seed {seed} {name}: {} moves and {cases} fault cases so far", total[COMMITTED]);
+        if let Some(violation) = &report.violation {
+            println!("  FOUND: {violation}");
+            violations.push(format!("{violation}\n  again: {}", report.command()));
+        }
+        if total[COMMITTED] >= 100_000 && cases == AIMS.len() {
+            println!("{total:#?}");
+            return assert!(violations.is_empty(), "{}", violations.join("\n"));
         }
     }
-    panic!("too few moves, or a phase was not hit: {total:#?}");
+    panic!("too few moves, or a phase was not hit: {total:#?}\n{}", violations.join("\n"));
 }
