@@ -12,6 +12,7 @@ use ringfleet_abi::Envelope;
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::{Behaviour, Fault, TypeDescriptor};
 
+use crate::checks::c5_durability::Step;
 use crate::checks::c8_migration::State;
 use crate::exec::{HostId, current_host, current_task};
 
@@ -167,6 +168,8 @@ pub struct Handling {
     pub relayed_at: Option<u64>,
     /// The state afterwards.
     pub state: State,
+    /// Its number, if the actor is a durable one.
+    pub step: Option<Step>,
 }
 
 thread_local! {
@@ -192,7 +195,7 @@ pub fn mend_device(host: HostId) {
 }
 
 /// As a device does that faults: the worker is lost between two instructions of a handler.
-fn fail_if_broken() {
+pub(crate) fn fail_if_broken() {
     let broken = BROKEN.with_borrow_mut(|broken| broken.remove(&current_host()));
     assert!(!broken, "the device fails");
 }
@@ -202,7 +205,7 @@ pub fn take(into: &mut Vec<Handling>) {
     HANDLED.with_borrow_mut(|handled| into.append(handled));
 }
 
-fn word(payload: &[u8], at: usize) -> Option<u64> {
+pub(crate) fn word(payload: &[u8], at: usize) -> Option<u64> {
     payload.get(at * 8..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
@@ -215,18 +218,28 @@ fn note(hop: Hop, state: &[u8], incoming: &Envelope, ctx: &Ctx<'_>) {
     let numbered = word(payload, 1).zip(word(payload, 0));
     let (of, ask) = if stream { (numbered, None) } else { (None, numbered) };
     let relayed_at = (incoming.kind == Relayed::KIND).then(|| word(payload, 2)).flatten();
-    let handling = Handling {
+    let state = State { handled: word(state, 0).unwrap_or(0), timer_errors: word(state, 1).unwrap_or(0) };
+    record(Handling { of, ask, relayed_at, state, ..handling(hop, incoming, ctx) });
+}
+
+/// What every handling has.
+pub(crate) fn handling(hop: Hop, incoming: &Envelope, ctx: &Ctx<'_>) -> Handling {
+    Handling {
         hop,
         key: ctx.key(),
         host: current_host(),
         task: current_task(),
         sent_at: incoming.hlc,
         handled_at: ctx.now().0,
-        of,
-        ask,
-        relayed_at,
-        state: State { handled: word(state, 0).unwrap_or(0), timer_errors: word(state, 1).unwrap_or(0) },
-    };
+        of: None,
+        ask: None,
+        relayed_at: None,
+        state: State::default(),
+        step: None,
+    }
+}
+
+pub(crate) fn record(handling: Handling) {
     HANDLED.with_borrow_mut(|handled| handled.push(handling));
 }
 

@@ -17,12 +17,13 @@ use ringfleet_gpu::CpuDeviceConfig;
 use ringfleet_gpu::process::{Launch, Wanted};
 use ringfleet_node::devices::{clear, suspects};
 use ringfleet_node::shared::Shared;
-use ringfleet_node::{DeviceConfig, NodeConfig};
+use ringfleet_node::{DeviceConfig, NodeConfig, StoreOptions};
 use ringfleet_proto::wire::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 
 use crate::actors;
 use crate::checks::c7_conservation::Bounds;
 use crate::disk::Ailment;
+use crate::durable::{self, store::SimStore};
 use crate::exec::{HostId, lock};
 use crate::faults;
 use crate::identity::CLUSTER;
@@ -124,6 +125,8 @@ pub struct Cluster {
     pub scenario: &'static Scenario,
     /// What is wrong on purpose.
     pub mutant: Option<Mutant>,
+    /// Where durable sets keep their state.
+    pub store: Arc<SimStore>,
     /// What is counted.
     pub counts: Counts,
     services: Mutex<BTreeMap<HostId, (u64, Weak<Service>)>>,
@@ -157,6 +160,7 @@ impl Cluster {
             versions = hosts.map(|host| (host, any_versions(&mut rng, None))).collect();
         }
         Arc::new(Self {
+            store: SimStore::new(world.core.clone(), Rng::new(seed ^ 0x0057_043e, Purpose::Disk)),
             world,
             scenario,
             mutant,
@@ -449,7 +453,8 @@ impl Cluster {
         if let Err(error) = self.world.authority.of(host).save(&*env.disk(), &folder) {
             return self.exited(host, &error.to_string());
         }
-        let types = match TypeRegistry::new(actors::types()) {
+        let types = if self.scenario.is_durable() { durable::actors::types() } else { actors::types() };
+        let types = match TypeRegistry::new(types) {
             Ok(types) => types,
             Err(error) => return self.violation(error.to_string()),
         };
@@ -478,6 +483,9 @@ impl Cluster {
         };
         let mut options = ringfleet_node::NodeOptions::default();
         options.queue_memory_bytes = Some(self.scenario.queue_budget() * ringfleet_abi::limits::ENVELOPE_BYTES as u64);
+        if self.scenario.is_durable() {
+            options.store = Some(StoreOptions { backend: self.store.backend(host), location: "simulated".to_owned() });
+        }
         let ended = ringfleet_node::run_with(env, config, options, types, started, std::future::pending()).await;
         self.exited(host, &ended.err().map_or_else(String::new, |error| error.to_string()));
     }

@@ -11,6 +11,7 @@ use crate::actors;
 use crate::clock::{RATE_PPM, WALL_OFFSET_MS};
 use crate::cluster::{Cluster, any_versions};
 use crate::disk::Ailment;
+use crate::durable::store::StoreFault;
 use crate::exec::{HostId, lock};
 use crate::migrations::AIMS;
 use crate::mutants::Mutant;
@@ -102,6 +103,12 @@ pub enum Kind {
     DiskFull,
     /// A disk fails to sync.
     DiskFailing,
+    /// All nodes are killed at once.
+    Outage,
+    /// A node and a client are cut off together until the node is lost, and its writes reach the store only afterwards.
+    Strand,
+    /// The object store fails for one node or for all.
+    Store(StoreFault),
 }
 
 impl Kind {
@@ -139,6 +146,14 @@ impl Kind {
             Self::DiskSlow => "disk-slow",
             Self::DiskFull => "disk-full",
             Self::DiskFailing => "disk-failing",
+            Self::Outage => "outage",
+            Self::Strand => "strand",
+            Self::Store(StoreFault::Slow) => "store-slow",
+            Self::Store(StoreFault::Stalled) => "store-stalled",
+            Self::Store(StoreFault::Full) => "store-full",
+            Self::Store(StoreFault::Absent) => "store-absent",
+            Self::Store(StoreFault::LostAnswers) => "store-lost-answers",
+            Self::Store(StoreFault::CorruptReads) => "store-corrupt-reads",
         }
     }
 
@@ -162,6 +177,9 @@ impl Kind {
             | Self::DeviceSlow
             | Self::DeviceFault
             | Self::ClockWrong
+            | Self::Outage
+            | Self::Strand
+            | Self::Store(_)
             | Self::Upgrade => role == Role::Node,
             _ => true,
         }
@@ -329,9 +347,9 @@ impl Nemesis {
                 actors::break_device(host);
                 self.later(About::Suspects(host), lasts_ms, move |cluster| cluster.clear_suspects(host));
             }
-            Kind::Blackout => {
+            Kind::Blackout | Kind::Outage => {
                 // Who is down has its own time to come back.
-                let running: Vec<HostId> = cluster.coordinators().filter(|host| world.is_up(*host)).collect();
+                let running: Vec<HostId> = self.targets(kind).into_iter().filter(|host| world.is_up(*host)).collect();
                 if running.is_empty() {
                     return;
                 }
@@ -500,6 +518,24 @@ impl Nemesis {
                 clock.set_wall_offset_ms(offset);
                 self.later(About::WallClock(host), lasts_ms, move |_| clock.set_wall_offset_ms(0));
             }
+            Kind::Strand => {
+                lasts_ms = self.rng.between(3_000, LASTS_MAX_MS);
+                let tellers: Vec<HostId> = cluster.clients().skip(1).collect();
+                let stranded = [host, *self.rng.pick(&tellers)];
+                for other in cluster.hosts().into_iter().filter(|other| !stranded.contains(other)) {
+                    for one in stranded {
+                        self.cut(one, other, lasts_ms);
+                        self.cut(other, one, lasts_ms);
+                    }
+                }
+                cluster.store.inject(StoreFault::Stalled, Some(host), self.rng.between(1_500, lasts_ms));
+                what = format!("with {}", name_of(stranded[1]));
+            }
+            Kind::Store(fault) => {
+                let only = self.rng.chance(500_000).then_some(host);
+                what = if only.is_some() { "for this node" } else { "for all nodes" }.to_owned();
+                cluster.store.inject(fault, only, lasts_ms);
+            }
             Kind::ClockRate => {
                 let rate = self.rng.between(0, 2 * RATE_PPM) as i64 - RATE_PPM as i64;
                 what = format!("{rate} ppm");
@@ -580,6 +616,7 @@ impl Nemesis {
         let cluster = &self.cluster;
         let world = &cluster.world;
         world.net.heal();
+        cluster.store.heal();
         world.net.set_weather(Weather::FINE);
         for host in cluster.servers() {
             if let Some(disk) = world.disk(host) {

@@ -18,6 +18,7 @@
 //! | [`faults`] | what goes wrong |
 //! | [`mutants`], [`power`] | what must be found, and how soon it is |
 //! | [`work`], [`actors`], [`migrations`] | what clients do |
+//! | [`durable`] | the object store, and the workload of durable sets |
 //! | [`checks`], [`observe`] | the contract |
 //! | [`fence_steps`], [`fence_trace`] | traces as behaviours of `specs/Fence.tla` |
 //! | [`scenario`], [`run`](mod@run), [`cli`] | runs |
@@ -38,6 +39,7 @@ pub mod cluster;
 pub mod crypto;
 pub mod digest;
 pub mod disk;
+pub mod durable;
 pub mod exec;
 pub mod faults;
 pub mod fence_steps;

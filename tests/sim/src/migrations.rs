@@ -46,7 +46,7 @@ pub async fn move_shards(cluster: Arc<Cluster>, checks: Arc<Checks>, client: Cli
                 env.sleep(Duration::from_millis(10)).await;
             }
         }
-        env.sleep(Duration::from_millis(rng.below(150))).await;
+        env.sleep(Duration::from_millis(rng.below(150) * cluster.scenario.pause)).await;
     }
 }
 

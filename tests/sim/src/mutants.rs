@@ -115,10 +115,13 @@ pub const MUTANTS: &[Entry] = &[
     at_t1(code(Code::UnknownAsRefused, "unknown-as-refused", "C4", "handovers", 60, 5)),
     at_t1(code(Code::QuarantineIgnored, "quarantine-ignored", "C6", "wrong-clock", 60, 5)),
     at_t1(code(Code::StampAheadMerged, "stamp-ahead-merged", "C6", "wrong-clock", 60, 5)),
-    at_t1(code(Code::MigrationForgetsFilters, "migration-forgets-filters", "C3", "migration-faults", 30, 5)),
-    at_t1(code(Code::MigrationLeavesMessages, "migration-leaves-messages", "C3", "migrations", 15, 5)),
+    at_t1(code(Code::MigrationForgetsFilters, "migration-forgets-filters", "C8", "migrations", 3, 5)),
+    at_t1(code(Code::MigrationLeavesMessages, "migration-leaves-messages", "C3", "migration-chaos", 30, 5)),
     at_t1(code(Code::MigrationReordersMessages, "migration-reorders-messages", "C3", "migrations", 15, 5)),
     at_t1(code(Code::MigrationResumesEarly, "migration-resumes-early", "C8", "migrations", 15, 5)),
+    at_t1(code(Code::JournalAckEarly, "journal-ack-early", "C5", "journal", 30, 5)),
+    at_t1(code(Code::CheckpointOmitsChannels, "checkpoint-omits-channels", "C5", "snapshot-devices", 30, 5)),
+    at_t1(code(Code::ZombieWriter, "zombie-writer", "C5", "journal-zombies", 30, 5)),
 ];
 
 impl Mutant {

@@ -9,6 +9,7 @@ use ringfleet_coordinator::service::Service;
 use ringfleet_coordinator_core::ClusterState;
 use ringfleet_link::Role;
 use ringfleet_node::shared::Shared;
+use ringfleet_proto::control::Durability;
 use ringfleet_proto::wire::PROTOCOL_MAX;
 
 use crate::actors::{self, Handling, Hop};
@@ -18,6 +19,7 @@ use crate::checks::c2_lease::Leases;
 use crate::checks::c2_residence::Residence;
 use crate::checks::c3_order::Order;
 use crate::checks::c4_ask::{Asks, Fate};
+use crate::checks::c5_durability::Durable;
 use crate::checks::c6_causes::Causes;
 use crate::checks::c6_time::{Time, handle_by_wrong_clock};
 use crate::checks::c7_conservation::Counted;
@@ -52,6 +54,8 @@ pub struct Checks {
     pub order: Mutex<Order>,
     /// C4.
     pub asks: Mutex<Asks>,
+    /// C5.
+    pub durable: Mutex<Durable>,
     /// C6.
     pub time: Mutex<Time>,
     /// C6, by vector clocks.
@@ -191,6 +195,10 @@ impl Observer {
                 sets.insert(hop, set.set);
             }
         }
+        if let Some(group) = state.group_views().pop() {
+            let news = lock(&self.checks.durable).see(state.applied_index(), group);
+            news.into_iter().for_each(|name| self.cluster.counts.op(name));
+        }
         for member in state.members() {
             residence.admit(member.incarnation, &member.name, member.boot)?;
             if !member.is_alive() {
@@ -256,7 +264,9 @@ impl Observer {
             if let Some((session, seq)) = of {
                 order.handle(hop, session, key, seq)?;
             }
-            if !has_wrong_clock {
+            if let Some(step) = handling.step {
+                lock(&self.checks.durable).handle(scenario.durability == Durability::Journal, key, step)?;
+            } else if !has_wrong_clock {
                 causes.handle(&handling)?;
             }
         }

@@ -276,6 +276,11 @@ impl Director {
         if let Err(violation) = self.recover().await {
             return cluster.violation(violation);
         }
+        if cluster.scenario.is_durable()
+            && let Err(violation) = crate::durable::work::settle(cluster, &self.checks).await
+        {
+            return cluster.violation(violation);
+        }
         env.sleep(AFTER).await;
         if !self.wait(MEMBERS_LIMIT, || cluster.check_members().is_ok()).await
             && let Err(why) = cluster.check_members()

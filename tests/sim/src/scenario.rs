@@ -1,7 +1,9 @@
 //! Scenarios: what a cluster looks like, and which faults it meets.
 
 use ringfleet_coordinator_core::limits::LEASE_MS_DEFAULT;
+use ringfleet_proto::control::Durability;
 
+use crate::durable::store::StoreFault;
 use crate::faults::Kind;
 
 /// A scenario. The same ones run at every depth.
@@ -32,6 +34,8 @@ pub struct Scenario {
     pub migrates: bool,
     /// Whether faults are aimed at the phases and roles of migrations.
     pub aims: bool,
+    /// The durability of the workload's sets.
+    pub durability: Durability,
     /// How many times as long clients pause between two operations as where the load is what matters. Faults need none: with less of it a
     /// run takes a third of the time, and most of their bugs are found two to three times sooner (`tests/sim/results/mutants.md`).
     pub pause: u64,
@@ -46,6 +50,12 @@ impl Scenario {
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.pause == BUSY
+    }
+
+    /// Whether nodes have a store, and run the workload of [`durable`](crate::durable).
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        self.durability != Durability::Volatile
     }
 
     /// Whether a wall clock is further off than C2's 250 ms and C6's order of all stamps assume. Tells may be refused for their stamps then.
@@ -126,6 +136,39 @@ const LEASES: &[Kind] = &[
     Kind::Kill,
 ];
 
+/// What can go wrong with processes, the network and the store of durable sets.
+const RECOVERIES: &[Kind] = &[
+    Kind::Kill,
+    Kind::Kill,
+    Kind::Outage,
+    Kind::Pause,
+    Kind::PauseAtLease,
+    Kind::PauseHost,
+    Kind::Isolate,
+    Kind::Split,
+    Kind::OneWay,
+    Kind::Strand,
+    Kind::Depose,
+    Kind::Store(StoreFault::Slow),
+    Kind::Store(StoreFault::Stalled),
+    Kind::Store(StoreFault::Full),
+    Kind::Store(StoreFault::Absent),
+    Kind::Store(StoreFault::LostAnswers),
+    Kind::Store(StoreFault::CorruptReads),
+];
+
+/// Faults that cause rollbacks and end no process.
+const DEVICE_LOSSES: &[Kind] = &[
+    Kind::DeviceFault,
+    Kind::DeviceFault,
+    Kind::DeviceHang,
+    Kind::DeviceSlow,
+    Kind::CutLink,
+    Kind::OneWay,
+    Kind::Weather,
+    Kind::Store(StoreFault::Slow),
+];
+
 /// The first scenario, and what the others have where they say nothing.
 const CLUSTER: Scenario = Scenario {
     name: "cluster",
@@ -142,7 +185,21 @@ const CLUSTER: Scenario = Scenario {
     burst: 60,
     migrates: false,
     aims: false,
+    durability: Durability::Volatile,
     faults: ALL,
+};
+
+/// What the scenarios with durable sets have where they say nothing.
+const JOURNAL: Scenario = Scenario {
+    name: "journal",
+    about: "journaled sets under kills, pauses, partitions and store faults; every acknowledged message takes effect once",
+    seconds: 30,
+    moves: false,
+    durability: Durability::Journal,
+    pause: 3,
+    burst: 30,
+    faults: RECOVERIES,
+    ..CLUSTER
 };
 
 /// All scenarios. A new one goes to the end, so that the runs of the others keep their part in [`full`](crate::full).
@@ -486,6 +543,55 @@ pub const SCENARIOS: &[Scenario] = &[
         burst: 600,
         faults: &[Kind::CutLink, Kind::DeviceSlow, Kind::Pause],
         ..CLUSTER
+    },
+    JOURNAL,
+    Scenario {
+        name: "snapshot",
+        about: "as journal, with checkpoints only; every recovery reaches a consistent cut",
+        durability: Durability::Snapshot,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-moves",
+        about: "as journal, while shards migrate and sets are scaled",
+        moves: true,
+        migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-devices",
+        about: "journaled shards migrate while devices and links fail; the sums stay exact",
+        processes: 2,
+        migrates: true,
+        faults: DEVICE_LOSSES,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "snapshot-devices",
+        about: "checkpointed shards migrate under load while devices and links fail; the sums stay exact",
+        processes: 2,
+        migrates: true,
+        durability: Durability::Snapshot,
+        pause: BUSY,
+        faults: DEVICE_LOSSES,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-zombies",
+        about: "journal writers lose their lease while a client still reaches them",
+        fault_every_ms: 3000,
+        faults: &[Kind::Strand, Kind::Strand, Kind::CutLink],
+        ..JOURNAL
+    },
+    Scenario {
+        name: "checkpoints",
+        about: "journaled shards are checkpointed and migrate, workers are slow, and nothing may be lost",
+        seconds: 10,
+        fault_every_ms: 400,
+        migrates: true,
+        pause: BUSY,
+        faults: &[Kind::DeviceSlow],
+        ..JOURNAL
     },
 ];
 

@@ -16,6 +16,7 @@ use crate::actors::{Arm, Hop, KEYS, Read, Seen, Stamped};
 use crate::checks::c1_directory::Op;
 use crate::checks::c4_ask::Fate;
 use crate::cluster::{Cluster, Replacing, SHARDS};
+use crate::durable::work::{Depositor, policy};
 use crate::exec::{HostId, lock};
 use crate::migrations::move_shards;
 use crate::observe::Checks;
@@ -92,6 +93,9 @@ impl Operator {
         for hop in [Hop::Relay, Hop::Sink] {
             let mut document = ActorSet::new(hop.name(), hop.name());
             document.spec.shards = SHARDS;
+            if self.cluster.scenario.is_durable() {
+                (document.spec.durability, document.spec.recovery) = (self.cluster.scenario.durability, policy());
+            }
             while client.call(AdminVerb::Apply { document: document.clone() }, OP_LIMIT).await.is_err() {}
         }
     }
@@ -216,6 +220,10 @@ impl Teller {
                 break (relay, sink);
             }
         };
+        if self.cluster.scenario.is_durable() {
+            Depositor::new(self.cluster, self.checks, host, env, session, relay).run(self.rng).await;
+            return std::future::pending().await;
+        }
         let own = u64::from(session.id().0);
         let mut next = [0_u64; KEYS as usize];
         let mut asks = 0;

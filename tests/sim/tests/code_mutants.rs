@@ -112,3 +112,10 @@ fn bugs_of_migration_are_found() {
         "migration-resumes-early",
     ]);
 }
+
+#[test]
+fn bugs_of_durability_are_found() {
+    for name in ["journal-ack-early", "checkpoint-omits-channels", "zombie-writer"] {
+        is_found_as(name, "C5: ");
+    }
+}

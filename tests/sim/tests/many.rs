@@ -11,9 +11,9 @@ use ringfleet_sim::{Depth, Plan, Report, run};
 /// A busy scenario runs one of so many seeds, and so takes about as much time as another.
 const BUSY_EVERY: u64 = 4;
 
-/// Those with constant migration cost much more, and have their own tests.
+/// Those with constant migration or checkpoints cost much more, and have their own tests.
 fn scenarios() -> impl Iterator<Item = &'static Scenario> {
-    SCENARIOS.iter().filter(|scenario| !scenario.migrates)
+    SCENARIOS.iter().filter(|scenario| !scenario.migrates && !scenario.is_durable())
 }
 
 /// The scenarios in turn, each as long as it says, then the next seed. Seeds 1, 5, 9, ... have all of them.

@@ -1,5 +1,6 @@
 //! Runs of the simulator.
 
+mod durability;
 mod fence;
 mod lanes;
 mod many;

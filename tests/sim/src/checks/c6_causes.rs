@@ -121,6 +121,7 @@ mod tests {
             ask: None,
             relayed_at: None,
             state: Default::default(),
+            step: None,
         }
     }
 

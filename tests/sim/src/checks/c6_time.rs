@@ -92,6 +92,7 @@ mod tests {
             of: None,
             ask: None,
             state: Default::default(),
+            step: None,
             relayed_at,
         }
     }

@@ -15,6 +15,7 @@ use crate::world::World;
 const SMALL: Scenario = Scenario {
     migrates: false,
     aims: false,
+    durability: ringfleet_proto::control::Durability::Volatile,
     name: "small",
     about: "processes that only count",
     coordinators: 3,
@@ -489,6 +490,18 @@ fn who_is_healed_before_he_sleeps_stays_awake() {
     small.nemesis.heal();
     small.advance(1100);
     assert!(small.moves(host, "device") && small.moves(host, "main") && small.cut_ways().is_empty());
+}
+
+#[test]
+fn a_stranded_node_is_reached_by_one_client_only_and_an_outage_ends_all_nodes() {
+    let mut small = Small::new(&EVERYBODY, 1);
+    let (host, _) = small.strike(Kind::Strand).unwrap();
+    let reached = |other: &HostId| *other != host && !small.world.net.is_cut(*other, host);
+    assert_eq!(small.cluster.hosts().into_iter().filter(reached).collect::<Vec<_>>(), [crate::world::client(2)]);
+    small.strike(Kind::Outage).unwrap();
+    small.advance(1);
+    let up: Vec<_> = small.cluster.servers().into_iter().filter(|host| small.world.is_up(*host)).collect();
+    assert_eq!(up, small.cluster.coordinators().collect::<Vec<_>>());
 }
 
 #[test]

@@ -1,0 +1,5 @@
+//! The store, actors and clients of the scenarios with durable sets (C5).
+
+pub mod actors;
+pub mod store;
+pub mod work;

@@ -1,0 +1,204 @@
+//! Clients of durable sets, and what must hold when the faults are over (C5).
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ringfleet_abi::SetId;
+use ringfleet_actor::Message;
+use ringfleet_client::{AskError, Session};
+use ringfleet_env::Env;
+use ringfleet_proto::control::Durability;
+use ringfleet_proto::control::durability::RecoveryPolicy;
+use ringfleet_store::Store;
+
+use super::actors::{Audit, Deposit, Totals};
+use crate::actors::KEYS;
+use crate::checks::Violation;
+use crate::cluster::Cluster;
+use crate::exec::{HostId, WORLD, lock};
+use crate::observe::Checks;
+use crate::rng::Rng;
+use crate::world::client;
+
+/// Short, so that many faults meet a cut, and many recoveries a delta.
+const INTERVAL_MS: u32 = 300;
+const KEEP: u16 = 2;
+/// Some asks end during a recovery, and some outlast it.
+const ASK_TIMEOUT_MS: (u64, u64) = (200, 4_000);
+/// How long anything may take once the faults are over.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How the workload's sets are checkpointed.
+#[must_use]
+pub fn policy() -> RecoveryPolicy {
+    RecoveryPolicy { group: None, interval_ms: Some(INTERVAL_MS), keep: Some(KEEP) }
+}
+
+/// A session that tells and asks its own keys.
+pub struct Depositor {
+    cluster: Arc<Cluster>,
+    checks: Arc<Checks>,
+    env: Env,
+    session: Session,
+    relays: SetId,
+    keys: Range<u64>,
+}
+
+impl Depositor {
+    /// For the client on `host`.
+    #[must_use]
+    pub fn new(
+        cluster: Arc<Cluster>,
+        checks: Arc<Checks>,
+        host: HostId,
+        env: Env,
+        session: Session,
+        relays: SetId,
+    ) -> Self {
+        // The first client is the operator.
+        let first = u64::from(host.0 - client(2).0) * KEYS;
+        Self { cluster, checks, env, session, relays, keys: first..first + KEYS }
+    }
+
+    /// Works until the work is over, and then audits its keys.
+    pub async fn run(self, mut rng: Rng) {
+        let (told, asked) = tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng));
+        if let Err(violation) = async { self.audit(told?, asked?).await }.await {
+            return self.cluster.violation(violation);
+        }
+        self.cluster.drained.fetch_add(1, Ordering::Relaxed);
+    }
+
+    async fn pause(&self, rng: &mut Rng) {
+        self.env.sleep(Duration::from_millis(rng.between(1, 60) * self.cluster.scenario.pause)).await;
+    }
+
+    /// Returns the last number of each key.
+    async fn tell_all(&self, mut rng: Rng) -> Result<Vec<u64>, Violation> {
+        let mut told = vec![0; KEYS as usize];
+        while self.cluster.is_working() {
+            for _ in 0..rng.between(1, self.cluster.scenario.burst) {
+                self.tell(rng.index(told.len()), &mut told).await?;
+            }
+            self.pause(&mut rng).await;
+        }
+        Ok(told)
+    }
+
+    async fn tell(&self, at: usize, told: &mut [u64]) -> Result<(), Violation> {
+        told[at] += 1;
+        self.cluster.counts.op("told");
+        let payload = told[at].to_le_bytes();
+        let sent = self.session.tell(self.relays, self.keys.start + at as u64, Deposit::KIND, &payload).await;
+        sent.map_err(|error| format!("C5: a tell to a durable set failed: {error}"))
+            .inspect_err(|violation| self.cluster.violation(violation.clone()))
+    }
+
+    /// Asks while the tells go on, so that they share channels. Returns the last number of each key.
+    async fn ask_all(&self, mut rng: Rng) -> Result<Vec<u64>, Violation> {
+        let mut asked = vec![0; KEYS as usize];
+        while self.cluster.is_working() {
+            let timeout = Duration::from_millis(rng.between(ASK_TIMEOUT_MS.0, ASK_TIMEOUT_MS.1));
+            if let Err(error) = self.ask(rng.index(asked.len()), &mut asked, timeout).await
+                && self.cluster.scenario.is_lossless()
+            {
+                return Err(format!("C5: an ask failed without a fault: {error}"));
+            }
+            self.pause(&mut rng).await;
+        }
+        Ok(asked)
+    }
+
+    async fn ask(&self, at: usize, asked: &mut [u64], timeout: Duration) -> Result<Option<Totals>, AskError> {
+        asked[at] += 1;
+        let (key, number) = (self.keys.start + at as u64, asked[at]);
+        let answer = self.session.ask(self.relays, key, Audit::KIND, &number.to_le_bytes(), timeout).await;
+        let mut check = lock(&self.checks.durable);
+        self.cluster.counts.op(match answer {
+            Ok(_) => {
+                check.answer(key, number);
+                "asks answered"
+            }
+            Err(AskError::Refused(_)) => {
+                check.refuse(key, number);
+                "asks refused"
+            }
+            Err(_) => "asks unknown",
+        });
+        answer.map(|reply| reply.message())
+    }
+
+    /// One more tell makes each relay show any gap. Then everything that it caused must come to an end.
+    async fn audit(&self, mut told: Vec<u64>, mut asked: Vec<u64>) -> Result<(), Violation> {
+        let deadline = self.env.now() + SETTLE_TIMEOUT;
+        let flushed = self.env.timeout(SETTLE_TIMEOUT, self.session.flush()).await;
+        let counters = self.session.counters();
+        let may_lose = self.cluster.scenario.durability == Durability::Snapshot && !self.cluster.scenario.is_lossless();
+        if flushed.is_err() || !may_lose && (counters.lost > 0 || !matches!(flushed, Ok(Ok(())))) {
+            return Err(format!("C5: a client did not ride through the faults: {flushed:?}, {counters:?}"));
+        }
+        for at in 0..told.len() {
+            self.tell(at, &mut told).await?;
+        }
+        for at in 0..told.len() {
+            loop {
+                let totals = self.ask(at, &mut asked, SETTLE_TIMEOUT).await;
+                if matches!(totals, Ok(Some(Totals { told: last, open: 0 })) if last == told[at]) {
+                    break;
+                }
+                if self.env.now() >= deadline {
+                    let key = self.keys.start + at as u64;
+                    return Err(format!("C5: key {key} was told {} messages and ends with {totals:?}", told[at]));
+                }
+                self.env.sleep(POLL_INTERVAL).await;
+            }
+        }
+        let recovery = lock(&self.checks.durable).group().recovery.clone();
+        let expected = recovery.map(|recovery| recovery.checkpoint.map(|checkpoint| checkpoint.id));
+        let heard = std::iter::from_fn(|| self.session.poll_recovered()).last().map(|recovered| recovered.checkpoint);
+        if heard != expected {
+            return Err(format!("C5: the group went back to checkpoint {expected:?}, and its client heard {heard:?}"));
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the group serves again and has committed two more checkpoints.
+///
+/// # Errors
+/// If it does not, if a retained checkpoint is incomplete, or if expired ones stay in the store.
+pub async fn settle(cluster: &Cluster, checks: &Checks) -> Result<(), Violation> {
+    let env = cluster.world.env();
+    let deadline = env.now() + SETTLE_TIMEOUT;
+    let group = || lock(&checks.durable).group().clone();
+    for _ in 0..2 {
+        let begun = group().cut;
+        while group().committed <= begun || group().open.len() < 2 {
+            if env.now() >= deadline {
+                let infos = cluster.leader().map(|leader| leader.group.published().state().group_infos());
+                return Err(format!(
+                    "C5: no checkpoint {SETTLE_TIMEOUT:?} after the last fault: {:?}, {infos:?}",
+                    group()
+                ));
+            }
+            env.sleep(POLL_INTERVAL).await;
+        }
+    }
+    let unreadable = |error| format!("C5: the store cannot be read: {error}");
+    let store = Store::attach(env, cluster.store.backend(WORLD)).await.map_err(unreadable)?;
+    let (last, _) = store.find(&group().prefix, group().committed).await.map_err(unreadable)?;
+    let problems = store.verify(&last).await.problems;
+    // It may have expired while it was read.
+    let listed = store.list().await.map_err(unreadable)?;
+    if !problems.is_empty() && listed.iter().any(|(_, id)| *id == last.id) {
+        return Err(format!("C5: checkpoint {} is damaged: {problems:?}", last.id));
+    }
+    // One more may be in progress, and one wait for its collection.
+    if listed.len() > usize::from(KEEP) + 2 {
+        return Err(format!("C5: retention of {KEEP} checkpoints leaves {listed:?}"));
+    }
+    Ok(())
+}

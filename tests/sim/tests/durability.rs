@@ -1,0 +1,40 @@
+//! Checkpoints, the journal and recovery under faults (C5).
+
+use ringfleet_sim::run::{quiet_panics, run_twice};
+use ringfleet_sim::scenario::{SCENARIOS, by_name};
+use ringfleet_sim::{Depth, Plan, Report, run};
+
+fn plan(name: &str, seed: u64, seconds: u64) -> Plan {
+    quiet_panics();
+    let scenario = by_name(name).expect("the scenario exists");
+    Plan { seed, scenario, depth: Depth::T1, seconds, mutant: None, trace: None, every_step: false }
+}
+
+/// The run found nothing, and its group did take checkpoints and recover.
+fn assert_recovers(report: &Report) {
+    assert_eq!(report.violation, None, "again: {}", report.command());
+    for event in ["checkpoints committed", "recoveries finished"] {
+        assert!(report.ops.contains_key(event), "no {event} in {}: {:?}", report.command(), report.ops);
+    }
+}
+
+#[test]
+fn a_journaled_group_recovers_every_acknowledged_message() {
+    assert_recovers(&run(&plan("journal", 1, 6)).expect("no trace is written"));
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_durable_sets_keep_the_contract() {
+    for scenario in SCENARIOS.iter().filter(|scenario| scenario.is_durable()) {
+        let plan = |seed| plan(scenario.name, seed, scenario.seconds);
+        let reports = [run_twice(&plan(1)), run(&plan(2)), run(&Plan { depth: Depth::T2, ..plan(3) })];
+        for report in reports.map(|report| report.expect("no trace is written")) {
+            if scenario.is_harmless() {
+                assert_eq!(report.violation, None, "again: {}", report.command());
+            } else {
+                assert_recovers(&report);
+            }
+        }
+    }
+}
