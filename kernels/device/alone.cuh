@@ -6,6 +6,7 @@
 // messages than lanes) is left to the block, which finds everything as between two rounds of its own.
 #pragma once
 #include "handle.cuh"
+#include "jobs.cuh"
 
 #if RF_PROFILE
 #define RF_PHASE(n)                                                                                                    \
@@ -43,7 +44,8 @@ RF_FN void read_page(const Params &p, Shared &s) {
 // Whether the worker is in no state that a single warp does not know. Read behind a barrier, with nothing unpublished.
 RF_FN bool is_plain(const Shared &s) {
     return s.stop == 0 && s.tables_wanted == s.tables_version && s.now_ns < s.lease_ns && all_waiting(s) == 0 &&
-           s.sweep == NONE && s.frozen == 0 && !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
+           s.sweep == NONE && s.frozen == 0 && s.job_ring == NONE &&
+           !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
 }
 
 static constexpr u32 LANE_RINGS = (INBOUND + 31) / 32; // of a lane: ring k * 32 + lane

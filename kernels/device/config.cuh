@@ -21,6 +21,9 @@ static constexpr u32 SPILL_TABLE = RF_SPILL_TABLE;     // pages that one ring ma
 static constexpr u32 TIMER_SLOTS = RF_TIMER_SLOTS;     // fixed timer slots of a worker
 static constexpr u32 TIMER_SENDS = RF_TIMER_SENDS;     // timers that one handler of this build may set
 static constexpr u32 MAX_SENDS = RF_MAX_SENDS;         // of any type in this build
+static constexpr bool LONG_MESSAGES = RF_LONG_MESSAGES; // some type of this build has messages of several slots
+static constexpr bool METERED = LONG_MESSAGES || RF_BROADCASTS; // an input may send more than MAX_SENDS slots (frame.cuh)
+static constexpr u32 FAN_OUT_MAX = SPILL_SLOTS / 2 < RINGFLEET_BROADCAST_SLOTS_MAX ? SPILL_SLOTS / 2 : RINGFLEET_BROADCAST_SLOTS_MAX;
 
 static constexpr u32 INBOUND = PEERS + 1;  // rings into a worker: of every worker (itself too), of the router
 static constexpr u32 OUTBOUND = PEERS + 1; // rings out of a worker: to every worker, to the host
@@ -50,6 +53,11 @@ static_assert((SPILL_PAGE & (SPILL_PAGE - 1)) == 0 && (SPILL_TABLE & (SPILL_TABL
                   SPILL_TABLE >= SPILL_SLOTS / SPILL_PAGE + 2,
               "C9: all that waits may wait for one ring");
 static_assert(SPILL_PAGES >= SPILL_SLOTS / SPILL_PAGE + 2 * SPILL_RINGS && SPILL_PAGES < 0xffff, "C9: the last pages of each ring");
+
+// The slots of the message that begins with a staged slot. A build without long messages dead-letters them slot by slot.
+RF_FN u32 slots_of(u32 bits) { return LONG_MESSAGES ? following_slots(bits) + 1 : 1; }
+// A limit on the slots that a batch takes, raised so that any message can pass it.
+RF_FN u32 at_least_a_message(u32 slots) { return LONG_MESSAGES && slots != 0 ? max(slots, RINGFLEET_MESSAGE_SLOTS_MAX) : slots; }
 
 RF_FN u32 inbound_slots(u32 ring) { return ring == INGRESS ? INGRESS_SLOTS : RING_SLOTS; }
 RF_FN u32 outbound_slots(u32 ring) { return ring == EGRESS ? EGRESS_SLOTS : RING_SLOTS; }

@@ -6,7 +6,7 @@
 // Generated from the list of types (kernels/src/source.rs): runs the handler of the type of `set`.
 RF_FN u32 dispatch(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally);
 
-// A marker. Route markers are counted; a gate marker opens its shard.
+// A marker, or a hole (frame.cuh). Route markers are counted; a gate marker opens its shard.
 RF_SLOW void take_control(const Params &p, Shared &s, u32 me, u32 j) {
     s.record[j] = NONE;
     Envelope m;
@@ -30,6 +30,10 @@ RF_FN bool set_aside(const Params &p, Shared &s, u32 me, u32 j) {
     if (s.bucket[j] == NONE16) {
         if (s.record[j] == IS_CONTROL) {
             take_control(p, s, me, j);
+            return true;
+        }
+        if (LONG_MESSAGES && s.record[j] == IS_PART) {
+            s.record[j] = NONE;
             return true;
         }
         dead = s.record[j] - NO_RECORD;
@@ -139,6 +143,7 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
 // Clears what a round counts.
 RF_FN void open_round(Shared &s) {
     s.later_count = s.hot_buckets = s.handled = s.sent = s.to_rings = 0;
+    if (METERED) s.cost = s.is_broken = 0;
     s.round_began_ns = s.now_ns;
 }
 

@@ -100,7 +100,7 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u3
         if (mine != NONE16) {
             stage_load(s, mine, m);
             wanted = s.record[mine];
-            plain = !(s.bucket[mine] & ASIDE) && m.to_set == set_index && !(flags_of(m) & FLAG_FIRED);
+            plain = !(s.bucket[mine] & ASIDE) && m.to_set == set_index && !(flags_of(m) & FLAG_FIRED) && slots_of(m.bits) == 1;
         }
         const u32 others = ~__ballot_sync(~0u, plain), end = others == 0 ? 32 : __ffs(others) - 1;
         // A bucket may hold several actors.

@@ -36,8 +36,14 @@ RF_FN u64 mix64(u64 x) {
     return x ^ (x >> 33);
 }
 
+RF_FN u64 unmix64(u64 x) {
+    x = (x ^ x >> 33) * RINGFLEET_UNMIX64_FIRST;
+    x = (x ^ x >> 33) * RINGFLEET_UNMIX64_SECOND;
+    return x ^ x >> 33;
+}
+
 struct alignas(16) RecordHeader {
-    u64 generation; // rises whenever the actor stops or starts anew; what its timers belong to
+    u64 generation; // rises whenever the actor stops or starts anew, never above `hlc`; what its timers belong to. Failed: its fault and site
     u64 hlc;        // last stamp | flags; 0: no actor yet
 };
 static constexpr u64 RECORD_FAILED = 1ull << 63;  // failed, and stays so

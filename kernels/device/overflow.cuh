@@ -76,11 +76,15 @@ RF_FN void evict_ring(const Params &p, Shared &s, u32 me, u32 ring, u32 wanted, 
     __syncwarp();
 }
 
+// Whether the costliest message has to wait for room (frame.cuh).
+RF_FN bool lacks_room(const Shared &s) { return METERED && spill_room(s) < s.cost_most; }
+
 // Makes room in the spill, as far as budget and pool allow. `rerouting`: the messages were in a queue a moment ago, so the budget does not
 // apply and the pool's reserve may be used. Uniform over the block, between two batches.
 RF_SLOW void evict_spill(const Params &p, Shared &s, u32 me, bool rerouting) {
     // Short queues stay in the spill: each would occupy a whole page.
     const u32 shortest = max(s.spill_live / (2 * SPILL_RINGS), 1u);
+    const u32 free_before = s.spill_free;
     link_spill(p, s, me);
 #pragma unroll 1
     for (u32 ring = threadIdx.x >> 5; ring < SPILL_RINGS; ring += WARPS) {
@@ -90,7 +94,7 @@ RF_SLOW void evict_spill(const Params &p, Shared &s, u32 me, bool rerouting) {
                    rerouting ? p.pool_pages_usable : p.pool_pages_queued);
     }
     __syncthreads();
-    if (threadIdx.x == 0 && room_for_inputs(SPILL, s.spill_free) == 0) {
+    if (threadIdx.x == 0 && (room_for_inputs(SPILL, s.spill_free) == 0 || (s.spill_free == free_before && lacks_room(s)))) {
         atomicAdd(&pool_of(p)->stalls, 1);
         count(s, RF_COUNTER(overload_rounds));
     }

@@ -44,14 +44,24 @@ RF_FN KnownShard *shard_here(Shared &s, u32 index) {
     }
 }
 
-// A fired timer in the batch; anywhere else the flag is refused. Its `from_key` is the generation that it belongs to.
+// A fired timer in the batch; from a ring the flag is refused, except on a job. Its `from_key` is the generation that it belongs to.
 static constexpr u32 FLAG_FIRED = RINGFLEET_FLAG_SPARE;
 
-// What an envelope of this version may have in its bits.
+// Whether a slot begins a message for one actor's handler.
 RF_FN bool bits_are_sane(u32 bits) {
     return (bits & RINGFLEET_LEN_MASK) <= RINGFLEET_PAYLOAD_BYTES_MAX &&
-           (bits >> RINGFLEET_SLOTS_SHIFT & RINGFLEET_SLOTS_MASK) == 0 &&
+           (LONG_MESSAGES || following_slots(bits) == 0) &&
            !(bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_SPARE);
+}
+
+// Whether a slot is part of a long message in a build that has none.
+RF_FN bool is_stray(u32 bits) { return !LONG_MESSAGES && (following_slots(bits) != 0 || is_continuation(bits)); }
+
+// Whether a slot begins a broadcast or an operation, which are served between batches (jobs.cuh).
+RF_FN bool is_job(const Head &h) {
+    if (is_broadcast(h.bits)) return (h.bits & RINGFLEET_LEN_MASK) <= RINGFLEET_PAYLOAD_BYTES_MAX && !is_stray(h.bits);
+    return h.bits == RINGFLEET_FLAG_OPERATION << RINGFLEET_FLAGS_SHIFT && h.from_set == RINGFLEET_SET_CLIENT &&
+           (h.kind == RINGFLEET_OPERATION_INSPECT || h.kind == RINGFLEET_OPERATION_RESTART);
 }
 
 RF_FN bool is_control(u32 bits) {
@@ -85,6 +95,10 @@ RF_FN Home find_home(const Params &p, Shared &s, u32 j) {
         home.record = IS_CONTROL;
         return home;
     }
+    if (LONG_MESSAGES && is_continuation(h.bits)) {
+        home.record = IS_PART;
+        return home;
+    }
     u32 dead = NONE, shard = 0, index = 0;
     KnownShard *here = nullptr;
     const SetEntry *set = set_of(s, h.to_set);
@@ -92,9 +106,13 @@ RF_FN Home find_home(const Params &p, Shared &s, u32 j) {
     if (set == nullptr) dead = RINGFLEET_DEAD_NO_SUCH_SET;
     else if (!shard_of(*set, h.to_key, mixed, shard)) dead = RINGFLEET_DEAD_NO_SUCH_KEY;
     else if ((here = shard_here(s, set->route_base + shard)) == nullptr) dead = RINGFLEET_DEAD_NOT_RESIDENT;
-    if (here != nullptr && h.from_set == RINGFLEET_SET_CLIENT && here->closed && (here->opened == 0 || j < here->opened))
+    if (here != nullptr && h.from_set == RINGFLEET_SET_CLIENT && here->closed && (here->opened == 0 || j < here->opened) &&
+        j >= s.timers_take && !is_stray(h.bits))
         dead = RINGFLEET_DEAD_OVERLOADED; // refused as busy: nothing overtakes what was refused before (C3)
-    else if (!bits_are_sane(h.bits) && j >= s.timers_take) dead = RINGFLEET_DEAD_BAD_MESSAGE;
+    else if (!bits_are_sane(h.bits) && j >= s.timers_take) {
+        if (is_job(h)) s.found_job = 1; // the batch is cut and resolved again
+        if (dead == NONE || !is_stray(h.bits)) dead = RINGFLEET_DEAD_BAD_MESSAGE;
+    }
 #if RF_HLC
     else if (h.hlc > s.limit_hlc && is_ingress(s, j)) dead = RINGFLEET_DEAD_STAMP_AHEAD; // between workers stamps are this node's own
 #endif

@@ -1,6 +1,7 @@
 // The parts of a worker's round that move whole batches: what is there, taking it, sending on, publishing (C3, C9).
 #pragma once
 #include "bell_lanes.cuh"
+#include "frame.cuh"
 #include "run.cuh"
 #include "shed.cuh"
 #include "transfer.cuh"
@@ -293,6 +294,12 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.set_place[at] = i;
     }
     __syncthreads();
+    if (METERED && t == 0) learn_costs(s);
+    if (t == 0 && s.job_next != 0) {
+        // A broadcast cannot go on in records that were replaced (jobs.cuh).
+        const KnownShard *here = shard_here(s, s.job_shard);
+        if (here == nullptr || here->fresh != 0) s.job_next = NONE;
+    }
     drop_lost_timers(p, s, me);
 #pragma unroll 1
     for (u32 at = 0; at < SHARDS_KNOWN; at++) {

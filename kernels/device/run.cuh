@@ -1,12 +1,15 @@
 // Handling one message: the actor's record is read, its handler runs, the record is written, what it sent gets its places.
 #pragma once
 #include "restarts.cuh"
+#include "send_long.cuh"
 #include "timers.cuh"
 
-// A verdict for the client that sent message `j` (C4). It is no message.
-RF_SLOW void answer_verdict(const Params &p, Shared &s, u32 me, u32 j, u32 verdict, u32 fault) {
-    Envelope m, e = {};
-    stage_load(s, j, m);
+// A fault and its site in one word: `Failure` in kernels/abi/src/operation.rs.
+RF_FN u64 failure_of(u32 fault, u32 site) { return pack64(fault, site); }
+
+// A verdict for the client that sent `m`, which lies `offset` slots behind the head of the ingress (C4). It is no message.
+RF_SLOW void send_verdict(const Params &p, Shared &s, u32 me, const Envelope &m, u32 offset, u32 verdict, u64 failure) {
+    Envelope e = {};
     e.to_key = m.from_key;
     e.from_key = m.to_key;
     e.hlc = hlc_after(0, m.hlc, s.now_hlc);
@@ -16,22 +19,30 @@ RF_SLOW void answer_verdict(const Params &p, Shared &s, u32 me, u32 j, u32 verdi
     e.bits = (u16)(sizeof(ringfleet_verdict_body) |
                    (RINGFLEET_FLAG_REPLY | RINGFLEET_FLAG_CONTROL) << RINGFLEET_FLAGS_SHIFT);
     ringfleet_verdict_body *body = reinterpret_cast<ringfleet_verdict_body *>(e.payload);
-    body->position = s.counters[RF_COUNTER(ingress_done)] + (j - s.in_from[INGRESS]);
-    body->fault = fault;
+    body->position = s.counters[RF_COUNTER(ingress_done)] + offset;
+    body->fault = (u32)failure;
     body->worker = (u16)me;
     body->kind = m.kind;
+    *reinterpret_cast<u32 *>(body + 1) = (u32)(failure >> 32);
     send_control(p, s, me, EGRESS, e);
 }
 
+// The ask `j` was handled without a reply.
+RF_SLOW void answer_silence(const Params &p, Shared &s, u32 me, u32 j) {
+    Envelope m;
+    stage_load(s, j, m);
+    send_verdict(p, s, me, m, j - s.in_from[INGRESS], RINGFLEET_VERDICT_NO_REPLY, 0);
+}
+
 // Tells the host that an actor has failed: a control envelope that is no reply, from the actor.
-RF_SLOW void tell_failure(const Params &p, Shared &s, u32 me, u32 set, u64 key, u32 fault) {
+RF_SLOW void tell_failure(const Params &p, Shared &s, u32 me, u32 set, u64 key, u64 failure) {
     Envelope e = {};
     e.from_key = key;
     e.from_set = (u16)set;
     e.hlc = s.now_hlc;
     e.kind = RINGFLEET_STATUS_ACTOR_FAILED;
-    e.bits = (u16)(sizeof(u32) | RINGFLEET_FLAG_CONTROL << RINGFLEET_FLAGS_SHIFT);
-    *reinterpret_cast<u32 *>(e.payload) = fault;
+    e.bits = (u16)(sizeof(u64) | RINGFLEET_FLAG_CONTROL << RINGFLEET_FLAGS_SHIFT);
+    *reinterpret_cast<u64 *>(e.payload) = failure;
     send_control(p, s, me, EGRESS, e);
 }
 
@@ -61,23 +72,31 @@ RF_FN u32 verdict_for(u32 dead) {
     }
 }
 
-// Message `j` is not handled. A client's that was not executed and may be sent again is refused: it was never accepted, and the
-// client is told. Anything else is a dead letter; a client that sent it is told, too.
-RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u32 fault) {
-    s.record[j] = NONE;
-    const Head m = head_of(s, j);
+// A message of so many slots is not handled. A client's that was not executed and may be sent again is refused: it was never accepted, and
+// the client is told. Anything else is a dead letter; a client that sent it is told, too. `offset`: its place behind the head of the
+// ingress, or NONE.
+RF_SLOW void reject(const Params &p, Shared &s, u32 me, const Envelope &m, u32 slots, u32 offset, u32 dead, u64 failure) {
     const bool refused = dead == RINGFLEET_DEAD_SHARD_FULL || dead == RINGFLEET_DEAD_OVERLOADED;
-    const bool client = m.from_set == RINGFLEET_SET_CLIENT && is_ingress(s, j);
+    const bool client = m.from_set == RINGFLEET_SET_CLIENT && offset != NONE;
     if (client && refused) {
-        count(s, RF_COUNTER(refused));
-        count(s, RF_COUNTER(ingress_in), ~0u); // the sender still owns it
+        count(s, RF_COUNTER(refused), slots);
+        count(s, RF_COUNTER(ingress_in), 0 - slots); // the sender still owns it
     } else {
-        Envelope sample;
-        stage_load(s, j, sample);
-        dead_letter(p, s, m.to_set, dead, sample);
+        dead_letter(p, s, m.to_set, dead, m, slots);
     }
-    if (dead == RINGFLEET_DEAD_STAMP_AHEAD) count(s, RF_COUNTER(stamps_ahead));
-    if (client) answer_verdict(p, s, me, j, verdict_for(dead), dead == RINGFLEET_DEAD_STAMP_AHEAD ? RINGFLEET_FAULT_STAMP_AHEAD : fault);
+    if (dead == RINGFLEET_DEAD_STAMP_AHEAD) {
+        count(s, RF_COUNTER(stamps_ahead));
+        failure = RINGFLEET_FAULT_STAMP_AHEAD;
+    }
+    if (client && !is_continuation(m.bits)) send_verdict(p, s, me, m, offset, verdict_for(dead), failure);
+}
+
+// Rejects message `j` of the batch.
+RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u64 failure) {
+    s.record[j] = NONE;
+    Envelope m;
+    stage_load(s, j, m);
+    reject(p, s, me, m, slots_of(m.bits), is_ingress(s, j) ? j - s.in_from[INGRESS] : NONE, dead, failure);
 }
 
 // The actor of this key has failed for good: the actor of the same key in the parent set is told to fail, too. That is a message like
@@ -102,6 +121,16 @@ RF_SLOW void escalate(const Params &p, Shared &s, u32 me, u64 key, u64 hlc, u32 
 
 RF_FN bool is_child_failed(const Envelope &m) {
     return m.kind == RINGFLEET_KIND_CHILD_FAILED && m.from_set != RINGFLEET_SET_CLIENT && (m.bits & RINGFLEET_LEN_MASK) == 0;
+}
+
+// Copies the payload of a staged message's later slots.
+RF_FN void load_rest(const Shared &s, u32 j, u32 slots, u64 *rest) {
+#pragma unroll 1
+    for (u32 half = 0; half < (slots - 1) * 2; half++) {
+        const uint4 chunk = s.stage[chunk_at(j + 1 + half / 2, 2 + half % 2)];
+        rest[half * 2] = pack64(chunk.x, chunk.y);
+        rest[half * 2 + 1] = pack64(chunk.z, chunk.w);
+    }
 }
 
 // Handles message `j`, and with `chain` also those behind it in its bucket, as long as they are for the same set. The record
@@ -155,7 +184,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
             m.bits &= (u16)~(FLAG_FIRED << RINGFLEET_FLAGS_SHIFT);
         }
         if (last & RECORD_FAILED) {
-            bury(p, s, me, this_one, RINGFLEET_DEAD_ACTOR_FAILED, 0);
+            bury(p, s, me, this_one, RINGFLEET_DEAD_ACTOR_FAILED, r.header.generation);
             continue;
         }
         if (dormant) A::init(r.state);
@@ -168,8 +197,12 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         typename A::Context ctx(m, hlc);
         ctx.keep = keep;
         ctx.tag = set.tag;
-        u32 fault = A::handle(r.state, m, ctx);
+        const u32 slots = slots_of(m.bits);
+        if constexpr (A::SLOTS > 1) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
+        u32 fault = slots > A::SLOTS ? FAULT_BAD_MESSAGE : A::handle(r.state, m, ctx);
         if (fault == FAULT_NONE) fault = ctx.fault;
+        const u32 site = fault == FAULT_NONE || fault == FAULT_BAD_MESSAGE ? 0 : ctx.site;
+        if (A::BROADCASTS && fault == FAULT_NONE && fan_out_of(p, s, ctx.out, ctx.sends) > FAN_OUT_MAX) fault = FAULT_TOO_MANY_SENDS;
         const bool child_failed = fault == FAULT_BAD_MESSAGE && is_child_failed(m);
         if (child_failed) fault = FAULT_CHILD_FAILED;
         if (dormant && fault != FAULT_BAD_MESSAGE) count_activation(p, s, set, m.to_key);
@@ -178,40 +211,41 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         if (fault != FAULT_NONE) {
             // A message that no handler takes leaves the actor as it was, and activates none; any other fault fails it.
             u32 dead = RINGFLEET_DEAD_BAD_MESSAGE;
+            const u64 failure = failure_of(fault, site);
             if (fault == FAULT_BAD_MESSAGE) {
                 if (!dormant) r.header.hlc = hlc;
             } else {
                 dead = RINGFLEET_DEAD_HANDLER_FAILED;
                 count(s, RF_COUNTER(failures));
-                tell_failure(p, s, me, set_index, m.to_key, fault);
+                tell_failure(p, s, me, set_index, m.to_key, failure);
                 const bool again = may_restart(set.restarts, set.window_ms, keep->window, hlc);
                 r.header.hlc = again ? hlc : (hlc + (set.parent != 0)) | RECORD_FAILED;
                 if (again) {
                     A::init(r.state);
                     r.header.generation++;
                     count(s, RF_COUNTER(restarts));
-                } else if (set.parent != 0) {
-                    escalate(p, s, me, m.to_key, hlc + 1, flags_of(m), set_index, set);
+                } else {
+                    r.header.generation = failure;
+                    if (set.parent != 0) escalate(p, s, me, m.to_key, hlc + 1, flags_of(m), set_index, set);
                 }
                 if (child_failed) {
                     // It has done what it was sent for.
                     s.record[this_one] = NONE;
-                    tally.handled++;
+                    tally.handled += slots;
                     count_handled(s, set, 1);
                     continue;
                 }
             }
-            bury(p, s, me, this_one, dead, fault);
+            bury(p, s, me, this_one, dead, failure);
             continue;
         }
         // Above the stamps of what it sent, so that the next handling's are new.
         r.header.hlc = (hlc + ctx.sends) | (ctx.stopped ? RECORD_STOPPED : 0);
-        tally.handled++;
+        tally.handled += slots;
         count_handled(s, set, 1);
         tally.sent += ctx.sends;
         s.record[this_one] = NONE;
-        if (m.from_set == RINGFLEET_SET_CLIENT && flags_of(m) & RINGFLEET_FLAG_ASK && !ctx.replied)
-            answer_verdict(p, s, me, this_one, RINGFLEET_VERDICT_NO_REPLY, 0);
+        if (m.from_set == RINGFLEET_SET_CLIENT && flags_of(m) & RINGFLEET_FLAG_ASK && !ctx.replied) answer_silence(p, s, me, this_one);
         bool first = true;
 #pragma unroll 1
         for (u32 k = 0; k < ctx.sends; k++) {
@@ -220,6 +254,14 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
                 const Envelope copy = out.envelope; // so that what was sent stays in registers
                 set_timer(p, s, me, timers_at++, copy, out.detail, r.header.generation);
                 continue;
+            }
+            if constexpr (A::SLOTS > 1 || A::BROADCASTS) {
+                if (following_slots(out.envelope.bits) != 0 || is_broadcast(out.envelope.bits)) {
+                    const u64 *rest = nullptr;
+                    if constexpr (A::SLOTS > 1) rest = ctx.rest_out[k];
+                    send_long(p, s, me, out, rest, set_index, set);
+                    continue;
+                }
             }
             const u32 place = place_of(p, s, me, out, set_index, set, tally);
             if (place == NONE) continue;

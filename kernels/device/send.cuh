@@ -18,6 +18,9 @@ RF_FN u32 *spill_free_of(const Params &p, u32 me) {
     return reinterpret_cast<u32 *>(p.spill_free) + (u64)me * SPILL_SLOTS;
 }
 
+// Slots of the spill that messages may fill.
+RF_FN u32 spill_room(const Shared &s) { return s.spill_free > PEERS ? s.spill_free - PEERS : 0; }
+
 // No room in the ring: a slot of the spill, which is there because a round takes inputs only while all they may send fits.
 RF_SLOW u32 reserve_spill(const Params &p, Shared &s, u32 me, u32 ring, u32 position) {
     const u32 slot = spill_free_of(p, me)[atomicSub(&s.spill_free, 1) - 1];

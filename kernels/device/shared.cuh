@@ -14,6 +14,7 @@ static_assert(RINGFLEET_RING_SLOTS_MAX <= 1u << SLOT_BITS && RINGFLEET_WORKERS_M
 // In `record`: from here on it is not a record but why there is none.
 static constexpr u32 NO_RECORD = 0xffffff00u;
 static constexpr u32 IS_CONTROL = NO_RECORD + 0xff; // a marker, not a message
+static constexpr u32 IS_PART = NO_RECORD + 0xfe;    // a later slot of a long message
 
 static constexpr u32 SCAN_WARPS = (INBOUND + 31) / 32; // warps that look at inbound rings, a lane per ring
 static_assert(INBOUND <= THREADS, "a thread per ring");
@@ -57,6 +58,7 @@ struct Shared {
     u32 set_known[SETS_KNOWN]; // ids; 0: empty
     u32 set_place[SETS_KNOWN];   // index in the host's table of sets
     u32 set_handled[SETS_KNOWN]; // in this round
+    u32 set_cost[SETS_KNOWN];    // slots that one message to the set may send (frame.cuh)
     KnownShard shards[SHARDS_KNOWN];
     u16 routes[ROUTES_KNOWN];
     u32 in_head[INBOUND];     // consumed
@@ -85,7 +87,8 @@ struct Shared {
     u32 spill_link; // somewhere more has room than is in pages (spill.cuh)
     u32 hot, hot_next; // buckets with many messages: in the last batch, if any this one is ranked first; in this one
     u32 hot_buckets;   // those that a warp handles each: a message of each lies at the end of `later`, from there down
-    u32 timers_used, timers_high, timers_take, timer_pages;
+    u32 timers_used, timers_high, timer_pages;
+    u32 timers_take;                 // slots at the front of the batch that no ring brought: timers, or copies of a broadcast
     u32 timers_fit;                  // every timer that this batch can set is within the limit
     u32 timers_extra, timers_paused; // from the host's budget
     u32 overflow_live;               // in all overflow queues
@@ -96,6 +99,12 @@ struct Shared {
     u32 markers, markers_of[DEVICES]; // route markers sent less those received, signed: in all, and by device of a group
     u32 noted_tail, flush_tail; // of the egress
     u32 flush_due; // the version of the routes of which every marker is there, until that is told; 0: none
+    u32 cost, cost_most, is_broken; // of this batch; of any one message; the batch has slots that form no message (frame.cuh)
+    u32 parked[SCAN_WARPS];         // a bit for each ring that has a job at its head (jobs.cuh)
+    u32 found_job;                  // in this batch
+    u32 job_ring, job_ready;        // the parked ring that is served, or NONE; the slots that can be read there
+    u32 job_shard, job_next;        // of a broadcast: its shard, and the next record; 0 before it has begun, NONE if the shard is gone
+    u16 warp_found[WARPS];
     u64 phase[8];
 };
 
@@ -118,6 +127,12 @@ RF_FN void stage_store(Shared &s, u32 message, const Envelope &e) {
     const uint4 *words = reinterpret_cast<const uint4 *>(&e);
 #pragma unroll
     for (u32 q = 0; q < 4; q++) s.stage[chunk_at(message, q)] = words[q];
+}
+
+RF_FN u32 bits_at(const Shared &s, u32 message) { return s.stage[chunk_at(message, 1)].w >> 16; }
+RF_FN void set_bits_at(Shared &s, u32 message, u32 bits) {
+    u32 &word = s.stage[chunk_at(message, 1)].w;
+    word = (word & 0xffff) | bits << 16;
 }
 
 // Counts in the round's own small counters; write_counters() adds them up. Counting down is adding ~0.

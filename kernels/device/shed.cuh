@@ -1,5 +1,6 @@
 // Shedding (C9): when the memory budget is exhausted, the host names a set. Each worker then dead-letters the newer half of what that set
-// has in each overflow queue. Other messages keep their order and move up to close the gaps.
+// has in each overflow queue. Other messages keep their order and move up to close the gaps. A long message is dropped whole, and only if all
+// of it is in the queue.
 #pragma once
 #include "overflow.cuh"
 
@@ -17,12 +18,14 @@ RF_FN u32 count_queued(const Params &p, const Shared &s, u32 me, u32 ring, u32 s
     return __reduce_add_sync(~0u, found);
 }
 
-// Removes the messages of a set behind its first `spared`, in place, and frees the pages that this empties. One warp.
-RF_FN void compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, u32 spared) {
+// Removes the newer half of a set's `found` slots in place, frees the pages that this empties, and returns how many it removed. One warp.
+RF_FN u32 compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, u32 found) {
     OverflowQueue &queue = queue_of(p, me, ring);
     const u32 lane = threadIdx.x & 31, below = (1u << lane) - 1;
     const u32 first = overflow_front(s, ring), end = first + s.out_overflow[ring];
     u32 read_page = queue.first_page, write_page = read_page, last_page = NONE, write_at = first, seen = 0;
+    const Envelope *front = queued_message(p, read_page, first);
+    const u32 spared = max(found / 2, charged_set(*front) == set && is_continuation(front->bits) ? following_slots(front->bits) + 1 : 0u);
 #pragma unroll 1
     for (u32 at = first; at != end;) {
         // Neither cursor leaves its page within a step.
@@ -31,7 +34,9 @@ RF_FN void compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, 
         if (lane < step) copy_message(&e, queued_message(p, read_page, at + lane));
         const bool matches = lane < step && charged_set(e) == set;
         const u32 matching = __ballot_sync(~0u, matches);
-        const bool drops = matches && seen + __popc(matching & below) >= spared;
+        // All slots of a message agree on where its last one is.
+        const u32 last = seen + __popc(matching & below) + following_slots(e.bits);
+        const bool drops = matches && last >= spared && last < found;
         const u32 dropping = __ballot_sync(~0u, drops), kept = step - __popc(dropping);
         __syncwarp(); // all lanes have read before the first writes
         if (lane < step && !drops) copy_message(queued_message(p, write_page, write_at + lane - __popc(dropping & below)), &e);
@@ -45,7 +50,7 @@ RF_FN void compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, 
         if (write_at % PAGE_MESSAGES == 0) write_page = next_page(p, write_page);
     }
     __syncwarp();
-    if (lane != 0) return;
+    if (lane != 0) return end - write_at;
     u32 page = last_page == NONE ? queue.first_page : next_page(p, last_page);
 #pragma unroll 1
     for (u32 freed = last_page; freed != queue.last_page;) {
@@ -54,6 +59,7 @@ RF_FN void compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, 
         free_page(p, freed);
     }
     queue.last_page = last_page;
+    return end - write_at;
 }
 
 // Moves the positions of a ring's spilled messages, all linked, down by `gap`. They are unlinked afterwards. One warp.
@@ -82,9 +88,9 @@ RF_SLOW void shed_overflow(const Params &p, Shared &s, u32 me) {
     link_spill(p, s, me);
 #pragma unroll 1
     for (u32 ring = threadIdx.x >> 5; ring < SPILL_RINGS; ring += WARPS) {
-        const u32 found = count_queued(p, s, me, ring, set), dropped = found - found / 2;
+        const u32 found = count_queued(p, s, me, ring, set);
         if (found == 0) continue;
-        compact_queue(p, s, me, ring, set, found / 2);
+        const u32 dropped = compact_queue(p, s, me, ring, set, found);
         renumber_spilled(p, s, me, ring, dropped);
         if ((threadIdx.x & 31) != 0) continue;
         s.out_overflow[ring] -= dropped;

@@ -1,8 +1,8 @@
 // A worker: the only executor of its shards' actors (C2). Shared-nothing: handlers need no atomics and no fences.
 //
-//   exchange positions -> lease -> spill -> tables -> timers -> choose -> stage -> resolve -> first of each bucket -> the others -> send
-//        ^                                                                                                                           |
-//        +---------------------------------------------------------------------------------------------------------------------------+
+//   exchange positions -> lease -> spill -> tables -> a job or timers -> choose -> stage -> frame -> resolve -> handle -> send
+//        ^                                                                                                                |
+//        +----------------------------------------------------------------------------------------------------------------+
 //
 // While little comes, one warp does all of it alone (alone.cuh) and the others wait at a barrier: no barrier of the block lies in
 // the way of a single message.
@@ -18,10 +18,21 @@
 // Words that a worker keeps from one launch to the next: spill, timers, then these. Whatever has been taken, handled or promised stays so,
 // published or not: a kernel may end while its lease is over.
 static constexpr u32 SAVE_GATES = 7, SAVE_MARKERS = 8, SAVE_ABSENT = 9, SAVE_FLUSH_TAIL = 10, SAVE_FLUSH_DUE = 11, SAVE_TABLES = 12,
-                     SAVE_PAGES = 13, SAVE_HELD = 14, SAVE_SHED = 17, SAVE_OVERFLOW = 18, SAVE_FROZEN = 19;
-static constexpr u32 SAVE_TAILS = 20, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
+                     SAVE_PAGES = 13, SAVE_HELD = 14, SAVE_SHED = 17, SAVE_OVERFLOW = 18, SAVE_FROZEN = 19, SAVE_JOB = 20;
+static constexpr u32 SAVE_TAILS = 23, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
 static constexpr u32 SAVE_MARKERS_OF = SAVE_CLOSED + RF_SHARDS_MAX;
 static_assert(SAVE_MARKERS_OF + DEVICES <= RF_SAVE_WORDS, "what is kept has room");
+
+// One thread. Only a broadcast that has begun is kept: batches find other jobs again. One from a device that was lost is lost with it.
+RF_FN void resume_job(const Params &p, Shared &s, const u32 *save) {
+    const u32 ring = save[SAVE_JOB];
+    const bool goes_on = save[SAVE_JOB + 1] != 0 && !is_absent(p.absent | save[SAVE_ABSENT], ring);
+    for (u32 i = 0; i < SCAN_WARPS; i++) s.parked[i] = goes_on && i == ring / 32 ? 1u << ring % 32 : 0;
+    s.job_ring = goes_on ? ring : NONE;
+    s.job_next = goes_on ? save[SAVE_JOB + 1] : 0;
+    s.job_shard = save[SAVE_JOB + 2];
+    s.found_job = 0;
+}
 
 RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
     const u32 *save = reinterpret_cast<const u32 *>(p.saves) + me * RF_SAVE_WORDS;
@@ -64,6 +75,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.overflow_live = save[SAVE_OVERFLOW];
         s.shed_order = save[SAVE_SHED];
         s.frozen = save[SAVE_FROZEN];
+        resume_job(p, s, save);
         s.spill_ready = all_waiting(s) != 0;
         s.egress_used = again; // what was written before this launch is published by this one
         s.may_publish = 0;
@@ -135,6 +147,9 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
         save[SAVE_OVERFLOW] = s.overflow_live;
         save[SAVE_SHED] = s.shed_order;
         save[SAVE_FROZEN] = s.frozen;
+        save[SAVE_JOB] = s.job_ring;
+        save[SAVE_JOB + 1] = s.job_next;
+        save[SAVE_JOB + 2] = s.job_shard;
         save_timers(s, save);
         for (u32 i = 0; i < 8; i++) reinterpret_cast<u64 *>(p.profile)[me * 8 + i] = s.phase[i];
         atomicAdd(&device_of(p)->ended, 1);
@@ -189,9 +204,14 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             u32 ready = exchange_positions(p, s, me, ring, dirty);
             // Read before the barrier: the first thread updates it while slower warps still decide whether to park.
             const bool crowded = s.crowded != 0;
-            if (ring == INGRESS && !crowded) ready = min(ready, room_for_new_work(SPILL, free_for_new_work(s), false));
+            if (s.job_ring != NONE && threadIdx.x < INBOUND && is_parked(s, ring)) {
+                if (ring == s.job_ring) s.job_ready = ready;
+                ready = 0;
+            }
+            if (ring == INGRESS && !crowded) ready = min(ready, at_least_a_message(room_for_new_work(SPILL, free_for_new_work(s), false)));
             // An actor that keeps sending to its own worker must not starve the other rings.
-            if (threadIdx.x == 0 && round % 4 == 0) ready = min(ready, min(BATCH, room_for_inputs(SPILL, s.spill_free)) / 2);
+            if (threadIdx.x == 0 && round % 4 == 0)
+                ready = min(ready, at_least_a_message(min(BATCH, room_for_inputs(SPILL, s.spill_free)) / 2));
             if (threadIdx.x == THREADS - 1) read_page(p, s);
             const u32 before = scan_ready(s, ready);
             const bool published = s.may_publish != 0;
@@ -209,7 +229,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             // C2: past the lease a worker keeps everything and does nothing.
             const bool leased = s.now_ns < s.lease_ns;
             const bool drain = s.spill_ready != 0, learn = s.tables_wanted != s.tables_version;
-            const bool evict = leased && needs_eviction(SPILL, s.spill_free);
+            const bool evict = leased && (needs_eviction(SPILL, s.spill_free) || lacks_room(s));
             const u32 unclaimed = free_for_new_work(s);
             if (threadIdx.x == 0) {
                 if (published) s.egress_used = 0;
@@ -233,22 +253,30 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             if (evict) evict_spill(p, s, me, false);
             if (timers_should_grow(s)) grow_timers(p, s, me, TIMER_HEADROOM);
             else if (timers_should_shrink(s)) rebuild_timers(p, s, me);
-            const u32 limit = works ? min(min(BATCH, room_for_timers(s)), room_for_inputs(SPILL, s.spill_free)) : 0;
-            if (timers_are_due(s)) {
-                const u32 timers = min(limit, max(room_for_new_work(SPILL, unclaimed, crowded), crowded ? limit / 16 + 1 : 0));
+            // A job and timers both need the front of the batch, so they take turns.
+            const bool serve = works && s.job_ring != NONE && (round % 2 == 0 || !timers_are_due(s));
+            if (serve) {
+                serve_job(p, s, me, crowded ? BATCH : room_for_new_work(SPILL, unclaimed, false));
+                dirty = true;
+            }
+            u32 limit = works ? min(min(BATCH, room_for_timers(s)), at_least_a_message(room_for_inputs(SPILL, s.spill_free))) : 0;
+            if (METERED && serve) limit = max(limit, s.timers_take);
+            if (!serve && timers_are_due(s)) {
+                u32 timers = min(limit, max(room_for_new_work(SPILL, unclaimed, crowded), crowded ? limit / 16 + 1 : 0));
+                if (METERED) timers = min(timers, spill_room(s) / s.cost_most);
                 if (timers != 0) fire_timers(p, s, me, timers);
             }
             const u32 end = share_batch(s, ring, ready, before, s.timers_take, limit);
             if (threadIdx.x == 0) {
                 s.batch = end;
                 // C2: emptying the memory of new shards takes time.
-                if (end == 0 && (drain || learn || evict)) s.may_publish = timer_ns() < s.lease_ns;
+                if (end == 0 && (drain || learn || evict || serve)) s.may_publish = timer_ns() < s.lease_ns;
                 s.crowded = s.now_ns - s.roomy_ns > CROWDED_NS;
                 check_timer_room(s);
             }
             __syncthreads();
             if (end == 0) {
-                if (drain || learn || evict) {
+                if (drain || learn || evict || serve) {
                     if (threadIdx.x >= THREADS - 32) write_counters(p, s, me);
                     __syncthreads();
                 }
@@ -264,8 +292,14 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             __syncthreads();
         }
         RF_PHASE(2);
-        resolve_batch(p, s, team);
-        team.sync();
+        if (METERED) frame_batch(s, team);
+#pragma unroll 1
+        while (true) {
+            resolve_batch(p, s, team);
+            team.sync();
+            if (s.found_job == 0) break;
+            park_rings(s, team);
+        }
         RF_PHASE(3);
         handle_batch(p, s, me, team);
         RF_PHASE(4);

@@ -108,6 +108,11 @@ impl DeviceType {
         declared.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()).unwrap_or(1)
     }
 
+    /// Slots that one handler may send, a broadcast counted once.
+    pub(crate) fn send_slots(&self) -> u32 {
+        self.max_sends * self.message_slots()
+    }
+
     /// Whether the text may call `Ctx::broadcast`.
     pub(crate) fn may_broadcast(&self) -> bool {
         self.text.contains(".broadcast(") || self.text.contains(".broadcast<")

@@ -1,6 +1,6 @@
 //! Sizes that are fixed when device code is compiled for a device (C9).
 
-use ringfleet_abi::limits::{MAX_SENDS_LIMIT, RING_SLOTS_MAX, RING_SLOTS_MIN, WORKERS_MAX};
+use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX, RING_SLOTS_MAX, RING_SLOTS_MIN, WORKERS_MAX};
 
 /// How a device is cut into workers, and how large their queues are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Geometry {
     #[must_use]
     pub const fn shared_bytes(&self) -> u32 {
         // Sets, shards, routes, counters and single words.
-        const FIXED: u32 = 22 << 10;
+        const FIXED: u32 = 23 << 10;
         FIXED + 76 * self.batch + 4 * self.buckets + 48 * self.spill_rings()
     }
 
@@ -140,6 +140,22 @@ impl Geometry {
         Ok(())
     }
 
+    /// Checks that a type with long messages or broadcasts fits. One of its handlers sends up to `send_slots` slots, and half of the
+    /// spill is for the fan-out of broadcasts.
+    pub(crate) fn check_long(&self, send_slots: u32) -> Result<(), GeometryError> {
+        let message = MESSAGE_SLOTS_MAX as u32;
+        let least = [
+            ("ring_slots", self.ring_slots, message),
+            ("ingress_slots", self.ingress_slots, message),
+            ("egress_slots", self.egress_slots, message),
+            ("batch", self.batch, 2 * message),
+            ("spill_slots", self.spill_slots, 2 * (send_slots.max(2) + 1 + self.peers())),
+        ];
+        least.into_iter().try_for_each(
+            |(field, value, least)| if value < least { Err(GeometryError { field, value }) } else { Ok(()) },
+        )
+    }
+
     /// Words of a row of positions: whole lines.
     #[must_use]
     pub const fn row_words(&self) -> u32 {
@@ -174,7 +190,7 @@ impl Geometry {
     /// Words that a worker keeps from one launch to the next.
     #[must_use]
     pub const fn save_words(&self) -> u32 {
-        (20 + 3 * (self.peers() + 1) + SHARDS_PER_WORKER_MAX + self.devices).div_ceil(32) * 32
+        (23 + 3 * (self.peers() + 1) + SHARDS_PER_WORKER_MAX + self.devices).div_ceil(32) * 32
     }
 }
 

@@ -96,9 +96,11 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "config.cuh",
     "ctx.cuh",
     "dead_letters.cuh",
+    "frame.cuh",
     "handle.cuh",
     "hlc.cuh",
     "hot.cuh",
+    "jobs.cuh",
     "kernel.cuh",
     "keys.cuh",
     "memory.cuh",
@@ -114,6 +116,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "router.cuh",
     "run.cuh",
     "send.cuh",
+    "send_long.cuh",
     "shards.cuh",
     "shared.cuh",
     "shed.cuh",
@@ -141,6 +144,9 @@ impl Unit {
     /// A size that is out of its range.
     pub fn new(geometry: &Geometry, arch: Arch, variant: Variant, types: &[DeviceType]) -> Result<Self, GeometryError> {
         geometry.check()?;
+        for ty in types.iter().filter(|ty| ty.message_slots() > 1 || ty.may_broadcast()) {
+            geometry.check_long(ty.send_slots())?;
+        }
         let mut headers: Vec<(String, String)> =
             FILES.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect();
         headers.push((ABI_HEADER.0.into(), ABI_HEADER.1.into()));
@@ -152,10 +158,7 @@ impl Unit {
         if variant.seed {
             main.push_str("#include \"bench_seed.cuh\"\n");
         }
-        // A handling that fails sends a verdict, an event and an escalation: one more than `MAX_SENDS`.
-        let max_sends = types.iter().map(|ty| ty.max_sends).max().unwrap_or(1).max(2);
-        let timer_sends = types.iter().filter(|ty| ty.may_set_timers()).map(|ty| ty.max_sends).max().unwrap_or(0);
-        Ok(Self { main, headers, options: options(geometry, arch.option(), variant, max_sends, timer_sends) })
+        Ok(Self { main, headers, options: options(geometry, arch.option(), variant, types) })
     }
 
     /// The unit in which nothing is but these types, each called by a kernel of its own, `handle_INDEX`: what shows whether their text compiles, to
@@ -177,7 +180,7 @@ impl Unit {
                  memcpy(out, &ctx, sizeof(ctx));\n}}"
             );
         }
-        let mut options = options(geometry, arch.virtual_option(), Variant::default(), 2, 0);
+        let mut options = options(geometry, arch.virtual_option(), Variant::default(), &[]);
         options.push(IN_A_HURRY.into());
         Ok(Self { main, headers, options })
     }
@@ -203,7 +206,10 @@ impl Unit {
     }
 }
 
-fn options(geometry: &Geometry, arch: String, variant: Variant, max_sends: u32, timer_sends: u32) -> Vec<String> {
+fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceType]) -> Vec<String> {
+    // A handling that fails sends a verdict, an event and an escalation: one more than `MAX_SENDS`.
+    let max_sends = types.iter().map(|ty| ty.max_sends).max().unwrap_or(1).max(2);
+    let timer_sends = types.iter().filter(|ty| ty.may_set_timers()).map(|ty| ty.max_sends).max().unwrap_or(0);
     let g = geometry;
     let mut options = vec![arch, "-std=c++17".into(), "-default-device".into(), "-lineinfo".into()];
     // Types of Rust have integers of 128 bits; no operation may become part of another (kernels/device/ops.cuh says so too).
@@ -231,6 +237,8 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, max_sends: u32, 
         ("SETS_MAX", SETS_PER_DEVICE_MAX),
         ("TAG_SLOTS", TAG_SLOTS as u32),
         ("MAX_SENDS", max_sends),
+        ("LONG_MESSAGES", types.iter().any(|ty| ty.message_slots() > 1).into()),
+        ("BROADCASTS", types.iter().any(DeviceType::may_broadcast).into()),
         ("SAVE_WORDS", g.save_words()),
         ("COUNTERS_STRIDE", COUNTERS_STRIDE),
         ("ORDER", u32::from(variant.order)),
@@ -280,6 +288,25 @@ fn types_text(types: &[DeviceType]) -> String {
         );
     }
     text.push_str("    default: return NONE16; // not called\n    }\n}\n");
+    text.push_str("RF_FN TypeFacts facts_of(u32 type_index) {\n    switch (type_index) {\n");
+    for (index, ty) in types.iter().enumerate() {
+        let _ = writeln!(
+            text,
+            "    case {index}: return {{{}, {}, {}}};",
+            ty.state_bytes,
+            ty.send_slots(),
+            ty.may_broadcast()
+        );
+    }
+    text.push_str("    default: return {};\n    }\n}\nRF_FN void init_state(u32 type_index, void *state) {\n");
+    for index in 0..types.len() {
+        let namespace = DeviceType::namespace(index);
+        let _ = writeln!(
+            text,
+            "    if (type_index == {index}) {namespace}::init(*static_cast<{namespace}::State *>(state));"
+        );
+    }
+    text.push_str("}\n");
     text
 }
 

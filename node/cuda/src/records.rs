@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   record:  generation | stamp and flags | state | drawn, window (if the set keeps them)
+//!            a failed actor has its fault and site in place of the generation
 //!   dense:   a record for each key
 //!   hashed:  a record for each place | those of the two keys that have no place | head | the word of each place
 //! ```
@@ -12,7 +13,7 @@ use std::ops::Range;
 use bytemuck::{cast_slice, cast_slice_mut};
 use ringfleet_abi::envelope::FLAGS_SHIFT;
 use ringfleet_abi::hash::mix64;
-use ringfleet_abi::{ActorKey, Envelope, Flags, SetId};
+use ringfleet_abi::{ActorKey, Envelope, Failure, Flags, SetId};
 use ringfleet_kernels::device_type::{RECORD_HEADER_BYTES, RECORD_UNIT_BYTES, Record};
 use ringfleet_kernels::layout::MovedTimer;
 
@@ -148,6 +149,7 @@ impl Reader {
         }
         let (drawn, window) =
             if self.records.record.keeps { (record[state.end], record[state.end + 1]) } else { (0, 0) };
+        let window = if stamp & Actor::FAILED == 0 { window } else { generation };
         self.image.push(Actor { key, stamp, drawn, window }, cast_slice(&record[state]));
         if let Some(wanted) = self.generations.get_mut(&key) {
             *wanted = (stamp & Actor::FAILED == 0).then_some(generation);
@@ -206,7 +208,8 @@ impl Writer {
         for &(place, number) in &self.places[first..end] {
             let (at, (actor, saved)) = (place as usize - piece.start, self.contents.actor(number));
             let record = &mut words[at * each..][..each];
-            (record[0], record[1], key_words[at]) = (GENERATION, actor.stamp, !actor.key);
+            let generation = actor.failure().map_or(GENERATION, Failure::pack);
+            (record[0], record[1], key_words[at]) = (generation, actor.stamp, !actor.key);
             cast_slice_mut(&mut record[state.clone()]).copy_from_slice(saved);
             if records.record.keeps {
                 (record[state.end], record[state.end + 1]) = (actor.drawn, actor.window);

@@ -429,6 +429,23 @@ mod tests {
     }
 
     #[test]
+    fn both_versions_open_and_only_the_second_says_why_an_actor_failed() {
+        let stored = |version| {
+            let path = format!("{}/../../tests/fixtures/images/{version}.bin", env!("CARGO_MANIFEST_DIR"));
+            Image::from(std::fs::read(path).expect("a fixture"))
+        };
+        let (active, failure) = (Actor { window: 1, ..actor(10) }, Failure { fault: 3, site: 42 });
+        for (version, failure) in [(1, Failure::default()), (2, failure)] {
+            let contents = stored(version).open(&schema(), WALL_MS).expect("whole");
+            assert_eq!((contents.actor(0).0, contents.actor(1).0.failure()), (active, Some(failure)));
+            assert_eq!((contents.actor(1).1[2], contents.timers().len()), (19, 1));
+        }
+        let failed = Actor { stamp: 5 | Actor::FAILED, window: failure.pack(), ..actor(19) };
+        assert_eq!(image(&[active, failed], told(10)), stored(2));
+        assert!(image(&[active], told(10)).bytes().starts_with(&MAGIC));
+    }
+
+    #[test]
     fn every_flipped_bit_and_every_cut_is_found() {
         let whole = image(&[actor(10), actor(19)], told(10));
         for bit in 0..whole.bytes().len() * 8 {
