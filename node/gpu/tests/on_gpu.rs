@@ -1,6 +1,7 @@
 //! Tests of GPU devices. Those that need a GPU are ignored by default: `tests/device/run.sh` runs them, and small ones also run on the emulator.
 
 mod common;
+mod conformance;
 mod cuda;
 mod cuda_flights;
 mod cuda_graph;
@@ -11,6 +12,8 @@ mod cuda_txmon;
 mod device_rig;
 #[path = "common/emulated.rs"]
 mod emulated;
+#[path = "common/every_device.rs"]
+mod every_device;
 mod failures;
 #[path = "common/fault.rs"]
 mod fault;

@@ -3,13 +3,11 @@
 #![cfg(target_os = "linux")]
 #![allow(missing_docs)]
 
-use crate::emulated;
+use crate::{emulated, every_device};
 
-use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::common::processes::{Deadline, PART, launch};
+use crate::common::processes::Deadline;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
     Control, DeadReason, Envelope, Epoch, Hlc, KeySpace, RestartMode, RouteTarget, SetId, ShardId, ShardIndex, Status,
@@ -18,10 +16,8 @@ use ringfleet_abi::{
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::{Handles, TypeDescriptor};
 use ringfleet_env::{Clock, SystemClock};
-use ringfleet_gpu::cuda::look::look;
 use ringfleet_gpu::image::{Builder, Image, PendingTimer, Schema};
 use ringfleet_gpu::process::device::TRANSFERS_MAX;
-use ringfleet_gpu::process::{GpuConfig, GroupDevice, ProcessDevice, Role, Wanted, serve, start_group};
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 
 /// Appends a decimal digit to the sum.
@@ -126,12 +122,7 @@ fn types() -> Vec<&'static TypeDescriptor> {
 #[test]
 #[ignore = "entry point of child processes"]
 fn as_a_started_process() {
-    let Ok(part) = std::env::var(PART) else { return };
-    let cache = std::env::temp_dir().join("ringfleet-cubin");
-    let role = part.parse().map_or(Role::Cpu, |ordinal| Role::Gpu { ordinal, cache });
-    let socket = std::io::stdin().as_fd().try_clone_to_owned().expect("standard input");
-    serve(&role, &types(), Arc::new(SystemClock), socket).expect("served");
-    std::process::exit(0);
+    every_device::serve_if_started(&types());
 }
 
 fn threads() -> Box<dyn Device> {
@@ -140,30 +131,7 @@ fn threads() -> Box<dyn Device> {
 
 /// One of each kind that this machine has.
 fn devices() -> Vec<Box<dyn Device>> {
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    let launch = |part: &str| {
-        let mut launch = launch(module_path!(), part, Duration::from_secs(90));
-        launch.env.push(("CUDA_MODULE_LOADING".into(), "EAGER".into()));
-        launch
-    };
-    let process =
-        |part, wanted| ProcessDevice::start(launch(part), &wanted, &types(), clock.clone()).expect("a device");
-    let mut devices = vec![threads(), Box::new(process("threads", Wanted::Cpu(THREADS)))];
-    let (seen, config) = (look(), GpuConfig { arena_bytes: Some(64 << 20), ..GpuConfig::DEFAULT });
-    match (&seen.gpus[..], &seen.nvrtc) {
-        ([one, other, ..], Ok(_)) if one.peers.contains(&other.uuid) => {
-            let members = start_group(["0", "1"].map(launch).into(), &config, &types(), &clock).expect("a group");
-            devices.push(Box::new(GroupDevice::new(members.into_iter().map(Box::new))));
-        }
-        _ if std::env::var("RINGFLEET_REQUIRE_GPUS").is_ok_and(|count| count != "1") => {
-            panic!("RINGFLEET_REQUIRE_GPUS is set: no two GPUs that reach each other")
-        }
-        ([_, ..], Ok(_)) => devices.push(Box::new(process("0", Wanted::Gpu(config)))),
-        _ => {
-            assert!(std::env::var_os("RINGFLEET_REQUIRE_GPU").is_none(), "RINGFLEET_REQUIRE_GPU is set: no GPU");
-        }
-    }
-    devices
+    every_device::start(module_path!(), &types(), THREADS)
 }
 
 /// A device with one set, all on worker 0 at first. Its last shard is the one that moves.
