@@ -42,6 +42,7 @@ RF_FN void *kept_address(void *shared) { return shared; }
 RF_FN void copy_async_16(void *shared, const void *global) { std::memcpy(shared, global, 16); }
 RF_FN void copy_async_wait() {}
 RF_FN void prefetch_l2(const void *) {}
+RF_FN ulonglong2 load_keys(const void *p) { return __ldcg((const ulonglong2 *)p); }
 RF_FN u64 timer_ns() {
     timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
