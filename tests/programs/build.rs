@@ -21,4 +21,6 @@ fn main() {
     }
     let folder = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets it"));
     std::fs::write(folder.join("programs.rs"), generator::programs(SEED, TYPES)).expect("the folder is writable");
+    let records = generator::records::programs(SEED, TYPES / 8 + 1);
+    std::fs::write(folder.join("records.rs"), records).expect("the folder is writable");
 }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 mod choices;
 mod free;
 mod parts;
+pub mod records;
 
 /// SplitMix64.
 struct Random(u64);

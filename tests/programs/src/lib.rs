@@ -4,3 +4,8 @@
 #![allow(unused, unused_comparisons, clippy::all, clippy::pedantic, missing_docs, reason = "nobody wrote this text")]
 
 include!(concat!(env!("OUT_DIR"), "/programs.rs"));
+
+/// Actor types that work on strings, vectors and padded structs, in long messages.
+pub mod records {
+    include!(concat!(env!("OUT_DIR"), "/records.rs"));
+}

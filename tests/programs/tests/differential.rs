@@ -34,6 +34,14 @@ fn random_handlers_do_the_same_everywhere() {
     assert!(handled > 20 * handlers, "most streams end at once: they say too little");
 }
 
+#[test]
+fn random_handlers_of_records_do_the_same_everywhere() {
+    let types = ringfleet_program_tests::records::types();
+    let (handled, failed) = compare("random_records", &types, 200 * types.len(), 5);
+    println!("{handled} messages handled, {failed} streams ended in a fault");
+    assert!(handled > 500 * types.len() && failed > 20 * types.len(), "the streams say too little");
+}
+
 /// What the page of the language lists, as it looks in the text of the generator.
 const CONSTRUCTS: &[(&str, &[&str])] = &[
     ("integers", &["i8", "i16", "i32", "i64", "isize", "u8", "u16", "u32", "u64", "usize", "u128", "i128"]),

@@ -51,11 +51,18 @@ fn the_text_of_every_random_handler_compiles_to_ptx() {
 
 #[test]
 #[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
+fn random_handlers_of_records_compile_to_ptx() {
+    let types = device_types(&ringfleet_program_tests::records::types()).expect("they are in the language");
+    assert_eq!(compiled(&types).unwrap_or_else(|error| panic!("{error}")), types.len());
+}
+
+#[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn one_text_that_is_broken_is_told_with_its_line() {
     let mut types = every_type();
     let mut part = types.split_off(types.len() - PART);
     let broken = &mut part[5];
-    let check = "u) return FAULT_OUT_OF_BOUNDS;";
+    let check = "u) return rf_ctx.site = ";
     let at = broken.text.rfind(check).expect("some index is checked") + "u) ".len();
     // The line of the user's text that it stands on.
     let before = broken.text[..at].rfind("#line ").expect("it stands in a handler");
