@@ -18,7 +18,7 @@ pub use crate::plain::{Align, Aligned, Part, clear_gaps, gaps_are_zero, layout_h
 
 use crate::actor::{Actor, Handles};
 use crate::bounded::BoundedVec;
-use crate::code::{Code, source_files};
+use crate::code::{Code, source_files, ty_of};
 use crate::ctx::Ctx;
 use crate::descriptor::{KindDescriptor, TypeDescriptor, Width};
 use crate::fault::Fault;
@@ -114,6 +114,12 @@ impl<M: Message> Probe<M> {
     pub fn push_message(externals: &mut Externals) {
         push_message::<M>(externals);
     }
+
+    /// Like [`push_type`].
+    pub fn push_type(externals: &mut Externals) {
+        let ty = ty_of(externals, &M::TYPE);
+        externals.types.push(ty);
+    }
 }
 
 impl<A: Actor> Probe<A> {
@@ -165,6 +171,8 @@ pub trait Fallback {
     const ACTOR: TypeDescriptor = NO_ACTOR;
 
     fn push_message(_: &mut Externals) {}
+
+    fn push_type(_: &mut Externals) {}
 
     fn with_state(_: &mut [u8], _: impl FnOnce(&mut Self::Probed) -> Result<(), Fault>) -> Result<(), Fault> {
         Err(Fault::BadMessage)

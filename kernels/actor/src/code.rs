@@ -184,7 +184,7 @@ fn positions(known: &mut Vec<&'static FunctionCode>, calls: &[&'static FunctionC
     calls.iter().map(&mut position).collect()
 }
 
-fn ty_of(externals: &mut Externals, ty: &FieldType) -> Ty {
+pub(crate) fn ty_of(externals: &mut Externals, ty: &FieldType) -> Ty {
     match ty {
         FieldType::U8 => Ty::Int(Int::U8),
         FieldType::U16 => Ty::Int(Int::U16),

@@ -85,6 +85,11 @@ pub fn check(owner: Owner, item: &syn::ItemStruct, bytes_max: usize) -> Result<F
     Ok(Fields { fields, known })
 }
 
+/// Whether [`check`] rejects the type of this field.
+pub fn is_refused(field: &syn::Field) -> bool {
+    field.ident.as_ref().is_some_and(|ident| layout_of(Owner::Plain, ident, &field.ty).is_err())
+}
+
 /// Adds an error to those found before.
 pub fn push(errors: &mut Option<Error>, error: Error) {
     match errors {
@@ -96,7 +101,7 @@ pub fn push(errors: &mut Option<Error>, error: Error) {
 fn check_size(owner: Owner, fields: &[(Ident, Type)], layouts: &[Layout], bytes_max: usize) -> Result<()> {
     let mut end = 0_usize;
     for ((ident, _), layout) in fields.iter().zip(layouts) {
-        end = end.next_multiple_of(layout.align).saturating_add(layout.bytes);
+        end = end.checked_next_multiple_of(layout.align).unwrap_or(end).saturating_add(layout.bytes);
         // The limits are multiples of every alignment, so trailing padding cannot exceed them.
         if end > bytes_max {
             return Err(Error::new(ident.span(), too_long(owner, ident, end, bytes_max)));

@@ -24,6 +24,9 @@
 //! Deliberately absent: types. A macro sees text only; names are resolved and types checked by rustc, on the native function.
 
 use proc_macro::TokenStream;
+use quote::quote;
+
+use crate::structs::Limits;
 
 mod calls;
 mod device_fn;
@@ -49,7 +52,9 @@ mod types;
 /// `#[plain]`. The struct gets `repr(C)`, `Clone` and `Copy`. Its kind is a hash of its name.
 #[proc_macro_attribute]
 pub fn message(attr: TokenStream, item: TokenStream) -> TokenStream {
-    structs::message(attr.into(), item.clone().into()).unwrap_or_else(|error| recovery::data(item.into(), error)).into()
+    structs::message(attr.into(), item.clone().into(), Limits::Enforced)
+        .unwrap_or_else(|error| recovery::data(item.into(), error, quote!(), structs::message))
+        .into()
 }
 
 /// Makes a struct, or an enum without data, plain data, so that it can be a field of a message or of a state.
@@ -58,7 +63,9 @@ pub fn message(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// It gets `Clone`, `Copy`, `PartialEq` and `Eq`. A message with a number that is none of its variants is the fault `bad_message`.
 #[proc_macro_attribute]
 pub fn plain(attr: TokenStream, item: TokenStream) -> TokenStream {
-    structs::plain(attr.into(), item.clone().into()).unwrap_or_else(|error| recovery::data(item.into(), error)).into()
+    structs::plain(attr.into(), item.clone().into(), Limits::Enforced)
+        .unwrap_or_else(|error| recovery::data(item.into(), error, quote!(), structs::plain))
+        .into()
 }
 
 /// Makes a struct the state of an actor type: `#[actor(name = "flights.carrier", width = lane, max_sends = 8)]`.
@@ -71,7 +78,11 @@ pub fn plain(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// The state is plain data of at most 4,096 bytes.
 #[proc_macro_attribute]
 pub fn actor(attr: TokenStream, item: TokenStream) -> TokenStream {
-    structs::actor(attr.into(), item.clone().into()).unwrap_or_else(|error| recovery::data(item.into(), error)).into()
+    structs::actor(attr.into(), item.clone().into(), Limits::Enforced)
+        .unwrap_or_else(|error| {
+            recovery::data(item.into(), error, quote!(name = "invalid", init = zero), structs::actor)
+        })
+        .into()
 }
 
 /// Makes the functions of an `impl` block the handlers of an actor.

@@ -1,13 +1,15 @@
 //! Stand-ins for items that a macro has rejected.
 //!
-//! Without them, every use of the item would be another error. Each stand-in has the `compile_error!` in place of a type or value, and
-//! rustc reports nothing that depends on that.
+//! Without them, every use of the item would be another error. Where possible the item is repaired and expanded again. A type or value
+//! that cannot be repaired gets the `compile_error!` in its place, and rustc reports nothing that depends on that.
 
 use proc_macro2::TokenStream;
-use quote::quote;
-use syn::{Error, ImplItem, Item, ItemFn, ItemImpl};
+use quote::{ToTokens, quote};
+use syn::{Attribute, Error, Fields, ImplItem, Item, ItemFn, ItemImpl, Result, parse_quote};
 
 use crate::paths::actor_crate;
+use crate::structs::Limits;
+use crate::{device_fn, fields};
 
 /// The first error as one macro call, and the others as items.
 fn split(error: Error) -> (TokenStream, TokenStream) {
@@ -15,15 +17,43 @@ fn split(error: Error) -> (TokenStream, TokenStream) {
     (errors.next().unwrap_or_default(), errors.collect())
 }
 
-/// For a struct or enum.
-pub fn data(item: TokenStream, error: Error) -> TokenStream {
-    let (vis, name) = match syn::parse2(item.clone()) {
-        Ok(Item::Struct(item)) => (item.vis, item.ident),
-        Ok(Item::Enum(item)) => (item.vis, item.ident),
-        _ => return error.into_compile_error().into_iter().chain(item).collect(),
-    };
+fn remove(attrs: &mut Vec<Attribute>, name: &str) {
+    attrs.retain(|attr| !attr.path().is_ident(name));
+}
+
+/// For a struct or enum. `attr` is a valid argument of the macro `expand`.
+pub fn data(
+    item: TokenStream,
+    error: Error,
+    attr: TokenStream,
+    expand: fn(TokenStream, TokenStream, Limits) -> Result<TokenStream>,
+) -> TokenStream {
+    // rustc prints identical errors once.
     let (first, others) = split(error);
-    quote!(#[allow(missing_docs)] #vis type #name = #first; #others)
+    let repaired = match syn::parse2(item.clone()) {
+        Ok(Item::Struct(mut item)) => {
+            remove(&mut item.attrs, "repr");
+            for field in &mut item.fields {
+                remove(&mut field.attrs, "cfg");
+                if fields::is_refused(field) {
+                    field.ty = parse_quote!([u8; #first]);
+                }
+            }
+            item.into_token_stream()
+        }
+        Ok(Item::Enum(mut item)) => {
+            remove(&mut item.attrs, "repr");
+            item.attrs.push(parse_quote!(#[repr(u32)]));
+            for variant in &mut item.variants {
+                remove(&mut variant.attrs, "cfg");
+                (variant.fields, variant.discriminant) = (Fields::Unit, None);
+            }
+            item.into_token_stream()
+        }
+        _ => item.clone(),
+    };
+    let stand_in = expand(attr, repaired, Limits::Ignored).unwrap_or(item);
+    quote!(#first #others #stand_in)
 }
 
 /// For the `impl` of an actor.
@@ -47,10 +77,10 @@ pub fn handlers(item: TokenStream, error: Error) -> TokenStream {
 
 /// For a free function.
 pub fn function(item: TokenStream, error: Error) -> TokenStream {
-    let ItemFn { vis, sig, .. } = match syn::parse2::<ItemFn>(item.clone()) {
-        Ok(function) if function.sig.receiver().is_none() => function,
-        _ => return error.into_compile_error().into_iter().chain(item).collect(),
-    };
-    let (name, generics, inputs, (first, others)) = (&sig.ident, &sig.generics, &sig.inputs, split(error));
-    quote!(#[allow(unused, missing_docs)] #vis fn #name #generics(#inputs) -> #first { loop {} } #others)
+    let error = error.into_compile_error();
+    let Ok(ItemFn { vis, sig, .. }) = syn::parse2(item.clone()) else { return quote!(#error #item) };
+    let (name, inputs, output) = (&sig.ident, &sig.inputs, &sig.output);
+    let repaired = quote!(#[allow(unused, missing_docs)] #vis fn #name(#inputs) #output { loop {} });
+    let stand_in = device_fn::device_fn(TokenStream::new(), repaired).ok().filter(|_| sig.generics.params.is_empty());
+    quote!(#error #stand_in)
 }

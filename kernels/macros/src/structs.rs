@@ -11,16 +11,32 @@ use crate::fields::{self, Fields, Owner};
 use crate::paths::actor_crate;
 use crate::{enums, text};
 
+/// Whether the limits on size apply. They do not to the stand-in for a rejected struct.
+#[derive(Clone, Copy)]
+pub enum Limits {
+    Enforced,
+    Ignored,
+}
+
+impl Limits {
+    fn of(self, bytes_max: usize) -> usize {
+        match self {
+            Limits::Enforced => bytes_max,
+            Limits::Ignored => usize::MAX,
+        }
+    }
+}
+
 /// `#[message]`
-pub fn message(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
+pub fn message(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<TokenStream> {
     refuse_arguments("message", &attr)?;
     let item = parse_struct("#[message]", item)?;
-    let checked = fields::check(Owner::Message, &item, MESSAGE_BYTES_MAX)?;
+    let checked = fields::check(Owner::Message, &item, limits.of(MESSAGE_BYTES_MAX))?;
     let krate = actor_crate();
     let ident = &item.ident;
     let name = ident.to_string();
     let plain = plain_impls(&krate, &item, &checked);
-    let size = size_assert(&item, &checked, MESSAGE_BYTES_MAX, "a message has at most 512 bytes");
+    let size = size_assert(&item, &checked, limits.of(MESSAGE_BYTES_MAX), "a message has at most 512 bytes");
     Ok(quote! {
         #plain
         #size
@@ -36,27 +52,27 @@ pub fn message(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
 }
 
 /// `#[plain]`
-pub fn plain(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
+pub fn plain(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<TokenStream> {
     refuse_arguments("plain", &attr)?;
     if let Ok(item) = syn::parse2::<ItemEnum>(item.clone()) {
         return enums::plain(&item);
     }
     let item = parse_struct("#[plain]", item)?;
-    let checked = fields::check(Owner::Plain, &item, STATE_BYTES_MAX)?;
+    let checked = fields::check(Owner::Plain, &item, limits.of(STATE_BYTES_MAX))?;
     Ok(plain_impls(&actor_crate(), &item, &checked))
 }
 
 /// `#[actor(..)]`
-pub fn actor(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
+pub fn actor(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<TokenStream> {
     let text_hash = text::hash(quote! { #attr #item });
     let arguments = ActorArguments::parse(attr)?;
     let item = parse_struct("#[actor]", item)?;
-    let checked = fields::check(Owner::State, &item, STATE_BYTES_MAX)?;
+    let checked = fields::check(Owner::State, &item, limits.of(STATE_BYTES_MAX))?;
     let krate = actor_crate();
     let (ident, vis) = (&item.ident, &item.vis);
     let ActorArguments { name, max_sends, zeroed } = arguments;
     let plain = plain_impls(&krate, &item, &checked);
-    let size = size_assert(&item, &checked, STATE_BYTES_MAX, "the state of an actor has at most 4096 bytes");
+    let size = size_assert(&item, &checked, limits.of(STATE_BYTES_MAX), "the state of an actor has at most 4096 bytes");
     let initial = if zeroed {
         quote! { #krate::__private::bytemuck::Zeroable::zeroed() }
     } else {

@@ -132,6 +132,9 @@ impl Names<'_> {
 
     fn message(&mut self, path: &impl ToTokens) -> u32 {
         let (krate, list) = (self.krate, &self.list);
+        // If it is no message, the native code says so.
+        self.types
+            .at(path.to_token_stream().to_string(), || quote!(#krate::__private::Probe::<#path>::push_type(#list);));
         self.messages
             .at(path.to_token_stream().to_string(), || quote!(#krate::__private::Probe::<#path>::push_message(#list);))
     }
@@ -171,6 +174,10 @@ impl<'a, 'k> Reader<'a, 'k> {
     }
 
     fn function(&mut self, function: &Function) -> Result<raw::Function> {
+        let handles = match &function.role {
+            Role::Handler(message) => Some(self.names.message(message)),
+            Role::Helper => None,
+        };
         let mut params = Vec::new();
         for param in &function.params {
             let name = match &param.pat {
@@ -193,10 +200,6 @@ impl<'a, 'k> Reader<'a, 'k> {
                 None => self.locals.push("_".to_owned()),
             }
         }
-        let handles = match &function.role {
-            Role::Handler(message) => Some(self.names.message(message)),
-            Role::Helper => None,
-        };
         let gives = function.gives.as_ref().map(|ty| self.ty(ty)).transpose()?;
         let body = self.block(&function.body)?;
         Ok(raw::Function {

@@ -255,6 +255,7 @@ macro_rules! comparisons {
             #[inline]
             fn eq(&self, other: &$right) -> bool { self.as_bytes() == other.as_bytes() }
         }
+        #[allow(clippy::non_canonical_partial_ord_impl, reason = "one definition for every pair of types")]
         impl<const N: usize> PartialOrd<$right> for $left {
             #[inline]
             fn partial_cmp(&self, other: &$right) -> Option<Ordering> { Some(self.as_bytes().cmp(other.as_bytes())) }
