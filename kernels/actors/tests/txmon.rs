@@ -80,6 +80,7 @@ fn check(ledger: &Ledger) -> Results {
     let results = results(&mut town, ledger);
     assert_eq!((town.failed.len(), town.astray, town.dead_lettered, missing), (0, 0, 0, 0));
     assert_eq!(results.difference(&serial::results(ledger)), None);
+    assert_eq!(town.take_published(ringfleet_actors::txmon::case::ALERTS).len(), results.alerts.len());
     results
 }
 

@@ -8,6 +8,9 @@ use super::{DESKS, RULES};
 /// Alerts of a page; the next one goes to the next page.
 pub const PAGE_ALERTS: u32 = 16;
 
+/// Every alert, once, as its case receives it. The publisher's key is the account's number.
+pub const ALERTS: Topic<Alert> = Topic::new("txmon.alerts");
+
 /// Where the alerts of an account are: the key of the page, and the place on it.
 pub fn places(account: u32, alerts: u32) -> impl Iterator<Item = (u64, u32)> {
     (0..alerts).map(move |n| (u64::from(n / PAGE_ALERTS) << 32 | u64::from(account), n % PAGE_ALERTS))
@@ -76,6 +79,9 @@ pub struct Case {
 #[handlers]
 impl Case {
     fn on_alert(&mut self, m: &Alert, ctx: &mut Ctx) {
+        if m.page == 0 {
+            ctx.publish(ALERTS, m);
+        }
         if self.cents == 0 || m.first_ms < self.first_ms {
             self.first_ms = m.first_ms;
         }
@@ -89,19 +95,7 @@ impl Case {
                 ctx.tell(Desk::at(desk), &Traced { weight: m.weight as u32 })
             }
         } else {
-            ctx.tell(
-                Case::at(ctx.key() + 0x1_0000_0000),
-                &Alert {
-                    first_ms: m.first_ms,
-                    cents: m.cents,
-                    first_seq: m.first_seq,
-                    last_seq: m.last_seq,
-                    rule: m.rule,
-                    count: m.count,
-                    weight: m.weight,
-                    page: m.page + 1,
-                },
-            )
+            ctx.tell(Case::at(ctx.key() + 0x1_0000_0000), &Alert { page: m.page + 1, ..*m })
         }
     }
 
@@ -113,16 +107,6 @@ impl Case {
         if m.at >= self.kept {
             ctx.fail(1)
         }
-        let alert = self.page[m.at as usize];
-        ctx.reply(&Alert {
-            first_ms: alert.first_ms,
-            cents: alert.cents,
-            first_seq: alert.first_seq,
-            last_seq: alert.last_seq,
-            rule: alert.rule,
-            count: alert.count,
-            weight: alert.weight,
-            page: alert.page,
-        })
+        ctx.reply(&self.page[m.at as usize])
     }
 }

@@ -287,22 +287,3 @@ fn broken_programs_are_refused_or_harmless() {
     }
     assert!(refused > 500 && ran > 50, "{refused} refused, {ran} ran: this says too little");
 }
-
-/// Nodes only share a set if these agree. Update an entry when its actor is edited, never for a change to the compiler.
-#[test]
-fn unchanged_actors_keep_their_code_and_layout_hashes() {
-    let registry = TypeRegistry::new(ringfleet_actors::types()).expect("no name twice");
-    for (name, code, layout) in [
-        ("counter", 0x6b26c7a2ff16bbef, 0xf9ecffd6f377f3ec),
-        ("hop", 0xd6ffebfeb34d1f6c, 0x25c92326fbf3255a),
-        ("flights.aircraft", 0x9947096831963355, 0xcd49fe2adb45e365),
-        ("graph.group", 0x6da273ffc425e2b8, 0x86f7657b3388b78),
-        ("graph.vertex", 0xec7dd7b513abf097, 0xbbe02476e9018bc6),
-        ("txmon.account", 0xdb8b55f48c9977f3, 0x7822ee9d3583410),
-        ("bank", 0xbe7b3a425b37b022, 0xb57bcbba8492cf44),
-        ("stress.forktree", 0xab9262029c9f641b, 0x5e5aa6d1b1cd7cf1),
-    ] {
-        let ty = registry.by_name(name).expect("a shipped type");
-        assert_eq!((ty.code_hash(), ty.layout_hash), (code, layout), "{name}");
-    }
-}

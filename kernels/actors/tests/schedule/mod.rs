@@ -75,6 +75,7 @@ impl<'a> Schedule<'a> {
         for (target, mut envelope) in effects.sends {
             match target {
                 Target::Tag(tag) => envelope.to_set = self.set(tag).0,
+                _ if envelope.as_publish().is_some() => continue,
                 Target::Set(SetId::CLIENT) => {
                     self.replies.push(envelope);
                     continue;

@@ -20,6 +20,8 @@ pub struct Rig<'a, D, T> {
     pub device: &'a mut D,
     turn: T,
     answers: Vec<Envelope>,
+    /// The slots that actors have published.
+    pub published: Vec<Envelope>,
     statuses: Vec<Status>,
     asked: u32,
     /// The most that was seen in flight.
@@ -28,7 +30,15 @@ pub struct Rig<'a, D, T> {
 
 impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
     pub fn new(device: &'a mut D, lease_deadline_ns: u64, turn: T) -> Self {
-        let mut rig = Self { device, turn, answers: Vec::new(), statuses: Vec::new(), asked: 0, in_flight_max: 0 };
+        let mut rig = Self {
+            device,
+            turn,
+            answers: Vec::new(),
+            published: Vec::new(),
+            statuses: Vec::new(),
+            asked: 0,
+            in_flight_max: 0,
+        };
         rig.submit(Control::Lease { deadline_ns: lease_deadline_ns });
         rig.until("the lease", |rig| rig.statuses.contains(&Status::Unfenced));
         rig
@@ -68,7 +78,10 @@ impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
             (self.turn)(self.device);
             self.in_flight_max = self.in_flight_max.max(self.device.total().in_flight());
             let taken = self.device.poll_egress(&mut out);
-            self.answers.extend_from_slice(&out[..taken]);
+            for slot in &out[..taken] {
+                let list = if slot.as_publish().is_some() { &mut self.published } else { &mut self.answers };
+                list.push(*slot);
+            }
             let statuses = self.statuses.len();
             while let Some(status) = self.device.poll_status() {
                 self.statuses.push(status);

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use crate::device_rig::Rig;
-use ringfleet_abi::SetId;
+use ringfleet_abi::{Envelope, SetId};
+use ringfleet_actor::Message;
 use ringfleet_actors::txmon::account::{AccountAsked, AccountReport};
-use ringfleet_actors::txmon::case::{Alert, AlertAsked, PAGE_ALERTS, places};
+use ringfleet_actors::txmon::case::{ALERTS, Alert, AlertAsked, PAGE_ALERTS, places};
 use ringfleet_actors::txmon::desk::{Returned, ReturnedAsked};
 use ringfleet_actors::txmon::ledger::{Kind, Ledger, Transaction};
 use ringfleet_actors::txmon::plan::{Step, steps};
@@ -123,6 +124,12 @@ impl<'a, D: Device, T: FnMut(&mut D)> TxmonRig<'a, D, T> {
             results.alerts.extend(rows.map(|row| row.expect("a rule")));
         }
         results.alerts.sort_unstable();
+        self.rig.until("the published alerts", |rig| rig.published.len() >= results.alerts.len());
+        let published = self.rig.published.drain(..).filter(|slot| slot.as_publish() == Some(ALERTS.tag()));
+        let row = |slot: Envelope| AlertRow::of(slot.from_key as u32, &Alert::from_envelope(&slot)?);
+        let mut published: Vec<AlertRow> = published.filter_map(row).collect();
+        published.sort_unstable();
+        assert_eq!(published, results.alerts, "each alert is published once, by its account's case");
         results
     }
 }
