@@ -23,7 +23,7 @@ use crate::ctx::Ctx;
 use crate::descriptor::{KindDescriptor, TypeDescriptor, Width};
 use crate::fault::Fault;
 use crate::function::FunctionCode;
-use crate::message::Message;
+use crate::message::AnyMessage;
 use crate::ops::Fuel;
 use crate::plain::Plain;
 
@@ -63,7 +63,7 @@ pub fn with_state<A: Actor>(slot: &mut [u8], handler: impl FnOnce(&mut A) -> Res
 /// # Errors
 /// [`Fault::BadMessage`] if the payload has another length or is invalid.
 #[inline(always)]
-pub fn message_of<M: Message>(incoming: &Envelope, ctx: &Ctx<'_>) -> Result<M, Fault> {
+pub fn message_of<M: AnyMessage>(incoming: &Envelope, ctx: &Ctx<'_>) -> Result<M, Fault> {
     if usize::from(incoming.following_slots()) + 1 != M::SLOTS || incoming.message_len() != size_of::<M>() {
         return Err(Fault::BadMessage);
     }
@@ -87,13 +87,13 @@ fn site(failed_in: Option<&str>, line: u32, file: &'static str, calls: &[&'stati
 
 /// The descriptor of a message.
 #[must_use]
-pub const fn kind_of<M: Message>() -> KindDescriptor {
-    KindDescriptor { name: M::NAME, kind: M::KIND, bytes: size_of::<M>(), fields: M::FIELDS }
+pub const fn kind_of<M: AnyMessage>() -> KindDescriptor {
+    M::DESCRIPTOR
 }
 
 /// The message of a timer, which the actor itself has to handle.
 #[inline(always)]
-pub fn timer<A: Handles<M>, M: Message>(message: &M) -> &M {
+pub fn timer<A: Handles<M>, M: AnyMessage>(message: &M) -> &M {
     message
 }
 
@@ -104,11 +104,11 @@ pub fn timer<A: Handles<M>, M: Message>(message: &M) -> &M {
 #[derive(Debug)]
 pub struct Probe<T>(PhantomData<T>);
 
-impl<M: Message> Probe<M> {
+impl<M: AnyMessage> Probe<M> {
     /// The message's descriptor.
     pub const MESSAGE: KindDescriptor = kind_of::<M>();
     /// Its kind.
-    pub const KIND: u16 = M::KIND;
+    pub const KIND: u16 = M::DESCRIPTOR.kind;
 
     /// See [`push_message`].
     pub fn push_message(externals: &mut Externals) {

@@ -9,7 +9,7 @@ use ringfleet_abi::hash::fnv1a32;
 
 use crate::address::SetRef;
 use crate::descriptor::{TypeDescriptor, Width};
-use crate::message::Message;
+use crate::message::AnyMessage;
 use crate::plain::{FieldDescriptor, Plain};
 
 /// An actor type: the state. Implemented by `#[actor]`.
@@ -78,7 +78,7 @@ pub trait Behaviour: Actor {
     label = "`{Self}` has no handler of this message",
     note = "add `fn on_..(&mut self, m: &{M}, ctx: &mut Ctx)` to its handlers"
 )]
-pub trait Handles<M: Message>: Actor {}
+pub trait Handles<M: AnyMessage>: Actor {}
 
 /// An actor by name: the set's name as a tag, and the key. Made by `Type::at(key)` and `Type::in_set(name, key)`.
 pub struct ActorRef<A> {

@@ -8,7 +8,7 @@ use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{ActorId, SetId};
 use ringfleet_macros::plain;
 
-use crate::message::Message;
+use crate::message::AnyMessage;
 
 /// A named topic that carries messages of type `M`. Declare it as a constant:
 ///
@@ -26,7 +26,7 @@ pub struct Topic<M> {
     message: PhantomData<fn() -> M>,
 }
 
-impl<M: Message> Topic<M> {
+impl<M: AnyMessage> Topic<M> {
     /// The topic with this name.
     ///
     /// # Panics

@@ -13,7 +13,7 @@ use crate::actor::{Actor, ActorRef};
 use crate::address::{ReplyTo, Topic};
 use crate::descriptor::{KindDescriptor, TypeDescriptor};
 use crate::function::FunctionCode;
-use crate::message::Message;
+use crate::message::AnyMessage;
 use crate::plain::{FieldType, Part, Plain, fnv};
 
 /// What the macro has read of the handlers of a type.
@@ -344,18 +344,18 @@ pub fn push_const<T: Known>(externals: &mut Externals, value: &T) {
 
 /// For generated code: the next constant, which is a topic.
 #[doc(hidden)]
-pub fn push_topic<M: Message>(externals: &mut Externals, topic: Topic<M>) {
+pub fn push_topic<M: AnyMessage>(externals: &mut Externals, topic: Topic<M>) {
     push_const(externals, &topic.tag());
-    if !externals.topics.contains(&(topic.name(), M::KIND)) {
-        externals.topics.push((topic.name(), M::KIND));
+    if !externals.topics.contains(&(topic.name(), M::DESCRIPTOR.kind)) {
+        externals.topics.push((topic.name(), M::DESCRIPTOR.kind));
     }
 }
 
 /// For generated code: the next message.
 #[doc(hidden)]
-pub fn push_message<M: Message>(externals: &mut Externals) {
+pub fn push_message<M: AnyMessage>(externals: &mut Externals) {
     let ty = ty_of(externals, &M::TYPE);
-    externals.messages.push(ExternalMessage { name: M::NAME.to_owned(), kind: M::KIND, ty });
+    externals.messages.push(ExternalMessage { name: M::DESCRIPTOR.name.to_owned(), kind: M::DESCRIPTOR.kind, ty });
 }
 
 #[cfg(test)]

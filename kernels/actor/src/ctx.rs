@@ -11,7 +11,7 @@ use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId};
 use crate::actor::{ActorRef, Handles};
 use crate::address::{ReplyTo, SetRef, Topic};
 use crate::fault::Fault;
-use crate::message::{Message, header};
+use crate::message::{AnyMessage, envelope, header};
 use crate::sends::{SendBuffer, Target};
 
 /// The handling of one message. In the text of a handler the calls return nothing: the macro passes a failure on.
@@ -101,7 +101,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn tell<A: Handles<M>, M: Message>(&mut self, to: ActorRef<A>, message: &M) -> Result<(), Fault> {
+    pub fn tell<A: Handles<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Result<(), Fault> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, to.key()), message, Flags::NONE)
     }
 
@@ -110,7 +110,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn reply<M: Message>(&mut self, message: &M) -> Result<(), Fault> {
+    pub fn reply<M: AnyMessage>(&mut self, message: &M) -> Result<(), Fault> {
         let flags = if self.incoming.flags().has(Flags::ASK) { Flags::REPLY } else { Flags::NONE };
         let to = self.incoming.from();
         self.replied.set(true);
@@ -131,7 +131,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn reply_to<M: Message>(&mut self, to: ReplyTo, message: &M) -> Result<(), Fault> {
+    pub fn reply_to<M: AnyMessage>(&mut self, to: ReplyTo, message: &M) -> Result<(), Fault> {
         let to = to.sender();
         *self.replied.get_mut() |= to == self.incoming.from();
         self.send(Target::Set(to.set), to, message, if to.set == SetId::CLIENT { Flags::REPLY } else { Flags::NONE })
@@ -142,7 +142,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn publish<M: Message>(&mut self, topic: Topic<M>, message: &M) -> Result<(), Fault> {
+    pub fn publish<M: AnyMessage>(&mut self, topic: Topic<M>, message: &M) -> Result<(), Fault> {
         self.send(Target::Set(SetId::CLIENT), ActorId::topic(topic.tag()), message, Flags::NONE)
     }
 
@@ -151,7 +151,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn broadcast<A: Handles<M>, M: Message>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
+    pub fn broadcast<A: Handles<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
     }
 
@@ -160,7 +160,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] and [`Fault::DelayTooLong`] fail the handling.
     #[inline]
-    pub fn after<M: Message>(&mut self, delay_ms: u32, message: &M) -> Result<(), Fault> {
+    pub fn after<M: AnyMessage>(&mut self, delay_ms: u32, message: &M) -> Result<(), Fault> {
         const { assert!(M::SLOTS == 1, "the message of a timer has at most 32 bytes: keep the rest in the state") };
         if delay_ms > TIMER_DELAY_MS_MAX {
             return Err(Fault::DelayTooLong);
@@ -227,7 +227,7 @@ impl<'a> Ctx<'a> {
     }
 
     #[inline]
-    fn send<M: Message>(&mut self, target: Target, to: ActorId, message: &M, flags: Flags) -> Result<(), Fault> {
+    fn send<M: AnyMessage>(&mut self, target: Target, to: ActorId, message: &M, flags: Flags) -> Result<(), Fault> {
         let k = self.sends.len() + 1;
         if k > self.max_sends {
             return Err(Fault::TooManySends);
@@ -235,7 +235,7 @@ impl<'a> Ctx<'a> {
         let flags = if self.incoming.flags().has(Flags::TRACE) { flags.with(Flags::TRACE) } else { flags };
         let hlc = self.hlc.plus(k as u64).0;
         let pushed = if M::SLOTS == 1 {
-            self.sends.push(target, [Envelope { hlc, ..message.to_envelope(self.me, to, flags) }])
+            self.sends.push(target, [Envelope { hlc, ..envelope(message, self.me, to, flags) }])
         } else {
             let header = Envelope { hlc, ..header::<M>(self.me, to, flags) };
             message.with_payload(|payload| self.sends.push(target, header.split(payload)))

@@ -89,7 +89,7 @@ pub use ctx::Ctx;
 pub use descriptor::{KindDescriptor, TypeDescriptor, TypeRegistry, TypeRegistryError, Width};
 pub use fault::Fault;
 pub use function::{Call, FunctionCode};
-pub use message::Message;
+pub use message::{AnyMessage, Message, PaddedMessage};
 pub use ops::{FUEL_PER_MESSAGE, Fuel};
 pub use plain::{FieldDescriptor, FieldType, Plain, VariantDescriptor};
 pub use ringfleet_abi::{ActorId, ActorKey, Envelope, Flags, Hlc, SetId};
@@ -99,7 +99,8 @@ pub use sends::{SendBuffer, Target};
 /// Everything that a file with actors needs.
 pub mod prelude {
     pub use crate::{
-        Actor, ActorRef, BoundedString, BoundedVec, Ctx, Message, ReplyTo, Topic, TypeRegistry, math, types,
+        Actor, ActorRef, AnyMessage, BoundedString, BoundedVec, Ctx, Message, PaddedMessage, ReplyTo, Topic,
+        TypeRegistry, math, types,
     };
     pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
 }

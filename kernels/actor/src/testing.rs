@@ -14,7 +14,7 @@ use crate::address::{SetRef, Topic};
 use crate::ctx::Ctx;
 use crate::descriptor::{TypeDescriptor, TypeRegistry};
 use crate::fault::Fault;
-use crate::message::Message;
+use crate::message::{AnyMessage, envelope as one_slot};
 use crate::ops::FUEL_PER_MESSAGE;
 use crate::sends::{SendBuffer, Target};
 
@@ -80,39 +80,39 @@ pub struct Effects {
 impl Effects {
     /// The sent messages of type `M`, in order.
     #[must_use]
-    pub fn sent<M: Message>(&self) -> Vec<M> {
+    pub fn sent<M: AnyMessage>(&self) -> Vec<M> {
         messages(self.sends.iter().map(|(_, slot)| slot))
     }
 
     /// The messages published to a topic, in order.
     #[must_use]
-    pub fn published<M: Message>(&self, topic: Topic<M>) -> Vec<M> {
+    pub fn published<M: AnyMessage>(&self, topic: Topic<M>) -> Vec<M> {
         messages(self.sends.iter().map(|(_, slot)| slot).filter(|slot| slot.as_publish() == Some(topic.tag())))
     }
 }
 
 /// The messages of type `M` in a sequence of slots.
-fn messages<'a, M: Message>(slots: impl IntoIterator<Item = &'a Envelope>) -> Vec<M> {
+fn messages<'a, M: AnyMessage>(slots: impl IntoIterator<Item = &'a Envelope>) -> Vec<M> {
     let mut assembler = Assembler::default();
-    let slots = slots.into_iter().filter(|slot| slot.kind == M::KIND);
+    let slots = slots.into_iter().filter(|slot| slot.kind == M::DESCRIPTOR.kind);
     slots.filter_map(|slot| M::from_payload(assembler.push(slot)?.1)).collect()
 }
 
 /// Removes the slots that `wanted` selects, and returns their messages.
-fn take<M: Message>(slots: &mut Vec<Envelope>, wanted: impl Fn(&Envelope) -> bool) -> Vec<M> {
-    messages(&slots.extract_if(.., |slot| slot.kind == M::KIND && wanted(slot)).collect::<Vec<_>>())
+fn take<M: AnyMessage>(slots: &mut Vec<Envelope>, wanted: impl Fn(&Envelope) -> bool) -> Vec<M> {
+    messages(&slots.extract_if(.., |slot| slot.kind == M::DESCRIPTOR.kind && wanted(slot)).collect::<Vec<_>>())
 }
 
-/// An envelope from the test's client to `to` that asks. For a message of more than 32 bytes, use [`Message::to_slots`].
+/// An envelope from the test's client to `to` that asks. For a message of more than 32 bytes, use [`AnyMessage::to_slots`].
 #[must_use]
-pub fn ask<M: Message>(to: ActorId, message: &M) -> Envelope {
-    message.to_envelope(ActorId::client(CLIENT, 1), to, Flags::ASK)
+pub fn ask<M: AnyMessage>(to: ActorId, message: &M) -> Envelope {
+    one_slot(message, ActorId::client(CLIENT, 1), to, Flags::ASK)
 }
 
 /// An envelope from the test's client to `to` that tells.
 #[must_use]
-pub fn tell<M: Message>(to: ActorId, message: &M) -> Envelope {
-    message.to_envelope(ActorId::client(CLIENT, 0), to, Flags::NONE)
+pub fn tell<M: AnyMessage>(to: ActorId, message: &M) -> Envelope {
+    one_slot(message, ActorId::client(CLIENT, 0), to, Flags::NONE)
 }
 
 /// Lets one actor of the set that is named like its type handle `envelopes` in order. A long message is its consecutive slots. The
@@ -247,32 +247,32 @@ impl Town {
     }
 
     /// Tells an actor something, as a client, and lets the town run until nothing is left to do.
-    pub fn tell<A: Handles<M>, M: Message>(&mut self, to: ActorRef<A>, message: &M) {
+    pub fn tell<A: Handles<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) {
         self.enter(to.set_tag(), to.key(), message, 0, Flags::NONE);
     }
 
     /// Tells every active actor of a set, as a client.
-    pub fn broadcast<A: Handles<M>, M: Message>(&mut self, to: SetRef<A>, message: &M) {
+    pub fn broadcast<A: Handles<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) {
         self.enter(to.set_tag(), 0, message, 0, Flags::BROADCAST);
     }
 
     /// Asks an actor something, as a client, and gives the first slot of its first reply. [`Town::request`] decodes the reply.
-    pub fn ask<A: Handles<M>, M: Message>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
+    pub fn ask<A: Handles<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
         self.answers(to, message).first().copied()
     }
 
     /// Asks an actor something, as a client, and gives its first reply if that is an `R`.
-    pub fn request<R: Message, M: Message>(&mut self, to: ActorRef<impl Handles<M>>, message: &M) -> Option<R> {
+    pub fn request<R: AnyMessage, M: AnyMessage>(&mut self, to: ActorRef<impl Handles<M>>, message: &M) -> Option<R> {
         R::from_slots(&self.answers(to, message))
     }
 
     /// Takes the replies of type `R` that no call has returned: deferred replies, and replies to tells.
-    pub fn take_replies<R: Message>(&mut self) -> Vec<R> {
+    pub fn take_replies<R: AnyMessage>(&mut self) -> Vec<R> {
         take(&mut self.replies, |_| true)
     }
 
     /// Takes what has been published to a topic, in order.
-    pub fn take_published<M: Message>(&mut self, topic: Topic<M>) -> Vec<M> {
+    pub fn take_published<M: AnyMessage>(&mut self, topic: Topic<M>) -> Vec<M> {
         take(&mut self.published, |slot| slot.as_publish() == Some(topic.tag()))
     }
 
@@ -302,7 +302,7 @@ impl Town {
     }
 
     /// Asks, and takes the slots of the replies.
-    fn answers<A: Actor, M: Message>(&mut self, to: ActorRef<A>, message: &M) -> Vec<Envelope> {
+    fn answers<A: Actor, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Vec<Envelope> {
         let (asker, before) = (ActorId::client(CLIENT, self.ask), self.replies.len());
         self.enter(to.set_tag(), to.key(), message, self.ask, Flags::ASK);
         let answers: Vec<_> = self.replies.extract_if(before.., |slot| slot.to() == asker).collect();
@@ -310,7 +310,7 @@ impl Town {
         answers
     }
 
-    fn enter<M: Message>(&mut self, tag: u32, key: ActorKey, message: &M, ask: u32, flags: Flags) {
+    fn enter<M: AnyMessage>(&mut self, tag: u32, key: ActorKey, message: &M, ask: u32, flags: Flags) {
         match self.sets.get(&tag) {
             Some((set, _)) => {
                 self.queue.extend(message.to_slots(ActorId::client(CLIENT, ask), ActorId::new(*set, key), flags));

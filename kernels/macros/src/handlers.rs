@@ -354,7 +354,7 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
         }
         // With `for<'a>`, a bound that fails is no error here. It is reported once, elsewhere.
         #(impl #krate::Handles<#messages> for #actor
-            where for<'a> #actor: #krate::Actor, for<'a> #messages: #krate::Message {})*
+            where for<'a> #actor: #krate::Actor, for<'a> #messages: #krate::AnyMessage {})*
         impl #krate::Behaviour for #actor {
             const DESCRIPTOR: &'static #krate::TypeDescriptor = {
                 #[allow(unused_imports)]

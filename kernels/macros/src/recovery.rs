@@ -69,7 +69,7 @@ pub fn handlers(item: TokenStream, error: Error) -> TokenStream {
             const DESCRIPTOR: &'static #krate::TypeDescriptor = #first;
         }
         #others
-        impl<M: #krate::Message> #krate::Handles<M> for #actor where for<'a> #actor: #krate::Actor {}
+        impl<M: #krate::AnyMessage> #krate::Handles<M> for #actor where for<'a> #actor: #krate::Actor {}
         #[allow(dead_code)]
         impl #actor { #(#consts)* }
     }

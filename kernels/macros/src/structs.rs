@@ -40,13 +40,21 @@ pub fn message(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<T
     Ok(quote! {
         #plain
         #size
-        impl #krate::Message for #ident {
-            const NAME: &'static str = #name;
-            const KIND: u16 = #krate::__private::fnv1a16(#name.as_bytes());
-            const FIELDS: &'static [#krate::FieldDescriptor] = match <Self as #krate::Plain>::TYPE {
-                #krate::FieldType::Struct(_, fields) => fields,
-                _ => &[],
+        impl #krate::AnyMessage for #ident {
+            const DESCRIPTOR: #krate::KindDescriptor = #krate::KindDescriptor {
+                name: #name,
+                kind: #krate::__private::fnv1a16(#name.as_bytes()),
+                bytes: ::core::mem::size_of::<Self>(),
+                fields: match <Self as #krate::Plain>::TYPE {
+                    #krate::FieldType::Struct(_, fields) => fields,
+                    _ => &[],
+                },
             };
+        }
+        impl #krate::PaddedMessage for #ident
+        where
+            for<'a> #krate::__private::If<{ <#ident as #krate::Plain>::PADDED }>: #krate::__private::Holds<'a>,
+        {
         }
     })
 }

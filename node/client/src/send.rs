@@ -2,7 +2,7 @@
 
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{ActorId, ActorKey, Flags, SetId, ShardIndex};
-use ringfleet_actor::{Handles, Message};
+use ringfleet_actor::{AnyMessage, Handles};
 
 use crate::error::{TellError, TryTellError};
 use crate::session::{Session, Shared, State, Tell, check};
@@ -53,9 +53,9 @@ impl Session {
     ///
     /// # Errors
     /// [`TellError`]; then it was not taken for any shard.
-    pub async fn broadcast_to<A: Handles<M>, M: Message>(&self, set: &str, message: &M) -> Result<(), TellError> {
+    pub async fn broadcast_to<A: Handles<M>, M: AnyMessage>(&self, set: &str, message: &M) -> Result<(), TellError> {
         let set = self.set(set).await?;
-        self.broadcast(set, M::KIND, &message.with_payload(<[u8]>::to_vec)).await
+        self.broadcast(set, M::DESCRIPTOR.kind, &message.with_payload(<[u8]>::to_vec)).await
     }
 }
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringfleet_abi::{ActorKey, SetId};
-use ringfleet_actor::{Actor, ActorRef, Handles, Message};
+use ringfleet_actor::{Actor, ActorRef, AnyMessage, Handles};
 use tower_service::Service;
 
 use crate::error::{AskError, RefusedReason};
@@ -39,7 +39,7 @@ pub struct Ask<A, M, R> {
     reply: PhantomData<fn() -> R>,
 }
 
-impl<A: Handles<M>, M: Message, R: Message> Ask<A, M, R> {
+impl<A: Handles<M>, M: AnyMessage, R: AnyMessage> Ask<A, M, R> {
     /// An ask that waits at most `timeout` for its reply.
     #[must_use]
     pub fn new(to: ActorRef<A>, message: M, timeout: Duration) -> Self {
@@ -53,9 +53,12 @@ impl<A, M: Clone, R> Clone for Ask<A, M, R> {
     }
 }
 
-impl<A, M: Message, R> fmt::Debug for Ask<A, M, R> {
+impl<A, M: AnyMessage, R> fmt::Debug for Ask<A, M, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ask").field("message", &M::NAME).field("timeout", &self.timeout).finish_non_exhaustive()
+        f.debug_struct("Ask")
+            .field("message", &M::DESCRIPTOR.name)
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
     }
 }
 
@@ -92,8 +95,8 @@ impl Service<Request> for Session {
 impl<A, M, R> Service<Ask<A, M, R>> for Session
 where
     A: Actor + Handles<M> + 'static,
-    M: Message + Send + Sync + 'static,
-    R: Message + Send + 'static,
+    M: AnyMessage + Send + Sync + 'static,
+    R: AnyMessage + Send + 'static,
 {
     type Response = R;
     type Error = AskError;

@@ -15,7 +15,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
     ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
 };
-use ringfleet_actor::{Actor, ActorRef, Handles, Message};
+use ringfleet_actor::{Actor, ActorRef, AnyMessage, Handles};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Endpoint;
 use ringfleet_proto::control::{Directory, TypeReport};
@@ -74,8 +74,8 @@ impl Reply {
 
     /// The message, if it is of this kind.
     #[must_use]
-    pub fn message<M: Message>(&self) -> Option<M> {
-        M::from_payload(self.payload()).filter(|_| self.kind == M::KIND)
+    pub fn message<M: AnyMessage>(&self) -> Option<M> {
+        M::from_payload(self.payload()).filter(|_| self.kind == M::DESCRIPTOR.kind)
     }
 }
 
@@ -102,8 +102,8 @@ struct Waiter {
 }
 
 /// The bytes of a typed message, without an allocation.
-fn payload_of<M: Message>(message: &M) -> Reply {
-    message.with_payload(|bytes| Reply::new(M::KIND, bytes))
+fn payload_of<M: AnyMessage>(message: &M) -> Reply {
+    message.with_payload(|bytes| Reply::new(M::DESCRIPTOR.kind, bytes))
 }
 
 /// What a session did so far.
@@ -295,14 +295,14 @@ impl Session {
     ///
     /// # Errors
     /// [`TellError`]; then it was not taken.
-    pub async fn tell_to<A: Handles<M>, M: Message>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
+    pub async fn tell_to<A: Handles<M>, M: AnyMessage>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
         let set = self.set_by_tag(to.set_tag()).await?;
         // Copied only if it has to wait.
-        let take = |payload: &[u8]| self.shared.take(&[Tell { set, key: to.key(), kind: M::KIND, payload }]);
+        let take = |payload: &[u8]| self.shared.take(&[Tell { set, key: to.key(), kind: M::DESCRIPTOR.kind, payload }]);
         if message.with_payload(take) == Ok(1) {
             return Ok(());
         }
-        self.tell(set, to.key(), M::KIND, payload_of(message).payload()).await
+        self.tell(set, to.key(), M::DESCRIPTOR.kind, payload_of(message).payload()).await
     }
 
     /// Asks an actor and waits for its answer, at most `limit` (C4). Without one it ends up to 50 ms later, because it also says whether
@@ -351,14 +351,14 @@ impl Session {
     pub async fn ask_of<A, M, R>(&self, of: ActorRef<A>, message: &M, limit: Duration) -> Result<R, AskError>
     where
         A: Actor + Handles<M>,
-        M: Message,
-        R: Message,
+        M: AnyMessage,
+        R: AnyMessage,
     {
         let deadline = self.shared.env.now() + limit;
         let not_sent = |error| AskError::Refused(RefusedReason::NotSent(error));
         let set = self.set_by_tag(of.set_tag()).await.map_err(not_sent)?;
         let left = deadline - self.shared.env.now();
-        let reply = self.ask(set, of.key(), M::KIND, payload_of(message).payload(), left).await?;
+        let reply = self.ask(set, of.key(), M::DESCRIPTOR.kind, payload_of(message).payload(), left).await?;
         reply.message().ok_or_else(|| {
             let actor = Box::new(self.shared.asked(ActorId::new(set, of.key())));
             AskError::Failed { actor, verdict: ringfleet_abi::Verdict::NoReply, fault: 0 }

@@ -10,7 +10,7 @@ use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_abi::slots::Assembler;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, Incarnation, SetId};
-use ringfleet_actor::{Message, Topic};
+use ringfleet_actor::{AnyMessage, Topic};
 use ringfleet_env::Instant;
 use ringfleet_proto::control::Directory;
 use ringfleet_proto::subscription::{Gap, Item, Merger};
@@ -135,7 +135,7 @@ impl Session {
     ///
     /// # Errors
     /// [`StreamError`].
-    pub async fn subscribe_to<M: Message>(
+    pub async fn subscribe_to<M: AnyMessage>(
         &self,
         topic: impl TopicOf<M>,
         when_slow: WhenSlow,
@@ -152,7 +152,7 @@ pub trait TopicOf<M> {
     fn topic_name(&self) -> &str;
 }
 
-impl<M: Message> TopicOf<M> for Topic<M> {
+impl<M: AnyMessage> TopicOf<M> for Topic<M> {
     fn topic_name(&self) -> &str {
         self.name()
     }
@@ -209,7 +209,7 @@ impl Subscription {
     }
 }
 
-impl<M: Message> TypedSubscription<M> {
+impl<M: AnyMessage> TypedSubscription<M> {
     /// The next message or gap. Cancelling the future loses nothing.
     ///
     /// # Errors
@@ -229,8 +229,8 @@ impl<M: Message> TypedSubscription<M> {
     /// [`TypedSubscription::next`], for adapting it to a `Stream`.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Event<M>, StreamError>> {
         self.bytes.poll_decoded(cx, |first, payload| {
-            let message = M::from_payload(payload).filter(|_| first.kind == M::KIND);
-            message.ok_or(StreamError::WrongMessage { expected: M::NAME, kind: first.kind })
+            let message = M::from_payload(payload).filter(|_| first.kind == M::DESCRIPTOR.kind);
+            message.ok_or(StreamError::WrongMessage { expected: M::DESCRIPTOR.name, kind: first.kind })
         })
     }
 }

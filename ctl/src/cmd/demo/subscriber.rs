@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringfleet_actor::{Message, Topic};
+use ringfleet_actor::{AnyMessage, Topic};
 use ringfleet_client::{Event, Published, WhenSlow};
 use ringfleet_env::{Env, TaskHandle};
 
@@ -40,7 +40,7 @@ impl<T: Clone + Default + Send + 'static> Subscriber<T> {
     /// Passes everything that is published to `topic` from now on to `add`.
     pub async fn follow<M>(&mut self, stage: &Stage<'_>, topic: Topic<M>, add: fn(&mut T, &Published<M>)) -> CtlResult
     where
-        M: Message + Send + 'static,
+        M: AnyMessage + Send + 'static,
     {
         let topic = topic.name().to_owned();
         let subscribed = stage.session.subscribe_to::<M>(topic.as_str(), WhenSlow::Backpressure, TIMEOUT).await;

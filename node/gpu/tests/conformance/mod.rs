@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ringfleet_abi::limits::{BROADCAST_SLOTS_MAX, SHARDS_MAX};
 use ringfleet_abi::operation::{ActorReport, OPERATION_INSPECT, OPERATION_RESTART};
 use ringfleet_abi::{ActorId, Control, DeadReason, Envelope, Failure, Flags, KeySpace, RouteTarget, Status, Verdict};
-use ringfleet_actor::{Fault, Message, TypeDescriptor};
+use ringfleet_actor::{AnyMessage, Fault, Message, TypeDescriptor};
 use ringfleet_gpu::CpuDeviceConfig;
 
 use self::actors::*;
