@@ -3,11 +3,12 @@
 mod read;
 mod run;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use ringfleet_actors::txmon::account::{Account, AccountAsked, AccountReport};
-use ringfleet_actors::txmon::case::{Alert, AlertAsked, Case, places};
+use ringfleet_actors::txmon::case::{ALERTS, Alert, AlertAsked, Case, places};
 use ringfleet_actors::txmon::ledger;
 use ringfleet_actors::txmon::model::Model;
 use ringfleet_actors::txmon::serial;
@@ -16,6 +17,7 @@ use ringfleet_actors::txmon::tables::{AlertRow, Results};
 use crate::cmd::demo::application::{Application, Stage};
 use crate::cmd::demo::ask::{ask_all, ask_each};
 use crate::cmd::demo::checks::Checks;
+use crate::cmd::demo::subscriber::Subscriber;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
 
@@ -36,7 +38,7 @@ impl Txmon {
 }
 
 impl Application for Txmon {
-    type Told = run::Watched;
+    type Told = (run::Watched, Subscriber<BTreeSet<AlertRow>>);
 
     const SETS: (&'static str, &'static str) = ("txmon.yaml", ringfleet_actors::txmon::SETS_YAML);
     const UNIT: &'static str = "transactions";
@@ -46,10 +48,15 @@ impl Application for Txmon {
     }
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Self::Told> {
-        run::watch(self.ledger, stage).await
+        let mut published = Subscriber::<BTreeSet<AlertRow>>::new();
+        // The publisher is the first page of the case, whose key is the account.
+        published
+            .follow(stage, ALERTS, |rows, alert| rows.extend(AlertRow::of(alert.key as u32, &alert.message)))
+            .await?;
+        Ok((run::watch(self.ledger, stage).await?, published))
     }
 
-    fn summary(told: &Self::Told, took: Duration) -> String {
+    fn summary((told, _): &Self::Told, took: Duration) -> String {
         let transactions = out::thousands(told.ledger.transactions.len() as u64);
         let (sweeps, ends) = (out::thousands(told.sweeps), out::thousands(told.ends));
         format!(
@@ -58,7 +65,7 @@ impl Application for Txmon {
         )
     }
 
-    async fn judge(told: Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
+    async fn judge((told, published): Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
         let what = "every trace completed without message loss";
         checks.check(what, told.stalled.is_none(), || told.stalled.clone().unwrap_or_default());
         if told.stalled.is_some() {
@@ -70,6 +77,14 @@ impl Application for Txmon {
         let same = difference.is_none();
         let what = "alerts and accounts match a serial computation";
         checks.check(what, same, || difference.unwrap_or_default());
+
+        let filed: BTreeSet<AlertRow> = results.alerts.into_iter().collect();
+        let differs = |rows: &BTreeSet<AlertRow>| {
+            rows.symmetric_difference(&filed).next().map(|row| format!("only one side has {row:?}"))
+        };
+        let (rows, difference) = published.settle(stage.env, differs).await;
+        let what = format!("the {} alerts that were published are those on file", rows.len());
+        checks.check(&what, difference.is_none(), || difference.clone().unwrap_or_default());
         Ok(())
     }
 }
