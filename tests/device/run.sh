@@ -108,6 +108,7 @@ run() {
     step demo timeout 120 "$here/ringfleet" demo --nodes 1 --devices "$all"
     step demo-graph timeout 120 "$here/ringfleet" demo --app graph --nodes 1 --devices "$all"
     step demo-txmon timeout 120 "$here/ringfleet" demo --app txmon --nodes 1 --devices "$all"
+    step demo-nexmark timeout 120 "$here/ringfleet" demo --app nexmark --nodes 1 --devices "$all"
     echo
     echo "== $(tr '\n' ' ' <"$out/machine.txt")"
     printf '%s\n' "${rows[@]}"
