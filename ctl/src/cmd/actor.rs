@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use ringfleet_ir::Program;
-use ringfleet_proto::control::{TypeInfo, TypeReport};
+use ringfleet_proto::control::{MessageReport, TypeInfo, TypeReport};
 
 use crate::actor_types as types;
 use crate::app::App;
@@ -121,8 +121,25 @@ fn page(report: &TypeReport, nodes: &[String]) -> String {
             text += &format!("{heading}:\n");
         }
         for message in messages {
-            text += &format!("  {}\n", types::signature(message));
+            text += &format!("  {}\n", signature(report, message));
         }
     }
+    if !report.topics.is_empty() {
+        text += "publishes:\n";
+    }
+    for topic in &report.topics {
+        let message = report.published(&topic.name, topic.kind).map_or("?", |message| message.name.as_str());
+        text += &format!("  {}: {message}\n", topic.name);
+    }
     text
+}
+
+/// A message with its fields. Only the type's report knows which of them are strings, vectors or `bool`s.
+fn signature(report: &TypeReport, message: &MessageReport) -> String {
+    if !report.shapes.keys().any(|path| path.split_once("::").is_some_and(|(name, _)| name == message.name)) {
+        return types::signature(message);
+    }
+    let fields: Vec<String> =
+        report.message_fields(message).iter().map(|field| format!("{}: {}", field.name, field.shape)).collect();
+    format!("{} {{ {} }}", message.name, fields.join(", "))
 }
