@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use ringfleet_proto::control::document::Metadata;
-use ringfleet_proto::control::{ActorSet, PlacementPolicy, PlacementSpec, SetSpec};
+use ringfleet_proto::control::{self, ActorSet, ManifestSpec, PlacementPolicy};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -69,7 +69,7 @@ pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
                 );
                 return Err(CtlError::usage(place, cause));
             }
-            let (set, policy) = ActorSet { api_version, kind, metadata: Metadata { name }, spec }.split();
+            let (set, policy) = control::Manifest { api_version, kind, metadata: Metadata { name }, spec }.split();
             sets.push(Located { place: place.clone(), set, policy });
         }
         Ok(())
@@ -87,7 +87,7 @@ struct Manifest {
     api_version: String,
     kind: String,
     metadata: ObjectMeta,
-    spec: SetSpec<PlacementSpec>,
+    spec: ManifestSpec,
     #[serde(rename = "status")]
     _status: Option<IgnoredAny>,
 }

@@ -13,7 +13,7 @@ use ringfleet_client::{Client, Session};
 use ringfleet_env::Env;
 use ringfleet_link::Role;
 use ringfleet_proto::control::durability::GroupInfo;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, Durability, Keys};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, Durability, Keys, Manifest};
 
 use crate::cluster::{PATIENCE, TestCluster};
 
@@ -35,8 +35,8 @@ pub struct Bank {
 
 /// The manifest of the set.
 #[must_use]
-pub fn manifest(durability: Durability, interval_ms: u32) -> ActorSet {
-    let mut set = ActorSet::new("bank", "bank");
+pub fn manifest(durability: Durability, interval_ms: u32) -> Manifest {
+    let mut set = ActorSet::new("bank", "bank").with_policy(Default::default());
     (set.spec.keys, set.spec.shards) = (Keys::Dense { count: ACCOUNTS.into() }, 12);
     (set.spec.durability, set.spec.recovery.interval_ms) = (durability, Some(interval_ms));
     set
@@ -68,9 +68,10 @@ pub async fn recovered(cluster: &TestCluster, before: u64) -> Result<GroupInfo> 
 
 impl Bank {
     /// Applies the set and opens every account.
-    pub async fn open(cluster: &TestCluster, set: ActorSet) -> Result<Self> {
+    pub async fn open(cluster: &TestCluster, manifest: Manifest) -> Result<Self> {
         let operator = Cluster::of(&cluster.env, &cluster.local.context(Role::Operator), PATIENCE)?;
-        apply::apply(&operator, set, "the test", true).await?;
+        let (set, policy) = manifest.split();
+        apply::apply_with_policy(&operator, set, policy, "the test", true).await?;
         let sessions = [cluster.session().await?, cluster.session().await?];
         sessions[0].tell_to(Account::at(0), &Open { accounts: ACCOUNTS.into() }).await?;
         let bank = Self { env: cluster.env.clone(), sessions, deposited: Cell::new(0), chains: Cell::new(0) };

@@ -73,6 +73,7 @@ impl ClusterState {
         policy: &PlacementPolicy,
     ) -> Result<Outcome, Refusal> {
         validate::document_under(self.rules, document)?;
+        validate::recovery(&document.spec, &policy.recovery)?;
         self.check_placement(document)?;
         self.check_policy(document, policy)?;
         match self.set_named(&document.metadata.name).map(|record| record.set) {
@@ -118,7 +119,7 @@ impl ClusterState {
         }
         self.check_parents(document)?;
         let report = self.sole_variant(spec)?;
-        let store = self.store_for(document)?;
+        let store = self.store_for(document, policy.recovery.group())?;
         let record = SetRecord {
             set: self.last_set + 1,
             document: document.clone(),
@@ -184,7 +185,7 @@ impl ClusterState {
             let message = format!("set `{}` is being deleted; apply it again when it is gone", old.name());
             return Err(Refusal::new(RefusalCode::SetDeleting, message));
         }
-        check_fixed(&old.document, document)?;
+        check_fixed(&old, document, policy)?;
         let mut new = old.clone();
         let workers = document.spec.workers.or(old.document.spec.workers);
         new.document = document.clone();
@@ -481,14 +482,14 @@ pub(crate) fn allows(placement: &Placement, member: &Member) -> bool {
     placement.nodes.is_empty() || placement.nodes.contains(&member.name)
 }
 
-fn check_fixed(old: &ActorSet, new: &ActorSet) -> Result<(), Refusal> {
-    let name = &old.metadata.name;
+fn check_fixed(record: &SetRecord, new: &ActorSet, policy: &PlacementPolicy) -> Result<(), Refusal> {
+    let name = record.name();
     let differs = |field: &str, old: &dyn std::fmt::Debug, new: &dyn std::fmt::Debug| {
         let message =
             format!("spec.{field} of set `{name}` is {old:?} and cannot become {new:?}; delete the set first");
         Err(Refusal::new(RefusalCode::FieldFixed, message))
     };
-    let (old, new) = (&old.spec, &new.spec);
+    let (old, new) = (&record.document.spec, &new.spec);
     if old.actor_type != new.actor_type {
         return differs("type", &old.actor_type, &new.actor_type);
     }
@@ -501,8 +502,9 @@ fn check_fixed(old: &ActorSet, new: &ActorSet) -> Result<(), Refusal> {
     if old.durability != new.durability {
         return differs("durability", &old.durability, &new.durability);
     }
-    if old.recovery.group() != new.recovery.group() {
-        return differs("recovery.group", &old.recovery.group(), &new.recovery.group());
+    let group = record.placement.policy.recovery.group();
+    if group != policy.recovery.group() {
+        return differs("recovery.group", &group, &policy.recovery.group());
     }
     if old.on_failure != new.on_failure {
         return differs("on_failure", &old.on_failure, &new.on_failure);

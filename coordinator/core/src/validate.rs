@@ -85,7 +85,6 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
         return refuse(RefusalCode::BadRequest, "spec.workers is 0; it must be at least 1".to_owned());
     }
     on_failure(&document.metadata.name, spec)?;
-    recovery(spec)?;
     if spec.durability != Durability::Volatile && rules < Rules::V2 {
         let message =
             format!("spec.durability {:?} is not built yet; only volatile is", spec.durability).to_lowercase();
@@ -99,9 +98,9 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
     spec.placement.nodes.iter().try_for_each(|node| name("node name", node))
 }
 
-fn recovery(spec: &SetSpec) -> Result<(), Refusal> {
-    let RecoveryPolicy { group, interval_ms, keep } = &spec.recovery;
-    if spec.durability == Durability::Volatile && !spec.recovery.is_default() {
+pub(crate) fn recovery(spec: &SetSpec, policy: &RecoveryPolicy) -> Result<(), Refusal> {
+    let RecoveryPolicy { group, interval_ms, keep } = policy;
+    if spec.durability == Durability::Volatile && !policy.is_default() {
         let message = "spec.recovery needs spec.durability `snapshot` or `journal`";
         return refuse(RefusalCode::BadRequest, message.to_owned());
     }

@@ -8,7 +8,7 @@ use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::{Session, Tell};
 use ringfleet_link::Role;
-use ringfleet_proto::control::{ActorSet, AdminVerb, Durability, Keys};
+use ringfleet_proto::control::{ActorSet, AdminVerb, Durability, Keys, PlacementPolicy};
 use serde::Serialize;
 
 use crate::app::{App, Cluster};
@@ -108,8 +108,9 @@ async fn measure(app: &App, args: &DurabilityArgs, local: &mut LocalCluster, dur
     for (name, count) in [("bank", args.actors.into()), ("counter", BATCH)] {
         let mut set = ActorSet::new(name, name);
         (set.spec.keys, set.spec.shards, set.spec.durability) = (Keys::Dense { count }, SHARDS, durability);
-        set.spec.recovery.interval_ms = u32::try_from(args.interval.as_millis()).ok().filter(|_| is_durable);
-        apply::apply(&cluster, set, "bench durability", true).await?;
+        let mut policy = PlacementPolicy::default();
+        policy.recovery.interval_ms = u32::try_from(args.interval.as_millis()).ok().filter(|_| is_durable);
+        apply::apply_with_policy(&cluster, set, policy, "bench durability", true).await?;
     }
     let session = tell::open_session(&cluster).await?;
     let bank = Bank::new(env, session.clone(), args.actors, STEP_TIMEOUT);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringfleet_actor::Message;
 use ringfleet_client::{AskError, CallError, Client, FlushError, Session, TellError};
 use ringfleet_env::Env;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy};
 
 use crate::actors::{Arm, Hop, KEYS, Read, Seen, Stamped};
 use crate::checks::c1_directory::Op;
@@ -93,10 +93,11 @@ impl Operator {
         for hop in [Hop::Relay, Hop::Sink] {
             let mut document = ActorSet::new(hop.name(), hop.name());
             document.spec.shards = SHARDS;
+            let mut wanted = PlacementPolicy::default();
             if self.cluster.scenario.is_durable() {
-                (document.spec.durability, document.spec.recovery) = (self.cluster.scenario.durability, policy());
+                (document.spec.durability, wanted.recovery) = (self.cluster.scenario.durability, policy());
             }
-            while client.call(AdminVerb::Apply { document: document.clone() }, OP_LIMIT).await.is_err() {}
+            while client.call(AdminVerb::apply(document.clone(), wanted.clone()), OP_LIMIT).await.is_err() {}
         }
     }
 

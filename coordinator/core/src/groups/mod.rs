@@ -190,8 +190,7 @@ impl Group {
 impl SetRecord {
     /// The name of its recovery group, if it is durable.
     pub(crate) fn group(&self) -> Option<&str> {
-        let spec = &self.document.spec;
-        (spec.durability != Durability::Volatile).then(|| spec.recovery.group())
+        (self.document.spec.durability != Durability::Volatile).then(|| self.placement.policy.recovery.group())
     }
 }
 
@@ -251,12 +250,12 @@ impl ClusterState {
     }
 
     fn interval_ms(&self, group: &Group) -> u32 {
-        let of = |set: &SetRecord| set.document.spec.recovery.interval_ms.unwrap_or(INTERVAL_MS_DEFAULT);
+        let of = |set: &SetRecord| set.placement.policy.recovery.interval_ms.unwrap_or(INTERVAL_MS_DEFAULT);
         self.sets_of(group).map(of).min().unwrap_or(INTERVAL_MS_DEFAULT)
     }
 
     fn keep(&self, group: &Group) -> usize {
-        let of = |set: &SetRecord| set.document.spec.recovery.keep.unwrap_or(KEEP_DEFAULT);
+        let of = |set: &SetRecord| set.placement.policy.recovery.keep.unwrap_or(KEEP_DEFAULT);
         self.sets_of(group).map(of).max().unwrap_or(KEEP_DEFAULT).into()
     }
 }

@@ -36,9 +36,9 @@ fn named(store: Option<&StoreReport>) -> String {
 }
 
 impl ClusterState {
-    /// The store of a new set: the one that its group has, which every node that could run the set must share. `None` if it is volatile.
-    pub(crate) fn store_for(&self, document: &ActorSet) -> Result<Option<StoreReport>, Refusal> {
-        let (spec, name) = (&document.spec, document.spec.recovery.group());
+    /// The store of a new set: the one that its group `name` has, which every node that could run the set must share. `None` if it is volatile.
+    pub(crate) fn store_for(&self, document: &ActorSet, name: &str) -> Result<Option<StoreReport>, Refusal> {
+        let spec = &document.spec;
         if spec.durability == Durability::Volatile {
             return Ok(None);
         }
@@ -76,7 +76,7 @@ impl ClusterState {
 
     /// Adds a new set to its group, which is created if necessary.
     pub(crate) fn join_group(&mut self, index: u64, set: u16, store: StoreReport) {
-        let name = self.sets[&set].document.spec.recovery.group();
+        let name = self.sets[&set].placement.policy.recovery.group();
         // Clusters of one name may share a store. Nodes draw their boot numbers at random.
         let boots = self.alive().flat_map(|member| member.boot.to_le_bytes());
         let unique = fnv1a64(&boots.chain(index.to_le_bytes()).collect::<Vec<_>>());
@@ -122,12 +122,13 @@ impl ClusterState {
     /// Returns the name of the new group.
     fn check_restore<'a>(&self, request: &'a RestoreRequest) -> Result<&'a str, Refusal> {
         let Some(first) = request.sets.first() else { return bad("the checkpoint has no sets") };
-        let name = first.document.spec.recovery.group();
+        let name = first.policy.recovery.group();
         let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
-        for StoredSet { set, document, .. } in &request.sets {
+        for StoredSet { set, document, policy } in &request.sets {
             crate::validate::document(document)?;
+            crate::validate::recovery(&document.spec, &policy.recovery)?;
             let (spec, set_name) = (&document.spec, &document.metadata.name);
-            if spec.durability == Durability::Volatile || spec.recovery.group() != name {
+            if spec.durability == Durability::Volatile || policy.recovery.group() != name {
                 return bad(format!("set `{set_name}` is not a durable set of group `{name}`"));
             }
             if !ids.insert(set) || !names.insert(set_name) {

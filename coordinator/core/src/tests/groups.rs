@@ -11,7 +11,7 @@ use ringfleet_abi::hash::fnv1a32;
 use ringfleet_proto::control::durability::{
     CheckpointManifest, GroupEvent, GroupInfo, GroupProgress, GroupView, PartRef, RestoreRequest, StoreReport,
 };
-use ringfleet_proto::control::{ActorSet, Durability, MigrationPhase, NodeProfile, RefusalCode, Released};
+use ringfleet_proto::control::{ActorSet, Durability, Manifest, MigrationPhase, NodeProfile, RefusalCode, Released};
 use std::collections::BTreeMap;
 
 const GROUP: &str = "default";
@@ -51,6 +51,13 @@ impl Fleet {
         let profile = NodeProfile { can_migrate: true, sends, ..NodeProfile::default() };
         self.run(PlacementCommand::Profile { incarnation: self.incarnation(node), profile });
         self.cluster.end_gathering();
+    }
+
+    fn apply_edited(&mut self, document: ActorSet, edit: fn(&mut Manifest)) -> Outcome {
+        let mut manifest = document.with_policy(Default::default());
+        edit(&mut manifest);
+        let (document, policy) = manifest.split();
+        self.cluster.plain(CommandBody::ApplySetWithPolicy { document, policy })
     }
 
     fn group(&self) -> GroupView {
@@ -157,9 +164,7 @@ fn a_set_opens_when_the_manifest_of_a_checkpoint_with_all_parts_is_stored() {
 #[test]
 fn a_group_keeps_the_most_checkpoints_that_one_of_its_sets_asks_for() {
     let mut fleet = Fleet::journaling();
-    let mut longer = durable("longer", Durability::Snapshot);
-    longer.spec.recovery.keep = Some(5);
-    fleet.cluster.create(longer);
+    fleet.apply_edited(durable("longer", Durability::Snapshot), |set| set.spec.recovery.keep = Some(5));
     let mut take = || (fleet.finish_cut(0).id, fleet.ask_for_checkpoint()).0;
     let ids: Vec<u64> = (0..8).map(|_| take()).collect();
     assert_eq!(fleet.info().checkpoints.iter().map(|info| info.checkpoint.id).collect::<Vec<_>>(), ids[3..]);
@@ -237,7 +242,7 @@ fn a_durable_set_is_refused_unless_its_nodes_share_a_store() {
 
 #[test]
 fn what_a_durable_set_cannot_do_is_refused() {
-    type Edit = fn(&mut ActorSet);
+    type Edit = fn(&mut Manifest);
     let mut fleet = Fleet::journaling();
     let edits: [(Edit, &str); 7] = [
         (|set| set.spec.durability = Durability::Volatile, "spec.durability of set `s` is Journal"),
@@ -252,9 +257,7 @@ fn what_a_durable_set_cannot_do_is_refused() {
         ),
     ];
     for (edit, expected) in edits {
-        let mut set = durable("s", Durability::Journal);
-        edit(&mut set);
-        let (_, message) = refusal(fleet.cluster.apply(set));
+        let (_, message) = refusal(fleet.apply_edited(durable("s", Durability::Journal), edit));
         assert!(message.contains(expected), "{message}");
     }
     assert!(refusal(fleet.cluster.scale("s", 1, true)).1.contains("cannot discard its state"));
@@ -265,15 +268,20 @@ fn what_a_durable_set_cannot_do_is_refused() {
 fn messages_that_cross_the_border_of_a_group_are_warned_of() {
     let mut fleet = Fleet::journaling();
     assert_eq!(fleet.info().warnings, [""; 0]);
-    let mut apart = durable("audit", Durability::Journal);
-    apart.spec.recovery.group = Some("other".into());
-    let cases = [
-        (document("audit", TYPES[1], 1), Some("set `s` of group `default` sends to the volatile set `audit`")),
-        (apart, Some("set `s` of group `default` sends to set `audit` of group `other`")),
-        (durable("audit", Durability::Snapshot), None),
+    type Edit = fn(&mut Manifest);
+    let cases: [(Edit, Option<&str>); 3] = [
+        (
+            |set| set.spec.durability = Durability::Volatile,
+            Some("set `s` of group `default` sends to the volatile set `audit`"),
+        ),
+        (
+            |set| set.spec.recovery.group = Some("other".into()),
+            Some("set `s` of group `default` sends to set `audit` of group `other`"),
+        ),
+        (|_| {}, None),
     ];
-    for (set, expected) in cases {
-        fleet.cluster.create(set);
+    for (edit, expected) in cases {
+        assert!(matches!(fleet.apply_edited(durable("audit", Durability::Snapshot), edit), Outcome::Set { .. }));
         assert_eq!(fleet.info().warnings.first().and_then(|warning| warning.split(';').next()), expected);
         fleet.cluster.delete("audit");
         fleet.cluster.release_all();

@@ -61,7 +61,7 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     let (mut sets, group) = (manifest.sets, args.group.clone().unwrap_or(manifest.group));
     for stored in &mut sets {
         fit(stored, &nodes).into_iter().for_each(out::say);
-        let policy = &mut stored.document.spec.recovery;
+        let policy = &mut stored.policy.recovery;
         policy.group = args.group.clone().or(policy.group.take());
     }
     let verb = AdminVerb::Restore(Box::new(RestoreRequest { store: store.id().to_owned(), checkpoint, sets, streams }));

@@ -5,11 +5,10 @@ use super::document::ActorSet;
 use super::durability::{GroupInfo, RestoreRequest};
 use super::evolution::BuildInfo;
 use super::failure::Failure;
+use super::manifest::Manifest;
 use super::migration::DrainStatus;
 use super::node::Load;
-use super::placement::{
-    Cordon, CordonMode, Destination, Manifest, MigrationInfo, MoveInfo, PlacementPolicy, is_default,
-};
+use super::placement::{Cordon, CordonMode, Destination, MigrationInfo, MoveInfo, PlacementPolicy, is_default};
 use super::report::{DeviceReport, TypeReport};
 use super::view::{Directory, SetState, ShardView};
 

@@ -16,7 +16,6 @@
 //! ```
 //! Unknown fields are errors: a misspelt one would silently take its default.
 
-use super::durability::RecoveryPolicy;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::SHARDS_DEFAULT;
 use ringfleet_abi::{KeySpace, RestartMode};
@@ -31,8 +30,7 @@ pub const TENANT_DEFAULT: &str = "default";
 wire! {
     /// A deployed population of one actor type. [`Manifest`](super::Manifest) is the form that also has a placement policy.
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
-    #[serde(bound(deserialize = "P: serde::Deserialize<'de> + Default"))]
-    pub struct ActorSet<P = Placement> {
+    pub struct ActorSet {
         /// [`API_VERSION`].
         pub api_version: String,
         /// [`KIND`].
@@ -40,7 +38,7 @@ wire! {
         /// Its name.
         pub metadata: Metadata,
         /// What is wanted.
-        pub spec: SetSpec<P>,
+        pub spec: SetSpec,
     }
 }
 
@@ -56,7 +54,7 @@ wire! {
 wire! {
     /// What is wanted of a set.
     #[serde(deny_unknown_fields)]
-    pub struct SetSpec<P = Placement> {
+    pub struct SetSpec {
         /// The actor type.
         #[serde(rename = "type")]
         pub actor_type: String,
@@ -71,13 +69,10 @@ wire! {
         pub workers: Option<u32>,
         /// Where it may live.
         #[serde(default)]
-        pub placement: P,
+        pub placement: Placement,
         /// What survives a loss (C5).
         #[serde(default)]
         pub durability: Durability,
-        /// How a durable set is checkpointed.
-        #[serde(default, skip_serializing_if = "RecoveryPolicy::is_default")]
-        pub recovery: RecoveryPolicy,
         /// What becomes of a failed actor, if `on_failure` does not say it.
         #[serde(default)]
         pub restart: Restart,
@@ -206,11 +201,11 @@ pub fn restart_mode(restart: Restart, on_failure: Option<&OnFailure>) -> Restart
     }
 }
 
-fn shards_default() -> u16 {
+pub(super) fn shards_default() -> u16 {
     SHARDS_DEFAULT
 }
 
-fn tenant_default() -> String {
+pub(super) fn tenant_default() -> String {
     TENANT_DEFAULT.to_owned()
 }
 
@@ -229,7 +224,6 @@ impl ActorSet {
                 workers: None,
                 placement: Placement::default(),
                 durability: Durability::Volatile,
-                recovery: RecoveryPolicy::default(),
                 restart: Restart::Stop,
                 on_failure: None,
                 tenant: tenant_default(),

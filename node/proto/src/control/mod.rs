@@ -59,6 +59,7 @@ mod evolution;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod failure;
 pub mod limits;
+mod manifest;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod migration;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
@@ -80,11 +81,12 @@ pub use conditions::Conditions;
 pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, SetSpec};
 pub use evolution::BuildInfo;
 pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};
+pub use manifest::{Manifest, ManifestSpec, PlacementSpec};
 pub use migration::{DrainStatus, Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 pub use node::{Joined, Load, NodeAnswer, NodeReply, NodeRequest, Released, RenewGranted, SessionIdentity};
 pub use placement::{
-    Cordon, CordonMode, Destination, DeviceChoice, Manifest, MigrationInfo, MigrationStats, MoveCause, MoveInfo,
-    NodeProfile, PlacementPolicy, PlacementSpec, RebalanceMode, SetUsage, Strategy, Usage,
+    Cordon, CordonMode, Destination, DeviceChoice, MigrationInfo, MigrationStats, MoveCause, MoveInfo, NodeProfile,
+    PlacementPolicy, RebalanceMode, SetUsage, Strategy, Usage,
 };
 pub use report::{
     DeviceKind, DeviceReport, FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TopicReport, TypeReport,

@@ -1,7 +1,6 @@
 //! Placement policies, the operator's requests to move shards, and what nodes report for the planner.
 
-use super::document::{ActorSet, Placement, SetSpec};
-use super::durability::StoreReport;
+use super::durability::{RecoveryPolicy, StoreReport};
 use super::migration::MigrationPhase;
 use std::fmt;
 
@@ -51,7 +50,7 @@ wire! {
 }
 
 wire! {
-    /// The fields of `spec.placement` besides `nodes`.
+    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and `spec.recovery`.
     #[derive(Default)]
     #[serde(default)]
     #[non_exhaustive]
@@ -64,55 +63,10 @@ wire! {
         pub colocate_with: Option<String>,
         /// Whether shards move automatically.
         pub rebalance: RebalanceMode,
+        /// How a durable set is checkpointed.
+        #[serde(skip_serializing_if = "RecoveryPolicy::is_default")]
+        pub recovery: RecoveryPolicy,
     }
-}
-
-wire! {
-    /// `spec.placement` as a manifest writes it: [`Placement`] and [`PlacementPolicy`] in one map.
-    #[derive(Default)]
-    #[serde(default, deny_unknown_fields)]
-    pub struct PlacementSpec {
-        nodes: Vec<String>,
-        #[serde(skip_serializing_if = "is_default")]
-        device: DeviceChoice,
-        #[serde(skip_serializing_if = "is_default")]
-        strategy: Strategy,
-        #[serde(skip_serializing_if = "is_default")]
-        colocate_with: Option<String>,
-        #[serde(skip_serializing_if = "is_default")]
-        rebalance: RebalanceMode,
-    }
-}
-
-/// An actor set with its placement policy, in the shape of a manifest file.
-pub type Manifest = ActorSet<PlacementSpec>;
-
-impl Manifest {
-    /// The two parts that [`AdminVerb::apply`](super::AdminVerb::apply) takes.
-    #[must_use]
-    pub fn split(mut self) -> (ActorSet, PlacementPolicy) {
-        let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } =
-            std::mem::take(&mut self.spec.placement);
-        (with_placement(self, Placement { nodes }), PlacementPolicy { device, strategy, colocate_with, rebalance })
-    }
-}
-
-impl ActorSet {
-    /// The manifest of this set under `policy`.
-    #[must_use]
-    pub fn with_policy(mut self, policy: PlacementPolicy) -> Manifest {
-        let PlacementPolicy { device, strategy, colocate_with, rebalance } = policy;
-        let nodes = std::mem::take(&mut self.spec.placement.nodes);
-        with_placement(self, PlacementSpec { nodes, device, strategy, colocate_with, rebalance })
-    }
-}
-
-fn with_placement<A, B>(set: ActorSet<A>, placement: B) -> ActorSet<B> {
-    let SetSpec { actor_type, keys, shards, workers, placement: _, durability, recovery, restart, on_failure, tenant } =
-        set.spec;
-    let spec =
-        SetSpec { actor_type, keys, shards, workers, placement, durability, recovery, restart, on_failure, tenant };
-    ActorSet { api_version: set.api_version, kind: set.kind, metadata: set.metadata, spec }
 }
 
 wire! {

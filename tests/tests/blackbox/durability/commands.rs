@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::{Kind, LocalConfig};
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
-use ringfleet_proto::control::{ActorSet, Durability, Keys};
+use ringfleet_proto::control::{ActorSet, Durability, Keys, Manifest};
 use ringfleet_tests::bank::{self, Bank};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
@@ -13,7 +13,7 @@ use crate::support::{BINARY, run};
 /// Checkpoints are taken only when the test asks for them.
 const HOUR_MS: u32 = 3_600_000;
 
-fn apply(cluster: &TestCluster, set: &ActorSet) -> Result<String> {
+fn apply(cluster: &TestCluster, set: &Manifest) -> Result<String> {
     let file = cluster.local.folder().join("set.json");
     std::fs::write(&file, serde_json::to_vec(set)?)?;
     printed(cluster, &format!("apply -f {}", file.display()), 0)
@@ -77,7 +77,7 @@ fn a_checkpoint_and_its_journal_restore_into_a_fresh_cluster_after_the_loss_of_e
 fn a_snapshot_set_keeps_everything_in_an_orderly_stop_and_goes_back_to_its_checkpoint_in_a_crash() {
     run(async |env| {
         let mut cluster = TestCluster::start(&env, BINARY, small).await?;
-        let mut set = ActorSet::new("counter", "counter");
+        let mut set = ActorSet::new("counter", "counter").with_policy(Default::default());
         (set.spec.shards, set.spec.durability, set.spec.recovery.interval_ms) =
             (4, Durability::Snapshot, Some(HOUR_MS));
         apply(&cluster, &set)?;
@@ -117,7 +117,7 @@ fn a_snapshot_set_keeps_everything_in_an_orderly_stop_and_goes_back_to_its_check
         let mut sender = ActorSet::new("flights.aircraft", "flights.aircraft");
         (sender.spec.shards, sender.spec.durability) = (1, Durability::Snapshot);
         cluster.apply("flights.carrier", Keys::Hashed, 1).await?;
-        let text = apply(&cluster, &sender)?;
+        let text = apply(&cluster, &sender.with_policy(Default::default()))?;
         let warning = "warning: set `flights.aircraft` of group `default` sends to the volatile set `flights.carrier`";
         ensure!(text.contains(warning), "{text}");
         cluster.stop().await

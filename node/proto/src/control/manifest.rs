@@ -1,0 +1,105 @@
+//! A set as a manifest file writes it. [`ActorSet`] is released and cannot gain fields, so the newer ones travel in [`PlacementPolicy`].
+
+use super::document::{
+    ActorSet, Durability, Keys, Metadata, OnFailure, Placement, Restart, SetSpec, shards_default, tenant_default,
+};
+use super::durability::RecoveryPolicy;
+use super::placement::{DeviceChoice, PlacementPolicy, RebalanceMode, Strategy, is_default};
+
+wire! {
+    /// An actor set with its policies, in the shape of a manifest file.
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct Manifest {
+        /// As in [`ActorSet`].
+        pub api_version: String,
+        /// As in [`ActorSet`].
+        pub kind: String,
+        /// Its name.
+        pub metadata: Metadata,
+        /// What is wanted.
+        pub spec: ManifestSpec,
+    }
+}
+
+wire! {
+    /// `spec` as a manifest writes it.
+    #[serde(deny_unknown_fields, expecting = "the spec of an actor set")]
+    #[non_exhaustive]
+    pub struct ManifestSpec {
+        /// See [`SetSpec::actor_type`].
+        #[serde(rename = "type")]
+        pub actor_type: String,
+        /// See [`SetSpec::keys`].
+        #[serde(default)]
+        pub keys: Keys,
+        /// See [`SetSpec::shards`].
+        #[serde(default = "shards_default")]
+        pub shards: u16,
+        /// See [`SetSpec::workers`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub workers: Option<u32>,
+        /// Where it may live, and how it is distributed.
+        #[serde(default)]
+        pub placement: PlacementSpec,
+        /// See [`SetSpec::durability`].
+        #[serde(default)]
+        pub durability: Durability,
+        /// How a durable set is checkpointed.
+        #[serde(default, skip_serializing_if = "RecoveryPolicy::is_default")]
+        pub recovery: RecoveryPolicy,
+        /// See [`SetSpec::restart`].
+        #[serde(default)]
+        pub restart: Restart,
+        /// See [`SetSpec::on_failure`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub on_failure: Option<OnFailure>,
+        /// See [`SetSpec::tenant`].
+        #[serde(default = "tenant_default")]
+        pub tenant: String,
+    }
+}
+
+wire! {
+    /// `spec.placement` as a manifest writes it: [`Placement`] and the placement fields of [`PlacementPolicy`] in one map.
+    #[derive(Default)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct PlacementSpec {
+        /// See [`Placement::nodes`].
+        pub nodes: Vec<String>,
+        #[serde(skip_serializing_if = "is_default")]
+        device: DeviceChoice,
+        #[serde(skip_serializing_if = "is_default")]
+        strategy: Strategy,
+        #[serde(skip_serializing_if = "is_default")]
+        colocate_with: Option<String>,
+        #[serde(skip_serializing_if = "is_default")]
+        rebalance: RebalanceMode,
+    }
+}
+
+impl Manifest {
+    /// The two parts that [`AdminVerb::apply`](super::AdminVerb::apply) takes.
+    #[must_use]
+    pub fn split(self) -> (ActorSet, PlacementPolicy) {
+        let Self { api_version, kind, metadata, spec } = self;
+        let ManifestSpec { actor_type, keys, shards, workers, placement, durability, recovery, restart, on_failure, tenant } = spec;
+        let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
+        let placement = Placement { nodes };
+        let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
+        let policy = PlacementPolicy { device, strategy, colocate_with, rebalance, recovery };
+        (ActorSet { api_version, kind, metadata, spec }, policy)
+    }
+}
+
+impl ActorSet {
+    /// The manifest of this set under `policy`.
+    #[must_use]
+    pub fn with_policy(self, policy: PlacementPolicy) -> Manifest {
+        let Self { api_version, kind, metadata, spec } = self;
+        let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
+        let PlacementPolicy { device, strategy, colocate_with, rebalance, recovery } = policy;
+        let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
+        let spec = ManifestSpec { actor_type, keys, shards, workers, placement, durability, recovery, restart, on_failure, tenant };
+        Manifest { api_version, kind, metadata, spec }
+    }
+}
