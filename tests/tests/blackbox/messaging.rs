@@ -122,7 +122,7 @@ fn long_messages_publishes_broadcasts_and_exports_survive_migrations_a_join_and_
             }
         };
         tokio::select! {
-            done = writing => _ = done?,
+            done = writing => { done?; }
             failed = reading => return failed,
         }
         let expected = |marks| (0..KEYS).map(|key| (key, [rounds.get(), marks, 0])).collect::<BTreeMap<_, _>>();
