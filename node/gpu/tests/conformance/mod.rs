@@ -307,7 +307,7 @@ fn a_handler_that_broadcasts_beyond_the_limit_fails_and_sends_nothing() {
 #[test]
 fn shedding_drops_whole_messages() {
     let left = 2_000;
-    for mut rig in rigs() {
+    for mut rig in every_device::start(module_path!(), &types(), CpuDeviceConfig::DEFAULT).into_iter().map(Rig::new) {
         let set = rig.deploy("test.scribe", EIGHT, 2, 8);
         rig.submit(Control::Route { shard: set.shard(1), target: RouteTarget::Egress });
         rig.commit_routes();
