@@ -306,22 +306,24 @@ fn a_handler_that_broadcasts_beyond_the_limit_fails_and_sends_nothing() {
 /// More than a GPU's fixed spill holds.
 #[test]
 fn shedding_drops_whole_messages() {
-    let left = 2_000;
+    let (senders, left) = ((0..500).collect::<Vec<u64>>(), 16);
     for mut rig in every_device::start(module_path!(), &types(), CpuDeviceConfig::DEFAULT).into_iter().map(Rig::new) {
-        let set = rig.deploy("test.scribe", EIGHT, 2, 8);
+        let set = rig.deploy("test.scribe", KeySpace::Dense { count: 1_000 }, 2, 500);
         rig.submit(Control::Route { shard: set.shard(1), target: RouteTarget::Egress });
         rig.commit_routes();
         rig.drains = false;
-        rig.push(&set.tell_each(&[0, 1, 2, 3], &Stream { to: 4, left }));
-        rig.counts("the backlog", |total| total.handled == 4 * left);
+        rig.push(&set.tell_each(&senders, &Stream { to: 500, left }));
+        rig.counts("the backlog", |total| total.handled == 500 * left);
         rig.submit(Control::Shed { set: set.id });
         rig.counts("shedding", |total| total.dead_total() != 0);
         rig.drains = true;
         rig.counts("the rest", |total| total.in_flight() == 0);
         let (out, dropped) = (rig.egress(), rig.device.total().dead[DeadReason::Overloaded as usize]);
-        assert_eq!(out.len() as u64 + dropped, 4 * left * STREAM_SLOTS);
-        let of_sender = |key| messages(&out).filter(move |slots| slots[0].from_key == key);
-        assert!((0..4).all(|key| of_sender(key).is_sorted_by(|one, next| one[0].hlc < next[0].hlc)), "C3");
+        assert_eq!(out.len() as u64 + dropped, 500 * left * STREAM_SLOTS);
+        let mut last = [0; 500];
+        for first in messages(&out).map(|slots| slots[0]) {
+            assert!(std::mem::replace(&mut last[first.from_key as usize], first.hlc) < first.hlc, "C3");
+        }
     }
 }
 
