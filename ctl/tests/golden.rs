@@ -95,6 +95,11 @@ fn what_needs_no_cluster_is_printed() {
 }
 
 #[test]
+fn rows_of_files_are_checked_without_a_cluster() {
+    check("files.txt");
+}
+
+#[test]
 fn processes_that_cannot_start_say_why() {
     check("processes.txt");
 }
