@@ -66,7 +66,14 @@ fn a_store_that_is_absent_full_or_corrupt_holds_clients_back_until_it_is_repaire
         bank.deposit(0).await?;
 
         std::fs::rename(&store, &away)?;
-        waits(&cluster, &bank, "in the store", || Ok(std::fs::rename(&away, &store)?)).await?;
+        let remount = || {
+            // A write that was under way may have created the folder again. A mount would hide it.
+            if store.exists() {
+                std::fs::remove_dir_all(&store)?;
+            }
+            Ok(std::fs::rename(&away, &store)?)
+        };
+        waits(&cluster, &bank, "moved, emptied or unmounted", remount).await?;
         limit_files(&cluster, Some(0))?;
         waits(&cluster, &bank, "File too large", || limit_files(&cluster, None)).await?;
 
