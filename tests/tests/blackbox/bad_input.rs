@@ -20,7 +20,7 @@ use crate::support::{BINARY, run};
 async fn ringfleet(env: &Env, args: &[&str], folder: &Path) -> Result<Output> {
     let mut command = Command::new(BINARY);
     command.args(args).current_dir(folder).env("RINGFLEET_CONFIG", folder.join("config.yaml"));
-    command.stdin(Stdio::null());
+    command.env("XDG_DATA_HOME", folder).stdin(Stdio::null());
     let output = env.timeout(PATIENCE, env.run_blocking(move || command.output())).await?;
     Ok(output?)
 }
