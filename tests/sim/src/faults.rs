@@ -105,7 +105,8 @@ pub enum Kind {
     DiskFailing,
     /// All nodes are killed at once.
     Outage,
-    /// A node and a client are cut off together until the node is lost, and its writes reach the store only afterwards.
+    /// A node and a client are cut off together until the node is lost. Its writes reach the store late; or a device fails elsewhere, so that
+    /// its group rolls back while it still has its lease, and only the seal of its journal fences it.
     Strand,
     /// The object store fails for one node or for all.
     Store(StoreFault),
@@ -528,7 +529,14 @@ impl Nemesis {
                         self.cut(other, one, lasts_ms);
                     }
                 }
-                cluster.store.inject(StoreFault::Stalled, Some(host), self.rng.between(1_500, lasts_ms));
+                if cluster.scenario.processes > 0 && self.rng.chance(700_000) {
+                    let others: Vec<HostId> = cluster.nodes().filter(|other| *other != host).collect();
+                    let other = *self.rng.pick(&others);
+                    actors::break_device(other);
+                    self.later(About::Suspects(other), lasts_ms, move |cluster| cluster.clear_suspects(other));
+                } else {
+                    cluster.store.inject(StoreFault::Stalled, Some(host), self.rng.between(1_500, lasts_ms));
+                }
                 what = format!("with {}", name_of(stranded[1]));
             }
             Kind::Store(fault) => {

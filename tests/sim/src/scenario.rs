@@ -578,7 +578,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "journal-zombies",
-        about: "journal writers lose their lease while a client still reaches them",
+        about: "journal writers miss a rollback or lose their lease while a client still reaches them",
+        processes: 2,
         fault_every_ms: 3000,
         faults: &[Kind::Strand, Kind::Strand, Kind::CutLink],
         ..JOURNAL

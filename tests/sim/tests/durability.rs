@@ -20,7 +20,7 @@ fn assert_recovers(report: &Report) {
 
 #[test]
 fn a_journaled_group_recovers_every_acknowledged_message() {
-    assert_recovers(&run(&plan("journal", 1, 6)).expect("no trace is written"));
+    assert_recovers(&run(&plan("journal", 2, 8)).expect("no trace is written"));
 }
 
 #[test]
