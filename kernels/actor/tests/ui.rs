@@ -7,8 +7,10 @@ fn full_macros_errors_stand_at_the_users_text_and_say_what_to_write_instead() {
     trybuild::TestCases::new().compile_fail("tests/ui/*.rs");
 }
 
+/// Reads the expected output, which only the test above compares with the compiler's.
 #[test]
-fn one_mistake_gives_one_error() {
+#[ignore = "full tier: macros"]
+fn full_macros_one_mistake_gives_one_error() {
     let cases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ui")).expect("the cases");
     let paths = cases.map(|case| case.expect("a file").path().display().to_string());
     let paths: Vec<String> = paths.filter(|path| path.contains("one_error_") && path.ends_with(".stderr")).collect();
