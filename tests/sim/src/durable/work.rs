@@ -143,15 +143,15 @@ impl Depositor {
         for at in 0..told.len() {
             self.tell(at, &mut told).await?;
         }
-        for at in 0..told.len() {
+        for (at, &count) in told.iter().enumerate() {
             loop {
                 let totals = self.ask(at, &mut asked, SETTLE_TIMEOUT).await;
-                if matches!(totals, Ok(Some(Totals { told: last, open: 0 })) if last == told[at]) {
+                if matches!(totals, Ok(Some(Totals { told: last, open: 0 })) if last == count) {
                     break;
                 }
                 if self.env.now() >= deadline {
                     let key = self.keys.start + at as u64;
-                    return Err(format!("C5: key {key} was told {} messages and ends with {totals:?}", told[at]));
+                    return Err(format!("C5: key {key} was told {count} messages and ends with {totals:?}"));
                 }
                 self.env.sleep(POLL_INTERVAL).await;
             }
