@@ -82,7 +82,18 @@ impl Manifest {
     #[must_use]
     pub fn split(self) -> (ActorSet, PlacementPolicy) {
         let Self { api_version, kind, metadata, spec } = self;
-        let ManifestSpec { actor_type, keys, shards, workers, placement, durability, recovery, restart, on_failure, tenant } = spec;
+        let ManifestSpec {
+            actor_type,
+            keys,
+            shards,
+            workers,
+            placement,
+            durability,
+            recovery,
+            restart,
+            on_failure,
+            tenant,
+        } = spec;
         let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
         let placement = Placement { nodes };
         let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
@@ -99,7 +110,18 @@ impl ActorSet {
         let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
         let PlacementPolicy { device, strategy, colocate_with, rebalance, recovery } = policy;
         let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
-        let spec = ManifestSpec { actor_type, keys, shards, workers, placement, durability, recovery, restart, on_failure, tenant };
+        let spec = ManifestSpec {
+            actor_type,
+            keys,
+            shards,
+            workers,
+            placement,
+            durability,
+            recovery,
+            restart,
+            on_failure,
+            tenant,
+        };
         Manifest { api_version, kind, metadata, spec }
     }
 }
