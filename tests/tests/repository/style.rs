@@ -4,9 +4,10 @@ use crate::text::{Source, Token, file, files};
 
 /// Where time may pass: everybody else waits for a condition, through the environment.
 const SLEEPERS: &[&str] = &["node/env/"];
-/// Where `unsafe` may be allowed: the rings, the devices, the code that the macros emit, and Arrow's C interface.
+/// Where `unsafe` may be allowed: the rings, the devices, the byte layout of records, macro output, and Arrow's C interface.
 const UNSAFE_ALLOWED: &[&str] = &[
     "kernels/abi/",
+    "kernels/actor/src/",
     "kernels/macros/",
     "node/device/",
     "node/cpu/",
@@ -131,7 +132,8 @@ fn folder_of(manifest: &Source) -> &str {
 
 #[test]
 fn no_crate_is_empty() {
-    assert_eq!(stubs(&files("/Cargo.toml"), &files(".rs")), Vec::<String>::new(), "crates without code");
+    // That one only embeds the demo's data sets.
+    assert_eq!(stubs(&files("/Cargo.toml"), &files(".rs")), ["kernels/actors/data/"], "crates without code");
     let manifests = [Source::fabricated("node/Cargo.toml", ""), Source::fabricated("node/cpu/Cargo.toml", "")];
     let code = "//\n".repeat(LINES_MIN);
     let inner = [Source::fabricated("node/cpu/src/lib.rs", &code), Source::fabricated("node/src/lib.rs", "//! Later.")];
