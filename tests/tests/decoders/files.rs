@@ -53,7 +53,7 @@ fn rows_of_text_files() {
     let path = copy.path();
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
-        let decimal_mark = (bytes.len().is_multiple_of(2)).then_some(',');
+        let decimal_mark = bytes.len().is_multiple_of(2).then_some(',');
         let rows = read(bytes, &Options { decimal_mark, ..Options::default() });
         if rows.is_empty() {
             return;
