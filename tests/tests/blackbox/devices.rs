@@ -13,7 +13,8 @@ use ringfleet_abi::KeySpace;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::Session;
 use ringfleet_env::TaskEnd;
-use ringfleet_proto::control::Keys;
+use ringfleet_link::Role;
+use ringfleet_proto::control::{ActorSet, Keys, PlacementPolicy, RebalanceMode};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use tokio::sync::oneshot;
 
@@ -145,7 +146,14 @@ fn a_device_that_is_killed_under_load_costs_the_others_of_its_node_nothing_and_c
             config.devices = vec!["process:cpu:1+process:cpu:1".to_owned()];
         })
         .await?;
-        cluster.apply("counter", Keys::Dense { count: COUNTERS }, SHARDS).await?;
+        // A migration raises the epoch too, so without rebalancing a new epoch means a loss.
+        let (mut set, mut policy) = (ActorSet::new("counter", "counter"), PlacementPolicy::default());
+        (set.spec.keys, set.spec.shards) = (Keys::Dense { count: COUNTERS }, SHARDS);
+        policy.rebalance = RebalanceMode::Manual;
+        let operator = ringfleet::app::Cluster::of(&env, &cluster.local.context(Role::Operator), PATIENCE);
+        let operator = operator.map_err(anyhow::Error::msg)?;
+        let applied = ringfleet::cmd::apply::apply_with_policy(&operator, set, policy, "the test", true).await;
+        applied.map_err(anyhow::Error::msg)?;
         let (before, incarnation) = (cluster.shards("counter").await?, cluster.node("n1").await?.incarnation);
         ensure!([0, 1].iter().all(|device| before.iter().any(|(of, _)| of == device)), "{before:?}");
 
