@@ -61,7 +61,7 @@ pub trait Behaviour: Actor {
 
 /// `A: Handles<M>`: the actor type `A` has a handler of `M`. Implemented by `#[handlers]`, checked where something is told:
 ///
-/// ```compile_fail,E0277
+/// ```compile_fail,E0308
 /// use ringfleet_actor::prelude::*;
 /// # #[message] pub struct Go {}
 /// # #[message] pub struct Other {}
