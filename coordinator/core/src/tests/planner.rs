@@ -38,7 +38,8 @@ fn a_large_set_on_a_large_cluster_is_placed_well_within_a_lease() {
 /// Every set has lost a shard, and is placed by the same record: that once took 9 s.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "what it takes on this machine is measured")]
-fn a_lost_node_with_shards_of_every_set_is_replaced_well_within_a_lease() {
+#[ignore = "full tier: load"]
+fn full_load_a_lost_node_with_shards_of_every_set_is_replaced_well_within_a_lease() {
     let mut state = ClusterState::default();
     let mut index = 0;
     let mut step = |body| {
