@@ -261,10 +261,13 @@ impl Coordinators {
             }
             Err(failure) => {
                 tracing::debug!(%addr, %failure, "coordinator not reached");
+                // A dial that the request's deadline cut short must not hide the cause of the earlier failures.
                 if self.env.now() < deadline {
                     current.failed = Some((addr, self.env.now()));
+                    current.last_failure = Some(failure);
+                } else {
+                    current.last_failure.get_or_insert(failure);
                 }
-                current.last_failure = Some(failure);
                 let round_over = current.next >= self.list(&current).len();
                 if round_over {
                     current.next = 0;

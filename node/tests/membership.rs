@@ -351,6 +351,22 @@ fn a_call_does_not_stay_with_a_coordinator_that_was_set_aside() {
 }
 
 #[test]
+fn a_dial_that_the_deadline_cuts_short_does_not_hide_a_certificate_error() {
+    run(2, async |env| {
+        let coordinator = Coordinator::start(&Cluster::new(&env), "c1", |_| async { None });
+        let stranger = Cluster::new(&env).endpoint(Role::Node, "n1");
+        let coordinators = Coordinators::new(&env, stranger, std::slice::from_ref(&coordinator.addr));
+        let failure = async |limit| coordinators.call(&NodeRequest::ReadClock, limit).await.unwrap_err().to_string();
+        let refused = async { while !failure(Duration::from_millis(300)).await.contains("certificate") {} };
+        env.timeout(LONG, refused).await.expect("the certificate is refused");
+        for limit_us in [100, 200, 400, 800] {
+            let failure = failure(Duration::from_micros(limit_us)).await;
+            assert!(failure.contains("certificate"), "{failure}");
+        }
+    });
+}
+
+#[test]
 fn a_fenced_incarnation_is_told_and_asks_no_more() {
     run(2, async |env| {
         let cluster = Cluster::new(&env);

@@ -65,6 +65,15 @@ struct Progress {
     last: String,
 }
 
+impl Progress {
+    /// A try that the call's deadline cut short must not hide the cause of the earlier failures.
+    fn note_failure(&mut self, why: String, is_cut_short: bool) {
+        if !is_cut_short || self.tries == 1 {
+            self.last = why;
+        }
+    }
+}
+
 /// How a try ended.
 #[allow(clippy::large_enum_variant, reason = "it is returned once per call and never stored")]
 enum Try {
@@ -200,18 +209,19 @@ impl Coordinators {
     /// One try at one coordinator.
     async fn attempt(&self, addr: &str, request: &mut AdminRequest, limit: Duration, progress: &mut Progress) -> Try {
         let deadline = self.env.now() + limit;
+        let is_cut_short = || limit < DIAL_LIMIT_MIN && self.env.now() >= deadline;
         let connection = match self.connection(addr, deadline).await {
             Ok(connection) => connection,
             Err(Dial::Final(error)) => return Try::Final(Err(CallError::Identity(error))),
             Err(Dial::Failed(why)) => {
-                progress.last = why;
+                progress.note_failure(why, is_cut_short());
                 return Try::Next(Next::Now);
             }
         };
         let left = deadline - self.env.now();
         if left.is_zero() {
             // A call without time would count as one that may have been executed.
-            progress.last = format!("{addr}: no time was left for the call");
+            progress.note_failure(format!("{addr}: no time was left for the call"), true);
             return Try::Next(Next::Now);
         }
         request.deadline_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
@@ -224,7 +234,7 @@ impl Coordinators {
             Ok(reply) => reply,
             Err(error) => {
                 progress.may_be_executed |= !error.is_unsent();
-                progress.last = format!("{addr}: {error}");
+                progress.note_failure(format!("{addr}: {error}"), is_cut_short() && error.is_unsent());
                 self.drop_connection(addr, &connection);
                 return Try::Next(Next::Now);
             }
