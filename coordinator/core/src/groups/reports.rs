@@ -93,6 +93,9 @@ impl ClusterState {
             GroupEvent::Sealed { stream } if group.writers.get(&incarnation) == Some(&stream) => {
                 group.roll_back(index, format!("the journal of node {node} was sealed by a reader"));
             }
+            GroupEvent::MessagesLost { recovery } if recovery == group.recovery.as_ref().map_or(0, |last| last.id) => {
+                group.roll_back(index, format!("node {node} lost messages of the group with a broken channel"));
+            }
             // After a failure the leader's backoff applies.
             GroupEvent::JournalLong => group.cut_wanted |= group.cut.is_none() && group.failure.is_none(),
             GroupEvent::Stopping if owned.is_some() => {

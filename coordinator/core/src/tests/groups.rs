@@ -403,3 +403,15 @@ fn a_checkpoint_is_restored_as_a_new_group_in_another_cluster_or_not_at_all() {
     let manifest = new.finish_cut(0);
     assert!(new.info().serving && manifest.streams.iter().all(|stream| stream.prefix == manifest.prefix));
 }
+
+#[test]
+fn lost_messages_roll_the_group_back_once() {
+    let mut fleet = Fleet::journaling();
+    let reporter = fleet.incarnation(2);
+    fleet.tell(reporter, GroupEvent::MessagesLost { recovery: 0 });
+    let recovery = fleet.group().recovery.expect("a rollback");
+    assert!(recovery.cause.contains("n2") && fleet.group().open.is_empty(), "{recovery:?}");
+    fleet.finish_recovery();
+    fleet.tell(reporter, GroupEvent::MessagesLost { recovery: 0 });
+    assert_eq!((fleet.group().recovery.unwrap().id, fleet.group().plan), (recovery.id, None));
+}

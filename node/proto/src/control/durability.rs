@@ -226,6 +226,8 @@ wire! {
         JournalLong,
         /// It is about to stop with shards of the group: hold clients back and take a final checkpoint.
         Stopping,
+        /// Messages between the group's actors were lost since `recovery`, which is 0 before the first.
+        MessagesLost { recovery: u64 },
     }
 }
 

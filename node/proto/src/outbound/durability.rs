@@ -44,6 +44,14 @@ impl Outbound {
             .collect()
     }
 
+    /// Whether a break of the channel to `shard` would lose a message from one of these sets.
+    pub(crate) fn has_sent_from(&self, shard: ShardId, sets: &[u16]) -> bool {
+        let Some(slot) = self.routes.of(shard).and_then(|route| route.channel.checked_sub(1)) else { return false };
+        let channel = &self.channels[slot as usize];
+        let sent = (channel.maybe_through + 1).saturating_sub(channel.base) as usize;
+        channel.unacked.iter().take(sent).any(|envelope| sets.contains(&envelope.from_set))
+    }
+
     /// Reports the unsent messages between these sets lost. The sent ones go when the receiver's new epoch breaks the channel.
     pub(crate) fn drop_between(&mut self, sets: &[u16]) {
         for slot in 0..self.channels.len() as u32 {

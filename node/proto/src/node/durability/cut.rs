@@ -67,6 +67,9 @@ impl NodeProto {
     }
 
     fn try_cut(&mut self, group: &mut Group, cut: Cut) -> Result<Option<Phase>, String> {
+        if group.has_lost_messages {
+            return Err("messages of the group were lost, and it has not rolled back yet".to_owned());
+        }
         if matches!(group.phase, Phase::Waiting) {
             return self.pause_group(group, cut);
         }

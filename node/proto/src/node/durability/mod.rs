@@ -75,6 +75,8 @@ struct Group {
     /// Whether some of them may be welcome now.
     may_invite: bool,
     problem: Option<String>,
+    /// Messages between its actors were lost, so no cut may be recorded before the next rollback.
+    has_lost_messages: bool,
     /// When the pause of a recorded cut began, until it has ended.
     paused_ns: Option<u64>,
     /// The length of the last pause.
@@ -203,10 +205,26 @@ impl NodeProto {
         } else if recovery_of(entry) != recovery_of(&before) || group.recovery.is_some() {
             // It has finished without this node, which owned none of its shards.
             self.outbound.drop_between(&entry.sets);
-            (group.phase, group.recovery) = (Phase::Running, None);
+            (group.phase, group.recovery, group.has_lost_messages) = (Phase::Running, None, false);
         }
         self.see_writers(group);
         self.see_cut(group, before.cut);
+    }
+
+    /// The channel to `shard` is about to break for a sender outside its group. All senders of a node share that channel, so
+    /// the group rolls back if its own messages go with it.
+    pub(super) fn before_channel_breaks(&mut self, shard: ShardId) {
+        let Some(at) = self.durable.role(shard.set).group else { return };
+        let group = &self.durable.groups[at];
+        let is_lost = |&own: &ShardId| self.placement.of(own).is_some_and(|placed| placed.is_on_lost(&self.members));
+        // A rollback that is under way has restored no sender yet, or the report of a lost device will start one.
+        let is_stopping = matches!(group.phase, Phase::Stopping(_));
+        if is_stopping || group.shards.iter().any(is_lost) || !self.outbound.has_sent_from(shard, &group.view.sets) {
+            return;
+        }
+        let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
+        self.durable.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
+        self.durable.groups[at].has_lost_messages = true;
     }
 
     fn freeze_channels(&mut self) {

@@ -7,8 +7,10 @@ use ringfleet_abi::{
 
 use super::net::{Faults, Net, Shape, shard_of};
 use crate::action::Action;
-use crate::control::NodeView;
+use crate::control::durability::{GroupEvent, GroupView};
 use crate::control::view::ShardState;
+use crate::control::{Durability, NodeView};
+use crate::durable::Job;
 use crate::node::leaving::HANDOVER_NS;
 use crate::node::lost::LOST_MS_MAX;
 use crate::node::{DeviceAccount, DeviceConfig, NodeConfig, NodeProto};
@@ -63,12 +65,17 @@ impl Rig {
 
     /// With 2, what coordinators know as two devices are the members of one.
     fn in_groups_of(members: u16) -> Self {
+        Self::with_view(members, |_| ())
+    }
+
+    fn with_view(members: u16, edit: impl FnOnce(&mut NodeView)) -> Self {
         let mut view = Net::new(1, Shape { nodes: 2, devices: 2, ..Shape::SMALL }, Faults::NONE).view;
         for shard in &mut view.shards {
             let node = if shard.index < 2 { 1 } else { 2 };
             (shard.node, shard.incarnation, shard.worker) = (node, u64::from(node), 0);
             shard.device = shard.index % 2;
         }
+        edit(&mut view);
         let device = DeviceConfig { workers: members, members, ingress_capacity: 64, sets_max: usize::MAX };
         let config =
             NodeConfig::new(NodeId(1), Incarnation(1), vec![device; usize::from(2 / members)], vec!["t".into()]);
@@ -252,6 +259,36 @@ fn a_channel_that_broke_for_one_device_holds_back_the_losses_and_releases_of_the
     assert_eq!(rig.reports, [], "C3: the second message may still be taken");
     rig.wait(LEASE_MS + HANDOVER_MS);
     assert_eq!(rig.reports, [(LOST, 1, false), (OTHER, 1, false)]);
+}
+
+#[test]
+fn a_group_is_rolled_back_if_its_messages_go_with_the_channel_of_a_volatile_sender() {
+    let durable = |index| ShardId::new(SetId(2), ShardIndex(index));
+    for group_has_sent in [false, true] {
+        let mut rig = Rig::with_view(1, |view| {
+            view.sets[1].durability = Durability::Snapshot;
+            view.groups.push(GroupView { sets: vec![2], open: vec![2], ..GroupView::default() });
+            view.shards.iter_mut().filter(|shard| shard.set == 2).for_each(|shard| shard.device = OTHER.0);
+        });
+        rig.proto.handle_egress(at_ms(1), LOST, &[message(shard(0), durable(2))]);
+        if group_has_sent {
+            rig.proto.handle_egress(at_ms(1), OTHER, &[message(durable(1), durable(2))]);
+        }
+        rig.settle(at_ms(1));
+        rig.lose(2);
+        rig.wait(2 + LOST_MS_MAX);
+        rig.change(3 + LOST_MS_MAX, |view| (view.groups[0].cut, view.groups[0].cutting) = (view.index, true));
+        let events: Vec<GroupEvent> = std::iter::from_fn(|| rig.proto.poll_job())
+            .filter_map(|job| if let Job::Report { event, .. } = job { Some(event) } else { None })
+            .collect();
+        if group_has_sent {
+            let is_refused =
+                matches!(events[..], [GroupEvent::MessagesLost { recovery: 0 }, GroupEvent::Failed { .. }]);
+            assert!(is_refused, "C5: no checkpoint may hold a state that lacks the message: {events:?}");
+        } else {
+            assert_eq!(events, []);
+        }
+    }
 }
 
 #[test]
