@@ -16,7 +16,7 @@ pub use crate::descriptor::text_hash;
 pub use crate::function::{Device, call, called, code_of, function_code, hash_with, never, run};
 pub use crate::plain::{Align, Aligned, Part, clear_gaps, gaps_are_zero, layout_hash};
 
-use crate::actor::{Actor, Handles};
+use crate::actor::{Accepts, AnyActor, state_fields};
 use crate::bounded::BoundedVec;
 use crate::code::{Code, source_files, ty_of};
 use crate::ctx::Ctx;
@@ -31,8 +31,8 @@ use crate::plain::Plain;
 ///
 /// # Panics
 /// If the slot is too small: a bug of the device.
-pub fn init<A: Actor>(slot: &mut [u8]) {
-    slot[..size_of::<A>()].copy_from_slice(bytemuck::bytes_of(&A::initial().raw()));
+pub fn init<A: AnyActor>(slot: &mut [u8]) {
+    slot[..size_of::<A>()].copy_from_slice(bytemuck::bytes_of(&A::initial_state().raw()));
 }
 
 /// Runs a handler on the state in its slot.
@@ -43,7 +43,10 @@ pub fn init<A: Actor>(slot: &mut [u8]) {
 /// # Panics
 /// If the device handed over a slot that is too small or not aligned: a bug of the device.
 #[inline(always)]
-pub fn with_state<A: Actor>(slot: &mut [u8], handler: impl FnOnce(&mut A) -> Result<(), Fault>) -> Result<(), Fault> {
+pub fn with_state<A: AnyActor>(
+    slot: &mut [u8],
+    handler: impl FnOnce(&mut A) -> Result<(), Fault>,
+) -> Result<(), Fault> {
     let raw = bytemuck::try_from_bytes_mut::<A::Raw>(&mut slot[..size_of::<A>()]);
     let raw = raw.expect("a device hands over state slots that are aligned to 16 bytes");
     if !A::valid(raw) {
@@ -93,7 +96,7 @@ pub const fn kind_of<M: AnyMessage>() -> KindDescriptor {
 
 /// The message of a timer, which the actor itself has to handle.
 #[inline(always)]
-pub fn timer<A: Handles<M>, M: AnyMessage>(message: &M) -> &M {
+pub fn timer<A: Accepts<M>, M: AnyMessage>(message: &M) -> &M {
     message
 }
 
@@ -122,16 +125,16 @@ impl<M: AnyMessage> Probe<M> {
     }
 }
 
-impl<A: Actor> Probe<A> {
+impl<A: AnyActor> Probe<A> {
     /// The actor type's descriptor, without handlers.
     pub const ACTOR: TypeDescriptor = TypeDescriptor {
-        name: A::NAME,
-        width: A::WIDTH,
+        name: A::TYPE_NAME,
+        width: Width::Lane,
         state_bytes: size_of::<A>(),
-        max_sends: A::MAX_SENDS,
-        text_hash: A::TEXT_HASH,
-        layout_hash: layout_hash(A::STATE),
-        state: A::STATE,
+        max_sends: A::SENDS_MAX,
+        text_hash: A::SOURCE_HASH,
+        layout_hash: layout_hash(state_fields::<A>()),
+        state: state_fields::<A>(),
         init: init::<A>,
         code: Code { state: A::TYPE, ..Code::NONE },
         ..NO_ACTOR

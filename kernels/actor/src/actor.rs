@@ -3,42 +3,39 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use bytemuck::CheckedBitPattern;
+use bytemuck::{CheckedBitPattern, NoUninit};
 use ringfleet_abi::ActorKey;
 use ringfleet_abi::hash::fnv1a32;
 
 use crate::address::SetRef;
 use crate::descriptor::{TypeDescriptor, Width};
 use crate::message::AnyMessage;
-use crate::plain::{FieldDescriptor, Plain};
+use crate::plain::{FieldDescriptor, FieldType, Plain};
 
-/// An actor type: the state. Implemented by `#[actor]`.
+/// An actor type: the state. Implemented by `#[actor]`, and the bound for generic code.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an actor type",
     label = "not an actor type",
     note = "put `#[actor(name = \"..\")]` on the struct"
 )]
-pub trait Actor: Plain + CheckedBitPattern {
+pub trait AnyActor: Plain + CheckedBitPattern {
     /// The type's name, and the name of the set that `Type::at(key)` addresses.
-    const NAME: &'static str;
-    /// How much of a GPU works on one message.
-    const WIDTH: Width;
+    const TYPE_NAME: &'static str;
     /// The most messages that one handling may send.
-    const MAX_SENDS: u32;
-    /// The fields of the state, in the order of their offsets.
-    const STATE: &'static [FieldDescriptor];
+    #[doc(hidden)]
+    const SENDS_MAX: u32;
     /// Hash of the struct's text.
     #[doc(hidden)]
-    const TEXT_HASH: u64;
+    const SOURCE_HASH: u64;
 
     /// The state of an actor that has just been activated.
-    fn initial() -> Self;
+    fn initial_state() -> Self;
 
     /// All active actors of the set that is named like this type.
     #[must_use]
     #[inline]
     fn all() -> SetRef<Self> {
-        const { SetRef::named(Self::NAME) }
+        const { SetRef::named(Self::TYPE_NAME) }
     }
 
     /// All active actors of the set `set`.
@@ -54,12 +51,12 @@ pub trait Actor: Plain + CheckedBitPattern {
     message = "`{Self}` has no handlers",
     note = "put `#[handlers]` on an `impl` block of the actor"
 )]
-pub trait Behaviour: Actor {
+pub trait AnyBehaviour: AnyActor {
     /// What a process knows about the type.
-    const DESCRIPTOR: &'static TypeDescriptor;
+    const TYPE_DESCRIPTOR: &'static TypeDescriptor;
 }
 
-/// `A: Handles<M>`: the actor type `A` has a handler of `M`. Implemented by `#[handlers]`, checked where something is told:
+/// `A: Accepts<M>`: the actor type `A` has a handler of `M`. Implemented by `#[handlers]`, checked where something is told:
 ///
 /// ```compile_fail,E0308
 /// use ringfleet_actor::prelude::*;
@@ -78,7 +75,82 @@ pub trait Behaviour: Actor {
     label = "`{Self}` has no handler of this message",
     note = "add `fn on_..(&mut self, m: &{M}, ctx: &mut Ctx)` to its handlers"
 )]
-pub trait Handles<M: AnyMessage>: Actor {}
+pub trait Accepts<M: AnyMessage>: AnyActor {}
+
+/// An actor type whose state has no padding, so that its bytes can be borrowed:
+///
+/// ```
+/// use ringfleet_actor::{Behaviour, Handles, prelude::*};
+/// # use ringfleet_actor::__private::bytemuck;
+///
+/// fn initial_bytes<A: Behaviour + Handles<M>, M: Message>(_: &M) -> (&'static str, Vec<u8>) {
+///     (A::NAME, bytemuck::bytes_of(&A::initial()).to_vec())
+/// }
+///
+/// # #[message] pub struct Go {}
+/// #[actor(name = "test.count")]
+/// #[derive(Default)]
+/// pub struct Count { total: u16 }
+/// # #[handlers] impl Count { fn on_go(&mut self, _m: &Go, _ctx: &mut Ctx) { self.total += 1; } }
+///
+/// assert_eq!(initial_bytes::<Count, _>(&Go {}), ("test.count", vec![0, 0]));
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not an actor type without padding",
+    note = "put `#[actor(name = \"..\")]` on the struct; generic code that also accepts padding uses the bound `AnyActor`"
+)]
+pub trait Actor: AnyActor + NoUninit {
+    /// The type's name, and the name of the set that `Type::at(key)` addresses.
+    const NAME: &'static str = Self::TYPE_NAME;
+    /// How much of a GPU works on one message.
+    const WIDTH: Width = Width::Lane;
+    /// The most messages that one handling may send.
+    const MAX_SENDS: u32 = Self::SENDS_MAX;
+    /// The fields of the state, in the order of their offsets.
+    const STATE: &'static [FieldDescriptor] = state_fields::<Self>();
+    /// Hash of the struct's text.
+    #[doc(hidden)]
+    const TEXT_HASH: u64 = Self::SOURCE_HASH;
+
+    /// The state of an actor that has just been activated.
+    #[must_use]
+    fn initial() -> Self {
+        Self::initial_state()
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<A: AnyActor + NoUninit> Actor for A {}
+
+/// [`AnyBehaviour`] for a state without padding.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no handlers, or its state has padding",
+    note = "generic code that also accepts padding uses the bound `AnyBehaviour`"
+)]
+pub trait Behaviour: Actor + AnyBehaviour {
+    /// What a process knows about the type.
+    const DESCRIPTOR: &'static TypeDescriptor = Self::TYPE_DESCRIPTOR;
+}
+
+#[diagnostic::do_not_recommend]
+impl<A: Actor + AnyBehaviour> Behaviour for A {}
+
+/// [`Accepts`] for a state without padding.
+#[diagnostic::on_unimplemented(
+    message = "actors of type `{Self}` do not handle `{M}`, or their state has padding",
+    note = "generic code that also accepts padding uses the bound `Accepts`"
+)]
+pub trait Handles<M: AnyMessage>: Actor + Accepts<M> {}
+
+#[diagnostic::do_not_recommend]
+impl<A: Actor + Accepts<M>, M: AnyMessage> Handles<M> for A {}
+
+pub(crate) const fn state_fields<A: AnyActor>() -> &'static [FieldDescriptor] {
+    match A::TYPE {
+        FieldType::Struct(_, fields) => fields,
+        _ => &[],
+    }
+}
 
 /// An actor by name: the set's name as a tag, and the key. Made by `Type::at(key)` and `Type::in_set(name, key)`.
 pub struct ActorRef<A> {
@@ -88,12 +160,12 @@ pub struct ActorRef<A> {
     actor: PhantomData<fn() -> A>,
 }
 
-impl<A: Actor> ActorRef<A> {
+impl<A: AnyActor> ActorRef<A> {
     /// The actor `key` of the set that is named like the type.
     #[must_use]
     #[inline]
     pub const fn at(key: ActorKey) -> Self {
-        Self { set_tag: const { fnv1a32(A::NAME.as_bytes()) }, key, actor: PhantomData }
+        Self { set_tag: const { fnv1a32(A::TYPE_NAME.as_bytes()) }, key, actor: PhantomData }
     }
 
     /// The actor `key` of the set `set`.

@@ -9,7 +9,7 @@ use ringfleet_ir::infer::{actor_id, actor_ref, hlc, reply_to, set_id};
 use ringfleet_ir::ty::{Float, Int, Ty};
 use ringfleet_ir::{Error, Externals, Program, Source, Text};
 
-use crate::actor::{Actor, ActorRef};
+use crate::actor::{ActorRef, AnyActor};
 use crate::address::{ReplyTo, Topic};
 use crate::descriptor::{KindDescriptor, TypeDescriptor};
 use crate::function::FunctionCode;
@@ -301,7 +301,7 @@ impl Known for &str {
     }
 }
 
-impl<A: Actor> Known for ActorRef<A> {
+impl<A: AnyActor> Known for ActorRef<A> {
     fn ty(_: &mut Externals) -> Ty {
         actor_ref()
     }

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, TIMER_DELAY_MS_MAX};
 use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId};
 
-use crate::actor::{ActorRef, Handles};
+use crate::actor::{Accepts, ActorRef};
 use crate::address::{ReplyTo, SetRef, Topic};
 use crate::fault::Fault;
 use crate::message::{AnyMessage, envelope, header};
@@ -101,7 +101,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn tell<A: Handles<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Result<(), Fault> {
+    pub fn tell<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Result<(), Fault> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, to.key()), message, Flags::NONE)
     }
 
@@ -151,7 +151,7 @@ impl<'a> Ctx<'a> {
     /// # Errors
     /// [`Fault::TooManySends`] fails the handling.
     #[inline]
-    pub fn broadcast<A: Handles<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
+    pub fn broadcast<A: Accepts<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
     }
 

@@ -81,7 +81,7 @@ pub mod testing;
 #[doc(hidden)]
 pub mod __private;
 
-pub use actor::{Actor, ActorRef, Behaviour, Handles};
+pub use actor::{Accepts, Actor, ActorRef, AnyActor, AnyBehaviour, Behaviour, Handles};
 pub use address::{ReplyTo, SetRef, Topic};
 pub use bounded::{BoundedString, BoundedVec, CapacityError};
 pub use code::Code;
@@ -99,7 +99,7 @@ pub use sends::{SendBuffer, Target};
 /// Everything that a file with actors needs.
 pub mod prelude {
     pub use crate::{
-        Actor, ActorRef, AnyMessage, BoundedString, BoundedVec, Ctx, Message, PaddedMessage, ReplyTo, Topic,
+        Actor, ActorRef, AnyActor, AnyMessage, BoundedString, BoundedVec, Ctx, Message, PaddedMessage, ReplyTo, Topic,
         TypeRegistry, math, types,
     };
     pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
@@ -109,7 +109,7 @@ pub mod prelude {
 #[macro_export]
 macro_rules! types {
     ($($actor:ty),* $(,)?) => {
-        ::std::vec![$(<$actor as $crate::Behaviour>::DESCRIPTOR),*]
+        ::std::vec![$(<$actor as $crate::AnyBehaviour>::TYPE_DESCRIPTOR),*]
     };
 }
 

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use ringfleet_abi::{ActorId, Hlc, SetId};
 
-use crate::actor::{Actor, ActorRef};
+use crate::actor::{ActorRef, AnyActor};
 use crate::fault::Fault;
 use crate::plain::{Part, Plain};
 
@@ -156,7 +156,7 @@ stored! {
     [] Hlc;
     [] SetId;
     [] ActorId;
-    [A: Actor] ActorRef<A>;
+    [A: AnyActor] ActorRef<A>;
     [T: Copy] Option<T>;
     [A: Copy] (A,);
     [A: Copy, B: Copy] (A, B);
@@ -213,7 +213,7 @@ compared! {
     [] Hlc;
     [] SetId;
     [] ActorId;
-    [A: Actor] ActorRef<A>;
+    [A: AnyActor] ActorRef<A>;
 }
 
 impl<T: Compared + ?Sized> Compared for &T {

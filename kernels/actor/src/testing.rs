@@ -9,7 +9,7 @@ use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Failure, Flags, Hlc, Ses
 use ringfleet_ir::Program;
 use ringfleet_ir::interp::{Machine, Sent};
 
-use crate::actor::{Actor, ActorRef, Behaviour, Handles};
+use crate::actor::{Accepts, ActorRef, AnyActor, AnyBehaviour};
 use crate::address::{SetRef, Topic};
 use crate::ctx::Ctx;
 use crate::descriptor::{TypeDescriptor, TypeRegistry};
@@ -53,7 +53,7 @@ impl StateSlot {
     /// # Panics
     /// If the state is of another size, or an enum in it has the number of no variant.
     #[must_use]
-    pub fn read<A: Actor>(&self) -> A {
+    pub fn read<A: AnyActor>(&self) -> A {
         bytemuck::checked::pod_read_unaligned(self.bytes())
     }
 }
@@ -247,22 +247,22 @@ impl Town {
     }
 
     /// Tells an actor something, as a client, and lets the town run until nothing is left to do.
-    pub fn tell<A: Handles<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) {
+    pub fn tell<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) {
         self.enter(to.set_tag(), to.key(), message, 0, Flags::NONE);
     }
 
     /// Tells every active actor of a set, as a client.
-    pub fn broadcast<A: Handles<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) {
+    pub fn broadcast<A: Accepts<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) {
         self.enter(to.set_tag(), 0, message, 0, Flags::BROADCAST);
     }
 
     /// Asks an actor something, as a client, and gives the first slot of its first reply. [`Town::request`] decodes the reply.
-    pub fn ask<A: Handles<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
+    pub fn ask<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
         self.answers(to, message).first().copied()
     }
 
     /// Asks an actor something, as a client, and gives its first reply if that is an `R`.
-    pub fn request<R: AnyMessage, M: AnyMessage>(&mut self, to: ActorRef<impl Handles<M>>, message: &M) -> Option<R> {
+    pub fn request<R: AnyMessage, M: AnyMessage>(&mut self, to: ActorRef<impl Accepts<M>>, message: &M) -> Option<R> {
         R::from_slots(&self.answers(to, message))
     }
 
@@ -284,8 +284,8 @@ impl Town {
 
     /// A copy of an actor's state; `None` if it was never activated.
     #[must_use]
-    pub fn state<A: Behaviour>(&self, key: ActorKey) -> Option<A> {
-        let (set, _) = self.sets.get(&fnv1a32(A::NAME.as_bytes()))?;
+    pub fn state<A: AnyBehaviour>(&self, key: ActorKey) -> Option<A> {
+        let (set, _) = self.sets.get(&fnv1a32(A::TYPE_NAME.as_bytes()))?;
         Some(self.actors.get(&(set.0, key))?.0.read())
     }
 
@@ -302,7 +302,7 @@ impl Town {
     }
 
     /// Asks, and takes the slots of the replies.
-    fn answers<A: Actor, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Vec<Envelope> {
+    fn answers<A: AnyActor, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Vec<Envelope> {
         let (asker, before) = (ActorId::client(CLIENT, self.ask), self.replies.len());
         self.enter(to.set_tag(), to.key(), message, self.ask, Flags::ASK);
         let answers: Vec<_> = self.replies.extract_if(before.., |slot| slot.to() == asker).collect();

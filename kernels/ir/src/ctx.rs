@@ -74,6 +74,22 @@ impl Kind {
     }
 }
 
+/// The type behind the deprecated `raw::CtxCall`. It has this name so that its derives use nothing deprecated.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum ReleasedCall {
+    Tell,
+    Reply,
+    After,
+    Sender,
+    Key,
+    Now,
+    Stop,
+    Fail,
+    Random,
+    RandomBelow,
+}
+
 /// What a call does in the interpreter: from the words of its arguments to the words of its result, or a fault.
 type Run = fn(&mut Handling<'_>, &[u64]) -> Result<[u64; 2], u32>;
 

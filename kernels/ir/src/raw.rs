@@ -262,6 +262,10 @@ pub enum AssignOp {
     Bits(BinaryOp),
 }
 
+/// The calls of `Ctx` that release d847c48 had.
+#[deprecated(note = "calls are entries of `ctx::CALLS`")]
+pub type CtxCall = crate::ctx::ReleasedCall;
+
 /// What an expression is.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names of Rust's own grammar")]

@@ -19,8 +19,8 @@ pub fn check(functions: &[Function]) -> Result<()> {
 /// What is said of a cycle: these call that.
 pub fn recursion(cycle: &str, callee: &str) -> String {
     format!(
-        "recursion: `{cycle}` calls `{callee}`; the stack of a GPU thread is bounded: write a loop, or let the actor tell itself to \
-         go on"
+        "recursion: `{cycle}` calls `{callee}`; a GPU thread has a fixed stack: use a loop, or have the actor send itself \
+         a message"
     )
 }
 

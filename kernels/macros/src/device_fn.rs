@@ -38,7 +38,7 @@ pub fn device_fn(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let mut own = Own { first: None };
     own.visit_block(&item.block);
     if let Some(path) = own.first {
-        return Err(Error::new_spanned(path, "a free function has no `self`: give it what it needs as a parameter"));
+        return Err(Error::new_spanned(path, "a free function has no `self`: pass the value as a parameter"));
     }
     let known = Known { actor: &item.sig.ident, helpers: &[], handlers: &[], handled: &[], is_free: true };
     let function = handlers::function_of(&item, &known)?;

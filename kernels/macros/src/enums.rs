@@ -14,7 +14,7 @@ const VARIANTS_MAX: usize = 256;
 /// `#[plain]` on an enum.
 pub fn plain(item: &ItemEnum) -> Result<TokenStream> {
     if !item.generics.params.is_empty() {
-        return Err(Error::new_spanned(&item.generics, "an enum with `#[plain]` has no parameters"));
+        return Err(Error::new_spanned(&item.generics, "an enum with `#[plain]` cannot be generic"));
     }
     let number = number(item)?;
     let variants = variants(item, &number)?;
@@ -71,13 +71,16 @@ fn number(item: &ItemEnum) -> Result<Ident> {
                 found = Some(number.clone());
                 Ok(())
             }
-            _ => Err(meta.error("an enum with `#[plain]` is held as a `u8`, `u16` or `u32`: write `#[repr(u8)]`")),
+            _ => Err(meta.error("an enum with `#[plain]` is stored as a `u8`, `u16` or `u32`: write `#[repr(u8)]`")),
         })?;
     }
     found.ok_or_else(|| {
         Error::new_spanned(
             &item.ident,
-            format!("say how `{}` is held: write `#[repr(u8)]`, `#[repr(u16)]` or `#[repr(u32)]` above it", item.ident),
+            format!(
+                "`{}` needs an integer representation: write `#[repr(u8)]`, `#[repr(u16)]` or `#[repr(u32)]` above it",
+                item.ident
+            ),
         )
     })
 }
@@ -131,7 +134,7 @@ fn variants(item: &ItemEnum, number: &Ident) -> Result<Vec<(Ident, u32)>> {
         return Err(Error::new_spanned(
             name,
             format!(
-                "no variant of `{name}` is 0, but states may begin as zeroes: give the variant that a new actor has the number 0"
+                "no variant of `{name}` is 0, but state can be zero-initialized: give the default variant the value 0"
             ),
         ));
     }
@@ -149,11 +152,14 @@ fn value_of(variant: &Variant, next: u64) -> Result<u64> {
         ));
     }
     if let Some(attr) = variant.attrs.iter().find(|attr: &&Attribute| attr.path().is_ident("cfg")) {
-        return Err(Error::new_spanned(attr, "variants are always there: builds that differ could not talk"));
+        return Err(Error::new_spanned(
+            attr,
+            "`#[cfg]` is not allowed on a variant: every build must have the same variants",
+        ));
     }
     match &variant.discriminant {
         None => Ok(next),
         Some((_, Expr::Lit(ExprLit { lit: Lit::Int(int), .. }))) => int.base10_parse(),
-        Some((_, other)) => Err(Error::new_spanned(other, "the number of a variant is a literal that is not negative")),
+        Some((_, other)) => Err(Error::new_spanned(other, "a discriminant must be a non-negative integer literal")),
     }
 }

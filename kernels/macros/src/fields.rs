@@ -49,11 +49,7 @@ pub fn check(owner: Owner, item: &syn::ItemStruct, bytes_max: usize) -> Result<F
         syn::Fields::Unnamed(unnamed) => {
             return Err(Error::new_spanned(
                 unnamed,
-                format!(
-                    "the fields of {} have names: write `struct {} {{ name: type, .. }}`",
-                    owner.noun(),
-                    item.ident
-                ),
+                format!("{} needs named fields: write `struct {} {{ name: type, .. }}`", owner.noun(), item.ident),
             ));
         }
     };

@@ -42,10 +42,13 @@ pub fn handlers(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
 
 fn actor_ident(item: &ItemImpl) -> Result<Ident> {
     if let Some((_, path, _)) = &item.trait_ {
-        return Err(Error::new_spanned(path, "handlers stand in an `impl` of the actor itself, not of a trait"));
+        return Err(Error::new_spanned(
+            path,
+            "handlers must be in an inherent `impl` of the actor, not a trait `impl`",
+        ));
     }
     if !item.generics.params.is_empty() {
-        return Err(Error::new_spanned(&item.generics, "an actor type has no parameters"));
+        return Err(Error::new_spanned(&item.generics, "an actor type cannot be generic"));
     }
     match &*item.self_ty {
         Type::Path(path) => match path.path.get_ident() {
@@ -69,9 +72,10 @@ pub fn read(item: &ItemImpl, actor: &Ident, is_actor: bool) -> Result<Program> {
                 Ok(()) => consts.push(constant.clone()),
                 Err(error) => push(&mut errors, error),
             },
-            other => {
-                push(&mut errors, Error::new_spanned(other, "an `impl` with handlers has functions and constants only"))
-            }
+            other => push(
+                &mut errors,
+                Error::new_spanned(other, "an `impl` with handlers can contain only functions and constants"),
+            ),
         }
     }
     let (handlers, helpers): (Vec<&ImplItemFn>, Vec<&ImplItemFn>) =
@@ -84,7 +88,7 @@ pub fn read(item: &ItemImpl, actor: &Ident, is_actor: bool) -> Result<Program> {
             &mut errors,
             Error::new_spanned(
                 actor,
-                format!("`{actor}` handles nothing: add `fn on_..(&mut self, m: &Message, ctx: &mut Ctx)`"),
+                format!("`{actor}` has no handlers: add `fn on_..(&mut self, m: &Message, ctx: &mut Ctx)`"),
             ),
         );
     }
@@ -127,7 +131,7 @@ pub fn function_of(function: &ImplItemFn, known: &Known<'_>) -> Result<Function>
             if !matches!(&*param.pat, Pat::Ident(ident) if ident.by_ref.is_none() && ident.subpat.is_none())
                 && !matches!(&*param.pat, Pat::Wild(_))
             {
-                return Err(Error::new_spanned(&param.pat, "a parameter is a name"));
+                return Err(Error::new_spanned(&param.pat, "a parameter must be an identifier, not a pattern"));
             }
             types::check(&param.ty, Place::Param)?;
             params.push(Param { pat: (*param.pat).clone(), ty: (*param.ty).clone() });
@@ -188,31 +192,28 @@ fn check_qualifiers(function: &ImplItemFn, is_free: bool) -> Result<()> {
     let refuse = |span, text: &str| Err(Error::new(span, text));
     if let Some(token) = &sig.asyncness {
         let text = match is_free {
-            true => "a function for devices runs to its end: it waits for nothing",
-            false => "a handler runs to its end: tell an actor, or use `ctx.after`, instead of waiting",
+            true => "a `#[device_fn]` cannot be `async`",
+            false => "handlers cannot be `async` or await: send a message, or use `ctx.after`",
         };
         return refuse(token.span(), text);
     }
     let (one, many) =
         if is_free { ("a function for devices", "functions for devices") } else { ("a handler", "helpers") };
     if let Some(token) = &sig.unsafety {
-        return refuse(token.span(), &format!("there is no `unsafe` in {one}: everything it can reach is checked"));
+        return refuse(token.span(), &format!("`unsafe` is not allowed in {one}"));
     }
     if let Some(token) = &sig.constness {
-        return refuse(token.span(), &format!("leave `const` out: {many} run on a device"));
+        return refuse(token.span(), &format!("remove `const`: {many} run on a device"));
     }
     if let Some(abi) = &sig.abi {
-        return refuse(abi.span(), &format!("leave `extern` out: {many} run on a device"));
+        return refuse(abi.span(), &format!("remove `extern`: {many} run on a device"));
     }
     if !sig.generics.params.is_empty() || sig.generics.where_clause.is_some() {
         let whose = if is_free { "functions for devices" } else { "functions of an actor" };
-        return refuse(
-            sig.generics.span(),
-            &format!("{whose} have no parameters of types or lifetimes: write the types"),
-        );
+        return refuse(sig.generics.span(), &format!("{whose} cannot be generic: use concrete types"));
     }
     if !is_free && !matches!(function.vis, syn::Visibility::Inherited) {
-        return refuse(function.vis.span(), "functions of an actor are called by messages only: leave `pub` out");
+        return refuse(function.vis.span(), "an actor's functions are reached only through messages: remove `pub`");
     }
     Ok(())
 }
@@ -223,12 +224,12 @@ fn check_attributes(function: &ImplItemFn, is_free: bool) -> Result<()> {
     let harmless = |attr: &Attribute| HARMLESS.iter().any(|name| attr.path().is_ident(name));
     if let Some(attr) = function.attrs.iter().find(|attr| !harmless(attr)) {
         let which = if is_free { "for devices" } else { "of an actor" };
-        return Err(Error::new_spanned(attr, format!("at a function {which} stand documentation and lints only")));
+        return Err(Error::new_spanned(attr, format!("a function {which} can have only doc and lint attributes")));
     }
     let mut inside = Attributes { first: None };
     inside.visit_block(&function.block);
     match inside.first {
-        Some(attr) => Err(Error::new_spanned(attr, "attributes stand at functions, not inside them: leave it out")),
+        Some(attr) => Err(Error::new_spanned(attr, "attributes are not supported inside a function: remove it")),
         None => Ok(()),
     }
 }
@@ -252,7 +253,7 @@ fn handled(function: &ImplItemFn, params: &[Param]) -> Result<Type> {
     if let ReturnType::Type(_, ty) = &sig.output {
         return Err(Error::new_spanned(
             ty,
-            format!("{shape}: it gives nothing; answer with `ctx.reply(&Report {{ .. }})`"),
+            format!("{shape}: it has no return value; reply with `ctx.reply(&Report {{ .. }})`"),
         ));
     }
     if receiver(function) != Receiver::Mut {
@@ -301,7 +302,7 @@ fn check_kinds(program: &Program) -> Result<()> {
             if earlier == text {
                 return Err(Error::new_spanned(
                     name,
-                    format!("`{other}` and `{name}` both handle `{text}`: a message has one handler"),
+                    format!("`{other}` and `{name}` both handle `{text}`: a message can have only one handler"),
                 ));
             }
             if fnv1a16(earlier.as_bytes()) == fnv1a16(text.as_bytes()) {
@@ -353,10 +354,10 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
             #(#functions)*
         }
         // With `for<'a>`, a bound that fails is no error here. It is reported once, elsewhere.
-        #(impl #krate::Handles<#messages> for #actor
-            where for<'a> #actor: #krate::Actor, for<'a> #messages: #krate::AnyMessage {})*
-        impl #krate::Behaviour for #actor {
-            const DESCRIPTOR: &'static #krate::TypeDescriptor = {
+        #(impl #krate::Accepts<#messages> for #actor
+            where for<'a> #actor: #krate::AnyActor, for<'a> #messages: #krate::AnyMessage {})*
+        impl #krate::AnyBehaviour for #actor {
+            const TYPE_DESCRIPTOR: &'static #krate::TypeDescriptor = {
                 #[allow(unused_imports)]
                 use #krate::__private::Fallback as _;
                 #asserts

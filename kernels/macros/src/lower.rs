@@ -58,7 +58,7 @@ pub struct Scope {
 
 /// What is written instead of `helper(&self)`, and of `free(&self)`.
 const HELPER: &str = "make the helper a method: `self.helper(..)`";
-const FREE: &str = "a free function has no `self`: give it the fields that it needs";
+const FREE: &str = "a free function has no `self`: pass the fields as parameters";
 
 const NO_OPTION: &str =
     "a handler cannot construct an `Option`, only unpack one that a method returns; use a sentinel value or a `bool`";
@@ -112,7 +112,7 @@ impl Lowering<'_> {
             syn::Stmt::Macro(stmt) => {
                 Ok(Stmt::Expr { expr: Box::new(self.macro_call(&stmt.mac)?), semi: stmt.semi_token.is_some() })
             }
-            syn::Stmt::Item(item) => refuse(item, "items stand beside the handlers, not inside them"),
+            syn::Stmt::Item(item) => refuse(item, "items cannot be declared inside a handler: move it out"),
         }
     }
 
@@ -214,7 +214,7 @@ impl Lowering<'_> {
             }
             Syntax::Cast(cast) => {
                 if !types::is_scalar(&cast.ty) {
-                    return refuse(&cast.ty, "`as` goes to numbers and `bool`");
+                    return refuse(&cast.ty, "`as` can only cast to a number or `bool`");
                 }
                 ExprKind::Cast { value: self.boxed(&cast.expr)?, ty: (*cast.ty).clone() }
             }
@@ -228,7 +228,7 @@ impl Lowering<'_> {
             }
             Syntax::Block(block) => {
                 if let Some(label) = &block.label {
-                    return refuse(label, "blocks have no labels here: use a loop or a helper with `return`");
+                    return refuse(label, "labelled blocks are not supported: use a loop or a helper with `return`");
                 }
                 ExprKind::Block(self.block(&block.block)?)
             }
@@ -263,9 +263,9 @@ impl Lowering<'_> {
             "println" | "print" | "eprintln" | "dbg" | "format" | "write" => "publish a message",
             "vec" => "use an array or a `BoundedVec`",
             "matches" => return self.expr(&sugar::matches(mac)?),
-            _ => "write out what it stands for",
+            _ => "write out its expansion",
         };
-        refuse(&mac.path, format!("macros do not run in a handler: instead of `{name}!`, {instead}"))
+        refuse(&mac.path, format!("macros are not supported in a handler: instead of `{name}!`, {instead}"))
     }
 
     /// What `.field` or `[index]` is applied to: `self` may stand there alone.
@@ -280,7 +280,7 @@ impl Lowering<'_> {
 
     fn index(&mut self, syntax: &Syntax) -> Result<Box<Expr>> {
         if let Syntax::Range(range) = syntax {
-            return refuse(range, "there are no slices: use one index at a time");
+            return refuse(range, "slices are not supported: use one index at a time");
         }
         self.boxed(syntax)
     }
@@ -302,10 +302,13 @@ impl Lowering<'_> {
         }
         if let Some(ident) = path.path.get_ident() {
             if ident == "self" {
-                return refuse(path, "`self` is used by its fields and helpers only");
+                return refuse(path, "`self` can only be used to access a field or call a helper");
             }
             if self.ctx.as_ref() == Some(ident) {
-                return refuse(path, format!("`{ident}` is used by its methods, and as an argument of helpers"));
+                return refuse(
+                    path,
+                    format!("`{ident}` can only be used to call its methods, or be passed to a helper"),
+                );
             }
             let name = ident.to_string();
             if name == "None" {
@@ -320,7 +323,7 @@ impl Lowering<'_> {
             }
             _ => refuse(
                 path,
-                "a path is a constant or a variant here, such as `u32::MAX`, `Self::LIMIT` or `Mode::Open`",
+                "a path must be a constant or a variant, such as `u32::MAX`, `Self::LIMIT` or `Mode::Open`",
             ),
         }
     }
@@ -328,7 +331,7 @@ impl Lowering<'_> {
     fn constant(&mut self, syntax: &Syntax) -> Result<Box<Expr>> {
         match syntax {
             Syntax::Lit(_) | Syntax::Path(_) => self.boxed(syntax),
-            other => refuse(other, "the length of an array is a literal or a constant"),
+            other => refuse(other, "an array length must be a literal or a constant"),
         }
     }
 
@@ -339,12 +342,12 @@ impl Lowering<'_> {
             (UnOp::Not(_), value) => Ok(ExprKind::Not(self.boxed(value)?)),
             (UnOp::Deref(_), value) => match value {
                 Syntax::Path(path) if path.path.is_ident("self") => {
-                    refuse(unary, "`self` is used by its fields and helpers only")
+                    refuse(unary, "`self` can only be used to access a field or call a helper")
                 }
                 Syntax::Path(_) => Ok(ExprKind::Deref(self.boxed(value)?)),
                 other => refuse(other, "`*` applies only to the name of a reference"),
             },
-            _ => refuse(unary, "this operator is not in the subset"),
+            _ => refuse(unary, "this operator is not supported in a handler"),
         }
     }
 
@@ -403,7 +406,7 @@ impl Lowering<'_> {
         let over = match over {
             Syntax::Range(range) => {
                 let (Some(from), Some(to)) = (&range.start, &range.end) else {
-                    return refuse(range, "the range of a `for` has two ends: write `from..to`");
+                    return refuse(range, "a `for` range needs both bounds: write `from..to`");
                 };
                 let inclusive = matches!(range.limits, syn::RangeLimits::Closed(_));
                 Over::Range { from: self.boxed(from)?, to: self.boxed(to)?, inclusive }
@@ -439,7 +442,7 @@ impl Lowering<'_> {
 
     fn call(&mut self, call: &syn::ExprCall) -> Result<ExprKind> {
         let Syntax::Path(function) = &*call.func else {
-            return refuse(&call.func, "there are no function values: call a helper by its name");
+            return refuse(&call.func, "function values are not supported: call a helper by its name");
         };
         let path = &function.path;
         let segments: Vec<&Ident> = path.segments.iter().map(|segment| &segment.ident).collect();
@@ -493,15 +496,15 @@ impl Lowering<'_> {
             return refuse(call, NO_OPTION);
         }
         if let Some(arguments) = path.segments.iter().find(|segment| !segment.arguments.is_empty()) {
-            return refuse(&arguments.arguments, "there are no generic calls here");
+            return refuse(&arguments.arguments, "generic calls are not supported in a handler");
         }
         let first = segments[0];
         if ["std", "core", "alloc"].iter().any(|library| first == library) {
             return refuse(
                 function,
                 format!(
-                    "`{name}` of the standard library does not run on a device: there are the methods of numbers, such as `a.max(b)`, \
-                     and functions with `#[device_fn]`; your own module `{first}` is `self::{first}`"
+                    "`{name}` of the standard library does not run on a device: use a method of a number, such as `a.max(b)`, \
+                     or a function with `#[device_fn]`; your own module `{first}` is `self::{first}`"
                 ),
             );
         }
@@ -542,10 +545,10 @@ impl Lowering<'_> {
                     Lit::Str(_) => {
                         args.push(expr(ExprKind::Lit { negative: false, lit: lit.lit.clone() }, lit.span())?);
                     }
-                    other => return refuse(other, "the name of the set is a text literal"),
+                    other => return refuse(other, "the set name must be a string literal"),
                 },
                 other if name == "in_set" && at == 0 => {
-                    return refuse(other, "the name of the set is a text literal");
+                    return refuse(other, "the set name must be a string literal");
                 }
                 other => args.push(self.expr(other)?),
             }
@@ -572,7 +575,7 @@ impl Lowering<'_> {
     fn method(&mut self, call: &syn::ExprMethodCall) -> Result<ExprKind> {
         let name = &call.method;
         if let Some(turbofish) = &call.turbofish {
-            return refuse(turbofish, "there are no generic calls here");
+            return refuse(turbofish, "generic calls are not supported in a handler");
         }
         if let Syntax::Path(receiver) = &*call.receiver
             && let Some(ident) = receiver.path.get_ident()
@@ -711,14 +714,14 @@ fn not_in_the_subset(syntax: &Syntax) -> &'static str {
             "only `retain`, `any`, `all` and `position` take a closure in a handler: write a helper function"
         }
         Syntax::Async(_) | Syntax::Await(_) => {
-            "a handler runs to its end: tell an actor, or use `ctx.after`, instead of waiting"
+            "handlers cannot be `async` or await: send a message, or use `ctx.after`"
         }
-        Syntax::Unsafe(_) => "there is no `unsafe` in a handler: everything it can reach is checked",
-        Syntax::Try(_) => "there is no `?`: write a `match` and `ctx.fail(code)`",
-        Syntax::Range(_) => "a range stands in a `for` or in a pattern only",
-        Syntax::Let(_) => "`let` stands alone in the condition of an `if` or a `while`: write a second `if` inside",
-        Syntax::Const(_) => "write the constant beside the handlers",
-        Syntax::RawAddr(_) => "there are no addresses in a handler: hold the value itself",
-        _ => "this is not in the subset of Rust that runs on a device",
+        Syntax::Unsafe(_) => "`unsafe` is not allowed in a handler",
+        Syntax::Try(_) => "`?` is not supported in a handler: write a `match` and `ctx.fail(code)`",
+        Syntax::Range(_) => "a range can only be used in a `for` loop or a pattern",
+        Syntax::Let(_) => "let chains are not supported: nest a second `if`",
+        Syntax::Const(_) => "declare the constant outside the handler",
+        Syntax::RawAddr(_) => "raw pointers are not supported in a handler: use the value itself",
+        _ => "this expression is not supported in a handler",
     }
 }

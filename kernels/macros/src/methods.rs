@@ -48,13 +48,13 @@ pub fn lookup(name: &str) -> Method {
         "unwrap_or" => plain(1),
         "wall_ms" | "counter" => plain(0),
 
-        "unwrap" | "expect" => {
-            Method::Refused("nothing may panic: write `match` with `ctx.fail(code)` for `None`, or `unwrap_or(value)`")
-        }
+        "unwrap" | "expect" => Method::Refused(
+            "a handler cannot panic: write `match` with `ctx.fail(code)` for `None`, or `unwrap_or(value)`",
+        ),
         "wrapping_div" | "wrapping_rem" | "saturating_div" => {
             Method::Refused("it panics on a zero divisor: write `/` or `%`, which fail the actor, or `checked_div`")
         }
-        "clone" | "to_owned" | "copied" | "cloned" => Method::Refused("plain data is `Copy`: leave the call out"),
+        "clone" | "to_owned" | "copied" | "cloned" => Method::Refused("plain data is `Copy`: remove the call"),
         "iter" | "iter_mut" | "into_iter" | "enumerate" | "filter" | "fold" | "sum" | "zip" | "windows" | "chunks"
         | "find" | "count" | "any" | "all" | "position" | "bytes" => Method::Refused(
             "iterators work only in `for x in list.iter()`, optionally with `.enumerate()`, and in `list.iter().any(..)`, `all` and \
@@ -64,7 +64,7 @@ pub fn lookup(name: &str) -> Method {
         "step_by" => Method::Refused("write a `while` loop that adds the step"),
         "map" | "and_then" | "or" | "or_else" | "ok_or" | "map_or" | "unwrap_or_else" | "unwrap_or_default"
         | "is_some_and" => {
-            Method::Refused("an `Option` is taken apart by `match`, `if let`, `let .. else` or `unwrap_or(value)`")
+            Method::Refused("unpack an `Option` with `match`, `if let`, `let .. else` or `unwrap_or(value)`")
         }
         "swap" | "sort" | "sort_unstable" | "fill" | "reverse" | "copy_from_slice" | "extend" => {
             Method::Refused("write a loop over the indices")
@@ -77,9 +77,9 @@ pub fn lookup(name: &str) -> Method {
         "to_le_bytes" | "to_be_bytes" | "to_ne_bytes" => {
             Method::Refused("write shifts and casts, as in `(a >> 8) as u8`, and `swap_bytes` for the other order")
         }
-        "overflowing_add" | "overflowing_sub" | "overflowing_mul" => Method::Refused(
-            "`checked_add` and its kin say whether the result fits, `wrapping_add` and its kin give the lower bits",
-        ),
+        "overflowing_add" | "overflowing_sub" | "overflowing_mul" => {
+            Method::Refused("the `checked_*` methods detect overflow, and the `wrapping_*` methods return the low bits")
+        }
         "ilog2" => Method::Refused("write `u32::BITS - 1 - a.leading_zeros()`, with the type of `a`"),
         "is_multiple_of" => Method::Refused("write `a % b == 0`"),
         "div_ceil" => Method::Refused("write `a / b` and add 1 if `a % b` is not 0"),

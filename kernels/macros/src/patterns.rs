@@ -10,15 +10,15 @@ pub fn check(pat: &Pat, names: &mut Vec<Ident>) -> Result<()> {
         Pat::Wild(_) => Ok(()),
         Pat::Ident(ident) => {
             if ident.by_ref.is_some() {
-                return refuse("references are not stored: leave `ref` out, the value is copied");
+                return refuse("`ref` patterns are not supported: remove `ref` to copy the value");
             }
             if ident.subpat.is_some() {
-                return refuse("`name @ pattern` is not in the subset: match on the pattern and use the value itself");
+                return refuse("`name @ pattern` is not supported: match on the pattern and use the value itself");
             }
             let name = ident.ident.to_string();
             if name.starts_with(|c: char| c.is_uppercase()) && name.contains(char::is_lowercase) && name != "None" {
                 return refuse(
-                    "a variant is written with its enum, such as `Mode::Open`; names begin with a small letter",
+                    "qualify a variant with its enum, such as `Mode::Open`; bindings must start with a lowercase letter",
                 );
             }
             names.push(ident.ident.clone());
@@ -32,7 +32,10 @@ pub fn check(pat: &Pat, names: &mut Vec<Ident>) -> Result<()> {
                     Expr::Path(_) => {}
                     Expr::Unary(unary) if matches!(&*unary.expr, Expr::Lit(_)) => {}
                     other => {
-                        return Err(Error::new_spanned(other, "the ends of a range pattern are literals or constants"));
+                        return Err(Error::new_spanned(
+                            other,
+                            "the bounds of a range pattern must be literals or constants",
+                        ));
                     }
                 }
             }
@@ -46,13 +49,13 @@ pub fn check(pat: &Pat, names: &mut Vec<Ident>) -> Result<()> {
         }
         // A constant or a variant; rustc resolves it.
         Pat::Path(path) if path.qself.is_none() => Ok(()),
-        Pat::Rest(_) => refuse("`..` is not in the subset: write `_` for each"),
-        Pat::Struct(_) | Pat::TupleStruct(_) => {
-            refuse("structs are not taken apart by patterns: use their fields by name")
+        Pat::Rest(_) => refuse("`..` is not supported in a pattern: write `_` for each element"),
+        Pat::Struct(_) | Pat::TupleStruct(_) => refuse("struct patterns are not supported: access the fields by name"),
+        Pat::Reference(_) => refuse("reference patterns are not supported: remove `&` to copy the value"),
+        Pat::Slice(_) => refuse("array patterns are not supported: use indices"),
+        _ => {
+            refuse("the supported patterns are names, `_`, literals, ranges, constants, tuples, `Some(..)` and `None`")
         }
-        Pat::Reference(_) => refuse("references are not stored: leave `&` out, values are copied"),
-        Pat::Slice(_) => refuse("arrays are not taken apart by patterns: use indices"),
-        _ => refuse("patterns are names, `_`, literals, ranges, constants, tuples, `Some(..)` and `None`"),
     }
 }
 

@@ -65,11 +65,11 @@ pub fn handlers(item: TokenStream, error: Error) -> TokenStream {
     let (krate, actor, (first, others)) = (actor_crate(), &item.self_ty, split(error));
     let consts = item.items.iter().filter(|own| item.trait_.is_none() && matches!(own, ImplItem::Const(_)));
     quote! {
-        impl #krate::Behaviour for #actor {
-            const DESCRIPTOR: &'static #krate::TypeDescriptor = #first;
+        impl #krate::AnyBehaviour for #actor {
+            const TYPE_DESCRIPTOR: &'static #krate::TypeDescriptor = #first;
         }
         #others
-        impl<M: #krate::AnyMessage> #krate::Handles<M> for #actor where for<'a> #actor: #krate::Actor {}
+        impl<M: #krate::AnyMessage> #krate::Accepts<M> for #actor where for<'a> #actor: #krate::AnyActor {}
         #[allow(dead_code)]
         impl #actor { #(#consts)* }
     }

@@ -89,16 +89,11 @@ pub fn actor(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<Tok
     Ok(quote! {
         #plain
         #size
-        impl #krate::Actor for #ident {
-            const NAME: &'static str = #name;
-            const WIDTH: #krate::Width = #krate::Width::Lane;
-            const MAX_SENDS: u32 = #max_sends;
-            const STATE: &'static [#krate::FieldDescriptor] = match <Self as #krate::Plain>::TYPE {
-                #krate::FieldType::Struct(_, fields) => fields,
-                _ => &[],
-            };
-            const TEXT_HASH: u64 = #text_hash;
-            fn initial() -> Self {
+        impl #krate::AnyActor for #ident {
+            const TYPE_NAME: &'static str = #name;
+            const SENDS_MAX: u32 = #max_sends;
+            const SOURCE_HASH: u64 = #text_hash;
+            fn initial_state() -> Self {
                 #initial
             }
         }
@@ -142,20 +137,20 @@ impl ActorArguments {
                 if value != "zero" {
                     return Err(Error::new(
                         value.span(),
-                        "`init` is `zero` or left out: then the state is `Default::default()`",
+                        "`init` must be `zero`; without it the initial state is `Default::default()`",
                     ));
                 }
                 arguments.zeroed = true;
             } else {
                 return Err(
-                    meta.error("unknown argument of `#[actor]`: there are `name`, `width`, `max_sends` and `init`")
+                    meta.error("unknown argument of `#[actor]`: expected `name`, `width`, `max_sends` and `init`")
                 );
             }
             Ok(())
         });
         parser.parse2(attr)?;
         arguments.name = name.ok_or_else(|| {
-            Error::new(Span::call_site(), "an actor type has a name: write `#[actor(name = \"shop.cart\")]`")
+            Error::new(Span::call_site(), "an actor type needs a name: write `#[actor(name = \"shop.cart\")]`")
         })?;
         Ok(arguments)
     }
@@ -183,7 +178,7 @@ fn parse_width(meta: &ParseNestedMeta<'_>) -> Result<()> {
     if width == "lane" {
         Ok(())
     } else if width == "warp" || width == "block" {
-        Err(Error::new(width.span(), format!("width `{width}` does not exist yet: write `width = lane`")))
+        Err(Error::new(width.span(), format!("width `{width}` is not supported: write `width = lane`")))
     } else {
         Err(Error::new(width.span(), format!("there is no width `{width}`: write `width = lane`")))
     }
@@ -195,7 +190,9 @@ fn parse_max_sends(meta: &ParseNestedMeta<'_>) -> Result<u32> {
     if max_sends as usize > MAX_SENDS_LIMIT {
         return Err(Error::new(
             lit.span(),
-            format!("one handling sends at most {MAX_SENDS_LIMIT} messages: let the actor tell itself to go on"),
+            format!(
+                "a handler can send at most {MAX_SENDS_LIMIT} messages: have the actor send itself a message to continue"
+            ),
         ));
     }
     Ok(max_sends)
@@ -216,11 +213,11 @@ fn parse_struct(attribute: &str, item: TokenStream) -> Result<ItemStruct> {
     if !item.generics.params.is_empty() {
         return Err(Error::new_spanned(
             &item.generics,
-            format!("a struct with `{attribute}` has no parameters: its layout is fixed; write the types"),
+            format!("a struct with `{attribute}` cannot be generic: its layout is fixed; use concrete types"),
         ));
     }
     if let Some(repr) = item.attrs.iter().find(|attr| attr.path().is_ident("repr")) {
-        return Err(Error::new_spanned(repr, format!("leave `repr` out: `{attribute}` makes the struct `repr(C)`")));
+        return Err(Error::new_spanned(repr, format!("remove `repr`: `{attribute}` makes the struct `repr(C)`")));
     }
     Ok(item)
 }

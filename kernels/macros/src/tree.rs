@@ -312,7 +312,9 @@ impl<'a, 'k> Reader<'a, 'k> {
         match bound.first() {
             Some((name, _)) if of_reference => Err(Error::new(
                 name.span(),
-                format!("references are not stored: write `*` before what is matched, and `{name}` is a copy"),
+                format!(
+                    "a pattern cannot bind a reference: write `*` before the matched value, so that `{name}` is a copy"
+                ),
             )),
             _ => Ok(read),
         }
@@ -352,7 +354,7 @@ impl<'a, 'k> Reader<'a, 'k> {
             Pat::TupleStruct(some) if some.elems.len() == 1 => {
                 raw::Pat::Some(Box::new(self.pat(&some.elems[0], bound)?))
             }
-            other => return Err(Error::new_spanned(other, "this pattern is not in the subset")),
+            other => return Err(Error::new_spanned(other, "this pattern is not supported in a handler")),
         })
     }
 
@@ -362,7 +364,10 @@ impl<'a, 'k> Reader<'a, 'k> {
             syn::Expr::Unary(unary) => match &*unary.expr {
                 syn::Expr::Lit(lit) => raw::End::Lit(literal(&lit.lit, true)?),
                 other => {
-                    return Err(Error::new_spanned(other, "the ends of a range pattern are literals or constants"));
+                    return Err(Error::new_spanned(
+                        other,
+                        "the bounds of a range pattern must be literals or constants",
+                    ));
                 }
             },
             constant => raw::End::Const(self.names.constant(constant.to_token_stream(), constant.span())),
@@ -377,7 +382,7 @@ impl<'a, 'k> Reader<'a, 'k> {
     fn value(&mut self, expr: &Expr) -> Result<raw::Expr> {
         let value = self.expr(expr)?;
         if self.is_reference(&value) {
-            let text = "references are not stored: write `*` before it to copy the value, or act in each branch";
+            let text = "a reference cannot be stored: write `*` before it to copy the value, or act in each branch";
             return Err(Error::new(expr.span, text));
         }
         Ok(value)
@@ -489,7 +494,7 @@ impl<'a, 'k> Reader<'a, 'k> {
                 let len = match &len.kind {
                     ExprKind::Lit { lit: Lit::Int(int), .. } => raw::Len::Literal(int.base10_parse()?),
                     ExprKind::Path(path) => raw::Len::Const(self.names.constant(path.to_token_stream(), path.span())),
-                    _ => return Err(Error::new(len.span, "the length of an array is a literal or a constant")),
+                    _ => return Err(Error::new(len.span, "an array length must be a literal or a constant")),
                 };
                 To::Repeat { element, len }
             }
@@ -554,7 +559,7 @@ impl<'a, 'k> Reader<'a, 'k> {
             ExprKind::Continue { label } => To::Continue { id: self.looping(label.as_ref(), expr.span)? },
             ExprKind::Return(value) => To::Return(value.as_ref().map(|value| self.boxed(value)).transpose()?),
             // `kind` has taken all others.
-            _ => return Err(Error::new(expr.span, "this is not in the subset")),
+            _ => return Err(Error::new(expr.span, "this is not supported in a handler")),
         })
     }
 
@@ -570,7 +575,7 @@ impl<'a, 'k> Reader<'a, 'k> {
             None => self.loops.last(),
             Some(label) => self.loops.iter().rev().find(|(known, _)| known.as_ref() == Some(&label.ident)),
         };
-        found.map(|(_, id)| *id).ok_or_else(|| Error::new(span, "there is no such loop around this"))
+        found.map(|(_, id)| *id).ok_or_else(|| Error::new(span, "no enclosing loop has this label"))
     }
 
     fn path(&mut self, path: &Path, span: Span) -> raw::ExprKind {
@@ -602,7 +607,7 @@ impl<'a, 'k> Reader<'a, 'k> {
         let (tag, key) = match args {
             [key] => (quote!(#function(0).set_tag()), key),
             [Expr { kind: ExprKind::Lit { lit, .. }, .. }, key] => (quote!(#function(#lit, 0).set_tag()), key),
-            _ => return Err(Error::new(span, "an actor is named by its key")),
+            _ => return Err(Error::new(span, "an actor reference takes a key")),
         };
         Ok(raw::ExprKind::Actor { tag: self.names.constant(tag, span), key: self.boxed(key)? })
     }
@@ -684,6 +689,6 @@ fn binary(op: &syn::BinOp) -> Result<raw::BinaryOp> {
         BinOp::Le(_) => raw::BinaryOp::Le,
         BinOp::Gt(_) => raw::BinaryOp::Gt,
         BinOp::Ge(_) => raw::BinaryOp::Ge,
-        other => return Err(Error::new_spanned(other, "this operator is not in the subset")),
+        other => return Err(Error::new_spanned(other, "this operator is not supported in a handler")),
     })
 }

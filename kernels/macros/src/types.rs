@@ -62,8 +62,8 @@ pub fn check(ty: &Type, place: Place) -> Result<()> {
         Type::Reference(_) => refuse("only parameters can have a reference type; omit the type, or copy the value"),
         Type::Path(path) => check_path(ty, path, &refuse),
         Type::Slice(_) => refuse("it has no fixed size; use an array"),
-        Type::ImplTrait(_) | Type::TraitObject(_) => refuse("there are no trait objects; write the type"),
-        Type::BareFn(_) => refuse("there are no function pointers; call a helper by its name"),
+        Type::ImplTrait(_) | Type::TraitObject(_) => refuse("trait objects are not supported; use a concrete type"),
+        Type::BareFn(_) => refuse("function pointers are not supported; call a helper by its name"),
         _ => refuse("use numbers, `bool`, arrays, tuples and plain structs"),
     }
 }
@@ -80,10 +80,10 @@ fn check_path(ty: &Type, path: &syn::TypePath, refuse: &dyn Fn(&str) -> Result<(
         "Vec" | "VecDeque" | "HashMap" | "BTreeMap" | "Box" | "Rc" | "Arc" => {
             refuse("handlers cannot allocate; use `BoundedVec<T, N>`")
         }
-        "Option" | "Result" => refuse(
-            "an `Option` lives only in the `match`, `if let` or `let .. else` that takes it apart; use a value that means none",
-        ),
-        _ if !last.arguments.is_empty() => refuse("types with parameters are not plain data"),
+        "Option" | "Result" => {
+            refuse("an `Option` can only be unpacked, with `match`, `if let` or `let .. else`; use a sentinel value")
+        }
+        _ if !last.arguments.is_empty() => refuse("generic types are not plain data"),
         _ if is_ctx(ty) => Ok(()),
         _ => Ok(()),
     }

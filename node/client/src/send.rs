@@ -2,7 +2,7 @@
 
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{ActorId, ActorKey, Flags, SetId, ShardIndex};
-use ringfleet_actor::{AnyMessage, Handles};
+use ringfleet_actor::{Accepts, AnyMessage};
 
 use crate::error::{TellError, TryTellError};
 use crate::session::{Session, Shared, State, Tell, check};
@@ -53,7 +53,7 @@ impl Session {
     ///
     /// # Errors
     /// [`TellError`]; then it was not taken for any shard.
-    pub async fn broadcast_to<A: Handles<M>, M: AnyMessage>(&self, set: &str, message: &M) -> Result<(), TellError> {
+    pub async fn broadcast_to<A: Accepts<M>, M: AnyMessage>(&self, set: &str, message: &M) -> Result<(), TellError> {
         let set = self.set(set).await?;
         self.broadcast(set, M::DESCRIPTOR.kind, &message.with_payload(<[u8]>::to_vec)).await
     }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringfleet_abi::{ActorKey, SetId};
-use ringfleet_actor::{Actor, ActorRef, AnyMessage, Handles};
+use ringfleet_actor::{Accepts, ActorRef, AnyActor, AnyMessage};
 use tower_service::Service;
 
 use crate::error::{AskError, RefusedReason};
@@ -39,7 +39,7 @@ pub struct Ask<A, M, R> {
     reply: PhantomData<fn() -> R>,
 }
 
-impl<A: Handles<M>, M: AnyMessage, R: AnyMessage> Ask<A, M, R> {
+impl<A: Accepts<M>, M: AnyMessage, R: AnyMessage> Ask<A, M, R> {
     /// An ask that waits at most `timeout` for its reply.
     #[must_use]
     pub fn new(to: ActorRef<A>, message: M, timeout: Duration) -> Self {
@@ -94,7 +94,7 @@ impl Service<Request> for Session {
 
 impl<A, M, R> Service<Ask<A, M, R>> for Session
 where
-    A: Actor + Handles<M> + 'static,
+    A: AnyActor + Accepts<M> + 'static,
     M: AnyMessage + Send + Sync + 'static,
     R: AnyMessage + Send + 'static,
 {

@@ -15,7 +15,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
     ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
 };
-use ringfleet_actor::{Actor, ActorRef, AnyMessage, Handles};
+use ringfleet_actor::{Accepts, ActorRef, AnyActor, AnyMessage};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Endpoint;
 use ringfleet_proto::control::{Directory, TypeReport};
@@ -295,7 +295,7 @@ impl Session {
     ///
     /// # Errors
     /// [`TellError`]; then it was not taken.
-    pub async fn tell_to<A: Handles<M>, M: AnyMessage>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
+    pub async fn tell_to<A: Accepts<M>, M: AnyMessage>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
         let set = self.set_by_tag(to.set_tag()).await?;
         // Copied only if it has to wait.
         let take = |payload: &[u8]| self.shared.take(&[Tell { set, key: to.key(), kind: M::DESCRIPTOR.kind, payload }]);
@@ -350,7 +350,7 @@ impl Session {
     /// [`AskError`]; an answer of another kind is [`AskError::Failed`] with `no_reply`.
     pub async fn ask_of<A, M, R>(&self, of: ActorRef<A>, message: &M, limit: Duration) -> Result<R, AskError>
     where
-        A: Actor + Handles<M>,
+        A: AnyActor + Accepts<M>,
         M: AnyMessage,
         R: AnyMessage,
     {

@@ -1,6 +1,6 @@
 //! Reports of types with strings, vectors, padding and topics, and which changes to them keep their state.
 
-use ringfleet_actor::Behaviour;
+use ringfleet_actor::AnyBehaviour;
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::{StateSlot, Town};
 use ringfleet_proto::control::TypeReport;
@@ -60,8 +60,8 @@ impl Lot {
     }
 }
 
-fn report<A: Behaviour>() -> TypeReport {
-    type_report(A::DESCRIPTOR)
+fn report<A: AnyBehaviour>() -> TypeReport {
+    type_report(A::TYPE_DESCRIPTOR)
 }
 
 #[test]

@@ -28,7 +28,7 @@ struct Round<M, R> {
 /// The first actor that did not answer, and why.
 pub async fn ask_all<A, M, R>(env: &Env, session: &Session, keys: Vec<u64>, question: fn() -> M) -> CtlResult<Vec<R>>
 where
-    A: ringfleet_actor::Handles<M>,
+    A: ringfleet_actor::Accepts<M>,
     M: Message + Send + Sync + 'static,
     R: Message + Send + 'static,
 {
@@ -41,7 +41,7 @@ where
 /// The first actor that did not answer, and why.
 pub async fn ask_each<A, M, R>(env: &Env, session: &Session, questions: Vec<(u64, M)>) -> CtlResult<Vec<R>>
 where
-    A: ringfleet_actor::Handles<M>,
+    A: ringfleet_actor::Accepts<M>,
     M: Message + Send + Sync + 'static,
     R: Message + Send + 'static,
 {
@@ -61,7 +61,7 @@ where
             lock(&round, &mut |round| match answer.take() {
                 Some(Ok(answer)) => round.answers[at] = Some(answer),
                 Some(Err(error)) => {
-                    let attempt = format!("asking {} {key:#x}", A::NAME);
+                    let attempt = format!("asking {} {key:#x}", A::TYPE_NAME);
                     round.failed = Some(CtlError::failed(attempt, chain(&error)));
                 }
                 None => {}

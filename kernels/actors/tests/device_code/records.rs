@@ -2,7 +2,7 @@
 
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::{StateSlot, Town, drive};
-use ringfleet_actor::{ActorId, Behaviour, Envelope, Fault, Flags, Plain, SetId, TypeDescriptor};
+use ringfleet_actor::{ActorId, AnyBehaviour, Envelope, Fault, Flags, Plain, SetId, TypeDescriptor};
 
 use super::compare::{compare, compare_streams};
 use super::host::Stream;
@@ -296,9 +296,9 @@ fn padding_is_zero_in_messages_and_states() {
     };
     let expected = [1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1, 2, 0, b'a', b'b', 0, 0, 0];
     assert_eq!(dirty.with_payload(<[u8]>::to_vec), expected);
-    let mut state = StateSlot::new(Book::DESCRIPTOR);
+    let mut state = StateSlot::new(Book::TYPE_DESCRIPTOR);
     state.bytes_mut()[1..8].fill(0xa5);
-    assert_eq!(drive(Book::DESCRIPTOR, state.bytes_mut(), &slots(Offer::KIND, &expected)).handled, 1);
+    assert_eq!(drive(Book::TYPE_DESCRIPTOR, state.bytes_mut(), &slots(Offer::KIND, &expected)).handled, 1);
     assert_eq!(Book::from_bytes(state.bytes()).expect("its padding is zero").top.best, *dirty);
 }
 
@@ -306,7 +306,7 @@ fn padding_is_zero_in_messages_and_states() {
 fn a_message_of_512_bytes_is_handled_published_and_replied() {
     let page = Page { text: BoundedString::literal(&"é".repeat(255)) };
     let mut town = town();
-    assert_eq!((size_of::<Page>(), Page::SLOTS, Book::DESCRIPTOR.message_slots()), (512, 16, 16));
+    assert_eq!((size_of::<Page>(), Page::SLOTS, Book::TYPE_DESCRIPTOR.message_slots()), (512, 16, 16));
     assert_eq!(town.request(Book::at(1), &page), Some(page));
     assert_eq!(town.take_published(PAGES), [page]);
     assert_eq!(town.take_published(PAGES), []);
@@ -364,8 +364,8 @@ fn a_failure_names_its_file_and_line() {
 
 #[test]
 fn a_descriptor_lists_inferred_messages_and_topics() {
-    let mut sent: Vec<&str> = Book::DESCRIPTOR.sent_messages().iter().map(|kind| kind.name).collect();
+    let mut sent: Vec<&str> = Book::TYPE_DESCRIPTOR.sent_messages().iter().map(|kind| kind.name).collect();
     sent.sort_unstable();
     assert_eq!(sent, ["Batch", "Close", "Handoff", "Offer", "Page", "Top"]);
-    assert_eq!(Book::DESCRIPTOR.topics(), [("test.offers", Offer::KIND), ("test.pages", Page::KIND)]);
+    assert_eq!(Book::TYPE_DESCRIPTOR.topics(), [("test.offers", Offer::KIND), ("test.pages", Page::KIND)]);
 }

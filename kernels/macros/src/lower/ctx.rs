@@ -105,7 +105,7 @@ fn set(syntax: &Syntax) -> Result<Expr> {
         let name = actor.segments.pop().map(|last| last.into_value().ident);
         actor.segments.pop_punct();
         if let Some(name) = name.filter(|name| !actor.segments.is_empty() && (name == "all" || name == "all_in")) {
-            return expr(ExprKind::Set(quote_spanned!(span=> <#actor as #krate::Actor>::#name(#args))), span);
+            return expr(ExprKind::Set(quote_spanned!(span=> <#actor as #krate::AnyActor>::#name(#args))), span);
         }
     }
     refuse(syntax, "the target of a broadcast is `Type::all()` or `Type::all_in(\"set-name\")`")

@@ -12,7 +12,7 @@ use ringfleet_abi::{
     ShardIndex, Status, WorkerIndex,
 };
 use ringfleet_actor::prelude::*;
-use ringfleet_actor::{Handles, TypeDescriptor};
+use ringfleet_actor::{Accepts, TypeDescriptor};
 use ringfleet_env::ManualClock;
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, SteppedDevice};
 
@@ -285,11 +285,11 @@ pub fn make_set(device: &mut impl Device, spec: SetSpec) {
     }
 }
 
-pub fn tell<A: Handles<M>, M: Message>(set: SetId, key: u64, message: &M) -> Envelope {
+pub fn tell<A: Accepts<M>, M: Message>(set: SetId, key: u64, message: &M) -> Envelope {
     message.to_envelope(ActorId::client(SESSION, 0), ActorId::new(set, key), Flags::NONE)
 }
 
-pub fn ask<A: Handles<M>, M: Message>(set: SetId, key: u64, number: u32, message: &M) -> Envelope {
+pub fn ask<A: Accepts<M>, M: Message>(set: SetId, key: u64, number: u32, message: &M) -> Envelope {
     message.to_envelope(ActorId::client(SESSION, number), ActorId::new(set, key), Flags::ASK)
 }
 
@@ -383,7 +383,7 @@ impl Rig {
     }
 
     /// Asks and gives the answer: a reply or a verdict.
-    pub fn ask<A: Handles<M>, M: Message>(&mut self, set: SetId, key: u64, message: &M) -> Envelope {
+    pub fn ask<A: Accepts<M>, M: Message>(&mut self, set: SetId, key: u64, message: &M) -> Envelope {
         self.asked += 1;
         let number = 1_000_000 + self.asked;
         self.run(&[ask::<A, M>(set, key, number, message)]);
