@@ -113,11 +113,11 @@ impl CoordinatorConfig {
             ));
         }
         if self.identity.peer().role() != Role::Coordinator {
-            return Err(format!("the certificate is of {}, not of a coordinator", self.identity.peer()));
+            return Err(format!("the certificate belongs to {}, not to a coordinator", self.identity.peer()));
         }
         if self.identity.peer().name() != self.name || self.identity.peer().cluster() != self.cluster {
             return Err(format!(
-                "the certificate is of {}, not of coordinator `{}` of cluster `{}`",
+                "the certificate belongs to {}, not to coordinator `{}` of cluster `{}`",
                 self.identity.peer(),
                 self.name,
                 self.cluster
@@ -128,11 +128,11 @@ impl CoordinatorConfig {
         }
         let Timing { heartbeat_ms, election_ms_min, election_ms_max, snapshot_every } = self.timing;
         if snapshot_every == 0 {
-            return Err("snapshot_every 0: there must be a record between two snapshots".to_owned());
+            return Err("snapshot_every is 0; it must be at least 1".to_owned());
         }
         if heartbeat_ms == 0 || election_ms_min < 2 * heartbeat_ms || election_ms_max <= election_ms_min {
             return Err(format!(
-                "heartbeat_ms {heartbeat_ms}, election_ms_min {election_ms_min}, election_ms_max {election_ms_max}: each must be above the one before, and two heartbeats must fit into the second"
+                "heartbeat_ms {heartbeat_ms}, election_ms_min {election_ms_min}, election_ms_max {election_ms_max}: they must increase in this order, and election_ms_min must cover two heartbeats"
             ));
         }
         Ok(())

@@ -49,7 +49,7 @@ pub fn stand(own: &Introduction, others: &[(Peer, Option<Introduction>)]) -> Sta
     let (name, addr) = (&own.name, &own.addr);
     let not_added = || {
         Stand::Wait(format!(
-            "coordinator `{name}` is no member of the cluster yet; run `ringfleet coordinators add {name} {addr}`"
+            "coordinator `{name}` is not a member of the cluster yet; run `ringfleet coordinators add {name} {addr}`"
         ))
     };
     let lost_data = |id: u64| {
@@ -68,7 +68,7 @@ pub fn stand(own: &Introduction, others: &[(Peer, Option<Introduction>)]) -> Sta
         }
         if own.initialized {
             return Stand::Stop(format!(
-                "coordinator `{name}` has been removed from the cluster; to have it back, start it with an empty data folder and run `ringfleet coordinators add {name} {addr}`"
+                "coordinator `{name}` has been removed from the cluster; to add it again, start it with an empty data folder and run `ringfleet coordinators add {name} {addr}`"
             ));
         }
         if let Some((id, _)) = leader.members.iter().find(|(_, known)| known == name) {
@@ -167,7 +167,7 @@ impl Standing {
                         }
                     };
                     if waits != told && !waits.is_empty() {
-                        tracing::info!(reason = waits, "not in the group yet");
+                        tracing::info!(reason = waits, "not a cluster member yet");
                     }
                     told.clone_from(&waits);
                     self.group.set_waiting(waits);

@@ -213,7 +213,7 @@ pub enum CommandError {
     #[error("not a command of this version")]
     Magic,
     /// The archive is not the one that was written.
-    #[error("command is damaged: its digest is not the one that was written with it")]
+    #[error("command is damaged: checksum mismatch")]
     Damaged,
     /// The archive cannot be written or read.
     #[error("archiving a command")]

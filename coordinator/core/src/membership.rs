@@ -120,14 +120,14 @@ impl ClusterState {
         self.check_build(name, types)?;
         // Also for a node that has been here before: whoever is gone does not count.
         if self.alive().count() >= MEMBERS_MAX {
-            let message = format!("the cluster has its {MEMBERS_MAX} nodes");
+            let message = format!("the cluster has reached its limit of {MEMBERS_MAX} nodes");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         let taken: usize = self.alive().map(Member::view_bytes_max).sum();
         let more = MemberView::bytes_max(name, data_addr, http_addr, devices.len());
         if taken + more > MEMBERS_VIEW_BYTES_MAX {
             let message = format!(
-                "the nodes of the cluster take {taken} bytes of a view, at most {MEMBERS_VIEW_BYTES_MAX}; the {more} of node `{name}` do not fit (each device and each letter of name and addresses counts)"
+                "the nodes of the cluster take {taken} bytes of a view, at most {MEMBERS_VIEW_BYTES_MAX}; the {more} of node `{name}` do not fit (use fewer devices, or shorter names and addresses)"
             );
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }

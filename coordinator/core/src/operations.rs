@@ -55,7 +55,7 @@ impl Operations {
         outcome: Outcome,
     ) {
         let fingerprint = fingerprint(rules, body).unwrap_or_default();
-        let fresh = self.by_id.insert(operation, Remembered { fingerprint, outcome });
+        let fresh = self.by_id.insert(operation, Remembered { fingerprint, outcome: rules.remembered(outcome) });
         assert!(fresh.is_none(), "C4: an operation is decided once");
         self.by_index.insert(index, operation);
         while self.by_index.len() > OPERATIONS_KEPT {

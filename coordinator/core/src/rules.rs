@@ -24,6 +24,41 @@ impl Rules {
     pub const NEWEST: Self = Self::V2;
 }
 
+/// Refusals are remembered for retries, so their text is replicated state. Each pair is today's phrase and that of [`Rules::V1`].
+const V1_WORDING: &[(&str, &str)] = &[
+    ("has reached its limit of", "has its"),
+    ("the cluster has used all", "the cluster has had its"),
+    ("set ids; ids are", "sets; ids are"),
+    ("use fewer devices, or shorter names and addresses", "each device and each letter of name and addresses counts"),
+    ("session ids are exhausted", "every session number has been used"),
+    ("confirm with --discard-state (discard_state in the API)", "agree with discard_state (ctl: --discard-state)"),
+    ("no live node has the actor type", "no live node carries the actor type"),
+    ("is not supported until every coordinator is upgraded", "is not built yet; only volatile is"),
+    ("tenants are not supported; use `default`", "tenants are not built yet; only `default` is"),
+    ("contains unprintable characters", "has characters that cannot be shown"),
+    ("conflicts with spec.restart; remove spec.restart", "stands beside spec.restart; leave spec.restart out"),
+    ("apply only to the policy", "belong to the policy"),
+    (", the period in which restarts are counted", ": in what time"),
+    (", the limit for that period", ": how many in that time"),
+    (".parent has no effect", ".parent is of no use"),
+    (", the set to notify", ": the set that is told"),
+    ("expected its position as the index, and", "it must have its place as index and"),
+    ("the data belongs to cluster", "the data is of cluster"),
+    ("`, not to `", "`, not of `"),
+];
+
+impl Rules {
+    /// The outcome as every release stores it under these rules.
+    pub(crate) fn remembered(self, mut outcome: Outcome) -> Outcome {
+        if let (Self::V1, Outcome::Refused(refusal)) = (self, &mut outcome) {
+            for (today, released) in V1_WORDING {
+                refusal.message = refusal.message.replace(today, released);
+            }
+        }
+        outcome
+    }
+}
+
 impl ClusterState {
     /// The rules in effect.
     #[must_use]

@@ -75,7 +75,7 @@ impl Sessions {
 impl ClusterState {
     pub(crate) fn open_session(&mut self, role: Role, name: &str) -> Result<Outcome, Refusal> {
         let Some(next) = self.last_session.checked_add(1) else {
-            return Err(Refusal::new(RefusalCode::LimitExceeded, "every session number has been used"));
+            return Err(Refusal::new(RefusalCode::LimitExceeded, "session ids are exhausted"));
         };
         if !is_on(Mutant::SessionReused) || next % 4 != 0 {
             self.last_session = next;

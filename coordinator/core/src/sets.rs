@@ -102,11 +102,11 @@ impl ClusterState {
             return Err(Refusal::new(RefusalCode::TagCollision, message));
         }
         if self.last_set >= SETS_MAX {
-            let message = format!("the cluster has had its {SETS_MAX} sets; ids are never reused");
+            let message = format!("the cluster has used all {SETS_MAX} set ids; ids are never reused");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         if self.sets.len() >= SETS_AT_ONCE_MAX {
-            let message = format!("the cluster has its {SETS_AT_ONCE_MAX} sets; delete one first");
+            let message = format!("the cluster has reached its limit of {SETS_AT_ONCE_MAX} sets; delete one first");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         if self.shards.len() + usize::from(spec.shards) > SHARDS_TOTAL_MAX {
@@ -272,7 +272,7 @@ impl ClusterState {
         let planned = if !discard_state && self.is_movable(SetId(set)) {
             self.request_rescale(index, set).map(|migrates| (Vec::new(), migrates))
         } else {
-            self.plan(set, discard_state, "agree with discard_state (ctl: --discard-state)")
+            self.plan(set, discard_state, "confirm with --discard-state (discard_state in the API)")
                 .map(|releases| (releases, false))
         };
         let (releases, migrates) = match planned {
@@ -436,8 +436,7 @@ impl ClusterState {
             [] => {
                 let known: BTreeSet<&str> =
                     self.alive().flat_map(|member| &member.types).map(|report| report.name.as_str()).collect();
-                let message =
-                    format!("no live node carries the actor type `{actor_type}`; known types: {}", list(known));
+                let message = format!("no live node has the actor type `{actor_type}`; known types: {}", list(known));
                 Err(Refusal::new(RefusalCode::UnknownType, message))
             }
             [one, other, ..] => {

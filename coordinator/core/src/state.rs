@@ -160,7 +160,7 @@ impl ClusterState {
         if self.cluster == cluster {
             return Ok(Outcome::Done);
         }
-        let message = format!("the data is of cluster `{}`, not of `{cluster}`", self.cluster);
+        let message = format!("the data belongs to cluster `{}`, not to `{cluster}`", self.cluster);
         Err(Refusal::new(RefusalCode::WrongCluster, message))
     }
 

@@ -87,11 +87,12 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
     on_failure(&document.metadata.name, spec)?;
     if spec.durability != Durability::Volatile && rules < Rules::V2 {
         let message =
-            format!("spec.durability {:?} is not built yet; only volatile is", spec.durability).to_lowercase();
+            format!("spec.durability {:?} is not supported until every coordinator is upgraded", spec.durability)
+                .to_lowercase();
         return refuse(RefusalCode::UnsupportedDurability, message);
     }
     if spec.tenant != TENANT_DEFAULT {
-        let message = format!("spec.tenant `{}`: tenants are not built yet; only `{TENANT_DEFAULT}` is", spec.tenant);
+        let message = format!("spec.tenant `{}`: tenants are not supported; use `{TENANT_DEFAULT}`", spec.tenant);
         return refuse(RefusalCode::UnsupportedTenant, message);
     }
     within("names in spec.placement.nodes", spec.placement.nodes.len(), 256)?;
@@ -118,7 +119,7 @@ pub(crate) fn store(store: &StoreReport) -> Result<(), Refusal> {
     name("store identity", &store.id)?;
     within("bytes of a store's URL", store.location.len(), STORE_URL_BYTES_MAX)?;
     if store.location.chars().any(char::is_control) {
-        return refuse(RefusalCode::BadRequest, "the store's URL has characters that cannot be shown".to_owned());
+        return refuse(RefusalCode::BadRequest, "the store's URL contains unprintable characters".to_owned());
     }
     Ok(())
 }
@@ -137,10 +138,10 @@ fn on_failure(set: &str, spec: &SetSpec) -> Result<(), Refusal> {
     let Some(OnFailure { policy, max_restarts, window_ms, parent }) = &spec.on_failure else { return Ok(()) };
     let bad = |text: &str| refuse(RefusalCode::BadRequest, format!("spec.on_failure{text}"));
     if spec.restart != Restart::Stop {
-        return bad(" stands beside spec.restart; leave spec.restart out");
+        return bad(" conflicts with spec.restart; remove spec.restart");
     }
     if *policy != FailurePolicy::Restart && (max_restarts.is_some() || window_ms.is_some()) {
-        return bad(": max_restarts and window_ms belong to the policy `restart`");
+        return bad(": max_restarts and window_ms apply only to the policy `restart`");
     }
     match (policy, max_restarts, window_ms, parent) {
         (FailurePolicy::Restart, Some(0), ..) => {
@@ -150,19 +151,21 @@ fn on_failure(set: &str, spec: &SetSpec) -> Result<(), Refusal> {
             let message = format!("spec.on_failure.max_restarts is {restarts}; it must be 1 to {RESTARTS_MAX}");
             return refuse(RefusalCode::LimitExceeded, message);
         }
-        (FailurePolicy::Restart, Some(_), None, _) => return bad(".max_restarts needs window_ms: in what time"),
+        (FailurePolicy::Restart, Some(_), None, _) => {
+            return bad(".max_restarts needs window_ms, the period in which restarts are counted");
+        }
         (FailurePolicy::Restart, None, Some(_), _) => {
-            return bad(".window_ms needs max_restarts: how many in that time");
+            return bad(".window_ms needs max_restarts, the limit for that period");
         }
         (FailurePolicy::Restart, _, Some(0), _) => return bad(".window_ms is 0; it must be at least 1"),
         (FailurePolicy::Restart, None, None, Some(_)) => {
-            return bad(".parent is of no use: without max_restarts every failed actor is restarted");
+            return bad(".parent has no effect: without max_restarts every failed actor is restarted");
         }
         (FailurePolicy::Stop, .., Some(_)) => {
-            return bad(".parent is of no use with the policy `stop`; write `escalate`");
+            return bad(".parent has no effect with the policy `stop`; write `escalate`");
         }
         (FailurePolicy::Escalate, .., None) => {
-            return bad(": the policy `escalate` needs parent: the set that is told");
+            return bad(": the policy `escalate` needs parent, the set to notify");
         }
         _ => {}
     }
@@ -194,7 +197,7 @@ pub fn node_report(
     for (at, device) in devices.iter().enumerate() {
         if usize::from(device.index) != at || device.workers == 0 || device.workers > WORKERS_MAX {
             let message = format!(
-                "device {at} of node `{node}` reports index {} and {} workers; it must have its place as index and 1 to {WORKERS_MAX} workers",
+                "device {at} of node `{node}` reports index {} and {} workers; expected its position as the index, and 1 to {WORKERS_MAX} workers",
                 device.index, device.workers
             );
             return refuse(RefusalCode::BadRequest, message);
@@ -223,9 +226,8 @@ fn gpus(node: &str, devices: &[DeviceReport]) -> Result<(), Refusal> {
             within("bytes of a GPU's name or UUID", text.len(), GPU_TEXT_BYTES_MAX)?;
             if text.chars().any(char::is_control) {
                 let shown = text.escape_debug();
-                let message = format!(
-                    "the name or UUID of a GPU of node `{node}`, `{shown}`, has characters that cannot be shown"
-                );
+                let message =
+                    format!("the name or UUID of a GPU of node `{node}`, `{shown}`, contains unprintable characters");
                 return refuse(RefusalCode::BadRequest, message);
             }
         }

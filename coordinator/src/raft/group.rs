@@ -392,11 +392,11 @@ impl Group {
             *incoming = Some((of, Vec::new()));
         }
         let Some((current, data)) = incoming.as_mut().filter(|(current, _)| *current == of) else {
-            return Err("a piece of a snapshot that is not being received".to_owned());
+            return Err("a snapshot chunk arrived with no transfer in progress".to_owned());
         };
         debug_assert_eq!(*current, of);
         if data.len() as u64 != piece.offset_bytes {
-            return Err(format!("a piece at {} where {} comes next", piece.offset_bytes, data.len()));
+            return Err(format!("a snapshot chunk has offset {}, expected {}", piece.offset_bytes, data.len()));
         }
         data.extend_from_slice(&piece.bytes);
         if (data.len() as u64) < piece.total_bytes {
@@ -513,7 +513,7 @@ impl Group {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Err(e) = self.raft.shutdown().await {
-                tracing::warn!(error = %e, "the raft group did not stop by itself");
+                tracing::warn!(error = %e, "timed out stopping the raft group");
             }
         })
     }

@@ -247,7 +247,7 @@ impl Group {
         };
         let deadline = self.env.now() + Duration::from_secs(1);
         if let Err(error) = self.change(change, deadline).await {
-            tracing::debug!(?error, "members not tended; tried again");
+            tracing::debug!(?error, "membership update failed; will retry");
         }
     }
 
@@ -307,7 +307,7 @@ impl Group {
             Some(_) => {}
             None if who.initialized && !self.is_from_interrupted_add(&who) => {
                 return Err(ChangeError::Refused(format!(
-                    "the data folder of coordinator `{name}` at {addr} has been used; start it with an empty one"
+                    "the data folder of coordinator `{name}` at {addr} is not empty; start it with an empty one"
                 )));
             }
             None => {}
@@ -316,7 +316,9 @@ impl Group {
         if !voters.contains(&who.id) {
             let after = voters.len() + 1;
             if after > PEERS_MAX {
-                return Err(ChangeError::Refused(format!("the cluster has its {PEERS_MAX} coordinators")));
+                return Err(ChangeError::Refused(format!(
+                    "the cluster has reached its limit of {PEERS_MAX} coordinators"
+                )));
             }
             let answering = voters.intersection(&live).count() + 1;
             self.check_quorum(&format!("adding `{name}`"), answering, after)?;

@@ -160,15 +160,15 @@ pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
 /// What is wrong with them.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let Some((header, body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-        return Err("a message of the raft group ends early".to_owned());
+        return Err("a Raft message is truncated".to_owned());
     };
     let [m0, m1, m2, m3, v0, v1, ..] = *header;
     if [m0, m1, m2, m3] != MAGIC {
-        return Err("not a message of the raft group".to_owned());
+        return Err("not a Raft message".to_owned());
     }
     let version = u16::from_le_bytes([v0, v1]);
     if version != VERSION {
-        return Err(format!("the raft group speaks version {version} there and {VERSION} here"));
+        return Err(format!("the peer uses Raft protocol version {version}, this build uses {VERSION}"));
     }
-    postcard::from_bytes(body).map_err(|e| format!("a message of the raft group cannot be read: {e}"))
+    postcard::from_bytes(body).map_err(|e| format!("cannot decode a Raft message: {e}"))
 }

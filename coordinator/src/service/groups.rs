@@ -75,7 +75,7 @@ impl Service {
                 for command in commands {
                     let command = Command::plain(CommandBody::Group(command));
                     if let Err(failure) = self.propose(command, self.env.now() + PROPOSE_LIMIT).await {
-                        tracing::debug!(%failure, "a checkpoint decision was not committed; it is made again");
+                        tracing::debug!(%failure, "a checkpoint decision was not committed; will retry");
                     }
                 }
             }

@@ -40,7 +40,7 @@ impl Service {
                 deadline_ms,
             } => {
                 if name != caller.name {
-                    let message = format!("the certificate is of node `{}`, not of `{name}`", caller.name);
+                    let message = format!("the certificate belongs to node `{}`, not to `{name}`", caller.name);
                     return Err(Failure::refused(RefusalCode::BadName, message));
                 }
                 if cluster != self.cluster {

@@ -167,7 +167,7 @@ impl Service {
                 if let Some(command) = self.next_command(&mut counted)
                     && let Err(failure) = self.place(None, command, self.env.now() + PROPOSE_LIMIT).await
                 {
-                    tracing::debug!(%failure, "a placement decision was not committed; it is made again");
+                    tracing::debug!(%failure, "a placement decision was not committed; will retry");
                 }
                 let _ = self.env.timeout(TICK, self.leases.balancing.changed.notified()).await;
             }

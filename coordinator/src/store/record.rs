@@ -36,7 +36,7 @@ pub enum RecordError {
         found: u8,
     },
     /// It is not what was written.
-    #[error("does not have the digest that was written with it")]
+    #[error("fails its checksum")]
     Digest,
 }
 

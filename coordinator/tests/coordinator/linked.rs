@@ -350,7 +350,7 @@ fn what_cannot_start_says_why_in_one_line() {
 
     let mut of_a_node = config(&env, &authority, folder.path(), free);
     of_a_node.identity = authority.issue(Role::Node, "c1", validity(&env)).unwrap();
-    one_line(start_error(&env, of_a_node), "not of a coordinator");
+    one_line(start_error(&env, of_a_node), "not to a coordinator");
 
     for (name, addr, expected) in [
         ("c2", "c2.test", "`c2.test` must be host:port"),

@@ -225,7 +225,7 @@ fn changes_that_would_lose_the_quorum_or_make_no_sense_are_refused() {
         cluster.operate(5, remove("c3")).await.unwrap();
         // A used folder is of its first group.
         cluster.boot("c3").await;
-        assert!(refused(cluster.operate(6, add("c3")).await).contains("has been used"));
+        assert!(refused(cluster.operate(6, add("c3")).await).contains("is not empty"));
         // An even group works, and the last one stays.
         let removed = cluster.operate(7, remove("c2")).await.unwrap();
         let AdminAnswer::CoordinatorsChanged { coordinators, .. } = removed else { panic!("{removed:?}") };
@@ -276,7 +276,7 @@ fn an_add_that_a_deposed_leader_began_can_be_repeated_but_data_of_another_group_
             learner.handle(&encode(&Letter { to: learner.id(), request }).unwrap()).await;
             cluster.wait_until("it has data", || learner.introduction().members_index == 1).await;
         }
-        assert!(refused(cluster.operate(1, add("c4")).await).contains("has been used"));
+        assert!(refused(cluster.operate(1, add("c4")).await).contains("is not empty"));
         let Ok(AdminAnswer::CoordinatorsChanged { coordinators, .. }) = cluster.operate(2, add("c5")).await else {
             panic!("c5 is refused")
         };

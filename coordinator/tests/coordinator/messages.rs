@@ -37,11 +37,11 @@ fn messages_come_back_as_they_went() {
 #[test]
 fn wrong_headers_and_damaged_bodies_are_errors_and_never_panics() {
     let good = encode(&append()).unwrap();
-    assert!(decode::<Letter>(&good[..5]).unwrap_err().contains("ends early"));
+    assert!(decode::<Letter>(&good[..5]).unwrap_err().contains("truncated"));
     let mut other = good.clone();
     other[4] = 9;
     assert!(decode::<Letter>(&other).unwrap_err().contains("version 9"));
-    assert!(decode::<Letter>(b"RFC1____").unwrap_err().contains("not a message"));
+    assert!(decode::<Letter>(b"RFC1____").unwrap_err().contains("not a Raft message"));
     for seed in 0..20_000u64 {
         let mut bytes = good.clone();
         let at = 8 + (mix64(seed) as usize) % (bytes.len() - 8);

@@ -44,7 +44,9 @@ impl ClusterState {
         }
         let group = self.groups.get(name);
         if group.is_none() && self.groups.len() >= GROUPS_MAX {
-            let message = format!("the cluster has its {GROUPS_MAX} recovery groups; add the set to one of them");
+            let message = format!(
+                "the cluster has reached its limit of {GROUPS_MAX} recovery groups; add the set to one of them"
+            );
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         let mut stores: BTreeMap<Option<&str>, (Option<&StoreReport>, BTreeSet<&str>)> = BTreeMap::new();

@@ -189,7 +189,7 @@ fn policies_of_failure_are_read_and_what_cannot_be_done_is_refused() {
     refused(on_failure(Again, Some(3), None, ""), bad, "max_restarts needs window_ms");
     refused(on_failure(Again, None, Some(3), ""), bad, "window_ms needs max_restarts");
     refused(on_failure(Again, Some(3), Some(0), ""), bad, "window_ms is 0");
-    refused(on_failure(Again, None, None, "top"), bad, "parent is of no use");
+    refused(on_failure(Again, None, None, "top"), bad, "parent has no effect");
     refused(on_failure(Stop, None, None, "top"), bad, "write `escalate`");
     refused(on_failure(Stop, Some(3), None, ""), bad, "belong to the policy `restart`");
     refused(on_failure(Escalate, None, Some(3), "top"), bad, "belong to the policy `restart`");
@@ -209,7 +209,7 @@ fn policies_of_failure_are_read_and_what_cannot_be_done_is_refused() {
     }
     let mut both = document("a", TYPES[0], 4);
     (both.spec.restart, both.spec.on_failure) = (Restart::Restart, Some(on_failure(Stop, None, None, "")));
-    assert!(refusal(cluster.apply(both)).1.contains("beside spec.restart"));
+    assert!(refusal(cluster.apply(both)).1.contains("conflicts with spec.restart"));
 
     let yaml = "{type: t, on_failure: {policy: restart, max_restarts: 3, window_ms: 60000, parent: top}}";
     let spec: ringfleet_proto::control::SetSpec = serde_yaml_ng::from_str(yaml).unwrap();
@@ -479,7 +479,7 @@ fn a_view_of_the_largest_state_fits_into_one_message_and_more_is_refused() {
         } else {
             let (code, message) = refusal(outcome);
             assert_eq!(code, RefusalCode::LimitExceeded);
-            assert!(message.contains(&format!("has its {SETS_AT_ONCE_MAX} sets")), "{message}");
+            assert!(message.contains(&format!("limit of {SETS_AT_ONCE_MAX} sets")), "{message}");
         }
     }
     assert_eq!(state.shards().count(), SHARDS_TOTAL_MAX);

@@ -306,7 +306,7 @@ fn a_report_of_gpus_that_cannot_be_is_refused() {
     assert_eq!(refused(|devices| devices[0].gpus[0].name = "x".repeat(97)).0, RefusalCode::LimitExceeded);
     let (code, text) = refused(|devices| devices[0].gpus[0].name = "a\u{1b}[2J".into());
     assert_eq!(code, RefusalCode::BadRequest);
-    assert!(text.contains("`a\\u{1b}[2J`, has characters that cannot be shown"), "{text}");
+    assert!(text.contains("`a\\u{1b}[2J`, contains unprintable characters"), "{text}");
     let many = refused(|devices| {
         let gpu = devices[0].gpus[0].clone();
         devices[0].gpus = (0..65).map(|at| GpuReport { uuid: format!("GPU-{at}"), ..gpu.clone() }).collect();

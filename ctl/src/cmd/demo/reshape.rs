@@ -77,7 +77,7 @@ pub async fn check(operator: &Cluster, recovered: &Recovered, checks: &mut Check
     let moves: u32 = all.iter().map(|shard| shard.moves).sum();
     let started = |shard: &ShardView| recovered.epochs.get(&shard.shard_id()).copied().unwrap_or(1);
     let reset = all.iter().filter(|shard| shard.epoch != u64::from(shard.moves) + started(shard)).count();
-    let what = "shards migrated with their state before the application ended (C8)";
+    let what = "shards migrated with their state before the application ended";
     checks.check(what, moves > 0 && reset == 0, || format!("{moves} migrations, {reset} shards reset"));
     Ok(())
 }

@@ -65,7 +65,7 @@ impl MessageKind {
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     /// Fewer bytes than a header, or fewer than the header announces.
-    #[error("a control message ends early: {have} bytes of {need}")]
+    #[error("a control message is truncated: {have} bytes of {need}")]
     Truncated {
         /// Bytes that are there.
         have: usize,
@@ -93,7 +93,7 @@ pub enum CodecError {
         expected: Option<MessageKind>,
     },
     /// Longer than [`CONTROL_BYTES_MAX`], or bytes follow the body.
-    #[error("control message of {bytes} bytes where at most {limit} are read")]
+    #[error("control message of {bytes} bytes exceeds the limit of {limit}")]
     Length {
         /// Announced or present bytes.
         bytes: usize,

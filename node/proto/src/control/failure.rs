@@ -49,7 +49,7 @@ refusal_codes! {
     FieldFixed = "field_fixed";
     /// The cluster's rules have no durable sets.
     UnsupportedDurability = "unsupported_durability";
-    /// The tenant is not built yet.
+    /// Tenants are not supported.
     UnsupportedTenant = "unsupported_tenant";
     /// Another set's name has the same tag.
     TagCollision = "tag_collision";
