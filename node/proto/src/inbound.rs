@@ -327,6 +327,12 @@ impl Inbound {
             let Source::Client(session) = sender.source else { continue };
             // A session with messages in a worker is not idle, however long the worker takes.
             if sender.live && sender.outstanding == 0 && now_ns >= sender.last_seen_ns.saturating_add(idle_ns) {
+                // Nor is one whose acknowledgements wait for the journal, however long the store takes (C5).
+                let is_waiting = |&at: &u32| self.filters[at as usize].accepted > self.filters[at as usize].handled;
+                if sender.filters.iter().any(is_waiting) {
+                    self.sources[slot as usize].last_seen_ns = now_ns;
+                    continue;
+                }
                 if sender.generation_max > 0 {
                     let generation = sender.generation_max;
                     self.bury(session.0, generation);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
@@ -29,6 +30,9 @@ pub(super) enum Source {
 pub(super) struct Context {
     pub common: Arc<Common>,
     pub group: String,
+    /// The group's last committed checkpoint.
+    pub committed: AtomicU64,
+    is_store_checked: AtomicBool,
     problems: watch::Sender<BTreeMap<Source, String>>,
 }
 
@@ -45,7 +49,32 @@ pub(crate) async fn report_once(
 
 impl Context {
     pub(super) fn new(common: Arc<Common>, group: String) -> Self {
-        Self { common, group, problems: watch::Sender::default() }
+        Self {
+            common,
+            group,
+            committed: AtomicU64::new(0),
+            is_store_checked: AtomicBool::new(false),
+            problems: watch::Sender::default(),
+        }
+    }
+
+    /// Waits, before this node's first write, until its store has the group's last checkpoint. An old copy of the store has the same
+    /// identity, but no recovery would read what is written there.
+    pub(super) async fn check_store(&self, prefix: &str, mut attempts: Attempts<'_>) {
+        while !self.is_store_checked.load(Ordering::Relaxed) {
+            // The first checkpoint is committed only if its manifest's writer sees every part.
+            let found = match self.committed.load(Ordering::Relaxed) {
+                0 => Ok(()),
+                id => self.common.store.find(prefix, id).await.map(drop),
+            };
+            match found {
+                Ok(()) => self.is_store_checked.store(true, Ordering::Relaxed),
+                Err(error @ StoreError::Missing { .. }) => {
+                    attempts.failed(&format!("{error}; this node may use an old copy of the store")).await;
+                }
+                Err(error) => attempts.failed(&error).await,
+            }
+        }
     }
 
     pub(super) fn count(&self, change: impl FnOnce(&mut GroupMetrics)) {
@@ -116,7 +145,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Shows the error and waits before the next attempt.
-    pub(super) async fn failed(&mut self, error: &StoreError) {
+    pub(super) async fn failed(&mut self, error: &(impl ToString + Sync)) {
         self.context.count(|metrics| metrics.errors += 1);
         self.context.set_problem(self.source, Some(error.to_string()));
         self.backoff = Backoff::new(RETRY_FIRST, RETRY_MAX).after(self.backoff);

@@ -20,6 +20,8 @@ pub(super) async fn write(
     stream: StreamRef,
     mut segments: mpsc::UnboundedReceiver<Vec<JournalRecord>>,
 ) {
+    let attempts = Attempts::new(&context, Source::Journal);
+    noting_slowness(&context, context.check_store(&stream.prefix, attempts)).await;
     let mut writer = context.common.store.journal(&stream);
     while let Some(records) = segments.recv().await {
         let began = context.common.env.now();
@@ -40,20 +42,21 @@ pub(super) async fn write(
     }
 }
 
+async fn noting_slowness<T>(context: &Context, operation: impl Future<Output = T>) -> T {
+    let mut operation = pin!(operation);
+    if let Ok(result) = context.common.env.timeout(SLOW, &mut operation).await {
+        return result;
+    }
+    let reason = format!("the store is slow: a journal write has taken more than {SLOW:?}");
+    context.set_problem(Source::Journal, Some(reason));
+    operation.await
+}
+
 /// Retries until the records are durable. Returns false if the stream is sealed.
 async fn append(context: &Context, writer: &mut JournalWriter, records: &[JournalRecord]) -> bool {
     let mut attempts = Attempts::new(context, Source::Journal);
     loop {
-        let mut attempt = pin!(writer.append(records));
-        let result = match context.common.env.timeout(SLOW, &mut attempt).await {
-            Ok(result) => result,
-            Err(_) => {
-                let reason = format!("the store is slow: a journal write has taken more than {SLOW:?}");
-                context.set_problem(Source::Journal, Some(reason));
-                attempt.await
-            }
-        };
-        match result {
+        match noting_slowness(context, writer.append(records)).await {
             Ok(_) => return true,
             Err(StoreError::Sealed { .. }) => return false,
             Err(error) => attempts.failed(&error).await,

@@ -8,6 +8,7 @@ mod upload;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_actor::TypeRegistry;
@@ -102,6 +103,7 @@ impl Tasks {
     fn follow(&mut self, group: &GroupView, incarnation: u64) {
         let is_writer = |id: u64| group.writers.iter().any(|it| (it.id, it.incarnation) == (id, incarnation));
         let recovery = group.recovery.as_ref().map(|recovery| recovery.id);
+        self.context.committed.store(group.committed, Ordering::Relaxed);
         self.journal.take_if(|(id, ..)| !is_writer(*id));
         // The task that committed a checkpoint has yet to hear so.
         self.upload.take_if(|(id, _)| *id != group.committed && !(group.cutting && *id == group.cut));

@@ -103,6 +103,22 @@ fn what_a_device_refuses_goes_back_and_is_not_acknowledged() {
 }
 
 #[test]
+fn a_session_that_waits_for_the_journal_does_not_expire() {
+    let mut inbound = Inbound::new(InboundConfig { session_idle_ms: 10, ..InboundConfig::default() });
+    let source = client(&mut inbound, 7, 0);
+    let filter = filter_of(&mut inbound, source, &run(1, 1, 1, 1));
+    inbound.accept(filter, 1);
+    inbound.lose(source, filter, 1, 1);
+    inbound.expire(100 * NS_PER_MS);
+    answers(&mut inbound);
+    inbound.confirm(filter, 1);
+    let ack = Answer::Ack { shard: shard(), generation: 1, accepted_through: 1, handled_through: 1 };
+    assert_eq!(answers(&mut inbound), [ack]);
+    inbound.expire(200 * NS_PER_MS);
+    assert_eq!(inbound.sizes(), (0, 0));
+}
+
+#[test]
 fn an_expired_session_is_told_so_and_begins_no_fresh_channel() {
     let config = InboundConfig { session_idle_ms: 10, ..InboundConfig::default() };
     let mut inbound = Inbound::new(config);

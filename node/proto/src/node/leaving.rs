@@ -210,7 +210,7 @@ impl NodeProto {
 
     /// Reports lost what has waited for too long, or for itself (C9). Says whether there was any.
     fn give_up_left(&mut self, now_ns: u64) -> bool {
-        let Self { leaving, outbound, members, placement, config, .. } = self;
+        let Self { leaving, outbound, sets, members, placement, config, .. } = self;
         let nobody_runs = |shard| {
             let placed = placement.of(shard).filter(|placed| placed.incarnation == config.incarnation.0);
             placed.is_some_and(|placed| placed.is_on_lost(members))
@@ -237,10 +237,9 @@ impl NodeProto {
         }
         losing.sort_unstable_by_key(|(mark, shard)| (mark.shard(), *shard));
         for channel in losing.chunk_by(|(one, _), (next, _)| one.shard() == next.shard()) {
-            self.before_channel_breaks(channel[0].0.shard());
             let is_lost = |shard| channel.binary_search_by_key(&shard, |(_, shard)| *shard).is_ok();
-            let of_it = |envelope: &Envelope| sender(&self.sets, envelope).is_some_and(is_lost);
-            self.outbound.lose(&channel[0].0, LostReason::ShardRestarted, of_it);
+            let of_it = |envelope: &Envelope| sender(sets, envelope).is_some_and(is_lost);
+            outbound.lose(&channel[0].0, LostReason::ShardRestarted, of_it);
         }
         if too_late {
             self.quiet_ns = self.quiet_ns.max(self.lease_end_ns + HANDOVER_NS);

@@ -162,13 +162,13 @@ pub enum ProtocolError {
     #[error("a frame on a link that is not up")]
     UnknownLink,
     /// The frame is about another source than the link's (C11).
-    #[error("a frame of another identity than the link's")]
+    #[error("the frame's sender does not match the link's identity")]
     WrongSource,
     /// The frame may not travel on this lane or between these peers.
-    #[error("a frame of this kind may not travel here")]
+    #[error("unexpected frame kind on this stream")]
     WrongLane,
     /// The shell went on reading data although it was told not to.
-    #[error("too many frames wait for the view or the lease")]
+    #[error("too many frames are waiting for the directory or the lease")]
     TooManyHeld,
 }
 

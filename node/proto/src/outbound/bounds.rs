@@ -173,6 +173,8 @@ impl Outbound {
 
     /// Whether a live node has the shard, whether or not it takes messages now.
     fn has_owner(&self, shard: ShardId) -> bool {
-        self.routes.of(shard).is_some_and(|route| self.peers.find(Incarnation(route.incarnation)).is_some())
+        self.routes
+            .of(shard)
+            .is_some_and(|route| route.durable || self.peers.find(Incarnation(route.incarnation)).is_some())
     }
 }

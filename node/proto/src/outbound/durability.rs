@@ -1,5 +1,7 @@
 //! Channels to durable sets: frozen and recorded for a cut, purged by a rollback (C5).
 
+use std::collections::BTreeSet;
+
 use ringfleet_abi::{LostReason, SetId, ShardId};
 
 use super::Outbound;
@@ -44,12 +46,13 @@ impl Outbound {
             .collect()
     }
 
-    /// Whether a break of the channel to `shard` would lose a message from one of these sets.
-    pub(crate) fn has_sent_from(&self, shard: ShardId, sets: &[u16]) -> bool {
-        let Some(slot) = self.routes.of(shard).and_then(|route| route.channel.checked_sub(1)) else { return false };
-        let channel = &self.channels[slot as usize];
-        let sent = (channel.maybe_through + 1).saturating_sub(channel.base) as usize;
-        channel.unacked.iter().take(sent).any(|envelope| sets.contains(&envelope.from_set))
+    /// The sending and the durable receiving set of each message that a broken channel has lost since the last call.
+    pub(crate) fn take_durable_losses(&mut self) -> BTreeSet<(u16, SetId)> {
+        std::mem::take(&mut self.durable_losses)
+    }
+
+    pub(crate) fn forget_losses_to(&mut self, sets: &[u16]) {
+        self.durable_losses.retain(|(_, to)| !sets.contains(&to.0));
     }
 
     /// Reports the unsent messages between these sets lost. The sent ones go when the receiver's new epoch breaks the channel.

@@ -40,7 +40,7 @@ mod types;
 pub(crate) use leaving::Mark;
 pub use types::{EnqueueError, GiveUpError, OutboundConfig, OutboundEvent, OutboundStats};
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, SetId, ShardId};
@@ -65,6 +65,8 @@ struct Route {
     resident: bool,
     /// Whether these are a client's messages to a journaled set. Their channel survives a failover (C5).
     journaled: bool,
+    /// Whether these are a node's messages to a durable set. They wait for an owner however long it takes (C5).
+    durable: bool,
     /// Slot of the channel + 1, 0: none.
     channel: u32,
 }
@@ -96,6 +98,8 @@ pub struct Outbound {
     paused_next: u64,
     /// Sets to which nothing is sent during a cut or a recovery.
     frozen: Vec<SetId>,
+    /// The sending and the durable receiving set of messages that broken channels have lost.
+    durable_losses: BTreeSet<(u16, SetId)>,
     stats: OutboundStats,
     events: VecDeque<OutboundEvent>,
     with_events: bool,
@@ -125,6 +129,7 @@ impl Outbound {
             paused: Vec::new(),
             paused_next: u64::MAX,
             frozen: Vec::new(),
+            durable_losses: BTreeSet::new(),
             stats: OutboundStats::default(),
             events: VecDeque::new(),
             with_events: true,
@@ -493,6 +498,9 @@ impl Outbound {
         let (shard, generation, after_seq) = (channel.shard, channel.generation, channel.base - 1);
         let messages = channel.break_at(lost_through, self.generation);
         self.removed(slot, messages.len() as u64);
+        if self.routes.of(shard).is_some_and(|route| route.durable) {
+            self.durable_losses.extend(messages.iter().map(|message| (message.from_set, shard.set)));
+        }
         if is_on(Mutant::LossUntold) {
             return;
         }

@@ -7,8 +7,12 @@ use super::channel::{Gate, Target};
 use super::{Outbound, Route};
 use crate::control::view::{Fence, ShardState};
 use crate::control::{Durability, NodeView};
+use crate::limits::SESSION_IDLE_MS;
 use crate::map::IdMap;
-use crate::now::Now;
+use crate::now::{NS_PER_MS, Now};
+
+/// How long a client may resend a channel's first message to another owner, with a margin for clock drift.
+const RESEND_MS_MAX: u64 = SESSION_IDLE_MS / 10 * 9;
 
 impl Outbound {
     /// Adopts a view. An older one than the last is ignored.
@@ -77,7 +81,8 @@ impl Outbound {
         let old = std::mem::take(&mut self.routes);
         for set in &view.sets {
             let journaled = self.source.is_client() && set.durability == Durability::Journal;
-            self.routes.add_set(set.set_id(), set.shards, Route { journaled, ..Route::default() });
+            let durable = !self.source.is_client() && set.durability != Durability::Volatile;
+            self.routes.add_set(set.set_id(), set.shards, Route { journaled, durable, ..Route::default() });
         }
         let live: IdMap<u64, ()> = view.members.iter().map(|member| (member.incarnation, ())).collect();
         for shard in &view.shards {
@@ -89,6 +94,7 @@ impl Outbound {
                 origin: Epoch(shard.epoch.saturating_sub(shard.moves.into())),
                 resident: shard.state == ShardState::Resident && live.contains_key(&shard.incarnation),
                 journaled: route.journaled,
+                durable: route.durable,
                 channel: 0,
             };
         }
@@ -122,7 +128,10 @@ impl Outbound {
             let gone = view.fence(self.peers.of(target.peer).incarnation) == Fence::Fenced;
             if gone || route.epoch > target.epoch {
                 let has_migrated = route.resident && route.origin <= target.epoch;
-                if channel.used() && !has_migrated && !route.journaled {
+                // The old owner may have expired this session's filter, and the new one would take a resend from 1 for new messages.
+                let waited_ms = self.now.mono_ns.saturating_sub(channel.waits_since_ns) / NS_PER_MS;
+                let is_stale = self.source.is_client() && channel.base == 1 && waited_ms >= RESEND_MS_MAX;
+                if channel.used() && (is_stale || !has_migrated && !route.journaled) {
                     let reason = if gone { LostReason::NodeLost } else { LostReason::ShardRestarted };
                     let through =
                         if is_on(Mutant::ExecutedSentAgain) { channel.base - 1 } else { channel.maybe_through };

@@ -113,6 +113,25 @@ fn busy(attempt: u32, at: u64) -> Answer {
 }
 
 #[test]
+fn a_journaled_channel_is_resent_after_a_failover_unless_its_filter_may_have_expired() {
+    let journaled = |index, owner, epoch, members: &[Incarnation]| {
+        let mut view = view(index, owner, epoch, members);
+        view.sets[0].durability = Durability::Journal;
+        view
+    };
+    for (waited_ms, is_resent) in [(60_000, true), (crate::limits::SESSION_IDLE_MS, false)] {
+        let mut outbound = client(OutboundConfig::default());
+        outbound.handle_view(at_ms(0), &journaled(11, A, 1, &[A, B]));
+        send(&mut outbound, 3);
+        assert_eq!(sent(&mut outbound).len(), 1);
+        outbound.handle_view(at_ms(waited_ms), &journaled(12, B, 2, &[B]));
+        outbound.peer_up(at_ms(waited_ms), B);
+        let is_lost = matches!(events(&mut outbound)[..], [OutboundEvent::Lost { .. }]);
+        assert_eq!((sent(&mut outbound).len() == 1, is_lost), (is_resent, !is_resent), "after {waited_ms} ms");
+    }
+}
+
+#[test]
 fn messages_of_many_shards_share_a_frame() {
     let mut outbound = client(OutboundConfig::default());
     for key in 0..100 {

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::LocalConfig;
 use ringfleet_env::Env;
 use ringfleet_tests::cluster::PATIENCE;
+use rustix::process::{Pid, Signal, kill_process};
 
 const BUCKET: &str = "state";
 const USER: &str = "ringfleet-test";
@@ -40,6 +41,10 @@ impl Minio {
             env.sleep(Duration::from_millis(100)).await;
         }
         Ok(minio)
+    }
+
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.server), signal)?)
     }
 
     /// Makes it the store of a cluster. The processes get this endpoint and these keys, and no other environment.

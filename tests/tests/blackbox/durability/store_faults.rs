@@ -1,15 +1,17 @@
-//! A store that is absent, full, damaged or another one: clients wait, `status` says why, and nothing false is acknowledged.
+//! A store that is slow, absent, full, damaged or another one: clients wait, `status` says why, and nothing false is acknowledged.
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::Kind;
 use ringfleet_proto::control::Durability;
 use ringfleet_tests::bank::{self, Bank};
-use ringfleet_tests::cluster::TestCluster;
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
+use super::minio::Minio;
 use super::{ctl, host, printed, small, start_nodes, stop_nodes};
 use crate::support::{BINARY, run};
 
@@ -92,6 +94,59 @@ fn a_store_that_is_absent_full_or_corrupt_holds_clients_back_until_it_is_repaire
         cluster.local.start_all()?;
         waits(&cluster, &bank, &corrupt, || Ok(std::fs::write(&path, intact)?)).await?;
         start_nodes(&mut cluster).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_a_stalled_s3_server_holds_clients_back_until_it_answers() {
+    run(async |env| {
+        let minio = Minio::start(&env).await?;
+        let cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            config.lease_ms = None;
+            minio.serve(config);
+        })
+        .await?;
+        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 300)).await?;
+        bank.deposit(0).await?;
+        minio.signal(Signal::STOP)?;
+        waits(&cluster, &bank, "the store is slow", || minio.signal(Signal::CONT)).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn a_node_with_an_old_copy_of_the_store_acknowledges_nothing() {
+    run(async |env| {
+        let folder = tempfile::tempdir()?;
+        let (link, copy) = (folder.path().join("store"), folder.path().join("copy"));
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            config.lease_ms = None;
+            config.hosts = vec![host(&[]), host(&[]), host(&["env", &format!("RINGFLEET_STORE={}", link.display())])];
+        })
+        .await?;
+        let store = cluster.local.folder().join("store");
+        cluster.local.kill("n2").await?;
+        std::fs::remove_dir_all(&link)?;
+        ensure!(Command::new("cp").arg("-a").args([&store, &link]).status()?.success());
+        cluster
+            .until("n2 to be lost", async || Ok(cluster.client.directory(PATIENCE).await?.members.len() == 1))
+            .await?;
+        let mut set = bank::manifest(Durability::Journal, 600_000);
+        set.spec.shards = 1;
+        let bank = Bank::open(&cluster, set).await?;
+        bank.deposit(0).await?;
+
+        start_nodes(&mut cluster).await?;
+        printed(&cluster, "drain node n1", 0)?;
+        let share = || {
+            std::fs::rename(&link, &copy)?;
+            Ok(std::os::unix::fs::symlink(&store, &link)?)
+        };
+        waits(&cluster, &bank, "an old copy of the store", share).await?;
         cluster.stop().await
     });
 }

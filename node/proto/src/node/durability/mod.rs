@@ -195,6 +195,11 @@ impl NodeProto {
         group.shards = shards().filter(|shard| shard.incarnation == own).map(|shard| shard.shard_id()).collect();
         group.may_invite = true;
         let recovery_of = |view: &GroupView| view.recovery.as_ref().map(|recovery| recovery.id);
+        if recovery_of(entry) != recovery_of(&before) {
+            // The rollback makes up for every earlier loss.
+            self.outbound.forget_losses_to(&entry.sets);
+            group.has_lost_messages = false;
+        }
         if entry.plan.is_some() {
             if recovery_of(entry) != recovery_of(&before) {
                 self.roll_back(group);
@@ -205,26 +210,29 @@ impl NodeProto {
         } else if recovery_of(entry) != recovery_of(&before) || group.recovery.is_some() {
             // It has finished without this node, which owned none of its shards.
             self.outbound.drop_between(&entry.sets);
-            (group.phase, group.recovery, group.has_lost_messages) = (Phase::Running, None, false);
+            (group.phase, group.recovery) = (Phase::Running, None);
         }
         self.see_writers(group);
         self.see_cut(group, before.cut);
     }
 
-    /// The channel to `shard` is about to break for a sender outside its group. All senders of a node share that channel, so
-    /// the group rolls back if its own messages go with it.
-    pub(super) fn before_channel_breaks(&mut self, shard: ShardId) {
-        let Some(at) = self.durable.role(shard.set).group else { return };
-        let group = &self.durable.groups[at];
-        let is_lost = |&own: &ShardId| self.placement.of(own).is_some_and(|placed| placed.is_on_lost(&self.members));
-        // A rollback that is under way has restored no sender yet, or the report of a lost device will start one.
-        let is_stopping = matches!(group.phase, Phase::Stopping(_));
-        if is_stopping || group.shards.iter().any(is_lost) || !self.outbound.has_sent_from(shard, &group.view.sets) {
-            return;
+    /// Asks for the rollback of each group whose own messages went with a broken channel. All senders of a node share their channels,
+    /// so this can follow from the loss of a volatile shard.
+    fn report_lost_messages(&mut self) {
+        for (from, to) in self.outbound.take_durable_losses() {
+            let Some(at) = self.durable.role(to).group else { continue };
+            let group = &self.durable.groups[at];
+            let is_on_lost_device = |&own: &ShardId| {
+                !self.is_migrating(own) && self.placement.of(own).is_some_and(|it| it.is_on_lost(&self.members))
+            };
+            // A rollback is under way and has restored no sender yet, or the report of a lost device will start one.
+            let rolls_back = matches!(group.phase, Phase::Stopping(_)) || group.shards.iter().any(is_on_lost_device);
+            if group.view.sets.contains(&from) && !rolls_back && !group.has_lost_messages {
+                let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
+                self.durable.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
+                self.durable.groups[at].has_lost_messages = true;
+            }
         }
-        let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
-        self.durable.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
-        self.durable.groups[at].has_lost_messages = true;
     }
 
     fn freeze_channels(&mut self) {
@@ -238,6 +246,7 @@ impl NodeProto {
         if self.durable.groups.is_empty() && self.durable.paused.is_empty() {
             return false;
         }
+        self.report_lost_messages();
         let (mut progress, mut invited) = (self.release_unwanted(), false);
         let mut groups = std::mem::take(&mut self.durable.groups);
         for group in &mut groups {

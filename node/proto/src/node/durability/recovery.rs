@@ -58,7 +58,7 @@ impl NodeProto {
             ..Recovery::default()
         });
         (group.phase, group.cut, group.upload) = (Phase::Stopping(None), None, None);
-        (group.problem, group.paused_ns, group.has_lost_messages) = (None, None, false);
+        (group.problem, group.paused_ns) = (None, None);
     }
 
     /// Every shard of the group has an owner. The store is read while the old shards stop.
