@@ -9,6 +9,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Parser;
 use ringfleet_client::{Client, ClientConfig, Tell};
 use ringfleet_env::Env;
 use ringfleet_link::Identity;
@@ -21,12 +22,18 @@ const BATCH: usize = 512;
 const ASKS: usize = 5000;
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// Benchmarks one session.
+#[derive(Parser)]
+struct Args {
+    /// The folder with the client's certificate
+    folder: PathBuf,
+    tells: usize,
+    #[arg(required = true)]
+    coordinators: Vec<String>,
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut args = std::env::args().skip(1);
-    let usage = "usage: rate IDENTITY_FOLDER TELLS COORDINATOR..";
-    let folder = PathBuf::from(args.next().ok_or(usage)?);
-    let tells: usize = args.next().ok_or(usage)?.parse()?;
-    let coordinators: Vec<String> = args.collect();
+    let Args { folder, tells, coordinators } = Args::parse();
     Env::run_tokio(2, |env| measure(env, folder, tells, coordinators))?
 }
 

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Parser;
 use ringfleet_abi::hash::{fnv1a32, mix64};
 use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId, ShardId,
@@ -77,12 +78,20 @@ impl Hop {
 const SET: SetId = SetId(1);
 const SESSION: SessionId = SessionId(1);
 
+/// Benchmarks the CPU device.
+#[derive(Parser)]
+struct Args {
+    #[arg(default_value_t = 1_000_000)]
+    actors: u64,
+    #[arg(default_value_t = 64)]
+    hops: u64,
+    /// Runs only the rows whose name contains this
+    #[arg(default_value = "")]
+    only: String,
+}
+
 fn main() {
-    let mut args = std::env::args().skip(1).filter_map(|arg| arg.parse::<u64>().ok());
-    let actors = args.next().unwrap_or(1_000_000);
-    let hops = args.next().unwrap_or(64);
-    // Only the rows whose name contains this.
-    let only = std::env::args().nth(3).unwrap_or_default();
+    let Args { actors, hops, only } = Args::parse();
     println!(
         "{:<34} {:>12} {:>10} {:>14} {:>14}",
         "hop: random targets, 64-byte state", "messages", "wall M/s", "per core M/s", "best window"

@@ -13,6 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use clap::Parser;
+use hdrhistogram::Histogram;
 use ringfleet_env::{Env, TaskEnd};
 use ringfleet_link::{
     Alpn, ClusterCa, Connection, Endpoint, Expect, Identity, LinkConfig, MTU_BYTES_MIN, Role, RoleSet, Validity,
@@ -50,14 +52,22 @@ fn cases() -> Vec<Case> {
     cases
 }
 
+/// Benchmarks one link over loopback.
+#[derive(Parser)]
+struct Args {
+    #[arg(default_value = "3", value_parser = parse_seconds)]
+    seconds: Duration,
+    /// Runs only the rows whose name contains this
+    #[arg(default_value = "")]
+    only: String,
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, Box<dyn std::error::Error + Send + Sync>> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}
+
 fn main() -> ExitCode {
-    let mut args = std::env::args().skip(1);
-    let seconds = args.next().map_or(Ok(3.0), |s| s.parse::<f64>());
-    let only = args.next().unwrap_or_default();
-    let Ok(duration) = seconds.map(Duration::from_secs_f64) else {
-        eprintln!("usage: throughput [SECONDS] [ONLY]");
-        return ExitCode::from(2);
-    };
+    let Args { seconds: duration, only } = Args::parse();
     println!(
         "{:<16} {:>9} {:>11} {:>8} {:>9} {:>9} {:>9} {:>9} {:>7} {:>8}",
         "setting", "MB/s", "envelopes/s", "frames/s", "rtt p50", "rtt p99", "load p50", "load p99", "mtu", "lost"
@@ -88,10 +98,10 @@ async fn measure(env: Env, case: &Case, duration: Duration) -> bool {
     let expect = Expect::named(Role::Node, "there");
     let connection = endpoint.connect(address, Alpn::Data, expect, LIMIT).await.expect("a connection");
 
-    let mut idle = round_trips(&connection).await;
+    let idle = round_trips(&connection).await;
     let (frames, elapsed) = stream_frames(&connection, case.envelopes_per_frame, duration).await;
     let stats = connection.stats();
-    let mut load = {
+    let load = {
         let loaded = connection.clone();
         let envelopes = case.envelopes_per_frame;
         let load = env.spawn("load", async move {
@@ -109,10 +119,10 @@ async fn measure(env: Env, case: &Case, duration: Duration) -> bool {
         bytes / seconds / 1e6,
         frames * case.envelopes_per_frame as f64 / seconds,
         frames / seconds,
-        percentile(&mut idle, 50),
-        percentile(&mut idle, 99),
-        percentile(&mut load, 50),
-        percentile(&mut load, 99),
+        percentile(&idle, 50),
+        percentile(&idle, 99),
+        percentile(&load, 50),
+        percentile(&load, 99),
         stats.mtu_bytes,
         stats.lost_packets,
     );
@@ -120,10 +130,12 @@ async fn measure(env: Env, case: &Case, duration: Duration) -> bool {
     env.timeout(LIMIT, endpoint.wait_idle()).await.is_ok() && server.await == TaskEnd::Completed
 }
 
-fn percentile(sorted: &mut [Duration], percent: usize) -> String {
-    sorted.sort_unstable();
-    let at = sorted[(sorted.len() - 1) * percent / 100];
-    format!("{:.0} us", at.as_secs_f64() * 1e6)
+fn percentile(times: &[Duration], percent: u8) -> String {
+    let mut histogram = Histogram::<u64>::new(3).expect("three digits are supported");
+    for time in times {
+        histogram.record(time.as_micros() as u64).expect("the histogram grows");
+    }
+    format!("{} us", histogram.value_at_percentile(percent.into()))
 }
 
 /// The far end: echoes streams whose first frame is one envelope, counts the frames of others.

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use clap::Parser;
+use hdrhistogram::Histogram;
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{ActorId, Envelope, Flags, KeySpace, SessionId, SetId, WorkerCounters, WorkerIndex};
 use ringfleet_kernels::device_type::{bench_types, by_name, shipped};
@@ -193,8 +195,13 @@ impl World {
     }
 }
 
-fn percentile(sorted: &[f64], share: f64) -> f64 {
-    sorted[((sorted.len() - 1) as f64 * share) as usize]
+/// A quantile of times in microseconds.
+fn percentile(times_us: &[f64], share: f64) -> f64 {
+    let mut histogram = Histogram::<u64>::new(4).expect("four digits are supported");
+    for time_us in times_us {
+        histogram.record((time_us * 1e3) as u64).expect("the histogram grows");
+    }
+    histogram.value_at_quantile(share) as f64 / 1e3
 }
 
 /// The counters of all devices.
@@ -475,7 +482,6 @@ fn ask(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
         }
     }
     world.stop()?;
-    times.sort_by(f64::total_cmp);
     println!(
         "{:<26} {} asks: p50 {:.2} us p99 {:.2} us p99.9 {:.2} us [ok]",
         scenario.name,
@@ -561,7 +567,6 @@ fn baseline(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
             times.push(began.elapsed().as_secs_f64() * 1e6);
         }
     }
-    times.sort_by(f64::total_cmp);
     println!(
         "{:<26} {} launches: p50 {:.2} us p99 {:.2} us",
         scenario.name,
@@ -572,13 +577,21 @@ fn baseline(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
     Ok(())
 }
 
+/// Benchmarks the kernel without a device process.
+#[derive(Parser)]
+struct Args {
+    /// `NAME[,KEY=VALUE..]` as in run.sh, or `compile` to build the kernels without a GPU
+    scenarios: Vec<String>,
+}
+
 fn main() -> Outcome<()> {
-    if std::env::args().nth(1).as_deref() == Some("compile") {
+    let Args { scenarios } = Args::parse();
+    if scenarios.first().is_some_and(|first| first == "compile") {
         return compile_all();
     }
     let gpu = Gpu::open(0)?;
     let mut gpus = vec![gpu.clone()];
-    if std::env::args().any(|argument| argument.contains("gpus=")) {
+    if scenarios.iter().any(|argument| argument.contains("gpus=")) {
         gpus.extend((1..8).map_while(|ordinal| Gpu::open(ordinal).ok()));
     }
     println!(
@@ -586,7 +599,7 @@ fn main() -> Outcome<()> {
         gpu.name, gpu.multiprocessors, gpu.capability.0, gpu.capability.1, gpu.driver_version
     );
     let mut failed = 0;
-    for argument in std::env::args().skip(1) {
+    for argument in scenarios {
         let scenario = parse(&argument, gpu.multiprocessors)?;
         let what = argument.split(',').next().unwrap_or_default();
         let result = match what {
