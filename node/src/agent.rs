@@ -827,7 +827,7 @@ impl Agent {
             if self.env.now() >= limit {
                 let stuck = self.stuck();
                 // Its lease ends, and then it publishes nothing more; but no other incarnation may begin beside it.
-                stuck.inspect(|device| tracing::error!(%device, "timed out waiting for it to stop"));
+                stuck.inspect(|device| tracing::error!(%device, "timed out waiting for the device to stop"));
                 return stuck;
             }
             if !progress {

@@ -163,11 +163,11 @@ async fn run_boxed(
 fn check_identity(config: &NodeConfig, identity: &Identity) -> Result<(), NodeError> {
     let peer = identity.peer();
     let reason = if peer.role() != Role::Node {
-        format!("its certificate is of a {}", peer.role())
+        format!("its certificate has role {}", peer.role())
     } else if peer.name() != config.name {
-        format!("its certificate is of node {}", peer.name())
+        format!("its certificate belongs to node {}", peer.name())
     } else if peer.cluster() != config.cluster {
-        format!("its certificate is of cluster {}", peer.cluster())
+        format!("its certificate belongs to cluster {}", peer.cluster())
     } else {
         return Ok(());
     };

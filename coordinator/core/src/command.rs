@@ -213,7 +213,7 @@ pub enum CommandError {
     #[error("not a command of this version")]
     Magic,
     /// The archive is not the one that was written.
-    #[error("command is damaged: checksum mismatch")]
+    #[error("command is corrupt: checksum mismatch")]
     Damaged,
     /// The archive cannot be written or read.
     #[error("archiving a command")]

@@ -35,7 +35,7 @@ pub enum SnapshotError {
         found: u16,
     },
     /// The archive is not the one that was written.
-    #[error("snapshot is damaged: its checksum is {found:016x}, the header says {expected:016x}")]
+    #[error("snapshot is corrupt: its checksum is {found:016x}, the header says {expected:016x}")]
     Digest {
         /// Of the archive.
         found: u64,

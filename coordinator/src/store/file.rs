@@ -71,7 +71,7 @@ pub enum StoreError {
         owner: Owner,
     },
     /// What it holds is not what was written.
-    #[error("{} is damaged: {reason}; {REPLACE}", .file.display())]
+    #[error("{} is corrupt: {reason}; {REPLACE}", .file.display())]
     Damaged {
         /// The file.
         file: PathBuf,

@@ -101,7 +101,7 @@ fn a_folder_of_another_version_is_refused_without_advice_to_empty_it() {
     let refused = |folder: &Path, found: &str| {
         let text = open(folder).unwrap_err().to_string();
         assert!(text.contains(found) && text.contains("start the build that wrote it"), "{text}");
-        assert!(!text.contains("empty") && !text.contains("damaged") && text.lines().count() == 1, "{text}");
+        assert!(!text.contains("empty") && !text.contains("corrupt") && text.lines().count() == 1, "{text}");
     };
     let folder = tempfile::tempdir().unwrap();
     let owner = "ringfleet coordinator data 3\nwhatever it says\n";

@@ -131,7 +131,7 @@ fn check(before: &WorkerCounters, after: &WorkerCounters, handled: u64) -> Strin
     }
     let did = after.handled - before.handled;
     if did != handled {
-        return format!("{did} handled, {handled} had to be");
+        return format!("{did} handled, expected {handled}");
     }
     if after.dead_total() != before.dead_total() {
         return format!("{} dead-lettered", after.dead_total() - before.dead_total());

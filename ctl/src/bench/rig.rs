@@ -47,7 +47,7 @@ pub enum BenchError {
     #[error("a shard was not captured or restored: {0}")]
     Transfer(TransferError),
     /// The device takes no controls.
-    #[error("the device's queue of controls stays full")]
+    #[error("the device's control queue stays full")]
     Full,
 }
 

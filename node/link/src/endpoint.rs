@@ -186,7 +186,7 @@ impl Endpoint {
         let inner = &self.inner;
         let mut current = inner.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if current.peer() != identity.peer() {
-            return Err(BindError::Identity(format!("it is of {} instead of {}", identity.peer(), current.peer())));
+            return Err(BindError::Identity(format!("it names {} instead of {}", identity.peer(), current.peer())));
         }
         let alpns = inner.alpns.lock().unwrap_or_else(PoisonError::into_inner);
         if !alpns.is_empty() {

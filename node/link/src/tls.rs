@@ -48,7 +48,7 @@ pub enum CertificateFault {
     #[error("has no usable identity: {0}")]
     BadIdentity(String),
     /// It is of another cluster.
-    #[error("is of cluster {found} instead of {expected}")]
+    #[error("belongs to cluster {found} instead of {expected}")]
     WrongCluster {
         /// The own cluster.
         expected: String,
@@ -56,7 +56,7 @@ pub enum CertificateFault {
         found: String,
     },
     /// It is of a role that was not expected there.
-    #[error("is of role {found} instead of {expected}")]
+    #[error("has role {found} instead of {expected}")]
     WrongRole {
         /// The roles that were expected.
         expected: RoleSet,
@@ -64,7 +64,7 @@ pub enum CertificateFault {
         found: Role,
     },
     /// It is of another process of the expected role.
-    #[error("is of {found} instead of {expected}")]
+    #[error("names {found} instead of {expected}")]
     WrongName {
         /// The name that was expected.
         expected: String,

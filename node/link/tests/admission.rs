@@ -144,7 +144,7 @@ fn a_dialler_of_a_wrong_role_is_told_which() {
         let viewer = pair.identity(Role::Viewer, "eve");
         let error = refused_dial(&mut pair, viewer, Alpn::Data).await;
         let ConnectError::NotAllowed { reason, .. } = &error else { panic!("{error:?}") };
-        assert_eq!(reason, "for ringfleet-data its certificate is of role viewer instead of node or client");
+        assert_eq!(reason, "for ringfleet-data its certificate has role viewer instead of node or client");
         assert!(!error.is_transient());
     });
 }
@@ -161,10 +161,10 @@ fn a_hostile_dialler_is_closed_before_its_first_byte_is_read() {
         assert!(forged(&pair.ca, &two).unwrap_err().to_string().contains("more than one uri"));
 
         for (identity, words) in [
-            (green, "for ringfleet-data its certificate is of cluster green instead of blue"),
+            (green, "for ringfleet-data its certificate belongs to cluster green instead of blue"),
             (
                 pair.identity(Role::Viewer, "eve"),
-                "for ringfleet-data its certificate is of role viewer instead of node or client",
+                "for ringfleet-data its certificate has role viewer instead of node or client",
             ),
         ] {
             let (endpoint, connection) = hostile(&identity, Alpn::Data, addr).await;

@@ -85,7 +85,7 @@ fn strings_vectors_and_bools_carry_over_by_name_and_type() {
     town.tell(Lot::at(1), &Bid { firm: true, price: 9 });
     let old = town.state::<Lot>(1).expect("active").raw();
     let old = ringfleet_actor::__private::bytemuck::bytes_of(&old);
-    let mut new = StateSlot::new(Reordered::DESCRIPTOR);
+    let mut new = StateSlot::new(Reordered::TYPE_DESCRIPTOR);
     for (from, to) in report::<Lot>().state_mapping(&report::<Reordered>()).expect("compatible") {
         new.bytes_mut()[to..to + from.len()].copy_from_slice(&old[from]);
     }
