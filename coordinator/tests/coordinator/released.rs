@@ -88,8 +88,9 @@ fn a_folder_with_a_snapshot_and_every_command_opens_and_upgrades() {
             text("d847c48/commands.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let mut replay = ClusterState::default();
         for (index, command) in (2..).zip(commands) {
-            let first = replay.apply(index, &command);
-            if command.operation.is_some() {
+            replay.apply(index, &command);
+            let first = command.operation.map(|_| replay.clone().apply(index + 1, &command));
+            if let Some(first) = first {
                 assert_eq!(
                     group.propose(command, env.now() + PATIENCE).await,
                     Ok(first),

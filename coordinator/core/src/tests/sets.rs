@@ -191,8 +191,8 @@ fn policies_of_failure_are_read_and_what_cannot_be_done_is_refused() {
     refused(on_failure(Again, Some(3), Some(0), ""), bad, "window_ms is 0");
     refused(on_failure(Again, None, None, "top"), bad, "parent has no effect");
     refused(on_failure(Stop, None, None, "top"), bad, "write `escalate`");
-    refused(on_failure(Stop, Some(3), None, ""), bad, "belong to the policy `restart`");
-    refused(on_failure(Escalate, None, Some(3), "top"), bad, "belong to the policy `restart`");
+    refused(on_failure(Stop, Some(3), None, ""), bad, "apply only to the policy `restart`");
+    refused(on_failure(Escalate, None, Some(3), "top"), bad, "apply only to the policy `restart`");
     refused(on_failure(Escalate, None, None, ""), bad, "needs parent");
     refused(on_failure(Escalate, None, None, "a b"), RefusalCode::BadName, "spec.on_failure.parent");
     for (at, policy) in [
