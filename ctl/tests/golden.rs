@@ -144,7 +144,8 @@ fn a_device_of_threads_is_measured_to_the_end() {
 }
 
 #[test]
-fn a_share_of_remote_messages_is_measured_where_there_is_another_worker() {
+#[ignore = "full tier: load"]
+fn full_load_a_share_of_remote_messages_is_measured_where_there_is_another_worker() {
     let home = tempfile::tempdir().expect("a folder");
     let shown = run("bench device --devices cpu:2 --actors 1024 --millis 20 --remote 25", home.path());
     assert!(shown.starts_with("exit 0\n") && shown.contains("25 % to another worker"), "{shown}");

@@ -143,9 +143,11 @@ def test_a_subscription_keeps_each_publishers_order(cluster: Connection) -> None
 
 
 def test_a_wait_lets_other_threads_and_ctrl_c_in(cluster: Connection) -> None:
+    # A shell starts background jobs with SIGINT ignored, and Python then installs no handler.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     with cluster.subscribe("quiet") as quiet, pytest.raises(KeyboardInterrupt):
         threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT)).start()
-        quiet.get()
+        quiet.get(timeout=60)
 
 
 def test_asyncio_has_the_same_calls_and_cancelling_loses_no_event(new_set: NewSet) -> None:

@@ -540,8 +540,8 @@ fn bring_back(device: &mut GroupDevice<ProcessDevice>, member: usize, gpu: u32, 
 
 /// Without two GPUs the kernels of a group do what they do with them, only slowly.
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn groups_hold_on_two_emulated_gpus() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_groups_hold_on_two_emulated_gpus() {
     emulated::run(
         2,
         module_path!(),

@@ -443,7 +443,7 @@ fn a_gpu_does_with_failed_actors_what_a_cpu_does() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn failures_on_an_emulated_gpu() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_failures_on_an_emulated_gpu() {
     crate::emulated::run(1, module_path!(), &["a_gpu_does_with_failed_actors_what_a_cpu_does"]);
 }

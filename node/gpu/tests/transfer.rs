@@ -508,8 +508,8 @@ fn a_timer_that_has_fired_and_is_not_handled_yet_moves_too() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn transfers_hold_on_two_emulated_gpus() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_transfers_hold_on_two_emulated_gpus() {
     emulated::run(
         2,
         module_path!(),

@@ -62,7 +62,7 @@ pub(super) async fn run(app: &App, args: &VerifyArgs) -> CtlResult {
         for row in rows {
             table.row([
                 row.checkpoint.clone(),
-                if row.intact { "intact" } else { "damaged" }.to_owned(),
+                if row.intact { "intact" } else { "corrupt" }.to_owned(),
                 thousands(row.shards),
                 thousands(row.actors),
                 HumanBytes(row.bytes).to_string(),
