@@ -116,6 +116,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Node(args) => cmd::node::run(app, args).await,
         Verb::Doctor(args) => cmd::doctor::run(app, &args),
         Verb::Bench(cmd::bench::BenchVerb::Bank(args)) => cmd::bench_bank::run(app, &args).await,
+        Verb::Bench(cmd::bench::BenchVerb::Cluster(args)) => cmd::bench_cluster::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Files(args)) => cmd::bench_files::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Migrate(args)) => cmd::bench_migrate::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Durability(args)) => cmd::bench_durability::run(app, &args).await,

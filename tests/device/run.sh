@@ -104,6 +104,7 @@ run() {
     step kernel-alone timeout 600 sh "$here/cuda_bench.sh" "$here/cuda_bench"
     command -v compute-sanitizer >/dev/null || rows+=("$(printf '%-28s not run: it is not on the PATH' compute-sanitizer)")
     step bench-json timeout 120 "$here/ringfleet" bench device --devices gpu:0 --actors 131072,1048576 -o json
+    step bench-cluster timeout 500 "$here/ringfleet" bench cluster --devices gpu:0 --against cpu:12 --clients 6 --actors 1000000 --in-flight 65536
     step demo-default timeout 180 "$here/ringfleet" demo
     step demo timeout 120 "$here/ringfleet" demo --nodes 1 --devices "$all"
     step demo-graph timeout 120 "$here/ringfleet" demo --app graph --nodes 1 --devices "$all"

@@ -1,12 +1,15 @@
-//! `bench device`: what one device does, through the same `trait Device` and the same process that an agent uses.
+//! The rig of `ringfleet bench`. Every figure has its counts checked, and a baseline from the same run where there is one.
 //!
-//! Honest numbers: every throughput is the workers' own counters, checked against the total that has to come out; a round trip holds an
-//! answer that a handler made; where there is a GPU, the launch of an empty kernel stands beside them, from the same run.
+//! The public part is `bench device`: it drives one device through the same `trait Device` and the same process as an agent, and checks
+//! the workers' own counters. The other benchmarks share a temporary local cluster, the bare QUIC baselines and the latency histogram.
 
+pub(crate) mod latency;
 mod measure;
+pub(crate) mod quic;
 mod rig;
+pub(crate) mod testbed;
+pub(crate) mod threads;
 
-use hdrhistogram::Histogram;
 use serde::Serialize;
 
 pub use measure::{Plan, run};
@@ -46,14 +49,9 @@ impl Row {
     /// Of times in microseconds, in any order.
     #[must_use]
     pub fn times(what: &str, actors: Option<u64>, times_us: Vec<f64>, check: String) -> Self {
-        // Steps of 10 ns, the precision of the report, up to one minute.
-        const STEPS_PER_US: f64 = 100.0;
-        let mut steps = Histogram::<u32>::new_with_max(6_000_000_000, 5).expect("constant, valid bounds");
-        for time_us in &times_us {
-            steps.saturating_record((time_us * STEPS_PER_US).round() as u64);
-        }
-        let at = |quantile| (!steps.is_empty()).then(|| steps.value_at_quantile(quantile) as f64 / STEPS_PER_US);
-        let (p50_us, p99_us) = (at(0.5), at(0.99));
+        let mut latencies = latency::Latencies::new();
+        times_us.iter().for_each(|&time_us| latencies.record_us(time_us));
+        let (p50_us, p99_us) = (latencies.quantile_us(0.5), latencies.quantile_us(0.99));
         Self { what: what.into(), actors, count: times_us.len() as u64, per_second: None, p50_us, p99_us, check }
     }
 }

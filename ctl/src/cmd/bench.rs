@@ -22,6 +22,8 @@ use crate::out::{self, Table, thousands};
 pub enum BenchVerb {
     /// Benchmark one device: throughput, latency, ingress and egress, capture and restore.
     Device(DeviceArgs),
+    /// Measure checked rates and open-loop latency through real clients and nodes, on temporary local clusters.
+    Cluster(super::bench_cluster::ClusterArgs),
     /// Run transfers on the current cluster and check that no money is lost. Resets the accounts of the set `bank`.
     Bank(super::bench_bank::BankArgs),
     /// Measure `load` and `export` against the Rust client, on a temporary local cluster.

@@ -131,6 +131,7 @@ async fn measure(bank: &Bank, args: &BankArgs, in_flight: u32, runs: &mut Vec<Ru
 pub struct Bank {
     env: Env,
     session: Session,
+    set: &'static str,
     accounts: u32,
     timeout: Duration,
 }
@@ -138,16 +139,26 @@ pub struct Bank {
 impl Bank {
     /// `timeout` bounds each wait.
     pub fn new(env: &Env, session: Session, accounts: u32, timeout: Duration) -> Self {
-        Self { env: env.clone(), session, accounts, timeout }
+        Self { env: env.clone(), session, set: SET, accounts, timeout }
     }
 
-    /// Resets the accounts and starts the load. Returns the start time by the cluster's clock, which the local one need not match.
-    pub async fn start(&self, in_flight: u32, zipf: bool, duration: Duration) -> CtlResult<u64> {
+    /// Drives another set, whose actors handle the bank's messages for opening and auditing.
+    pub(crate) fn on_set(self, set: &'static str) -> Self {
+        Self { set, ..self }
+    }
+
+    /// Resets the accounts, and returns the time by the cluster's clock.
+    pub(crate) async fn open(&self) -> CtlResult<u64> {
         self.tell(&Open { accounts: self.accounts.into() }).await?;
         self.audit(self.accounts).await?;
         // Opening the root alone reads the clock.
         self.tell(&Open { accounts: 1 }).await?;
-        let now_ms = self.audit(1).await?.last_ms;
+        Ok(self.audit(1).await?.last_ms)
+    }
+
+    /// Resets the accounts and starts the load. Returns the start time by the cluster's clock, which the local one need not match.
+    pub async fn start(&self, in_flight: u32, zipf: bool, duration: Duration) -> CtlResult<u64> {
+        let now_ms = self.open().await?;
         let mut start = Start::new(self.accounts, in_flight, u32::MAX, zipf);
         start.chain.until_ms = now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
         self.tell(&start).await?;
@@ -181,11 +192,11 @@ impl Bank {
         }
     }
 
-    async fn tell<M: Message>(&self, message: &M) -> CtlResult
-    where
-        Account: ringfleet_actor::Handles<M>,
-    {
-        self.session.tell_to(Account::at(0), message).await.map_err(|error| CtlError::failed(ATTEMPT, error))?;
+    /// Tells the root, and waits until it has handled the message.
+    pub(crate) async fn tell<M: Message>(&self, message: &M) -> CtlResult {
+        let failed = |error| CtlError::failed(ATTEMPT, error);
+        let (set, payload) = (self.session.set(self.set).await.map_err(failed)?, message.to_payload());
+        self.session.tell(set, 0, M::KIND, &payload[..size_of::<M>()]).await.map_err(failed)?;
         match self.env.timeout(self.timeout, self.session.flush()).await {
             Ok(flushed) => flushed.map_err(|error| CtlError::failed(ATTEMPT, error)),
             Err(_) => Err(CtlError::unreachable(ATTEMPT, format!("account 0 took no message for {:?}", self.timeout))),
@@ -196,7 +207,8 @@ impl Bank {
         self.tell(&Audit { accounts: accounts.into() }).await?;
         let deadline: Instant = self.env.now() + self.timeout;
         while self.env.now() < deadline {
-            match self.session.ask_of::<_, _, Totals>(Account::at(0), &TotalsAsked {}, ASK_TIMEOUT).await {
+            match self.session.ask_of::<_, _, Totals>(Account::in_set(self.set, 0), &TotalsAsked {}, ASK_TIMEOUT).await
+            {
                 Ok(totals) if totals != Totals::default() => return Ok(totals),
                 Ok(_) | Err(AskError::Unknown(_) | AskError::Refused(RefusedReason::Deadline)) => {}
                 Err(error) => return Err(CtlError::failed(ATTEMPT, chain(&error))),

@@ -7,25 +7,21 @@ use indicatif::HumanBytes;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::{Session, Tell};
-use ringfleet_link::Role;
 use ringfleet_proto::control::{ActorSet, AdminVerb, Durability, Keys, PlacementPolicy};
 use serde::Serialize;
 
 use crate::app::{App, Cluster};
 use crate::args::duration;
+use crate::bench::testbed::{STEP_TIMEOUT, Testbed};
 use crate::cmd::bench_bank::Bank;
 use crate::cmd::{apply, get, tell};
 use crate::devices::devices_of_nodes;
 use crate::error::{CtlError, CtlResult, chain};
+use crate::groups;
 use crate::local::{LocalCluster, LocalConfig};
-use crate::metrics::Metrics;
 use crate::out::{self, Table, thousands};
-use crate::settings::asked_to_stop;
-use crate::{groups, http};
 
 const ATTEMPT: &str = "measuring durability";
-/// How long any one step may take.
-const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// Transfers in flight.
 const CHAINS: u32 = 4096;
 /// Counters, and the tells of one call.
@@ -79,59 +75,48 @@ pub async fn run(app: &App, args: &DurabilityArgs) -> CtlResult {
     let mut runs = Vec::new();
     // A cluster each, so that peak memory is comparable.
     for durability in [Durability::Volatile, Durability::Snapshot, Durability::Journal] {
-        let folder = tempfile::Builder::new().prefix("ringfleet-bench-").tempdir().map_err(failed)?;
-        let config = LocalConfig {
-            coordinators: 1,
-            nodes: args.nodes,
-            devices: devices_of_nodes(&args.devices, args.nodes)?,
-            node_args: args.store.iter().flat_map(|store| ["--store".to_owned(), store.to_string()]).collect(),
-            ..LocalConfig::new(folder.path().to_owned(), "bench")
+        let devices = devices_of_nodes(&args.devices, args.nodes)?;
+        let configure = |config: &mut LocalConfig| {
+            (config.nodes, config.devices) = (args.nodes, devices);
+            config.node_args = args.store.iter().flat_map(|store| ["--store".to_owned(), store.to_string()]).collect();
         };
-        let mut local = LocalCluster::create(&app.env, &config)?;
         out::say(format_args!("{}: {} actors", word(durability), thousands(args.actors.into())));
-        let run = tokio::select! {
-            run = measure(app, args, &mut local, durability) => run,
-            () = asked_to_stop() => Err(CtlError::failed(ATTEMPT, "interrupted")),
-        };
-        // Dropping it kills the processes, which spares them a final checkpoint.
-        drop(local);
-        runs.push(run?);
+        runs.push(Testbed::run(&app.env, configure, async |bed| measure(app, args, bed, durability).await).await?);
     }
     out::print(app.global.output, &runs, |runs| table(runs))
 }
 
-async fn measure(app: &App, args: &DurabilityArgs, local: &mut LocalCluster, durability: Durability) -> CtlResult<Run> {
+async fn measure(app: &App, args: &DurabilityArgs, bed: &mut Testbed, durability: Durability) -> CtlResult<Run> {
     let (env, is_durable) = (&app.env, durability != Durability::Volatile);
-    local.start_all()?;
-    local.wait_ready(env.now() + STEP_TIMEOUT).await?;
-    let cluster = Cluster::of(env, &local.context(Role::Operator), 6 * STEP_TIMEOUT + 2 * args.duration)?;
+    bed.cluster.deadline += 2 * args.duration;
+    let cluster = &bed.cluster;
     for (name, count) in [("bank", args.actors.into()), ("counter", BATCH)] {
         let mut set = ActorSet::new(name, name);
         (set.spec.keys, set.spec.shards, set.spec.durability) = (Keys::Dense { count }, SHARDS, durability);
         let mut policy = PlacementPolicy::default();
         policy.recovery.interval_ms = u32::try_from(args.interval.as_millis()).ok().filter(|_| is_durable);
-        apply::apply_with_policy(&cluster, set, policy, "bench durability", true).await?;
+        apply::apply_with_policy(cluster, set, policy, "bench durability", true).await?;
     }
-    let session = tell::open_session(&cluster).await?;
+    let session = tell::open_session(cluster).await?;
     let bank = Bank::new(env, session.clone(), args.actors, STEP_TIMEOUT);
     let started_ms = bank.start(CHAINS, false, args.duration).await?;
     env.sleep(args.duration).await;
-    let last = groups::list(&cluster).await?.pop().and_then(|mut group| group.checkpoints.pop());
+    let last = groups::list(cluster).await?.pop().and_then(|mut group| group.checkpoints.pop());
     let last = last.filter(|last| last.checkpoint.time_ms > started_ms);
-    let pause_ms = pause_ms(&cluster, local).await?.filter(|_| last.is_some());
+    let pause_ms = pause_ms(bed).await?.filter(|_| last.is_some());
     let totals = bank.finish(CHAINS).await?;
     bank.check(CHAINS, &totals).map_err(|cause| CtlError::failed(ATTEMPT, cause))?;
     let seconds = totals.last_ms.saturating_sub(started_ms).max(1) as f64 / 1e3;
 
     let started = env.now();
-    let adds = tell_for(&cluster, &session, args.duration).await?;
+    let adds = tell_for(cluster, &session, args.duration).await?;
     let tells_per_second = (adds * BATCH) as f64 / (env.now() - started).as_secs_f64();
     check_counters(&session, adds).await?;
-    let peak_bytes = local.nodes().filter_map(|node| peak_memory(node.pid?)).max();
+    let peak_bytes = bed.local.nodes().filter_map(|node| bed.node_memory_bytes(&node.name, "VmHWM:")).max();
     let mut recovery_seconds = None;
     if is_durable {
-        recovery_seconds = Some(recover(&cluster, local).await?.as_secs_f64());
-        let session = tell::open_session(&cluster).await?;
+        recovery_seconds = Some(recover(cluster, &mut bed.local).await?.as_secs_f64());
+        let session = tell::open_session(cluster).await?;
         check_counters(&session, adds).await?;
         let after = Bank::new(env, session, args.actors, STEP_TIMEOUT).finish(CHAINS).await?;
         if after != totals {
@@ -194,18 +179,10 @@ async fn recover(cluster: &Cluster, local: &mut LocalCluster) -> CtlResult<Durat
     Ok(env.now() - killed_at)
 }
 
-async fn pause_ms(cluster: &Cluster, local: &LocalCluster) -> CtlResult<Option<f64>> {
-    let mut pauses = Vec::new();
-    for node in local.nodes() {
-        let page = Metrics::parse(&http::get(&cluster.env, &node.http.to_string(), "/metrics", STEP_TIMEOUT).await?);
-        pauses.extend(page.named("ringfleet_node_checkpoint_pause_seconds").map(|sample| sample.value * 1e3));
-    }
-    Ok(pauses.into_iter().reduce(f64::max))
-}
-
-fn peak_memory(pid: i32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    Some(status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+async fn pause_ms(bed: &Testbed) -> CtlResult<Option<f64>> {
+    let pages = bed.metrics().await?;
+    let pauses = pages.iter().flat_map(|page| page.named("ringfleet_node_checkpoint_pause_seconds"));
+    Ok(pauses.map(|sample| sample.value * 1e3).reduce(f64::max))
 }
 
 fn word(durability: Durability) -> String {

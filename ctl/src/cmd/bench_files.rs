@@ -21,16 +21,14 @@ use serde::Serialize;
 
 use crate::actor_types;
 use crate::app::{App, Cluster};
-use crate::cmd::{apply, tell};
+use crate::bench::testbed::{STEP_TIMEOUT, Testbed, memory_bytes};
+use crate::cmd::apply;
 use crate::config::ConfigFile;
 use crate::error::{CtlError, CtlResult, chain};
 use crate::files;
-use crate::local::{LocalCluster, LocalConfig};
 use crate::out::{self, Table, thousands};
-use crate::settings::asked_to_stop;
 
 const ATTEMPT: &str = "measuring load and export";
-const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 const FORMATS: &[(Format, &str)] = &[
     (Format::Csv, "csv"),
     (Format::JsonLines, "jsonl"),
@@ -67,35 +65,24 @@ fn failed(error: impl std::error::Error) -> CtlError {
 
 /// Runs the benchmark. It fails if a row is missing or wrong.
 pub async fn run(app: &App, args: &FilesArgs) -> CtlResult {
-    let folder = tempfile::Builder::new().prefix("ringfleet-bench-").tempdir().map_err(failed)?;
-    let config = LocalConfig { coordinators: 1, nodes: 1, ..LocalConfig::new(folder.path().to_owned(), "bench") };
-    let mut local = LocalCluster::create(&app.env, &config)?;
-    let measuring = async {
-        local.start_all()?;
-        local.wait_ready(app.env.now() + STEP_TIMEOUT).await?;
-        let context = local.context(Role::Operator);
-        let cluster = Cluster::of(&app.env, &context, 6 * STEP_TIMEOUT)?;
+    let measure = async |bed: &mut Testbed| {
+        let (context, folder) = (bed.local.context(Role::Operator), bed.local.folder());
         let mut contexts = ConfigFile::default();
         contexts.put(context.clone());
-        contexts.save(&folder.path().join("config.yaml"))?;
-        let session = tell::open_session(&cluster).await?;
-        let bench = Bench { app, cluster, session, folder: folder.path(), context: context.name };
+        contexts.save(&folder.join("config.yaml"))?;
+        let bench = Bench { app, cluster: &bed.cluster, session: bed.session().await?, folder, context: context.name };
         let tenth = bench.measure("tenth", args.rows / 10).await?;
         let mut rows = bench.measure("whole", args.rows).await?;
         rows.iter_mut().zip(tenth).for_each(|(row, tenth)| row.peak_bytes_at_a_tenth = tenth.peak_bytes);
         Ok(rows)
     };
-    let rows = tokio::select! {
-        rows = measuring => rows,
-        () = asked_to_stop() => Err(CtlError::failed(ATTEMPT, "interrupted")),
-    };
-    local.stop_all(Duration::from_secs(10)).await?;
-    out::print(app.global.output, &rows?, |rows| table(rows))
+    let rows = Testbed::run(&app.env, |_| {}, measure).await?;
+    out::print(app.global.output, &rows, |rows| table(rows))
 }
 
 struct Bench<'a> {
     app: &'a App,
-    cluster: Cluster,
+    cluster: &'a Cluster,
     session: Session,
     folder: &'a Path,
     context: String,
@@ -106,8 +93,8 @@ impl Bench<'_> {
         out::say(format_args!("measuring {}", files::count(count, "row")));
         let mut set = ActorSet::new(name, Counter::NAME);
         set.spec.shards = 64;
-        apply::apply(&self.cluster, set, "bench files", true).await?;
-        let (_, ty) = files::find_set(self.app, &self.cluster, name).await?;
+        apply::apply(self.cluster, set, "bench files", true).await?;
+        let (_, ty) = files::find_set(self.app, self.cluster, name).await?;
         let layout = Layout::of_message(&ty, actor_types::handled(&ty, "Add")?);
         let row = |operation: &str, rows_per_second: f64, baseline: f64, peak_bytes| Row {
             operation: operation.to_owned(),
@@ -184,9 +171,7 @@ impl Bench<'_> {
 
 async fn watch_memory(env: &Env, pid: u32, peak: &mut Option<u64>) -> std::convert::Infallible {
     loop {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let kib = |field| status.split_once(field)?.1.split_whitespace().next()?.parse::<u64>().ok();
-        *peak = kib("VmHWM:").or_else(|| kib("VmRSS:")).map(|kib| kib << 10).max(*peak);
+        *peak = memory_bytes(pid, "VmHWM:").or_else(|| memory_bytes(pid, "VmRSS:")).max(*peak);
         env.sleep(Duration::from_millis(5)).await;
     }
 }

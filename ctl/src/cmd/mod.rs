@@ -5,6 +5,7 @@ pub mod apply;
 pub mod ask;
 pub mod bench;
 pub mod bench_bank;
+pub mod bench_cluster;
 pub mod bench_durability;
 pub mod bench_files;
 pub mod bench_migrate;

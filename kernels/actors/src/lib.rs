@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`echo`] | `echo`: the smallest one |
 //! | [`counter`] | `counter`: state, tells and asks |
-//! | [`hop`], [`hotspot`], [`roam`] | `hop`, `hotspot`, `roam`: the benchmarks |
+//! | [`hop`], [`hotspot`], [`roam`], [`courier`] | `hop`, `hotspot`, `roam`, `courier`: the benchmarks |
 //! | [`bank`] | `bank`: transfers whose total must be conserved |
 //! | [`stress`] | `stress.fanin`, `stress.forktree`, `stress.multiplier`: bursts and overload |
 //! | [`flights`] | `flights.aircraft`, `flights.carrier`, `flights.airport`: a year of real flights |
@@ -16,6 +16,7 @@
 
 pub mod bank;
 pub mod counter;
+pub mod courier;
 pub mod echo;
 pub mod flights;
 pub mod graph;
@@ -56,6 +57,7 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         nexmark::lot::Lot,
         nexmark::seller::Seller,
         nexmark::window::Window,
+        courier::Courier,
     ]
 }
 

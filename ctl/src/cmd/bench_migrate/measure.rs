@@ -7,20 +7,18 @@ use std::time::Duration;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::hop::{Hop, Hops, HopsAsked, Step};
 use ringfleet_client::{Session, Tell};
-use ringfleet_env::Env;
-use ringfleet_link::Role;
 use ringfleet_proto::control::{
     ActorSet, CordonMode, Destination, Keys, MigrationPhase, MigrationStats, PlacementPolicy, RebalanceMode,
 };
 use serde::Serialize;
 
-use super::{ATTEMPT, STEP_TIMEOUT};
+use super::ATTEMPT;
 use crate::app::Cluster;
+use crate::bench::testbed::{STEP_TIMEOUT, Testbed};
+use crate::cmd::apply;
 use crate::cmd::migrate::drain::{cordon, drain};
 use crate::cmd::migrate::{move_shard::move_shard, show};
-use crate::cmd::{apply, tell};
 use crate::error::{CtlError, CtlResult, chain};
-use crate::local::LocalCluster;
 
 const MOVING: &str = "moving";
 const OTHERS: &str = "others";
@@ -61,8 +59,8 @@ pub(super) struct Drain {
 }
 
 pub(super) struct Bench<'a> {
-    local: &'a LocalCluster,
-    cluster: Cluster,
+    bed: &'a Testbed,
+    cluster: &'a Cluster,
     tells: Session,
     asks: Session,
 }
@@ -89,23 +87,17 @@ fn median(mut values: Vec<u64>) -> u64 {
 }
 
 impl<'a> Bench<'a> {
-    pub(super) async fn connect(env: &Env, local: &'a LocalCluster) -> CtlResult<Self> {
-        let cluster = Cluster::of(env, &local.context(Role::Operator), 6 * STEP_TIMEOUT)?;
-        Ok(Self {
-            local,
-            tells: tell::open_session(&cluster).await?,
-            asks: tell::open_session(&cluster).await?,
-            cluster,
-        })
+    pub(super) async fn connect(bed: &'a Testbed) -> CtlResult<Self> {
+        Ok(Self { bed, cluster: &bed.cluster, tells: bed.session().await?, asks: bed.session().await? })
     }
 
     /// Creates a set on `n1` whose actors have each handled one message.
     async fn create(&self, name: &str, count: u64, shards: u16) -> CtlResult {
         let (mut set, mut policy) = (ActorSet::new(name, "hop"), PlacementPolicy::default());
         (set.spec.keys, set.spec.shards, policy.rebalance) = (Keys::Dense { count }, shards, RebalanceMode::Manual);
-        cordon(&self.cluster, &node("n2"), Some(CordonMode::Cordon)).await?;
-        apply::apply_with_policy(&self.cluster, set, policy, "bench migrate", true).await?;
-        cordon(&self.cluster, &node("n2"), None).await?;
+        cordon(self.cluster, &node("n2"), Some(CordonMode::Cordon)).await?;
+        apply::apply_with_policy(self.cluster, set, policy, "bench migrate", true).await?;
+        cordon(self.cluster, &node("n2"), None).await?;
         for first in (0..count).step_by(BATCH as usize) {
             self.tell(name, first..count.min(first + BATCH)).await?;
         }
@@ -153,7 +145,7 @@ impl<'a> Bench<'a> {
         let moving = async {
             for to in ["n2", "n1"].into_iter().cycle().take(count as usize) {
                 let before = (batches.get(), env.now());
-                let stats = move_shard(&self.cluster, MOVING, 0, node(to), Some(STEP_TIMEOUT)).await?.stats;
+                let stats = move_shard(self.cluster, MOVING, 0, node(to), Some(STEP_TIMEOUT)).await?.stats;
                 check("actors moved", stats.actors, actors)?;
                 let took = env.now() - before.1;
                 during = (during.0 + batches.get() - before.0, during.1 + took);
@@ -184,23 +176,18 @@ impl<'a> Bench<'a> {
     /// Fills `n1` with actors and drains it.
     pub(super) async fn drain(&self, actors: u64) -> CtlResult<Drain> {
         self.create(BULK, actors, BULK_SHARDS).await?;
-        let (source_before_bytes, started) = (self.memory("n1", "VmRSS:"), self.cluster.env.now());
-        drain(&self.cluster, &node("n1"), STEP_TIMEOUT).await?;
+        let (source_before_bytes, started) = (self.bed.node_memory_bytes("n1", "VmRSS:"), self.cluster.env.now());
+        drain(self.cluster, &node("n1"), STEP_TIMEOUT).await?;
         let seconds = (self.cluster.env.now() - started).as_secs_f64();
-        let mut moved = show::list(&self.cluster).await?;
+        let mut moved = show::list(self.cluster).await?;
         moved.retain(|info| info.shard.set == BULK && info.phase == MigrationPhase::Committed);
         check("actors drained", moved.iter().map(|info| info.stats.actors).sum(), actors)?;
         for key in (0..actors).step_by(actors.div_ceil(2 * u64::from(BULK_SHARDS)) as usize) {
             self.check_handled(BULK, key, 1).await?;
         }
-        let (source_peak_bytes, target_peak_bytes) = (self.memory("n1", "VmHWM:"), self.memory("n2", "VmHWM:"));
+        let (source_peak_bytes, target_peak_bytes) =
+            (self.bed.node_memory_bytes("n1", "VmHWM:"), self.bed.node_memory_bytes("n2", "VmHWM:"));
         let bytes = moved.iter().map(|info| info.stats.bytes).sum();
         Ok(Drain { actors, bytes, seconds, source_before_bytes, source_peak_bytes, target_peak_bytes })
-    }
-
-    /// A field of the process's status in bytes; `None` where the kernel does not have it.
-    fn memory(&self, node: &str, field: &str) -> Option<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.local.process(node).ok()?.pid?)).ok()?;
-        Some(status.split_once(field)?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10)
     }
 }

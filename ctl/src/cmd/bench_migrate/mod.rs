@@ -1,24 +1,20 @@
 //! `ringfleet bench migrate`: the pause of a move, its effect on other shards, and the rate of a drain, on a temporary local cluster.
 
-mod link;
 mod measure;
-
-use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
 
 use crate::app::App;
+use crate::bench::quic;
+use crate::bench::testbed::Testbed;
 use crate::devices::devices_of_nodes;
-use crate::error::{CtlError, CtlResult};
-use crate::local::{LocalCluster, LocalConfig};
+use crate::error::CtlResult;
+use crate::local::LocalConfig;
 use crate::out::{self, thousands};
-use crate::settings::asked_to_stop;
 use measure::{Bench, Drain, Moves};
 
 const ATTEMPT: &str = "measuring migration";
-/// How long any one step may take.
-const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Arguments of `bench migrate`.
 #[derive(Debug, Args)]
@@ -46,36 +42,18 @@ struct Outcome {
 
 /// Runs the benchmark. It fails if an actor or a message is missing afterwards.
 pub async fn run(app: &App, args: &MigrateArgs) -> CtlResult {
-    let folder = tempfile::Builder::new()
-        .prefix("ringfleet-bench-")
-        .tempdir()
-        .map_err(|error| CtlError::failed(ATTEMPT, error))?;
     let devices = devices_of_nodes(&args.devices, 2)?;
-    let mut local = LocalCluster::create(
-        &app.env,
-        &LocalConfig { nodes: 2, devices, ..LocalConfig::new(folder.path().to_owned(), "bench") },
-    )?;
-    let measuring = async {
-        local.start_all()?;
-        local.wait_ready(app.env.now() + STEP_TIMEOUT).await?;
-        let bench = Bench::connect(&app.env, &local).await?;
+    let configure = |config: &mut LocalConfig| (config.coordinators, config.nodes, config.devices) = (3, 2, devices);
+    let measure = async |bed: &mut Testbed| {
+        let bench = Bench::connect(bed).await?;
         out::say(format_args!("moving a shard of {} actors {} times", thousands(args.actors), args.moves));
         let moves = bench.moves(args.actors, args.moves).await?;
         out::say(format_args!("filling a node with {} MiB", args.drain_mib));
         let drain = bench.drain((args.drain_mib << 20).div_ceil((moves.bytes / args.actors).max(1))).await?;
-        let quic = link::stream_rate(&app.env, drain.bytes).await;
-        Ok(Outcome {
-            moves,
-            drain,
-            quic_bytes_per_second: quic.map_err(|error| CtlError::failed("measuring a QUIC stream", error))?,
-        })
+        let (bytes, time) = quic::streams(&app.env, 1, move |sent, _| sent >= drain.bytes).await?;
+        Ok(Outcome { moves, drain, quic_bytes_per_second: bytes as f64 / time.as_secs_f64() })
     };
-    let outcome = tokio::select! {
-        outcome = measuring => outcome,
-        () = asked_to_stop() => Err(CtlError::failed(ATTEMPT, "interrupted")),
-    };
-    local.stop_all(Duration::from_secs(10)).await?;
-    out::print(app.global.output, &outcome?, page)
+    out::print(app.global.output, &Testbed::run(&app.env, configure, measure).await?, page)
 }
 
 fn page(Outcome { moves, drain, quic_bytes_per_second }: &Outcome) -> String {

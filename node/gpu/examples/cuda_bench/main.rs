@@ -1,5 +1,6 @@
-//! What one GPU does, measured honestly: throughput is the sum of the workers' counters checked against the expected total, a
-//! round trip holds an answer that the handler made, and a launch + synchronise of an empty kernel stands beside them.
+//! Profiles the persistent kernel alone, in builds that no device process runs: without ordering, timestamps or counters, with clock ticks
+//! per phase, with other geometries, or for a bounded number of rounds under `compute-sanitizer`. Every total is checked.
+//! What users get is measured by `ringfleet bench`.
 #![allow(clippy::disallowed_methods)] // A benchmark of real time on a real GPU.
 
 use std::path::PathBuf;
@@ -7,9 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use hdrhistogram::Histogram;
-use ringfleet_abi::hash::mix64;
-use ringfleet_abi::{ActorId, Envelope, Flags, KeySpace, SessionId, SetId, WorkerCounters, WorkerIndex};
+use ringfleet_abi::{KeySpace, WorkerCounters, WorkerIndex};
 use ringfleet_kernels::device_type::{bench_types, by_name, shipped};
 use ringfleet_kernels::layout::{SetEntry, ShardEntry};
 use ringfleet_kernels::source::SEED_KERNEL;
@@ -21,7 +20,7 @@ use ringfleet_gpu::cuda::driver::{DeviceMemory, Gpu};
 use ringfleet_gpu::cuda::kernel::Resident;
 use ringfleet_gpu::cuda::memory_map::Capacity;
 use ringfleet_gpu::cuda::peers;
-use ringfleet_gpu::cuda::port::{EgressPort, IngressPort, device_ns, set_lease, set_stop};
+use ringfleet_gpu::cuda::port::{set_lease, set_stop};
 use ringfleet_gpu::cuda::types::device_types;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
@@ -55,20 +54,13 @@ struct World {
     resident: Resident,
     /// Which of the devices this is.
     device: u32,
-    ingress: IngressPort,
-    egress: EgressPort,
     shards: u16,
     keys: KeySpace,
-    owner: Vec<u16>,
     ty: DeviceType,
 }
 
 impl World {
-    fn new(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<Self> {
-        Self::of_several(gpu, scenario, 0)
-    }
-
-    fn of_several(gpu: &Arc<Gpu>, scenario: &Scenario, device: u32) -> Outcome<Self> {
+    fn new(gpu: &Arc<Gpu>, scenario: &Scenario, device: u32) -> Outcome<Self> {
         let types = if scenario.rust || scenario.all != 0 {
             // The same actor, from its Rust text; alone, or among all that ship.
             let known = ringfleet_actors::types();
@@ -132,16 +124,11 @@ impl World {
         m.shards.write(0, &entries, &resident.copy)?;
         m.routes.write(0, &owner, &resident.copy)?;
         set_lease(m, u64::MAX);
-        let (ingress, egress) = (IngressPort::new(&g, capacity.host_ingress_slots), EgressPort::new(&g));
-        Ok(Self { resident, device, ingress, egress, shards, keys, owner, ty })
+        Ok(Self { resident, device, shards, keys, ty })
     }
 
     fn kind(&self, name: &'static str) -> u16 {
         Kind { name }.number()
-    }
-
-    fn worker_of(&self, key: u64) -> WorkerIndex {
-        WorkerIndex(self.keys.shard_of(self.shards, key).map_or(0, |shard| self.owner[shard.0 as usize]))
     }
 
     /// Puts `each` messages per actor into the rings, before the launch; returns how many found room.
@@ -195,15 +182,6 @@ impl World {
     }
 }
 
-/// A quantile of times in microseconds.
-fn percentile(times_us: &[f64], share: f64) -> f64 {
-    let mut histogram = Histogram::<u64>::new(4).expect("four digits are supported");
-    for time_us in times_us {
-        histogram.record((time_us * 1e3) as u64).expect("the histogram grows");
-    }
-    histogram.value_at_quantile(share) as f64 / 1e3
-}
-
 /// The counters of all devices.
 fn total_of(worlds: &[World]) -> Outcome<WorkerCounters> {
     let mut total = WorkerCounters::default();
@@ -216,7 +194,7 @@ fn total_of(worlds: &[World]) -> Outcome<WorkerCounters> {
 fn throughput(gpus: &[Arc<Gpu>], scenario: &Scenario) -> Outcome<()> {
     let mut worlds = Vec::new();
     for (device, gpu) in gpus.iter().take(scenario.geometry.devices as usize).enumerate() {
-        worlds.push(World::of_several(gpu, scenario, device as u32)?);
+        worlds.push(World::new(gpu, scenario, device as u32)?);
     }
     if worlds.len() < scenario.geometry.devices as usize {
         return Err(format!("{} GPUs are needed", scenario.geometry.devices).into());
@@ -391,193 +369,7 @@ fn check_records(world: &World, scenario: &Scenario) -> Outcome<u64> {
     Ok(order + stamps)
 }
 
-fn idle_hop(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
-    let mut world = World::new(gpu, scenario)?;
-    world.resident.launch()?;
-    let hops = scenario.left;
-    let mut payload = [0_u8; 16];
-    payload[0..8].copy_from_slice(&7_u64.to_le_bytes());
-    payload[8..12].copy_from_slice(&(scenario.actors as u32).to_le_bytes());
-    payload[12..16].copy_from_slice(&(hops - 1).to_le_bytes());
-    let client = ActorId::client(SessionId(1), 0);
-    let message = Envelope::new(client, ActorId::new(SetId(SET), 0), world.kind("Step"), Flags::NONE, &payload)?;
-    wait_until_it_looks(&world)?;
-    let began = Instant::now();
-    let worker = world.worker_of(0);
-    if !world.ingress.push(&world.resident.memory, worker, &message) {
-        return Err("no room for the first message".into());
-    }
-    world.ingress.publish(&world.resident.memory);
-    // The last hop's sender is an actor, so the end is read off the counters.
-    let mut out = [Envelope::default(); 16];
-    while world.resident.total()?.handled < u64::from(hops) {
-        let _ = world.egress.poll(&world.resident.memory, &mut out);
-        if began.elapsed() > Duration::from_secs(5) {
-            break;
-        }
-    }
-    let elapsed = began.elapsed();
-    let total = world.resident.total()?;
-    world.stop()?;
-    println!(
-        "{:<26} {} hops over {} workers: {:.3} us per hop [{}]",
-        scenario.name,
-        total.handled,
-        scenario.geometry.workers,
-        elapsed.as_secs_f64() * 1e6 / total.handled.max(1) as f64,
-        if total.handled == u64::from(hops) { "ok" } else { "TIMEOUT" }
-    );
-    print_phases(&world, scenario)
-}
-
-/// Waits until the kernel's router has looked at the host's page: from then on the kernel runs.
-fn wait_until_it_looks(world: &World) -> Outcome<()> {
-    let began = Instant::now();
-    while device_ns(&world.resident.memory) == 0 {
-        if began.elapsed() > Duration::from_secs(5) {
-            return Err("the kernel has not looked at the host's page within 5 s".into());
-        }
-        std::thread::yield_now();
-    }
-    Ok(())
-}
-
-fn ask(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
-    let mut world = World::new(gpu, scenario)?;
-    world.resident.launch()?;
-    wait_until_it_looks(&world)?;
-    let kind = world.kind("Ping");
-    let mut times = Vec::new();
-    let mut out = [Envelope::default(); 16];
-    let (rounds, warm_up) = (22_000_u32, 2_000);
-    for number in 1..=rounds {
-        let key = mix64(u64::from(number)) % scenario.actors;
-        let client = ActorId::client(SessionId(1), number);
-        let body = u64::from(number).to_le_bytes();
-        let message = Envelope::new(client, ActorId::new(SetId(SET), key), kind, Flags::ASK, &body)?;
-        let worker = world.worker_of(key);
-        let began = Instant::now();
-        if !world.ingress.push(&world.resident.memory, worker, &message) {
-            return Err("no room for an ask".into());
-        }
-        world.ingress.publish(&world.resident.memory);
-        let count = loop {
-            let count = world.egress.poll(&world.resident.memory, &mut out);
-            if count != 0 {
-                break count;
-            }
-            if began.elapsed() > Duration::from_secs(2) {
-                let total = world.resident.total()?;
-                world.stop()?;
-                return Err(format!("no answer to ask {number}: {total:?}").into());
-            }
-        };
-        let took = began.elapsed();
-        let answer = out[0];
-        if count != 1 || answer.to() != client || answer.payload[..8] != body || !answer.flags().has(Flags::REPLY) {
-            return Err(format!("a wrong answer to ask {number}: {answer:?}").into());
-        }
-        if number > warm_up {
-            times.push(took.as_secs_f64() * 1e6);
-        }
-    }
-    world.stop()?;
-    println!(
-        "{:<26} {} asks: p50 {:.2} us p99 {:.2} us p99.9 {:.2} us [ok]",
-        scenario.name,
-        times.len(),
-        percentile(&times, 0.5),
-        percentile(&times, 0.99),
-        percentile(&times, 0.999)
-    );
-    Ok(())
-}
-
-fn ingress(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
-    let world = World::new(gpu, scenario)?;
-    world.resident.launch()?;
-    wait_until_it_looks(&world)?;
-    let tell = scenario.ty == "counter";
-    let (kind, flags) = if tell { (world.kind("Add"), Flags::NONE) } else { (world.kind("Ping"), Flags::ASK) };
-    let asked = 16_000_000_u64;
-    let actors = scenario.actors;
-    let World { ref resident, mut ingress, mut egress, ref owner, shards, keys, .. } = world;
-    let memory = &resident.memory;
-    let began = Instant::now();
-    let deadline = Duration::from_secs(6);
-    let (pushed, answered, pushing) = std::thread::scope(|scope| -> Outcome<(u64, u64, Duration)> {
-        let pusher = scope.spawn(move || -> Result<(u64, Duration), String> {
-            let client = ActorId::client(SessionId(1), 1);
-            let mut message = Envelope::new(client, ActorId::new(SetId(SET), 0), kind, flags, &1_u64.to_le_bytes())
-                .map_err(|error| error.to_string())?;
-            let (mut sent, mut key) = (0_u64, 0);
-            while sent < asked && began.elapsed() < deadline {
-                for _ in 0..256 {
-                    message.to_key = key;
-                    let worker = WorkerIndex(keys.shard_of(shards, key).map_or(0, |shard| owner[shard.0 as usize]));
-                    if sent == asked || !ingress.push(memory, worker, &message) {
-                        break;
-                    }
-                    key = if key + 7919 >= actors { key + 7919 - actors } else { key + 7919 };
-                    sent += 1;
-                }
-                ingress.publish(memory);
-            }
-            Ok((sent, began.elapsed()))
-        });
-        let mut out = vec![Envelope::default(); 4096];
-        let mut answered = 0;
-        while !tell && answered < asked && began.elapsed() < deadline {
-            answered += egress.poll(memory, &mut out) as u64;
-        }
-        let (sent, pushing) = pusher.join().map_err(|_| "the pushing thread failed")??;
-        Ok((sent, answered, pushing))
-    })?;
-    while tell && resident.total()?.handled < asked && began.elapsed() < deadline {}
-    let elapsed = began.elapsed();
-    let handled = resident.total()?.handled;
-    let answered = if tell { handled } else { answered };
-    set_stop(memory, true);
-    resident.run.synchronize()?;
-    println!(
-        "{:<26} {pushed} asks in, {answered} answers out, one thread each way: in {:.1} M/s out {:.1} M/s [{}]",
-        scenario.name,
-        pushed as f64 / pushing.as_secs_f64() / 1e6,
-        answered as f64 / elapsed.as_secs_f64() / 1e6,
-        if answered == asked && handled == asked { "ok" } else { "INCOMPLETE" }
-    );
-    Ok(())
-}
-
-fn baseline(gpu: &Arc<Gpu>, scenario: &Scenario) -> Outcome<()> {
-    let world = World::new(gpu, scenario)?;
-    let mut times = Vec::new();
-    let r = &world.resident;
-    let kernel = r.module.kernel(SEED_KERNEL, 0)?;
-    let seed = [0_u8; 48];
-    for round in 0..3000 {
-        let began = Instant::now();
-        // SAFETY: as in `World::seed`; with 0 actors the kernel returns at once.
-        #[allow(unsafe_code)]
-        unsafe {
-            kernel.launch(1, 32, 0, &r.run, &[bytemuck::bytes_of(&r.memory.params), &seed, &[0; 8]])?;
-        }
-        r.run.synchronize()?;
-        if round >= 500 {
-            times.push(began.elapsed().as_secs_f64() * 1e6);
-        }
-    }
-    println!(
-        "{:<26} {} launches: p50 {:.2} us p99 {:.2} us",
-        scenario.name,
-        times.len(),
-        percentile(&times, 0.5),
-        percentile(&times, 0.99)
-    );
-    Ok(())
-}
-
-/// Benchmarks the kernel without a device process.
+/// Profiles the kernel without a device process.
 #[derive(Parser)]
 struct Args {
     /// `NAME[,KEY=VALUE..]` as in run.sh, or `compile` to build the kernels without a GPU
@@ -604,10 +396,6 @@ fn main() -> Outcome<()> {
         let what = argument.split(',').next().unwrap_or_default();
         let result = match what {
             "hop" | "hot" | "relay" => throughput(&gpus, &scenario),
-            "idle" => idle_hop(&gpu, &scenario),
-            "ask" => ask(&gpu, &scenario),
-            "ingress" | "tell" => ingress(&gpu, &scenario),
-            "baseline" => baseline(&gpu, &scenario),
             other => Err(format!("no scenario {other}").into()),
         };
         if let Err(error) = result {
@@ -644,8 +432,6 @@ fn parse(text: &str, multiprocessors: u32) -> Outcome<Scenario> {
         ty: match name {
             "relay" => "relay",
             "hot" => "hotspot",
-            "ask" | "ingress" => "echo",
-            "tell" => "counter",
             _ => "hop",
         },
         actors: 1 << 20,

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the GPU bench, runs every scenario in a process of its own, and prints their lines. Needs a GPU, its driver and NVRTC 13.
+# Builds the kernel profiler, runs every scenario in a process of its own, and prints their lines. Needs a GPU, its driver and NVRTC 13.
 # usage: run.sh [BINARY]    a binary that was built elsewhere, such as target/release/examples/cuda_bench
 set -eu
 binary=${1:-}
@@ -10,13 +10,10 @@ fi
 export CUDA_MODULE_LOADING=EAGER
 failed=0
 for scenario in \
-    baseline \
-    hop,n=1048576,left=3000 hop,n=131072,left=20000 hop,n=4194304,left=300 hop,n=16777216,left=60,ring=2048 \
-    hop,n=1048576,left=1000,hashed hop,n=131072,left=5000,hashed \
+    hop,n=1048576,left=2000 \
     hop,n=1048576,left=2000,order=0 hop,n=1048576,left=2000,hlc=0 hop,n=1048576,left=2000,count=0 \
     hot,n=1048576,left=1000 hot,n=1048576,left=400,hot=64,spread hot,n=1048576,left=400,hot=64 \
-    relay,n=262144,left=1000,burst=1 relay,n=262144,left=1000,burst=4,ring=128 \
-    idle,left=50000,n=131072 ask,n=131072 ingress,n=131072 tell,n=131072; do
+    relay,n=262144,left=1000,burst=1 relay,n=262144,left=1000,burst=4,ring=128; do
     "$binary" "$scenario" || failed=1
 done
 # Two GPUs of this machine, half of the messages over NVLink.

@@ -1,0 +1,90 @@
+//! `ringfleet bench cluster`, with small loads. The speeds mean nothing here; the counts and the ratios must add up.
+
+use std::process::{Command, Output};
+
+use serde_json::Value;
+
+use crate::support::BINARY;
+
+/// Runs the command, which must leave nothing in its temporary folder.
+fn bench(arguments: &str) -> Output {
+    let folder = tempfile::tempdir().unwrap();
+    let small = "bench cluster --actors 64 --shards 4 --batch 32 --window 16 --in-flight 8 --edges 300 -o json";
+    let mut command = Command::new(BINARY);
+    let output =
+        command.args(small.split(' ').chain(arguments.split(' '))).env("TMPDIR", folder.path()).output().unwrap();
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    output
+}
+
+fn rows(output: &Output) -> Vec<Value> {
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    report["rows"].as_array().unwrap().clone()
+}
+
+fn names(rows: &[Value]) -> String {
+    rows.iter().map(|row| row["row"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+}
+
+fn assert_ratio(ratio: &Value, of: &Value, to: &Value) {
+    let expected = of.as_f64().unwrap() / to.as_f64().unwrap();
+    assert!((ratio.as_f64().unwrap() / expected - 1.0).abs() < 1e-9, "{ratio} is not {of} / {to}");
+}
+
+#[test]
+fn every_row_of_the_cluster_benchmark_is_checked_and_compared_with_its_baseline() {
+    let output = bench("--duration 100ms --clients 2 --rate 200,1000");
+    let rows = rows(&output);
+    assert!(output.status.success() && rows.iter().all(|row| row["check"] == "ok"), "{rows:#?}");
+    assert_eq!(
+        names(&rows),
+        "quic link tells asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
+         pagerank-serial pagerank quic-latency latency latency"
+    );
+    for row in &rows {
+        let Some(baseline) = rows.iter().find(|other| other["row"] == row["baseline"]) else { continue };
+        let figure = match row["row"].as_str().unwrap() {
+            "latency" => "p50_us",
+            "long" => "bytes_per_second",
+            _ => "per_second",
+        };
+        assert_ratio(&row["ratio"], &row[figure], &baseline[figure]);
+    }
+    let counts = |name: &str| rows.iter().filter(|row| row["row"] == name).map(|row| &row["count"]).collect::<Vec<_>>();
+    assert_eq!(counts("latency"), [20, 100]);
+    assert_eq!(counts("pagerank"), [300 * 20]);
+}
+
+#[test]
+fn bad_devices_are_refused_before_anything_is_measured() {
+    for (arguments, cause) in [
+        ("--devices tpu", "`tpu` is not one of"),
+        ("--against cpu:0", "not a worker count"),
+        ("--link-devices gpu:0", "cannot share a GPU"),
+    ] {
+        let output = bench(arguments);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && said.lines().count() == 1 && said.contains(cause), "{output:?}");
+    }
+}
+
+#[test]
+#[ignore = "full tier: load"]
+fn full_load_chosen_rows_bring_their_baselines_and_are_repeated_on_other_devices() {
+    let output = bench("--duration 100ms --rows long --devices process:cpu:2 --against cpu:1");
+    let rows = rows(&output);
+    assert!(output.status.success(), "{rows:#?}");
+    assert_eq!(names(&rows), "short short long long");
+    assert_eq!([&rows[2]["devices"], &rows[3]["devices"]], ["process:cpu:2", "cpu:1"]);
+    assert_ratio(&rows[2]["against_ratio"], &rows[2]["bytes_per_second"], &rows[3]["bytes_per_second"]);
+}
+
+#[test]
+#[ignore = "full tier: load"]
+fn full_load_a_row_that_fails_has_no_figures_and_does_not_stop_the_next() {
+    let output = bench("--duration 1s --rows latency --rate 10000000,100 --timeout 3s");
+    let rows = rows(&output);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(rows[1]["check"].as_str().unwrap().contains("too many") && rows[1]["p50_us"].is_null(), "{rows:#?}");
+    assert!(rows[2]["check"] == "ok" && rows[2]["count"] == 100, "{rows:#?}");
+}
