@@ -52,6 +52,12 @@ static constexpr u32 LANE_RINGS = (INBOUND + 31) / 32; // of a lane: ring k * 32
 static constexpr u32 PAGE_LOOK = 16;                   // polls between two looks at the page and the time
 static constexpr u32 IDLE_POLLS = 16;                  // without a find, count as one round of bounded mode
 
+// A bit for each of a lane's rings.
+template <bool WIDE> struct MaskOf { using Type = u32; };
+template <> struct MaskOf<true> { using Type = u64; };
+using LaneMask = MaskOf<(LANE_RINGS > 32)>::Type;
+RF_FN u32 lowest_bit(LaneMask mask) { return LANE_RINGS > 32 && (u32)mask == 0 ? 31 + __ffs((u32)((u64)mask >> 32)) : __ffs((u32)mask) - 1; }
+
 // The batch is staged.
 RF_FN void begin_alone(Shared &s, u32 end) {
     if (threadIdx.x == 0) {
@@ -134,11 +140,11 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
         return {round, true};
     }
     // Acquire: pairs with the fence of the sender's round; for the whole warp by the barrier behind it.
-    u32 rings = 0;
+    LaneMask rings = 0;
 #pragma unroll
     for (u32 k = 0; k < LANE_RINGS; k++) {
         if (ready[k] != 0) load_peer_acquire(&tails_of(p, me)[k * 32 + lane]);
-        rings |= (__any_sync(~0u, ready[k] != 0) ? 1u : 0u) << k;
+        rings |= (LaneMask)(__any_sync(~0u, ready[k] != 0) ? 1u : 0u) << k;
     }
     __syncwarp();
     u32 end = 0;
@@ -168,17 +174,17 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
 // way at once: few have changed.
 RF_SLOW void publish_alone(const Params &p, Shared &s, u32 me) {
     if (!s.may_publish) return;
-    u32 changed = 0;
+    LaneMask changed = 0;
 #pragma unroll
     for (u32 k = 0; k < LANE_RINGS; k++) {
         const u32 ring = k * 32 + threadIdx.x;
         if (ring < INBOUND && (s.in_take[ring] != 0 || s.out_tail[ring] != s.out_published[ring] || ring == EGRESS))
-            changed |= 1u << k;
+            changed |= (LaneMask)1 << k;
     }
     fence_round(s);
 #pragma unroll 1
     for (; changed != 0; changed &= changed - 1) {
-        const u32 ring = (__ffs(changed) - 1) * 32 + threadIdx.x;
+        const u32 ring = lowest_bit(changed) * 32 + threadIdx.x;
         publish_outbound(p, s, me, ring);
         publish_inbound(p, s, me, ring);
     }

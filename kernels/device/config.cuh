@@ -34,6 +34,10 @@ static constexpr u32 SPILL_RINGS = PEERS + 2; // for all of these messages may w
 static constexpr u32 ROW = (PEERS + 1 + 31) / 32 * 32; // words of a row of positions: whole lines
 static constexpr u32 BELL_WORDS = 32;                  // a line
 static constexpr u32 TAILS_ROW = ROW + BELL_WORDS;     // tails into a worker, and its bell
+static constexpr u32 RING_BITS = 11;                   // of a ring's number
+static constexpr u32 RING_MASK = (1u << RING_BITS) - 1;
+// Rings that a thread looks after: more than one only in a large group. For the k-th it acts as thread k * THREADS + threadIdx.x.
+static constexpr u32 THREAD_RINGS = (INBOUND + THREADS - 1) / THREADS;
 static_assert(INBOUND == OUTBOUND, "one thread looks after an inbound and an outbound ring");
 
 static constexpr u32 RECORD_UNIT = 32; // bytes; records are counted in units, so that 32 bits reach 128 GiB
@@ -45,7 +49,7 @@ static_assert((RING_SLOTS & (RING_SLOTS - 1)) == 0 && (INGRESS_SLOTS & (INGRESS_
                   (EGRESS_SLOTS & (EGRESS_SLOTS - 1)) == 0,
               "rings have a power of two of slots");
 static_assert(WORKERS <= RINGFLEET_WORKERS_MAX, "C9: workers");
-static_assert(DEVICES <= RF_DEVICES_MAX && PEERS < 1023, "C9: a ring's number has ten bits");
+static_assert(DEVICES <= RF_DEVICES_MAX && HELD < 1u << RING_BITS, "C9: ring numbers fit");
 static_assert(SPILL_SLOTS >= MAX_SENDS + 1 + PEERS && SPILL_SLOTS <= (1u << 20), "C9: one input can always be taken");
 static_assert(TIMER_SLOTS >= 1 && TIMER_SLOTS <= (1u << 20), "C9: timers");
 

@@ -18,16 +18,12 @@ RF_FN TypeFacts facts_of(u32 type_index);
 
 // One thread, when the sets have changed. A failure sends a verdict, an event and an escalation.
 RF_SLOW void learn_costs(Shared &s) {
-    u32 shards_most = 0;
-#pragma unroll 1
-    for (u32 at = 0; at < SETS_KNOWN; at++)
-        if (s.set_known[at] != 0) shards_most = max(shards_most, (u32)s.sets[at].shards);
     s.cost_most = 1;
 #pragma unroll 1
     for (u32 at = 0; at < SETS_KNOWN; at++) {
         if (s.set_known[at] == 0) continue;
         const TypeFacts type = facts_of(s.sets[at].type_index);
-        s.set_cost[at] = max(type.send_slots, 2u) + 1 + (type.broadcasts ? min(type.send_slots * shards_most, FAN_OUT_MAX) : 0);
+        s.set_cost[at] = max(type.send_slots, 2u) + 1 + (type.broadcasts ? min(type.send_slots * s.shards_most, FAN_OUT_MAX) : 0);
         s.cost_most = max(s.cost_most, s.set_cost[at]);
     }
 }

@@ -149,7 +149,7 @@ RF_FN u32 begin_job(const Params &p, Shared &s, u32 me, u32 new_work) {
     const KnownShard *here = nullptr;
     const bool is_new_ingress = s.job_ring == INGRESS && s.job_next == 0;
     u32 dead = NONE, shard = 0;
-    if (set == nullptr) dead = RINGFLEET_DEAD_NO_SUCH_SET;
+    if (set == nullptr) dead = why_not_cached(p, s, m.to_set);
     else if (!shard_of(*set, m.to_key, mix64(m.to_key), shard)) dead = RINGFLEET_DEAD_NO_SUCH_KEY;
     else if ((here = shard_here(s, set->route_base + shard)) == nullptr) dead = RINGFLEET_DEAD_NOT_RESIDENT;
     else if (s.job_next == NONE || facts_of(set->type_index).state_bytes == 0) dead = RINGFLEET_DEAD_NOT_RESIDENT;

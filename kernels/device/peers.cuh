@@ -36,9 +36,8 @@ RF_FN void close_or_open(const Params &p, Shared &s, u32 me, u32 ring) {
 
 // Closes the rings with absent devices, and opens those with devices that are back. Uniform over the block, before the first round.
 RF_SLOW void meet_peers(const Params &p, Shared &s, u32 me, u32 absent_before) {
-    const u32 ring = threadIdx.x;
-    const bool closed = ring < PEERS && is_absent(p.absent, ring);
-    if (ring < PEERS && is_absent(p.absent | absent_before, ring)) close_or_open(p, s, me, ring);
+    for (u32 ring = threadIdx.x; ring < PEERS; ring += THREADS)
+        if (is_absent(p.absent | absent_before, ring)) close_or_open(p, s, me, ring);
     if (threadIdx.x == 0) {
         const bool waits = (int32_t)s.markers > 0;
         for (u32 device = 0; device < DEVICES; device++) {
@@ -51,11 +50,13 @@ RF_SLOW void meet_peers(const Params &p, Shared &s, u32 me, u32 absent_before) {
     // As if the receivers took a ring's worth each time. C9: it ends when nothing moves.
     for (u32 waiting = 0; all_waiting(s) != 0 && all_waiting(s) != waiting;) {
         waiting = all_waiting(s);
-        if (closed) s.out_head[ring] = overflow_front(s, ring);
+        for (u32 ring = threadIdx.x; ring < PEERS; ring += THREADS)
+            if (is_absent(p.absent, ring)) s.out_head[ring] = overflow_front(s, ring);
         __syncthreads();
         drain_waiting(p, s, me);
     }
-    if (closed) s.out_tail[ring] = s.out_published[ring] = s.out_head[ring] = load_peer(&heads_of(p, me)[ring]);
+    for (u32 ring = threadIdx.x; ring < PEERS; ring += THREADS)
+        if (is_absent(p.absent, ring)) s.out_tail[ring] = s.out_published[ring] = s.out_head[ring] = load_peer(&heads_of(p, me)[ring]);
     __syncthreads();
 }
 

@@ -25,7 +25,7 @@ RF_FN Head head_of(const Shared &s, u32 j) {
     return both.head;
 }
 
-// The set of this id as this batch sees it, or null.
+// The set of this id as this batch sees it, or null. A set with no shard on this worker may be in device memory only (place_of_set).
 RF_FN const SetEntry *set_of(const Shared &s, u32 set) {
     if (set == RINGFLEET_SET_NONE) return nullptr;
     for (u32 at = set & (SETS_KNOWN - 1);; at = (at + 1) & (SETS_KNOWN - 1)) {
@@ -33,6 +33,34 @@ RF_FN const SetEntry *set_of(const Shared &s, u32 set) {
         if (known == set) return &s.sets[at];
         if (known == 0) return nullptr;
     }
+}
+
+// The index of a set in device memory, or RF_SETS_MAX. The host probes linearly from the id. A set that was added after the worker
+// adopted its tables is not found, because the cached routes may still be those of a removed set (C3).
+RF_FN u32 place_of_set(const Params &p, const Shared &s, u32 set) {
+    if (set == RINGFLEET_SET_NONE || set > s.set_newest) return RF_SETS_MAX;
+#pragma unroll 1
+    for (u32 k = 0; k < s.set_probes; k++)
+        if (sets_of(p)[(set + k) % RF_SETS_MAX].id == set) return (set + k) % RF_SETS_MAX;
+    return RF_SETS_MAX;
+}
+
+// Copies the entry of a set, cached or not. False if there is no such set.
+RF_FN bool load_set(const Params &p, const Shared &s, u32 set, SetEntry &entry) {
+    if (const SetEntry *cached = set_of(s, set)) {
+        entry = *cached;
+        return true;
+    }
+    const u32 place = place_of_set(p, s, set);
+    if (place == RF_SETS_MAX) return false;
+    entry = sets_of(p)[place];
+    // The host may be removing the set. A torn copy can misroute a message to that set, but stays inside the route table.
+    return entry.id == set && entry.shards != 0 && entry.route_base + entry.shards <= p.routes_len;
+}
+
+// Why a message to a set that is not cached cannot be handled here.
+RF_FN u32 why_not_cached(const Params &p, const Shared &s, u32 set) {
+    return place_of_set(p, s, set) == RF_SETS_MAX ? RINGFLEET_DEAD_NO_SUCH_SET : RINGFLEET_DEAD_NOT_RESIDENT;
 }
 
 // A shard of this worker, or null.
@@ -103,7 +131,7 @@ RF_FN Home find_home(const Params &p, Shared &s, u32 j) {
     KnownShard *here = nullptr;
     const SetEntry *set = set_of(s, h.to_set);
     const u64 mixed = set == nullptr || set->dense ? 0 : mix64(h.to_key);
-    if (set == nullptr) dead = RINGFLEET_DEAD_NO_SUCH_SET;
+    if (set == nullptr) dead = why_not_cached(p, s, h.to_set);
     else if (!shard_of(*set, h.to_key, mixed, shard)) dead = RINGFLEET_DEAD_NO_SUCH_KEY;
     else if ((here = shard_here(s, set->route_base + shard)) == nullptr) dead = RINGFLEET_DEAD_NOT_RESIDENT;
     if (here != nullptr && h.from_set == RINGFLEET_SET_CLIENT && here->closed && (here->opened == 0 || j < here->opened) &&

@@ -126,8 +126,7 @@ RF_FN void publish_outbound(const Params &p, Shared &s, u32 me, u32 ring) {
 //
 // `dirty`: the block has something to publish, and a barrier since its last write. Then one fence serves both directions
 // (memory.cuh). Otherwise only a thread that found something fences.
-RF_FN u32 exchange_positions(const Params &p, Shared &s, u32 me, u32 ring, bool dirty) {
-    const u32 t = threadIdx.x;
+RF_FN u32 exchange_positions(const Params &p, Shared &s, u32 me, u32 t, u32 ring, bool dirty) {
     u32 ready = 0;
     if (t < INBOUND) {
         const u32 tail = load_peer(&tails_of(p, me)[ring]);
@@ -155,15 +154,15 @@ RF_FN u32 exchange_positions(const Params &p, Shared &s, u32 me, u32 ring, bool 
 
 // The first half of choosing a batch: sums over the lanes of each warp. Returns what lies ready before this thread's ring
 // within its warp.
-RF_FN u32 scan_ready(Shared &s, u32 ready) {
-    const u32 lane = threadIdx.x & 31;
+RF_FN u32 scan_ready(Shared &s, u32 t, u32 ready) {
+    const u32 lane = t & 31;
     u32 before = ready;
 #pragma unroll
     for (u32 step = 1; step < 32; step <<= 1) {
         const u32 other = __shfl_up_sync(~0u, before, step);
         if (lane >= step) before += other;
     }
-    if (lane == 31 && threadIdx.x >> 5 < SCAN_WARPS) s.ready[threadIdx.x >> 5] = before;
+    if (lane == 31 && t >> 5 < SCAN_WARPS) s.ready[t >> 5] = before;
     return before - ready;
 }
 
@@ -176,16 +175,16 @@ RF_FN u32 all_ready(const Shared &s) {
 }
 
 // The second half: each ring's part of the batch, everything in turn from place `first` up to `limit`. Returns the end of the batch.
-RF_FN u32 share_batch(Shared &s, u32 ring, u32 ready, u32 before, u32 first, u32 limit) {
+RF_FN u32 share_batch(Shared &s, u32 t, u32 ring, u32 ready, u32 before, u32 first, u32 limit) {
     u32 all = first;
     before += first;
 #pragma unroll
     for (u32 w = 0; w < SCAN_WARPS; w++) {
         const u32 part = s.ready[w];
-        if (w < threadIdx.x >> 5) before += part;
+        if (w < t >> 5) before += part;
         all += part;
     }
-    if (threadIdx.x < INBOUND) {
+    if (t < INBOUND) {
         const u32 from = min(before, limit);
         s.in_from[ring] = from;
         s.in_take[ring] = min(before + ready, limit) - from;
@@ -230,6 +229,43 @@ RF_FN void send_batch(const Params &p, Shared &s, u32 me, Team team) {
     }
 }
 
+// Notes the bounds of the device's sets. Uniform over the block.
+RF_FN void survey_sets(const Params &p, Shared &s) {
+#pragma unroll 1
+    for (u32 i = threadIdx.x; i < RF_SETS_MAX; i += THREADS) {
+        const SetEntry entry = sets_of(p)[i];
+        if (entry.shards == 0) continue;
+        atomicMax(&s.set_newest, entry.id);
+        atomicMax(&s.set_probes, (i - entry.id) % RF_SETS_MAX + 1);
+        atomicMax(&s.shards_most, (u32)entry.shards);
+        atomicMax(&s.routes_end, min(entry.route_base + entry.shards, p.routes_len));
+    }
+    __syncthreads();
+}
+
+RF_FN bool has_shard_of(const Shared &s, const SetEntry &set) {
+#pragma unroll 1
+    for (u32 at = 0; at < SHARDS_KNOWN; at++)
+        if (s.shards[at].index - set.route_base < set.shards) return true;
+    return false;
+}
+
+// Copies sets to shared memory while there is room: the worker's `own`, or the others. The host gives a worker shards of at most
+// RF_WORKER_SETS_MAX sets, so all of its own have room. Uniform over the block.
+RF_FN void cache_sets(const Params &p, Shared &s, bool own) {
+#pragma unroll 1
+    for (u32 i = threadIdx.x; i < RF_SETS_MAX; i += THREADS) {
+        const SetEntry entry = sets_of(p)[i];
+        if (entry.shards == 0 || entry.id > s.set_newest || has_shard_of(s, entry) != own) continue;
+        if (atomicAdd(&s.sets_cached, 1) >= RF_WORKER_SETS_MAX) continue;
+        u32 at = entry.id & (SETS_KNOWN - 1);
+        while (atomicCAS(&s.set_known[at], 0, entry.id) != 0) at = (at + 1) & (SETS_KNOWN - 1);
+        s.sets[at] = entry;
+        s.set_place[at] = i;
+    }
+    __syncthreads();
+}
+
 // Reads the tables anew, empties shards that have just been assigned, and after a change of routes puts a marker into every
 // ring: everything sent by the old routes lies before it (C2, C3). Uniform over the block, between two batches.
 RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
@@ -250,6 +286,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.tables_version = version;
         s.sweep = NONE; // known shards change places; the next new actor notices anew
         s.swept = 0;
+        s.set_newest = s.set_probes = s.shards_most = s.routes_end = s.sets_cached = 0;
     }
     // Acquire: pairs with the router's release of the version; the tables that it stands for may be read.
     fence_gpu();
@@ -257,12 +294,12 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     transfer_shard(p, s, me);
     // Shards come and go with their actors: they are counted anew.
     if (t == 0) s.counters[RF_COUNTER(actors_now)] = s.counts[RF_COUNTER(actors_now)] = 0;
-    __syncthreads();
+    survey_sets(p, s);
     if (t == 0) s.held_to = routes_of(p, s)[p.routes_len] == RINGFLEET_TARGET_HOLD ? HELD : EGRESS;
 #pragma unroll 1
     for (u32 i = t; i < p.routes_len && i < ROUTES_KNOWN; i += THREADS) s.routes[i] = routes_of(p, s)[i];
 #pragma unroll 1
-    for (u32 i = t; i < p.routes_len; i += THREADS) {
+    for (u32 i = t; i < s.routes_end; i += THREADS) {
         const ShardEntry entry = shards_of(p)[i];
         if (entry.worker != me || entry.epoch == 0) continue;
         u32 at = i & (SHARDS_KNOWN - 1);
@@ -281,19 +318,9 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.shards[at].fresh = entry.emptied != (u32)entry.epoch ? entry.units : 0;
         if (s.shards[at].fresh == 0) count(s, RF_COUNTER(actors_now), load_relaxed(reinterpret_cast<const u32 *>(p.live) + i));
     }
-#pragma unroll 1
-    for (u32 i = t; i < RF_SETS_MAX; i += THREADS) {
-        const SetEntry entry = sets_of(p)[i];
-        if (entry.shards == 0) continue;
-        u32 at = entry.id & (SETS_KNOWN - 1);
-#pragma unroll 1
-        for (u32 tries = 0; tries < SETS_KNOWN && atomicCAS(&s.set_known[at], 0, entry.id) != 0; tries++)
-            at = (at + 1) & (SETS_KNOWN - 1);
-        if (s.set_known[at] != entry.id) continue;
-        s.sets[at] = entry;
-        s.set_place[at] = i;
-    }
     __syncthreads();
+    cache_sets(p, s, true);
+    cache_sets(p, s, false);
     if (METERED && t == 0) learn_costs(s);
     if (t == 0 && s.job_next != 0) {
         // A broadcast cannot go on in records that were replaced (jobs.cuh).

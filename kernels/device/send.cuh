@@ -10,7 +10,7 @@ RF_FN const u16 *routes_of(const Params &p, const Shared &s) {
 RF_FN char *spill_of(const Params &p, u32 me) {
     return reinterpret_cast<char *>(p.spill) + (u64)me * SPILL_SLOTS * sizeof(Envelope);
 }
-// What was spilled since it was last linked (spill.cuh): slot << 10 | ring, position.
+// What was spilled since it was last linked (spill.cuh): slot << RING_BITS | ring, position.
 RF_FN uint2 *spill_fresh_of(const Params &p, u32 me) {
     return reinterpret_cast<uint2 *>(p.spill_fresh) + (u64)me * SPILL_SLOTS;
 }
@@ -24,7 +24,7 @@ RF_FN u32 spill_room(const Shared &s) { return s.spill_free > PEERS ? s.spill_fr
 // No room in the ring: a slot of the spill, which is there because a round takes inputs only while all they may send fits.
 RF_SLOW u32 reserve_spill(const Params &p, Shared &s, u32 me, u32 ring, u32 position) {
     const u32 slot = spill_free_of(p, me)[atomicSub(&s.spill_free, 1) - 1];
-    spill_fresh_of(p, me)[atomicAdd(&s.spill_fresh, 1)] = make_uint2(slot << 10 | ring, position);
+    spill_fresh_of(p, me)[atomicAdd(&s.spill_fresh, 1)] = make_uint2(slot << RING_BITS | ring, position);
     atomicAdd(&s.spill_live, 1);
     atomicAdd(&s.out_waiting[ring], 1);
     return SPILLED | slot;
@@ -78,6 +78,12 @@ RF_FN u32 route_of(const Params &p, const Shared &s, const SetEntry &set, u64 ke
     return target == RINGFLEET_TARGET_HOLD ? s.held_to : NO_RECORD + RINGFLEET_DEAD_NO_SUCH_SET;
 }
 
+// The same for a set that is not cached; `missing` is the reason if there is no such set.
+RF_SLOW u32 route_uncached(const Params &p, const Shared &s, u32 set, u64 key, u32 missing) {
+    SetEntry entry;
+    return load_set(p, s, set, entry) ? route_of(p, s, entry, key) : NO_RECORD + missing;
+}
+
 // An envelope that is no message (a verdict, an event, a marker), written straight to its place.
 RF_SLOW void send_control(const Params &p, Shared &s, u32 me, u32 ring, const Envelope &e) {
     const u32 place = reserve(p, s, me, ring);
@@ -97,7 +103,7 @@ RF_FN u32 ring_of(const Params &p, const Shared &s, Outgoing &o, u32 own_set, co
     if (o.how == TO_TAG) e.to_set = (u16)set_by_tag(p, o.detail);
     const SetEntry *set = set_of(s, e.to_set);
     if (set != nullptr) return route_of(p, s, *set, e.to_key);
-    return NO_RECORD + (o.how == TO_TAG ? RINGFLEET_DEAD_NO_SUCH_SET : RINGFLEET_DEAD_NO_REPLY_TO);
+    return route_uncached(p, s, e.to_set, e.to_key, o.how == TO_TAG ? RINGFLEET_DEAD_NO_SUCH_SET : RINGFLEET_DEAD_NO_REPLY_TO);
 }
 
 RF_FN void count_place(Shared &s, u32 ring, u32 place, Tally &tally) {

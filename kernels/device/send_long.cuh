@@ -10,8 +10,9 @@ RF_FN u32 fan_out_of(const Params &p, const Shared &s, const Outgoing *out, u32 
     u32 slots = 0;
 #pragma unroll 1
     for (u32 k = 0; k < sends; k++) {
-        const SetEntry *set = is_broadcast(out[k].envelope.bits) ? set_of(s, set_by_tag(p, out[k].detail)) : nullptr;
-        if (set != nullptr) slots += set->shards * (following_slots(out[k].envelope.bits) + 1);
+        SetEntry set;
+        if (is_broadcast(out[k].envelope.bits) && load_set(p, s, set_by_tag(p, out[k].detail), set))
+            slots += set.shards * (following_slots(out[k].envelope.bits) + 1);
     }
     return slots;
 }
@@ -46,17 +47,18 @@ RF_FN void send_slots(const Params &p, Shared &s, u32 me, u32 ring, Envelope e, 
 RF_SLOW void send_long(const Params &p, Shared &s, u32 me, Outgoing out, const u64 *rest, u32 own_set, const SetEntry &own) {
     Envelope &e = out.envelope;
     u32 ring = ring_of(p, s, out, own_set, own), messages = 0;
-    const SetEntry *set = is_broadcast(e.bits) ? set_of(s, e.to_set) : nullptr;
-    const u32 shards = set == nullptr ? 1 : set->shards;
-    const u64 width = set == nullptr ? 0 : ~0ull / shards;
+    SetEntry set;
+    const bool fans_out = is_broadcast(e.bits) && load_set(p, s, e.to_set, set);
+    const u32 shards = fans_out ? set.shards : 1;
+    const u64 width = fans_out ? ~0ull / shards : 0;
     Tally tally = {};
 #pragma unroll 1
     for (; messages < shards; messages++) {
-        if (set != nullptr) {
+        if (fans_out) {
             u64 key;
-            if (!key_in(*set, messages, width, key)) break;
+            if (!key_in(set, messages, width, key)) break;
             e.to_key = key;
-            ring = route_of(p, s, *set, key);
+            ring = route_of(p, s, set, key);
         }
         send_slots(p, s, me, ring, e, rest, tally);
     }

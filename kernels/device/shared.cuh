@@ -10,6 +10,7 @@ static constexpr u16 NONE16 = 0xffff;
 static constexpr u32 SPILLED = 1u << 31;
 static constexpr u32 SLOT_BITS = 20;
 static_assert(RINGFLEET_RING_SLOTS_MAX <= 1u << SLOT_BITS && RINGFLEET_WORKERS_MAX < 1u << (30 - SLOT_BITS), "places fit");
+static_assert(SLOT_BITS + RING_BITS < 32, "a ring's number leaves SPILLED clear");
 
 // In `record`: from here on it is not a record but why there is none.
 static constexpr u32 NO_RECORD = 0xffffff00u;
@@ -17,13 +18,12 @@ static constexpr u32 IS_CONTROL = NO_RECORD + 0xff; // a marker, not a message
 static constexpr u32 IS_PART = NO_RECORD + 0xfe;    // a later slot of a long message
 
 static constexpr u32 SCAN_WARPS = (INBOUND + 31) / 32; // warps that look at inbound rings, a lane per ring
-static_assert(INBOUND <= THREADS, "a thread per ring");
 static constexpr u32 COUNTERS = sizeof(WorkerCounters) / 8;
 
 // What a worker knows by heart of the tables in device memory; read again when their version changes, between two batches, so
 // that a batch sees one state of them.
-static constexpr u32 SETS_KNOWN = 64;     // open addressing by id; the host adds at most RF_SETS_MAX
-static_assert(RF_SETS_MAX < SETS_KNOWN, "probing ends at an empty place");
+static constexpr u32 SETS_KNOWN = 64;     // open addressing by id: the worker's own sets, then others up to RF_WORKER_SETS_MAX
+static_assert(RF_WORKER_SETS_MAX < SETS_KNOWN, "probing ends at an empty place");
 static constexpr u32 ROUTES_KNOWN = 4096; // larger tables are read from memory
 static constexpr u32 SHARDS_KNOWN = 256;  // of this worker, open addressing; the host assigns at most RF_SHARDS_MAX to a worker
 static_assert(RF_SHARDS_MAX < SHARDS_KNOWN, "probing ends at an empty place");
@@ -106,6 +106,9 @@ struct Shared {
     u32 job_shard, job_next;        // of a broadcast: its shard, and the next record; 0 before it has begun, NONE if the shard is gone
     u16 warp_found[WARPS];
     u64 phase[8];
+    // Of all sets of the device: the highest id, the longest probe for an id, the most shards, and the end of their routes.
+    u32 set_newest, set_probes, shards_most, routes_end;
+    u32 sets_cached;
 };
 
 static_assert(sizeof(Shared) <= RF_SHARED_BYTES, "Geometry::shared_bytes is an upper bound");

@@ -67,7 +67,7 @@ RF_FN void renumber_spilled(const Params &p, Shared &s, u32 me, u32 ring, u32 ga
     const u32 lane = threadIdx.x & 31, waiting = s.out_waiting[ring], first = s.out_tail[ring] - waiting;
 #pragma unroll 1
     for (u32 k = lane; k < waiting; k += 32)
-        spill_fresh_of(p, me)[atomicAdd(&s.spill_fresh, 1)] = make_uint2(spilled_slot(p, me, ring, first + k) << 10 | ring, first + k - gap);
+        spill_fresh_of(p, me)[atomicAdd(&s.spill_fresh, 1)] = make_uint2(spilled_slot(p, me, ring, first + k) << RING_BITS | ring, first + k - gap);
     unlink_spilled(p, s, me, ring, waiting);
     if (lane != 0) return;
     s.out_waiting[ring] = waiting;

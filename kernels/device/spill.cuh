@@ -78,7 +78,7 @@ RF_SLOW void link_spill(const Params &p, Shared &s, u32 me) {
 #pragma unroll 1
     for (u32 i = threadIdx.x; i < count; i += THREADS) {
         const uint2 entry = fresh[i];
-        spill_page(p, me, page_at(p, me, entry.x & 1023, entry.y))[entry.y & (SPILL_PAGE - 1)] = entry.x >> 10;
+        spill_page(p, me, page_at(p, me, entry.x & RING_MASK, entry.y))[entry.y & (SPILL_PAGE - 1)] = entry.x >> RING_BITS;
     }
     __syncthreads();
 }
@@ -106,7 +106,7 @@ RF_FN void drain_list(const Params &p, Shared &s, u32 me) {
         bool keep = false;
         if (i < waiting) {
             entry = list[i];
-            const u32 ring = entry.x & 1023, slot = entry.x >> 10;
+            const u32 ring = entry.x & RING_MASK, slot = entry.x >> RING_BITS;
             keep = !ring_has_room(entry.y, s.out_head[ring], outbound_slots(ring));
             if (!keep) {
                 bool message = false;
@@ -178,7 +178,7 @@ RF_FN void keep_held(Shared &s) { s.out_head[HELD] = s.out_tail[HELD] + (1u << 3
 // The ring of a held message by the current routes, or NO_RECORD + why there is none.
 RF_FN u32 reroute(const Params &p, const Shared &s, const Envelope &e) {
     const SetEntry *set = set_of(s, e.to_set);
-    return set == nullptr ? NO_RECORD + RINGFLEET_DEAD_NO_SUCH_SET : route_of(p, s, *set, e.to_key);
+    return set == nullptr ? route_uncached(p, s, e.to_set, e.to_key, RINGFLEET_DEAD_NO_SUCH_SET) : route_of(p, s, *set, e.to_key);
 }
 
 // The spill's part of release_held() in overflow.cuh: gives new positions to the oldest `count_held` held messages.
@@ -211,7 +211,7 @@ RF_SLOW void reroute_spilled(const Params &p, Shared &s, u32 me, u32 count_held)
         }
         position = __shfl_sync(~0u, position, __ffs(same) - 1) + __popc(same & below);
         if (ring < NO_RECORD) {
-            list[kept + __popc(goes & below)] = make_uint2(entry.x << 10 | ring, position);
+            list[kept + __popc(goes & below)] = make_uint2(entry.x << RING_BITS | ring, position);
         } else if (there) {
             dead_letter(p, s, messages[entry.x].to_set, ring - NO_RECORD, messages[entry.x]);
             count(s, RF_COUNTER(spill_now), ~0u);

@@ -198,22 +198,31 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             // gives too rarely, fill the spill, and then nobody could empty it. The others rotate, so that none is always left
             // behind.
             start = start + STEP >= OTHERS ? start + STEP - OTHERS : start + STEP;
-            const u32 turn =
-                threadIdx.x - 1 + start >= OTHERS ? threadIdx.x - 1 + start - OTHERS : threadIdx.x - 1 + start;
-            const u32 ring = threadIdx.x == 0 ? own : turn < own ? turn : turn + 1;
-            u32 ready = exchange_positions(p, s, me, ring, dirty);
+            u32 ring[THREAD_RINGS], ready[THREAD_RINGS], before[THREAD_RINGS];
+#pragma unroll
+            for (u32 k = 0; k < THREAD_RINGS; k++) {
+                const u32 t = k * THREADS + threadIdx.x;
+                const u32 turn = t - 1 + start >= OTHERS ? t - 1 + start - OTHERS : t - 1 + start;
+                ring[k] = t == 0 ? own : turn < own ? turn : turn + 1;
+                ready[k] = exchange_positions(p, s, me, t, ring[k], dirty);
+            }
             // Read before the barrier: the first thread updates it while slower warps still decide whether to park.
             const bool crowded = s.crowded != 0;
-            if (s.job_ring != NONE && threadIdx.x < INBOUND && is_parked(s, ring)) {
-                if (ring == s.job_ring) s.job_ready = ready;
-                ready = 0;
+#pragma unroll
+            for (u32 k = 0; k < THREAD_RINGS; k++) {
+                if (s.job_ring != NONE && k * THREADS + threadIdx.x < INBOUND && is_parked(s, ring[k])) {
+                    if (ring[k] == s.job_ring) s.job_ready = ready[k];
+                    ready[k] = 0;
+                }
+                if (ring[k] == INGRESS && !crowded)
+                    ready[k] = min(ready[k], at_least_a_message(room_for_new_work(SPILL, free_for_new_work(s), false)));
             }
-            if (ring == INGRESS && !crowded) ready = min(ready, at_least_a_message(room_for_new_work(SPILL, free_for_new_work(s), false)));
             // An actor that keeps sending to its own worker must not starve the other rings.
             if (threadIdx.x == 0 && round % 4 == 0)
-                ready = min(ready, at_least_a_message(min(BATCH, room_for_inputs(SPILL, s.spill_free)) / 2));
+                ready[0] = min(ready[0], at_least_a_message(min(BATCH, room_for_inputs(SPILL, s.spill_free)) / 2));
             if (threadIdx.x == THREADS - 1) read_page(p, s);
-            const u32 before = scan_ready(s, ready);
+#pragma unroll
+            for (u32 k = 0; k < THREAD_RINGS; k++) before[k] = scan_ready(s, k * THREADS + threadIdx.x, ready[k]);
             const bool published = s.may_publish != 0;
             if (published) dirty = false;
             __syncthreads();
@@ -266,7 +275,10 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 if (METERED) timers = min(timers, spill_room(s) / s.cost_most);
                 if (timers != 0) fire_timers(p, s, me, timers);
             }
-            const u32 end = share_batch(s, ring, ready, before, s.timers_take, limit);
+            u32 end = 0;
+#pragma unroll
+            for (u32 k = 0; k < THREAD_RINGS; k++)
+                end = share_batch(s, k * THREADS + threadIdx.x, ring[k], ready[k], before[k], s.timers_take, limit);
             if (threadIdx.x == 0) {
                 s.batch = end;
                 // C2: emptying the memory of new shards takes time.

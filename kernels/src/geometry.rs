@@ -1,6 +1,8 @@
 //! Sizes that are fixed when device code is compiled for a device (C9).
 
-use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX, RING_SLOTS_MAX, RING_SLOTS_MIN, WORKERS_MAX};
+use ringfleet_abi::limits::{
+    GROUP_WORKERS_MAX, MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX, RING_SLOTS_MAX, RING_SLOTS_MIN, WORKERS_MAX,
+};
 
 /// How a device is cut into workers, and how large their queues are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,26 +48,42 @@ impl Geometry {
         }
     }
 
-    /// The same for a device that works together with others: a thread of a block looks after each ring, and a ring's number has ten
-    /// bits, so that many devices have fewer workers each. Tables for more rings leave shared memory for smaller batches.
+    /// The same for a device that works together with others. Beyond four devices batches and rings are smaller: each ring takes shared
+    /// memory, and each pair of workers has one.
     #[must_use]
     pub const fn with_devices(self, devices: u32) -> Self {
-        let threads = if devices > 4 { 1024 } else { self.threads };
         let devices = if devices == 0 { 1 } else { devices };
-        let most = (1022 / devices).saturating_sub(1);
+        let most = GROUP_WORKERS_MAX as u32 / devices;
         let workers = if self.workers < most { self.workers } else { most };
         let batch = if devices > 4 { 1536 } else { self.batch };
-        Self { devices, workers, threads, batch, ..self }
+        let ring_slots = if devices > 4 && self.ring_slots > 512 { 512 } else { self.ring_slots };
+        Self { devices, workers, batch, ring_slots, ..self }
     }
 
     /// Sizes for `devices` GPUs that appear as one device, the smallest of which has this many multiprocessors: all of their workers are
     /// numbered as workers of one device.
     #[must_use]
     pub const fn for_group(multiprocessors: u32, devices: u32) -> Self {
-        let each = Self::for_multiprocessors(multiprocessors).with_devices(devices);
-        let most = WORKERS_MAX as u32 / each.devices;
-        let workers = if each.workers < most { each.workers } else { most };
-        Self { workers, ..each }
+        Self::for_multiprocessors(multiprocessors).with_devices(devices).with_peers_at_most(GROUP_WORKERS_MAX as u32)
+    }
+
+    /// Reduces the workers of a group until their rings take at most a quarter of a block's shared memory on this compute capability.
+    /// That leaves every multiprocessor of eight A100, H100, H200 or B200 in use.
+    #[must_use]
+    pub const fn for_capability(self, capability: (u32, u32)) -> Self {
+        let shared_kib = match capability {
+            (9 | 10, _) => 227,
+            (8, 0) => 163,
+            _ => 99,
+        };
+        self.with_peers_at_most((shared_kib << 10) / 4 / RING_SHARED_BYTES)
+    }
+
+    /// Reduces the workers until all devices together have at most `peers`, and each at most [`WORKERS_MAX`].
+    #[must_use]
+    pub const fn with_peers_at_most(self, peers: u32) -> Self {
+        let most = if peers / self.devices < WORKERS_MAX as u32 { peers / self.devices } else { WORKERS_MAX as u32 };
+        Self { workers: if self.workers < most { self.workers } else { most }, ..self }
     }
 
     /// An upper bound of the shared memory that a block needs, in bytes. The device code asserts it.
@@ -73,7 +91,11 @@ impl Geometry {
     pub const fn shared_bytes(&self) -> u32 {
         // Sets, shards, routes, counters and single words.
         const FIXED: u32 = 23 << 10;
-        FIXED + 76 * self.batch + 4 * self.buckets + 48 * self.spill_rings()
+        FIXED
+            + 76 * self.batch
+            + 4 * self.buckets
+            + RING_SHARED_BYTES * self.spill_rings()
+            + self.spill_rings() / 32 * 8
     }
 
     /// Reduces the batch until a block fits into `limit` bytes of shared memory. Returns `None` if the smallest batch does not fit.
@@ -109,11 +131,10 @@ impl Geometry {
         if self.workers == 0 || self.workers > u32::from(WORKERS_MAX) {
             return wrong("workers", self.workers);
         }
-        if self.devices == 0 || self.devices > DEVICES_MAX || self.peers() > 1022 {
+        if self.devices == 0 || self.devices > DEVICES_MAX || self.peers() > u32::from(GROUP_WORKERS_MAX) {
             return wrong("devices", self.devices);
         }
-        if self.threads < 96 || self.threads > 1024 || !self.threads.is_multiple_of(32) || self.threads <= self.peers()
-        {
+        if self.threads < 96 || self.threads > 1024 || !self.threads.is_multiple_of(32) {
             return wrong("threads", self.threads);
         }
         if self.batch == 0 || self.batch > 16384 {
@@ -194,6 +215,9 @@ impl Geometry {
     }
 }
 
+/// Shared memory that a worker needs for the positions of its two rings with another.
+const RING_SHARED_BYTES: u32 = 48;
+
 /// Devices of one node that send to each other. A node with more refuses to start them.
 pub const DEVICES_MAX: u32 = 8;
 /// Spilled positions in a page.
@@ -204,7 +228,10 @@ pub const POOL_PAGE_BYTES: u32 = 16 << 10;
 pub const COUNTERS_STRIDE: u32 = 512;
 
 /// Sets that one device can know. One more is not added.
-pub const SETS_PER_DEVICE_MAX: u32 = ringfleet_abi::control::GPU_SETS_MAX;
+pub const SETS_PER_DEVICE_MAX: u32 = ringfleet_abi::control::GPU_KNOWN_SETS_MAX;
+const _: () = assert!(SETS_PER_DEVICE_MAX.is_power_of_two(), "probe lengths are computed with wrapping arithmetic");
+/// Sets of which one worker can own shards. Assigning a shard of one more fails.
+pub const SETS_PER_WORKER_MAX: u32 = ringfleet_abi::control::GPU_SETS_MAX;
 /// Places for the tags of these sets, a power of two. Half of them are in use at most, so that a tag lies near its own place; only one that no
 /// set has may be looked for in all of them, as removed sets leave their ids.
 pub const TAG_SLOTS: usize = (SETS_PER_DEVICE_MAX as usize * 2).next_power_of_two();
@@ -241,9 +268,13 @@ mod tests {
         }
         assert_eq!(good.with_devices(2).peers(), 262);
         for devices in 1..=DEVICES_MAX {
-            let group = Geometry::for_group(132, devices);
-            assert!(group.check().is_ok() && group.peers() <= u32::from(WORKERS_MAX), "{devices}");
+            for (multiprocessors, capability) in [(108, (8, 0)), (132, (9, 0)), (148, (10, 0))] {
+                let group = Geometry::for_group(multiprocessors, devices).for_capability(capability);
+                assert_eq!((group.check(), group.workers + 1), (Ok(()), multiprocessors), "{devices}");
+            }
         }
+        assert_eq!(Geometry::for_group(188, 8).for_capability((12, 0)).workers, 66);
+        assert!(Geometry { workers: 256, devices: 8, ..good }.check().is_err());
         assert_eq!((Geometry::for_group(132, 1), Geometry::for_group(132, 2)), (good, good.with_devices(2)));
         assert!(Geometry { spill_slots: 1, ..good }.check().is_err());
     }

@@ -7,8 +7,8 @@ use ringfleet_abi::hash::fnv1a64;
 
 use crate::device_type::DeviceType;
 use crate::geometry::{
-    COUNTERS_STRIDE, DEVICES_MAX, Geometry, GeometryError, POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX, SHARDS_PER_WORKER_MAX,
-    SPILL_PAGE, TAG_SLOTS,
+    COUNTERS_STRIDE, DEVICES_MAX, Geometry, GeometryError, POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX,
+    SHARDS_PER_WORKER_MAX, SPILL_PAGE, TAG_SLOTS,
 };
 use crate::layout;
 
@@ -235,6 +235,7 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("SHARED_BYTES", g.shared_bytes()),
         ("SHARDS_MAX", SHARDS_PER_WORKER_MAX),
         ("SETS_MAX", SETS_PER_DEVICE_MAX),
+        ("WORKER_SETS_MAX", SETS_PER_WORKER_MAX),
         ("TAG_SLOTS", TAG_SLOTS as u32),
         ("MAX_SENDS", max_sends),
         ("LONG_MESSAGES", types.iter().any(|ty| ty.message_slots() > 1).into()),

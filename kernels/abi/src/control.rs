@@ -12,7 +12,7 @@ use bytemuck::{Pod, Zeroable};
 use crate::hlc::{COUNTER_BITS, Hlc};
 use crate::ids::{Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
 use crate::keyspace::KeySpace;
-use crate::limits::{RESTARTS_MAX, RESTARTS_UNLIMITED, SHARDS_MAX, WORKERS_MAX};
+use crate::limits::{GROUP_WORKERS_MAX, RESTARTS_MAX, RESTARTS_UNLIMITED, SET_SHARDS_MAX, WORKERS_MAX};
 use crate::reason::closed_list;
 
 /// One control as it lies in a ring.
@@ -339,9 +339,11 @@ closed_list! {
 
 /// Shards that one worker of a GPU can own, of all sets. Coordinators give it no more; [`Control::Assign`] of one more fails.
 pub const GPU_WORKER_SHARDS_MAX: u32 = 192;
-/// Sets that a GPU can know, wherever their shards are: those of the cluster that are there longest. Agents tell it of no others, and
-/// coordinators place none there; [`Control::Assign`] of a shard of another one fails.
+/// Sets of which one worker of a GPU can own shards; [`Control::Assign`] of a shard of one more fails. In release d847c48 a GPU knows only
+/// this many sets at all, the cluster's oldest.
 pub const GPU_SETS_MAX: u32 = 48;
+/// Sets that a GPU can send to, wherever their shards are: all that a cluster can have.
+pub const GPU_KNOWN_SETS_MAX: u32 = 512;
 
 /// Shards that can move by peer copy at once on a node.
 #[doc(hidden)]
@@ -356,7 +358,7 @@ pub const TARGET_NONE: u16 = u16::MAX - 1;
 /// The route target that is not said yet.
 pub const TARGET_HOLD: u16 = u16::MAX - 2;
 
-const _: () = assert!(WORKERS_MAX < TARGET_HOLD, "a worker is never taken for a special target");
+const _: () = assert!(GROUP_WORKERS_MAX < TARGET_HOLD, "a worker is never taken for a special target");
 
 impl Control {
     /// Which control this is.
@@ -385,7 +387,7 @@ impl Control {
     /// The word that carries this control.
     ///
     /// # Panics
-    /// If a field is out of its range, so that the word would read as another control: a worker beyond [`WORKERS_MAX`] as the
+    /// If a field is out of its range, so that the word would read as another control: a worker beyond [`GROUP_WORKERS_MAX`] as the
     /// egress, for example.
     #[must_use]
     pub fn encode(&self) -> ControlWord {
@@ -479,7 +481,7 @@ impl Control {
                     (1, count) if count > 0 => KeySpace::Dense { count },
                     _ => return None,
                 },
-                shards: Some(first).filter(|shards| (1..=SHARDS_MAX).contains(shards))?,
+                shards: Some(first).filter(|shards| (1..=SET_SHARDS_MAX).contains(shards))?,
                 actors_per_shard: u32::try_from(word.words[3]).ok()?,
                 restart: restart_of(word)?,
             },
@@ -493,7 +495,7 @@ impl Control {
             ControlOp::Stage => Control::Stage {
                 shard: shard_of(word)?,
                 epoch: Epoch(word.words[0]),
-                peer: worker_of(second)?,
+                peer: peer_of(second)?,
                 slot: word.words[1] as u8,
                 token: word.words[2],
             },
@@ -506,7 +508,7 @@ impl Control {
                     TARGET_EGRESS => RouteTarget::Egress,
                     TARGET_HOLD => RouteTarget::Hold,
                     TARGET_NONE => RouteTarget::None,
-                    worker => RouteTarget::Worker(worker_of(worker)?),
+                    worker => RouteTarget::Worker(peer_of(worker)?),
                 },
             },
             ControlOp::RouteCommit => Control::RouteCommit { version: word.words[0] },
@@ -541,11 +543,16 @@ fn set_of(word: &ControlWord) -> Option<SetId> {
 }
 
 fn shard_of(word: &ControlWord) -> Option<ShardId> {
-    (word.small[0] < SHARDS_MAX).then_some(ShardId::new(set_of(word)?, ShardIndex(word.small[0])))
+    (word.small[0] < SET_SHARDS_MAX).then_some(ShardId::new(set_of(word)?, ShardIndex(word.small[0])))
 }
 
 fn worker_of(index: u16) -> Option<WorkerIndex> {
     (index < WORKERS_MAX).then_some(WorkerIndex(index))
+}
+
+/// A worker of any GPU of the group.
+fn peer_of(index: u16) -> Option<WorkerIndex> {
+    (index < GROUP_WORKERS_MAX).then_some(WorkerIndex(index))
 }
 
 #[cfg(test)]
@@ -612,7 +619,7 @@ mod tests {
         damaged(0, |word| word.set = 0);
         damaged(0, |word| word.set = SetId::CLIENT.0);
         damaged(0, |word| word.small[0] = 0);
-        damaged(0, |word| word.small[0] = SHARDS_MAX + 1);
+        damaged(0, |word| word.small[0] = SET_SHARDS_MAX + 1);
         damaged(0, |word| word.words[0] = 1 << 32);
         damaged(0, |word| word.words[1] = 2);
         damaged(0, |word| word.words[2] = 1);
@@ -625,9 +632,9 @@ mod tests {
         damaged(2, |word| word.words[5] = 60_000 << 32);
         damaged(2, |word| word.words[5] = 60_000 << 32 | 65_536);
         damaged(4, |word| word.words[4] = 3);
-        damaged(6, |word| word.small[0] = SHARDS_MAX);
+        damaged(6, |word| word.small[0] = SET_SHARDS_MAX);
         damaged(6, |word| word.small[1] = WORKERS_MAX);
-        damaged(8, |word| word.small[1] = WORKERS_MAX);
+        damaged(8, |word| word.small[1] = GROUP_WORKERS_MAX);
     }
 
     #[test]

@@ -21,12 +21,16 @@ pub const MAX_SENDS_DEFAULT: usize = 8;
 pub const MAX_SENDS_LIMIT: usize = 64;
 /// Shards of a set if its document does not say otherwise.
 pub const SHARDS_DEFAULT: u16 = 256;
-/// Shards of one set. A document that asks for more is refused.
+/// Shards of one set that every release supports, and that a broadcast of the longest message can reach.
 pub const SHARDS_MAX: u16 = 4096;
+/// Shards of one set. A manifest that asks for more is refused.
+pub const SET_SHARDS_MAX: u16 = u16::MAX - 1;
 /// Sets of a cluster, deleted ones counted (ids are never reused). One more is refused.
 pub const SETS_MAX: u16 = u16::MAX - 1;
 /// Workers of one device. A device with more refuses to start.
 pub const WORKERS_MAX: u16 = 512;
+/// Workers of all GPUs of a group: a ring's number has 11 bits, and two are not workers'.
+pub const GROUP_WORKERS_MAX: u16 = 2046;
 /// Slots of a ring, least. A smaller ring is refused when a device is configured.
 pub const RING_SLOTS_MIN: u32 = 8;
 /// Slots of a ring, most: positions are 32 bits and wrap, so a ring holds far less than half their range.
@@ -60,4 +64,4 @@ const _: () = assert!(SETS_MAX == u16::MAX - 1, "0 is no set, 65,535 is the pseu
 const _: () = assert!(MAX_SENDS_DEFAULT <= MAX_SENDS_LIMIT);
 const _: () = assert!(ENVELOPE_BYTES == 2 * PAYLOAD_BYTES_MAX);
 const _: () = assert!(PAYLOAD_BYTES_MAX < 1 << 6, "the envelope has six bits of payload length");
-const _: () = assert!(SHARDS_DEFAULT <= SHARDS_MAX && SHARDS_MAX < u16::MAX);
+const _: () = assert!(SHARDS_DEFAULT <= SHARDS_MAX && SHARDS_MAX <= SET_SHARDS_MAX && SET_SHARDS_MAX < u16::MAX);

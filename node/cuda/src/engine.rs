@@ -283,7 +283,13 @@ impl CudaEngine {
                     memory.live.write(first as usize * 4, &vec![0_u32; count as usize], copy)?;
                 }
                 TableWrite::Routes(table, routes) => {
-                    memory.routes.write(table as usize * routes.len() * 2, &routes, copy)?;
+                    let (shards, (start, last)) =
+                        (memory.params.routes_len as usize, routes.split_at(routes.len() - 1));
+                    let base = table as usize * (shards + 1);
+                    if !start.is_empty() {
+                        memory.routes.write(base * 2, start, copy)?;
+                    }
+                    memory.routes.write((base + shards) * 2, last, copy)?;
                 }
                 TableWrite::Tag(place, entry) => memory.tags.write(place * 8, &[entry], copy)?,
             }
@@ -295,8 +301,10 @@ impl CudaEngine {
     /// Actors that are active now, by set.
     pub fn actors_by_set(&self) -> Result<BTreeMap<SetId, u64>, CudaError> {
         let (live, copy) = (&self.resident.memory.live, &self.resident.copy);
-        let mut counts = vec![0_u32; live.bytes() / 4];
-        live.read(0, &mut counts, copy)?;
+        let mut counts = vec![0_u32; self.tables.routes_end()];
+        if !counts.is_empty() {
+            live.read(0, &mut counts, copy)?;
+        }
         Ok(self.tables.actors_by_set(&counts))
     }
 

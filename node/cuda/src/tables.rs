@@ -20,12 +20,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfleet_abi::control::{TARGET_EGRESS, TARGET_HOLD, TARGET_NONE, TYPE_NONE};
-use ringfleet_abi::limits::WORKERS_MAX;
+use ringfleet_abi::limits::GROUP_WORKERS_MAX;
 use ringfleet_abi::{
     Control, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, Status, WorkerIndex,
 };
 use ringfleet_kernels::device_type::Record;
-use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SHARDS_PER_WORKER_MAX, TAG_SLOTS};
+use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX, SHARDS_PER_WORKER_MAX, TAG_SLOTS};
 use ringfleet_kernels::layout::{SetEntry, ShardEntry};
 
 use super::ranges::Ranges;
@@ -43,7 +43,7 @@ pub(crate) enum TableWrite {
     Shards(u32, Vec<ShardEntry>),
     /// So many shards from this index on have no active actors.
     NoActors(u32, u32),
-    /// A route table, and behind it where messages for held shards go.
+    /// The start of a route table, and then its last word: where messages for held shards go.
     Routes(u32, Vec<u16>),
     /// The entry of a tag, in its place.
     Tag(usize, u64),
@@ -122,12 +122,15 @@ pub(crate) struct Tables {
     coming: VecDeque<(ShardId, Epoch, WorkerIndex)>,
     sets: BTreeMap<SetId, HostSet>,
     routes: Vec<u16>,
+    /// No set has ever had routes from here on.
+    routes_end: usize,
     next_routes: Vec<(u32, u16)>,
     /// Bit d: device d of the group is not there.
     absent: u32,
     indices: Ranges,
     arena: Ranges,
-    owned: Vec<u32>,
+    /// Each worker's shards, counted by set.
+    owned: Vec<BTreeMap<SetId, u32>>,
     version: u32,
     changed: bool,
     writes: Vec<TableWrite>,
@@ -155,12 +158,13 @@ impl Tables {
             absent: 0,
             indices: Ranges::new(u64::from(shards)),
             arena: Ranges::new(arena_units),
-            owned: vec![0; workers as usize],
+            owned: vec![BTreeMap::new(); workers as usize],
             version: 2,
             changed: true,
             // Zeroed memory would send every message to worker 0.
             writes: vec![TableWrite::Routes(0, routes.clone()), TableWrite::Routes(1, routes.clone())],
             routes,
+            routes_end: 0,
             begun: Vec::new(),
             waiting: VecDeque::new(),
             commit: None,
@@ -210,7 +214,18 @@ impl Tables {
         for target in self.routes.iter_mut().chain(self.next_routes.iter_mut().map(|(_, target)| target)) {
             *target = reachable(*target, self.workers, absent);
         }
-        self.change(Some(TableWrite::Routes(self.version & 1, self.routes.clone())));
+        self.change(Some(self.routes_write()));
+    }
+
+    /// How many entries of the route and shard tables have ever been in use.
+    pub(crate) fn routes_end(&self) -> usize {
+        self.routes_end
+    }
+
+    /// Writes the routes to the table of the current version. The unused rest, which is most of it, is left out.
+    fn routes_write(&self) -> TableWrite {
+        let routes = self.routes[..self.routes_end].iter().chain(self.routes.last());
+        TableWrite::Routes(self.version & 1, routes.copied().collect())
     }
 
     /// The version that has all changes so far.
@@ -434,8 +449,11 @@ impl Tables {
         // C9: without a place it is as a set that nobody added: its shards are not assigned here. To refuse it would hold up what is
         // submitted behind it, which alone could make room.
         let is_free = |place: &u16| self.sets.values().all(|set| set.place != *place);
-        let Some(place) = (0..SETS_PER_DEVICE_MAX as u16).find(is_free) else { return Ok(()) };
+        // Workers probe in the same order (`place_of_set` in `device/resolve.cuh`).
+        let mut places = (0..SETS_PER_DEVICE_MAX).map(|step| ((u32::from(set.0) + step) % SETS_PER_DEVICE_MAX) as u16);
+        let Some(place) = places.find(is_free) else { return Ok(()) };
         let Some(route_base) = self.indices.take(u64::from(shards)) else { return Ok(()) };
+        self.routes_end = self.routes_end.max(route_base as usize + usize::from(shards));
         let route_base = route_base as u32;
         let tag_place = self.tag_place(tag);
         let ty = ty.filter(|_| capacity.is_some());
@@ -492,7 +510,7 @@ impl Tables {
         self.change(Some(TableWrite::Tag(tag_place, u64::from(set.0) << 32)));
         // C3: also in the table in use. The next set may get these places, and by old routes its first messages would go to the host, where
         // those that follow the routes of its own overtake them. No commit is under way, and nothing else in the table has changed.
-        self.change(Some(TableWrite::Routes(self.version & 1, self.routes.clone())));
+        self.change(Some(self.routes_write()));
         Ok(())
     }
 
@@ -506,7 +524,7 @@ impl Tables {
             }
             _ => false,
         };
-        if !possible || self.owned[worker.0 as usize] >= SHARDS_PER_WORKER_MAX {
+        if !possible || !self.has_room(worker, shard.set) {
             self.events.push_back(failed);
             return Ok(());
         }
@@ -529,7 +547,7 @@ impl Tables {
             self.events.push_back(failed);
             return Ok(());
         };
-        self.owned[worker.0 as usize] += 1;
+        *self.owned[usize::from(worker.0)].entry(shard.set).or_default() += 1;
         self.set_owner(shard, Owner::Owned { worker: worker.0, epoch, base });
         let entry = ShardEntry {
             base: u32::try_from(base).expect("the arena has at most 2^32 units (`CudaDevice::start`)"),
@@ -545,6 +563,13 @@ impl Tables {
         self.change(Some(TableWrite::Shards(index, vec![entry])));
         self.waiting.push_back((self.version, Outcome::Assigned { shard, epoch, worker }));
         Ok(())
+    }
+
+    /// Whether one more shard of the set fits into the tables that a worker keeps in shared memory.
+    fn has_room(&self, worker: WorkerIndex, set: SetId) -> bool {
+        let owned = &self.owned[usize::from(worker.0)];
+        owned.values().sum::<u32>() < SHARDS_PER_WORKER_MAX
+            && (owned.contains_key(&set) || owned.len() < SETS_PER_WORKER_MAX as usize)
     }
 
     fn release(&mut self, shard: ShardId, epoch: Epoch) -> Result<(), Full> {
@@ -576,14 +601,14 @@ impl Tables {
             return Err(Full);
         }
         let held_to = std::mem::replace(self.held_to(), TARGET_HOLD);
-        self.routes.iter_mut().filter(|target| **target == TARGET_HOLD).for_each(|target| *target = held_to);
-        *self.held_to() = TARGET_HOLD;
+        let held = self.routes[..self.routes_end].iter_mut().filter(|target| **target == TARGET_HOLD);
+        held.for_each(|target| *target = held_to);
         for (index, target) in std::mem::take(&mut self.next_routes) {
             self.routes[index as usize] = target;
         }
         self.change(None);
         self.version ^= 1;
-        self.writes.push(TableWrite::Routes(self.version & 1, self.routes.clone()));
+        self.writes.push(self.routes_write());
         self.commit = Some((version, self.version));
         Ok(())
     }
@@ -592,7 +617,7 @@ impl Tables {
     /// something is held (C9). The routes of held shards stay as they are, as workers may read them at any time (C3).
     fn end_holds(&mut self) {
         if std::mem::replace(self.held_to(), TARGET_EGRESS) == TARGET_HOLD {
-            self.change(Some(TableWrite::Routes(self.version & 1, self.routes.clone())));
+            self.change(Some(self.routes_write()));
         }
     }
 
@@ -607,7 +632,7 @@ impl Tables {
             return false;
         }
         let here: BTreeSet<u32> = self.coming.iter().filter_map(|(shard, ..)| self.index_of(*shard)).collect();
-        self.next_routes.iter().any(|(index, target)| here.contains(index) && *target < WORKERS_MAX)
+        self.next_routes.iter().any(|(index, target)| here.contains(index) && *target < GROUP_WORKERS_MAX)
     }
 
     fn free(&mut self, shard: ShardId, epoch: Epoch) {
@@ -616,7 +641,9 @@ impl Tables {
         {
             let units = self.set(shard.set).map_or(0, HostSet::units);
             self.arena.give_back(base, units);
-            self.owned[worker as usize] -= 1;
+            let owned = &mut self.owned[usize::from(worker)];
+            owned.entry(shard.set).and_modify(|shards| *shards -= 1);
+            owned.retain(|_, shards| *shards > 0);
             self.set_owner(shard, Owner::Free { last: epoch });
         }
     }
@@ -660,7 +687,7 @@ pub(super) fn reached(seen: u32, wanted: u32) -> bool {
 
 /// A route's word, or egress in its place if it leads to an absent device. Each device has so many `workers`.
 fn reachable(target: u16, workers: u16, absent: u32) -> u16 {
-    let is_absent = target < WORKERS_MAX && absent.unbounded_shr((target / workers).into()) & 1 != 0;
+    let is_absent = target < GROUP_WORKERS_MAX && absent.unbounded_shr((target / workers).into()) & 1 != 0;
     if is_absent { TARGET_EGRESS } else { target }
 }
 

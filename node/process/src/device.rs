@@ -14,6 +14,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfleet_abi::limits::WORKERS_MAX;
 use ringfleet_abi::{Control, Envelope, LAYOUT_HASH, SetId, ShardId, Status, StatusWord, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
@@ -87,7 +88,8 @@ impl GpuConfig {
     /// The defaults.
     pub const DEFAULT: GpuConfig = GpuConfig {
         arena_bytes: None,
-        shards: 16384,
+        // Twice what a cluster may have: each set needs a contiguous range, and deleted sets leave gaps.
+        shards: 256 << 10,
         host_ingress_slots: 1 << 16,
         fabric: GroupFabric::Vmm,
         returns_to: None,
@@ -132,6 +134,12 @@ impl Wanted {
                     .map_or((member as u32, hellos.len() as u32), |place| (place.member.into(), place.members.into()));
                 let cores = hellos.iter().map(|hello| hello.facts.cores).min().unwrap_or(facts.cores);
                 let geometry = ringfleet_kernels::Geometry::for_group(cores, devices);
+                let mut geometry =
+                    hellos.iter().fold(geometry, |all, hello| all.for_capability(hello.facts.capability));
+                if config.fabric == GroupFabric::Nvshmem {
+                    // The coordinators see such a group as one device.
+                    geometry = geometry.with_peers_at_most(WORKERS_MAX.into());
+                }
                 let shape = Shape {
                     workers: place.map_or(geometry.workers as u16, |place| place.workers),
                     host_ingress_slots: config.host_ingress_slots,
@@ -591,5 +599,16 @@ mod tests {
             }
         };
         assert_eq!([80 << 30, 280 << 30].map(arena_bytes), [40 << 30, (128 << 30) - 8192]);
+    }
+
+    #[test]
+    fn a_group_of_eight_h200_uses_every_multiprocessor() {
+        let workers = |cores, capability, fabric| {
+            let hello = Hello::new(Facts { kind: Kind::Gpu, cores, capability, ..facts() }, &[], |_| true);
+            Wanted::Gpu(GpuConfig { fabric, ..GpuConfig::DEFAULT }).setup(&vec![hello; 8], 7).shape.workers
+        };
+        assert_eq!(workers(132, (9, 0), GroupFabric::Vmm), 131, "and the router");
+        assert_eq!(workers(132, (9, 0), GroupFabric::Nvshmem), 64);
+        assert_eq!(workers(142, (8, 9), GroupFabric::Vmm), 66, "99 KiB of shared memory");
     }
 }

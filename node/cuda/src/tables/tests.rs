@@ -235,6 +235,33 @@ fn a_set_without_a_place_holds_nothing_up_and_its_shards_are_not_assigned() {
 }
 
 #[test]
+fn a_worker_owns_shards_of_a_limited_number_of_sets_and_the_device_knows_all() {
+    let mut tables = Tables::new(2, vec![RECORDS], 2048, 10_000);
+    tables.load(&[0]);
+    let (keys, restart, epoch) = (KeySpace::Dense { count: 2 }, RestartMode::Stop, Epoch(1));
+    for tag in 1..=SETS_PER_DEVICE_MAX {
+        let (set, type_index) = (SetId(tag as u16), Some(0));
+        let add = Control::AddSet { set, tag, type_index, keys, shards: 2, actors_per_shard: 0, restart };
+        tables.submit(add).expect("room");
+    }
+    assert_eq!((tables.set_slots().count(), tables.routes_end()), (512, 1024));
+    let shard = |set: u16, index| ShardId::new(SetId(set), ShardIndex(index));
+    let mut answer = |control| {
+        tables.submit(control).expect("room");
+        tables.poll(|_| u32::MAX >> 2, |_| 0).expect("an answer")
+    };
+    let assign = |shard, worker| Control::Assign { shard, epoch, worker: WorkerIndex(worker) };
+    for set in 401..=448 {
+        assert!(matches!(answer(assign(shard(set, 0), 0)), Status::Assigned { .. }), "set {set}");
+    }
+    assert!(matches!(answer(assign(shard(512, 0), 0)), Status::AssignFailed { .. }), "a 49th set");
+    assert!(matches!(answer(assign(shard(401, 1), 0)), Status::Assigned { .. }), "one of the 48");
+    assert!(matches!(answer(assign(shard(512, 0), 1)), Status::Assigned { .. }), "another worker");
+    assert!(matches!(answer(Control::Release { shard: shard(402, 0), epoch }), Status::Released { .. }));
+    assert!(matches!(answer(assign(shard(512, 1), 0)), Status::Assigned { .. }), "after a set has left");
+}
+
+#[test]
 fn sets_follow_their_type_to_its_place_in_new_code() {
     let plain = |units| [Record { units, keeps: false }, Record { units: units + 1, keeps: true }];
     let mut tables = Tables::new(1, vec![plain(3), plain(5), plain(7)], 64, 1000);

@@ -17,9 +17,10 @@ const SUPPORTED: [((u32, u32), u32, u32); 6] = [
 
 #[test]
 fn every_supported_gpu_has_a_geometry_alone_and_in_groups() {
-    let batches = SUPPORTED.map(|(_, multiprocessors, kib)| {
+    let batches = SUPPORTED.map(|(capability, multiprocessors, kib)| {
         [1, 2, 4, 8].map(|devices| {
-            let geometry = Geometry::for_group(multiprocessors, devices).fit_shared_memory(kib << 10).expect("it fits");
+            let geometry = Geometry::for_group(multiprocessors, devices).for_capability(capability);
+            let geometry = geometry.fit_shared_memory(kib << 10).expect("it fits");
             assert!(geometry.check().is_ok() && geometry.shared_bytes() <= kib << 10, "{geometry:?}");
             geometry.batch
         })
@@ -34,7 +35,8 @@ fn every_supported_gpu_has_a_geometry_alone_and_in_groups() {
 fn full_archs_the_kernel_fits_the_shared_memory_of_every_architecture() {
     for ((major, minor), multiprocessors, kib) in SUPPORTED {
         for devices in [1, 8] {
-            let geometry = Geometry::for_group(multiprocessors, devices).fit_shared_memory(kib << 10).expect("it fits");
+            let geometry = Geometry::for_group(multiprocessors, devices).for_capability((major, minor));
+            let geometry = geometry.fit_shared_memory(kib << 10).expect("it fits");
             let unit = Unit::new(&geometry, Arch { major, minor }, Variant::default(), &[overflow::stream("main")]);
             let compiled = compile(&unit.expect("possible").in_a_hurry());
             assert!(compiled.is_ok(), "sm_{major}{minor}, {devices} devices: {compiled:?}");
