@@ -442,7 +442,10 @@ impl Member {
                     Told::Migrations(reports) => {
                         vec![NodeRequest::ReportMigrations { incarnation, reports, deadline_ms }]
                     }
-                    Told::Failed(shards) => vec![NodeRequest::ReportFailed { incarnation, shards, deadline_ms }],
+                    Told::Failed(shards) => shards
+                        .chunks(ringfleet_proto::control::limits::RELEASED_MAX)
+                        .map(|chunk| NodeRequest::ReportFailed { incarnation, shards: chunk.to_vec(), deadline_ms })
+                        .collect(),
                     Told::Released(shards) => shards
                         .chunks(ringfleet_proto::control::limits::RELEASED_MAX)
                         .map(|chunk| NodeRequest::ReportReleased { incarnation, shards: chunk.to_vec(), deadline_ms })

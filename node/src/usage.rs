@@ -29,7 +29,8 @@ pub(crate) fn profile(config: &NodeConfig, types: &TypeRegistry) -> NodeProfile 
     let random_types = types.iter().filter(|ty| may_have_gpu && draws(ty)).map(|ty| ty.name.to_owned()).collect();
     let sends = types.iter().map(|ty| (ty.name.to_owned(), receivers(ty))).collect();
     let can_migrate = config.versions.newest() >= TRANSFER_SINCE;
-    NodeProfile { can_migrate, actors_per_shard: config.actors_per_shard, random_types, store: None, sends }
+    let actors_per_shard = config.actors_per_shard;
+    NodeProfile { can_migrate, actors_per_shard, random_types, store: None, sends, large_clusters: true }
 }
 
 /// The tags of the sets that a type's handlers name. A set that is only named in a message or in the state is not found.

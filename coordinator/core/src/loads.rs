@@ -8,7 +8,7 @@ use crate::planner::{self, Slot};
 use crate::sets::{SetRecord, allows};
 use crate::shards::Residence;
 use crate::state::ClusterState;
-use ringfleet_abi::control::GPU_WORKER_SHARDS_MAX;
+use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::{KeySpace, SetId};
 use ringfleet_proto::control::{DeviceKind, DeviceReport, ShardState, TypeReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,9 +94,10 @@ impl Loads {
         }
         // C9: ids grow, so a set that a device can know stays one, and its place is free only when an older one is gone.
         let older = state.sets.range(..record.set).count();
+        let is_known = |device: &&DeviceReport| device.kind == DeviceKind::Cpu || older < GPU_SETS_MAX as usize;
         let mut slots = Vec::new();
         for member in state.alive().filter(|member| may_have(record, member)) {
-            for device in member.devices.iter().filter(|device| older < device.kind.sets_max()) {
+            for device in member.devices.iter().filter(is_known) {
                 let place = (member.incarnation, device.index);
                 let Some(load) = self.devices.get(&place) else { continue };
                 let own = own.remove(&place).unwrap_or_default();

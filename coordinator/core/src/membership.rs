@@ -144,6 +144,8 @@ impl ClusterState {
         };
         let mut placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
         placement.profile.store = store.cloned();
+        // The leader lets no older node into a large cluster. In any other, the node's profile will say.
+        placement.profile.large_clusters = self.is_large();
         self.members.insert(
             node,
             Member {

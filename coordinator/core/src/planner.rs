@@ -127,6 +127,18 @@ struct Device {
     unopened: Vec<Choice>,
 }
 
+/// A device's next worker, behind what decides between devices: the least is opened.
+type Candidate = ((Reverse<u32>, Reverse<u32>), Rank, Choice);
+
+impl Device {
+    fn candidate(&self, first: First, part: u32) -> Option<Candidate> {
+        let choice = *self.unopened.last().filter(|_| self.room > 0)?;
+        let room = Reverse(self.room.min(choice.most).min(part));
+        let order = if first == First::Room { (room, choice.owned) } else { (choice.owned, room) };
+        Some((order, self.rank, choice))
+    }
+}
+
 /// Which workers are opened first: those that own most shards of the set, or those that have room for their part.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum First {
@@ -140,6 +152,10 @@ struct Devices {
     spread: Spread,
     /// By node and index.
     devices: BTreeMap<(u32, u16), Device>,
+    /// The best candidate of each node. Opening a worker changes only that of its own node.
+    best: BTreeSet<Candidate>,
+    /// What `best` was computed for.
+    best_for: Option<(First, u32)>,
 }
 
 impl Devices {
@@ -156,27 +172,30 @@ impl Devices {
             let before = devices.insert(device(worker), Device { room, rank: spread.rank(worker), unopened });
             assert!(before.is_none(), "C10: workers of one device lie together");
         }
-        Self { spread, devices }
+        Self { spread, devices, best: BTreeSet::new(), best_for: None }
     }
 
     /// Opens the best worker for a part of the set, and gives it the first shard. Who has room for less is opened only where nobody has more.
     fn open(&mut self, first: First, part: u32) -> Option<Choice> {
-        let next = |device: &Device| {
-            let choice = *device.unopened.last().filter(|_| device.room > 0)?;
-            let room = Reverse(device.room.min(choice.most).min(part));
-            let order = if first == First::Room { (room, choice.owned) } else { (choice.owned, room) };
-            Some((order, device.rank, choice))
-        };
-        let (.., choice) = self.devices.values().filter_map(next).min()?;
+        if self.best_for.replace((first, part)) != Some((first, part)) {
+            let all: Vec<_> = self.devices.values().filter_map(|device| device.candidate(first, part)).collect();
+            let nodes = all.chunk_by(|(.., one), (.., other)| one.worker.node == other.worker.node);
+            self.best = nodes.filter_map(|node| node.iter().min().copied()).collect();
+        }
+        let (.., choice) = self.best.pop_first()?;
         let worker = choice.worker;
         self.spread.open(&worker);
+        self.take_room(&worker);
+        self.devices.get_mut(&device(&worker))?.unopened.pop();
+        let mut best = None;
         for device in self.devices.range_mut((worker.node, 0)..=(worker.node, u16::MAX)).map(|(_, device)| device) {
             if let Some(choice) = device.unopened.last() {
                 device.rank = self.spread.rank(&choice.worker);
             }
+            best = best.into_iter().chain(device.candidate(first, part)).min();
         }
-        self.take_room(&worker);
-        self.devices.get_mut(&device(&worker))?.unopened.pop()
+        self.best.extend(best);
+        Some(choice)
     }
 
     /// Takes room for one shard where the worker is, if there is some. A room without a bound stays one.

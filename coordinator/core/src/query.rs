@@ -136,7 +136,8 @@ impl ClusterState {
     pub fn shard_counts(&self, set: Option<SetId>, live: &Liveness<'_>) -> ShardCounts {
         let mut counts = ShardCounts::default();
         let closed = self.closed_sets();
-        for (shard, record) in self.shards().filter(|(shard, _)| set.is_none_or(|set| shard.set == set)) {
+        let sets = self.sets.keys().map(|&id| SetId(id)).filter(|&id| set.is_none_or(|set| set == id));
+        for (shard, record) in sets.flat_map(|set| self.shards_of(set)) {
             match record.state {
                 ShardState::Pending => counts.pending += 1,
                 ShardState::Resident => counts.resident += 1,
@@ -147,10 +148,7 @@ impl ClusterState {
         counts
     }
 
-    fn node_info(&self, member: &Member, live: &Liveness<'_>) -> NodeInfo {
-        let owned = |(_, record): &(ShardId, &ShardRecord)| {
-            record.owner.is_some_and(|owner| owner.incarnation == member.incarnation)
-        };
+    fn node_info(&self, member: &Member, shards: u32, live: &Liveness<'_>) -> NodeInfo {
         let known = live.leases.node(member.incarnation);
         let clock = live.leases.clocks().of(member.incarnation, live.now_ns);
         NodeInfo {
@@ -167,7 +165,7 @@ impl ClusterState {
             devices: member.devices.clone(),
             devices_lost: member.devices.iter().map(|d| d.index).filter(|&device| !member.is_up(device)).collect(),
             types: member.types.iter().map(|report| report.name.clone()).collect(),
-            shards: self.shards().filter(owned).count() as u32,
+            shards,
             applied_index: live.applied_index(member.incarnation),
             lease_left_ms: if member.is_alive() { live.leases.left_ms(member.incarnation, live.now_ns) } else { 0 },
             clock_offset_ms: clock.offset_ms,
@@ -182,7 +180,12 @@ impl ClusterState {
     /// All nodes that are remembered, by id.
     #[must_use]
     pub fn node_infos(&self, live: &Liveness<'_>) -> Vec<NodeInfo> {
-        self.members().map(|member| self.node_info(member, live)).collect()
+        let mut owned: BTreeMap<u64, u32> = BTreeMap::new();
+        for owner in self.shards.values().filter_map(|record| record.owner) {
+            *owned.entry(owner.incarnation).or_default() += 1;
+        }
+        let shards = |member: &Member| owned.get(&member.incarnation).copied().unwrap_or(0);
+        self.members().map(|member| self.node_info(member, shards(member), live)).collect()
     }
 
     /// One node in full.
@@ -198,11 +201,9 @@ impl ClusterState {
         let owned = self
             .shards()
             .filter(|(_, record)| record.owner.is_some_and(|owner| owner.incarnation == member.incarnation));
-        Ok(AdminAnswer::NodeDetail {
-            info: Box::new(self.node_info(member, live)),
-            types: member.types.clone(),
-            shards: owned.map(|(shard, record)| shard_view(shard, record)).collect(),
-        })
+        let shards: Vec<_> = owned.map(|(shard, record)| shard_view(shard, record)).collect();
+        let info = Box::new(self.node_info(member, shards.len() as u32, live));
+        Ok(AdminAnswer::NodeDetail { info, types: member.types.clone(), shards })
     }
 
     fn set_info(&self, record: &SetRecord, live: &Liveness<'_>) -> SetInfo {

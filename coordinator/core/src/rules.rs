@@ -5,6 +5,8 @@
 //! [`SetRules`](crate::CommandBody::SetRules) record.
 
 use crate::{ClusterState, Outcome};
+use ringfleet_abi::limits::{SET_SHARDS_MAX, SHARDS_MAX};
+use ringfleet_proto::control::limits::{CLUSTER_SHARDS_MAX, SHARDS_TOTAL_MAX};
 
 record! {
     /// A version of the rules. A build cannot decode a version that it does not implement.
@@ -22,6 +24,16 @@ record! {
 impl Rules {
     /// The newest version that this build implements.
     pub const NEWEST: Self = Self::V2;
+
+    /// The most shards of one set.
+    pub(crate) fn set_shards_max(self) -> u16 {
+        if self >= Self::V2 { SET_SHARDS_MAX } else { SHARDS_MAX }
+    }
+
+    /// The most shards of all sets together.
+    pub(crate) fn cluster_shards_max(self) -> usize {
+        if self >= Self::V2 { CLUSTER_SHARDS_MAX } else { SHARDS_TOTAL_MAX }
+    }
 }
 
 /// Refusals are remembered for retries, so their text is replicated state. Each pair is today's phrase and that of [`Rules::V1`].
@@ -64,6 +76,12 @@ impl ClusterState {
     #[must_use]
     pub const fn rules(&self) -> Rules {
         self.rules
+    }
+
+    /// Whether it has more shards, in one set or in all, than nodes of release d847c48 support. Such nodes are not admitted then.
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        self.shards.len() > SHARDS_TOTAL_MAX || self.sets().any(|set| set.document.spec.shards > SHARDS_MAX)
     }
 
     /// Switches to newer rules. There is no way back.

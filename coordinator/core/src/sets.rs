@@ -17,7 +17,7 @@ use crate::shards::{Residence, ShardRecord};
 use crate::state::ClusterState;
 use crate::validate;
 use ringfleet_abi::hash::fnv1a32;
-use ringfleet_abi::limits::SETS_MAX;
+use ringfleet_abi::limits::{SETS_MAX, SHARDS_MAX};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_proto::control::limits::{SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
 use ringfleet_proto::control::{
@@ -109,14 +109,7 @@ impl ClusterState {
             let message = format!("the cluster has reached its limit of {SETS_AT_ONCE_MAX} sets; delete one first");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
-        if self.shards.len() + usize::from(spec.shards) > SHARDS_TOTAL_MAX {
-            let message = format!(
-                "the cluster has {} of at most {SHARDS_TOTAL_MAX} shards; {} more do not fit",
-                self.shards.len(),
-                spec.shards
-            );
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
-        }
+        self.check_room_for_shards(spec.shards)?;
         self.check_parents(document)?;
         let report = self.sole_variant(spec)?;
         let store = self.store_for(document, policy.recovery.group())?;
@@ -146,6 +139,26 @@ impl ClusterState {
         }
         self.place_pending(index);
         Ok(Outcome::Set { set, change: SetChange::Created, index })
+    }
+
+    /// Whether the rules, and every live node, support a new set of this many shards.
+    fn check_room_for_shards(&self, shards: u16) -> Result<(), Refusal> {
+        let (have, limit) = (self.shards.len(), self.rules.cluster_shards_max());
+        let total = have + usize::from(shards);
+        if total > limit {
+            let message = format!("the cluster has {have} of at most {limit} shards; {shards} more do not fit");
+            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+        }
+        let old = self.alive().filter(|member| !member.placement.profile.large_clusters);
+        let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
+        if old.is_empty() || (shards <= SHARDS_MAX && total <= SHARDS_TOTAL_MAX) {
+            return Ok(());
+        }
+        let message = format!(
+            "more than {SHARDS_MAX} shards in a set, or {SHARDS_TOTAL_MAX} in the cluster, need every node upgraded and ready; waiting for {}",
+            list(old)
+        );
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
     }
 
     /// Failures go from set to set, and must come to an end: every set was created below sets that were there, but a parent may have

@@ -1,7 +1,7 @@
 //! What a document and a report must be like. Every refusal says what is wrong and what would be right.
 
 use crate::rules::Rules;
-use ringfleet_abi::limits::{RESTARTS_MAX, SHARDS_MAX, STATE_BYTES_MAX, WORKERS_MAX};
+use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WORKERS_MAX};
 use ringfleet_proto::control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
 use ringfleet_proto::control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
 use ringfleet_proto::control::limits::{
@@ -74,8 +74,9 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
     name("set name", &document.metadata.name)?;
     let spec = &document.spec;
     name("actor type", &spec.actor_type)?;
-    if spec.shards == 0 || spec.shards > SHARDS_MAX {
-        let message = format!("spec.shards is {}; it must be 1 to {SHARDS_MAX}", spec.shards);
+    let shards_max = rules.set_shards_max();
+    if spec.shards == 0 || spec.shards > shards_max {
+        let message = format!("spec.shards is {}; it must be 1 to {shards_max}", spec.shards);
         return refuse(RefusalCode::LimitExceeded, message);
     }
     if spec.keys == (Keys::Dense { count: 0 }) {

@@ -80,10 +80,14 @@ impl Service {
                 }
                 return self.group.handle(request).await.into();
             }
+            let previous = is_previous(request);
             let reply = match peek_kind(request) {
                 Ok(MessageKind::NodeRequest) => {
                     let result = match decode::<NodeRequest>(request) {
                         Ok(request) => match self.admit(caller, request.verb()) {
+                            Ok(()) if previous && matches!(request, NodeRequest::Join { .. }) => {
+                                self.join_of_old_node(caller, request).await
+                            }
                             Ok(()) => self.node(caller, request).await,
                             Err(failure) => Err(failure),
                         },
@@ -110,7 +114,7 @@ impl Service {
                     reply::<AdminReply, _>(Err(failure))
                 }
             };
-            if is_previous(request) { self.views.to_previous(&self.env, reply).await } else { reply }
+            if previous { self.views.to_previous(&self.env, reply).await } else { reply }
         })
     }
 

@@ -134,6 +134,26 @@ impl Service {
         answer.map(Said::Answer)
     }
 
+    /// A join in the format of release d847c48, whose nodes cannot run a large cluster.
+    pub(super) async fn join_of_old_node(
+        &self,
+        caller: &Caller,
+        join: NodeRequest,
+    ) -> Result<Said<NodeAnswer>, Failure> {
+        let check = || {
+            if self.group.leadership().leads && self.group.published().state().is_large() {
+                let message = format!("the cluster has more shards than node `{}` supports; upgrade it", caller.name);
+                return Err(Failure::refused(RefusalCode::LimitExceeded, message));
+            }
+            Ok(())
+        };
+        check()?;
+        let answer = self.node(caller, join).await?;
+        // A large set may have been created meanwhile. The node then never renews its lease, and is declared lost.
+        check()?;
+        Ok(answer)
+    }
+
     async fn watch_view(
         &self,
         caller: &Caller,

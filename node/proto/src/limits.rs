@@ -2,7 +2,7 @@
 
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 
-use crate::control::limits::{MEMBERS_MAX, SHARDS_TOTAL_MAX};
+use crate::control::limits::{CLUSTER_SHARDS_MAX, MEMBERS_MAX};
 use crate::wire::{DELIVER_HEADER_BYTES, RUN_HEADER_BYTES};
 
 /// Envelopes of one `Deliver` frame, not counting the rest of its last message. The rest goes into the next frame.
@@ -29,6 +29,7 @@ pub const OVERLOADED_AFTER_MS: u64 = ringfleet_abi::limits::OVERLOAD_AFTER_MS;
 /// How long a channel to a shard without an owner may hold clients up before it is given up as `undeliverable`.
 pub const UNDELIVERABLE_AFTER_MS: u64 = 30_000;
 /// Envelopes that a node keeps for a channel that it has given up, until its shard has an owner. Further ones are reported lost.
+/// Fewer where all channels together would keep over half of [`OUTBOUND_PEER_MAX`].
 pub const GIVEN_UP_CHANNEL_MAX: usize = 16;
 
 /// A node's queue memory until it is told another: 1 GiB.
@@ -97,8 +98,8 @@ const _: () = assert!(
 const _: () = assert!(OUTBOUND_CHANNEL_MAX <= OUTBOUND_PEER_MAX && OUTBOUND_PEER_MAX <= OUTBOUND_TOTAL_MAX);
 const _: () = assert!(EGRESS_RESERVE * 2 <= OUTBOUND_CHANNEL_MAX);
 const _: () = assert!(
-    SHARDS_TOTAL_MAX * GIVEN_UP_CHANNEL_MAX * 2 <= OUTBOUND_PEER_MAX,
-    "channels that were given up do not fill half of any bound, however many they are"
+    CLUSTER_SHARDS_MAX * 2 <= OUTBOUND_PEER_MAX,
+    "channels that were given up keep an envelope each without filling half of any bound"
 );
 const _: () = assert!(MEMBERS_MAX * 2 <= SOURCES_MAX / 2, "nodes, and their last incarnations, always find room");
 const _: () = assert!(PENDING_WORKER_MAX >= FRAME_ENVELOPES_MAX && PEER_WINDOW >= FRAME_ENVELOPES_MAX);

@@ -76,7 +76,7 @@ impl Obstacle<'_> {
                 None => format!("{node} has no store or cannot reach it (see the node's log)"),
             },
             Self::TooManySets => {
-                format!("GPUs hold only the {GPU_SETS_MAX} oldest sets (delete one, or add a CPU node)")
+                format!("the GPUs of {node} hold only the {GPU_SETS_MAX} oldest sets (upgrade it and the coordinators)")
             }
             Self::Quarantined => format!("{node} is quarantined (correct its clock)"),
             Self::Failed(reason) => {
@@ -88,9 +88,9 @@ impl Obstacle<'_> {
                 free >> 10,
                 needed.div_ceil(1 << 10)
             ),
-            Self::WorkersFull => {
-                format!("a worker of {node}/{device} holds at most {GPU_WORKER_SHARDS_MAX} shards (move shards off it)")
-            }
+            Self::WorkersFull => format!(
+                "a worker of {node}/{device} holds at most {GPU_WORKER_SHARDS_MAX} shards of {GPU_SETS_MAX} sets (move shards off it)"
+            ),
         }
     }
 }
@@ -108,7 +108,7 @@ impl ClusterState {
             return Some(Obstacle::Down);
         };
         let cordons = member.placement.cordons.iter().filter(|cordon| cordon.device.is_none_or(|only| only == device));
-        let sets_max = report.kind.sets_max();
+        let knows_all_sets = report.kind == DeviceKind::Cpu || member.placement.profile.large_clusters;
         Some(if !allows(&set.document.spec.placement, member) {
             Obstacle::NotListed
         } else if let (DeviceChoice::Gpu, DeviceKind::Cpu) | (DeviceChoice::Cpu, DeviceKind::Gpu) =
@@ -123,7 +123,7 @@ impl ClusterState {
             Obstacle::OtherCode
         } else if self.group_of(set.set).is_some_and(|group| !member.has_store(&group.store)) {
             Obstacle::OtherStore
-        } else if self.sets.len() > sets_max && self.sets.range(..set.set).nth(sets_max - 1).is_some() {
+        } else if !knows_all_sets && self.sets.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {
             Obstacle::Quarantined

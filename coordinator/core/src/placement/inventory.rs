@@ -8,7 +8,7 @@ use crate::sets::SetRecord;
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::KeySpace;
-use ringfleet_abi::control::GPU_WORKER_SHARDS_MAX;
+use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_proto::control::{DeviceKind, DeviceReport, FailureView, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +39,8 @@ pub(super) struct Device<'a> {
     used_bytes: u64,
     /// Shards that each worker holds now, both ends of migrations included.
     held: Vec<u32>,
+    /// The sets that those belong to.
+    held_sets: Vec<Vec<u16>>,
     /// Shards that each worker will own when the migrations have committed.
     pub(super) planned: Vec<u32>,
     /// The sum of `planned`.
@@ -51,7 +53,8 @@ impl<'a> Device<'a> {
     fn empty(member: &'a Member, report: &'a DeviceReport, island: u16) -> Self {
         let held = vec![0; usize::from(report.workers)];
         let emptiest = (0..report.workers).map(|worker| (0, worker)).collect();
-        Self { member, report, island, used_bytes: 0, planned: held.clone(), held, total: 0, emptiest }
+        let held_sets = vec![Vec::new(); held.len()];
+        Self { member, report, island, used_bytes: 0, planned: held.clone(), held, held_sets, total: 0, emptiest }
     }
 
     pub(super) const fn worker(&self, worker: u16) -> Residence {
@@ -82,10 +85,12 @@ impl<'a> Device<'a> {
         shards.and_then(|shards| u32::try_from(shards).ok()).unwrap_or(u32::MAX)
     }
 
-    /// How many more shards a worker can hold.
-    pub(super) fn worker_room(&self, worker: u16) -> u32 {
+    /// How many more shards of the set a worker can hold.
+    pub(super) fn worker_room(&self, set: &SetRecord, worker: u16) -> u32 {
+        let sets = &self.held_sets[usize::from(worker)];
         match self.report.kind {
             DeviceKind::Cpu => u32::MAX,
+            DeviceKind::Gpu if sets.len() >= GPU_SETS_MAX as usize && !sets.contains(&set.set) => 0,
             DeviceKind::Gpu => GPU_WORKER_SHARDS_MAX.saturating_sub(self.held[usize::from(worker)]),
         }
     }
@@ -143,6 +148,10 @@ impl<'a> Inventory<'a> {
         if let Some(device) = self.device_mut(worker) {
             device.used_bytes = device.used_bytes.saturating_add(device.shard_bytes(set));
             device.held[usize::from(worker.worker)] += 1;
+            let sets = &mut device.held_sets[usize::from(worker.worker)];
+            if !sets.contains(&set.set) {
+                sets.push(set.set);
+            }
         }
     }
 
@@ -167,7 +176,7 @@ impl<'a> Inventory<'a> {
             } else if device.room(set) == 0 {
                 Some(Obstacle::NoMemory { needed: device.shard_bytes(set), free: device.free_bytes() })
             } else {
-                (device.worker_room(worker.worker) == 0).then_some(Obstacle::WorkersFull)
+                (device.worker_room(set, worker.worker) == 0).then_some(Obstacle::WorkersFull)
             }
         })
     }

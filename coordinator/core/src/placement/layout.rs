@@ -76,11 +76,11 @@ impl Inventory<'_> {
         // A set whose worker limit fits in one GPU stays together on it. Any other uses all GPUs of the node.
         let island = if set.bound() <= device.report.workers.into() { device.island } else { device.report.index };
         let unused = device.emptiest.iter().map(|&(_, worker)| (device.worker(worker), 0));
-        let unused = unused.filter(|(worker, _)| !staying.contains_key(worker));
+        let unused = unused.filter(|(at, _)| !staying.contains_key(at) && device.worker_room(set, at.worker) > 0);
         let unused = unused.take(if closed { 0 } else { wanted.min(room as usize) });
         let slot = |(worker, own): (Residence, u32)| {
             let others = device.planned[usize::from(worker.worker)] - own;
-            let most = device.worker_room(worker.worker).saturating_add(own);
+            let most = device.worker_room(set, worker.worker).saturating_add(own);
             Slot { worker, others, crowd, island, room, most, closed }
         };
         own.map(|(&worker, &count)| (worker, count)).chain(unused).map(slot).collect()

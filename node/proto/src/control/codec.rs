@@ -11,7 +11,7 @@
 //! repeats the call if an older coordinator rejects it. No input makes decoding panic.
 
 use super::encoding::{self, INFLATED_BYTES_MAX, Root};
-use super::limits::CONTROL_BYTES_MAX;
+use super::limits::{CONTROL_BYTES_MAX, REPLY_BYTES_MAX};
 use super::{AdminReply, AdminRequest, NodeReply, NodeRequest, Refusal};
 use rkyv::rancor::Error as RkyvError;
 use serde::Serialize;
@@ -48,6 +48,20 @@ impl MessageKind {
             Self::AdminRequest => Root::AdminRequest,
             Self::AdminReply => Root::AdminReply,
         }
+    }
+
+    const fn is_reply(self) -> bool {
+        matches!(self, Self::NodeReply | Self::AdminReply)
+    }
+
+    /// The longest message of this kind in a format version.
+    const fn bytes_max(self, version: u16) -> usize {
+        if self.is_reply() && version == VERSION { REPLY_BYTES_MAX } else { CONTROL_BYTES_MAX }
+    }
+
+    /// The longest body of this kind before compression.
+    const fn inflated_bytes_max(self) -> usize {
+        if self.is_reply() { 2 * REPLY_BYTES_MAX } else { INFLATED_BYTES_MAX }
     }
 
     const fn from_code(code: u16) -> Option<Self> {
@@ -92,7 +106,7 @@ pub enum CodecError {
         /// What the caller expected, if it did.
         expected: Option<MessageKind>,
     },
-    /// Longer than [`CONTROL_BYTES_MAX`], or bytes follow the body.
+    /// Longer than [`CONTROL_BYTES_MAX`] or, for a reply, [`REPLY_BYTES_MAX`]; or bytes follow the body.
     #[error("control message of {bytes} bytes exceeds the limit of {limit}")]
     Length {
         /// Announced or present bytes.
@@ -127,15 +141,15 @@ impl ControlMessage for super::AdminReply {
 /// The bytes of `message`, header first.
 ///
 /// # Errors
-/// [`CodecError::Length`] when the message is longer than [`CONTROL_BYTES_MAX`].
+/// [`CodecError::Length`] when the message is longer than [`CONTROL_BYTES_MAX`] or, for a reply, [`REPLY_BYTES_MAX`].
 pub fn encode<M: ControlMessage>(message: &M) -> Result<Vec<u8>, CodecError> {
-    with_header(VERSION, M::KIND, &encoding::write(message, INFLATED_BYTES_MAX).map_err(CodecError::Body)?)
+    with_header(VERSION, M::KIND, &encoding::write(message, M::KIND.inflated_bytes_max()).map_err(CodecError::Body)?)
 }
 
 fn with_header(version: u16, kind: MessageKind, body: &[u8]) -> Result<Vec<u8>, CodecError> {
-    let bytes = HEADER_BYTES + body.len();
-    if bytes > CONTROL_BYTES_MAX {
-        return Err(CodecError::Length { bytes, limit: CONTROL_BYTES_MAX });
+    let (bytes, limit) = (HEADER_BYTES + body.len(), kind.bytes_max(version));
+    if bytes > limit {
+        return Err(CodecError::Length { bytes, limit });
     }
     let mut out = Vec::with_capacity(bytes);
     out.extend_from_slice(&MAGIC);
@@ -164,8 +178,11 @@ pub fn peek_kind(bytes: &[u8]) -> Result<MessageKind, CodecError> {
         return Err(CodecError::Version { found: version });
     }
     let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
-    if length > CONTROL_BYTES_MAX - HEADER_BYTES {
-        return Err(CodecError::Length { bytes: length.saturating_add(HEADER_BYTES), limit: CONTROL_BYTES_MAX });
+    let code = u16::from_le_bytes([k0, k1]);
+    let kind = MessageKind::from_code(code);
+    let limit = kind.map_or(CONTROL_BYTES_MAX, |kind| kind.bytes_max(version));
+    if length > limit - HEADER_BYTES {
+        return Err(CodecError::Length { bytes: length.saturating_add(HEADER_BYTES), limit });
     }
     if body.len() < length {
         return Err(CodecError::Truncated { have: bytes.len(), need: HEADER_BYTES + length });
@@ -173,8 +190,7 @@ pub fn peek_kind(bytes: &[u8]) -> Result<MessageKind, CodecError> {
     if body.len() > length {
         return Err(CodecError::Length { bytes: bytes.len(), limit: HEADER_BYTES + length });
     }
-    let code = u16::from_le_bytes([k0, k1]);
-    MessageKind::from_code(code).ok_or(CodecError::Kind { found: code, expected: None })
+    kind.ok_or(CodecError::Kind { found: code, expected: None })
 }
 
 /// The message in `bytes`.
@@ -190,7 +206,7 @@ pub fn decode<M: ControlMessage>(bytes: &[u8]) -> Result<M, CodecError> {
     let message = if is_previous(bytes) {
         encoding::read_archive(kind.root(), body)
     } else {
-        encoding::read(body, INFLATED_BYTES_MAX)
+        encoding::read(body, kind.inflated_bytes_max())
     };
     message.map_err(CodecError::Body)
 }

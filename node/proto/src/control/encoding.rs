@@ -18,7 +18,7 @@ const PLAIN: u8 = 0;
 const DEFLATED: u8 = 1;
 /// Longer values are deflated, so that field names do not count against the size limit of a frame.
 const PLAIN_BYTES_MAX: usize = 256 << 10;
-/// The longest control message or command before compression.
+/// The longest request or command before compression.
 pub const INFLATED_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,11 @@
 //! Bounds of what the control messages carry (C9). At each bound the request is refused with `limit_exceeded` or, for
 //! the envelope's own length, not decoded.
 
-/// Bytes of one control message, header included: one frame of a link. A longer one is not decoded; nothing is allocated
-/// for it.
+/// Bytes of one request, header included, and of a reply in the format of release d847c48. A longer one is not decoded; nothing is
+/// allocated for it.
 pub const CONTROL_BYTES_MAX: usize = 1 << 20;
+/// The same for a reply, which may hold a view of [`CLUSTER_SHARDS_MAX`] shards: one frame of a link.
+pub const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a name: node, set, actor type, coordinator, tenant. A longer one is refused.
 pub const NAME_BYTES_MAX: usize = 63;
 /// Bytes of an address text. A longer one is refused.
@@ -22,8 +24,10 @@ pub const MESSAGES_MAX: usize = 256;
 pub const FIELDS_MAX: usize = 1024;
 /// Bytes of the text of a state layout. A node that reports more is refused.
 pub const LAYOUT_BYTES_MAX: usize = 64 << 10;
-/// Shards of the whole cluster, so that a view fits into one message. A document beyond it is refused.
+/// Shards of a cluster that every release supports: its view fits into [`CONTROL_BYTES_MAX`].
 pub const SHARDS_TOTAL_MAX: usize = 14 << 10;
+/// Shards of the whole cluster, so that a view fits into one reply. A manifest beyond it is refused.
+pub const CLUSTER_SHARDS_MAX: usize = 128 << 10;
 /// Sets of the whole cluster at a time, those that are being deleted included, so that a view fits into one message. One more is refused.
 pub const SETS_AT_ONCE_MAX: usize = 512;
 /// Members of the cluster. One more is refused.
@@ -72,6 +76,12 @@ const _: () = assert!(
     "C9: a node of any size may be the only one"
 );
 const _: () = assert!(ringfleet_abi::limits::SHARDS_MAX as usize <= SHARDS_TOTAL_MAX);
+const _: () = assert!(ringfleet_abi::limits::SET_SHARDS_MAX as usize <= CLUSTER_SHARDS_MAX);
+const _: () = assert!(
+    CLUSTER_SHARDS_MAX * SHARD_VIEW_BYTES * 2 + CONTROL_BYTES_MAX <= REPLY_BYTES_MAX,
+    "C9, C10: a view fits into one reply, where deflate leaves far less than a shard's size of its field names"
+);
+const _: () = assert!(SETS_AT_ONCE_MAX <= ringfleet_abi::control::GPU_KNOWN_SETS_MAX as usize);
 const _: () = assert!(
     2 * (CLOCK_OFFSET_MS_MAX + CLOCK_ERROR_MS_MAX) as u64 <= ringfleet_abi::limits::HLC_AHEAD_MS_MAX,
     "C6: of two clocks that nobody quarantines, one off to either side, neither refuses the other's stamps (specs/Hlc.tla)"

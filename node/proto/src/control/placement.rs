@@ -206,6 +206,9 @@ wire! {
         pub store: Option<StoreReport>,
         /// For each actor type, the tags of the sets that its handlers name as receivers.
         pub sends: Vec<(String, Vec<u32>)>,
+        /// Whether it supports more shards, and more sets on its GPUs, than release d847c48.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub large_clusters: bool,
     }
 }
 

@@ -3,7 +3,7 @@
 //! The descriptors of types are complete enough to encode a message from text and to print a reply without the type
 //! being linked: the ctl needs that.
 
-use ringfleet_abi::control::GPU_SETS_MAX;
+use ringfleet_abi::control::GPU_KNOWN_SETS_MAX;
 use std::collections::BTreeMap;
 
 use super::shape::Shape;
@@ -21,13 +21,12 @@ wire! {
 }
 
 impl DeviceKind {
-    /// How many sets such a device can know: those of the cluster that are there longest (C9). Agents and coordinators must agree on which
-    /// these are, so both go by this.
+    /// How many sets such a device can know: at least all that a cluster can have (C9).
     #[must_use]
     pub const fn sets_max(self) -> usize {
         match self {
             Self::Cpu => usize::MAX,
-            Self::Gpu => GPU_SETS_MAX as usize,
+            Self::Gpu => GPU_KNOWN_SETS_MAX as usize,
         }
     }
 }

@@ -6,7 +6,7 @@ use ringfleet_abi::{DeadLetters, DeadReason, Incarnation, LostReason, SetId, Sha
 
 use super::Outbound;
 use super::channel::Channel;
-use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX, UNDELIVERABLE_AFTER_MS};
+use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX, OUTBOUND_PEER_MAX, UNDELIVERABLE_AFTER_MS};
 use crate::now::{NS_PER_MS, Now};
 
 /// Messages sampled to attribute a backlog to its sending sets.
@@ -116,7 +116,7 @@ impl Outbound {
         self.congested_since = Some(now.mono_ns);
         for slot in 0..self.channels.len() as u32 {
             let channel = &self.channels[slot as usize];
-            if channel.len() > GIVEN_UP_CHANNEL_MAX && late(channel.waits_since_ns) && !self.has_owner(channel.shard) {
+            if channel.len() > self.given_up_max() && late(channel.waits_since_ns) && !self.has_owner(channel.shard) {
                 self.give_up_channel(slot);
             }
         }
@@ -168,7 +168,12 @@ impl Outbound {
 
     pub(super) fn is_undeliverable(&self, slot: u32) -> bool {
         let channel = &self.channels[slot as usize];
-        channel.given_up && channel.len() >= GIVEN_UP_CHANNEL_MAX && !self.has_owner(channel.shard)
+        channel.given_up && channel.len() >= self.given_up_max() && !self.has_owner(channel.shard)
+    }
+
+    /// Envelopes that a channel keeps after it was given up.
+    fn given_up_max(&self) -> usize {
+        (OUTBOUND_PEER_MAX / 2 / self.channels.len().max(1)).clamp(1, GIVEN_UP_CHANNEL_MAX)
     }
 
     /// Whether a live node has the shard, whether or not it takes messages now.
