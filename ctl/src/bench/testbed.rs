@@ -17,6 +17,7 @@ use crate::{document, http};
 /// How long any one step of a benchmark may take.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const ATTEMPT: &str = "running the benchmark's cluster";
 
 /// A running cluster of real processes, and an operator's connection to it.
@@ -50,6 +51,8 @@ impl Testbed {
             outcome = measuring => outcome,
             () = asked_to_stop() => Err(CtlError::failed(ATTEMPT, "interrupted")),
         };
+        // While the coordinator still answers: otherwise the sessions' tasks keep retrying, and outlive the certificate files.
+        bed.cluster.client.close(CLOSE_TIMEOUT).await;
         // A GPU has to be free before the next cluster starts. Other nodes are killed on drop, which spares them a final checkpoint.
         if config.devices.iter().any(|devices| devices.contains("gpu")) {
             bed.local.stop_all(STOP_TIMEOUT).await?;

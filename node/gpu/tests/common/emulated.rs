@@ -48,12 +48,14 @@ pub fn run(gpus: u32, module: &str, tests: &[&str]) {
     assert!(output.status.success() && said.contains(&all), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The folder with the library under both names. It is made once.
+/// The folder with the library under all its names. It is made once.
 fn library() -> PathBuf {
     let sources: String = FILES.iter().map(|(_, text)| *text).collect();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("emulator-{:016x}", fnv1a64(sources.as_bytes())));
     let (driver, compiler) = (folder.join("libcuda.so"), folder.join("libnvrtc.so.13"));
-    if compiler.exists() {
+    // An older toolkit's unversioned library, which must not be the one that is loaded.
+    let unversioned = folder.join("libnvrtc.so");
+    if unversioned.exists() {
         return folder;
     }
     std::fs::create_dir_all(&folder).expect("the folder can be made");
@@ -67,7 +69,9 @@ fn library() -> PathBuf {
         .output();
     match output {
         Ok(output) if output.status.success() => {
-            std::fs::copy(driver, compiler).expect("the folder is writable");
+            for copy in [compiler, unversioned] {
+                std::fs::copy(&driver, copy).expect("the folder is writable");
+            }
             folder
         }
         Ok(output) => panic!("{}", String::from_utf8_lossy(&output.stderr)),
