@@ -8,6 +8,7 @@
 mod addresses;
 mod cluster;
 mod damage;
+mod fleet;
 mod linked;
 mod members;
 mod memory;

@@ -39,9 +39,18 @@ impl Fleet {
             *devices = reports;
         }
         self.cluster.plain(body);
-        let profile = NodeProfile { can_migrate: true, actors_per_shard: 1 << 18, ..NodeProfile::default() };
-        self.run(PlacementCommand::Profile { incarnation: self.incarnation(node), profile });
+        self.report_profile(node);
         self.cluster.end_gathering();
+    }
+
+    pub fn report_profile(&mut self, node: u32) {
+        let profile = NodeProfile {
+            can_migrate: true,
+            large_clusters: true,
+            actors_per_shard: 1 << 18,
+            ..NodeProfile::default()
+        };
+        self.run(PlacementCommand::Profile { incarnation: self.incarnation(node), profile });
     }
 
     pub fn incarnation(&self, node: u32) -> u64 {

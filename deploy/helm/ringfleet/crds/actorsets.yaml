@@ -50,7 +50,7 @@ spec:
                   description: Number of shards, 256 by default. Fixed.
                   type: integer
                   minimum: 1
-                  maximum: 4096
+                  maximum: 65534
                 workers:
                   description: Most workers that the set may occupy, all by default. `kubectl scale` sets it.
                   type: integer

@@ -25,6 +25,11 @@ pub fn sized(on_a_gpu: u64, emulated: u64) -> u64 {
 
 /// Runs these tests of `module` (a `module_path!()`) in a process that finds `gpus` emulated GPUs. Needs x86-64 and a C++ compiler.
 pub fn run(gpus: u32, module: &str, tests: &[&str]) {
+    run_sized(gpus, 4, module, tests);
+}
+
+/// The same with GPUs of this many multiprocessors, each of which takes a thread.
+pub fn run_sized(gpus: u32, multiprocessors: u32, module: &str, tests: &[&str]) {
     // An emulated GPU takes all cores.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,6 +44,7 @@ pub fn run(gpus: u32, module: &str, tests: &[&str]) {
         .env("TMPDIR", &folder)
         .env("XDG_CACHE_HOME", &folder)
         .env(GPUS, gpus.to_string())
+        .env("RINGFLEET_EMULATED_MULTIPROCESSORS", multiprocessors.to_string())
         .env("RINGFLEET_REQUIRE_GPU", "1")
         .env("RINGFLEET_REQUIRE_GPUS", gpus.to_string())
         .output()

@@ -3,6 +3,7 @@
 #![allow(missing_docs)]
 
 mod actors;
+mod fleet;
 mod rig;
 
 use std::collections::BTreeMap;

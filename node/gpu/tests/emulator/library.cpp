@@ -34,7 +34,12 @@ enum Unusual { SMALL_GPU = 2, DISPLAY_GPU, MPS_GPU, TINY_GPU, OLD_GPU };
 int shared_bytes(int device) { return (device == SMALL_GPU ? 99 : device == TINY_GPU ? 32 : 227) << 10; }
 thread_local int current_device = 0;
 
-constexpr int BLOCKS = 4; // that a GPU holds at once: three workers and the router
+// The blocks that a GPU holds at once: by default three workers and the router.
+unsigned multiprocessors() {
+    const char *count = std::getenv("RINGFLEET_EMULATED_MULTIPROCESSORS");
+    return count == nullptr ? 4 : std::atoi(count);
+}
+
 constexpr size_t MEMORY_BYTES = 4ull << 30;
 
 int gpus() {
@@ -230,7 +235,7 @@ int cuDeviceGetName(char *to, int bytes, int) {
 }
 int cuDeviceGetAttribute(int *to, int what, int device) {
     switch (what) {
-    case MULTIPROCESSORS: *to = BLOCKS; break;
+    case MULTIPROCESSORS: *to = multiprocessors(); break;
     case CAPABILITY_MAJOR: *to = device == OLD_GPU ? 7 : 9; break;
     case WATCHDOG: *to = device == DISPLAY_GPU; break;
     case SHARED_BYTES: *to = shared_bytes(device); break;
@@ -418,7 +423,7 @@ int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsi
                 function.run(kernel, {at, 0, 0}, {blocks, 1, 1}, {threads, 1, 1});
         };
         std::vector<std::thread> all;
-        for (unsigned at = 0; at < BLOCKS && at < blocks; at++) all.emplace_back(run);
+        for (unsigned at = 0; at < multiprocessors() && at < blocks; at++) all.emplace_back(run);
         for (std::thread &thread : all) thread.join();
         function.drop(kernel);
         stream->set(false);
