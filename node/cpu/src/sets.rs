@@ -189,7 +189,8 @@ impl SetTable {
     /// One entry of the next route table. Bounded by the sets' shards: a later entry of a shard replaces the earlier
     /// when it is adopted.
     pub(crate) fn stage_route(&mut self, shard: ShardId, target: RouteTarget) {
-        if self.pending.len() >= 4096 && self.pending.len() >= 2 * self.shards() {
+        // Counting the shards walks all sets, so it is done rarely.
+        if self.pending.len() % 4096 == 4095 && self.pending.len() >= 2 * self.shards() {
             let mut seen = std::collections::BTreeSet::new();
             self.pending.reverse();
             self.pending.retain(|(shard, _)| seen.insert(shard.pack()));
