@@ -75,7 +75,7 @@ fn label(input: &str) -> IResult<&str, (String, String)> {
     Ok((rest, (name.to_owned(), text.unwrap_or_default())))
 }
 
-/// The conservation sum (C7) over the pages of all nodes: sent + again = handled + in flight + dead-lettered + lost, each side as the
+/// The conservation sum (C7) over the pages of all nodes: sent + again = handled + merged + in flight + dead-lettered + lost, each side as the
 /// nodes count it (`ringfleet_node::metrics`). A client sends when its message is accepted and not taken back, and handles when a reply is
 /// handed to its link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -93,6 +93,8 @@ pub struct Conservation {
     pub dead_lettered: i128,
     /// Messages reported lost.
     pub lost: i128,
+    /// Messages that a combiner merged into another.
+    pub merged: i128,
 }
 
 /// A metric, how often it counts, and for which part of the sum.
@@ -121,23 +123,26 @@ impl Conservation {
             let part = part(self);
             *part = part.saturating_add(page.sum(name).saturating_mul(times));
         }
+        // Older nodes have no such counter.
+        self.merged = self.merged.saturating_add(page.sum("ringfleet_messages_merged_total"));
         Ok(())
     }
 
-    /// C7: sent + again = handled + in flight + dead-lettered + lost.
+    /// C7: sent + again = handled + merged + in flight + dead-lettered + lost.
     pub fn holds(&self) -> bool {
-        let ends = [self.handled, self.in_flight, self.dead_lettered, self.lost];
+        let ends = [self.handled, self.merged, self.in_flight, self.dead_lettered, self.lost];
         self.sent.saturating_add(self.again) == ends.into_iter().fold(0, i128::saturating_add)
     }
 }
 
 impl std::fmt::Display for Conservation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { sent, again, handled, in_flight, dead_lettered, lost } = self;
+        let Self { sent, again, handled, in_flight, dead_lettered, lost, merged } = self;
+        let merged = if *merged == 0 { String::new() } else { format!(" + merged {merged}") };
         let relation = if self.holds() { "=" } else { "!=" };
         write!(
             f,
-            "sent {sent} + unacknowledged {again} {relation} handled {handled} + in flight {in_flight} + dead-lettered {dead_lettered} + lost {lost}"
+            "sent {sent} + unacknowledged {again} {relation} handled {handled}{merged} + in flight {in_flight} + dead-lettered {dead_lettered} + lost {lost}"
         )
     }
 }
@@ -188,6 +193,17 @@ mod tests {
             let missing = Conservation::default().add(&Metrics::parse(&without)).expect_err(name);
             assert!(missing.contains(name), "{missing}");
         }
+    }
+
+    #[test]
+    fn merged_messages_are_part_of_the_sum() {
+        let page = PAGE.replace("{by=\"actor\"} 8", "{by=\"actor\"} 3\nringfleet_messages_merged_total 5");
+        let mut sum = Conservation::default();
+        sum.add(&Metrics::parse(&page)).expect("complete");
+        assert!(
+            sum.to_string().starts_with("sent 12 + unacknowledged 0 = handled 4 + merged 5 + in flight 1"),
+            "{sum}"
+        );
     }
 
     #[test]

@@ -144,6 +144,9 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
 RF_FN void open_round(Shared &s) {
     s.later_count = s.hot_buckets = s.handled = s.sent = s.to_rings = 0;
     if (METERED) s.cost = s.is_broken = 0;
+#if RF_COMBINE_SLOTS
+    s.combine_used = 0;
+#endif
     s.round_began_ns = s.now_ns;
 }
 

@@ -50,6 +50,9 @@ RF_FN u32 load_acquire_system(const u32 *p) {
 }
 RF_FN void fence_gpu() { asm volatile("fence.acq_rel.gpu;" ::: "memory"); }
 RF_FN void fence_system() { asm volatile("fence.acq_rel.sys;" ::: "memory"); }
+// Shared memory that other threads of the block write meanwhile.
+template <class T> RF_FN T load_block(const T *p) { return *static_cast<const volatile T *>(p); }
+RF_FN void fence_block() { asm volatile("fence.acq_rel.cta;" ::: "memory"); }
 
 // Positions of rings between workers: other GPUs write and read them too, where there are any.
 #if RF_DEVICES > 1

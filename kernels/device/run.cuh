@@ -1,7 +1,7 @@
 // Handling one message: the actor's record is read, its handler runs, the record is written, what it sent gets its places.
 #pragma once
+#include "combine.cuh"
 #include "restarts.cuh"
-#include "send_long.cuh"
 #include "timers.cuh"
 
 // A fault and its site in one word: `Failure` in kernels/abi/src/operation.rs.
@@ -260,10 +260,11 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
                     const u64 *rest = nullptr;
                     if constexpr (A::SLOTS > 1) rest = ctx.rest_out[k];
                     send_long(p, s, me, out, rest, set_index, set);
+                    bar_after_long<A>(p, s, me, out, set_index, set);
                     continue;
                 }
             }
-            const u32 place = place_of(p, s, me, out, set_index, set, tally);
+            const u32 place = place_for<A>(p, s, me, out, set_index, set, tally);
             if (place == NONE) continue;
             if (first) {
                 // The message's own place in the batch is free now; four lanes will carry it from there to its slot.

@@ -18,7 +18,13 @@ static constexpr u32 IS_CONTROL = NO_RECORD + 0xff; // a marker, not a message
 static constexpr u32 IS_PART = NO_RECORD + 0xfe;    // a later slot of a long message
 
 static constexpr u32 SCAN_WARPS = (INBOUND + 31) / 32; // warps that look at inbound rings, a lane per ring
+#if RF_COMBINE_SLOTS
+static constexpr u32 COMBINE_SLOTS = RF_COMBINE_SLOTS; // entries of the table of combine.cuh, a power of two
 static constexpr u32 COUNTERS = sizeof(WorkerCounters) / 8;
+#else
+static constexpr u32 COUNTERS = offsetof(WorkerCounters, merged) / 8;
+static_assert(sizeof(WorkerCounters) == (COUNTERS + 1) * 8, "only `merged` is left out");
+#endif
 
 // What a worker knows by heart of the tables in device memory; read again when their version changes, between two batches, so
 // that a batch sees one state of them.
@@ -48,6 +54,13 @@ struct KnownShard {
 
 struct Shared {
     uint4 stage[BATCH * 4];   // the batch, 16-byte chunks swizzled (chunk_at); later, in the same places, what is sent
+#if RF_COMBINE_SLOTS
+    Envelope combined[COMBINE_SLOTS];  // what has merged so far (combine.cuh)
+    u32 combine_state[COMBINE_SLOTS];  // the target's mark, and a phase
+    u32 combine_place[COMBINE_SLOTS];  // of an open entry
+    u32 combine_barred[COMBINE_SLOTS]; // a Bloom filter of senders and entries
+    u32 combine_used;                  // this batch has claimed an entry or barred a sender
+#endif
     u32 bucket_head[BUCKETS]; // grouping: last message of a bucket
     u32 record[BATCH];        // of the target actor, in units; when handled, the place of the first message that it sent
     u16 next[BATCH];          // chain within a bucket

@@ -60,6 +60,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
     }
     for (u32 i = threadIdx.x; i < SPILL_RINGS; i += THREADS) s.out_overflow[i] = queue_of(p, me, i).saved_messages;
     if (!again) clear_spill(p, s, me);
+    start_combining(s);
     // Of a ring that begins anew positions come again. No ring: what no ring could ring is not added up at every poll.
     if (threadIdx.x < BELL_CHUNKS) store_system_16(bell_at(p, own_peer(p, me)) + threadIdx.x, make_uint4(0, NONE, 0, 0));
     __syncthreads();
@@ -320,6 +321,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             __syncwarp();
             ring_alone(p, s, me);
         }
+        send_combined(p, s, me, team);
         send_batch(p, s, me, team);
         if (threadIdx.x >= team.size - 32) {
             if (threadIdx.x == team.size - 32 && !team.is_alone()) close_round(s);

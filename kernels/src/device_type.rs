@@ -4,6 +4,7 @@
 
 use std::fmt::Write;
 
+use ringfleet_abi::Combiner;
 use ringfleet_abi::hash::{fnv1a16, fnv1a32};
 use ringfleet_ir::cuda::DeviceCode;
 
@@ -40,6 +41,9 @@ pub struct DeviceType {
     /// The text.
     pub text: String,
 }
+
+/// Declares the function that gives the combiner of a kind, or 0.
+const COMBINER_OF: &str = "RF_FN u32 rf_combiner_of(u32 kind)";
 
 /// Bytes before the state in a record.
 pub const RECORD_HEADER_BYTES: u32 = 16;
@@ -100,6 +104,25 @@ impl DeviceType {
             && !self.draws
             && self.message_slots() == 1
             && !self.may_broadcast()
+            && !self.combines()
+    }
+
+    /// Lets the kernel merge the messages of these kinds that the type sends (`device/combine.cuh`).
+    #[must_use]
+    pub fn with_combiners(mut self, combiners: &[(u16, Combiner)]) -> Self {
+        if !combiners.is_empty() {
+            let _ = write!(self.text, "{COMBINER_OF} {{\n    return ");
+            for (kind, combiner) in combiners {
+                let _ = write!(self.text, "kind == {kind} ? {:#x}u : ", combiner.bits());
+            }
+            self.text.push_str("0;\n}\n");
+        }
+        self
+    }
+
+    /// Whether the type sends messages that merge.
+    pub(crate) fn combines(&self) -> bool {
+        self.text.contains(COMBINER_OF)
     }
 
     /// Slots of the longest message that the type handles or sends, as its text declares.
@@ -150,10 +173,16 @@ impl DeviceType {
             let _ = writeln!(out, "static constexpr u16 KIND_{} = {};", kind.name, kind.number());
         }
         out.push_str(&self.text);
+        let combiner = if self.combines() {
+            "static constexpr bool COMBINES = true;\n    RF_FN static u32 combiner_of(u32 kind) { return rf_combiner_of(kind); }"
+        } else {
+            "static constexpr bool COMBINES = false;"
+        };
         let _ = writeln!(
             out,
             "struct Type {{\n    typedef {namespace}::State State;\n    static constexpr u32 MAX_SENDS = {namespace}::MAX_SENDS;\n    \
              static constexpr u32 SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    typedef Ctx<MAX_SENDS, SLOTS> Context;\n    \
+             {combiner}\n    \
              RF_FN static void init(State &state) {{ {namespace}::init(state); }}\n    RF_FN static u32 handle(State &state, const Envelope \
              &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
              sizeof(State) == {} && MAX_SENDS == {}, \"descriptor and text agree\");\n}} // namespace {namespace}\n",

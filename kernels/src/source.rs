@@ -93,6 +93,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "bell.cuh",
     "bell_lanes.cuh",
     "bench_seed.cuh",
+    "combine.cuh",
     "config.cuh",
     "ctx.cuh",
     "dead_letters.cuh",
@@ -210,6 +211,10 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
     // A handling that fails sends a verdict, an event and an escalation: one more than `MAX_SENDS`.
     let max_sends = types.iter().map(|ty| ty.max_sends).max().unwrap_or(1).max(2);
     let timer_sends = types.iter().filter(|ty| ty.may_set_timers()).map(|ty| ty.max_sends).max().unwrap_or(0);
+    let combine_slots = if types.iter().any(DeviceType::combines) { combine_slots(geometry) } else { 0 };
+    // An entry of the combiners' table needs as much shared memory as a message of the batch, and replaces one. Between batches a worker
+    // lists its shards in an array of the batch, so that stays as long.
+    let batch = geometry.batch.saturating_sub(combine_slots).max(geometry.batch.min(SHARDS_PER_WORKER_MAX));
     let g = geometry;
     let mut options = vec![arch, "-std=c++17".into(), "-default-device".into(), "-lineinfo".into()];
     // Types of Rust have integers of 128 bits; no operation may become part of another (kernels/device/ops.cuh says so too).
@@ -219,7 +224,8 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("DEVICES_MAX", DEVICES_MAX),
         ("WORKERS", g.workers),
         ("THREADS", g.threads),
-        ("BATCH", g.batch),
+        ("BATCH", batch),
+        ("COMBINE_SLOTS", combine_slots),
         ("BUCKETS", g.buckets),
         ("RING_SLOTS", g.ring_slots),
         ("INGRESS_SLOTS", g.ingress_slots),
@@ -232,7 +238,7 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("TIMER_SENDS", timer_sends),
         ("POOL_PAGE_BYTES", POOL_PAGE_BYTES),
         ("DEAD_REASONS", DeadReason::COUNT as u32),
-        ("SHARED_BYTES", g.shared_bytes()),
+        ("SHARED_BYTES", Geometry { batch: batch + combine_slots, ..*g }.shared_bytes()),
         ("SHARDS_MAX", SHARDS_PER_WORKER_MAX),
         ("SETS_MAX", SETS_PER_DEVICE_MAX),
         ("WORKER_SETS_MAX", SETS_PER_WORKER_MAX),
@@ -249,6 +255,11 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
     ];
     options.extend(numbers.iter().map(|(name, value)| format!("-DRF_{name}={value}")));
     options
+}
+
+/// Entries of the table in which a worker merges messages (`device/combine.cuh`).
+fn combine_slots(geometry: &Geometry) -> u32 {
+    1 << (geometry.batch / 6).clamp(1, 256).ilog2()
 }
 
 /// All types in their namespaces, and the switch that calls them.
@@ -338,6 +349,22 @@ mod tests {
     fn host_and_device_agree_on_the_last_record() {
         let (_, text) = FILES.iter().find(|(name, _)| *name == "shared.cuh").expect("it is there");
         assert!(text.contains(&format!("NO_RECORD = {:#x}u;", crate::device_type::RECORD_UNITS_MAX)));
+    }
+
+    #[test]
+    fn only_a_kernel_with_combiners_has_their_table_and_it_needs_no_more_shared_memory() {
+        let combiner = ringfleet_abi::Combiner::NONE.with(ringfleet_abi::combine::Merge::Sum, 0, 8, false);
+        for (kib, batch, slots) in [(227, 1920, 256), (99, 768, 128)] {
+            let geometry = Geometry::for_multiprocessors(132).fit_shared_memory(kib << 10).expect("it fits");
+            let sizes = |combiners: &[_]| {
+                let types = [shipped().remove(0).with_combiners(combiners)];
+                let options = options(&geometry, String::new(), Variant::default(), &types);
+                ["-DRF_BATCH=", "-DRF_COMBINE_SLOTS=", "-DRF_SHARED_BYTES="]
+                    .map(|name| options.iter().find_map(|option| option.strip_prefix(name)?.parse::<u32>().ok()))
+            };
+            assert_eq!(sizes(&[]), [batch, 0, geometry.shared_bytes()].map(Some));
+            assert_eq!(sizes(&[(1, combiner)]), [batch - slots, slots, geometry.shared_bytes()].map(Some));
+        }
     }
 
     #[test]

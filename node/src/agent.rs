@@ -630,6 +630,7 @@ impl Agent {
         self.load = Load {
             actors: workers.actors_now,
             handled: workers.handled,
+            merged: workers.merged,
             in_flight: in_flight + ledger.outbound_now + ledger.pending_now,
             dead_lettered: workers.dead_total() + ledger.dead_total(),
             failures: workers.failures,

@@ -175,6 +175,7 @@ async fn node(app: &App, name: &str) -> CtlResult {
             ("placement applied", info.applied_index.to_string()),
             ("actors", thousands(load.actors)),
             ("handled", thousands(load.handled)),
+            ("merged", thousands(load.merged)),
             ("in flight", thousands(load.in_flight)),
             ("dead-lettered", thousands(load.dead_lettered)),
             ("failed actors", failed_actors(load)),

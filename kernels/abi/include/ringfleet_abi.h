@@ -18,7 +18,7 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0x29b33b80cf5645d4ull
+#define RINGFLEET_LAYOUT_HASH 0x32155a884c8ccd7full
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
@@ -294,8 +294,9 @@ typedef struct ringfleet_worker_counters {
     uint64_t timers_captured;
     uint64_t timers_restored;
     uint64_t batch_sizes[16];
+    uint64_t merged;
 } ringfleet_worker_counters;
-RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 408, "size of ringfleet_worker_counters");
+RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 416, "size of ringfleet_worker_counters");
 RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_worker_counters) == 8, "alignment of ringfleet_worker_counters");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_done) == 0, "offset of ringfleet_worker_counters.ingress_done");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_in) == 8, "offset of ringfleet_worker_counters.ingress_in");
@@ -321,5 +322,6 @@ RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stamps_ahead) == 256, "offs
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_captured) == 264, "offset of ringfleet_worker_counters.timers_captured");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_restored) == 272, "offset of ringfleet_worker_counters.timers_restored");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 280, "offset of ringfleet_worker_counters.batch_sizes");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, merged) == 408, "offset of ringfleet_worker_counters.merged");
 
 #endif

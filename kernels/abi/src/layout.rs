@@ -278,6 +278,7 @@ pub const LAYOUT: Layout<'static> = Layout {
             timers_captured: u64,
             timers_restored: u64,
             batch_sizes: [u64; BATCH_BUCKETS],
+            merged: u64,
         }),
     ],
     constants: &CONSTANTS,

@@ -10,6 +10,7 @@
 //! | [`hlc`] | packed hybrid logical clocks | C6 |
 //! | [`envelope`] | the 64-byte message | C3, C4 |
 //! | [`slots`] | messages of several slots | C3 |
+//! | [`combine`] | how messages merge | C6, C7 |
 //! | [`operation`] | publishes, broadcasts, inspection and restart | C3 |
 //! | [`answer`] | control envelopes: verdicts and markers | C3, C4 |
 //! | [`keyspace`] | from a key to its shard | C1 |
@@ -34,6 +35,7 @@ pub const C_HEADER: &str = include_str!("../include/ringfleet_abi.h");
 pub mod answer;
 #[doc(hidden)]
 pub mod backoff;
+pub mod combine;
 pub mod control;
 pub mod envelope;
 pub mod hash;
@@ -53,6 +55,7 @@ pub mod status;
 mod sync;
 
 pub use answer::VerdictBody;
+pub use combine::Combiner;
 pub use control::{Control, ControlWord, RestartBudget, RestartMode, RouteTarget};
 pub use envelope::{Envelope, Flags};
 pub use hlc::{Hlc, HlcClock, HlcError};

@@ -444,6 +444,8 @@ pub struct WorkerCounters {
     pub timers_restored: u64,
     /// Batches by size.
     pub batch_sizes: [u64; BATCH_BUCKETS],
+    /// Sent messages that a combiner merged into another. It is the last field: a kernel without combiners leaves it out.
+    pub merged: u64,
 }
 
 impl WorkerCounters {
@@ -453,13 +455,14 @@ impl WorkerCounters {
         self.dead.iter().sum()
     }
 
-    /// C7, at one worker or summed over the workers of a device: what came in or was sent, less what was handled, handed out
+    /// C7, at one worker or summed over the workers of a device: what came in or was sent, less what was handled, merged, handed out
     /// or dead-lettered. In a quiet device it equals what lies in rings, spills and timers.
     #[must_use]
     pub fn in_flight(&self) -> i128 {
         i128::from(self.ingress_in) + i128::from(self.sent) + i128::from(self.timers_restored)
             - i128::from(self.timers_captured)
             - i128::from(self.handled)
+            - i128::from(self.merged)
             - i128::from(self.egress_out)
             - i128::from(self.dead_total())
     }
@@ -529,6 +532,7 @@ mod tests {
         sum.add(&other);
         assert_eq!((sum.handled, sum.egress_out, sum.dead_total()), (3, 3, 5));
         assert_eq!(sum.in_flight(), -11);
+        assert_eq!(WorkerCounters { sent: 9, merged: 7, ..Default::default() }.in_flight(), 2);
         let held = WorkerCounters { ring_out: 9, ring_in: 4, spill_now: 2, timers_now: 1, ..Default::default() };
         assert_eq!(held.resting(), 8);
     }

@@ -6,12 +6,14 @@ use std::marker::PhantomData;
 use ringfleet_abi::{Envelope, Failure};
 
 pub use bytemuck;
+pub use ringfleet_abi::combine::Merge;
 pub use ringfleet_abi::hash::fnv1a16;
 pub use ringfleet_abi::limits::STATE_BYTES_MAX;
 pub use ringfleet_ir::Externals;
 
 pub use crate::bounded::Bounded;
 pub use crate::code::{push_const, push_message, push_topic, push_type};
+pub use crate::combine::{can_merge, combiner, push_combiner};
 pub use crate::descriptor::text_hash;
 pub use crate::function::{Device, call, called, code_of, function_code, hash_with, never, run};
 pub use crate::plain::{Align, Aligned, Part, clear_gaps, gaps_are_zero, layout_hash};
@@ -120,6 +122,7 @@ impl<M: AnyMessage> Probe<M> {
 
     /// Like [`push_type`].
     pub fn push_type(externals: &mut Externals) {
+        M::push_combiners(externals);
         let ty = ty_of(externals, &M::TYPE);
         externals.types.push(ty);
     }
@@ -139,6 +142,11 @@ impl<A: AnyActor> Probe<A> {
         code: Code { state: A::TYPE, ..Code::NONE },
         ..NO_ACTOR
     };
+
+    /// Notes the message types that the state holds.
+    pub fn push_state_combiners(externals: &mut Externals) {
+        A::push_combiners(externals);
+    }
 
     /// See [`with_state`].
     ///
@@ -176,6 +184,8 @@ pub trait Fallback {
     fn push_message(_: &mut Externals) {}
 
     fn push_type(_: &mut Externals) {}
+
+    fn push_state_combiners(_: &mut Externals) {}
 
     fn with_state(_: &mut [u8], _: impl FnOnce(&mut Self::Probed) -> Result<(), Fault>) -> Result<(), Fault> {
         Err(Fault::BadMessage)

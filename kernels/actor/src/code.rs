@@ -1,9 +1,9 @@
 //! The handlers as data: what the macro has read of their text, and the program that `ringfleet-ir` makes of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringfleet_abi::{ActorId, Failure, Hlc, SetId};
+use ringfleet_abi::{ActorId, Combiner, Failure, Hlc, SetId};
 use ringfleet_ir::externals::ExternalMessage;
 use ringfleet_ir::infer::{actor_id, actor_ref, hlc, reply_to, set_id};
 use ringfleet_ir::ty::{Float, Int, Ty};
@@ -11,6 +11,7 @@ use ringfleet_ir::{Error, Externals, Program, Source, Text};
 
 use crate::actor::{ActorRef, AnyActor};
 use crate::address::{ReplyTo, Topic};
+use crate::combine::{self, Declared};
 use crate::descriptor::{KindDescriptor, TypeDescriptor};
 use crate::function::FunctionCode;
 use crate::message::AnyMessage;
@@ -74,6 +75,14 @@ impl TypeDescriptor {
         self.facts().may_broadcast
     }
 
+    /// The kinds that the handlers send and that merge, each with its combiner. `program` is the type's own.
+    #[must_use]
+    pub fn combiners(&self, program: &Program) -> Vec<(u16, Combiner)> {
+        let declared: Vec<Declared> = origins(&self.source());
+        let kinds: BTreeSet<u16> = program.sent_messages().iter().map(|message| message.kind).collect();
+        kinds.into_iter().filter_map(|kind| Some((kind, combine::of_kind(&declared, kind)?))).collect()
+    }
+
     /// The topics that the handlers publish to, each with the kind of its message.
     #[must_use]
     pub fn topics(&self) -> Vec<(&'static str, u16)> {
@@ -105,9 +114,7 @@ impl TypeDescriptor {
         // What has no program runs its native functions only, and those are of the text.
         let mut facts = Facts { code_hash: self.text_hash, sent: self.sends.to_vec(), may_broadcast: true };
         let source = self.source();
-        let texts = std::iter::once(&source.handlers).chain(&source.functions);
-        let structs: Vec<FieldType> =
-            texts.flat_map(|text| &text.externals.origins).filter_map(|ty| ty.downcast_ref().copied()).collect();
+        let structs: Vec<FieldType> = origins(&source);
         if let Ok(program) = ringfleet_ir::build(source) {
             for message in program.sent_messages() {
                 let (bytes, kind) = (program.bytes(message.ty), message.kind);
@@ -121,6 +128,9 @@ impl TypeDescriptor {
             }
             facts.may_broadcast = program.calls("broadcast");
             facts.code_hash = fnv(self.text_hash, &program.without_places().to_bytes());
+            for (kind, combiner) in self.combiners(&program) {
+                facts.code_hash = fnv(fnv(facts.code_hash, &kind.to_le_bytes()), &combiner.bits().to_le_bytes());
+            }
         }
         let facts = Arc::new(facts);
         KNOWN.lock().unwrap_or_else(PoisonError::into_inner).insert(at, Arc::clone(&facts));
@@ -159,6 +169,12 @@ impl TypeDescriptor {
             max_sends: self.max_sends,
         }
     }
+}
+
+/// What generated code has noted of type `T`, in all texts.
+fn origins<T: Copy + 'static>(source: &Source<'_>) -> Vec<T> {
+    let texts = std::iter::once(&source.handlers).chain(&source.functions);
+    texts.flat_map(|text| &text.externals.origins).filter_map(|it| it.downcast_ref().copied()).collect()
 }
 
 /// The file of some handlers and those of all free functions that they reach.
@@ -256,6 +272,7 @@ pub trait Known {
 
 impl<T: Part> Known for T {
     fn ty(externals: &mut Externals) -> Ty {
+        T::push_combiners(externals);
         ty_of(externals, &T::TYPE)
     }
     fn bytes(&self) -> Vec<u8> {

@@ -240,6 +240,11 @@ impl<'a> Ctx<'a> {
             let header = Envelope { hlc, ..header::<M>(self.me, to, flags) };
             message.with_payload(|payload| self.sends.push(target, header.split(payload)))
         };
+        // Only plain tells between actors merge: no answer to a client, publish, broadcast, timer or traced message.
+        let is_tell = flags == Flags::NONE && to.set != SetId::CLIENT && !matches!(target, Target::Timer { .. });
+        if M::COMBINER.is_some() && M::SLOTS == 1 && is_tell && pushed {
+            self.sends.allow_merge(M::COMBINER);
+        }
         if pushed { Ok(()) } else { Err(Fault::TooManySends) }
     }
 }

@@ -67,6 +67,7 @@ pub mod actor;
 pub mod address;
 pub mod bounded;
 pub mod code;
+mod combine;
 pub mod ctx;
 pub mod descriptor;
 pub mod fault;
@@ -92,7 +93,7 @@ pub use function::{Call, FunctionCode};
 pub use message::{AnyMessage, Message, PaddedMessage};
 pub use ops::{FUEL_PER_MESSAGE, Fuel};
 pub use plain::{FieldDescriptor, FieldType, Plain, VariantDescriptor};
-pub use ringfleet_abi::{ActorId, ActorKey, Envelope, Flags, Hlc, SetId};
+pub use ringfleet_abi::{ActorId, ActorKey, Combiner, Envelope, Flags, Hlc, SetId};
 pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
 pub use sends::{SendBuffer, Target};
 

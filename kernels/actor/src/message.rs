@@ -6,7 +6,7 @@
 use bytemuck::{CheckedBitPattern, NoUninit};
 use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringfleet_abi::slots::{join, slots_for};
-use ringfleet_abi::{ActorId, Envelope, Flags};
+use ringfleet_abi::{ActorId, Combiner, Envelope, Flags};
 
 use crate::descriptor::KindDescriptor;
 use crate::plain::{FieldDescriptor, Plain};
@@ -22,6 +22,8 @@ pub trait AnyMessage: Plain {
     const DESCRIPTOR: KindDescriptor;
     /// How many ring slots it takes: one per 32 bytes.
     const SLOTS: usize = slots_for(size_of::<Self>());
+    /// How two of these messages merge, as the fields with `#[combine]` declare.
+    const COMBINER: Combiner = Combiner::NONE;
 
     /// Calls `read` with the message's bytes, in which padding is zero.
     #[inline]

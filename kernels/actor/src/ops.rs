@@ -176,7 +176,7 @@ impl<T: Copy, const N: usize> Stored for [T; N] {
 /// What `==` and `!=` work on. Structs, tuples and arrays are compared part by part: a `PartialEq` of one's own would run on CPUs only.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not compared in a handler",
-    label = "not a number, `bool`, actor, stamp, plain struct or enum, or an array or tuple of these"
+    label = "not a number, `bool`, actor, timestamp, plain struct or enum, or an array or tuple of these"
 )]
 pub trait Compared {
     /// `a == b`

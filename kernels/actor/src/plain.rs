@@ -5,6 +5,7 @@ use std::fmt;
 use std::mem::MaybeUninit;
 
 use bytemuck::{Pod, Zeroable};
+use ringfleet_ir::Externals;
 
 use crate::ops::Compared;
 
@@ -94,6 +95,11 @@ pub unsafe trait Plain: Copy + Zeroable + Compared {
     #[doc(hidden)]
     #[inline(always)]
     fn clear_padding(_bytes: &mut [MaybeUninit<u8>]) {}
+
+    /// Notes the message types in it, itself included.
+    #[doc(hidden)]
+    #[inline]
+    fn push_combiners(_externals: &mut Externals) {}
 
     // Generated code reaches a field only through this trait, so that a field that is not plain gives one error.
     #[doc(hidden)]
@@ -480,6 +486,9 @@ unsafe impl<T: Plain, const N: usize> Plain for [T; N] {
     #[inline(always)]
     fn clear_padding(bytes: &mut [MaybeUninit<u8>]) {
         (0..N).for_each(|at| T::clear_padding_at(bytes, at * size_of::<T>()));
+    }
+    fn push_combiners(externals: &mut Externals) {
+        T::push_combiners(externals);
     }
 }
 

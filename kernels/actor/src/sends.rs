@@ -4,7 +4,7 @@
 //! a worker and is used again for every message: nothing is allocated, and its size bounds what one handling can send.
 
 use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX};
-use ringfleet_abi::{Envelope, SetId};
+use ringfleet_abi::{Combiner, Envelope, SetId};
 
 /// Where a send goes. The envelope holds the rest: the key, and the set unless it is only known by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct SendBuffer {
     messages: usize,
     targets: Vec<Target>,
     envelopes: Vec<Envelope>,
+    /// The slots that may merge, in order.
+    combiners: Vec<(usize, Combiner)>,
 }
 
 impl Default for SendBuffer {
@@ -40,7 +42,12 @@ impl SendBuffer {
     #[must_use]
     pub fn new() -> Self {
         const SLOTS: usize = MAX_SENDS_LIMIT * MESSAGE_SLOTS_MAX;
-        Self { messages: 0, targets: Vec::with_capacity(SLOTS), envelopes: Vec::with_capacity(SLOTS) }
+        Self {
+            messages: 0,
+            targets: Vec::with_capacity(SLOTS),
+            envelopes: Vec::with_capacity(SLOTS),
+            combiners: Vec::with_capacity(MAX_SENDS_LIMIT),
+        }
     }
 
     /// How many messages it holds.
@@ -70,6 +77,7 @@ impl SendBuffer {
         self.messages = 0;
         self.targets.clear();
         self.envelopes.clear();
+        self.combiners.clear();
     }
 
     /// Targets and slots, in order and of equal length. The slots can be changed: a worker fills in `to_set` where
@@ -77,6 +85,25 @@ impl SendBuffer {
     #[inline]
     pub fn parts_mut(&mut self) -> (&[Target], &mut [Envelope]) {
         (&self.targets, &mut self.envelopes)
+    }
+
+    /// Whether a message in it may merge with others.
+    #[must_use]
+    #[inline]
+    pub fn has_combiners(&self) -> bool {
+        !self.combiners.is_empty()
+    }
+
+    /// [`SendBuffer::parts_mut`], and the positions of the slots that may merge, in order, each with its combiner.
+    #[inline]
+    pub fn parts_with_combiners(&mut self) -> (&[Target], &mut [Envelope], &[(usize, Combiner)]) {
+        (&self.targets, &mut self.envelopes, &self.combiners)
+    }
+
+    /// The last message may merge with others.
+    #[inline]
+    pub(crate) fn allow_merge(&mut self, combiner: Combiner) {
+        self.combiners.push((self.envelopes.len() - 1, combiner));
     }
 
     /// The slots, in order.

@@ -6,6 +6,7 @@
 //! | [`counter`] | `counter`: state, tells and asks |
 //! | [`hop`], [`hotspot`], [`roam`], [`courier`] | `hop`, `hotspot`, `roam`, `courier`: the benchmarks |
 //! | [`bank`] | `bank`: transfers whose total must be conserved |
+//! | [`sums`] | `sums`: keyed sums, with or without a combiner |
 //! | [`stress`] | `stress.fanin`, `stress.forktree`, `stress.multiplier`: bursts and overload |
 //! | [`flights`] | `flights.aircraft`, `flights.carrier`, `flights.airport`: a year of real flights |
 //! | [`graph`] | `graph.vertex`, `graph.block`, `graph.group`, `graph.rounds`: PageRank and components of a real graph |
@@ -25,6 +26,7 @@ pub mod hotspot;
 pub mod nexmark;
 pub mod roam;
 pub mod stress;
+pub mod sums;
 pub mod txmon;
 
 use ringfleet_actor::TypeDescriptor;
@@ -57,6 +59,7 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         nexmark::lot::Lot,
         nexmark::seller::Seller,
         nexmark::window::Window,
+        sums::Sums,
         courier::Courier,
     ]
 }

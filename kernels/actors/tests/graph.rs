@@ -9,12 +9,15 @@ use proptest::prelude::*;
 use ringfleet_abi::Flags;
 use ringfleet_actor::testing::Town;
 use ringfleet_actor::{Message, TypeRegistry};
+use ringfleet_actors::graph::block::Block;
 use ringfleet_actors::graph::group::{Group, Round};
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{GroupDone, Rounds, Standing, StandingAsked, Start};
 use ringfleet_actors::graph::tables::Results;
 use ringfleet_actors::graph::vertex::{Edges, RankAsked, Ranked, Vertex};
-use ringfleet_actors::graph::{BLOCK_EDGES, GROUP_VERTICES, IDLE, LABEL, OUT, OWN_EDGES, RANK, load, serial};
+use ringfleet_actors::graph::{
+    BLOCK_EDGES, GROUP_VERTICES, IDLE, LABEL, OUT, OWN_EDGES, RANK, RANK_COMBINED, load, serial,
+};
 use schedule::Schedule;
 
 fn town() -> Town {
@@ -26,11 +29,11 @@ fn standing(town: &mut Town) -> Standing {
     Standing::from_envelope(&reply).expect("a standing")
 }
 
-fn computed(graph: &Graph, rounds: u32) -> (Town, Results) {
+fn computed(graph: &Graph, rounds: u32, what: u32) -> (Town, Results) {
     let mut town = town();
     load::messages(graph).for_each(|(vertex, edges)| town.tell(Vertex::at(vertex.into()), &edges));
     let vertices = graph.vertices();
-    town.tell(Rounds::at(0), &Start { vertices, rounds, what: RANK });
+    town.tell(Rounds::at(0), &Start { vertices, rounds, what });
     let Standing { moved, what, closed, .. } = standing(&mut town);
     assert_eq!((what, closed), (IDLE, rounds + 1), "the last one settles");
     town.tell(Rounds::at(0), &Start { vertices, rounds: 0, what: LABEL });
@@ -48,7 +51,8 @@ fn computed(graph: &Graph, rounds: u32) -> (Town, Results) {
 }
 
 fn check(graph: &Graph, rounds: u32) -> (Town, Results) {
-    let (town, results) = computed(graph, rounds);
+    let (town, results) = computed(graph, rounds, RANK);
+    assert_eq!(computed(graph, rounds, RANK_COMBINED).1.difference(&results), None);
     assert_eq!(results.difference(&serial::results(graph, rounds)), None);
     assert!(results.float_error(&serial::float_ranks(graph, rounds)) < 1e-9);
     (town, results)
@@ -140,6 +144,18 @@ fn a_message_that_is_lost_leaves_its_round_open() {
 }
 
 #[test]
+fn a_message_that_is_lost_leaves_a_round_with_combiners_open() {
+    let mut town = town();
+    let graph = Graph::of_edges(20, &(1..20).map(|v| (0, v)).collect::<Vec<_>>());
+    load::messages(&graph).for_each(|(vertex, edges)| town.tell(Vertex::at(vertex.into()), &edges));
+    // The hub's block takes nothing, so every vertex begins and some edges are never delivered.
+    town.tell(Block::at(0), &Edges { count: 8, to: [OUT; 7] });
+    town.tell(Rounds::at(0), &Start { vertices: 20, rounds: 3, what: RANK_COMBINED });
+    let stands = standing(&mut town);
+    assert_eq!((stands.what, stands.round, stands.closed, stands.steps), (RANK_COMBINED, 1, 0, 20 + OWN_EDGES));
+}
+
+#[test]
 fn a_group_that_is_counted_twice_fails_the_counter() {
     let (mut town, _) = check(&Graph::of_edges(3, &[(0, 1)]), 1);
     let round = standing(&mut town).round;
@@ -177,13 +193,13 @@ proptest! {
 
     /// Nothing is taken for granted but the order of what one actor sends to another: a slow one may be as slow as it likes.
     #[test]
-    fn any_order_of_messages_gives_the_same(graph in graphs(), rounds in 0..4_u32, seed: u64) {
+    fn any_order_of_messages_gives_the_same(graph in graphs(), rounds in 0..4_u32, seed: u64, combined: bool) {
         let graph = spread(&graph, 37);
         let types = ringfleet_actors::types();
         let mut actors = Schedule::new(&types, seed);
         let (vertex, counter, vertices) = (Vertex::at(0).set_tag(), Rounds::at(0).set_tag(), graph.vertices());
         load::messages(&graph).for_each(|(key, edges)| actors.run(vertex, key.into(), &edges, Flags::NONE));
-        actors.run(counter, 0, &Start { vertices, rounds, what: RANK }, Flags::NONE);
+        actors.run(counter, 0, &Start { vertices, rounds, what: if combined { RANK_COMBINED } else { RANK } }, Flags::NONE);
         actors.run(counter, 0, &Start { vertices, rounds: 0, what: LABEL }, Flags::NONE);
         (0..u64::from(vertices)).for_each(|key| actors.run(vertex, key, &RankAsked {}, Flags::ASK));
         let ranked = |reply| Ranked::from_envelope(reply).expect("a reply");

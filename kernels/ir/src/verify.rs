@@ -92,7 +92,7 @@ pub fn verify(program: &Program) -> Result<()> {
         return wrong("the state is too long");
     }
     if program.max_sends as usize > MAX_SENDS_LIMIT {
-        return wrong("a handling would send too many messages");
+        return wrong("the handler would send too many messages");
     }
     for message in &program.messages {
         if !is_plain(message.ty) || program.bytes(message.ty) > MESSAGE_BYTES_MAX || message.kind == 0 {

@@ -397,7 +397,10 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
                         tree: #bytes,
                         state: __ACTOR.code.state,
                         // A closure: constants are named by `Self` too.
-                        externals: |#list: &mut #krate::__private::Externals| { let _ = &#list; #externals },
+                        externals: |#list: &mut #krate::__private::Externals| {
+                            #externals
+                            #krate::__private::Probe::<#actor>::push_state_combiners(#list);
+                        },
                         calls: __CALLS,
                     },
                     ..__ACTOR

@@ -17,6 +17,7 @@
 //! | `native` | the backend for CPU devices |
 //! | `tree` | the backend for everything else: names resolved, as bytes |
 //! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout and padding |
+//! | `combine` | `#[combine]` on the fields of a message |
 //! | `recovery` | stand-ins for rejected items, so that one mistake gives one error |
 //! | `enums` | `#[plain]` on enums |
 //! | `text` | hashes of source text |
@@ -29,6 +30,7 @@ use quote::quote;
 use crate::structs::Limits;
 
 mod calls;
+mod combine;
 mod device_fn;
 mod enums;
 mod fields;
@@ -50,6 +52,9 @@ mod types;
 ///
 /// Fields are fixed-size integers, `f32`, `f64`, `bool`, `BoundedString`, `BoundedVec`, `ReplyTo`, arrays, and structs and enums with
 /// `#[plain]`. The struct gets `repr(C)`, `Clone` and `Copy`. Its kind is a hash of its name.
+///
+/// `#[combine(sum)]`, `#[combine(min)]` or `#[combine(max)]` on fields of 32 or 64 bits lets a worker merge the messages that its actors
+/// send to the same actor, if their other fields are equal. Such a message has at most 32 bytes.
 #[proc_macro_attribute]
 pub fn message(attr: TokenStream, item: TokenStream) -> TokenStream {
     structs::message(attr.into(), item.clone().into(), Limits::Enforced)

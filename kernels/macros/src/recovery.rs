@@ -33,7 +33,9 @@ pub fn data(
     let repaired = match syn::parse2(item.clone()) {
         Ok(Item::Struct(mut item)) => {
             remove(&mut item.attrs, "repr");
+            remove(&mut item.attrs, "combine");
             for field in &mut item.fields {
+                remove(&mut field.attrs, "combine");
                 remove(&mut field.attrs, "cfg");
                 if fields::is_refused(field) {
                     field.ty = parse_quote!([u8; #first]);

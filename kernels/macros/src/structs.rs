@@ -9,7 +9,7 @@ use syn::{Attribute, Error, Ident, ItemEnum, ItemStruct, LitInt, LitStr, Result}
 
 use crate::fields::{self, Fields, Owner};
 use crate::paths::actor_crate;
-use crate::{enums, text};
+use crate::{combine, enums, text};
 
 /// Whether the limits on size apply. They do not to the stand-in for a rejected struct.
 #[derive(Clone, Copy)]
@@ -30,17 +30,21 @@ impl Limits {
 /// `#[message]`
 pub fn message(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<TokenStream> {
     refuse_arguments("message", &attr)?;
-    let item = parse_struct("#[message]", item)?;
+    let mut item = parse_struct("#[message]", item)?;
     let checked = fields::check(Owner::Message, &item, limits.of(MESSAGE_BYTES_MAX))?;
+    let merged = combine::take(&mut item)?;
     let krate = actor_crate();
     let ident = &item.ident;
     let name = ident.to_string();
-    let plain = plain_impls(&krate, &item, &checked);
+    let (combiner, mergeable) = combine::expand(&krate, ident, &merged);
+    let plain = plain_impls(&krate, &item, &checked, Owner::Message);
     let size = size_assert(&item, &checked, limits.of(MESSAGE_BYTES_MAX), "a message has at most 512 bytes");
     Ok(quote! {
         #plain
         #size
+        #mergeable
         impl #krate::AnyMessage for #ident {
+            #combiner
             const DESCRIPTOR: #krate::KindDescriptor = #krate::KindDescriptor {
                 name: #name,
                 kind: #krate::__private::fnv1a16(#name.as_bytes()),
@@ -67,7 +71,8 @@ pub fn plain(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<Tok
     }
     let item = parse_struct("#[plain]", item)?;
     let checked = fields::check(Owner::Plain, &item, limits.of(STATE_BYTES_MAX))?;
-    Ok(plain_impls(&actor_crate(), &item, &checked))
+    combine::refuse(&item)?;
+    Ok(plain_impls(&actor_crate(), &item, &checked, Owner::Plain))
 }
 
 /// `#[actor(..)]`
@@ -76,10 +81,11 @@ pub fn actor(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<Tok
     let arguments = ActorArguments::parse(attr)?;
     let item = parse_struct("#[actor]", item)?;
     let checked = fields::check(Owner::State, &item, limits.of(STATE_BYTES_MAX))?;
+    combine::refuse(&item)?;
     let krate = actor_crate();
     let (ident, vis) = (&item.ident, &item.vis);
     let ActorArguments { name, max_sends, zeroed } = arguments;
-    let plain = plain_impls(&krate, &item, &checked);
+    let plain = plain_impls(&krate, &item, &checked, Owner::State);
     let size = size_assert(&item, &checked, limits.of(STATE_BYTES_MAX), "the state of an actor has at most 4096 bytes");
     let initial = if zeroed {
         quote! { #krate::__private::bytemuck::Zeroable::zeroed() }
@@ -227,7 +233,7 @@ fn first_tokens(item: TokenStream) -> TokenStream {
 }
 
 /// The struct itself and what makes it plain.
-fn plain_impls(krate: &TokenStream, item: &ItemStruct, checked: &Fields) -> TokenStream {
+fn plain_impls(krate: &TokenStream, item: &ItemStruct, checked: &Fields, owner: Owner) -> TokenStream {
     let ident = &item.ident;
     let name = ident.to_string();
     let derives = [("Clone", quote!(::core::clone::Clone)), ("Copy", quote!(::core::marker::Copy))];
@@ -249,6 +255,7 @@ fn plain_impls(krate: &TokenStream, item: &ItemStruct, checked: &Fields) -> Toke
     let ends = offsets.iter().zip(&types).map(|(offset, ty)| quote!(#offset + ::core::mem::size_of::<#ty>()));
     let starts = offsets.iter().skip(1).chain([&size]);
     let private = quote!(#krate::__private);
+    let own_combiner = (owner == Owner::Message).then(|| quote!(#private::push_combiner::<Self>(__list);));
     quote! {
         #[derive(#(#missing),*)]
         #[repr(C)]
@@ -298,6 +305,11 @@ fn plain_impls(krate: &TokenStream, item: &ItemStruct, checked: &Fields) -> Toke
                 fn clear_padding(__bytes: &mut [::core::mem::MaybeUninit<u8>]) {
                     #private::clear_gaps(__bytes, __GAPS);
                     #(<#types as #krate::Plain>::clear_padding_at(__bytes, #offsets);)*
+                }
+                #[inline]
+                fn push_combiners(__list: &mut #private::Externals) {
+                    #own_combiner
+                    #(<#types as #krate::Plain>::push_combiners(__list);)*
                 }
             }
             impl #private::Part for #ident {}

@@ -10,9 +10,14 @@ use super::error::CudaError;
 /// # Errors
 /// [`CudaError::NoDeviceCode`] with the file and line of what cannot be translated.
 pub fn device_type(ty: &TypeDescriptor) -> Result<DeviceType, CudaError> {
-    let code = ty.program().and_then(|program| ringfleet_ir::cuda::device_code(&program));
-    code.map(|code| DeviceType { layout_hash: ty.layout_hash, ..code.into() }).map_err(|error| {
-        CudaError::NoDeviceCode { name: ty.name, at: format!("{}:{}", ty.code.file, error.line), text: error.text }
+    let made = ty.program().and_then(|program| {
+        let code = ringfleet_ir::cuda::device_code(&program)?;
+        Ok(DeviceType { layout_hash: ty.layout_hash, ..code.into() }.with_combiners(&ty.combiners(&program)))
+    });
+    made.map_err(|error| CudaError::NoDeviceCode {
+        name: ty.name,
+        at: format!("{}:{}", ty.code.file, error.line),
+        text: error.text,
     })
 }
 

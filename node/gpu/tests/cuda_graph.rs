@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use rig::{GraphRig, wordnet};
 use ringfleet_actors::graph::list::Graph;
-use ringfleet_actors::graph::serial;
+use ringfleet_actors::graph::{RANK, RANK_COMBINED, serial};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
 use ringfleet_gpu::cuda::CudaDevice;
@@ -36,13 +36,20 @@ fn start() -> CudaDevice {
 }
 
 fn check(graph: &Graph, rounds: u32) {
+    for what in [RANK, RANK_COMBINED] {
+        check_with(graph, rounds, what);
+    }
+}
+
+fn check_with(graph: &Graph, rounds: u32, what: u32) {
     let mut device = start();
     let until_ns = SystemClock.monotonic_ns() + LEASE_NS;
     let mut rig = GraphRig::new(&mut device, until_ns, |_: &mut CudaDevice| ());
-    let results = rig.results(graph, rounds);
+    let results = rig.results(graph, rounds, what);
     assert_eq!(results.difference(&serial::results(graph, rounds)), None);
     let total = device.total();
     assert_eq!((total.failures, total.dead_total()), (0, 0), "{total:?}");
+    assert_eq!(total.merged > 0, what == RANK_COMBINED);
     println!("{}", results.tables(graph));
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use rig::{GraphRig, wordnet};
 use ringfleet_actors::graph::list::Graph;
-use ringfleet_actors::graph::{GROUP_VERTICES, GROUPS_AT_A_TIME, IN_FLIGHT_MAX, serial};
+use ringfleet_actors::graph::{GROUP_VERTICES, GROUPS_AT_A_TIME, IN_FLIGHT_MAX, RANK, RANK_COMBINED, serial};
 use ringfleet_env::{ManualClock, SystemClock};
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, SteppedDevice};
 
@@ -25,14 +25,14 @@ fn narrow(workers: u16) -> CpuDeviceConfig {
     }
 }
 
-fn stepped(config: &CpuDeviceConfig, graph: &Graph, rounds: u32) -> i128 {
+fn stepped(config: &CpuDeviceConfig, graph: &Graph, rounds: u32, what: u32) -> i128 {
     let clock = Arc::new(ManualClock::new(1_000_000_000, 1_700_000_000_000));
     let mut device = CpuDevice::stepped(config, &ringfleet_actors::types(), clock).expect("a device");
     let turn = |device: &mut SteppedDevice| {
         device.step_all();
     };
     let mut rig = GraphRig::new(&mut device, u64::MAX, turn);
-    let results = rig.results(graph, rounds);
+    let results = rig.results(graph, rounds, what);
     let in_flight_max = rig.in_flight_max;
     assert_eq!(results.difference(&serial::results(graph, rounds)), None);
     let total = device.total();
@@ -40,13 +40,14 @@ fn stepped(config: &CpuDeviceConfig, graph: &Graph, rounds: u32) -> i128 {
     in_flight_max
 }
 
-fn threaded(config: &CpuDeviceConfig, graph: &Graph, rounds: u32) {
+fn threaded(config: &CpuDeviceConfig, graph: &Graph, rounds: u32, what: u32) {
     let mut device = CpuDevice::start(config, &ringfleet_actors::types(), Arc::new(SystemClock)).expect("a device");
     let mut rig = GraphRig::new(&mut device, u64::MAX, |_: &mut CpuDevice| std::thread::yield_now());
-    let results = rig.results(graph, rounds);
+    let results = rig.results(graph, rounds, what);
     assert_eq!(results.difference(&serial::results(graph, rounds)), None);
     let total = device.total();
     assert_eq!((total.failures, total.dead_total()), (0, 0), "{total:?}");
+    assert_eq!(total.merged > 0, what == RANK_COMBINED);
 }
 
 /// Every vertex to the next few and to a hub, which leads back to all.
@@ -58,8 +59,8 @@ fn wheel(vertices: u32) -> Graph {
 #[test]
 fn a_stepped_device_gives_the_same_through_full_rings_and_stays_below_the_bound() {
     for workers in [1, 3] {
-        stepped(&narrow(workers), &Graph::of_edges(1, &[]), 2);
-        let in_flight = stepped(&narrow(workers), &wheel(4000), 4);
+        stepped(&narrow(workers), &Graph::of_edges(1, &[]), 2, RANK);
+        let in_flight = stepped(&narrow(workers), &wheel(4000), 4, RANK);
         // Of eight groups; and the question how far it is, and its answer.
         let most = i128::from(IN_FLIGHT_MAX / GROUPS_AT_A_TIME * 4000_u32.div_ceil(GROUP_VERTICES)) + 2;
         assert!(in_flight > most / 10, "{in_flight} of {most}: the bound was not tried");
@@ -69,12 +70,14 @@ fn a_stepped_device_gives_the_same_through_full_rings_and_stays_below_the_bound(
 
 #[test]
 fn threads_give_the_same_for_the_whole_of_wordnet() {
-    threaded(&CpuDeviceConfig::DEFAULT, &wordnet(), 5);
+    threaded(&CpuDeviceConfig::DEFAULT, &wordnet(), 5, RANK_COMBINED);
 }
 
 #[test]
 fn threads_with_narrow_rings_give_the_same() {
-    threaded(&narrow(3), &wheel(3000), 4);
+    for what in [RANK, RANK_COMBINED] {
+        threaded(&narrow(3), &wheel(3000), 4, what);
+    }
 }
 
 proptest! {
@@ -86,10 +89,11 @@ proptest! {
         edges in proptest::collection::vec((any::<u32>(), any::<u32>(), any::<bool>()), 0..1500),
         workers in 1..5_u16,
         rounds in 0..4_u32,
+        what in prop_oneof![Just(RANK), Just(RANK_COMBINED)],
     ) {
         // Half of the edges begin at one of three vertices.
         let edge = |(a, b, hub): (u32, u32, bool)| (if hub { a % vertices.min(3) } else { a % vertices }, b % vertices);
         let graph = Graph::of_edges(vertices, &edges.into_iter().map(edge).collect::<Vec<_>>());
-        stepped(&narrow(workers), &graph, rounds);
+        stepped(&narrow(workers), &graph, rounds, what);
     }
 }

@@ -47,6 +47,21 @@ fn full_archs_shipped_types_compile_for_blackwell() {
     compiles_for(10);
 }
 
+/// The device code asserts that it fits the geometry's shared memory, which does not grow for combiners.
+#[test]
+#[ignore = "full tier: archs"]
+fn full_archs_combiners_fit_the_smallest_shared_memory() {
+    let types = device_types(&ringfleet_actor::types![ringfleet_actors::sums::Sums]).expect("it has device code");
+    for ((major, minor), multiprocessors, devices) in [((8, 6), 84, 1), ((12, 0), 188, 8)] {
+        let group = Geometry::for_group(multiprocessors, devices).for_capability((major, minor));
+        let geometry = group.fit_shared_memory(99 << 10).expect("it fits");
+        let unit = Unit::new(&geometry, Arch { major, minor }, Variant::default(), &types).expect("possible");
+        assert!(unit.options.contains(&format!("-DRF_SHARED_BYTES={}", geometry.shared_bytes())), "{geometry:?}");
+        assert!(!unit.options.contains(&"-DRF_COMBINE_SLOTS=0".to_owned()));
+        compile(&unit).unwrap_or_else(|error| panic!("sm_{major}{minor}: {error}"));
+    }
+}
+
 /// Draws a number.
 #[message]
 pub struct Throw {

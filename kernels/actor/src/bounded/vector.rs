@@ -262,6 +262,9 @@ unsafe impl<T: Plain, const N: usize> Plain for BoundedVec<T, N> {
     fn clear_padding(bytes: &mut [MaybeUninit<u8>]) {
         <[T; N]>::clear_padding_at(bytes, size_of::<T::Head>());
     }
+    fn push_combiners(externals: &mut ringfleet_ir::Externals) {
+        T::push_combiners(externals);
+    }
 }
 
 impl<T: Plain, const N: usize> Part for BoundedVec<T, N> {}

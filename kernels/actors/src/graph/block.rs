@@ -2,8 +2,8 @@
 
 use ringfleet_actor::prelude::*;
 
-use super::vertex::{Edges, Heard, Share, Vertex};
-use super::{BLOCK_EDGES, LABEL, OUT, PORTION};
+use super::vertex::{Edges, Heard, Mass, Share, Vertex};
+use super::{BLOCK_EDGES, LABEL, OUT, PORTION, SENDS_MAX};
 
 /// Say a value along your edges, then let the next block do so. The last one tells the vertex [`Heard`].
 #[message]
@@ -19,6 +19,20 @@ pub struct Scatter {
     pub left: u32,
     #[doc(hidden)]
     pub _pad: [u8; 4],
+}
+
+/// Sends [`Mass`] along the outgoing edges of `blocks` blocks, from this one on.
+#[message]
+#[derive(Debug, PartialEq, Eq)]
+pub struct Spread {
+    /// What each edge gets.
+    pub value: u64,
+    /// The number of the round.
+    pub round: u32,
+    /// How many blocks.
+    pub blocks: u32,
+    /// The edge to begin with.
+    pub next: u32,
 }
 
 /// A block of edges.
@@ -59,6 +73,32 @@ impl Block {
         self.waiting -= 1;
         if self.waiting == 0 {
             self.tell_portion(ctx)
+        }
+    }
+
+    fn on_spread(&mut self, m: &Spread, ctx: &mut Ctx) {
+        let mut rest = *m;
+        if m.blocks > 1 {
+            let part = (m.blocks - 1) / SENDS_MAX + 1;
+            let mut first = 0;
+            while first < m.blocks {
+                rest.blocks = part.min(m.blocks - first);
+                ctx.tell(Block::at(ctx.key() + first as u64), &rest);
+                first += rest.blocks;
+            }
+            return;
+        }
+        let mut sent = 0;
+        while rest.next < self.stored && sent < SENDS_MAX - 1 {
+            let edge = self.edges[rest.next as usize];
+            rest.next += 1;
+            if edge & OUT != 0 {
+                sent += 1;
+                ctx.tell(Vertex::at((edge & !OUT) as u64), &Mass { value: m.value, edges: 1, round: m.round });
+            }
+        }
+        if rest.next < self.stored {
+            ctx.tell(Block::at(ctx.key()), &rest)
         }
     }
 

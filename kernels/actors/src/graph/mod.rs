@@ -13,6 +13,18 @@
 //! nothing of it is under way. Groups and vertices are started a few at a time, so what is in flight stays below [`IN_FLIGHT_MAX`], whatever the
 //! graph. A message that is lost leaves its round open for ever, which whoever waits notices: [`Standing::steps`](rounds::Standing) stands still.
 //!
+//! # PageRank with combiners
+//! [`RANK_COMBINED`] computes the same ranks without an answer for each edge:
+//!
+//! ```text
+//!   client -- Start --> rounds -- Wave --> vertex -- Mass --> vertex -- Progress --> rounds
+//!                                           +-- Spread --> block -- Mass --> ..
+//!                                           +-- Progress --> rounds
+//! ```
+//! [`Mass`](vertex::Mass) and [`Progress`](rounds::Progress) have combiners, so a hub, and the one actor that counts, get about one message
+//! from each batch of each worker. A round is closed when every vertex has begun and every edge is delivered. What is in flight depends on
+//! the graph: the edges of [`WAVE_VERTICES_MAX`] vertices, and [`WAVE_EDGES_MAX`] more.
+//!
 //! # What is computed
 //! * **PageRank** in fixed point: [`ONE`] is 1. Ranks begin as `ONE / n`. In a round a vertex with `d` outgoing edges sends `rank / d` along each,
 //!   and keeps the rest as loose; without outgoing edges all of it is loose. Then every rank becomes `(ONE * 15 / 100 + D(loose of all)) / n + D(sum of what it heard)`,
@@ -62,7 +74,14 @@ pub const GROUPS_AT_A_TIME: u32 = 64;
 pub const SENDS_MAX: u32 = 8;
 /// What may be in flight at a time in a round, answers included: all of it fits the default spill of one worker (C9).
 pub const IN_FLIGHT_MAX: u32 = GROUPS_AT_A_TIME * (1 + VERTICES_AT_A_TIME * (OWN_EDGES + PORTION + 1));
+/// Vertices of one wave of [`RANK_COMBINED`].
+pub const WAVE_VERTICES: u32 = 4096;
+/// No wave starts while this many vertices are in waves and have not reported.
+pub const WAVE_VERTICES_MAX: u32 = 65_536;
+/// Nor while this many reported edges are not delivered.
+pub const WAVE_EDGES_MAX: i32 = 262_144;
 
+const _: () = assert!(OWN_EDGES + 2 <= SENDS_MAX, "a vertex also tells its blocks and reports");
 const _: () = assert!(OWN_EDGES < SENDS_MAX && PORTION <= SENDS_MAX, "a handling sends a portion at once");
 const _: () = assert!(IN_FLIGHT_MAX <= 16_384, "the spill of a worker");
 const _: () = assert!(GROUP_VERTICES == 8 * 64, "a group has eight words of marks");
@@ -81,3 +100,5 @@ pub const RANK: u32 = 1;
 pub const SETTLE: u32 = 2;
 /// A round of components.
 pub const LABEL: u32 = 3;
+/// PageRank with combiners, from the first round to the one that settles.
+pub const RANK_COMBINED: u32 = 4;

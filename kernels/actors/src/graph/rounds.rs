@@ -3,9 +3,10 @@
 use ringfleet_actor::prelude::*;
 
 use super::group::{Group, Round};
+use super::vertex::{Vertex, Wave};
 use super::{
-    GROUP_VERTICES, GROUPS_AT_A_TIME, HANDED_ON_PERCENT, IDLE, LABEL, ONE, RANK, SENDS_MAX, SETTLE, VERTICES_MAX,
-    handed_on,
+    GROUP_VERTICES, GROUPS_AT_A_TIME, HANDED_ON_PERCENT, IDLE, LABEL, ONE, RANK, RANK_COMBINED, SENDS_MAX, SETTLE,
+    VERTICES_MAX, WAVE_EDGES_MAX, WAVE_VERTICES, WAVE_VERTICES_MAX, handed_on,
 };
 
 /// Compute something, when all edges are loaded. While something else is computed it fails the actor.
@@ -16,7 +17,7 @@ pub struct Start {
     pub vertices: u32,
     /// Rounds of PageRank; components take as many as they need.
     pub rounds: u32,
-    /// [`RANK`] or [`LABEL`].
+    /// [`RANK`], [`RANK_COMBINED`] or [`LABEL`].
     pub what: u32,
 }
 
@@ -34,6 +35,24 @@ pub struct GroupDone {
     pub round: u32,
 }
 
+/// What vertices have done in a round of [`RANK_COMBINED`].
+#[message]
+#[derive(Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// What they could not hand on.
+    #[combine(sum)]
+    pub loose: u64,
+    /// By how much their ranks have changed.
+    #[combine(sum)]
+    pub moved: u64,
+    /// Edges along which they send, less those along which they have received.
+    #[combine(sum)]
+    pub edges: i64,
+    /// How many have begun.
+    #[combine(sum)]
+    pub vertices: u32,
+}
+
 /// Asks for [`Standing`].
 #[message]
 #[derive(Debug, PartialEq, Eq)]
@@ -45,13 +64,13 @@ pub struct StandingAsked {}
 pub struct Standing {
     /// By how much all ranks together changed in the last closed round of PageRank, in fixed point.
     pub moved: u64,
-    /// [`RANK`], [`SETTLE`] or [`LABEL`] while that goes on, [`IDLE`] when all is done.
+    /// [`RANK`], [`RANK_COMBINED`], [`SETTLE`] or [`LABEL`] while that goes on, [`IDLE`] when all is done.
     pub what: u32,
     /// The round that is open, or the last one.
     pub round: u32,
     /// Rounds closed so far, in all.
     pub closed: u32,
-    /// Groups that have ended a round so far, modulo 2^32: it stands still if nothing goes on.
+    /// Reports of groups and vertices so far, modulo 2^32: it stands still if nothing goes on.
     pub steps: u32,
     /// Times that a vertex began its part of a round, in all.
     pub begun: u64,
@@ -70,7 +89,8 @@ pub struct Rounds {
     rounds: u32,
     what: u32,
     round: u32,
-    /// Groups that have begun in this round, and those of them that are not done.
+    /// Groups that have begun in this round, and those of them that are not done. With combiners: the vertices that waves were sent
+    /// to, and the edges that are not delivered, in two's complement.
     next: u32,
     active: u32,
     /// Vertices that have begun in this round.
@@ -83,7 +103,8 @@ pub struct Rounds {
 #[handlers]
 impl Rounds {
     fn on_start(&mut self, m: &Start, ctx: &mut Ctx) {
-        if self.what != IDLE || m.what != RANK && m.what != LABEL || m.vertices as usize > VERTICES_MAX {
+        let known = m.what == RANK || m.what == RANK_COMBINED || m.what == LABEL;
+        if self.what != IDLE || !known || m.vertices as usize > VERTICES_MAX {
             ctx.fail(1)
         }
         if m.vertices > 0 {
@@ -93,7 +114,7 @@ impl Rounds {
             self.base = ONE / m.vertices as u64;
             self.round = 0;
             self.open();
-            self.go_on(ctx)
+            if m.what == RANK_COMBINED { self.send_waves(ctx) } else { self.go_on(ctx) }
         }
     }
 
@@ -111,6 +132,23 @@ impl Rounds {
         }
         if self.what != IDLE {
             self.go_on(ctx)
+        }
+    }
+
+    fn on_progress(&mut self, m: &Progress, ctx: &mut Ctx) {
+        if self.what != RANK_COMBINED {
+            ctx.fail(2)
+        }
+        self.steps = self.steps.wrapping_add(1);
+        self.loose += m.loose;
+        self.moved += m.moved;
+        self.begun += m.vertices;
+        self.active = self.active.wrapping_add(m.edges as u32);
+        if self.active == 0 && self.begun == self.vertices {
+            self.close();
+        }
+        if self.what != IDLE {
+            self.send_waves(ctx)
         }
     }
 
@@ -149,14 +187,28 @@ impl Rounds {
         } else {
             self.last_moved = self.moved;
             self.base = (ONE * (100 - HANDED_ON_PERCENT) / 100 + handed_on(self.loose)) / self.vertices as u64;
-            if self.what == SETTLE {
+            if self.round > self.rounds {
                 self.what = IDLE;
-            } else if self.round >= self.rounds {
+            } else if self.what == RANK && self.round == self.rounds {
                 self.what = SETTLE;
             }
         }
         if self.what != IDLE {
             self.open();
+        }
+    }
+
+    /// Lets more vertices begin while little is in flight.
+    fn send_waves(&mut self, ctx: &mut Ctx) {
+        for _ in 0..SENDS_MAX {
+            let is_busy = self.next - self.begun >= WAVE_VERTICES_MAX || self.active as i32 >= WAVE_EDGES_MAX;
+            if is_busy || self.next == self.vertices {
+                return;
+            }
+            let count = (self.vertices - self.next).min(WAVE_VERTICES);
+            let wave = Wave { base: self.base, round: self.round, count, settles: self.round > self.rounds };
+            ctx.tell(Vertex::at(self.next as u64), &wave);
+            self.next += count;
         }
     }
 

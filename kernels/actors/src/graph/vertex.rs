@@ -2,9 +2,10 @@
 
 use ringfleet_actor::prelude::*;
 
-use super::block::{Block, Scatter};
+use super::block::{Block, Scatter, Spread};
 use super::group::{Done, Enlist, Group};
-use super::{BLOCK_EDGES, GROUP_VERTICES, LABEL, OUT, OWN_EDGES, RANK, handed_on};
+use super::rounds::{Progress, Rounds};
+use super::{BLOCK_EDGES, GROUP_VERTICES, LABEL, OUT, OWN_EDGES, RANK, SENDS_MAX, handed_on};
 
 /// Up to seven edges to keep.
 #[message]
@@ -48,6 +49,34 @@ pub struct Share {
 #[message]
 #[derive(Debug, PartialEq, Eq)]
 pub struct Heard {}
+
+/// Begins a round of [`RANK_COMBINED`](super::RANK_COMBINED) at `count` vertices, from this one on.
+#[message]
+#[derive(Debug, PartialEq, Eq)]
+pub struct Wave {
+    /// What every rank has without hearing from anybody.
+    pub base: u64,
+    /// The number of the round, from 1.
+    pub round: u32,
+    /// How many vertices.
+    pub count: u32,
+    /// Whether this is the last round, which sends nothing along the edges.
+    pub settles: bool,
+}
+
+/// Rank that arrives along one or more edges.
+#[message]
+#[derive(Debug, PartialEq, Eq)]
+pub struct Mass {
+    /// How much.
+    #[combine(sum)]
+    pub value: u64,
+    /// Along how many edges.
+    #[combine(sum)]
+    pub edges: u32,
+    /// The number of the round.
+    pub round: u32,
+}
 
 /// Asks for [`Ranked`].
 #[message]
@@ -116,21 +145,13 @@ impl Vertex {
     }
 
     fn on_go(&mut self, m: &Go, ctx: &mut Ctx) {
-        let last = (m.round as usize + 1) % 2;
-        let heard = self.heard[last];
-        self.heard[last] = 0;
-        let mut value = 0;
-        if m.what == LABEL {
+        let heard = self.take_heard(m.round);
+        let value = if m.what == LABEL {
             self.below = self.below.max(heard as u32);
-            value = ctx.key() - self.below as u64;
+            ctx.key() - self.below as u64
         } else {
-            let rank = m.base + handed_on(heard);
-            self.moved = rank.abs_diff(self.rank);
-            self.rank = rank;
-            if self.out_degree > 0 {
-                value = rank / self.out_degree as u64;
-            }
-        }
+            self.update_rank(m.base, heard)
+        };
         self.waiting = 0;
         if m.what == LABEL || m.what == RANK && self.out_degree > 0 {
             self.tell_neighbours(m, value, ctx);
@@ -171,6 +192,62 @@ impl Vertex {
         ctx.reply(&Ranked { rank: self.rank, component: component, out_degree: self.out_degree })
     }
 
+    fn on_wave(&mut self, m: &Wave, ctx: &mut Ctx) {
+        if m.count > 1 {
+            let part = (m.count - 1) / SENDS_MAX + 1;
+            let mut wave = *m;
+            let mut first = 0;
+            while first < m.count {
+                wave.count = part.min(m.count - first);
+                ctx.tell(Vertex::at(ctx.key() + first as u64), &wave);
+                first += wave.count;
+            }
+            return;
+        }
+        let heard = self.take_heard(m.round);
+        let value = self.update_rank(m.base, heard);
+        let edges = if m.settles { 0 } else { self.out_degree };
+        ctx.tell(Rounds::at(0), &Progress { loose: self.loose(), moved: self.moved, edges: edges as i64, vertices: 1 });
+        let mut left = edges;
+        for i in 0..self.stored.min(OWN_EDGES) {
+            let edge = self.edges[i as usize];
+            if left > 0 && edge & OUT != 0 {
+                left -= 1;
+                ctx.tell(Vertex::at((edge & !OUT) as u64), &Mass { value, edges: 1, round: m.round });
+            }
+        }
+        if left > 0 {
+            let blocks = (self.stored - OWN_EDGES - 1) / BLOCK_EDGES + 1;
+            ctx.tell(Block::at(ctx.key() << 32), &Spread { value, round: m.round, blocks, next: 0 })
+        }
+    }
+
+    fn on_mass(&mut self, m: &Mass, ctx: &mut Ctx) {
+        self.heard[m.round as usize % 2] += m.value;
+        ctx.tell(Rounds::at(0), &Progress { loose: 0, moved: 0, edges: -(m.edges as i64), vertices: 0 })
+    }
+
+    /// What was heard in the round before this one.
+    fn take_heard(&mut self, round: u32) -> u64 {
+        let last = (round as usize + 1) % 2;
+        let heard = self.heard[last];
+        self.heard[last] = 0;
+        heard
+    }
+
+    /// Returns what each outgoing edge gets of the new rank.
+    fn update_rank(&mut self, base: u64, heard: u64) -> u64 {
+        let rank = base + handed_on(heard);
+        self.moved = rank.abs_diff(self.rank);
+        self.rank = rank;
+        if self.out_degree > 0 { rank / self.out_degree as u64 } else { 0 }
+    }
+
+    /// The part of the rank that no edge gets.
+    fn loose(&self) -> u64 {
+        if self.out_degree > 0 { self.rank % self.out_degree as u64 } else { self.rank }
+    }
+
     /// Says `value` along the edges here, and lets the first block say it along the others.
     fn tell_neighbours(&mut self, m: &Go, value: u64, ctx: &mut Ctx) {
         let vertex = ctx.key() as u32;
@@ -191,11 +268,7 @@ impl Vertex {
     }
 
     fn tell_done(&self, ctx: &mut Ctx) {
-        let mut loose = self.rank;
-        if self.out_degree > 0 {
-            loose = self.rank % self.out_degree as u64;
-        }
         let group = (ctx.key() as u32 / GROUP_VERTICES) as u64;
-        ctx.tell(Group::at(group), &Done { loose: loose, moved: self.moved })
+        ctx.tell(Group::at(group), &Done { loose: self.loose(), moved: self.moved })
     }
 }

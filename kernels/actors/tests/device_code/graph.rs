@@ -5,7 +5,7 @@ use ringfleet_actor::{Message, TypeDescriptor};
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Rounds, Start};
 use ringfleet_actors::graph::vertex::{RankAsked, Ranked, Vertex};
-use ringfleet_actors::graph::{LABEL, RANK, load, serial};
+use ringfleet_actors::graph::{LABEL, RANK, RANK_COMBINED, load, serial};
 
 use crate::compare::Random;
 use crate::host::Stream;
@@ -23,6 +23,7 @@ pub fn streams(types: &[&'static TypeDescriptor]) -> Vec<Stream> {
     let (vertex, rounds) = (Vertex::at(0).set_tag(), Rounds::at(0).set_tag());
     load::messages(&graph).for_each(|(key, edges)| actors.run(vertex, key.into(), &edges, Flags::NONE));
     actors.run(rounds, 0, &Start { vertices, rounds: 3, what: RANK }, Flags::NONE);
+    actors.run(rounds, 0, &Start { vertices, rounds: 3, what: RANK_COMBINED }, Flags::NONE);
     actors.run(rounds, 0, &Start { vertices, rounds: 0, what: LABEL }, Flags::NONE);
     (0..u64::from(vertices)).for_each(|key| actors.run(vertex, key, &RankAsked {}, Flags::ASK));
     let expected = serial::results(&graph, 3);

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use ringfleet_abi::envelope::FLAGS_SHIFT;
 use ringfleet_abi::limits::{BROADCAST_SLOTS_MAX, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Consumer, DeadReason, Draws, Envelope, Failure, Flags, Hlc, RestartMode, SetId, Verdict};
+use ringfleet_abi::{
+    Combiner, Consumer, DeadReason, Draws, Envelope, Failure, Flags, Hlc, RestartMode, SetId, Verdict,
+};
 use ringfleet_actor::{Ctx, Fault, Target, TypeDescriptor};
 
 use super::answer::Origin;
@@ -356,7 +358,11 @@ impl Core {
         self.credited.1 += 1;
         self.out.counters.handled += slots_of(envelope);
         self.out.counters.sent += slots as u64;
-        self.send_all(slot);
+        if self.sends.has_combiners() || !self.out.combined.is_empty() {
+            self.send_all_combining(slot);
+        } else {
+            self.send_all::<false>(slot);
+        }
         if origin != Origin::Ring && envelope.flags().has(Flags::ASK) && envelope.from_client() && !replied {
             self.verdict(envelope, origin, Verdict::NoReply, Failure::default());
         }
@@ -370,17 +376,29 @@ impl Core {
         self.sends.iter().filter(|(target, _)| matches!(target, Target::Timer { .. })).count() as u32
     }
 
-    /// Hands on what a successful handling sent, in order.
+    /// Out of line, so that programs without combiners keep a short loop.
+    #[inline(never)]
+    fn send_all_combining(&mut self, slot: SlotRef) {
+        self.send_all::<true>(slot);
+    }
+
+    /// Hands on what a successful handling sent, in order. `COMBINING`: some of it may merge, or messages are buffered for merging.
     #[inline(always)]
-    fn send_all(&mut self, slot: SlotRef) {
-        let (targets, envelopes) = self.sends.parts_mut();
-        for (target, envelope) in targets.iter().zip(envelopes) {
+    fn send_all<const COMBINING: bool>(&mut self, slot: SlotRef) {
+        let (targets, envelopes, combiners) = self.sends.parts_with_combiners();
+        let mut combiners = combiners.iter().peekable();
+        for (at, (target, envelope)) in targets.iter().zip(envelopes).enumerate() {
+            let combiner = if COMBINING { combiners.next_if(|(of, _)| *of == at) } else { None };
+            let combiner = combiner.map_or(Combiner::NONE, |(_, combiner)| *combiner);
             match *target {
                 Target::Tag(tag) => match self.sets.by_tag(tag) {
                     Some(set) => {
                         envelope.to_set = set;
                         if envelope.is_broadcast() {
+                            self.out.flush_combined(&self.sets);
                             self.out.fan_out(&self.sets, envelope);
+                        } else if COMBINING {
+                            self.out.combine(&self.sets, envelope, combiner);
                         } else {
                             self.out.send(&self.sets, envelope);
                         }
@@ -388,6 +406,7 @@ impl Core {
                     None => self.out.dead(envelope, DeadReason::NoSuchSet),
                 },
                 Target::Set(SetId::NONE) => self.out.dead(envelope, DeadReason::NoReplyTo),
+                Target::Set(_) if COMBINING => self.out.combine(&self.sets, envelope, combiner),
                 Target::Set(_) => self.out.send(&self.sets, envelope),
                 Target::Timer { delay_ms } => {
                     let shard = self.sets.get(envelope.to_set).and_then(|entry| {
@@ -479,7 +498,7 @@ impl Core {
         match self.sets.by_tag(parent) {
             Some(set) => {
                 told.to_set = set;
-                self.out.send(&self.sets, &told);
+                self.out.combine(&self.sets, &told, Combiner::NONE);
             }
             None => self.out.dead(&told, DeadReason::NoSuchSet),
         }

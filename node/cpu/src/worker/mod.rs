@@ -43,13 +43,14 @@
 //! **Long messages and broadcasts** may push more than that room. A batch ends as soon as the spill is over its limit, so the excess is at
 //! most what one handler sends.
 //!
-//! **C7.** Counters count slots. A message is counted where it enters (ingress, or sent by a successful handler) and where it ends; in
+//! **C7.** Counters count slots. A message is counted where it enters (ingress, or sent by a successful handler) and where it ends or is merged; in
 //! between it lies in exactly one ring, spill or wheel. Refused messages were never accepted and count only as
 //! `refused`.
 
 mod answer;
 mod broadcast;
 mod budget;
+mod combine;
 mod compound;
 mod control;
 mod execute;
@@ -65,6 +66,7 @@ use ringfleet_actor::{SendBuffer, TypeDescriptor};
 use ringfleet_env::Clock;
 
 use self::budget::{Budget, Grant};
+use self::combine::CombineBuffer;
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
 use crate::image::Images;
@@ -232,11 +234,13 @@ struct Outbox {
     pages: Pages,
     /// The slots so far of a broadcast that is being sent.
     broadcast: Vec<Envelope>,
+    /// Messages that later ones of this batch may merge into.
+    combined: CombineBuffer,
     /// Dead letters that are not reported yet.
     dead: BTreeMap<(SetId, DeadReason), DeadLetters>,
     /// The limit of `spill_used` in this round.
     spill_max: u64,
-    /// Envelopes in spills and held, markers not counted.
+    /// Envelopes in spills, held and in `combined`, markers not counted.
     spill_used: u64,
     counters: WorkerCounters,
 }
@@ -325,6 +329,7 @@ impl Worker {
             held: Overflow::default(),
             pages: Pages::default(),
             broadcast: Vec::new(),
+            combined: CombineBuffer::default(),
             dead: BTreeMap::new(),
             spill_max: config.spill_slots.into(),
             spill_used: 0,

@@ -145,6 +145,7 @@ impl Worker {
             };
             taken += copies - self.core.copies_left;
         }
+        self.core.out.flush_combined(&self.core.sets);
         self.first = (self.first + 1) % sources;
         let overload = crowded && self.core.out.counters.refused > refused;
         self.core.out.counters.overload_rounds += u64::from(overload);

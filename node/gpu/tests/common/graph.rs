@@ -11,7 +11,7 @@ use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Standing, StandingAsked, Start};
 use ringfleet_actors::graph::tables::Results;
 use ringfleet_actors::graph::vertex::{RankAsked, Ranked};
-use ringfleet_actors::graph::{IDLE, LABEL, RANK, load};
+use ringfleet_actors::graph::{IDLE, LABEL, load};
 use ringfleet_gpu::Device;
 
 /// Between two looks at how far it is.
@@ -73,13 +73,13 @@ impl<'a, D: Device, T: FnMut(&mut D)> GraphRig<'a, D, T> {
         }
     }
 
-    /// Loads the graph, computes, and asks every vertex.
-    pub fn results(&mut self, graph: &Graph, rounds: u32) -> Results {
+    /// Loads the graph, computes ranks in the way that `what` says and components, and asks every vertex.
+    pub fn results(&mut self, graph: &Graph, rounds: u32, what: u32) -> Results {
         let began = Instant::now();
         // Edges reach the blocks before anything that their vertices send later; what clients send later may go to other workers.
         self.rig.tell_all(VERTICES, load::messages(graph).map(|(vertex, edges)| (vertex.into(), edges)));
         let (loaded, vertices) = (began.elapsed(), graph.vertices());
-        let Standing { moved, closed, .. } = self.compute(&Start { vertices, rounds, what: RANK });
+        let Standing { moved, closed, .. } = self.compute(&Start { vertices, rounds, what });
         let ranked = began.elapsed();
         let Standing { closed: all_closed, begun, .. } = self.compute(&Start { vertices, rounds: 0, what: LABEL });
         let ended = began.elapsed();

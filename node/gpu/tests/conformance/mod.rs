@@ -3,6 +3,7 @@
 #![allow(missing_docs)]
 
 mod actors;
+mod combine;
 mod fleet;
 mod rig;
 
@@ -30,7 +31,7 @@ const SMALL: CpuDeviceConfig = CpuDeviceConfig {
 const EIGHT: KeySpace = KeySpace::Dense { count: 8 };
 
 fn types() -> Vec<&'static TypeDescriptor> {
-    ringfleet_actor::types![Tally, Scribe]
+    ringfleet_actor::types![Tally, Scribe, combine::Merger, ringfleet_actors::sums::Sums]
 }
 
 #[test]

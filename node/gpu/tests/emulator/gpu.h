@@ -297,6 +297,7 @@ template <class A, class B> std::common_type_t<A, B> max(A a, B b) {
 
 template <class T, class V> T atomicAdd(T *at, V by) { return __atomic_fetch_add(at, (T)by, __ATOMIC_RELAXED); }
 template <class T, class V> T atomicSub(T *at, V by) { return __atomic_fetch_sub(at, (T)by, __ATOMIC_RELAXED); }
+template <class T, class V> T atomicOr(T *at, V with) { return __atomic_fetch_or(at, (T)with, __ATOMIC_RELAXED); }
 template <class T, class V> T atomicExch(T *at, V to) { return __atomic_exchange_n(at, (T)to, __ATOMIC_RELAXED); }
 template <class T, class V, class W> T atomicCAS(T *at, V wanted, W to) {
     T found = (T)wanted;

@@ -23,6 +23,17 @@ RF_FN void fence_gpu() {
     __atomic_thread_fence(__ATOMIC_SEQ_CST);
 }
 RF_FN void fence_system() { fence_gpu(); }
+// Threads of a block take turns here, at uneven intervals, so that they race.
+inline void maybe_yield() {
+    if (++emulator::block->polls * 0x9e3779b9u >> 13 & 1) emulator::yield();
+    asm volatile("" ::: "memory");
+}
+template <class T> T load_block(const T *p) {
+    const T value = __atomic_load_n(p, __ATOMIC_RELAXED);
+    maybe_yield();
+    return value;
+}
+RF_FN void fence_block() { maybe_yield(); }
 RF_FN u32 load_peer(const u32 *p) { return emulated_load(p); }
 RF_FN u32 load_peer_acquire(const u32 *p) { return emulated_load(p); }
 RF_FN void store_peer(u32 *p, u32 v) { emulated_store(p, v); }

@@ -71,7 +71,8 @@ impl Account {
         let mut more = WorkerCounters::default();
         let dead: i128 = last.dead.into_iter().map(wide).sum();
         let moved_in = wide(last.timers_restored) - wide(last.timers_captured);
-        let held = wide(last.sent) + moved_in + wide(done) + given - wide(last.handled) - dead - wide(taken);
+        let ended = wide(last.handled) + wide(last.merged) + dead;
+        let held = wide(last.sent) + moved_in + wide(done) + given - ended - wide(taken);
         (more.dead[DeadReason::DeviceLost as usize], more.sent) = either(held);
         (more.ring_in, more.ring_out) = either(last.resting() + given);
         let untaken = last.egress_out.saturating_sub(taken).max(last.ingress_in.saturating_sub(done));

@@ -209,6 +209,9 @@ wire! {
         /// What may be wrong with it.
         #[serde(default)]
         pub conditions: super::Conditions,
+        /// Messages that combiners merged into others since the start.
+        #[serde(default)]
+        pub merged: u64,
     }
 }
 

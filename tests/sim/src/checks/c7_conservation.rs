@@ -108,7 +108,8 @@ impl Counted {
 pub fn check_sum(nodes: &[Counted]) -> Result<(), Violation> {
     let sum = |of: &dyn Fn(&Counted) -> u64| nodes.iter().map(of).sum::<u64>();
     let came = sum(&|n| n.workers.sent + n.ledger.client_in + n.ledger.node_in) - sum(&|n| n.ledger.taken_back);
-    let went = sum(&|n| n.workers.handled + n.ledger.replies_out + n.ledger.node_out + n.unhandled());
+    let went =
+        sum(&|n| n.workers.handled + n.workers.merged + n.ledger.replies_out + n.ledger.node_out + n.unhandled());
     if came != went {
         return Err(format!("C7: {came} messages were sent in the cluster, {went} are accounted for: {nodes:?}"));
     }
@@ -146,6 +147,11 @@ mod tests {
         good.check_quiet().unwrap();
         check_sum(&[good.clone(), good.clone()]).unwrap();
         check_undisturbed(std::slice::from_ref(&good)).unwrap();
+        let mut merged = good.clone();
+        merged.workers.merged = 3;
+        assert!(check_sum(std::slice::from_ref(&merged)).is_err());
+        merged.workers.sent = 3;
+        check_sum(&[merged]).unwrap();
         let mut dead = good.clone();
         dead.workers.dead[DeadReason::NotResident as usize] = 1;
         let told = check_undisturbed(&[dead]).unwrap_err();

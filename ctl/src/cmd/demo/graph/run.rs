@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfleet_actor::ActorRef;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Rounds, Standing, StandingAsked, Start};
-use ringfleet_actors::graph::{IDLE, LABEL, RANK, load};
+use ringfleet_actors::graph::{IDLE, LABEL, RANK_COMBINED, load};
 use ringfleet_env::Instant;
 
 use crate::cmd::demo::application::Stage;
@@ -52,7 +52,7 @@ pub async fn compute(graph: Graph, rounds: u32, stage: &Stage<'_>) -> CtlResult<
     progress.say(&format!("edges loaded in {:.1} s", (env.now() - started).as_secs_f64()));
 
     let mut computed = Computed { graph, stalled: None, moved: 0, closed: 0, begun: 0 };
-    computed.start(RANK, rounds, stage).await?;
+    computed.start(RANK_COMBINED, rounds, stage).await?;
     progress.say(&format!("ranks after {:.1} s", (env.now() - started).as_secs_f64()));
     half_way.reach();
     half_way.wait_done().await;
@@ -86,7 +86,7 @@ impl Computed {
             if let Ok(stands) = asked {
                 (self.closed, self.begun) = (stands.closed, stands.begun);
                 progress.told(u64::from(stands.closed.min(rounds + 1)));
-                if what == RANK && stands.round > rounds / 2 {
+                if what == RANK_COMBINED && stands.round > rounds / 2 {
                     half_way.reach();
                 }
                 if stands.what == IDLE {
@@ -133,7 +133,8 @@ mod tests {
     #[test]
     fn what_stands_still_is_given_up_and_what_goes_on_is_not() {
         let at = |seconds: u64| Instant::from_ns(seconds * 1_000_000_000);
-        let stands = |steps| Ok::<_, CtlError>(Standing { what: RANK, round: 3, steps, ..Standing::default() });
+        let stands =
+            |steps| Ok::<_, CtlError>(Standing { what: RANK_COMBINED, round: 3, steps, ..Standing::default() });
         let mut patience = Patience::new(at(0));
         for seconds in [1, 50, 100, 150] {
             assert_eq!(patience.look(&stands(seconds as u32), at(seconds)), Ok(()));

@@ -1,0 +1,98 @@
+//! Combiners: merging what a worker's actors send to the same actor within one batch (C3, C6, C7, C9).
+//!
+//! A message that may merge is buffered until the batch ends, so nothing is buffered when a worker publishes, takes a control command or
+//! sleeps. Any other message from the same set to the same actor flushes it first, and a broadcast flushes all, so each sender's order holds.
+//! A buffered message is charged to the spill, where it may end up.
+
+use ringfleet_abi::hash::mix64;
+use ringfleet_abi::{Combiner, Envelope};
+
+use super::Outbox;
+use crate::sets::SetTable;
+
+/// Buckets of the table, and the most messages that it buffers. A collision flushes the older message.
+const BUCKETS: usize = 4096;
+
+/// The buffered messages.
+#[derive(Debug, Default)]
+pub(super) struct CombineBuffer {
+    messages: Vec<Envelope>,
+    /// The bucket and the combiner of each message. The combiner of a flushed one is [`Combiner::NONE`].
+    entries: Vec<(u16, Combiner)>,
+    /// By bucket, a position in `entries`. It is never cleared: it is valid if the entry there has this bucket.
+    positions: Vec<u16>,
+}
+
+impl CombineBuffer {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    #[inline]
+    fn find(&self, bucket: u16) -> Option<usize> {
+        let at = usize::from(*self.positions.get(usize::from(bucket))?);
+        (self.entries.get(at)?.0 == bucket).then_some(at)
+    }
+
+    #[inline]
+    fn push(&mut self, bucket: u16, combiner: Combiner, envelope: &Envelope) {
+        if self.positions.is_empty() {
+            self.positions = vec![0; BUCKETS];
+        }
+        self.positions[usize::from(bucket)] = self.entries.len() as u16;
+        self.entries.push((bucket, combiner));
+        self.messages.push(*envelope);
+    }
+}
+
+#[inline]
+fn bucket_of(envelope: &Envelope) -> u16 {
+    let sets = u64::from(envelope.to_set) << 48 | u64::from(envelope.from_set) << 32;
+    (mix64(envelope.to_key ^ sets) % BUCKETS as u64) as u16
+}
+
+impl Outbox {
+    /// Merges or buffers a message that has a combiner. Sends any other behind what is buffered for its target.
+    #[inline]
+    pub(super) fn combine(&mut self, sets: &SetTable, envelope: &Envelope, combiner: Combiner) {
+        let bucket = bucket_of(envelope);
+        let found = self.combined.find(bucket);
+        if let Some(at) = found {
+            let buffered = &mut self.combined.messages[at];
+            if self.combined.entries[at].1 == combiner && combiner.merge(buffered, envelope) {
+                self.counters.merged += 1;
+                return;
+            }
+            if combiner.is_some() || buffered.to() == envelope.to() {
+                self.flush_entry(sets, at);
+            }
+        }
+        if !combiner.is_some() {
+            return self.send(sets, envelope);
+        }
+        self.spill_used += 1;
+        match found {
+            Some(at) => (self.combined.entries[at].1, self.combined.messages[at]) = (combiner, *envelope),
+            None => self.combined.push(bucket, combiner, envelope),
+        }
+    }
+
+    /// Sends all buffered messages.
+    pub(super) fn flush_combined(&mut self, sets: &SetTable) {
+        for at in 0..self.combined.entries.len() {
+            self.flush_entry(sets, at);
+        }
+        self.combined.entries.clear();
+        self.combined.messages.clear();
+    }
+
+    #[inline]
+    fn flush_entry(&mut self, sets: &SetTable, at: usize) {
+        if std::mem::take(&mut self.combined.entries[at].1).is_some() {
+            self.spill_used -= 1;
+            let envelope = self.combined.messages[at];
+            self.send(sets, &envelope);
+        }
+    }
+}
