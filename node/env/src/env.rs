@@ -196,6 +196,11 @@ impl Env {
         self.parts.net.bind_udp(addr)
     }
 
+    /// See [`Net::share_udp`].
+    pub fn share_udp(&self, socket: &UdpBinding) -> io::Result<UdpBinding> {
+        self.parts.net.share_udp(socket)
+    }
+
     /// See [`Net::listen_tcp`].
     pub fn listen_tcp(&self, addr: SocketAddr) -> io::Result<std::net::TcpListener> {
         self.parts.net.listen_tcp(addr)

@@ -15,6 +15,13 @@ pub trait Net: Send + Sync + Debug {
     /// Binds a UDP socket. Port 0 takes a free one.
     fn bind_udp(&self, addr: SocketAddr) -> io::Result<UdpBinding>;
 
+    /// Binds one more socket to the address of `socket`. Each peer address is served by one of them, for as long as none is added or
+    /// closed. A later [`Net::bind_udp`] of the address still fails.
+    fn share_udp(&self, socket: &UdpBinding) -> io::Result<UdpBinding> {
+        let _ = socket;
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Binds a TCP listener, non-blocking (for `tokio::net::TcpListener::from_std`): health and
     /// metrics pages only; everything else is QUIC. A simulator has none and says `Unsupported`.
     fn listen_tcp(&self, addr: SocketAddr) -> io::Result<std::net::TcpListener>;

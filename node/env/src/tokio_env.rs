@@ -145,14 +145,30 @@ pub fn granted_udp_buffers(bytes: usize) -> io::Result<[usize; 2]> {
 #[derive(Debug)]
 struct OsNet;
 
+fn configure(socket: std::net::UdpSocket) -> io::Result<UdpBinding> {
+    socket.set_nonblocking(true)?;
+    // The kernel gives what its own limit allows (net.core.rmem_max); less costs speed only.
+    let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, UDP_BUFFER_BYTES);
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size(&socket, UDP_BUFFER_BYTES);
+    Ok(UdpBinding::Os(socket))
+}
+
 impl Net for OsNet {
     fn bind_udp(&self, addr: SocketAddr) -> io::Result<UdpBinding> {
-        let socket = std::net::UdpSocket::bind(addr)?;
-        socket.set_nonblocking(true)?;
-        // The kernel gives what its own limit allows (net.core.rmem_max); less costs speed only.
-        let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, UDP_BUFFER_BYTES);
-        let _ = rustix::net::sockopt::set_socket_send_buffer_size(&socket, UDP_BUFFER_BYTES);
-        Ok(UdpBinding::Os(socket))
+        configure(std::net::UdpSocket::bind(addr)?)
+    }
+
+    fn share_udp(&self, socket: &UdpBinding) -> io::Result<UdpBinding> {
+        use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+        let UdpBinding::Os(first) = socket else { return Err(io::ErrorKind::Unsupported.into()) };
+        let addr = first.local_addr()?;
+        // Only now: the first bind has to fail if another process has the port.
+        sockopt::set_socket_reuseport(first, true)?;
+        let family = if addr.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let next = socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+        sockopt::set_socket_reuseport(&next, true)?;
+        bind(&next, &addr)?;
+        configure(next.into())
     }
 
     fn listen_tcp(&self, addr: SocketAddr) -> io::Result<std::net::TcpListener> {

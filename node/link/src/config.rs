@@ -28,9 +28,14 @@ pub const MTU_BYTES_MIN: u16 = 1200;
 /// the receive buffer and is as fast.
 pub const MTU_BYTES_LOOPBACK: u16 = 32_768;
 
-/// Above this size of datagram a batch of ten would not fit the kernel's largest send, so batching
-/// has to be off.
-const MTU_BYTES_SEGMENTED_MAX: u16 = 6500;
+/// The largest UDP payload that fits a 9,000-byte jumbo frame, over IPv4 and IPv6.
+pub const MTU_BYTES_JUMBO: u16 = 8952;
+
+/// The largest UDP payload there is, and so the most that one system call sends.
+pub const MTU_BYTES_MAX: u16 = 65_507;
+
+/// Above this size two datagrams do not fit one system call, so segmentation offload gains nothing.
+const MTU_BYTES_SEGMENTED_MAX: u16 = MTU_BYTES_MAX / 2;
 
 /// Assumed round trip before one is measured: a lost first packet is sent again after three times
 /// this, where the internet's assumption would make that a second.
@@ -112,6 +117,18 @@ impl LinkConfig {
         if addr.is_loopback() { Self::LOOPBACK } else { Self::DEFAULTS }
     }
 
+    /// [`LinkConfig::for_addr`] for links that carry messages: on a network they probe for jumbo frames.
+    pub const fn for_data(addr: std::net::IpAddr) -> Self {
+        if addr.is_loopback() { Self::LOOPBACK } else { Self::DEFAULTS.with_mtu_bytes_max(MTU_BYTES_JUMBO) }
+    }
+
+    /// The same with another upper bound for datagrams.
+    #[must_use]
+    pub const fn with_mtu_bytes_max(self, bytes: u16) -> Self {
+        let mtu_bytes_initial = if bytes < self.mtu_bytes_initial { bytes } else { self.mtu_bytes_initial };
+        Self { mtu_bytes_initial, mtu_bytes_max: bytes, ..self }
+    }
+
     /// What is wrong with it, in one line.
     pub fn check(&self) -> Result<(), String> {
         if self.keep_alive.saturating_mul(2) > self.idle_timeout {
@@ -126,7 +143,7 @@ impl LinkConfig {
                 self.mtu_bytes_initial, self.mtu_bytes_max
             ));
         }
-        if self.mtu_bytes_max > 65_507 {
+        if self.mtu_bytes_max > MTU_BYTES_MAX {
             return Err(format!("mtu_bytes_max {} is more than a datagram holds", self.mtu_bytes_max));
         }
         if (self.stream_window_bytes as usize) < 2 * FRAME_BYTES_FAST

@@ -1,4 +1,4 @@
-//! Endpoints: one UDP socket that dials and listens.
+//! Endpoints: an address that dials and listens.
 
 use std::{
     fmt, io,
@@ -27,7 +27,8 @@ use crate::{
     random::{random_cid, token_key},
     reload,
     resolver::Resolver,
-    runtime::{EnvRuntime, EnvWallTime},
+    runtime::EnvWallTime,
+    sockets::Sockets,
     tls,
 };
 
@@ -86,7 +87,7 @@ impl BindError {
     }
 }
 
-/// One UDP socket with an identity. Cloning gives another handle; dropping the last handle, the last
+/// A UDP address with an identity. Cloning gives another handle; dropping the last handle, the last
 /// connection and the listener closes it.
 ///
 /// It lives on the executor that [`Endpoint::bind`] was called on. To give an endpoint a thread of
@@ -114,7 +115,7 @@ pub(crate) struct Inner {
 /// What carries the connections of an endpoint.
 enum Transport {
     /// QUIC.
-    Quic(quinn::Endpoint),
+    Quic(Sockets),
     /// A simulator's lanes.
     Lanes(Arc<dyn LaneSocket>),
 }
@@ -129,6 +130,19 @@ impl Endpoint {
     /// Opens a socket. It dials at once, and listens after [`Endpoint::listen`]. Port 0 takes a
     /// free one. Called on the executor that will drive it.
     pub fn bind(env: &Env, addr: SocketAddr, identity: Identity, config: LinkConfig) -> Result<Self, BindError> {
+        Self::bind_many(env, addr, identity, config, 1, 1)
+    }
+
+    /// As [`Endpoint::bind`], with a receiving task for each of several sockets: `listening` share the address, and data connections
+    /// are dialled from `dialling` in turn. Those have free ports, and are opened when first needed.
+    pub fn bind_many(
+        env: &Env,
+        addr: SocketAddr,
+        identity: Identity,
+        config: LinkConfig,
+        listening: usize,
+        dialling: usize,
+    ) -> Result<Self, BindError> {
         config.check().map_err(BindError::Config)?;
         // Fails here rather than at the first dial.
         tls::server_config(env, &identity, &[]).map_err(|e| BindError::Identity(e.to_string()))?;
@@ -140,16 +154,8 @@ impl Endpoint {
         let transport = match socket {
             UdpBinding::Lanes(socket) => Transport::Lanes(socket),
             socket => {
-                let runtime = EnvRuntime::new(env.clone());
-                let quinn = EnvRuntime::socket(socket).and_then(|socket| {
-                    quinn::Endpoint::new_with_abstract_socket(
-                        config.endpoint(env, &identity, addr),
-                        None,
-                        socket,
-                        Arc::new(runtime),
-                    )
-                });
-                Transport::Quic(quinn.map_err(|e| BindError::of_socket(addr, e))?)
+                let sockets = Sockets::new(env, (socket, addr), &identity, &config, [listening, dialling]);
+                Transport::Quic(sockets.map_err(|e| BindError::of_socket(addr, e))?)
             }
         };
         let inner = Arc::new(Inner {
@@ -191,7 +197,7 @@ impl Endpoint {
         let alpns = inner.alpns.lock().unwrap_or_else(PoisonError::into_inner);
         if !alpns.is_empty() {
             match &inner.transport {
-                Transport::Quic(quinn) => quinn.set_server_config(Some(inner.server_config(&identity, &alpns)?)),
+                Transport::Quic(sockets) => sockets.set_server_config(Some(&inner.server_config(&identity, &alpns)?)),
                 Transport::Lanes(socket) => socket.listen(Some(lane_endpoint::hello(&identity, None, &inner.config))),
             }
         }
@@ -222,7 +228,9 @@ impl Endpoint {
     ) -> Result<Connection, ConnectError> {
         let inner = &self.inner;
         let quinn = match &inner.transport {
-            Transport::Quic(quinn) => quinn,
+            Transport::Quic(sockets) => sockets
+                .dialler(&inner.env, alpn, &self.identity(), &inner.config)
+                .map_err(|e| ConnectError::Transport { addr, reason: format!("cannot open a socket: {e}") })?,
             Transport::Lanes(socket) => {
                 let left = deadline.saturating_since(inner.env.now());
                 return lane_endpoint::connect(inner, &**socket, addr, alpn, &expect, left).await;
@@ -279,9 +287,9 @@ impl Endpoint {
         let (admitted, arrivals) = mpsc::channel(inner.config.backlog_max);
         let gate = Gate { inner: inner.clone(), accept: accept.into(), admitted };
         let task = match &inner.transport {
-            Transport::Quic(quinn) => {
-                quinn.set_server_config(Some(config));
-                inner.env.spawn("listener", gate.run(quinn.clone()))
+            Transport::Quic(sockets) => {
+                sockets.set_server_config(Some(&config));
+                inner.env.spawn("listener", gate.run(sockets.listening().to_vec()))
             }
             Transport::Lanes(socket) => {
                 socket.listen(Some(lane_endpoint::hello(&identity, None, &inner.config)));
@@ -296,7 +304,7 @@ impl Endpoint {
     /// Closes all connections, now and in future; the peers are told code and reason.
     pub fn close(&self, code: u32, reason: &str) {
         match &self.inner.transport {
-            Transport::Quic(quinn) => quinn.close(VarInt::from_u32(code), reason.as_bytes()),
+            Transport::Quic(sockets) => sockets.close(code, reason),
             Transport::Lanes(socket) => socket.close(code, reason),
         }
     }
@@ -305,8 +313,10 @@ impl Endpoint {
     /// possible. Bound it by a timeout.
     pub async fn wait_idle(&self) {
         // What a simulator's socket has closed is told already.
-        if let Transport::Quic(quinn) = &self.inner.transport {
-            quinn.wait_idle().await;
+        if let Transport::Quic(sockets) = &self.inner.transport {
+            for socket in sockets.all() {
+                socket.wait_idle().await;
+            }
         }
     }
 
@@ -314,7 +324,7 @@ impl Endpoint {
     pub fn stats(&self) -> EndpointStats {
         EndpointStats {
             connections: match &self.inner.transport {
-                Transport::Quic(quinn) => quinn.open_connections(),
+                Transport::Quic(sockets) => sockets.all().iter().map(quinn::Endpoint::open_connections).sum(),
                 Transport::Lanes(socket) => socket.open_connections(),
             },
             admitted: self.inner.admitted.load(Ordering::Relaxed),
@@ -338,7 +348,7 @@ pub struct EndpointStats {
 impl Inner {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.transport {
-            Transport::Quic(quinn) => quinn.local_addr(),
+            Transport::Quic(sockets) => sockets.local_addr(),
             Transport::Lanes(socket) => Ok(socket.local_addr()),
         }
     }
@@ -378,7 +388,7 @@ impl Drop for Listener {
         let mut alpns = self.inner.alpns.lock().unwrap_or_else(PoisonError::into_inner);
         // Dials find nobody here from now on; without this they would queue for nobody.
         match &self.inner.transport {
-            Transport::Quic(quinn) => quinn.set_server_config(None),
+            Transport::Quic(sockets) => sockets.set_server_config(None),
             Transport::Lanes(socket) => socket.listen(None),
         }
         alpns.clear();
@@ -401,8 +411,13 @@ struct Gate {
 }
 
 impl Gate {
-    async fn run(self, quinn: quinn::Endpoint) {
+    async fn run(self, sockets: Vec<quinn::Endpoint>) {
         let slots = Arc::new(Semaphore::new(self.inner.config.handshakes_max));
+        let serving: Vec<_> = sockets.iter().map(|socket| self.serve(socket, &slots)).collect();
+        futures_util::future::join_all(serving).await;
+    }
+
+    async fn serve(&self, quinn: &quinn::Endpoint, slots: &Arc<Semaphore>) {
         while let Some(incoming) = quinn.accept().await {
             let addr = incoming.remote_address();
             let Ok(slot) = slots.clone().try_acquire_owned() else {

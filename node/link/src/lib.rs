@@ -14,6 +14,7 @@
 //!   protocol; a dialler holds no [`Connection`] before the listener has said so.
 //! - Frames of a stream arrive whole and in order (C3); a broken connection is reported to both
 //!   ends, and what is to be sent again is decided above (`ringfleet-proto`).
+//! - A busy link spreads its frames over several connections, and keeps their order: see [`Striper`].
 //! - Every window, queue, frame and handshake has a limit (C9): see [`LinkConfig`]. A call ends by
 //!   its deadline (C4).
 //!
@@ -52,13 +53,16 @@ mod reload;
 mod resolver;
 mod role;
 mod runtime;
+mod sockets;
+mod stripes;
 mod tls;
 
 pub use address::check_dialable;
 pub use alpn::Alpn;
 pub use call::CallError;
 pub use config::{
-    FRAME_BYTES_MAX, LANE_FRAME_BYTES_MAX, LinkConfig, MTU_BYTES_ETHERNET, MTU_BYTES_LOOPBACK, MTU_BYTES_MIN,
+    FRAME_BYTES_MAX, LANE_FRAME_BYTES_MAX, LinkConfig, MTU_BYTES_ETHERNET, MTU_BYTES_JUMBO, MTU_BYTES_LOOPBACK,
+    MTU_BYTES_MAX, MTU_BYTES_MIN,
 };
 pub use connect_error::ConnectError;
 pub use connection::{CloseReason, Connection, LinkStats, code};
@@ -70,4 +74,5 @@ pub use identity::{ClusterCa, Identity, IdentityError, Validity, file};
 pub use lanes::{Lanes, LanesError};
 pub use peer::{BadName, NAME_BYTES_MAX, PeerId, check_name};
 pub use role::{Role, RoleSet};
+pub use stripes::{StripeCounters, StripedLanes, StripedReceiver, StripedSender, Striper, Stripes, Striping};
 pub use tls::{CertificateFault, Expect};

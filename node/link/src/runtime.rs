@@ -21,6 +21,8 @@ use quinn::{
 };
 use ringfleet_env::{Datagram, DatagramMeta, DatagramSocket, Env, Instant, Timer, UdpBinding, std_epoch};
 
+use crate::MTU_BYTES_MAX;
+
 /// Datagrams fetched from a simulated socket at a time.
 const RECEIVE_BATCH: usize = 32;
 
@@ -46,7 +48,7 @@ impl EnvRuntime {
     /// A socket as quinn wants it.
     pub(crate) fn socket(binding: UdpBinding) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         match binding {
-            UdpBinding::Os(socket) => quinn::TokioRuntime.wrap_udp_socket(socket),
+            UdpBinding::Os(socket) => Ok(Arc::new(OsSocket(quinn::TokioRuntime.wrap_udp_socket(socket)?))),
             UdpBinding::Simulated(socket) => Ok(Arc::new(SimulatedSocket(socket))),
             UdpBinding::Lanes(_) => Err(io::ErrorKind::Unsupported.into()),
         }
@@ -101,6 +103,54 @@ pub(crate) struct EnvWallTime(pub(crate) Env);
 impl TimeSource for EnvWallTime {
     fn now(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.0.wall_ms())
+    }
+}
+
+/// Quinn's socket, with batches cut to what one system call takes. Quinn batches ten datagrams whatever their size, and the kernel
+/// would refuse ten jumbo frames.
+#[derive(Debug)]
+struct OsSocket(Arc<dyn AsyncUdpSocket>);
+
+impl AsyncUdpSocket for OsSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        self.0.clone().create_io_poller()
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let Some(segment) = transmit.segment_size.filter(|segment| *segment > 0) else {
+            return self.0.try_send(transmit);
+        };
+        let batch_bytes = (usize::from(MTU_BYTES_MAX) / segment).max(1) * segment;
+        // After `WouldBlock` quinn sends the whole batch again, and the peer drops the duplicates.
+        transmit.contents.chunks(batch_bytes).try_for_each(|contents| {
+            let segment_size = (contents.len() > segment).then_some(segment);
+            self.0.try_send(&Transmit { contents, segment_size, ..*transmit })
+        })
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        self.0.poll_recv(cx, buffers, meta)
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.0.max_transmit_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.0.max_receive_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.0.may_fragment()
     }
 }
 

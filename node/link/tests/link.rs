@@ -6,3 +6,4 @@ mod common;
 mod outages;
 mod simulated_socket;
 mod streams;
+mod stripes;
