@@ -21,6 +21,7 @@ use ringfleet_actors::counter::{self, Counter};
 use ringfleet_env::{Env, Instant, ManualClock};
 use ringfleet_gpu::{
     CpuDevice, CpuDeviceConfig, Device, Full,
+    device::Ingress,
     process::{Member, PeerAnswer},
 };
 use ringfleet_node::pump::{DeviceEvent, EGRESS_BACKLOG_MAX, Next, Pump, STOP_LIMIT};
@@ -529,4 +530,97 @@ fn what_was_for_a_lost_member_is_neither_acknowledged_nor_given_to_another() {
     kept.state().full = false;
     assert!(matches!(turns(&mut pump)[..], [DeviceEvent::MemberClosed(_)]));
     assert_eq!(kept.state().pushed, [0]);
+}
+
+/// A device of one worker that answers each envelope with itself. Its split egress waits for the ingress, which only another thread can push.
+#[derive(Default)]
+struct Mirror {
+    waiting: Mutex<VecDeque<Envelope>>,
+    pushed: AtomicUsize,
+    splits: Arc<AtomicUsize>,
+    is_stopped: bool,
+}
+
+impl Mirror {
+    fn push(&self, envelopes: &[Envelope]) -> usize {
+        let taken = envelopes.len().min(1000);
+        self.waiting.lock().expect("no panic").extend(&envelopes[..taken]);
+        self.pushed.fetch_add(taken, Ordering::SeqCst);
+        taken
+    }
+
+    fn poll(&self, out: &mut [Envelope]) -> usize {
+        let mut waiting = self.waiting.lock().expect("no panic");
+        let count = waiting.len().min(out.len());
+        waiting.drain(..count).zip(out).for_each(|(envelope, place)| *place = envelope);
+        count
+    }
+}
+
+impl Device for Mirror {
+    fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
+        self.push(envelopes)
+    }
+    fn ingress_worker(&self, _: &Envelope) -> WorkerIndex {
+        WorkerIndex(0)
+    }
+    fn poll_egress(&mut self, out: &mut [Envelope]) -> usize {
+        self.poll(out)
+    }
+    fn split(&mut self) -> Option<(Ingress<'_>, ringfleet_gpu::device::Egress<'_>)> {
+        self.splits.fetch_add(1, Ordering::SeqCst);
+        let (this, before) = (&*self, self.pushed.load(Ordering::SeqCst));
+        let poll = move |out: &mut [Envelope]| {
+            let env = Env::tokio();
+            let deadline = env.now() + Duration::from_secs(10);
+            while this.pushed.load(Ordering::SeqCst) == before {
+                assert!(env.now() < deadline, "ingress does not run beside egress");
+                std::thread::yield_now();
+            }
+            this.poll(out)
+        };
+        Some((Box::new(move |envelopes| this.push(envelopes)), Box::new(poll)))
+    }
+    fn submit(&mut self, control: Control) -> Result<(), Full> {
+        self.is_stopped |= control == Control::Stop;
+        Ok(())
+    }
+    fn poll_status(&mut self) -> Option<Status> {
+        std::mem::take(&mut self.is_stopped).then_some(Status::Stopped)
+    }
+    fn counters(&self, _: WorkerIndex) -> WorkerCounters {
+        WorkerCounters { ingress_done: self.pushed.load(Ordering::SeqCst) as u64, ..WorkerCounters::default() }
+    }
+    fn workers(&self) -> u16 {
+        1
+    }
+}
+
+#[test]
+fn under_load_ingress_runs_beside_egress_and_nothing_is_acknowledged_before_its_answer() {
+    const COUNT: u64 = 50_000;
+    let (device, env) = (Mirror::default(), Env::tokio());
+    let splits = device.splits.clone();
+    let mut pump = Pump::start(&env, DeviceIndex(0), Box::new(device), Arc::default()).expect("a thread");
+    pump.push_ingress(&mut (0..COUNT).map(envelope).collect());
+    let (mut answered, mut done, mut events) = (0, 0, Vec::new());
+    let deadline = env.now() + Duration::from_secs(20);
+    while done < COUNT {
+        assert!(!pump.is_dead() && env.now() < deadline, "{answered} answered, {done} done");
+        pump.take_events(usize::MAX, &mut events);
+        for event in events.drain(..) {
+            match event {
+                DeviceEvent::Egress(batch) => {
+                    assert!(batch.iter().zip(answered..).all(|(answer, key)| answer.to_key == key), "C3: out of order");
+                    answered += batch.len() as u64;
+                }
+                DeviceEvent::IngressDone { total, .. } => done = total,
+                other => panic!("{other:?}"),
+            }
+            assert!(done <= answered, "C3: {done} are acknowledged and {answered} answered");
+        }
+        std::thread::yield_now();
+    }
+    assert_eq!(splits.load(Ordering::SeqCst), 49, "all steps but the first");
+    assert_eq!(stop(pump), ringfleet_env::TaskEnd::Completed);
 }

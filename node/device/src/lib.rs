@@ -5,6 +5,8 @@
 
 pub mod config;
 pub mod device;
+#[doc(hidden)]
+pub mod helper;
 pub mod host_memory;
 pub mod image;
 #[doc(hidden)]

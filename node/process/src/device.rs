@@ -21,7 +21,7 @@ use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
 
 use super::child::{Held, Launch, LaunchError, Ready, Shaken, Starting, Witness, begin};
-use super::group::Member;
+use super::group::{Member, MemberIngress};
 use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup};
 use super::hub::{Fabric, Seat};
 use super::images::{ImageReceiver, ImageSender};
@@ -385,6 +385,21 @@ impl ProcessDevice {
     }
 }
 
+struct Inlet<'a> {
+    port: &'a mut IngressPort,
+    map: &'a SharedMap,
+}
+
+impl MemberIngress for Inlet<'_> {
+    fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
+        self.port.push(self.map, worker, envelope)
+    }
+
+    fn publish(&mut self) {
+        self.port.publish(self.map);
+    }
+}
+
 impl Member for ProcessDevice {
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
         !self.is_lost() && self.ingress.push(&*self.map, worker, envelope)
@@ -392,6 +407,14 @@ impl Member for ProcessDevice {
 
     fn publish(&mut self) {
         self.ingress.publish(&*self.map);
+    }
+
+    fn split_member(&mut self) -> Option<(Box<dyn MemberIngress + '_>, Egress<'_>)> {
+        if self.is_lost() {
+            return None;
+        }
+        let (ingress, egress, map) = (&mut self.ingress, &mut self.egress, &*self.map);
+        Some((Box::new(Inlet { port: ingress, map }), Box::new(move |out| egress.poll(map, out))))
     }
 
     fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {

@@ -51,7 +51,7 @@ use super::device::{GpuConfig, ProcessDevice, Wanted, begin_member};
 use super::handshake::PeerAnswer;
 use super::hub::Hub;
 use super::routing::{Residence, Routing};
-use ringfleet_device::device::{CodeChanges, Device, Full};
+use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress};
 use ringfleet_device::image::Images;
 use ringfleet_device::pass::Pass;
 
@@ -67,6 +67,10 @@ pub trait Member: Device + std::fmt::Debug {
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool;
     /// Publishes what was put.
     fn publish(&mut self);
+    /// [`Device::split`] of a member.
+    fn split_member(&mut self) -> Option<(Box<dyn MemberIngress + '_>, Egress<'_>)> {
+        None
+    }
     /// The memory that its peers write, and its bytes; `None` if it cannot be handed to one that comes later.
     fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)>;
     /// Asks it to open its rings with the member whose fabric this is, or, without one, to close them. It passes controls that wait.
@@ -77,6 +81,14 @@ pub trait Member: Device + std::fmt::Debug {
     fn poll_answer(&mut self) -> Option<PeerAnswer>;
     /// Gives it up: it will tell that it is lost.
     fn condemn_for(&mut self, why: String);
+}
+
+/// The way into a member, apart from the rest of it.
+pub trait MemberIngress: Send {
+    /// As [`Member::push_to`].
+    fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool;
+    /// As [`Member::publish`].
+    fn publish(&mut self);
 }
 
 /// Why a group did not start.
@@ -271,7 +283,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
 
     /// The group's number of a member's worker; none of the group's for one that the member does not have.
     fn number(&self, member: usize, worker: WorkerIndex) -> WorkerIndex {
-        if worker.0 < self.each { WorkerIndex(member as u16 * self.each + worker.0) } else { WorkerIndex(u16::MAX) }
+        number(self.each, member, worker)
     }
 
     /// Gives members what waits, as far as they have room and commits are flushed.
@@ -472,17 +484,22 @@ impl<M: Member + ?Sized> GroupDevice<M> {
         let has_stopped = self.stopping && self.of_all(&self.stopped);
         (has_stopped && !std::mem::replace(&mut self.told_stopped, true)).then_some(Status::Stopped)
     }
+}
 
-    /// Counts the messages among what a member has given. A verdict names its worker, too.
-    fn translate(&mut self, member: usize, envelopes: &mut [Envelope]) {
-        self.accounts[member].taken += envelopes.len() as u64;
-        for envelope in envelopes.iter_mut().filter(|envelope| envelope.is_control()) {
-            self.accounts[member].taken -= 1;
-            let Some((_, body)) = envelope.as_verdict() else { continue };
-            let body = VerdictBody { worker: self.number(member, WorkerIndex(body.worker)).0, ..body };
-            envelope.payload[..size_of::<VerdictBody>()].copy_from_slice(bytemuck::bytes_of(&body));
-        }
+fn number(each: u16, member: usize, worker: WorkerIndex) -> WorkerIndex {
+    if worker.0 < each { WorkerIndex(member as u16 * each + worker.0) } else { WorkerIndex(u16::MAX) }
+}
+
+/// Gives the verdicts in a member's egress the group's worker numbers. Returns how many of the envelopes are messages.
+fn translate(each: u16, member: usize, envelopes: &mut [Envelope]) -> u64 {
+    let mut messages = envelopes.len() as u64;
+    for envelope in envelopes.iter_mut().filter(|envelope| envelope.is_control()) {
+        messages -= 1;
+        let Some((_, body)) = envelope.as_verdict() else { continue };
+        let body = VerdictBody { worker: number(each, member, WorkerIndex(body.worker)).0, ..body };
+        envelope.payload[..size_of::<VerdictBody>()].copy_from_slice(bytemuck::bytes_of(&body));
     }
+    messages
 }
 
 impl<M: Member + ?Sized> Device for GroupDevice<M> {
@@ -509,11 +526,48 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
         let mut pass = std::mem::take(&mut self.pass);
         let taken = pass.take(envelopes, |member, places| {
             let taken = self.members[member].as_mut().map_or(0, |member| member.poll_egress(places));
-            self.translate(member, &mut places[..taken]);
+            self.accounts[member].taken += translate(self.each, member, &mut places[..taken]);
             taken
         });
         self.pass = pass;
         taken
+    }
+
+    fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {
+        let (each, routing, pass) = (self.each, &self.routing, &mut self.pass);
+        let (mut inlets, mut outlets) = (Vec::new(), Vec::new());
+        for (member, Account { pushed, taken, .. }) in self.members.iter_mut().zip(&mut self.accounts) {
+            let (inlet, outlet) = member.as_mut()?.split_member()?;
+            // Counted here first: the accounts share cache lines with the other thread.
+            inlets.push((inlet, 0, pushed));
+            outlets.push((outlet, taken));
+        }
+        let push = move |envelopes: &[Envelope]| {
+            let mut taken = 0;
+            for envelope in envelopes {
+                let worker = routing.worker_of(envelope);
+                let (inlet, count, _) = &mut inlets[usize::from(worker.0 / each)];
+                if !inlet.push_to(WorkerIndex(worker.0 % each), envelope) {
+                    break;
+                }
+                *count += 1;
+                taken += 1;
+            }
+            for (inlet, count, pushed) in &mut inlets {
+                inlet.publish();
+                **pushed += std::mem::take::<u64>(count);
+            }
+            taken
+        };
+        let poll = move |envelopes: &mut [Envelope]| {
+            pass.take(envelopes, |member, places| {
+                let (outlet, messages) = &mut outlets[member];
+                let taken = outlet(places);
+                **messages += translate(each, member, &mut places[..taken]);
+                taken
+            })
+        };
+        Some((Box::new(push), Box::new(poll)))
     }
 
     fn egress_is_behind(&self) -> bool {

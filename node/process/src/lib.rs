@@ -50,7 +50,7 @@ use ringfleet_device::{host_memory, sync};
 
 pub use child::{Launch, LaunchError, Witness};
 pub use device::{GpuConfig, GroupPlace, ProcessDevice, Wanted};
-pub use group::{Closed, GROUP_MAX, GroupDevice, GroupError, Member, start_group};
+pub use group::{Closed, GROUP_MAX, GroupDevice, GroupError, Member, MemberIngress, start_group};
 pub use handshake::{Facts, GroupFabric, Kind, Mismatch, PeerAnswer};
 pub use serve::{Role, ServeError, serve};
 

@@ -24,6 +24,9 @@
 //! that cannot wake anybody has a thread, which spins for a bounded number of rounds and then sleeps in growing steps; the agent wakes
 //! it when it has something for the device.
 //!
+//! **Ingress beside egress.** While both directions carry batches, a second thread pushes ingress as the pump takes egress
+//! ([`Device::split`]). The two meet before the pump touches controls, statuses or `ingress_done`, so every order above still holds.
+//!
 //! **Members of a group (C3, C7).** The pump removes a lost member from its group at once, as its peers must not wait for the agent. The
 //! agent hears of it behind the last that was taken from the member, and answers with [`Pump::vacate`]. That waits for the envelopes handed
 //! over before it: one for a lost shard would else go to the shard's next owner, whose worker nobody counts it for.
@@ -97,7 +100,7 @@ enum Order {
 
 #[derive(Debug, Default)]
 struct ToDevice {
-    ingress: VecDeque<Envelope>,
+    ingress: Vec<Envelope>,
     /// Envelopes that were put into `ingress` so far.
     handed: u64,
     orders: VecDeque<Order>,
@@ -136,7 +139,7 @@ struct Shared {
 impl Shared {
     /// Wakes the pump, if it has not been told since it last looked.
     fn wake_pump(&self) {
-        // Release: pairs with the acquire swap in `Pumping::feed`; the hand-over is seen by a pump that sees the flag. A pump that is
+        // Release: pairs with the acquire swap in `Pumping::take_orders`; the hand-over is seen by a pump that sees the flag. A pump that is
         // about to sleep names its waker first and looks at the flag then: either it sees the flag, or its waker is found here.
         if !self.work_waits.swap(true, Ordering::AcqRel)
             && let Some(waker) = &*lock(&self.pump)
@@ -253,7 +256,11 @@ impl Pump {
         if !envelopes.is_empty() {
             let mut to = lock(&self.shared.to_device);
             to.handed += envelopes.len() as u64;
-            to.ingress.extend(envelopes.drain(..));
+            if to.ingress.is_empty() {
+                std::mem::swap(&mut to.ingress, envelopes);
+            } else {
+                to.ingress.append(envelopes);
+            }
             drop(to);
             self.shared.wake_pump();
         }

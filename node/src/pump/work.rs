@@ -14,6 +14,7 @@ use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounter
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{
     CodeChanges, Device,
+    helper::Helper,
     process::{GroupDevice, Member},
 };
 use tokio::sync::oneshot;
@@ -23,6 +24,8 @@ use super::{DeviceEvent, EGRESS_BACKLOG_MAX, EVENTS_MAX, Order, STOP_LIMIT, Shar
 
 /// Envelopes taken from the device at a time.
 const EGRESS_BATCH: usize = 8192;
+/// Envelopes each way from which ingress is worth handing to its own thread.
+const PARALLEL_MIN: usize = 256;
 /// A pump looks at everything at least so often, whoever should have woken it: counters are no older than this, and a worker that is
 /// stuck is found.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -93,6 +96,10 @@ pub(super) struct Pumping {
     done_read: Vec<u64>,
     done_told: Vec<u64>,
     batch: Vec<Envelope>,
+    /// Envelopes of the last look at egress that found any.
+    egress_last: usize,
+    /// The thread for ingress, once it was needed; `Some(None)` if there can be none.
+    helper: Option<Option<Helper>>,
     /// A pass over the device's egress is under way, at whose end the agent is told what `done_read` and `flushing` say.
     passing: bool,
     /// Routes that had been flushed when it began.
@@ -127,6 +134,8 @@ impl Pumping {
             done_read: vec![0; workers],
             done_told: vec![0; workers],
             batch: vec![Envelope::default(); EGRESS_BATCH],
+            egress_last: 0,
+            helper: None,
             passing: false,
             flushing: None,
             flushed: None,
@@ -202,8 +211,8 @@ impl Pumping {
             self.check_at = now + LOOK_EVERY;
             self.device.check_workers(now.as_ns());
         }
-        let mut progress = self.feed(now);
-        progress |= self.drain();
+        let mut progress = self.take_orders(now);
+        progress |= self.exchange();
         self.give_up(now);
         if self.ended {
             // What was published between the last look at egress and the end; nothing follows it.
@@ -241,9 +250,9 @@ impl Pumping {
         !self.orders.is_empty() || self.ingress_at < self.ingress.len() || self.behind || self.stop_by.is_some()
     }
 
-    /// Hands to the device what the agent has left, as far as it takes it. Controls go first: the agent never relies on a
-    /// control being overtaken by an envelope that it handed over later.
-    fn feed(&mut self, now: Instant) -> bool {
+    /// Takes over what the agent has left, and gives the device the controls that it has room for. They go first: the agent never
+    /// relies on a control being overtaken by an envelope that it handed over later.
+    fn take_orders(&mut self, now: Instant) -> bool {
         let may_take = self.ingress_at == self.ingress.len();
         if self.shared.work_waits.swap(false, Ordering::AcqRel) || (self.behind && may_take) {
             let mut to = lock(&self.shared.to_device);
@@ -251,7 +260,7 @@ impl Pumping {
             if may_take {
                 self.ingress.clear();
                 self.ingress_at = 0;
-                self.ingress.extend(to.ingress.drain(..));
+                std::mem::swap(&mut self.ingress, &mut to.ingress);
             }
             // Where the device has not taken all of the last hand-over, the next one waits until it has.
             self.behind = !to.ingress.is_empty();
@@ -277,14 +286,7 @@ impl Pumping {
             full |= left.is_some();
             self.orders.extend(left);
         }
-        let mut progress = self.orders.len() < waiting;
-        if self.ingress_at < self.ingress.len() {
-            let taken = self.device.push_ingress(&self.ingress[self.ingress_at..]);
-            self.ingress_at += taken;
-            self.pushed += taken as u64;
-            progress |= taken > 0;
-        }
-        progress
+        self.orders.len() < waiting
     }
 
     /// Gives an order back that has to wait.
@@ -312,19 +314,53 @@ impl Pumping {
         Some(DeviceEvent::MemberLost(member as u16))
     }
 
-    /// Takes from the device what it has. See the module documentation for the order.
-    fn drain(&mut self) -> bool {
-        let waiting = lock(&self.shared.from_device).egress_waiting;
-        self.drain_up_to(EGRESS_BACKLOG_MAX.saturating_sub(waiting))
+    /// Gives the device its ingress and takes what it has. See the module documentation for the order.
+    fn exchange(&mut self) -> bool {
+        let room = EGRESS_BACKLOG_MAX.saturating_sub(lock(&self.shared.from_device).egress_waiting);
+        let (pushed, taken) = self.exchange_in_parallel(room).unwrap_or_else(|| {
+            let waiting = &self.ingress[self.ingress_at..];
+            (if waiting.is_empty() { 0 } else { self.device.push_ingress(waiting) }, self.take_egress(room))
+        });
+        self.ingress_at += pushed;
+        self.pushed += pushed as u64;
+        if taken.envelopes > 0 {
+            self.egress_last = taken.envelopes;
+        }
+        self.report(taken) || pushed > 0
     }
 
-    /// [`Pumping::drain`] of all that a device holds which has ended: bounded by its rings. The first pass may have begun before the end.
+    /// `None` if there is too little to do, or the device cannot be split.
+    fn exchange_in_parallel(&mut self, room: usize) -> Option<(usize, Taken)> {
+        if self.egress_last.min(self.ingress.len() - self.ingress_at) < PARALLEL_MIN {
+            return None;
+        }
+        self.begin_pass();
+        let (mut push, mut poll) = self.device.split()?;
+        let start = || {
+            let name = format!("ingress-{}", self.index);
+            let started = self.env.has_threads().then(|| Helper::start(&self.env, &name))?;
+            started
+                .inspect_err(|error| tracing::warn!(name, %error, "cannot start a thread; the pump works alone"))
+                .ok()
+        };
+        let helper = self.helper.get_or_insert_with(start).as_mut()?;
+        let (waiting, mut pushed) = (&self.ingress[self.ingress_at..], 0);
+        let taken =
+            helper.join(&mut || pushed = push(waiting), || poll_egress(&mut poll, &mut self.batch, &self.shared, room));
+        // Until there is egress again.
+        self.egress_last = 0;
+        Some((pushed, taken))
+    }
+
+    /// Takes all that a device holds which has ended: bounded by its rings. The first pass may have begun before the end.
     fn drain_all(&mut self) {
-        self.drain_up_to(usize::MAX);
-        self.drain_up_to(usize::MAX);
+        for _ in 0..2 {
+            let taken = self.take_egress(usize::MAX);
+            self.report(taken);
+        }
     }
 
-    fn drain_up_to(&mut self, mut room: usize) -> bool {
+    fn begin_pass(&mut self) {
         if !self.passing {
             self.passing = true;
             for (worker, read) in self.done_read.iter_mut().enumerate() {
@@ -332,33 +368,28 @@ impl Pumping {
             }
             self.flushing = self.flushed.take();
         }
-        let mut progress = false;
-        let mut caught_up = false;
-        while room > 0 && !caught_up {
-            let count = self.device.poll_egress(&mut self.batch);
-            caught_up = count < self.batch.len();
-            if count == 0 {
-                break;
-            }
-            room = room.saturating_sub(count);
-            let mut from = lock(&self.shared.from_device);
-            from.egress_waiting += count;
-            from.events.push_back(DeviceEvent::Egress(self.batch[..count].to_vec()));
-            progress = true;
-        }
-        if caught_up && !self.device.egress_is_behind() {
+    }
+
+    fn take_egress(&mut self, room: usize) -> Taken {
+        self.begin_pass();
+        poll_egress(|batch| self.device.poll_egress(batch), &mut self.batch, &self.shared, room)
+    }
+
+    /// Tells the agent what follows the egress that was just taken. Says whether there was anything.
+    fn report(&mut self, taken: Taken) -> bool {
+        let mut progress = taken.envelopes > 0;
+        if taken.is_all && !self.device.egress_is_behind() {
             self.passing = false;
-            if let Some(version) = self.flushing.take() {
-                lock(&self.shared.from_device).events.push_back(DeviceEvent::Status(Status::RouteFlushed { version }));
-                progress = true;
-            }
-            for (worker, total) in self.done_read.iter().copied().enumerate() {
-                if self.done_told[worker] != total {
-                    self.done_told[worker] = total;
-                    let event = DeviceEvent::IngressDone { worker: WorkerIndex(worker as u16), total };
-                    lock(&self.shared.from_device).events.push_back(event);
-                    progress = true;
+            if self.flushing.is_some() || self.done_told != self.done_read {
+                let flushed = self.flushing.take().map(|version| DeviceEvent::Status(Status::RouteFlushed { version }));
+                let mut from = lock(&self.shared.from_device);
+                from.events.extend(flushed);
+                for (worker, (told, &total)) in self.done_told.iter_mut().zip(&self.done_read).enumerate() {
+                    if std::mem::replace(told, total) != total {
+                        from.events.push_back(DeviceEvent::IngressDone { worker: WorkerIndex(worker as u16), total });
+                    }
                 }
+                progress = true;
             }
         }
         // A full backlog of egress does not hold up status: a device that is being stopped says so while nobody takes its egress.
@@ -427,6 +458,35 @@ impl Pumping {
         *lock(&self.shared.actors) = self.actors_by_set();
         *lock(&self.shared.handled) = self.handled_by_set();
     }
+}
+
+/// What a look at egress has found.
+#[derive(Clone, Copy, Default)]
+struct Taken {
+    envelopes: usize,
+    /// Whether it has ended a pass.
+    is_all: bool,
+}
+
+/// Moves about `room` envelopes at most from the device to the agent's queue.
+fn poll_egress(
+    mut poll: impl FnMut(&mut [Envelope]) -> usize,
+    batch: &mut [Envelope],
+    shared: &Shared,
+    room: usize,
+) -> Taken {
+    let mut taken = Taken::default();
+    while taken.envelopes < room && !taken.is_all {
+        let count = poll(batch);
+        taken = Taken { envelopes: taken.envelopes + count, is_all: count < batch.len() };
+        if count > 0 {
+            let event = DeviceEvent::Egress(batch[..count].to_vec());
+            let mut from = lock(&shared.from_device);
+            from.egress_waiting += count;
+            from.events.push_back(event);
+        }
+    }
+    taken
 }
 
 impl std::fmt::Debug for Pumping {

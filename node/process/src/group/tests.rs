@@ -29,6 +29,31 @@ struct Scripted {
     counters: Option<WorkerCounters>,
 }
 
+fn take(sends: &mut VecDeque<Envelope>, envelopes: &mut [Envelope]) -> usize {
+    let count = sends.len().min(envelopes.len());
+    sends.drain(..count).zip(envelopes).for_each(|(envelope, to)| *to = envelope);
+    count
+}
+
+struct Inlet<'a> {
+    slots: usize,
+    pushed: &'a mut Vec<(u16, u64)>,
+    published: &'a mut usize,
+}
+
+impl MemberIngress for Inlet<'_> {
+    fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
+        let room = self.pushed.len() < self.slots;
+        if room {
+            self.pushed.push((worker.0, envelope.to_key));
+        }
+        room
+    }
+    fn publish(&mut self) {
+        *self.published = self.pushed.len();
+    }
+}
+
 impl Device for Scripted {
     fn push_ingress(&mut self, _: &[Envelope]) -> usize {
         unreachable!("the group chooses the worker")
@@ -37,9 +62,7 @@ impl Device for Scripted {
         unreachable!("the group knows")
     }
     fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize {
-        let count = self.sends.len().min(envelopes.len());
-        self.sends.drain(..count).zip(envelopes).for_each(|(envelope, to)| *to = envelope);
-        count
+        take(&mut self.sends, envelopes)
     }
     fn submit(&mut self, control: Control) -> Result<(), Full> {
         if !matches!(control, Control::Lease { .. } | Control::Pause | Control::Resume | Control::Stop) {
@@ -65,14 +88,14 @@ impl Device for Scripted {
 
 impl Member for Scripted {
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
-        let room = self.pushed.len() < self.slots;
-        if room {
-            self.pushed.push((worker.0, envelope.to_key));
-        }
-        room
+        Inlet { slots: self.slots, pushed: &mut self.pushed, published: &mut self.published }.push_to(worker, envelope)
     }
     fn publish(&mut self) {
         self.published = self.pushed.len();
+    }
+    fn split_member(&mut self) -> Option<(Box<dyn MemberIngress + '_>, Egress<'_>)> {
+        let Self { slots, pushed, published, sends, .. } = self;
+        Some((Box::new(Inlet { slots: *slots, pushed, published }), Box::new(|out| take(sends, out))))
     }
     fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {
         static ANY: LazyLock<Stdin> = LazyLock::new(stdin);
@@ -194,6 +217,30 @@ fn a_verdict_names_the_worker_of_the_group() {
     workers.sort_unstable();
     assert_eq!(workers, [2, 5]);
     assert_eq!(out[..4].iter().filter(|out| out.payload == reply.payload).count(), 2, "others stay as they are");
+}
+
+#[test]
+fn a_split_group_routes_translates_and_counts_as_a_whole_one_does() {
+    let body = VerdictBody { position: 77, fault: 0, worker: 2, kind: 1 };
+    let envelopes = [45, 5, 59, 15, 31, 7].map(to);
+    let [whole, split] = [false, true].map(|is_split| {
+        let (mut group, mut out) = (deployed(), [Envelope::default(); 8]);
+        group.at(1).slots = 2;
+        for member in group.members_mut() {
+            member.sends = [Envelope::verdict(&to(1), Verdict::Busy, body, Hlc(1)), to(2)].into();
+        }
+        let counts = if is_split {
+            let (mut push, mut poll) = group.split().expect("all members are there");
+            (push(&envelopes), poll(&mut out))
+        } else {
+            (group.push_ingress(&envelopes), group.poll_egress(&mut out))
+        };
+        let members: Vec<_> = group.members().map(|member| (member.pushed.clone(), member.published)).collect();
+        let accounts: Vec<_> = group.accounts.iter().map(|account| (account.pushed, account.taken)).collect();
+        (counts, accounts, members, out)
+    });
+    assert_eq!(split, whole);
+    assert_eq!((split.0, split.1), ((4, 4), vec![(2, 1), (2, 1)]));
 }
 
 #[test]
