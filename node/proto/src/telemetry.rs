@@ -81,15 +81,17 @@ impl TrafficMeter {
         *if from_client { &mut traffic.from_clients } else { &mut traffic.from_nodes } += u64::from(count);
     }
 
-    pub fn asked(&mut self, now_ns: u64, set: u16, ask: u64) {
+    pub fn asked(&mut self, now_ns: u64, set: u16, asks: impl IntoIterator<Item = u64>) {
         let meter = self.sets.entry(set).or_default();
-        meter.unsampled_asks += 1;
-        let due = meter.unsampled_asks >= SAMPLE_STRIDE || now_ns >= meter.next_sample_ns;
-        if due && self.samples.len() < SAMPLES_MAX {
-            meter.next_sample_ns = now_ns + SAMPLE_INTERVAL_NS;
-            let weight = std::mem::take(&mut meter.unsampled_asks);
-            // An ask that is resent after backpressure keeps its first arrival time.
-            self.samples.entry(ask).or_insert(AskSample { set, accepted_ns: now_ns, weight });
+        for ask in asks {
+            meter.unsampled_asks += 1;
+            let due = meter.unsampled_asks >= SAMPLE_STRIDE || now_ns >= meter.next_sample_ns;
+            if due && self.samples.len() < SAMPLES_MAX {
+                meter.next_sample_ns = now_ns + SAMPLE_INTERVAL_NS;
+                let weight = std::mem::take(&mut meter.unsampled_asks);
+                // An ask that is resent after backpressure keeps its first arrival time.
+                self.samples.entry(ask).or_insert(AskSample { set, accepted_ns: now_ns, weight });
+            }
         }
     }
 
@@ -183,11 +185,11 @@ mod tests {
     fn a_burst_of_asks_outweighs_sparse_ones() {
         let mut meter = TrafficMeter::default();
         for ask in 0..10 {
-            meter.asked(ask * MS, 1, ask);
+            meter.asked(ask * MS, 1, [ask]);
             meter.replied((ask + 1) * MS, ask);
         }
         let burst = 100..101 + 100 * SAMPLE_STRIDE;
-        burst.clone().for_each(|ask| meter.asked(20 * MS, 1, ask));
+        meter.asked(20 * MS, 1, burst.clone());
         assert_eq!(meter.samples.len(), 101);
         burst.for_each(|ask| meter.replied(60 * MS, ask));
         let taken = meter.take(60 * MS, |_| true);
@@ -197,7 +199,7 @@ mod tests {
     #[test]
     fn unanswered_asks_take_bounded_memory_and_expire() {
         let mut meter = TrafficMeter::default();
-        (0..2 * SAMPLES_MAX as u64).for_each(|ask| meter.asked(ask * MS, 1, ask));
+        (0..2 * SAMPLES_MAX as u64).for_each(|ask| meter.asked(ask * MS, 1, [ask]));
         assert_eq!(meter.samples.len(), SAMPLES_MAX);
         assert!(meter.take(2 * SAMPLE_TIMEOUT_NS, |_| false).is_empty());
         assert!(meter.samples.is_empty());

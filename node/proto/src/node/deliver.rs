@@ -199,16 +199,14 @@ impl NodeProto {
         let mut keeper = Gatekeeper { shard, set, session, wall_ms: now.wall_ms, is_old, role, following: (0, Ok(())) };
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
-        let mut good = 0;
+        let (mut good, mut has_asks) = (0, false);
         let pending = self.devices[device].workers[worker].pending();
         for (mut envelope, at) in run.envelopes(skip as usize).zip(skip as usize..) {
             let verdict = keeper.admit(&mut envelope, run, at);
             let queue = &mut self.devices[device].workers[worker];
             match verdict {
                 Ok(()) => {
-                    if client && envelope.flags().has(Flags::ASK) && !envelope.is_continuation() {
-                        self.traffic.asked(now.mono_ns, shard.set.0, envelope.from_key);
-                    }
+                    has_asks |= envelope.flags().has(Flags::ASK);
                     queue.push(envelope);
                     good += 1;
                 }
@@ -230,6 +228,10 @@ impl NodeProto {
         }
         let queue = &mut self.devices[device].workers[worker];
         queue.timer.arrived(now.mono_ns, queue.accepted_total());
+        if client && has_asks {
+            let asks = queue.pending_from(pending).filter(|ask| ask.flags().has(Flags::ASK) && !ask.is_continuation());
+            self.traffic.asked(now.mono_ns, shard.set.0, asks.map(|ask| ask.from_key));
+        }
         self.traffic.accepted(shard.set.0, client, count);
         self.inbound.accept(filter, count);
         if let Some(session) = session {

@@ -1,6 +1,8 @@
 //! Messages that come out of devices: to other nodes, to clients, verdicts (C3, C4, C7).
 
-use ringfleet_abi::{DeadLetters, DeadReason, DeviceIndex, Envelope, LostReason, SetId, ShardId, Verdict, VerdictBody};
+use ringfleet_abi::{
+    DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, LostReason, SessionId, SetId, ShardId, Verdict, VerdictBody,
+};
 
 use super::NodeProto;
 use super::deliver::shard_of;
@@ -21,6 +23,11 @@ impl NodeProto {
         let mut partial = std::mem::take(&mut self.devices[usize::from(device.0)].partial);
         while let [first, rest @ ..] = slots {
             if partial.is_empty() && first.following_slots() == 0 && !first.is_continuation() {
+                let replies = self.egress_replies(device, slots);
+                if replies > 0 {
+                    slots = &slots[replies..];
+                    continue;
+                }
                 self.egress(device, std::slice::from_ref(first));
             } else if partial.last().map_or(!first.is_continuation(), |last| first.continues(last)) {
                 partial.push(*first);
@@ -40,6 +47,35 @@ impl NodeProto {
             slots = rest;
         }
         self.devices[usize::from(device.0)].partial = partial;
+    }
+
+    /// Sends the one-slot replies that `slots` begins with, as far as they go from one set to one connected session and no journal holds
+    /// them. Returns how many.
+    #[inline]
+    fn egress_replies(&mut self, device: DeviceIndex, slots: &[Envelope]) -> usize {
+        let first = &slots[0];
+        let is_alike = |slot: &Envelope| {
+            slot.to_set == SetId::CLIENT.0
+                && (slot.to_key >> 32, slot.from_set) == (first.to_key >> 32, first.from_set)
+                && slot.flags().has(Flags::REPLY)
+                && !slot.is_control()
+                && slot.following_slots() == 0
+                && !slot.is_continuation()
+        };
+        if !is_alike(first) || self.durable.is_journaled(SetId(first.from_set)) {
+            return 0;
+        }
+        let Some((session, _)) = first.to().as_client() else { return 0 };
+        let count = slots.iter().take_while(|slot| is_alike(slot)).count();
+        let replies = &slots[..count];
+        self.count_egress(device, replies);
+        if self.append_replies(session, replies) {
+            replies.iter().for_each(|reply| self.traffic.replied(self.now.mono_ns, reply.to_key));
+            self.ledger.replies_out += count as u64;
+        } else {
+            replies.chunks(1).for_each(|reply| self.reply_message(reply));
+        }
+        count
     }
 
     #[inline]
@@ -172,17 +208,26 @@ impl NodeProto {
             }
         }
         self.traffic.replied(self.now.mono_ns, envelope.to_key);
+        self.append_replies(session, std::slice::from_ref(envelope))
+    }
+
+    /// Appends to the session's begun frame, and sends each frame that is full. False if the session has no link.
+    fn append_replies(&mut self, session: SessionId, mut replies: &[Envelope]) -> bool {
         let Some(&id) = self.clients.get(&session.0) else { return false };
         let Some(link) = self.links.get_mut(&id.0) else { return false };
-        if link.replies.is_empty() {
-            link.replies = self.spare.pop().unwrap_or_default();
-            RepliesWriter::new(&mut link.replies, session, self.lease_end_wall_ms);
-            self.replying.push(id);
-        }
-        let count = RepliesWriter::resume(&mut link.replies).envelope(envelope);
-        if count >= FRAME_REPLIES_MAX {
-            let frame = std::mem::take(&mut link.replies);
-            self.actions.push_back(Action::Send { link: id, lane: Lane::Answers, frame });
+        while !replies.is_empty() {
+            if link.replies.is_empty() {
+                link.replies = self.spare.pop().unwrap_or_default();
+                RepliesWriter::new(&mut link.replies, session, self.lease_end_wall_ms);
+                self.replying.push(id);
+            }
+            let mut writer = RepliesWriter::resume(&mut link.replies);
+            let (fitting, rest) = replies.split_at(replies.len().min(FRAME_REPLIES_MAX - writer.len()));
+            if writer.envelopes(fitting) == FRAME_REPLIES_MAX {
+                let frame = std::mem::take(&mut link.replies);
+                self.actions.push_back(Action::Send { link: id, lane: Lane::Answers, frame });
+            }
+            replies = rest;
         }
         true
     }

@@ -576,9 +576,9 @@ impl NodeProto {
     /// Whether some worker that owns shards is less than a quarter full. Workers at their bound, however many, must not stop the
     /// reading for the others; all of them a quarter full must: then the transport holds the senders back and nobody is told Busy.
     fn has_room(&self) -> bool {
-        let owners = self.devices.iter().flat_map(|device| &device.workers).filter(|worker| worker.shards > 0);
-        let least = owners.map(WorkerQueue::pending).min();
-        least.is_none_or(|pending| pending * 4 < self.config.pending_worker_max)
+        let workers = self.devices.iter().flat_map(|device| &device.workers);
+        let mut owners = workers.filter(|worker| worker.shards > 0).peekable();
+        owners.peek().is_none() || owners.any(|worker| worker.pending() * 4 < self.config.pending_worker_max)
     }
 
     // ---- time and effects ----

@@ -196,7 +196,10 @@ impl WorkerQueue {
                 count = self.pending.range(..=last).rposition(|slot| !slot.is_continuation()).unwrap_or(0);
             }
         }
-        into.extend(self.pending.drain(..count));
+        let (front, back) = self.pending.as_slices();
+        into.extend_from_slice(&front[..count.min(front.len())]);
+        into.extend_from_slice(&back[..count.saturating_sub(front.len())]);
+        self.pending.drain(..count);
         self.pushed_total += count as u64;
         count
     }

@@ -1,6 +1,6 @@
 //! Replies and verdicts to a client.
 
-use bytemuck::bytes_of;
+use bytemuck::cast_slice;
 use ringfleet_abi::Envelope;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
@@ -63,10 +63,19 @@ impl<'b> RepliesWriter<'b> {
         Self { buffer }
     }
 
+    pub(crate) fn len(&self) -> usize {
+        (self.buffer.len() - REPLIES_HEADER_BYTES) / ENVELOPE_BYTES
+    }
+
     /// Appends an envelope; returns how many there are now.
     pub fn envelope(&mut self, envelope: &Envelope) -> usize {
-        self.buffer.extend_from_slice(bytes_of(envelope));
-        let count = (self.buffer.len() - REPLIES_HEADER_BYTES) / ENVELOPE_BYTES;
+        self.envelopes(std::slice::from_ref(envelope))
+    }
+
+    /// Appends several; returns how many there are now.
+    pub fn envelopes(&mut self, envelopes: &[Envelope]) -> usize {
+        self.buffer.extend_from_slice(cast_slice(envelopes));
+        let count = self.len();
         self.buffer[4..8].copy_from_slice(&(count as u32).to_le_bytes());
         count
     }

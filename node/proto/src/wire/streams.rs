@@ -19,7 +19,7 @@ use ringfleet_abi::{ActorKey, Envelope, Hlc, ShardId};
 
 use super::{WireError, begin, u16_at, u32_at, u64_at};
 
-/// The first version of the data protocol with these frames, and with long messages, broadcasts and operations.
+/// The first version of the data protocol with these frames, and with long messages, broadcasts, operations and striped links.
 pub const STREAMS_SINCE: u16 = 4;
 /// The `fault` of a `BadMessage` verdict on an operation that the client's role does not allow. No handler fault has this code.
 pub const FAULT_NOT_ALLOWED: u32 = 0xFFFE;

@@ -132,6 +132,12 @@ impl Durable {
         self.sets.get(usize::from(set.0)).copied().unwrap_or_default()
     }
 
+    /// Whether replies of this set may have to wait for its journal.
+    #[inline]
+    pub(super) fn is_journaled(&self, set: SetId) -> bool {
+        self.role(set).is_journaled
+    }
+
     fn group_mut(&mut self, prefix: &str) -> Option<&mut Group> {
         self.groups.iter_mut().find(|group| group.view.prefix == prefix)
     }
