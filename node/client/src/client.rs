@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use ringfleet_abi::SessionId;
 use ringfleet_env::Env;
-use ringfleet_link::{Endpoint, Identity, LinkConfig};
+use ringfleet_link::{BindError, Endpoint, Identity, LinkConfig, Striper, Striping};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory};
 use ringfleet_proto::wire::Versions;
 use tokio::sync::watch;
 
 use crate::coordinators::Coordinators;
 use crate::error::{CallError, ClientError};
+use crate::link::Dialler;
 use crate::session::Session;
+
+/// Connections of a link by default, on a machine with cores for them. One session does not fill more.
+const CONNECTIONS_DEFAULT_MAX: u8 = 4;
 
 /// Whom to call, as whom.
 #[derive(Clone, Debug)]
@@ -42,11 +46,12 @@ impl ClientConfig {
     }
 }
 
-/// A client. Clones share its socket and its connections.
+/// A client. Clones share its sockets and its connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     env: Env,
     endpoint: Endpoint,
+    striper: Striper,
     coordinators: Coordinators,
     window: usize,
     versions: Versions,
@@ -60,6 +65,15 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub fn new(env: &Env, config: ClientConfig) -> Result<Self, ClientError> {
+        Self::with_striping(env, config, Striping::for_cores(env, CONNECTIONS_DEFAULT_MAX))
+    }
+
+    /// As [`Client::new`], which gives a busy session one connection to a node for every two cores, and at most 4. This sets the number.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn with_striping(env: &Env, config: ClientConfig, striping: Striping) -> Result<Self, ClientError> {
+        striping.check().map_err(BindError::Config)?;
         let ClientConfig { coordinators, identity, link, window, versions } = config;
         let first = coordinators.first().ok_or(ClientError::NoCoordinator)?;
         // A host name is not resolved for this: only a literal loopback address gets loopback settings.
@@ -72,8 +86,8 @@ impl Client {
             Some(IpAddr::V6(_)) | None => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
         };
         let bind = |ip: IpAddr| {
-            let link = link.clone().unwrap_or_else(|| LinkConfig::for_addr(ip));
-            Endpoint::bind(env, SocketAddr::new(ip, 0), identity.clone(), link)
+            let link = link.clone().unwrap_or_else(|| LinkConfig::for_data(ip));
+            Endpoint::bind_many(env, SocketAddr::new(ip, 0), identity.clone(), link, 1, striping.connections.into())
         };
         let endpoint = match bind(unspecified) {
             // A machine without IPv6.
@@ -82,7 +96,8 @@ impl Client {
         };
         let coordinators = Coordinators::new(env.clone(), endpoint.clone(), coordinators);
         let sessions = Arc::new(watch::Sender::new(()));
-        Ok(Self { env: env.clone(), endpoint, coordinators, window: window.max(1), versions, sessions })
+        let striper = Striper::new(endpoint.clone(), striping, Arc::default());
+        Ok(Self { env: env.clone(), endpoint, striper, coordinators, window: window.max(1), versions, sessions })
     }
 
     /// The environment it lives in.
@@ -129,9 +144,10 @@ impl Client {
             AdminAnswer::Session { session } => SessionId(session),
             other => return Err(unexpected(&other)),
         };
-        let ways = (self.endpoint.clone(), self.versions);
+        let dialler =
+            Dialler { endpoint: self.endpoint.clone(), striper: self.striper.clone(), versions: self.versions };
         let running = self.sessions.subscribe();
-        Ok(Session::start(&self.env, ways, &self.coordinators, session, directory, self.window, running))
+        Ok(Session::start(&self.env, dialler, &self.coordinators, session, directory, self.window, running))
     }
 
     /// Ends all sessions and waits until they are closed, then closes every connection and waits until the peers have been told; at most

@@ -19,6 +19,8 @@
 //!   weakness is left: if the clock of a machine jumps ahead, and a node there answers a client there before it is fenced, that session
 //!   is refused until the others' clocks have come so far. A new one is not.
 
+mod asks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,26 +28,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfleet_abi::backoff::Backoff;
-use ringfleet_abi::hlc::check_ahead;
-use ringfleet_abi::limits::{LEASE_GRACE_MS, MESSAGE_SLOTS_MAX, SHARDS_MAX};
-use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::limits::{LEASE_GRACE_MS, MESSAGE_SLOTS_MAX, SET_SHARDS_MAX};
 use ringfleet_abi::operation::Failure;
 use ringfleet_abi::slots::Assembler;
-use ringfleet_abi::{Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
+use ringfleet_abi::{Envelope, Flags, Hlc, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
-use ringfleet_link::Endpoint;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::outbound::EnqueueError;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE};
-use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, Versions, decode_at};
+use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use self::asks::{Asks, Sent};
 use crate::coordinators::Coordinators;
 use crate::error::{AskError, CallError, ChannelLost, RefusedReason, TellError, UnknownReason};
-use crate::link::{self, LinkTask};
+use crate::link::{self, Dialler, LinkTask};
 use crate::session::{Counters, Reply, SetRoute, Shared};
 use crate::streams::Streams;
 
@@ -78,7 +78,7 @@ const PEER_WINDOW: usize = ringfleet_proto::limits::PEER_WINDOW;
 /// Between two looks for asks that were handled and not answered.
 const DEFERRED_EVERY: Duration = Duration::from_millis(20);
 /// Slots by which the last message that a session takes may exceed its window: a broadcast to the largest set.
-const OVERSHOOT_MAX: usize = SHARDS_MAX as usize * MESSAGE_SLOTS_MAX;
+const OVERSHOOT_MAX: usize = SET_SHARDS_MAX as usize * MESSAGE_SLOTS_MAX;
 
 /// What comes to the driver from its own tasks.
 #[derive(Debug)]
@@ -133,21 +133,10 @@ struct Peer {
     replies: Box<Assembler>,
 }
 
-/// Where an ask lies that has not ended.
-#[derive(Clone, Copy, Debug)]
-struct Sent {
-    shard: ShardId,
-    /// Of its first slot in its channel, since the session began.
-    position: u64,
-    /// Whether only [`STREAMS_SINCE`] carries it.
-    is_extended: bool,
-}
-
 struct Driver {
     shared: Arc<Shared>,
     env: Env,
-    endpoint: Endpoint,
-    versions: Versions,
+    dialler: Dialler,
     outbound: Outbound,
     routes: IdMap<u16, SetRoute>,
     /// Every shard of every set.
@@ -159,7 +148,9 @@ struct Driver {
     inbox: mpsc::Receiver<Input>,
     sender: mpsc::Sender<Input>,
     clock: HlcClock,
-    asks: IdMap<u32, Sent>,
+    asks: Asks,
+    /// The asks of the queue that is being taken.
+    sent: Vec<(u32, Sent)>,
     /// Replies that came from another shard before their ask was durable (C5).
     early: BTreeMap<u32, Reply>,
     /// Whether an ask was handled and waits for a deferred reply, which any node may send; and when to look again.
@@ -171,14 +162,15 @@ struct Driver {
     left: IdMap<u32, u64>,
     /// The queue's other half: swapped with it, so that neither allocates in a steady state.
     taken: Vec<Envelope>,
+    /// The buffer of the next frame.
+    frame: Vec<u8>,
     is_expired: bool,
 }
 
 /// Runs the session until its last handle has gone or its client is `closed`, then closes it. `closed` is dropped when that is done.
 pub(crate) async fn run(
     shared: Arc<Shared>,
-    endpoint: Endpoint,
-    versions: Versions,
+    dialler: Dialler,
     coordinators: Coordinators,
     directory: Arc<Directory>,
     (handles, mut closed): (oneshot::Receiver<Infallible>, watch::Receiver<()>),
@@ -193,7 +185,7 @@ pub(crate) async fn run(
         // A client that was only dropped leaves its sessions to those who have them.
         Ok(()) = closed.changed() => {}
         // It has expired.
-        () = drive(shared, endpoint, versions, coordinators.clone(), directory) => return,
+        () = drive(shared, dialler, coordinators.clone(), directory) => return,
     }
     drop(ending);
     let outstanding = known.lock().counters.outstanding();
@@ -206,13 +198,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn drive(
-    shared: Arc<Shared>,
-    endpoint: Endpoint,
-    versions: Versions,
-    coordinators: Coordinators,
-    directory: Arc<Directory>,
-) {
+async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators, directory: Arc<Directory>) {
     let (sender, inbox) = mpsc::channel(INBOX_MAX);
     let env = shared.env.clone();
     let window = usize::try_from(shared.window).unwrap_or(usize::MAX);
@@ -226,8 +212,7 @@ async fn drive(
         outbound: Outbound::new(Source::Client(shared.session), config),
         shared,
         env,
-        endpoint,
-        versions,
+        dialler,
         routes: IdMap::default(),
         shards: Vec::new(),
         members: BTreeMap::new(),
@@ -237,15 +222,19 @@ async fn drive(
         inbox,
         sender,
         clock: HlcClock::default(),
-        asks: IdMap::default(),
+        asks: Asks::default(),
+        sent: Vec::new(),
         early: BTreeMap::new(),
         deferred: (false, Instant::ZERO),
         is_extended: false,
         streams: Streams::new(directory.clone()),
         left: IdMap::default(),
         taken: Vec::new(),
+        frame: Vec::new(),
         is_expired: false,
     };
+    // Dropped before the driver: a batch that ends with the driver finds the reason.
+    let _ending = Ending(driver.shared.clone());
     driver.adopt(driver.now(), &directory);
     driver.run().await;
 }
@@ -332,7 +321,6 @@ impl Driver {
             self.handle_events();
             let now = self.now();
             self.take_queue();
-            self.take_back();
             self.outbound.handle_timeout(now);
             let due = [self.serve_streams(now), self.expect_deferred(now)];
             self.dial_wanted(now);
@@ -362,47 +350,67 @@ impl Driver {
         }
     }
 
-    /// Takes everything that the handles have queued, stamps it and hands it to the protocol.
+    /// Takes everything that the handles have queued, stamps it and hands it to the protocol. Then ends the asks that were given up.
     fn take_queue(&mut self) {
         let mut taken = std::mem::take(&mut self.taken);
-        std::mem::swap(&mut self.shared.lock().queue, &mut taken);
-        let mut last_owner = Incarnation(0);
-        for envelope in &mut taken {
-            // C6: stamps of one session only grow. Without the wall clock: nodes refuse what is ahead of theirs.
-            envelope.hlc = if envelope.is_continuation() { self.clock.last() } else { self.clock.tick(0) }.0;
-            self.is_extended |= envelope.check().is_err();
-            let set = envelope.to().set;
-            let route = self.routes.get(&set.0);
-            let index = route.and_then(|route| route.keys.shard_of(route.shards, envelope.to_key));
-            let shard = ShardId::new(set, index.unwrap_or_default());
-            match index.map(|_| self.outbound.enqueue(shard, envelope)) {
-                Some(Ok(index)) => self.note_ask(shard, index, envelope),
-                Some(Err(EnqueueError::NoRoom)) => panic!("C9: the session's window bounds what its outbound holds"),
-                Some(Err(EnqueueError::NoSuchShard)) | None => {
-                    self.end_unsent(shard, envelope);
-                    continue;
-                }
-            }
-            match self.outbound.owner(shard) {
-                Some((_, owner)) if owner != last_owner => {
-                    last_owner = owner;
-                    self.want(owner);
-                }
-                _ => {}
-            }
-        }
+        // Under one lock, so that nothing is given up before it is taken.
+        let mut state = self.shared.lock();
+        std::mem::swap(&mut state.queue, &mut taken);
+        let (parts, mut given_up) = (std::mem::take(&mut state.parts), std::mem::take(&mut state.given_up));
+        let has_given_up_batches = std::mem::take(&mut state.has_given_up_batches);
+        drop(state);
+        parts.into_iter().for_each(|part| self.asks.open(part));
+        self.enqueue(&mut taken);
         taken.clear();
         self.taken = taken;
+        if has_given_up_batches {
+            given_up.extend(self.asks.of_given_up_batches());
+        }
+        if !given_up.is_empty() {
+            self.take_back(given_up);
+        }
     }
 
-    /// Remembers where an ask lies, to take it back at its deadline.
-    fn note_ask(&mut self, shard: ShardId, index: usize, envelope: &Envelope) {
-        if let Some((_, number @ 1..)) = envelope.from().as_client()
-            && !envelope.is_continuation()
-        {
-            let position = self.left.get(&shard.pack()).copied().unwrap_or_default() + index as u64;
-            self.asks.insert(number, Sent { shard, position, is_extended: envelope.check().is_err() });
+    fn enqueue(&mut self, envelopes: &mut [Envelope]) {
+        let mut stamp = self.clock.last().0;
+        for of_set in envelopes.chunk_by_mut(|one, next| one.to_set == next.to_set) {
+            let set = of_set[0].to().set;
+            let route = self.routes.get(&set.0).copied();
+            for envelope in of_set {
+                // C6: stamps of one session only grow. Without the wall clock: nodes refuse what is ahead of theirs.
+                stamp += u64::from(!envelope.is_continuation());
+                envelope.hlc = stamp;
+                let is_extended = envelope.check().is_err();
+                self.is_extended |= is_extended;
+                let index = route.and_then(|route| route.keys.shard_of(route.shards, envelope.to_key));
+                let shard = ShardId::new(set, index.unwrap_or_default());
+                let at = match index.map(|_| self.outbound.enqueue(shard, envelope)) {
+                    Some(Ok(at)) => at,
+                    Some(Err(EnqueueError::NoRoom)) => {
+                        panic!("C9: the session's window bounds what its outbound holds")
+                    }
+                    Some(Err(EnqueueError::NoSuchShard)) | None => {
+                        self.end_unsent(shard, envelope);
+                        continue;
+                    }
+                };
+                if let Some((_, number @ 1..)) = envelope.from().as_client()
+                    && !envelope.is_continuation()
+                {
+                    let position = self.left.get(&shard.pack()).copied().unwrap_or_default() + at as u64;
+                    self.sent.push((number, Sent { shard, position, is_extended }));
+                }
+                // The owner of a channel that has messages is wanted already.
+                if at == 0
+                    && let Some((_, owner)) = self.outbound.owner(shard)
+                {
+                    self.want(owner);
+                }
+            }
         }
+        self.clock = HlcClock::new(Hlc(stamp));
+        self.asks.note(&self.sent);
+        self.sent.clear();
     }
 
     /// Sends the requests of subscriptions and exports. Returns when they have more without an event.
@@ -429,7 +437,7 @@ impl Driver {
         }
         if self.deferred.1 <= now {
             let is_handled = |sent: &Sent| self.left.get(&sent.shard.pack()).is_some_and(|left| sent.position < *left);
-            self.deferred = (self.asks.values().any(is_handled), now + DEFERRED_EVERY);
+            self.deferred = (self.asks.all().any(is_handled), now + DEFERRED_EVERY);
             if self.deferred.0 {
                 self.members.keys().copied().collect::<Vec<_>>().into_iter().for_each(|node| self.want(node));
             }
@@ -437,41 +445,9 @@ impl Driver {
         Some(self.deferred.1)
     }
 
-    /// Takes back asks whose deadline has passed, where they were provably not executed (C4). No event may wait: see `run`; what comes
-    /// between there and here makes none.
-    fn take_back(&mut self) {
-        let given_up = std::mem::take(&mut self.shared.lock().given_up);
-        for number in given_up {
-            let Some(Sent { shard, position, .. }) = self.asks.remove(&number) else { continue };
-            let left = self.left.get(&shard.pack()).copied().unwrap_or_default();
-            let index = position.checked_sub(left).and_then(|index| usize::try_from(index).ok());
-            let taken = index.and_then(|index| self.outbound.give_up(shard, index).ok());
-            if let Some(continuations) = taken.map(|first| u64::from(first.following_slots())) {
-                // What lay behind it has moved up.
-                for other in self.asks.values_mut().filter(|other| other.shard == shard && other.position > position) {
-                    other.position -= 1 + continuations;
-                }
-                self.shared.release(continuations);
-                self.shared.acknowledge(|counters| counters.acked += 1);
-            }
-            let end = if taken.is_some() || is_on(Mutant::UnknownAsRefused) {
-                AskError::Refused(RefusedReason::Deadline)
-            } else {
-                AskError::Unknown(UnknownReason::Deadline)
-            };
-            self.end_ask(number, Err(end));
-        }
-    }
-
-    fn end_ask(&mut self, number: u32, end: Result<Reply, AskError>) {
-        self.asks.remove(&number);
-        self.early.remove(&number);
-        self.shared.end_ask(number, end);
-    }
-
     /// Whether an ask to a journaled set is not acknowledged yet.
     fn awaits_journal(&self, number: u32) -> Option<ShardId> {
-        let sent = self.asks.get(&number).filter(|sent| self.outbound.is_journaled(sent.shard))?;
+        let sent = self.asks.get(number).filter(|sent| self.outbound.is_journaled(sent.shard))?;
         (sent.position >= self.left.get(&sent.shard.pack()).copied().unwrap_or_default()).then_some(sent.shard)
     }
 
@@ -536,8 +512,7 @@ impl Driver {
             self.last_link += 1;
             peer.link = Some(link::start(link::Target {
                 env: self.env.clone(),
-                endpoint: self.endpoint.clone(),
-                versions: self.versions,
+                dialler: self.dialler.clone(),
                 link: self.last_link,
                 session: self.shared.session,
                 incarnation,
@@ -550,9 +525,10 @@ impl Driver {
     }
 
     fn send_frames(&mut self) {
-        let mut frame = Vec::new();
-        while let Some(incarnation) = self.outbound.poll_frame(0, &mut frame) {
-            let frame = std::mem::take(&mut frame);
+        while let Some(incarnation) = self.outbound.poll_frame(0, &mut self.frame) {
+            // The next frame is probably about as long; growing to it would copy it again.
+            let next = Vec::with_capacity(self.frame.len() + self.frame.len() / 8);
+            let frame = std::mem::replace(&mut self.frame, next);
             // The link went down meanwhile: `Outbound` learns it from the inbox and sends again.
             if let Some(link) = self.peers.get(&incarnation).and_then(|peer| peer.link.as_ref()) {
                 link.send(frame);
@@ -693,7 +669,7 @@ impl Driver {
                     tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
                     return Ok(());
                 }
-                replies.envelopes().for_each(|envelope| self.handle_reply(now, incarnation, envelope));
+                self.handle_replies(now, incarnation, &replies);
                 Ok(())
             }
             Frame::Goodbye(reason) => Err(format!("the node closed the link: {}", reason.name())),
@@ -703,14 +679,7 @@ impl Driver {
         }
     }
 
-    fn handle_reply(&mut self, now: Now, node: Incarnation, envelope: Envelope) {
-        // C6: what the session sends after a reply is stamped later than it. A stamp too far ahead is not merged.
-        let stamp = envelope.stamp();
-        if !is_on(Mutant::ReplyNotMerged)
-            && check_ahead(stamp, now.wall_ms).and_then(|()| self.clock.merge(stamp, stamp.wall_ms())).is_err()
-        {
-            tracing::warn!(%stamp, "a reply's timestamp is too far ahead of the local clock");
-        }
+    fn handle_reply(&mut self, node: Incarnation, envelope: Envelope) {
         let Some((_, number)) = envelope.to().as_client() else { return };
         if number == 0 {
             return;
@@ -718,8 +687,7 @@ impl Driver {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let end = if envelope.flags().has(Flags::CONTROL) {
             let Some((verdict, body)) = envelope.as_verdict() else { return };
-            let is_too_new =
-                peer.version < STREAMS_SINCE && self.asks.get(&number).is_some_and(|sent| sent.is_extended);
+            let is_too_new = peer.version < STREAMS_SINCE && self.asks.get(number).is_some_and(|sent| sent.is_extended);
             if verdict == Verdict::HandlerFailed {
                 self.shared
                     .lock()

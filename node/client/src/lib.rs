@@ -3,7 +3,7 @@
 //! ```text
 //!   Client ──call──▶ Coordinators ──▶ whichever coordinator leads        (C1: retried under one operation id)
 //!      │
-//!      └─session─▶ Session ──tell, ask──▶ queue ──▶ Driver ──frames──▶ nodes    (one task, one connection per node, lazily)
+//!      └─session─▶ Session ──tell, ask──▶ queue ──▶ Driver ──frames──▶ nodes    (one task, one link per node, lazily)
 //!                     ▲                               │ owns ringfleet_proto's Outbound: routes, sequences, sending again
 //!                     └──── room, replies, losses ────┘
 //! ```
@@ -16,6 +16,7 @@
 //!
 //! Deliberately absent: a cache of sessions across processes (a session is one process's), and blocking calls.
 
+mod batch;
 mod client;
 mod coordinators;
 mod driver;
@@ -30,6 +31,7 @@ mod session;
 mod streams;
 mod subscription;
 
+pub use batch::{Replies, ReplyRef};
 pub use client::{Client, ClientConfig};
 pub use error::{
     AskError, Asked, CallError, ChannelLost, ClientError, FailedTell, FlushError, RefusedReason, StreamError,
@@ -39,6 +41,7 @@ pub use export::{Export, StateBatch};
 pub use operations::ActorState;
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;
+pub use ringfleet_link::Striping;
 pub use ringfleet_proto::subscription::{Gap, GapReason};
 pub use ringfleet_proto::wire::streams::StateRow;
 pub use service::{Ask, Request};

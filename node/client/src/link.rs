@@ -5,8 +5,12 @@
 use bytes::Bytes;
 use ringfleet_abi::{Incarnation, SessionId};
 use ringfleet_env::{Env, TaskHandle};
-use ringfleet_link::{Alpn, Connection, Endpoint, Expect, FrameError, FrameReceiver, FrameSender, Lanes, Role, code};
+use ringfleet_link::{
+    Alpn, Connection, Endpoint, Expect, FrameError, Lanes, Role, StripedLanes, StripedReceiver, StripedSender, Striper,
+    code,
+};
 use ringfleet_proto::PeerIdentity;
+use ringfleet_proto::wire::streams::STREAMS_SINCE;
 use ringfleet_proto::wire::{Frame, Hello, Versions, decode, encode_hello};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -16,11 +20,18 @@ use crate::driver::Input;
 /// How long dialling a node and saying hello may take.
 const DIAL_LIMIT: Duration = Duration::from_secs(2);
 
+/// How a client makes links.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialler {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) striper: Striper,
+    pub(crate) versions: Versions,
+}
+
 /// What a link task needs.
 pub(crate) struct Target {
     pub(crate) env: Env,
-    pub(crate) endpoint: Endpoint,
-    pub(crate) versions: Versions,
+    pub(crate) dialler: Dialler,
     /// The number of this try.
     pub(crate) link: u64,
     pub(crate) session: SessionId,
@@ -93,8 +104,13 @@ pub(crate) fn start(target: Target) -> LinkTask {
 
 async fn run(target: Target, [mut outgoing, mut requested]: [mpsc::UnboundedReceiver<Vec<u8>>; 2]) -> Result<(), End> {
     let connecting = target.env.timeout(DIAL_LIMIT, open(&target));
-    let (connection, mut lanes, version) =
+    let (connection, lanes, version) =
         connecting.await.map_err(|elapsed| format!("dialling {}: {elapsed}", target.addr))??;
+    let mut lanes = if version < STREAMS_SINCE {
+        StripedLanes::plain(lanes)
+    } else {
+        target.dialler.striper.dialled(&connection, lanes)
+    };
     let up = Input::Up { incarnation: target.incarnation, link: target.link, version };
     target.inbox.send(up).await.map_err(|_| "the session has ended".to_owned())?;
     let ended = tokio::select! {
@@ -109,14 +125,13 @@ async fn run(target: Target, [mut outgoing, mut requested]: [mpsc::UnboundedRece
 
 /// Dials and says hello; the answer must come from the start of the node that was wanted (C2, C11).
 async fn open(target: &Target) -> Result<(Connection, Lanes, u16), End> {
-    let addr = &target.addr;
+    let (addr, Dialler { endpoint, versions, .. }) = (&target.addr, &target.dialler);
     let expect = Expect::named(Role::Node, &target.name);
-    let connection =
-        target.endpoint.connect_to(addr, Alpn::Data, expect, DIAL_LIMIT).await.map_err(|e| e.to_string())?;
+    let connection = endpoint.connect_to(addr, Alpn::Data, expect, DIAL_LIMIT).await.map_err(|e| e.to_string())?;
     let mut lanes = connection.open_lanes(DIAL_LIMIT).await.map_err(|error| format!("{addr}: {error}"))?;
     let mut hello = Vec::new();
     let identity = PeerIdentity::Client { session: target.session };
-    encode_hello(&Hello::new(target.versions, identity, target.placement_index), &mut hello);
+    encode_hello(&Hello::new(*versions, identity, target.placement_index), &mut hello);
     let lost = |error: FrameError| match connection.close_reason() {
         // What the node wrote when it refused says more than that the stream is gone.
         Some(reason) if reason.is_of(code::SESSION_EXPIRED) => End::Expired,
@@ -133,7 +148,7 @@ async fn open(target: &Target) -> Result<(Connection, Lanes, u16), End> {
     let theirs = theirs.ok_or_else(|| format!("{addr}: closed before its hello"))?;
     let version = match decode(&theirs).map_err(|error| format!("{addr}: {error}"))? {
         Frame::Hello(theirs) => {
-            let version = target.versions.negotiate(&theirs).map_err(|error| format!("{addr}: {error}"))?;
+            let version = versions.negotiate(&theirs).map_err(|error| format!("{addr}: {error}"))?;
             match theirs.identity {
                 PeerIdentity::Node { incarnation, .. } if incarnation == target.incarnation => version,
                 other => Err(format!("{addr}: is {other:?} and not incarnation {}", target.incarnation))?,
@@ -146,7 +161,7 @@ async fn open(target: &Target) -> Result<(Connection, Lanes, u16), End> {
 }
 
 /// Writes frames as they come, many with one flush.
-async fn write(data: &mut FrameSender, outgoing: &mut mpsc::UnboundedReceiver<Vec<u8>>) -> Result<(), String> {
+async fn write(data: &mut StripedSender, outgoing: &mut mpsc::UnboundedReceiver<Vec<u8>>) -> Result<(), String> {
     while let Some(frame) = outgoing.recv().await {
         data.queue_bytes(Bytes::from(frame)).map_err(|error| error.to_string())?;
         while let Ok(frame) = outgoing.try_recv() {
@@ -158,7 +173,7 @@ async fn write(data: &mut FrameSender, outgoing: &mut mpsc::UnboundedReceiver<Ve
 }
 
 /// Hands what comes to the driver. A full inbox stops the reading, and through it the node.
-async fn read(target: &Target, answers: &mut FrameReceiver) -> Result<(), String> {
+async fn read(target: &Target, answers: &mut StripedReceiver) -> Result<(), String> {
     while let Some(frame) = answers.recv().await.map_err(|error| error.to_string())? {
         let input = Input::Frame { incarnation: target.incarnation, link: target.link, frame };
         target.inbox.send(input).await.map_err(|_| "the session has ended".to_owned())?;

@@ -17,15 +17,16 @@ use ringfleet_abi::{
 };
 use ringfleet_actor::{Accepts, ActorRef, AnyActor, AnyMessage};
 use ringfleet_env::{Env, Instant};
-use ringfleet_link::Endpoint;
 use ringfleet_proto::control::{Directory, TypeReport};
-use ringfleet_proto::wire::Versions;
+use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::batch::{BATCHED_FIRST, Numbers, Part};
 use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError, UnknownReason};
+use crate::link::Dialler;
 use crate::operations::Sites;
 use crate::recovery::{Recovered, Recoveries};
 use crate::streams::Registered;
@@ -33,7 +34,7 @@ use crate::streams::Registered;
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
 /// How long an ask waits beyond its deadline for the driver to say whether it was taken back. The driver answers in its next turn.
-const GIVE_UP_WAIT: Duration = Duration::from_millis(50);
+pub(crate) const GIVE_UP_WAIT: Duration = Duration::from_millis(50);
 /// How long a tell to a set that is not in the directory waits for a younger directory.
 const SET_WAIT: Duration = Duration::from_secs(2);
 
@@ -164,16 +165,21 @@ pub(crate) struct State {
     /// Messages that the driver has not taken yet, in order.
     pub(crate) queue: Vec<Envelope>,
     /// What is known of sets.
-    pub(crate) sets: HashMap<u16, SetRoute>,
+    pub(crate) sets: IdMap<u16, SetRoute>,
     /// Names and actor types of sets, for errors.
     names: HashMap<u16, (String, String)>,
     /// Sets by the tag that actor references carry.
-    pub(crate) tags: HashMap<u32, SetId>,
+    pub(crate) tags: IdMap<u32, SetId>,
     /// Asks whose deadline has passed or whose caller has gone: the driver takes back what it can.
     pub(crate) given_up: Vec<u32>,
-    /// Asks that wait for their end, by number.
-    asks: HashMap<u32, Waiter>,
+    /// Single asks that wait for their end, by number.
+    asks: IdMap<u32, Waiter>,
     last_ask: u32,
+    /// The parts of batches whose asks are in `queue`.
+    pub(crate) parts: Vec<Part>,
+    pub(crate) numbers: Numbers,
+    /// Whether the driver has to look for batches whose callers have stopped waiting.
+    pub(crate) has_given_up_batches: bool,
     pub(crate) counters: Counters,
     /// Slots of outstanding messages beyond their first.
     continuations: u64,
@@ -204,7 +210,7 @@ pub(crate) struct SetRoute {
 impl Session {
     pub(crate) fn start(
         env: &Env,
-        (endpoint, versions): (Endpoint, Versions),
+        dialler: Dialler,
         coordinators: &Coordinators,
         session: SessionId,
         directory: Directory,
@@ -225,7 +231,7 @@ impl Session {
         shared.adopt(&directory);
         let (handles, dropped) = oneshot::channel();
         let ends = (dropped, running);
-        let driver = driver::run(shared.clone(), endpoint, versions, coordinators.clone(), directory, ends);
+        let driver = driver::run(shared.clone(), dialler, coordinators.clone(), directory, ends);
         env.spawn("client session", driver).detach();
         Self { shared, _handles: Arc::new(handles) }
     }
@@ -327,12 +333,14 @@ impl Session {
         let deadline = self.shared.env.now() + limit;
         let (number, mut answer) = self.queue_ask(tell, flags, deadline).await?;
         // Also when the caller stops waiting: nobody would take the answer.
-        let _given_up = GiveUp { shared: &self.shared, number };
+        let give_up = GiveUp { shared: &self.shared, number };
         if let Ok(end) = self.shared.env.timeout_at(deadline, &mut answer).await {
+            // It has ended, so there is nothing to look up.
+            std::mem::forget(give_up);
             return end.unwrap_or_else(|_| Err(self.ended()));
         }
         // Whether it can still be taken back, only the driver knows.
-        self.shared.give_up(number);
+        drop(give_up);
         match self.shared.env.timeout(GIVE_UP_WAIT, answer).await {
             Ok(end) => end.unwrap_or_else(|_| Err(self.ended())),
             Err(_) => Err(AskError::Unknown(UnknownReason::Deadline)),
@@ -542,17 +550,20 @@ impl Shared {
         }
         check(tell, state.route(tell.set)?)?;
         let number = loop {
-            // Numbers come round after four billion asks; 0 means tell.
-            state.last_ask = state.last_ask.wrapping_add(1).max(1);
+            // Numbers come round after two billion asks; 0 means tell.
+            state.last_ask = ((state.last_ask + 1) % BATCHED_FIRST).max(1);
             if !state.asks.contains_key(&state.last_ask) {
                 break state.last_ask;
             }
         };
         let (end, receiver) = oneshot::channel();
         state.asks.insert(number, Waiter { end, parts: Vec::new() });
+        let is_first = state.queue.is_empty();
         state.push(ActorId::client(self.session, number), tell, flags);
         drop(state);
-        self.work.notify_one();
+        if is_first {
+            self.work.notify_one();
+        }
         Ok(Some((number, receiver)))
     }
 
@@ -677,6 +688,7 @@ impl Shared {
         let mut state = self.lock();
         state.ended.get_or_insert_with(|| reason.to_owned());
         let (asks, _streams) = (std::mem::take(&mut state.asks), std::mem::take(&mut state.opened));
+        let _batches = std::mem::take(&mut state.parts);
         drop(state);
         for waiter in asks.into_values() {
             let _ = waiter.end.send(Err(AskError::Unknown(UnknownReason::Ended(reason.to_owned()))));

@@ -1,5 +1,8 @@
 //! A session against a scripted coordinator and a scripted node over real links on loopback.
 
+#[path = "session/batches.rs"]
+mod batches;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
