@@ -15,8 +15,10 @@ use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::logging;
 
-/// Threads of the runtime, most: a node has threads of its own for its device and its membership.
+/// Threads of the runtime, most.
 const THREADS_MAX: usize = 8;
+/// The same for a node, whose connections and sockets run on them. Its devices and its membership have threads of their own.
+const NODE_THREADS_MAX: usize = 32;
 
 /// The whole `main` of a build with these actor types: parses the command line, does what it says, reports the outcome.
 ///
@@ -70,7 +72,11 @@ fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) ->
     }
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     // The process of a device has no thread but this one until its device runs (`nvshmem_environment` in node/process/src/serve.rs).
-    let threads = if matches!(cli.verb, Verb::Device(_)) { 1 } else { cores.clamp(2, THREADS_MAX) };
+    let threads = match cli.verb {
+        Verb::Device(_) => 1,
+        Verb::Node(_) => cores.clamp(2, NODE_THREADS_MAX),
+        _ => cores.clamp(2, THREADS_MAX),
+    };
     let run = |env: Env| async move {
         // Log rotation and closed terminals send SIGHUP. Certificates reload by themselves, so it is caught and ignored.
         let _hangup = stays.then(|| signal(SignalKind::hangup()));

@@ -58,6 +58,10 @@ pub struct NodeOptions {
     pub drain_timeout: Option<Duration>,
     /// Where checkpoints and journals are kept. A node without a store runs no durable sets.
     pub store: Option<StoreOptions>,
+    /// Connections per busy link, and as many receiving sockets. `None`: one for every two cores, and at most 8.
+    pub striping: Option<ringfleet_link::Striping>,
+    /// The largest UDP payload that links probe for. `None`: a jumbo frame, or 32 KiB on a loopback address.
+    pub datagram_bytes_max: Option<u16>,
 }
 
 /// The store of a node. All nodes of a recovery group must share one.

@@ -26,6 +26,7 @@ pub mod agent;
 mod conditions;
 pub mod config;
 pub mod coordinators;
+mod dedicated;
 pub mod devices;
 mod drain;
 pub mod error;
@@ -53,4 +54,5 @@ mod usage;
 
 pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions, StoreOptions};
 pub use error::NodeError;
+pub use ringfleet_link::Striping;
 pub use run::{Started, run, run_with};

@@ -13,6 +13,7 @@
 //!   the reason, and counted (C9). Each session has one link to a node at a time, so this bounds the sessions that talk to it, too.
 //!   A link whose peer has gone without a word keeps its place until that is noticed, by the idle timeout or by the session's next link,
 //!   which replaces it: a session that dials anew has two for a moment, and at the bound it is refused until the idle timeout.
+//! * A busy link has several connections ([`Striper`]). The loop sees one ordered lane of each kind, and one link that is up or down.
 //! * C11: who is at the other end is what its certificate says; its `Hello` must say the same, in the view's words for a node (name and
 //!   incarnation), in the coordinator's for a client (who opened the session).
 
@@ -29,11 +30,13 @@ use bytes::Bytes;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, NodeId};
 use ringfleet_env::{Env, TaskHandle};
-use ringfleet_link::{Alpn, Connection, Endpoint, Expect, FrameReceiver, FrameSender, Lanes, Role};
+use ringfleet_link::{
+    Alpn, Connection, Endpoint, Expect, Lanes, Role, StripedLanes, StripedReceiver, StripedSender, Striper, Striping,
+};
 use ringfleet_proto::{
     Lane, LinkId, PeerIdentity,
     control::{Failure, NodeView, RefusalCode, Verb, allowed},
-    wire::{self, Frame, Hello, Versions},
+    wire::{self, Frame, Hello, Versions, streams::STREAMS_SINCE},
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -55,6 +58,8 @@ const DIAL_LIMIT: Duration = Duration::from_secs(1);
 pub const NODE_LINKS_MAX: usize = 1024;
 /// Written frame buffers kept for reuse.
 const SPARE_MAX: usize = 256;
+/// Smaller frames are copied to their stream. Larger ones are lent to it until the peer has acknowledged them.
+const LEND_BYTES_MIN: usize = 8 << 10;
 const _: () = assert!(
     ringfleet_link::LANE_FRAME_BYTES_MAX == ringfleet_proto::limits::FRAME_BYTES_MAX,
     "the link layer refuses what the protocol does not allow"
@@ -159,8 +164,8 @@ impl WriteQueue {
     }
 
     /// Writes what is queued until the stream breaks.
-    async fn write(self: Arc<Self>, mut sender: FrameSender) -> String {
-        let mut batch = VecDeque::new();
+    async fn write(self: Arc<Self>, mut sender: StripedSender) -> String {
+        let (mut batch, mut copied) = (VecDeque::new(), Vec::new());
         loop {
             let notified = self.notify.notified();
             {
@@ -174,25 +179,54 @@ impl WriteQueue {
                 notified.await;
                 continue;
             }
-            for frame in &batch {
-                if let Err(error) = sender.queue(frame) {
+            let bytes: usize = batch.iter().map(Vec::len).sum();
+            for frame in batch.drain(..) {
+                // Windows count lengths, so a buffer that is mostly empty is not lent (C9).
+                let queued = if frame.len() >= LEND_BYTES_MIN.max(frame.capacity() / 4) {
+                    sender.queue_bytes(Bytes::from_owner(Lent { frame, owner: self.clone() }))
+                } else {
+                    sender.queue(&frame).inspect(|()| copied.push(frame))
+                };
+                if let Err(error) = queued {
                     return error.to_string();
                 }
             }
             if let Err(error) = sender.flush().await {
                 return error.to_string();
             }
-            let mut queued = self.lock();
-            for mut frame in batch.drain(..) {
-                queued.bytes -= frame.len();
-                if queued.spares.len() < SPARE_MAX {
-                    frame.clear();
-                    queued.spares.push(frame);
-                }
-            }
-            drop(queued);
-            self.written.store(true, Ordering::Relaxed);
+            self.written(bytes, copied.drain(..));
         }
+    }
+
+    /// So many bytes have left the queue, and these buffers are free.
+    fn written(&self, bytes: usize, buffers: impl IntoIterator<Item = Vec<u8>>) {
+        let mut queued = self.lock();
+        queued.bytes -= bytes;
+        let room = SPARE_MAX.saturating_sub(queued.spares.len());
+        queued.spares.extend(buffers.into_iter().take(room).map(|mut buffer| {
+            buffer.clear();
+            buffer
+        }));
+        drop(queued);
+        self.written.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A frame that a connection sends from the protocol's own buffer, which returns for reuse afterwards.
+struct Lent {
+    frame: Vec<u8>,
+    owner: Arc<WriteQueue>,
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        self.owner.written(0, [std::mem::take(&mut self.frame)]);
     }
 }
 
@@ -206,6 +240,7 @@ pub struct Links {
 struct Inner {
     env: Env,
     endpoint: Endpoint,
+    striper: Striper,
     node: NodeId,
     incarnation: Incarnation,
     view: watch::Receiver<Option<Arc<NodeView>>>,
@@ -242,13 +277,25 @@ pub struct LinksConfig {
 }
 
 impl Links {
-    /// Makes links over `endpoint`.
+    /// Makes links of one connection each over `endpoint`.
     #[must_use]
     pub fn new(env: &Env, endpoint: Endpoint, config: LinksConfig) -> (Self, mpsc::Receiver<LinkEvent>) {
+        Self::with_striping(env, endpoint, config, Striping::NONE)
+    }
+
+    /// As [`Links::new`]; busy links get more connections.
+    #[must_use]
+    pub fn with_striping(
+        env: &Env,
+        endpoint: Endpoint,
+        config: LinksConfig,
+        striping: Striping,
+    ) -> (Self, mpsc::Receiver<LinkEvent>) {
         let (events, receiver) = mpsc::channel(ANSWERS_AHEAD);
         let LinksConfig { node, incarnation, view, requests, agent, clients_max, shared, versions } = config;
         let inner = Inner {
             env: env.clone(),
+            striper: Striper::new(endpoint.clone(), striping, shared.stripes.clone()),
             endpoint,
             node,
             incarnation,
@@ -331,7 +378,7 @@ impl Links {
         let mut bytes = Vec::new();
         wire::encode_hello(&self.hello(), &mut bytes);
         lanes.answers_out.send(&bytes).await.map_err(|error| error.to_string())?;
-        let theirs = read_hello(&mut lanes).await?;
+        let theirs = hello_of(&first_frame(&mut lanes).await?)?;
         if theirs.identity != wanted {
             return Err(format!("wanted {wanted:?}, there is {:?}", theirs.identity));
         }
@@ -341,8 +388,13 @@ impl Links {
     async fn accept(&self, connection: &Connection) -> Result<(), String> {
         let env = &self.inner.env;
         let mut lanes = connection.accept_lanes(HANDSHAKE_LIMIT).await.map_err(|error| error.to_string())?;
+        let (deadline, late) = (env.now() + HANDSHAKE_LIMIT, |_| "handshake timed out".to_owned());
+        let first = env.timeout_at(deadline, first_frame(&mut lanes)).await.map_err(late)??;
+        if Striper::is_join(&first) {
+            return self.inner.striper.join(connection, lanes, &first).await;
+        }
         let shake = async {
-            let theirs = read_hello(&mut lanes).await?;
+            let theirs = hello_of(&first)?;
             let version = self.agree(&theirs).inspect_err(|why| {
                 // With a code of its own: the dialler counts it, and goes on dialling until one of them is upgraded.
                 connection.close(ringfleet_link::code::NO_COMMON_VERSION, why);
@@ -354,8 +406,7 @@ impl Links {
             lanes.answers_out.send(&bytes).await.map_err(|error| error.to_string())?;
             Ok::<_, String>((theirs.identity, version, slot))
         };
-        let shaken = env.timeout(HANDSHAKE_LIMIT, shake).await;
-        let (peer, version, slot) = shaken.map_err(|_| "handshake timed out".to_owned())??;
+        let (peer, version, slot) = env.timeout_at(deadline, shake).await.map_err(late)??;
         self.run(connection.clone(), peer, version, lanes, Some(slot)).await;
         Ok(())
     }
@@ -457,7 +508,7 @@ impl Links {
         told
     }
 
-    /// Starts the tasks of a link and hands it to the loop.
+    /// Starts the tasks of a link and hands it to the loop. Only an accepted link has a `slot`.
     async fn run(
         &self,
         connection: Connection,
@@ -467,10 +518,15 @@ impl Links {
         slot: Option<OwnedSemaphorePermit>,
     ) {
         let id = LinkId(self.inner.next_id.fetch_add(1, Ordering::Relaxed));
+        let lanes = match slot {
+            _ if version < STREAMS_SINCE => StripedLanes::plain(lanes),
+            Some(_) => self.inner.striper.accepted(&connection, lanes),
+            None => self.inner.striper.dialled(&connection, lanes),
+        };
         let version = if is_on(Mutant::VersionIgnored) { self.inner.versions.newest() } else { version };
         let (data_tx, data) = mpsc::channel(DATA_FRAMES_AHEAD);
         let writers = [Arc::new(WriteQueue::default()), Arc::new(WriteQueue::default())];
-        let Lanes { data_out, data_in, answers_out, answers_in } = lanes;
+        let StripedLanes { data_out, data_in, answers_out, answers_in, stripes } = lanes;
         let (up, may_begin) = oneshot::channel::<()>();
         let read = self.clone().read(id, data_in, answers_in, data_tx);
         let write_data = writers[Lane::Data as usize].clone().write(data_out);
@@ -478,7 +534,7 @@ impl Links {
         let watch = {
             let (links, connection) = (self.clone(), connection.clone());
             async move {
-                let _slot = slot;
+                let _held = (slot, stripes);
                 // Before anything else, so that no link is down, or has frames, before the loop has been told that it is up.
                 if may_begin.await.is_err() {
                     connection.close(ringfleet_link::code::NORMAL, "the node is leaving");
@@ -508,8 +564,8 @@ impl Links {
     async fn read(
         self,
         id: LinkId,
-        mut data_in: FrameReceiver,
-        mut answers_in: FrameReceiver,
+        mut data_in: StripedReceiver,
+        mut answers_in: StripedReceiver,
         data: mpsc::Sender<Bytes>,
     ) -> String {
         let agent = self.inner.agent.clone();
@@ -548,10 +604,13 @@ impl Links {
     }
 }
 
-async fn read_hello(lanes: &mut Lanes) -> Result<Hello, String> {
+async fn first_frame(lanes: &mut Lanes) -> Result<Bytes, String> {
     let frame = lanes.answers_in.recv().await.map_err(|error| error.to_string())?;
-    let frame = frame.ok_or("the peer closed the acknowledgement stream")?;
-    match wire::decode(&frame).map_err(|error| error.to_string())? {
+    Ok(frame.ok_or("the peer closed the acknowledgement stream")?)
+}
+
+fn hello_of(frame: &[u8]) -> Result<Hello, String> {
+    match wire::decode(frame).map_err(|error| error.to_string())? {
         Frame::Hello(hello) => Ok(hello),
         Frame::Goodbye(reason) => Err(format!("the peer disconnected: {}", reason.name())),
         _ => Err("the peer's first frame is not a hello".to_owned()),

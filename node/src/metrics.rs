@@ -168,6 +168,9 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
     let links = page.gauge("ringfleet_links", "Links that are up", &["peer"])?;
     links.with_label_values(&["node"]).set(gauge(snapshot.links_node));
     links.with_label_values(&["client"]).set(gauge(snapshot.links_client));
+    page.now("ringfleet_link_stripes", "Connections that links have besides their first", snapshot.stripes)?;
+    let striped = snapshot.striped_frames;
+    page.total("ringfleet_link_striped_frames_total", "Frames received over a link's further connections", striped)?;
     let refused =
         page.counter("ringfleet_links_refused_total", "Links refused because there are too many", &["peer"])?;
     refused.with_label_values(&["node"]).inc_by(snapshot.links_refused[0]);

@@ -4,7 +4,7 @@ use std::{future::Future, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{BoxFuture, Env};
-use ringfleet_link::{Alpn, Endpoint, Identity, LinkConfig, Role, RoleSet, code};
+use ringfleet_link::{Alpn, Endpoint, Identity, LinkConfig, Role, RoleSet, Striping, code};
 use ringfleet_proto::{
     DeviceConfig as ProtoDevice, NodeConfig as ProtoConfig, NodeProto, Now, OutboundConfig,
     control::{
@@ -43,6 +43,8 @@ const CLOSE_LIMIT: Duration = Duration::from_millis(500);
 const CONTROL_IDLE: Duration = Duration::from_secs(2);
 /// How often a silent control connection is probed.
 const CONTROL_KEEP_ALIVE: Duration = Duration::from_millis(500);
+/// Connections of a link by default, on a machine with cores for them.
+const CONNECTIONS_DEFAULT_MAX: u8 = 8;
 /// The roles that may open a data connection; what each may do is in the table of roles and verbs.
 const DATA_ROLES: RoleSet = RoleSet::of(&[Role::Node, Role::Client, Role::Operator]);
 
@@ -103,9 +105,15 @@ async fn run_boxed(
     };
     let identity = load()?;
     check_identity(&config, &identity)?;
-    let link_config = LinkConfig::for_addr(config.listen.ip());
+    let mut link_config = LinkConfig::for_data(config.listen.ip());
+    if let Some(bytes) = options.datagram_bytes_max {
+        link_config = link_config.with_mtu_bytes_max(bytes);
+    }
+    let striping = options.striping.unwrap_or_else(|| Striping::for_cores(&env, CONNECTIONS_DEFAULT_MAX));
+    striping.check().map_err(|reason| NodeError::Bind { reason })?;
+    let sockets = usize::from(striping.connections);
     let wrap = |error: ringfleet_link::BindError| NodeError::Bind { reason: error.to_string() };
-    let endpoint = Endpoint::bind(&env, config.listen, identity, link_config).map_err(wrap)?;
+    let endpoint = Endpoint::bind_many(&env, config.listen, identity, link_config, sockets, sockets).map_err(wrap)?;
     let health = HealthPort::open(&env, config.http)?;
     let data = endpoint.local_addr().map_err(|error| NodeError::Bind { reason: error.to_string() })?;
     let http = health.addr();
@@ -119,7 +127,7 @@ async fn run_boxed(
         snapshot.overload = crate::overload::Overload::new(budget_bytes, options.dead_letter_payloads)
     });
     started(Started { data, http, shared: shared.clone() });
-    tracing::info!(node = %config.name, %data, %http, "node started");
+    tracing::info!(node = %config.name, %data, %http, link_connections = striping.connections, "node started");
 
     let store = match &options.store {
         None => None,
@@ -147,6 +155,7 @@ async fn run_boxed(
         config,
         types,
         endpoint: endpoint.clone(),
+        striping,
         shared,
         joins,
         devices,
@@ -341,6 +350,7 @@ struct Node {
     config: NodeConfig,
     types: TypeRegistry,
     endpoint: Endpoint,
+    striping: Striping,
     shared: Arc<Shared>,
     joins: mpsc::Sender<Join>,
     devices: Devices,
@@ -383,8 +393,8 @@ impl Node {
         }
     }
 
-    /// Runs the loop as a task: on the thread that whoever wakes it runs on, mostly, instead of one that has to be woken for it. Devices that
-    /// it loses are started again meanwhile.
+    /// Runs the loop as a task: on the thread that whoever wakes it runs on, mostly, instead of one that has to be woken for it. Where
+    /// links have several connections it moves to a thread of its own under load. Devices that it loses are started again meanwhile.
     async fn run_agent(
         &mut self,
         agent: Agent,
@@ -403,7 +413,12 @@ impl Node {
             // Nobody listens only if the node was dropped, which drops this task, too.
             let _ = tell.send(agent.run(asked).await);
         };
-        let task = self.env.spawn("agent", run).abort_on_drop();
+        let task = if self.striping.connections > 1 && self.env.has_threads() {
+            self.env.spawn("agent", crate::dedicated::run(self.env.clone(), Box::pin(run)))
+        } else {
+            self.env.spawn("agent", run)
+        };
+        let task = task.abort_on_drop();
         let ended = tokio::select! {
             biased;
             ended = &mut ended => ended,
@@ -445,7 +460,8 @@ impl Node {
             shared: self.shared.clone(),
             versions: self.config.versions,
         };
-        let (dialler, link_events) = Links::new(&self.env, self.endpoint.clone(), links_config);
+        let (dialler, link_events) =
+            Links::with_striping(&self.env, self.endpoint.clone(), links_config, self.striping);
         let (returns, losses) = keeper::channel(started.len(), &notify);
         let (seats, protos) = self.start_pumps(started, &notify).map_err(NodeError::Thread)?;
         let mut proto = NodeProto::new(
@@ -521,7 +537,8 @@ impl Node {
                 channel_max: (self.config.outbound_max / 8).max(1),
                 peer_max: (self.config.outbound_max / 2).max(1),
                 total_max: self.config.outbound_max.max(1),
-                ..OutboundConfig::default()
+                // A wider link has more in transit at the same round-trip time.
+                peer_window: limits::PEER_WINDOW * usize::from(self.striping.connections.div_ceil(2).min(4)),
             },
             pending_worker_max: limits::PENDING_WORKER_MAX,
             session_idle_ms: limits::SESSION_IDLE_MS,

@@ -12,7 +12,7 @@ use std::{
 use ringfleet_abi::{LostReason, WorkerCounters};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::CodeChanges;
-use ringfleet_link::{Endpoint, LinkHealth, LinkMonitor};
+use ringfleet_link::{Endpoint, LinkHealth, LinkMonitor, StripeCounters};
 use ringfleet_proto::{DeviceAccount, Ledger};
 
 use crate::config::MetricsDetail;
@@ -90,6 +90,10 @@ pub struct Snapshot {
     pub lease_left: Duration,
     /// How finely the metrics page reports workers.
     pub metrics_detail: MetricsDetail,
+    /// Connections that links have besides their first.
+    pub stripes: u64,
+    /// Frames received over those.
+    pub striped_frames: u64,
     #[doc(hidden)]
     pub link_health: Option<LinkHealth>,
     #[doc(hidden)]
@@ -223,6 +227,7 @@ pub struct Shared {
     snapshot: Mutex<Snapshot>,
     turned_at_ns: AtomicU64,
     endpoints: Mutex<Vec<LinkMonitor>>,
+    pub(crate) stripes: Arc<StripeCounters>,
     /// Connections to the health port that were refused or cut.
     pub http_refused: Arc<AtomicU64>,
     /// Links refused because there are too many, of nodes and of clients.
@@ -241,6 +246,7 @@ impl Shared {
             snapshot: Mutex::new(snapshot),
             turned_at_ns: AtomicU64::new(env.monotonic_ns()),
             endpoints: Mutex::default(),
+            stripes: Arc::default(),
             http_refused: Arc::default(),
             links_refused: Default::default(),
             links_incompatible: Default::default(),
@@ -278,6 +284,7 @@ impl Shared {
         snapshot.http_refused = self.http_refused.load(Ordering::Relaxed);
         snapshot.links_refused = [0, 1].map(|at: usize| self.links_refused[at].load(Ordering::Relaxed));
         snapshot.links_incompatible = [0, 1].map(|at: usize| self.links_incompatible[at].load(Ordering::Relaxed));
+        (snapshot.stripes, snapshot.striped_frames) = (self.stripes.open(), self.stripes.frames());
         snapshot.ready = self.not_ready().is_none();
         snapshot.lease_left = snapshot.lease_end.saturating_since(self.env.now());
         snapshot.link_health = self.link_health();

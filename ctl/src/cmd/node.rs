@@ -8,7 +8,8 @@ use clap::Args;
 use ringfleet_actor::TypeRegistry;
 use ringfleet_gpu::config::CpuDeviceConfig;
 use ringfleet_gpu::process::GpuConfig;
-use ringfleet_node::{MetricsDetail, NodeConfig, NodeError, NodeOptions};
+use ringfleet_link::{MTU_BYTES_MAX, MTU_BYTES_MIN};
+use ringfleet_node::{MetricsDetail, NodeConfig, NodeError, NodeOptions, Striping};
 use ringfleet_proto::wire::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 use serde::Deserialize;
 
@@ -105,6 +106,13 @@ pub struct NodeArgs {
     /// Maximum concurrent client connections [default: 4096].
     #[arg(long, value_name = "N")]
     pub clients_max: Option<usize>,
+    /// Connections that a busy link to a node or client uses, and sockets that receive on --listen: 1 to 16
+    /// [default: half the cores, at most 8].
+    #[arg(long, value_name = "N")]
+    pub link_connections: Option<u32>,
+    /// Largest UDP payload that links probe for: 1200 to 65507 [default: 8952, or 32768 on a loopback address].
+    #[arg(long, value_name = "BYTES")]
+    pub max_datagram_bytes: Option<u32>,
     /// Maximum active actors per shard [default: 262144].
     #[arg(long, value_name = "N")]
     pub actors_per_shard: Option<u32>,
@@ -141,6 +149,17 @@ fn duration_or_zero(text: &str) -> Result<Duration, String> {
 
 fn duration_or_zero_text<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     duration_or_zero(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
+}
+
+/// Checks the range of a setting, which may come from the file.
+fn within<T>(flag: &str, value: Option<u32>, min: T, max: T) -> CtlResult<Option<T>>
+where
+    T: Copy + PartialOrd + TryFrom<u32> + std::fmt::Display,
+{
+    let Some(value) = value else { return Ok(None) };
+    let checked = T::try_from(value).ok().filter(|value| (min..=max).contains(value));
+    let refuse = || CtlError::usage("reading the settings", format!("{flag} must be {min} to {max}, not {value}"));
+    checked.map(Some).ok_or_else(refuse)
 }
 
 /// Runs until SIGTERM or SIGINT.
@@ -228,6 +247,10 @@ async fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOption
     let mut options = NodeOptions::default();
     options.store =
         crate::node_store::choose(&app.env, flags.store.or(from_file.store).as_deref(), peer.cluster()).await?;
+    let connections = flags.link_connections.or(from_file.link_connections);
+    options.striping = within("--link-connections", connections, 1, Striping::CONNECTIONS_MAX)?.map(Striping::new);
+    let datagram_bytes = flags.max_datagram_bytes.or(from_file.max_datagram_bytes);
+    options.datagram_bytes_max = within("--max-datagram-bytes", datagram_bytes, MTU_BYTES_MIN, MTU_BYTES_MAX)?;
     options.drain_timeout = flags.drain_timeout.or(from_file.drain_timeout);
     options.queue_memory_bytes =
         flags.queue_memory_mib.or(from_file.queue_memory_mib).map(|mib| u64::from(mib.get()) << 20);

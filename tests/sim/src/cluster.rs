@@ -31,7 +31,7 @@ use crate::mutants::Mutant;
 use crate::rng::{Purpose, Rng};
 use crate::scenario::Scenario;
 use crate::world::{End, Process, World, addr_of, client, coordinator, data_dir, name_of, node, role_of};
-use ringfleet_link::{Role, file};
+use ringfleet_link::{Role, Striping, file};
 
 /// Coordinators in use at a time, most.
 pub const STAFF_MAX: u16 = 5;
@@ -147,6 +147,7 @@ pub struct Cluster {
     /// Where versions of the data protocol differ: what each host speaks when it is started next.
     versions: Mutex<BTreeMap<HostId, Versions>>,
     rng: Mutex<Rng>,
+    seed: u64,
 }
 
 impl Cluster {
@@ -177,6 +178,7 @@ impl Cluster {
             drained: AtomicU64::new(0),
             versions: Mutex::new(versions),
             rng: Mutex::new(Rng::new(seed ^ 0x5eed, Purpose::Faults)),
+            seed,
         })
     }
 
@@ -211,6 +213,13 @@ impl Cluster {
     #[must_use]
     pub fn versions_of(&self, host: HostId) -> Versions {
         lock(&self.versions).get(&host).copied().unwrap_or_default()
+    }
+
+    /// How a host spreads its links over connections. Frames are small here, so all but the shortest acknowledgements may take a stripe.
+    fn striping_of(&self, host: HostId) -> Striping {
+        let mut striping = Striping::new([1, 3, 2, 3][(self.seed.wrapping_add(host.0.into()) % 4) as usize]);
+        striping.frame_bytes_min = 64;
+        striping
     }
 
     /// From its next start on a host is of another build, or configured to another newest version.
@@ -483,6 +492,7 @@ impl Cluster {
         };
         let mut options = ringfleet_node::NodeOptions::default();
         options.queue_memory_bytes = Some(self.scenario.queue_budget() * ringfleet_abi::limits::ENVELOPE_BYTES as u64);
+        options.striping = Some(self.striping_of(host));
         if self.scenario.is_durable() {
             options.store = Some(StoreOptions { backend: self.store.backend(host), location: "simulated".to_owned() });
         }
@@ -516,6 +526,6 @@ impl Cluster {
         let coordinators = self.coordinators().map(|host| addr_of(host).to_string()).collect();
         let mut config = ClientConfig::new(coordinators, self.world.authority.of(host));
         config.versions = self.versions_of(host);
-        Client::new(env, config).map_err(|error| error.to_string())
+        Client::with_striping(env, config, self.striping_of(host)).map_err(|error| error.to_string())
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_actor::Message;
-use ringfleet_client::{AskError, CallError, Client, FlushError, Session, TellError};
+use ringfleet_client::{AskError, CallError, Client, FlushError, Session, Tell, TellError};
 use ringfleet_env::Env;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy};
 
@@ -236,8 +236,9 @@ impl Teller {
                 }
             }
             if self.rng.chance(50_000) {
-                asks += 1;
-                self.ask(&env, &session, sink, asks).await;
+                let count = if self.rng.below(2) == 0 { 1 } else { self.rng.between(2, 4) };
+                self.ask(&env, &session, sink, asks + 1..asks + 1 + count).await;
+                asks += count;
             } else {
                 for _ in 0..self.rng.between(1, self.cluster.scenario.burst) {
                     let at = self.rng.index(next.len());
@@ -277,18 +278,35 @@ impl Teller {
         std::future::pending::<()>().await;
     }
 
-    /// C4: an ask ends by its deadline.
-    async fn ask(&mut self, env: &Env, session: &Session, sink: ringfleet_abi::SetId, number: u64) {
+    /// C4: an ask ends by its deadline. Several are one batch.
+    async fn ask(&mut self, env: &Env, session: &Session, set: ringfleet_abi::SetId, numbers: std::ops::Range<u64>) {
         let began_ns = self.cluster.world.core.now_ns();
-        let key = self.rng.below(KEYS);
         let own = u64::from(session.id().0);
-        lock(&self.checks.causes).ask(own, number);
-        let payload = &Read { number, session: own }.to_payload()[..size_of::<Read>()];
-        let answer = session.ask(sink, key, Read::KIND, payload, ASK_LIMIT).await;
+        numbers.clone().for_each(|number| lock(&self.checks.causes).ask(own, number));
+        let payloads: Vec<_> = numbers.clone().map(|number| Read { number, session: own }.to_payload()).collect();
+        let asks: Vec<_> = (payloads.iter())
+            .map(|payload| Tell {
+                set,
+                key: self.rng.below(KEYS),
+                kind: Read::KIND,
+                payload: &payload[..size_of::<Read>()],
+            })
+            .collect();
+        let answers = if let [ask] = asks[..] {
+            vec![session.ask(set, ask.key, ask.kind, ask.payload, ASK_LIMIT).await.map(|reply| reply.message())]
+        } else {
+            self.cluster.counts.op("batches of asks");
+            let replies = session.ask_many(&asks, ASK_LIMIT).await;
+            replies.iter().map(|end| end.map(|reply| reply.message()).map_err(Clone::clone)).collect()
+        };
         let took_ns = self.cluster.world.core.now_ns() - began_ns;
         if took_ns > ASK_LIMIT.as_nanos() as u64 + ASK_GRACE_NS {
             self.cluster.violation(format!("C4: an ask of {ASK_LIMIT:?} ended after {} ms", took_ns / 1_000_000));
         }
+        numbers.zip(answers).for_each(|(number, answer)| self.check_answer(env, (own, number), answer));
+    }
+
+    fn check_answer(&self, env: &Env, (own, number): (u64, u64), answer: Result<Option<Seen>, AskError>) {
         let checked = match &answer {
             Ok(_) => {
                 lock(&self.checks.causes).answer(own, number, env.wall_ms());
@@ -304,8 +322,8 @@ impl Teller {
             self.cluster.violation(violation);
         }
         self.cluster.counts.op(match answer {
-            Ok(reply) if reply.message::<Seen>().is_some() => "asks answered",
-            Ok(_) => return self.cluster.violation("C4: an ask was answered with something else".to_owned()),
+            Ok(Some(_)) => "asks answered",
+            Ok(None) => return self.cluster.violation("C4: an ask was answered with something else".to_owned()),
             Err(AskError::Refused(_)) => "asks refused",
             Err(AskError::Unknown(_)) => "asks unknown",
             Err(AskError::Failed { .. }) => "asks failed",

@@ -60,6 +60,7 @@ fn a_cluster_in_peace_repeats_and_adds_up() {
     let [one, other] = [1, 1].map(|seed| passes(&plan("peace", seed, 4)));
     assert_eq!(one.hash, other.hash);
     assert!(one.ops["told"] > 1_000 && one.ops["asks answered"] > 1, "{:?}", one.ops);
+    assert!(one.ops.contains_key("looks at striped links"), "{:?}", one.ops);
 }
 
 #[test]
@@ -82,6 +83,7 @@ fn connections_that_die_and_devices_that_fail_break_nothing() {
     for (scenario, seconds) in [("links", 25), ("zombies", 15)] {
         let report = passes(&plan(scenario, 1, seconds));
         assert!(report.faults.values().sum::<u64>() >= 8, "{:?}", report.faults);
+        assert!(["looks at striped links", "batches of asks"].iter().all(|op| report.ops.contains_key(op)));
     }
 }
 

@@ -18,6 +18,7 @@ mod messaging;
 mod migration;
 mod operations;
 mod overload;
+mod plane;
 mod redeploy;
 mod released;
 mod roles;
