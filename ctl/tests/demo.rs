@@ -112,6 +112,27 @@ fn the_nexmark_rows_that_a_cluster_publishes_are_those_of_sqlite() {
 }
 
 #[test]
+fn the_nexmark_benchmark_saves_its_events_and_the_rows_of_sqlite() {
+    let home = tempfile::tempdir().expect("a folder");
+    let mut bench = Command::new(BINARY);
+    bench.args(["bench", "nexmark", "--events", &Generator::DEMO_EVENTS.to_string(), "--save", "saved", "-o", "json"]);
+    let output = bench.current_dir(home.path()).env_clear().env("HOME", home.path()).output().expect("it starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let read = |file| std::fs::read_to_string(home.path().join("saved").join(file)).expect("saved");
+    let (events, rows) = (read("events.csv"), read("rows.txt"));
+
+    let mut saved = Results::default();
+    for (query, row) in rows.lines().map(|line| line.split_once('|').expect("a query and its row")) {
+        saved.add(query, row.to_owned());
+    }
+    assert_eq!(saved.difference(&nexmark_in_sqlite()), None);
+    assert_eq!(events.lines().filter(|line| line.split(',').count() == 12).count(), Generator::DEMO_EVENTS);
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(report["rows"], rows.lines().count());
+    assert!(report["cpu_seconds"].as_f64().is_some_and(|seconds| seconds > 0.0), "{report}");
+}
+
+#[test]
 fn a_local_cluster_whose_start_is_interrupted_leaves_no_process_behind() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("dev");

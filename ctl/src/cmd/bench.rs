@@ -32,6 +32,8 @@ pub enum BenchVerb {
     Migrate(super::bench_migrate::MigrateArgs),
     /// Measure checkpoints, the journal and a recovery on temporary local clusters, against volatile sets.
     Durability(super::bench_durability::DurabilityArgs),
+    /// Measure five NEXMark queries on a temporary local cluster, in events per second and per CPU second.
+    Nexmark(super::bench_nexmark::NexmarkArgs),
 }
 
 /// Arguments of `bench device`.

@@ -24,12 +24,12 @@ pub mod graph;
 mod half_way;
 mod input;
 mod leader;
-mod nexmark;
+pub(crate) mod nexmark;
 mod progress;
 mod quiet;
 mod reshape;
 mod stream;
-mod subscriber;
+pub(crate) mod subscriber;
 mod txmon;
 
 use std::path::PathBuf;

@@ -12,6 +12,7 @@ use ringfleet_actors::nexmark::seller::Seller;
 use ringfleet_actors::nexmark::window::{Expected, Window};
 use ringfleet_actors::nexmark::{SETS_YAML, category, seller, serial, window};
 use ringfleet_client::{Session, TellError};
+use ringfleet_env::Env;
 
 use crate::cmd::demo::application::{Application, Stage};
 use crate::cmd::demo::checks::Checks;
@@ -60,7 +61,7 @@ impl Application for Nexmark {
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Streamed> {
         let Stage { env, session, progress, half_way, span_min, .. } = *stage;
-        let rows = subscribe(stage).await?;
+        let rows = subscribe(env, session).await?;
         let (started, total) = (env.now(), self.units());
         let (mut sent, mut watermarks) = (0, 0);
         for pane in panes(&self.events) {
@@ -101,17 +102,19 @@ impl Application for Nexmark {
     }
 }
 
-async fn subscribe(stage: &Stage<'_>) -> CtlResult<Subscriber<Results>> {
+/// Collects the rows of all five queries.
+pub async fn subscribe(env: &Env, session: &Session) -> CtlResult<Subscriber<Results>> {
     let mut rows = Subscriber::<Results>::new();
-    rows.follow(stage, seller::LOCAL_ITEMS, |rows, row| rows.add_local_item(&row.message)).await?;
-    rows.follow(stage, category::AVERAGES, |rows, row| rows.add_average(&row.message)).await?;
-    rows.follow(stage, window::HOT_ITEMS, |rows, row| rows.add_hot_item(&row.message)).await?;
-    rows.follow(stage, window::HIGHEST_BIDS, |rows, row| rows.add_highest_bid(&row.message)).await?;
-    rows.follow(stage, seller::NEW_SELLERS, |rows, row| rows.add_new_seller(&row.message)).await?;
+    rows.follow(env, session, seller::LOCAL_ITEMS, |rows, row| rows.add_local_item(&row.message)).await?;
+    rows.follow(env, session, category::AVERAGES, |rows, row| rows.add_average(&row.message)).await?;
+    rows.follow(env, session, window::HOT_ITEMS, |rows, row| rows.add_hot_item(&row.message)).await?;
+    rows.follow(env, session, window::HIGHEST_BIDS, |rows, row| rows.add_highest_bid(&row.message)).await?;
+    rows.follow(env, session, seller::NEW_SELLERS, |rows, row| rows.add_new_seller(&row.message)).await?;
     Ok(rows)
 }
 
-async fn send(session: &Session, pane: Pane<'_>) -> Result<(), TellError> {
+/// Tells the events of a pane, and then its watermark.
+pub async fn send(session: &Session, pane: Pane<'_>) -> Result<(), TellError> {
     for event in pane.events {
         match event {
             Event::Person(person) => session.tell_to(Seller::at(person.id), person).await?,

@@ -4,15 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringfleet_actor::{AnyMessage, Topic};
-use ringfleet_client::{Event, Published, WhenSlow};
+use ringfleet_client::{Event, Published, Session, WhenSlow};
 use ringfleet_env::{Env, TaskHandle};
 
-use crate::cmd::demo::application::Stage;
 use crate::error::{CtlError, CtlResult, chain};
 
 /// How long subscribing may take, and how long a missing message is waited for after the cluster has become idle.
 const TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Folds the messages of some topics into one value.
 pub struct Subscriber<T> {
@@ -38,12 +37,18 @@ impl<T: Clone + Default + Send + 'static> Subscriber<T> {
     }
 
     /// Passes everything that is published to `topic` from now on to `add`.
-    pub async fn follow<M>(&mut self, stage: &Stage<'_>, topic: Topic<M>, add: fn(&mut T, &Published<M>)) -> CtlResult
+    pub async fn follow<M>(
+        &mut self,
+        env: &Env,
+        session: &Session,
+        topic: Topic<M>,
+        add: fn(&mut T, &Published<M>),
+    ) -> CtlResult
     where
         M: AnyMessage + Send + 'static,
     {
         let topic = topic.name().to_owned();
-        let subscribed = stage.session.subscribe_to::<M>(topic.as_str(), WhenSlow::Backpressure, TIMEOUT).await;
+        let subscribed = session.subscribe_to::<M>(topic.as_str(), WhenSlow::Backpressure, TIMEOUT).await;
         let mut events =
             subscribed.map_err(|error| CtlError::failed(format!("subscribing to {topic}"), chain(&error)))?;
         let received = self.received.clone();
@@ -61,7 +66,7 @@ impl<T: Clone + Default + Send + 'static> Subscriber<T> {
                 }
             }
         };
-        self.tasks.push(stage.env.spawn("subscriber", collect).abort_on_drop());
+        self.tasks.push(env.spawn("subscriber", collect).abort_on_drop());
         Ok(())
     }
 

@@ -51,7 +51,9 @@ impl Application for Txmon {
         let mut published = Subscriber::<BTreeSet<AlertRow>>::new();
         // The publisher is the first page of the case, whose key is the account.
         published
-            .follow(stage, ALERTS, |rows, alert| rows.extend(AlertRow::of(alert.key as u32, &alert.message)))
+            .follow(stage.env, stage.session, ALERTS, |rows, alert| {
+                rows.extend(AlertRow::of(alert.key as u32, &alert.message))
+            })
             .await?;
         Ok((run::watch(self.ledger, stage).await?, published))
     }
