@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   ringfleet_messages_sent_total - ringfleet_agent_client_taken_back_total
-//!     = ringfleet_messages_handled_total + ringfleet_messages_in_flight
+//!     = ringfleet_messages_handled_total + ringfleet_messages_merged_total + ringfleet_messages_in_flight
 //!     + ringfleet_messages_dead_lettered_total + ringfleet_messages_lost_total
 //! ```
 //!
@@ -315,11 +315,14 @@ where
     let labels = &["by", "device", "worker"];
     let sent = page.counter("ringfleet_messages_sent_total", "Messages sent (timers and replies included)", labels)?;
     let handled = page.counter("ringfleet_messages_handled_total", "Messages handled", labels)?;
+    let merged =
+        page.counter("ringfleet_messages_merged_total", "Messages merged into another by a combiner", &labels[1..])?;
     let labels = &["by", "device", "worker", "reason"];
     let dead = page.counter("ringfleet_messages_dead_lettered_total", "Messages dead-lettered", labels)?;
     for ([device, worker], counters) in each() {
         sent.with_label_values(&["actor", &device, &worker]).inc_by(counters.sent);
         handled.with_label_values(&["actor", &device, &worker]).inc_by(counters.handled);
+        merged.with_label_values(&[&device, &worker]).inc_by(counters.merged);
         for reason in DeadReason::ALL {
             let count = counters.dead[*reason as usize];
             dead.with_label_values(&["worker", &device, &worker, reason.name()]).inc_by(count);

@@ -147,6 +147,7 @@ impl Past {
         devices.iter().flatten().for_each(|worker| sum.add(worker));
         let held = i128::from(sum.sent) + i128::from(account.ingress_done + account.timers_restored)
             - i128::from(sum.handled)
+            - i128::from(sum.merged)
             - i128::from(sum.dead_total())
             - i128::from(account.egress_in + account.timers_captured);
         // Less than nothing: the agent has taken messages that the copy does not know to be sent.
@@ -383,20 +384,26 @@ mod tests {
         let ledger = &past.ledger;
         (
             workers.sent + ledger.client_in,
-            workers.handled + workers.dead_total() + ledger.replies_out + ledger.dead_total() + ledger.lost_total(),
+            workers.handled
+                + workers.merged
+                + workers.dead_total()
+                + ledger.replies_out
+                + ledger.dead_total()
+                + ledger.lost_total(),
         )
     }
 
     #[test]
     fn the_sum_of_an_incarnation_that_has_ended_is_exact_also_with_counters_of_a_killed_device_that_are_old() {
-        // 100 messages of clients, of which 90 are done with; their handlers sent 60, of which 20 went out as replies, 10 wait in rings.
+        // 100 messages of clients, of which 90 are done with; their handlers sent 65, of which 5 merged, 20 went out as replies, 10 wait in rings.
         let mut ledger =
             Ledger { client_in: 100, ingress_done: 90, egress_in: 20, replies_out: 20, ..Ledger::default() };
         ledger.lost[LostReason::SenderFenced as usize] = 10;
         let last = WorkerCounters {
             ingress_done: 90,
             ingress_in: 90,
-            sent: 60,
+            sent: 65,
+            merged: 5,
             handled: 120,
             egress_out: 20,
             ring_out: 40,
@@ -410,7 +417,7 @@ mod tests {
             resting,
             "what they say that they hold"
         );
-        assert_eq!(sum(&past), (160, 160));
+        assert_eq!(sum(&past), (165, 165));
 
         // Copies from before most of it was handled, before most of it was sent, and before anything.
         let handled_less = WorkerCounters { handled: 40, ..last };
