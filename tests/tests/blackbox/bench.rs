@@ -39,7 +39,7 @@ fn every_row_of_the_cluster_benchmark_is_checked_and_compared_with_its_baseline(
     assert_eq!(
         names(&rows),
         "quic link tells asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
-         pagerank-serial pagerank quic-latency latency latency"
+         pagerank-serial pagerank pagerank-combined quic-latency latency latency"
     );
     for row in &rows {
         let Some(baseline) = rows.iter().find(|other| other["row"] == row["baseline"]) else { continue };

@@ -20,6 +20,7 @@ use crate::bench::testbed::Testbed;
 use crate::cmd::delete::delete;
 use crate::devices::devices_of_nodes;
 use crate::error::{CtlError, CtlResult, chain};
+use crate::local::LocalConfig;
 use crate::out;
 use clients::Load;
 use pagerank::{Ranking, Shape};
@@ -50,14 +51,14 @@ pub struct ClusterArgs {
     /// Actors in each set.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u32).range(1..=1 << 24))]
     actors: u32,
-    /// Shards of each set, except those of `pagerank`.
+    /// Shards of each set.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     shards: u16,
     /// Clients that tell or ask at the same time.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..=256))]
     clients: u16,
     /// Threads of each client.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..=64))]
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u16).range(1..=64))]
     client_threads: u16,
     /// Messages in one call of `tell_many` or `ask_many`.
     #[arg(long, value_name = "N", default_value_t = 4096, value_parser = value_parser!(u32).range(1..=65_536))]
@@ -189,8 +190,15 @@ impl Bench<'_> {
             }
             Ok(())
         };
-        let nodes = devices.len() as u16;
-        Testbed::run(self.env, |config| (config.nodes, config.devices) = (nodes, devices.to_vec()), measure).await
+        let configure = |config: &mut LocalConfig| {
+            (config.nodes, config.devices) = (devices.len() as u16, devices.to_vec());
+            // A GPU reserves the whole table of a hashed shard, so the default would not fit many shards.
+            let ClusterArgs { actors, shards, .. } = *self.args;
+            let hashed = self.ranking.as_ref().map_or(0, |ranking| ranking.actors_per_shard(shards));
+            let per_shard = hashed.max(actors.div_ceil(shards.into()));
+            config.node_args = vec!["--actors-per-shard".to_owned(), per_shard.to_string()];
+        };
+        Testbed::run(self.env, configure, measure).await
     }
 
     async fn measure(&self, run: Run<'_>, kind: Kind, rate: Option<u32>) -> CtlResult<Measured> {
@@ -206,7 +214,9 @@ impl Bench<'_> {
             }
             (Kind::Short, ..) => actors::short(&run).await,
             (Kind::Long, ..) => actors::long(&run).await,
-            (Kind::Pagerank, _, Some(ranking)) => ranking.on_actors(&run).await,
+            (Kind::Pagerank | Kind::PagerankCombined, _, Some(ranking)) => {
+                ranking.on_actors(&run, kind == Kind::PagerankCombined).await
+            }
             _ => unreachable!("{kind} is not planned on a cluster without its input"),
         }
     }

@@ -8,13 +8,15 @@ use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Rounds, Standing, StandingAsked, Start};
 use ringfleet_actors::graph::tables::Results;
 use ringfleet_actors::graph::vertex::{RankAsked, Ranked};
-use ringfleet_actors::graph::{IDLE, RANK, SETS_YAML, load, serial};
+use ringfleet_actors::graph::{IDLE, RANK, RANK_COMBINED, SETS_YAML, load, serial};
 use ringfleet_client::Session;
 use ringfleet_env::Env;
 
 use super::report::Measured;
 use super::run::{Run, ask_all};
 use super::{ATTEMPT, check, failed};
+use crate::cmd::apply::apply;
+use crate::document;
 use crate::error::{CtlError, CtlResult};
 
 const ROUNDS: u32 = 20;
@@ -45,6 +47,11 @@ impl Ranking {
         Self { expected: serial::results(&graph, ROUNDS), graph }
     }
 
+    /// Room in a hashed shard for its vertices or edge blocks, of which there are fewer than twice as many, with a margin for uneven hashes.
+    pub(super) fn actors_per_shard(&self, shards: u16) -> u32 {
+        (3 * self.graph.vertices() / u32::from(shards) + 256).next_power_of_two()
+    }
+
     fn measured(&self, time: Duration) -> Measured {
         Measured::new(self.graph.edges() * u64::from(ROUNDS), time)
     }
@@ -60,14 +67,19 @@ impl Ranking {
     }
 
     /// Loading the edges is not timed. Every rank must be exact.
-    pub(super) async fn on_actors(&self, run: &Run<'_>) -> CtlResult<Measured> {
-        run.bed.apply_manifests(SETS_YAML).await?;
+    pub(super) async fn on_actors(&self, run: &Run<'_>, combine: bool) -> CtlResult<Measured> {
+        for mut manifest in document::parse("the graph's manifests", SETS_YAML)? {
+            if manifest.set.spec.shards > 1 {
+                manifest.set.spec.shards = run.args.shards;
+            }
+            apply(&run.bed.cluster, manifest.set, &manifest.place, true).await?;
+        }
         let (session, vertices) = (run.bed.session().await?, self.graph.vertices());
         let edges = load::messages(&self.graph).map(|(vertex, edges)| (vertex.into(), edges));
         run.tell_all(&session, VERTICES, edges).await?;
         run.bed.wait_for_final_code().await?;
-        let started = run.env.now();
-        session.tell_to(Rounds::at(0), &Start { vertices, rounds: ROUNDS, what: RANK }).await.map_err(failed)?;
+        let (what, started) = (if combine { RANK_COMBINED } else { RANK }, run.env.now());
+        session.tell_to(Rounds::at(0), &Start { vertices, rounds: ROUNDS, what }).await.map_err(failed)?;
         wait_for_ranks(run, &session).await?;
         let time = run.env.now() - started;
         let found: Vec<Ranked> = ask_all(&session, VERTICES, vertices.into(), &RankAsked {}, run.args.timeout).await?;

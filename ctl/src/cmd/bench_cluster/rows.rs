@@ -37,6 +37,8 @@ pub(super) enum Kind {
     PagerankSerial,
     /// PageRank with an actor per vertex.
     Pagerank,
+    /// The same with a combiner.
+    PagerankCombined,
     /// Round trips on a bare QUIC stream.
     QuicLatency,
     /// Asks at a fixed rate, timed from when each was due.
@@ -67,7 +69,7 @@ impl Kind {
             Self::BankZipf => Some(Self::Bank),
             Self::SumsZipf | Self::SumsCombined => Some(Self::Sums),
             Self::Long => Some(Self::Short),
-            Self::Pagerank => Some(Self::PagerankSerial),
+            Self::Pagerank | Self::PagerankCombined => Some(Self::PagerankSerial),
             Self::Latency => Some(Self::QuicLatency),
             Self::Quic | Self::Bank | Self::Sums | Self::Short | Self::PagerankSerial | Self::QuicLatency => None,
         }
