@@ -127,8 +127,9 @@ impl TypeDescriptor {
                 facts.sent.extend(found.filter(|found| !self.sends.iter().any(|known| known.name == found.name)));
             }
             facts.may_broadcast = program.calls("broadcast");
+            let combiners = self.combiners(&program);
             facts.code_hash = fnv(self.text_hash, &program.without_places().to_bytes());
-            for (kind, combiner) in self.combiners(&program) {
+            for (kind, combiner) in combiners {
                 facts.code_hash = fnv(fnv(facts.code_hash, &kind.to_le_bytes()), &combiner.bits().to_le_bytes());
             }
         }
