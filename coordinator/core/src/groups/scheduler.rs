@@ -7,8 +7,10 @@ use super::GroupCommand;
 use crate::state::ClusterState;
 use std::collections::BTreeMap;
 
-/// How long after a failure the next attempt begins.
+/// The least time between a failure and the next attempt.
 const RETRY_NS: u64 = 1_000_000_000;
+/// A group serves for as long as its last checkpoint took, up to this: the longest that a node pauses for one.
+const MIN_GAP_NS_MAX: u64 = 10 * RETRY_NS;
 /// How long a checkpoint may take. Nodes report their own timeouts long before.
 const CUT_TIMEOUT_NS: u64 = 600 * RETRY_NS;
 
@@ -46,10 +48,13 @@ impl Scheduler {
                 }
                 continue;
             }
-            let is_due = match group.failure {
-                Some(_) => now_ns.saturating_sub(seen.running_ns) >= RETRY_NS,
-                None => age_ns >= u64::from(state.interval_ms(group)) * 1_000_000,
-            };
+            // Without this gap, checkpoints that take longer than the interval would keep the group paused for ever.
+            let gap_ns = now_ns.saturating_sub(seen.running_ns);
+            let is_due = gap_ns >= seen.running_ns.saturating_sub(seen.began_ns).min(MIN_GAP_NS_MAX)
+                && match group.failure {
+                    Some(_) => gap_ns >= RETRY_NS,
+                    None => age_ns >= u64::from(state.interval_ms(group)) * 1_000_000,
+                };
             if (is_due || is_first_look) && !group.cut_wanted {
                 commands.push(GroupCommand::Due { group: name.clone(), after: group.last_cut });
             }

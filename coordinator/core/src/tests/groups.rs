@@ -364,11 +364,15 @@ fn the_leader_keeps_the_interval_retries_failures_and_a_new_one_continues() {
     let failed = GroupEvent::Failed { checkpoint: fleet.group().cut, reason: "disk\nfull".into() };
     fleet.tell(fleet.incarnation(2), failed);
     assert_eq!(fleet.info().problems, ["the last checkpoint failed: n2: disk full"]);
-    assert!(!cuts_at(&mut fleet, 15_900) && cuts_at(&mut fleet, 16_000));
-    assert!(!cuts_at(&mut fleet, 616_000) && fleet.info().problems == ["the last checkpoint failed: it timed out"]);
-    assert!(cuts_at(&mut fleet, 617_000));
+    assert!(!cuts_at(&mut fleet, 19_900) && cuts_at(&mut fleet, 20_000), "the attempt took 5 s");
+    let failed = GroupEvent::Failed { checkpoint: fleet.group().cut, reason: "at once".into() };
+    fleet.tell(fleet.incarnation(2), failed);
+    assert!(!cuts_at(&mut fleet, 20_900) && cuts_at(&mut fleet, 21_000));
+    assert!(!cuts_at(&mut fleet, 621_000) && fleet.info().problems == ["the last checkpoint failed: it timed out"]);
+    assert!(!cuts_at(&mut fleet, 630_900) && cuts_at(&mut fleet, 631_000) && cuts_at(&mut fleet, 639_000));
     fleet.finish_cut(0);
     assert_eq!(fleet.info().problems, [""; 0]);
+    assert!(!cuts_at(&mut fleet, 646_900) && cuts_at(&mut fleet, 647_000), "it serves as long as it may have paused");
 }
 
 #[test]
