@@ -54,6 +54,9 @@ record! {
             /// Its checkpoint store.
             #[serde(default)]
             store: Option<StoreReport>,
+            /// Whether it supports more shards and sets than release d847c48.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            large_clusters: bool,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
         MembersLost {

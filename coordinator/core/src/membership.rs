@@ -105,6 +105,7 @@ impl ClusterState {
         devices: &[DeviceReport],
         types: &[TypeReport],
         store: Option<&StoreReport>,
+        large_clusters: bool,
     ) -> Result<Outcome, Refusal> {
         validate::node_report(name, data_addr, http_addr, devices, types)?;
         store.map_or(Ok(()), validate::store)?;
@@ -116,6 +117,10 @@ impl ClusterState {
             let message =
                 format!("a node `{name}` is alive at {}; stop it, or wait until its lease has ended", member.data_addr);
             return Err(Refusal::new(RefusalCode::NameInUse, message));
+        }
+        if !large_clusters && self.is_large() {
+            let message = format!("the cluster has more shards than node `{name}` supports; upgrade it");
+            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         self.check_build(name, types)?;
         // Also for a node that has been here before: whoever is gone does not count.
@@ -144,8 +149,7 @@ impl ClusterState {
         };
         let mut placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
         placement.profile.store = store.cloned();
-        // The leader lets no older node into a large cluster. In any other, the node's profile will say.
-        placement.profile.large_clusters = self.is_large();
+        placement.profile.large_clusters = large_clusters;
         self.members.insert(
             node,
             Member {

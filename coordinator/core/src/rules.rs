@@ -80,7 +80,7 @@ impl ClusterState {
 
     /// Whether it has more shards, in one set or in all, than nodes of release d847c48 support. Such nodes are not admitted then.
     #[must_use]
-    pub fn is_large(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         self.shards.len() > SHARDS_TOTAL_MAX || self.sets().any(|set| set.document.spec.shards > SHARDS_MAX)
     }
 

@@ -114,8 +114,8 @@ impl ClusterState {
         let outcome = match body {
             CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
             CommandBody::SetRules { rules } => Ok(self.set_rules(*rules)),
-            CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store } => {
-                self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref())
+            CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store, large_clusters } => {
+                self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref(), *large_clusters)
             }
             CommandBody::MembersLost { incarnations } => Ok(self.members_lost(index, incarnations)),
             CommandBody::PlacePending => Ok(self.end_gathering(index)),

@@ -85,10 +85,7 @@ impl Service {
                 Ok(MessageKind::NodeRequest) => {
                     let result = match decode::<NodeRequest>(request) {
                         Ok(request) => match self.admit(caller, request.verb()) {
-                            Ok(()) if previous && matches!(request, NodeRequest::Join { .. }) => {
-                                self.join_of_old_node(caller, request).await
-                            }
-                            Ok(()) => self.node(caller, request).await,
+                            Ok(()) => self.node(caller, request, previous).await,
                             Err(failure) => Err(failure),
                         },
                         Err(e) => Err(Failure::refused(RefusalCode::BadRequest, e.to_string())),

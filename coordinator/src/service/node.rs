@@ -22,7 +22,13 @@ const WATCH_CONFIRM_MS: u32 = 2_000;
 type Answer = Result<NodeAnswer, Failure>;
 
 impl Service {
-    pub(super) async fn node(&self, caller: &Caller, request: NodeRequest) -> Result<Said<NodeAnswer>, Failure> {
+    /// `previous`: the request came in the format of release d847c48.
+    pub(super) async fn node(
+        &self,
+        caller: &Caller,
+        request: NodeRequest,
+        previous: bool,
+    ) -> Result<Said<NodeAnswer>, Failure> {
         // Before anything else: the lease counts from here.
         let received_ns = self.env.monotonic_ns();
         let clock_here = OwnClock::read(&self.env);
@@ -65,7 +71,9 @@ impl Service {
                     );
                     return Err(Failure::refused(RefusalCode::ClockOff, message));
                 }
-                let body = CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store };
+                let large_clusters = !previous;
+                let body =
+                    CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store, large_clusters };
                 self.join(body, deadline).await
             }
             NodeRequest::ReadClock => {
@@ -132,26 +140,6 @@ impl Service {
             }
         };
         answer.map(Said::Answer)
-    }
-
-    /// A join in the format of release d847c48, whose nodes cannot run a large cluster.
-    pub(super) async fn join_of_old_node(
-        &self,
-        caller: &Caller,
-        join: NodeRequest,
-    ) -> Result<Said<NodeAnswer>, Failure> {
-        let check = || {
-            if self.group.leadership().leads && self.group.published().state().is_large() {
-                let message = format!("the cluster has more shards than node `{}` supports; upgrade it", caller.name);
-                return Err(Failure::refused(RefusalCode::LimitExceeded, message));
-            }
-            Ok(())
-        };
-        check()?;
-        let answer = self.node(caller, join).await?;
-        // A large set may have been created meanwhile. The node then never renews its lease, and is declared lost.
-        check()?;
-        Ok(answer)
     }
 
     async fn watch_view(

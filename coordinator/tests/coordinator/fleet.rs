@@ -3,7 +3,7 @@
 
 use crate::memory::{CLUSTER, join, renew};
 use bytes::Bytes;
-use ringfleet_abi::hash::mix64;
+use ringfleet_abi::hash::{fnv1a64, mix64};
 use ringfleet_abi::limits::SET_SHARDS_MAX;
 use ringfleet_abi::{Control, DeviceIndex, Incarnation, NodeId, RouteTarget, ShardId, Status, WorkerIndex};
 use ringfleet_coordinator::config::{CoordinatorConfig, Peer};
@@ -53,16 +53,19 @@ impl Caller {
         decode::<NodeReply>(&self.call(encode(request).unwrap()).await).unwrap().into()
     }
 
-    async fn admin(&self, verb: AdminVerb) -> Result<AdminAnswer, Failure> {
-        let request = encode(&AdminRequest { operation: 0, deadline_ms: DEADLINE_MS, verb }).unwrap();
-        decode::<AdminReply>(&self.call(request).await).unwrap().into()
+    async fn clock(&self) -> Result<ClockSample, Failure> {
+        let NodeAnswer::Clock(reading) = self.node(&NodeRequest::ReadClock).await? else { panic!() };
+        let (coordinator, base_ms) = (reading.coordinator, reading.base_ms);
+        Ok(ClockSample { coordinator, number: 0, offset_ms: 0, error_ms: 1, base_ms })
     }
 
     async fn apply(&self, name: &str, shards: u16) -> Result<AdminAnswer, Failure> {
         let mut document = ActorSet::new(name, "t");
         document.spec.shards = shards;
         document.spec.keys = Keys::Dense { count: u64::from(shards) * 1_000_000 };
-        self.admin(AdminVerb::Apply { document }).await
+        let operation = u128::from(fnv1a64(name.as_bytes())) << 16 | u128::from(shards);
+        let request = AdminRequest { operation, deadline_ms: DEADLINE_MS, verb: AdminVerb::Apply { document } };
+        decode::<AdminReply>(&self.call(encode(&request).unwrap()).await).unwrap().into()
     }
 }
 
@@ -127,9 +130,7 @@ impl Cluster {
     async fn join(&self, name: &str) -> Node {
         let caller = self.connect(Role::Node, name).await;
         let attempt = async || loop {
-            let NodeAnswer::Clock(reading) = caller.node(&NodeRequest::ReadClock).await? else { panic!() };
-            let (coordinator, base_ms) = (reading.coordinator, reading.base_ms);
-            let clock = ClockSample { coordinator, number: 0, offset_ms: 0, error_ms: 1, base_ms };
+            let clock = caller.clock().await?;
             if let NodeAnswer::Joined(joined) = caller.node(&join_request(name, Some(clock))).await? {
                 return Ok(joined);
             }
@@ -284,8 +285,14 @@ fn full_load_one_set_runs_on_512_gpus_and_every_worker_has_a_shard() {
 
         // A node of release d847c48 is told why it cannot join.
         let old = cluster.connect(Role::Node, "old").await;
-        let request = to_previous(&encode(&join_request("old", None)).unwrap()).unwrap();
-        let Ok(NodeReply::Failed(failure)) = decode(&old.call(request).await) else { panic!("it was not refused") };
+        let failure = loop {
+            let request = encode(&join_request("old", Some(old.clock().await.unwrap()))).unwrap();
+            match decode(&old.call(to_previous(&request).unwrap()).await).unwrap() {
+                NodeReply::Answer(NodeAnswer::Clock(_)) => {}
+                NodeReply::Failed(failure) => break failure,
+                other => panic!("{other:?}"),
+            }
+        };
         assert!(failure.to_string().contains("more shards than node `old` supports; upgrade it"), "{failure}");
 
         // The view still fits into a reply after any history, when no two shards look alike.
@@ -303,14 +310,14 @@ fn full_load_one_set_runs_on_512_gpus_and_every_worker_has_a_shard() {
 
 #[test]
 #[ignore = "full tier: load"]
-fn full_load_512_sets_of_the_default_size_run_on_gpus() {
+fn full_load_128_sets_run_on_gpus() {
     with_fleet(async |cluster, operator, mut nodes| {
-        for at in 0..512 {
-            operator.apply(&format!("s{at}"), ringfleet_abi::limits::SHARDS_DEFAULT).await.unwrap();
+        for at in 0..128 {
+            operator.apply(&format!("s{at}"), 1024).await.unwrap();
         }
         let view = follow(&cluster.env, &mut nodes, None).await;
-        let all: Vec<u16> = (1..=512).collect();
-        assert_eq!((view.sets.len(), spread(&view, &all, worker)), (512, (67_072, [1, 2].into())));
+        let all: Vec<u16> = (1..=128).collect();
+        assert_eq!((view.sets.len(), spread(&view, &all, worker)), (128, (67_072, [1, 2].into())));
         assert!(nodes.iter().all(|node| node.routed == CLUSTER_SHARDS_MAX), "every GPU can send to every set");
     });
 }

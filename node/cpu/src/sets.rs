@@ -100,6 +100,8 @@ pub(crate) struct SetTable {
     /// Open addressing over a power of two, at most half full: tag and set; tag 0 is empty (no name has it).
     tags: Vec<(u32, u16)>,
     max_sends: u32,
+    /// The shards of the largest set.
+    pub(crate) shards_most: usize,
     /// Entries of the next route table.
     pending: Vec<(ShardId, RouteTarget)>,
 }
@@ -227,6 +229,7 @@ impl SetTable {
     }
 
     fn index(&mut self) {
+        self.shards_most = self.entries.iter().flatten().map(|entry| entry.routes.len()).max().unwrap_or(0);
         // A handling that fails sends nothing but its escalation.
         let sends = |entry: &SetEntry| Some(entry.ty?.max_sends.max(u32::from(entry.restart.parent != 0)));
         self.max_sends = self.entries.iter().flatten().filter_map(|entry| sends(entry)).max().unwrap_or(0);

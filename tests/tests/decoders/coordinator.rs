@@ -32,6 +32,7 @@ fn commands() -> Vec<Command> {
         http_addr: "127.0.0.1:7401".into(),
         devices,
         store: None,
+        large_clusters: false,
         types: vec![type_report()],
     };
     let mut document = ActorSet::new("flights.carrier", "flights.carrier");

@@ -47,6 +47,7 @@ pub fn join_body(name: &str, boot: u128, workers: &[u16], types: Vec<TypeReport>
         http_addr: format!("{name}.test:7001"),
         devices: devices(workers),
         store: None,
+        large_clusters: false,
         types,
     }
 }

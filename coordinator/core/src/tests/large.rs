@@ -74,5 +74,12 @@ fn more_shards_than_the_first_release_supports_need_new_rules_and_new_nodes() {
     assert!(!fleet.cluster.state.is_large());
     assert!(matches!(fleet.apply("wide", 4097, ""), Outcome::Set { .. }));
     assert!(fleet.cluster.state.is_large() && pending(&fleet, "wide") == 0);
+    let mut join = join_body("n3", 1, &[1], both_types());
+    assert!(refusal(fleet.cluster.plain(join.clone())).1.ends_with("than node `n3` supports; upgrade it"));
+    if let CommandBody::Join { large_clusters, .. } = &mut join {
+        *large_clusters = true;
+    }
+    assert!(matches!(fleet.cluster.plain(join), Outcome::Joined { .. }));
+    assert!(matches!(fleet.apply("more", 4097, ""), Outcome::Set { .. }), "its join is enough, without a profile");
     assert_eq!(refusal(fleet.apply("wider", u16::MAX, "")).1, "spec.shards is 65535; it must be 1 to 65534");
 }

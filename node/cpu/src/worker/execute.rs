@@ -5,7 +5,7 @@ use std::slice;
 use std::sync::atomic::Ordering;
 
 use ringfleet_abi::envelope::FLAGS_SHIFT;
-use ringfleet_abi::limits::{BROADCAST_SLOTS_MAX, MESSAGE_SLOTS_MAX};
+use ringfleet_abi::limits::BROADCAST_SLOTS_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
     Combiner, Consumer, DeadReason, Draws, Envelope, Failure, Flags, Hlc, RestartMode, SetId, Verdict,
@@ -342,7 +342,7 @@ impl Core {
             return fault != Fault::BadMessage || envelope.is_child_failed();
         }
         let (sends, slots) = (self.sends.len(), self.sends.slots());
-        if slots > MESSAGE_SLOTS_MAX && self.broadcast_slots() > BROADCAST_SLOTS_MAX {
+        if slots * self.sets.shards_most > BROADCAST_SLOTS_MAX && self.broadcast_slots() > BROADCAST_SLOTS_MAX {
             header.set_hlc(hlc);
             self.fail(envelope, slot, ty, origin, Fault::TooManySends, 0);
             return true;

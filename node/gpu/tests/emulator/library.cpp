@@ -419,8 +419,9 @@ int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsi
     std::thread([=, function = *function, kernel = function->pack(arguments)] {
         std::atomic<unsigned> next(0);
         const auto run = [&] {
+            // The last block first: it is the router, which the host waits for.
             for (unsigned at; (at = next++) < blocks;)
-                function.run(kernel, {at, 0, 0}, {blocks, 1, 1}, {threads, 1, 1});
+                function.run(kernel, {blocks - 1 - at, 0, 0}, {blocks, 1, 1}, {threads, 1, 1});
         };
         std::vector<std::thread> all;
         for (unsigned at = 0; at < multiprocessors() && at < blocks; at++) all.emplace_back(run);
