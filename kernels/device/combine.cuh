@@ -6,6 +6,8 @@
 //
 // C3. A merged message moves up to the entry's position, so it must not follow an unmerged one of the same sender. A sender that sends past a
 // claimed entry therefore bars itself from it for the rest of the batch, in a Bloom filter. A false positive only prevents a merge.
+// When a shard migrates, the agent finds what it sent by the sender's key, and a merged message has only one. So messages that may reach
+// the agent merge only within their sender's shard.
 //
 // A kernel has all this only if one of its types sends a message with a combiner, and only such types run it.
 #pragma once
@@ -24,9 +26,17 @@ struct CombineKey {
     u32 entry, mark;
 };
 
+// Only senders with the same scope merge: their shard on the way to the agent, else 0.
+RF_FN u32 scope_of(u32 ring, const SetEntry &own, u64 sender) {
+    u32 shard = 0;
+    if (ring == EGRESS || ring == HELD) shard_of(own, sender, own.dense ? 0 : mix64(sender), shard);
+    return shard;
+}
+
 // Each worker hashes differently, so two hot targets collide in few of them.
-RF_FN CombineKey combine_key(u32 me, const Envelope &e) {
-    const u64 hash = mix64(e.to_key ^ ((u64)e.to_set << 48 | (u64)e.from_set << 32) ^ (u64)me * 0x9e3779b97f4a7c15ull);
+RF_FN CombineKey combine_key(u32 me, const Envelope &e, u32 scope) {
+    const u64 salt = (u64)(scope << 16 | me) * 0x9e3779b97f4a7c15ull;
+    const u64 hash = mix64(e.to_key ^ ((u64)e.to_set << 48 | (u64)e.from_set << 32) ^ salt);
     return {(u32)hash & (COMBINE_SLOTS - 1), (u32)(hash >> 32) & ~PHASE_MASK};
 }
 
@@ -127,7 +137,8 @@ template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgo
             return NONE;
         }
         const u32 combiner = flags_of(e) == 0 && e.to_set != RINGFLEET_SET_CLIENT ? A::combiner_of(e.kind) : 0;
-        const CombineKey key = combine_key(me, e);
+        const u32 scope = scope_of(ring, own, e.from_key);
+        const CombineKey key = combine_key(me, e, scope);
         if (combiner != 0) {
             const bool claimed = mark_or_claim(s, key);
             if (claimed) {
@@ -148,7 +159,8 @@ template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgo
             if (state == (key.mark | OPEN)) {
                 fence_block();
                 const bool barred = is_barred(s, e.from_key, key.entry) || (A::BROADCASTS && is_barred(s, e.from_key, EVERY_ENTRY));
-                if (!barred && merge_into(s.combined[key.entry], e, combiner)) {
+                Envelope &into = s.combined[key.entry];
+                if (!barred && scope_of(ring, own, into.from_key) == scope && merge_into(into, e, combiner)) {
                     count(s, RF_COUNTER(merged));
                     return NONE;
                 }
@@ -164,8 +176,10 @@ template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgo
 // After send_long() of a send of type A.
 template <class A> RF_FN void bar_after_long(const Params &p, Shared &s, u32 me, Outgoing &o, u32 own_set, const SetEntry &own) {
     if constexpr (A::COMBINES) {
-        if (is_broadcast(o.envelope.bits)) bar(s, o.envelope.from_key, EVERY_ENTRY);
-        else if (ring_of(p, s, o, own_set, own) < NO_RECORD) bar_if_claimed(s, o.envelope, combine_key(me, o.envelope));
+        const Envelope &e = o.envelope;
+        if (is_broadcast(e.bits)) return bar(s, e.from_key, EVERY_ENTRY);
+        const u32 ring = ring_of(p, s, o, own_set, own);
+        if (ring < NO_RECORD) bar_if_claimed(s, e, combine_key(me, e, scope_of(ring, own, e.from_key)));
     }
 }
 

@@ -3,12 +3,15 @@
 //! A message that may merge is buffered until the batch ends, so nothing is buffered when a worker publishes, takes a control command or
 //! sleeps. Any other message from the same set to the same actor flushes it first, and a broadcast flushes all, so each sender's order holds.
 //! A buffered message is charged to the spill, where it may end up.
+//!
+//! When a shard migrates, the agent finds what it sent by the sender's key, and a merged message has only one. So messages that may reach the
+//! agent merge only within their sender's shard.
 
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{Combiner, Envelope};
 
 use super::Outbox;
-use crate::sets::SetTable;
+use crate::sets::{LANE_HOLD, SetTable};
 
 /// Buckets of the table, and the most messages that it buffers. A collision flushes the older message.
 const BUCKETS: usize = 4096;
@@ -17,10 +20,19 @@ const BUCKETS: usize = 4096;
 #[derive(Debug, Default)]
 pub(super) struct CombineBuffer {
     messages: Vec<Envelope>,
-    /// The bucket and the combiner of each message. The combiner of a flushed one is [`Combiner::NONE`].
-    entries: Vec<(u16, Combiner)>,
+    /// One for each message.
+    entries: Vec<Entry>,
     /// By bucket, a position in `entries`. It is never cleared: it is valid if the entry there has this bucket.
     positions: Vec<u16>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Entry {
+    bucket: u16,
+    /// See [`Outbox::scope_of`].
+    scope: u16,
+    /// [`Combiner::NONE`] once the message is flushed.
+    combiner: Combiner,
 }
 
 impl CombineBuffer {
@@ -32,35 +44,48 @@ impl CombineBuffer {
     #[inline]
     fn find(&self, bucket: u16) -> Option<usize> {
         let at = usize::from(*self.positions.get(usize::from(bucket))?);
-        (self.entries.get(at)?.0 == bucket).then_some(at)
+        (self.entries.get(at)?.bucket == bucket).then_some(at)
     }
 
     #[inline]
-    fn push(&mut self, bucket: u16, combiner: Combiner, envelope: &Envelope) {
+    fn push(&mut self, entry: Entry, envelope: &Envelope) {
         if self.positions.is_empty() {
             self.positions = vec![0; BUCKETS];
         }
-        self.positions[usize::from(bucket)] = self.entries.len() as u16;
-        self.entries.push((bucket, combiner));
+        self.positions[usize::from(entry.bucket)] = self.entries.len() as u16;
+        self.entries.push(entry);
         self.messages.push(*envelope);
     }
 }
 
 #[inline]
-fn bucket_of(envelope: &Envelope) -> u16 {
+fn bucket_of(envelope: &Envelope, scope: u16) -> u16 {
     let sets = u64::from(envelope.to_set) << 48 | u64::from(envelope.from_set) << 32;
-    (mix64(envelope.to_key ^ sets) % BUCKETS as u64) as u16
+    (mix64(envelope.to_key ^ sets ^ u64::from(scope).wrapping_mul(0x9E37_79B9_7F4A_7C15)) % BUCKETS as u64) as u16
 }
 
 impl Outbox {
+    /// Only senders with the same scope merge: their shard on the way to the agent, else 0.
+    #[inline]
+    fn scope_of(&self, sets: &SetTable, envelope: &Envelope) -> u16 {
+        let locate = |set, key| sets.get(set).and_then(|entry| Some((entry, entry.map.shard_of(key)?.0)));
+        match locate(envelope.to_set, envelope.to_key).map(|(entry, shard)| entry.routes[usize::from(shard)]) {
+            Some(lane) if lane == self.egress || lane == LANE_HOLD => {
+                locate(envelope.from_set, envelope.from_key).map_or(0, |(_, shard)| shard)
+            }
+            _ => 0,
+        }
+    }
+
     /// Merges or buffers a message that has a combiner. Sends any other behind what is buffered for its target.
     #[inline]
     pub(super) fn combine(&mut self, sets: &SetTable, envelope: &Envelope, combiner: Combiner) {
-        let bucket = bucket_of(envelope);
-        let found = self.combined.find(bucket);
+        let scope = self.scope_of(sets, envelope);
+        let entry = Entry { bucket: bucket_of(envelope, scope), scope, combiner };
+        let found = self.combined.find(entry.bucket);
         if let Some(at) = found {
             let buffered = &mut self.combined.messages[at];
-            if self.combined.entries[at].1 == combiner && combiner.merge(buffered, envelope) {
+            if self.combined.entries[at] == entry && combiner.merge(buffered, envelope) {
                 self.counters.merged += 1;
                 return;
             }
@@ -73,8 +98,8 @@ impl Outbox {
         }
         self.spill_used += 1;
         match found {
-            Some(at) => (self.combined.entries[at].1, self.combined.messages[at]) = (combiner, *envelope),
-            None => self.combined.push(bucket, combiner, envelope),
+            Some(at) => (self.combined.entries[at], self.combined.messages[at]) = (entry, *envelope),
+            None => self.combined.push(entry, envelope),
         }
     }
 
@@ -89,7 +114,7 @@ impl Outbox {
 
     #[inline]
     fn flush_entry(&mut self, sets: &SetTable, at: usize) {
-        if std::mem::take(&mut self.combined.entries[at].1).is_some() {
+        if std::mem::take(&mut self.combined.entries[at].combiner).is_some() {
             self.spill_used -= 1;
             let envelope = self.combined.messages[at];
             self.send(sets, &envelope);

@@ -232,6 +232,30 @@ fn a_merged_message_neither_overtakes_nor_is_overtaken_by_another_of_its_sender(
     }
 }
 
+/// A migration recalls a shard's messages by their sender, so none may hold a part of another shard's.
+#[test]
+fn messages_for_the_agent_merge_only_within_their_senders_shard() {
+    for mut rig in rigs() {
+        // The first worker has the keys from 0 and from 20. The senders of each shard have their own count.
+        let set = rig.deploy("test.merger", KeySpace::Dense { count: 40 }, 4, 10);
+        let script = |at: u64| set.tell(at / 2 + at % 2 * 20, &Script { to: 10, steps: [at % 2; 3] });
+        let slots: Vec<_> = (0..20).flat_map(script).collect();
+        for (round, target) in [(1, RouteTarget::Egress), (2, RouteTarget::Hold)] {
+            route(&mut rig, set, target);
+            rig.push(&slots);
+            rig.counts("the scripts", |total| total.handled == 20 * round);
+            route(&mut rig, set, RouteTarget::Egress);
+            let (out, mut counts) = (rig.run(&[], 0), [0; 2]);
+            for slot in &out {
+                let (of, shard) = (Counts::from_envelope(slot).expect("counts").of, (slot.from_key / 20) as usize);
+                assert_eq!(of[1 - shard], 0, "C3: {target:?}");
+                counts[shard] += of[shard];
+            }
+            assert!(counts == [30, 30] && out.len() < 60, "{counts:?} in {} messages", out.len());
+        }
+    }
+}
+
 #[test]
 fn client_messages_answers_publishes_timers_and_traced_messages_never_merge() {
     for mut rig in rigs() {
@@ -279,6 +303,7 @@ fn full_emulator_combiners_on_one_and_two_gpus() {
     let tests = [
         "merged_messages_carry_every_value_and_the_latest_timestamp_and_never_overflow",
         "a_merged_message_neither_overtakes_nor_is_overtaken_by_another_of_its_sender",
+        "messages_for_the_agent_merge_only_within_their_senders_shard",
         "client_messages_answers_publishes_timers_and_traced_messages_never_merge",
         "zipf_sums_are_exact_and_a_combiner_merges_a_large_part_of_them",
     ];
