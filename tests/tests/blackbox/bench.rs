@@ -31,18 +31,13 @@ fn assert_ratio(ratio: &Value, of: &Value, to: &Value) {
     assert!((ratio.as_f64().unwrap() / expected - 1.0).abs() < 1e-9, "{ratio} is not {of} / {to}");
 }
 
-#[test]
-fn every_row_of_the_cluster_benchmark_is_checked_and_compared_with_its_baseline() {
-    let output = bench("--duration 100ms --clients 2 --rate 200,1000");
+/// Every row must pass its check, and have the ratio to its baseline.
+fn checked_rows(arguments: &str) -> Vec<Value> {
+    let output = bench(arguments);
     let rows = rows(&output);
     assert!(output.status.success() && rows.iter().all(|row| row["check"] == "ok"), "{rows:#?}");
-    assert_eq!(
-        names(&rows),
-        "quic link tells asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
-         pagerank-serial pagerank pagerank-combined quic-latency latency latency"
-    );
-    for row in &rows {
-        let Some(baseline) = rows.iter().find(|other| other["row"] == row["baseline"]) else { continue };
+    for row in rows.iter().filter(|row| !row["baseline"].is_null()) {
+        let baseline = rows.iter().find(|other| other["row"] == row["baseline"]).unwrap();
         let figure = match row["row"].as_str().unwrap() {
             "latency" => "p50_us",
             "long" => "bytes_per_second",
@@ -50,6 +45,25 @@ fn every_row_of_the_cluster_benchmark_is_checked_and_compared_with_its_baseline(
         };
         assert_ratio(&row["ratio"], &row[figure], &baseline[figure]);
     }
+    rows
+}
+
+#[test]
+fn chosen_rows_are_checked_and_compared_with_their_baselines() {
+    let rows = checked_rows("--duration 100ms --clients 2 --rate 200 --rows latency,batched-asks,link");
+    assert_eq!(names(&rows), "quic link tells batched-asks quic-latency latency");
+    assert_eq!([&rows[5]["offered_per_second"], &rows[5]["count"]], [200, 20]);
+}
+
+#[test]
+#[ignore = "full tier: load"]
+fn full_load_every_row_is_measured_by_default() {
+    let rows = checked_rows("--duration 100ms --rate 200,1000");
+    assert_eq!(
+        names(&rows),
+        "quic link tells asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
+         pagerank-serial pagerank pagerank-combined quic-latency latency latency"
+    );
     let counts = |name: &str| rows.iter().filter(|row| row["row"] == name).map(|row| &row["count"]).collect::<Vec<_>>();
     assert_eq!(counts("latency"), [20, 100]);
     assert_eq!(counts("pagerank"), [300 * 20]);
@@ -70,7 +84,7 @@ fn bad_devices_are_refused_before_anything_is_measured() {
 
 #[test]
 #[ignore = "full tier: load"]
-fn full_load_chosen_rows_bring_their_baselines_and_are_repeated_on_other_devices() {
+fn full_load_rows_are_repeated_on_other_devices() {
     let output = bench("--duration 100ms --rows long --devices process:cpu:2 --against cpu:1");
     let rows = rows(&output);
     assert!(output.status.success(), "{rows:#?}");
