@@ -17,14 +17,16 @@ use crate::common::{LONG, ca, day, run};
 
 const HELLO: &[u8] = b"hello";
 
+/// A connection that has joined a link, and its first frame.
+type Joined = (Connection, Vec<u8>);
+
 /// A listener that treats connections as a node does.
 struct Server {
     env: Env,
     ca: ClusterCa,
     addr: SocketAddr,
     links: mpsc::UnboundedReceiver<(Connection, StripedLanes)>,
-    /// The connections that have joined a link, with their first frames.
-    joined: Arc<Mutex<Vec<(Connection, Vec<u8>)>>>,
+    joined: Arc<Mutex<Vec<Joined>>>,
     counters: Arc<StripeCounters>,
     _task: TaskHandle,
 }
@@ -130,7 +132,7 @@ fn a_busy_link_gets_the_connections_that_both_ends_allow_and_keeps_the_order_of_
             carry(&mut far.answers_out, &mut near.answers_in, 300),
         );
         assert!(server.counters.frames() >= 24, "{} frames took a stripe", server.counters.frames());
-        let ports = |joined: &[(Connection, _)]| joined.iter().map(|(one, _)| one.remote_addr().port()).collect();
+        let ports = |joined: &[Joined]| joined.iter().map(|(one, _)| one.remote_addr().port()).collect();
         let ports: std::collections::BTreeSet<u16> = ports(&server.joined.lock().unwrap());
         assert_eq!((server.counters.open(), ports.len()), (3, 3), "each has a socket of its own");
         drop(near);
