@@ -155,13 +155,13 @@ fn a_long_message_is_acknowledged_rejected_and_refused_as_a_whole() {
         let broken = [&blob(1)[..2], &blob(1)[15..]].concat();
         let out = rig.run(&[unknown, broken, set.tell(1, &note(2))].concat(), 2);
         assert_eq!(verdicts(&out, base), [0, 3, 4, 5].map(|at| (Verdict::BadMessage, at)));
-        assert_eq!(rig.device.total().dead[DeadReason::BadMessage as usize], 6);
+        rig.counts("6 bad slots", |total| total.dead[DeadReason::BadMessage as usize] == 6);
 
         let (base, behind) =
             (rig.pushed, [blob(1), set.broadcast(&note(3)), set.operation(1, OPERATION_INSPECT)].concat());
         let refusals = verdicts(&rig.run(&[blob(2), behind].concat(), 0), base);
         assert_eq!(refusals, [(Verdict::ShardFull, 0), (Verdict::Busy, 16), (Verdict::Busy, 32), (Verdict::Busy, 34)]);
-        assert_eq!(rig.device.total().refused, 35);
+        rig.counts("35 refused slots", |total| total.refused == 35);
         // A gate marker behind a broadcast does not open the gate before it.
         let (base, marker) = (rig.pushed, vec![Envelope::gate_marker(set.shard(0))]);
         let out = rig.run(&[set.broadcast(&note(3)), marker, set.broadcast(&note(4))].concat(), 4);
@@ -172,7 +172,7 @@ fn a_long_message_is_acknowledged_rejected_and_refused_as_a_whole() {
         let base = rig.pushed;
         let out = rig.run(&[blob(1), set.broadcast(&note(5))].concat(), 0);
         assert_eq!(verdicts(&out, base), [(Verdict::NotResident, 0), (Verdict::NotResident, 16)]);
-        assert_eq!(rig.device.total().dead[DeadReason::NotResident as usize], 18);
+        rig.counts("18 slots without a shard", |total| total.dead[DeadReason::NotResident as usize] == 18);
     }
 }
 
