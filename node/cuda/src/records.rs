@@ -24,6 +24,7 @@ use ringfleet_device::image::{Actor, Builder, Contents, Image, PendingTimer, Sch
 // As in `device/keys.cuh`; a test compares them.
 const RECORD_STOPPED: u64 = 1 << 62;
 const FREE: u64 = 0;
+const LEFT: u64 = 1;
 const APART: usize = 2;
 const KEY_GROUP: usize = 4;
 const PROBED_MAX: usize = 128;
@@ -34,6 +35,8 @@ const UNIT_WORDS: usize = RECORD_UNIT_BYTES as usize / 8;
 const HEADER_WORDS: usize = RECORD_HEADER_BYTES as usize / 8;
 /// Words of records that are copied at once, 1 MiB: controls and peers are served in between. They wait while a whole image is sorted or checked.
 const PIECE_WORDS: usize = 128 << 10;
+/// Unused records of up to 32 KiB are copied with their neighbours, which is cheaper than another copy.
+const GAP_WORDS: usize = 4 << 10;
 
 /// Where the records of a shard are, and what they look like.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +81,12 @@ impl Records {
         from..end.min(from + PIECE_WORDS / self.record_words())
     }
 
+    /// The key words of a piece, if it consists of places of a hashed table.
+    fn key_words(&self, gpu: &Resident, piece: &Range<usize>) -> Result<Option<Vec<u64>>, CudaError> {
+        let has_words = self.is_hashed() && piece.start < self.capacity;
+        has_words.then(|| self.read(gpu, self.key_word_at(piece.start), piece.len())).transpose()
+    }
+
     /// The size of the shard in GPU memory.
     pub(super) fn bytes(&self) -> u64 {
         8 * if self.is_hashed() { self.key_word_at(self.capacity) } else { self.head_at() } as u64
@@ -96,6 +105,18 @@ impl Records {
     fn write(&self, gpu: &Resident, word: usize, words: &[u64]) -> Result<(), CudaError> {
         gpu.memory.arena.write(self.offset(word), words, &gpu.copy)
     }
+}
+
+/// Ranges that cover these ascending places. A hashed table is mostly empty, so a transfer copies only the records that are in use.
+fn spans(places: impl Iterator<Item = usize>, record_words: usize) -> Vec<Range<usize>> {
+    let mut spans: Vec<Range<usize>> = Vec::new();
+    for place in places {
+        match spans.last_mut() {
+            Some(last) if place <= last.end + GAP_WORDS / record_words => last.end = place + 1,
+            _ => spans.push(place..place + 1),
+        }
+    }
+    spans
 }
 
 /// Makes the image of a shard.
@@ -123,20 +144,24 @@ impl Reader {
     pub(super) fn step(&mut self, gpu: &Resident) -> Result<bool, CudaError> {
         let records = self.records;
         let (piece, each) = (records.piece(self.next), records.record_words());
-        let keys: Vec<ActorKey> = match records.schema.first_key() {
-            Some(first) => piece.clone().map(|at| first.wrapping_add(at as u64)).collect(),
-            None if piece.start < records.capacity => {
-                records.read(gpu, records.key_word_at(piece.start), piece.len())?.iter().map(|word| !word).collect()
+        if let Some(key_words) = records.key_words(gpu, &piece)? {
+            // The stamps of the other places are covered by the table's head.
+            for span in spans((0..piece.len()).filter(|&at| key_words[at] > LEFT), each) {
+                let words = records.read(gpu, (piece.start + span.start) * each, span.len() * each)?;
+                for (word, record) in key_words[span].iter().zip(words.chunks_exact(each)).filter(|it| *it.0 > LEFT) {
+                    self.take(!word, record);
+                }
             }
-            None => {
+        } else {
+            if records.is_hashed() {
                 let given_back = records.read(gpu, records.head_at(), HEADER_WORDS)?;
                 self.image.raise_floor(given_back[1] & !RECORD_STOPPED);
-                (0..APART as u64).map(|word| !word).collect()
             }
-        };
-        let words = records.read(gpu, piece.start * each, piece.len() * each)?;
-        for (key, record) in keys.into_iter().zip(words.chunks_exact(each)) {
-            self.take(key, record);
+            let words = records.read(gpu, piece.start * each, piece.len() * each)?;
+            for (at, record) in piece.clone().zip(words.chunks_exact(each)) {
+                let apart = || !((at - records.capacity) as u64);
+                self.take(records.schema.first_key().map_or_else(apart, |first| first.wrapping_add(at as u64)), record);
+            }
         }
         self.next = piece.end;
         Ok(piece.end == records.count())
@@ -199,13 +224,36 @@ impl Writer {
     /// Writes one piece; says whether it was the last.
     pub(super) fn step(&mut self, gpu: &Resident) -> Result<bool, CudaError> {
         let records = self.records;
-        let (piece, each, state) = (records.piece(self.next), records.record_words(), records.state());
+        let piece = records.piece(self.next);
+        if let Some(mut key_words) = records.key_words(gpu, &piece)? {
+            // Free places have dormant records already, and take their stamp from the table's head.
+            for &(place, _) in &self.places[self.numbers_in(&piece)] {
+                key_words[place as usize - piece.start] = LEFT;
+            }
+            let changed = piece.clone().filter(|at| key_words[at - piece.start] != FREE);
+            spans(changed, records.record_words()).into_iter().try_for_each(|span| self.write(gpu, span))?;
+        } else {
+            self.write(gpu, piece.clone())?;
+        }
+        self.next = piece.end;
+        Ok(piece.end == records.count())
+    }
+
+    /// The part of `places` that lies in a range of records.
+    fn numbers_in(&self, records: &Range<usize>) -> Range<usize> {
+        let below = |at: usize| self.places.partition_point(|it| (it.0 as usize) < at);
+        below(records.start)..below(records.end)
+    }
+
+    fn write(&self, gpu: &Resident, piece: Range<usize>) -> Result<(), CudaError> {
+        let records = self.records;
+        let (each, state) = (records.record_words(), records.state());
         // C6: whoever is activated here begins above the actors that stopped elsewhere.
         let vacant = self.contents.floor() | RECORD_STOPPED;
         let (mut words, mut key_words) = (vec![0; piece.len() * each], vec![FREE; piece.len()]);
         words.chunks_exact_mut(each).for_each(|record| record[1] = vacant);
-        let [first, end] = [piece.start, piece.end].map(|at| self.places.partition_point(|it| (it.0 as usize) < at));
-        for &(place, number) in &self.places[first..end] {
+        let numbers = self.numbers_in(&piece);
+        for &(place, number) in &self.places[numbers.clone()] {
             let (at, (actor, saved)) = (place as usize - piece.start, self.contents.actor(number));
             let record = &mut words[at * each..][..each];
             let generation = actor.failure().map_or(GENERATION, Failure::pack);
@@ -217,13 +265,12 @@ impl Writer {
         }
         records.write(gpu, piece.start * each, &words)?;
         if piece.start >= records.capacity {
-            let taken = first as u64;
+            let taken = numbers.start as u64;
             records.write(gpu, records.head_at(), &[0, vacant, taken, 0])?;
         } else if records.is_hashed() {
             records.write(gpu, records.key_word_at(piece.start), &key_words)?;
         }
-        self.next = piece.end;
-        Ok(piece.end == records.count())
+        Ok(())
     }
 
     pub(super) fn actors(&self) -> u32 {
@@ -287,7 +334,7 @@ mod tests {
         for line in [
             format!("RECORD_FAILED = 1ull << {};", Actor::FAILED.ilog2()),
             format!("RECORD_STOPPED = 1ull << {};", RECORD_STOPPED.ilog2()),
-            format!("FREE = {FREE},"),
+            format!("FREE = {FREE}, LEFT = {LEFT};"),
             format!("APART = {APART};"),
             format!("KEY_GROUP = {KEY_GROUP};"),
             format!("PROBED_MAX = {PROBED_MAX};"),
@@ -309,6 +356,12 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn only_used_records_and_short_gaps_are_copied() {
+        assert_eq!(spans(std::iter::empty(), 32), []);
+        assert_eq!(spans([3, 4, 133, 263, 4000].into_iter(), 32), [3..134, 263..264, 4000..4001]);
     }
 
     #[test]
