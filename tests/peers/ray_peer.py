@@ -110,6 +110,8 @@ def local_ray(folder: Path) -> Iterator[Any]:
         "RAY_USAGE_STATS_ENABLED": "0",
         # Despite its name, this selects the loopback address on Linux too. It is read on import.
         "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
+        # By default actors run at a lower priority than other processes.
+        "RAY_worker_niceness": "0",
         # No timeline of every call for the dashboard.
         "RAY_task_events_report_interval_ms": "0",
     }
