@@ -108,6 +108,7 @@ impl Bundle {
                 why = read(lanes.answers_in, &inbound[ANSWERS], counters) => why,
                 why = read(lanes.data_in, &inbound[DATA], counters) => why,
                 why = connection.closed() => why.to_string(),
+                why = first.closed() => why.to_string(),
             };
             let why = format!("connection {stripe} of the link: {why}");
             let is_orderly = connection.close_reason().is_some_and(|reason| reason.is_of(code::NORMAL));
