@@ -177,7 +177,8 @@ int nvrtcCompileProgram(Program *program, int count, const char *const *options)
     if (mkdtemp(into.data()) == nullptr) return 1;
     for (int at = 0; at < count; at++)
         if (std::strncmp(options[at], "-D", 2) == 0) passed += Text(" ") + options[at];
-        else if (std::strcmp(options[at], "-Ofc=max") == 0) passed += " -O0";
+        // Unoptimised, a hundred workers are too slow for the device's timeouts.
+        else if (std::strcmp(options[at], "-Ofc=max") == 0 && multiprocessors() <= 32) passed += " -O0";
     const bool compiled = program->compile(into, passed);
     if (std::system(("rm -r " + into).c_str()) != 0) return 1;
     return compiled ? OK : 6;
