@@ -294,7 +294,7 @@ fn sets_follow_their_type_to_its_place_in_new_code() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(sets, [(0, 1, 1, 7), (1, 2, 0, 5)]);
+    assert_eq!(sets, [(1, 1, 1, 7), (2, 2, 0, 5)]);
     assert_eq!(add(&mut tables, 3, 1), Some((0, 5)));
     assert_eq!(tables.types_in_use(), BTreeSet::from([1, 2]));
 }
@@ -414,7 +414,7 @@ fn a_set_that_is_known_changes_whether_actors_are_restarted_and_nothing_else() {
         let add = Control::AddSet { set: SET, tag: 78, type_index, keys, shards: 2, actors_per_shard, restart };
         tables.submit(add).expect("room");
         let (writes, _) = tables.take_changes()?;
-        let [TableWrite::Set(0, entry)] = &writes[..] else { panic!("{writes:?}") };
+        let [TableWrite::Set(3, entry)] = &writes[..] else { panic!("{writes:?}") };
         Some((entry.restarts, entry.tag, entry.shards, entry.record_units))
     };
     assert_eq!(again(RestartMode::Stop), None, "as before");
