@@ -16,20 +16,19 @@ fn a_killed_device_process_loses_no_acknowledged_deposit() {
         })
         .await?;
         let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 500)).await?;
+        // Only once: a second failure within a minute would mark the only device as suspect.
         let kill = async {
-            for _ in 0..2 {
-                bank.served(10).await;
-                let (before, checkpoint) = (bank::last_recovery(&cluster.client).await?, env.wall_ms());
-                let is_taken = async || {
-                    let last = bank::group(&cluster.client).await?.checkpoints.pop();
-                    Ok(last.is_some_and(|last| last.checkpoint.time_ms > checkpoint))
-                };
-                cluster.until("a checkpoint under load", is_taken).await?;
-                bank.served(4).await;
-                crate::kill(&cluster, 0)?;
-                let cause = bank::recovered(&cluster, before).await?.recovery.map(|recovery| recovery.cause);
-                anyhow::ensure!(cause.as_deref() == Some("device n1/0 was lost"), "{cause:?}");
-            }
+            bank.served(10).await;
+            let (before, checkpoint) = (bank::last_recovery(&cluster.client).await?, env.wall_ms());
+            let is_taken = async || {
+                let last = bank::group(&cluster.client).await?.checkpoints.pop();
+                Ok(last.is_some_and(|last| last.checkpoint.time_ms > checkpoint))
+            };
+            cluster.until("a checkpoint under load", is_taken).await?;
+            bank.served(4).await;
+            crate::kill(&cluster, 0)?;
+            let cause = bank::recovered(&cluster, before).await?.recovery.map(|recovery| recovery.cause);
+            anyhow::ensure!(cause.as_deref() == Some("device n1/0 was lost"), "{cause:?}");
             Ok(())
         };
         bank.during(kill).await?;
