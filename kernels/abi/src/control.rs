@@ -12,7 +12,7 @@ use bytemuck::{Pod, Zeroable};
 use crate::hlc::{COUNTER_BITS, Hlc};
 use crate::ids::{Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
 use crate::keyspace::KeySpace;
-use crate::limits::{GROUP_WORKERS_MAX, RESTARTS_MAX, RESTARTS_UNLIMITED, SET_SHARDS_MAX, WORKERS_MAX};
+use crate::limits::{RESTARTS_MAX, RESTARTS_UNLIMITED, WORKERS_MAX};
 use crate::reason::closed_list;
 
 /// One control as it lies in a ring.
@@ -337,6 +337,10 @@ closed_list! {
     }
 }
 
+/// Shards of one set. A manifest that asks for more is refused.
+pub const SET_SHARDS_MAX: u16 = u16::MAX - 1;
+/// Workers of all GPUs of a group: a ring's number has 11 bits, and two are not workers'.
+pub const GROUP_WORKERS_MAX: u16 = 2046;
 /// Shards that one worker of a GPU can own, of all sets. Coordinators give it no more; [`Control::Assign`] of one more fails.
 pub const GPU_WORKER_SHARDS_MAX: u32 = 192;
 /// Sets of which one worker of a GPU can own shards; [`Control::Assign`] of a shard of one more fails. In release d847c48 a GPU knows only

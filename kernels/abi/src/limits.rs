@@ -1,6 +1,9 @@
 //! Every bound that host and device share (C9). Each constant says what is bounded and what happens at the bound;
 //! the relations between bounds are proved below by the compiler.
 
+// Bounds of control words, which device code does not read.
+pub use crate::control::{GROUP_WORKERS_MAX, SET_SHARDS_MAX};
+
 /// Bytes of an envelope and of a ring slot.
 pub const ENVELOPE_BYTES: usize = 64;
 /// Bytes of payload in an envelope. A longer message takes several slots.
@@ -23,14 +26,10 @@ pub const MAX_SENDS_LIMIT: usize = 64;
 pub const SHARDS_DEFAULT: u16 = 256;
 /// Shards of one set that every release supports, and that a broadcast of the longest message can reach.
 pub const SHARDS_MAX: u16 = 4096;
-/// Shards of one set. A manifest that asks for more is refused.
-pub const SET_SHARDS_MAX: u16 = u16::MAX - 1;
 /// Sets of a cluster, deleted ones counted (ids are never reused). One more is refused.
 pub const SETS_MAX: u16 = u16::MAX - 1;
 /// Workers of one device. A device with more refuses to start.
 pub const WORKERS_MAX: u16 = 512;
-/// Workers of all GPUs of a group: a ring's number has 11 bits, and two are not workers'.
-pub const GROUP_WORKERS_MAX: u16 = 2046;
 /// Slots of a ring, least. A smaller ring is refused when a device is configured.
 pub const RING_SLOTS_MIN: u32 = 8;
 /// Slots of a ring, most: positions are 32 bits and wrap, so a ring holds far less than half their range.
