@@ -126,6 +126,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Bench(cmd::bench::BenchVerb::Files(args)) => cmd::bench_files::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Migrate(args)) => cmd::bench_migrate::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Durability(args)) => cmd::bench_durability::run(app, &args).await,
+        #[cfg(feature = "demo")]
         Verb::Bench(cmd::bench::BenchVerb::Nexmark(args)) => cmd::bench_nexmark::run(app, &args).await,
         Verb::Bench(verb) => cmd::bench::run(app, &verb),
         Verb::Device(verb) => cmd::device::run(app, &verb),

@@ -7,12 +7,12 @@ use ringfleet_env::Env;
 use ringfleet_link::Role;
 
 use crate::app::Cluster;
-use crate::cmd::{apply, tell};
+use crate::cmd::tell;
 use crate::error::{CtlError, CtlResult};
+use crate::http;
 use crate::local::{LocalCluster, LocalConfig};
 use crate::metrics::{Metrics, SETTLED_AFTER};
 use crate::settings::asked_to_stop;
-use crate::{document, http};
 
 /// How long any one step of a benchmark may take.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -65,7 +65,10 @@ impl Testbed {
     }
 
     /// Creates the sets of a YAML file and waits until they take messages.
+    #[cfg(feature = "demo")]
     pub(crate) async fn apply_manifests(&self, yaml: &str) -> CtlResult {
+        use crate::{cmd::apply, document};
+
         for manifest in document::parse("the benchmark's manifests", yaml)? {
             apply::apply_with_policy(&self.cluster, manifest.set, manifest.policy, &manifest.place, true).await?;
         }

@@ -33,6 +33,7 @@ pub enum BenchVerb {
     /// Measure checkpoints, the journal and a recovery on temporary local clusters, against volatile sets.
     Durability(super::bench_durability::DurabilityArgs),
     /// Measure five NEXMark queries on a temporary local cluster, in events per second and per CPU second.
+    #[cfg(feature = "demo")]
     Nexmark(super::bench_nexmark::NexmarkArgs),
 }
 

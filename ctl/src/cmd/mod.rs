@@ -9,6 +9,7 @@ pub mod bench_cluster;
 pub mod bench_durability;
 pub mod bench_files;
 pub mod bench_migrate;
+#[cfg(feature = "demo")]
 pub mod bench_nexmark;
 pub mod broadcast;
 pub mod ca;
