@@ -27,20 +27,20 @@ fn two_nodes(config: &mut LocalConfig) {
     config.node_args = vec!["--link-connections".to_owned(), "3".to_owned()];
 }
 
-/// A session whose links may have four connections, whatever the cores of this machine.
-async fn session(cluster: &TestCluster, link: LinkConfig) -> Result<Session> {
+/// A session whose links may have so many connections, whatever the cores of this machine.
+async fn session(cluster: &TestCluster, link: LinkConfig, connections: u8) -> Result<Session> {
     let coordinators = cluster.local.processes().iter().filter(|process| process.kind == Kind::Coordinator);
     let coordinators = coordinators.map(|process| process.advertise.to_string()).collect();
     let identity = Identity::load(&*cluster.env.disk(), &cluster.local.folder().join("operator"))?;
     let config = ClientConfig { link: Some(link), ..ClientConfig::new(coordinators, identity) };
-    Ok(Client::with_striping(&cluster.env, config, Striping::new(4))?.session(PATIENCE).await?)
+    Ok(Client::with_striping(&cluster.env, config, Striping::new(connections))?.session(PATIENCE).await?)
 }
 
 /// Streams from a client through the first node to the second.
-async fn streams(cluster: &TestCluster, link: LinkConfig) -> Result<Streams> {
+async fn streams(cluster: &TestCluster, link: LinkConfig, connections: u8) -> Result<Streams> {
     cluster.apply_set(RELAY, "test.stage", Keys::Hashed, 8, &["n1"]).await?;
     cluster.apply_set(SINK, "test.stage", Keys::Hashed, 8, &["n2"]).await?;
-    Ok(Streams { session: session(cluster, link).await?, count: 32, sent: 0 })
+    Ok(Streams { session: session(cluster, link, connections).await?, count: 32, sent: 0 })
 }
 
 /// Sends until each node has received so many frames over stripes.
@@ -77,7 +77,7 @@ async fn stop_without_loss(cluster: TestCluster) -> Result<()> {
 fn tells_and_batched_asks_keep_their_order_over_links_of_several_connections() {
     run(async |env| {
         let cluster = TestCluster::start(&env, BINARY, two_nodes).await?;
-        let mut streams = streams(&cluster, LinkConfig::LOOPBACK).await?;
+        let mut streams = streams(&cluster, LinkConfig::LOOPBACK, 4).await?;
         ensure!(cluster.metric(STRIPES).await? == 0, "a quiet link has one connection");
         send_until_striped(&cluster, &mut streams, 40).await?;
         // Both ends of the link between the nodes, and the first node's end of the client's.
@@ -107,7 +107,16 @@ fn a_connection_of_a_link_that_goes_silent_costs_no_message() {
         .await?;
         // The proxy loses fewer small datagrams.
         let (idle_timeout, keep_alive) = (Duration::from_secs(1), Duration::from_millis(200));
-        let mut streams = streams(&cluster, LinkConfig { idle_timeout, keep_alive, ..LinkConfig::DEFAULTS }).await?;
+        let link = LinkConfig { idle_timeout, keep_alive, ..LinkConfig::DEFAULTS };
+        // The second node may dial through the first one's proxy too. Its stripes come first, so that later sources are the client's.
+        let mut streams = streams(&cluster, link.clone(), 1).await?;
+        let widened = async || {
+            streams.send(500).await?;
+            Ok(cluster.metric(STRIPES).await? == 4)
+        };
+        cluster.until("two stripes between the nodes", widened).await?;
+        streams.check(&cluster).await?;
+        streams.session = session(&cluster, link, 4).await?;
         streams.at(RELAY, 0).await?;
         let first = proxies[0].sources();
         send_until_striped(&cluster, &mut streams, 1).await?;
@@ -147,9 +156,9 @@ fn full_load_leases_are_renewed_in_time_while_every_link_is_saturated() {
             config.lease_ms = Some(LEASE.as_millis() as u32);
         };
         let cluster = TestCluster::start(&env, BINARY, change).await?;
-        let mut streams = streams(&cluster, LinkConfig::LOOPBACK).await?;
+        let mut streams = streams(&cluster, LinkConfig::LOOPBACK, 4).await?;
         cluster.apply("echo", Keys::Dense { count: ECHOES }, 16).await?;
-        let (asker, end) = (session(&cluster, LinkConfig::LOOPBACK).await?, env.now() + 6 * LEASE);
+        let (asker, end) = (session(&cluster, LinkConfig::LOOPBACK, 4).await?, env.now() + 6 * LEASE);
         let (mut full_windows, mut asked) = (0, 0);
         let tell = async {
             while env.now() < end {
