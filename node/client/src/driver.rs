@@ -20,6 +20,7 @@
 //!   is refused until the others' clocks have come so far. A new one is not.
 
 mod asks;
+mod enqueue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -31,11 +32,10 @@ use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::limits::{LEASE_GRACE_MS, MESSAGE_SLOTS_MAX, SET_SHARDS_MAX};
 use ringfleet_abi::operation::Failure;
 use ringfleet_abi::slots::Assembler;
-use ringfleet_abi::{Envelope, Flags, Hlc, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
+use ringfleet_abi::{Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
-use ringfleet_proto::outbound::EnqueueError;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
@@ -138,6 +138,10 @@ struct Driver {
     env: Env,
     dialler: Dialler,
     outbound: Outbound,
+    /// The most slots in `outbound`.
+    bound: usize,
+    /// Shards whose channel was empty before the current batch.
+    refilled: Vec<ShardId>,
     routes: IdMap<u16, SetRoute>,
     /// Every shard of every set.
     shards: Vec<ShardId>,
@@ -210,6 +214,8 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
     let _watch = watch(&env, coordinators, directory.clone(), sender.clone());
     let mut driver = Driver {
         outbound: Outbound::new(Source::Client(shared.session), config),
+        bound,
+        refilled: Vec::new(),
         shared,
         env,
         dialler,
@@ -360,7 +366,7 @@ impl Driver {
         let has_given_up_batches = std::mem::take(&mut state.has_given_up_batches);
         drop(state);
         parts.into_iter().for_each(|part| self.asks.open(part));
-        self.enqueue(&mut taken);
+        self.enqueue(&taken);
         taken.clear();
         self.taken = taken;
         if has_given_up_batches {
@@ -369,48 +375,6 @@ impl Driver {
         if !given_up.is_empty() {
             self.take_back(given_up);
         }
-    }
-
-    fn enqueue(&mut self, envelopes: &mut [Envelope]) {
-        let mut stamp = self.clock.last().0;
-        for of_set in envelopes.chunk_by_mut(|one, next| one.to_set == next.to_set) {
-            let set = of_set[0].to().set;
-            let route = self.routes.get(&set.0).copied();
-            for envelope in of_set {
-                // C6: stamps of one session only grow. Without the wall clock: nodes refuse what is ahead of theirs.
-                stamp += u64::from(!envelope.is_continuation());
-                envelope.hlc = stamp;
-                let is_extended = envelope.check().is_err();
-                self.is_extended |= is_extended;
-                let index = route.and_then(|route| route.keys.shard_of(route.shards, envelope.to_key));
-                let shard = ShardId::new(set, index.unwrap_or_default());
-                let at = match index.map(|_| self.outbound.enqueue(shard, envelope)) {
-                    Some(Ok(at)) => at,
-                    Some(Err(EnqueueError::NoRoom)) => {
-                        panic!("C9: the session's window bounds what its outbound holds")
-                    }
-                    Some(Err(EnqueueError::NoSuchShard)) | None => {
-                        self.end_unsent(shard, envelope);
-                        continue;
-                    }
-                };
-                if let Some((_, number @ 1..)) = envelope.from().as_client()
-                    && !envelope.is_continuation()
-                {
-                    let position = self.left.get(&shard.pack()).copied().unwrap_or_default() + at as u64;
-                    self.sent.push((number, Sent { shard, position, is_extended }));
-                }
-                // The owner of a channel that has messages is wanted already.
-                if at == 0
-                    && let Some((_, owner)) = self.outbound.owner(shard)
-                {
-                    self.want(owner);
-                }
-            }
-        }
-        self.clock = HlcClock::new(Hlc(stamp));
-        self.asks.note(&self.sent);
-        self.sent.clear();
     }
 
     /// Sends the requests of subscriptions and exports. Returns when they have more without an event.

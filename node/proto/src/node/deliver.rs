@@ -17,105 +17,22 @@
 //! ```
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
-use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::operation::OPERATION_RESTART;
 use ringfleet_abi::{
-    DeadLetters, DeadReason, Envelope, Flags, Hlc, KeySpace, LostReason, NodeId, SessionId, SetId, ShardId, Verdict,
-    VerdictBody,
+    DeadLetters, DeadReason, Envelope, Flags, Hlc, KeySpace, LostReason, NodeId, SetId, ShardId, Verdict, VerdictBody,
 };
 
+use super::NodeProto;
+use super::gatekeeper::Gatekeeper;
 use super::residence::{Placed, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
-use super::{NodeProto, SetEntry};
-use crate::control::{Role, Verb, allowed};
+use crate::control::Role;
 use crate::inbound::{Admission, busy};
 use crate::now::Now;
 use crate::peer::{LinkId, Source};
 use crate::wire::streams::{FAULT_NOT_ALLOWED, STREAMS_SINCE};
 use crate::wire::{Answer, Deliver, Run};
-
-/// Flags that no message from outside may carry.
-const CONTROL_FLAGS: [Flags; 2] = [Flags::MARKER, Flags::CONTROL];
-
-/// What all envelopes of a run have in common.
-#[derive(Clone, Copy)]
-struct Gatekeeper {
-    shard: ShardId,
-    set: SetEntry,
-    session: Option<SessionId>,
-    wall_ms: u64,
-    /// Whether it is a client whose version has only plain one-slot messages.
-    is_old: bool,
-    role: Role,
-    /// Slots left of the current message, and the decision on its first.
-    following: (u8, Result<(), DeadReason>),
-}
-
-impl Gatekeeper {
-    /// Checks the envelope at `at` of the run and, if it is a client's, puts the session's name into it (C11). All slots of a message get
-    /// the same decision.
-    #[inline]
-    fn admit(&mut self, envelope: &mut Envelope, run: &Run<'_>, at: usize) -> Result<(), DeadReason> {
-        let is_whole = self.following.0 > 0 || envelope.following_slots() == 0 || is_whole(run, at);
-        if let Some(session) = self.session {
-            envelope.from_set = SetId::CLIENT.0;
-            envelope.from_key = u64::from(session.0) << 32 | envelope.from_key & u64::from(u32::MAX);
-        }
-        if self.following.0 > 0 {
-            self.following.0 -= 1;
-        } else if is_whole && !envelope.is_continuation() {
-            self.following = (envelope.following_slots(), self.check(envelope));
-        } else {
-            self.following = (0, Err(DeadReason::BadMessage));
-        }
-        self.following.1
-    }
-
-    fn forbids(&self, envelope: &Envelope) -> bool {
-        envelope.is_operation() && envelope.kind == OPERATION_RESTART && !allowed(self.role, Verb::Restart)
-    }
-
-    #[inline]
-    fn check(&self, envelope: &Envelope) -> Result<(), DeadReason> {
-        if self.session.is_some() {
-            if envelope.flags().has(Flags::REPLY) && !envelope.is_broadcast() {
-                return Err(DeadReason::BadMessage);
-            }
-        } else if envelope.from_client() {
-            // A node speaks for its actors only.
-            return Err(DeadReason::BadMessage);
-        }
-        let is_valid =
-            envelope.check().is_ok() || !self.is_old && envelope.check_slot().is_ok() && !self.forbids(envelope);
-        if !is_valid || CONTROL_FLAGS.iter().any(|flag| envelope.flags().has(*flag)) {
-            return Err(DeadReason::BadMessage);
-        }
-        if envelope.to_set != self.shard.set.0 {
-            return Err(DeadReason::NoSuchSet);
-        }
-        // A worker must never get a message of a shard that it does not own: nobody else would account for it.
-        if self.set.keys.shard_of(self.set.shards, envelope.to_key) != Some(self.shard.index) {
-            return Err(DeadReason::NoSuchKey);
-        }
-        if check_ahead(envelope.stamp(), self.wall_ms).is_err() && !is_on(Mutant::StampAheadMerged) {
-            return Err(DeadReason::StampAhead);
-        }
-        Ok(())
-    }
-}
-
-/// Whether the run has all slots of the message that begins at `at`.
-fn is_whole(run: &Run<'_>, at: usize) -> bool {
-    let mut slots = run.envelopes(at);
-    let Some(mut last) = slots.next() else { return false };
-    while last.following_slots() > 0 {
-        let Some(next) = slots.next().filter(|next| next.continues(&last)) else { return false };
-        last = next;
-    }
-    true
-}
 
 impl NodeProto {
     /// Whether a frame must wait.
@@ -196,12 +113,19 @@ impl NodeProto {
         let session = if let Source::Client(session) = of { Some(session) } else { None };
         let link = session.and_then(|session| self.links.get(&self.clients.get(&session.0)?.0));
         let (is_old, role) = link.map_or((false, Role::Node), |link| (link.version < STREAMS_SINCE, link.role));
-        let mut keeper = Gatekeeper { shard, set, session, wall_ms: now.wall_ms, is_old, role, following: (0, Ok(())) };
+        let (keys, shards, wall_ms) = (set.keys, set.shards, now.wall_ms);
+        let mut keeper = Gatekeeper { shard, keys, shards, session, wall_ms, is_old, role, following: (0, Ok(())) };
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
         let (mut good, mut has_asks) = (0, false);
         let pending = self.devices[device].workers[worker].pending();
-        for (mut envelope, at) in run.envelopes(skip as usize).zip(skip as usize..) {
+        let mut unchecked = skip as usize;
+        if let Some(flags) = keeper.screen(run.envelopes(unchecked)) {
+            let signed = run.envelopes(unchecked).map(|envelope| keeper.signed(envelope));
+            self.devices[device].workers[worker].extend(signed);
+            (good, has_asks, unchecked) = (count, flags.has(Flags::ASK), run.header.count as usize);
+        }
+        for (mut envelope, at) in run.envelopes(unchecked).zip(unchecked..) {
             let verdict = keeper.admit(&mut envelope, run, at);
             let queue = &mut self.devices[device].workers[worker];
             match verdict {

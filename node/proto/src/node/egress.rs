@@ -4,12 +4,15 @@ use ringfleet_abi::{
     DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, LostReason, SessionId, SetId, ShardId, Verdict, VerdictBody,
 };
 
-use super::NodeProto;
 use super::deliver::shard_of;
+use super::lost::Member;
+use super::residence::Resident;
+use super::{NodeProto, SetEntry};
 use crate::action::Action;
 use crate::limits::FRAME_REPLIES_MAX;
 use crate::outbound::EnqueueError;
 use crate::peer::{Lane, LinkId};
+use crate::table::ShardTable;
 use crate::wire::RepliesWriter;
 use crate::wire::failed_tells::FailedTells;
 use crate::wire::streams::STREAMS_SINCE;
@@ -17,15 +20,27 @@ use crate::wire::streams::STREAMS_SINCE;
 /// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
 const FAILING_SESSIONS_MAX: usize = 65_536;
 
+/// Whether the workers of `device` reach the shard through their rings.
+fn is_direct(slots: &ShardTable<u32>, residents: &[Option<Resident>], device: DeviceIndex, shard: ShardId) -> bool {
+    let slot = slots.of(shard).and_then(|slot| slot.checked_sub(1));
+    let resident = slot.and_then(|slot| residents[slot as usize].as_ref());
+    resident.is_some_and(|resident| resident.routed && resident.device == device)
+}
+
 impl NodeProto {
     /// Splits a batch into messages. A batch may end inside one.
     pub(super) fn egress_batch(&mut self, device: DeviceIndex, mut slots: &[Envelope]) {
         let mut partial = std::mem::take(&mut self.devices[usize::from(device.0)].partial);
+        let has_all_members = self.members.iter().all(Member::takes_shards);
         while let [first, rest @ ..] = slots {
             if partial.is_empty() && first.following_slots() == 0 && !first.is_continuation() {
-                let replies = self.egress_replies(device, slots);
-                if replies > 0 {
-                    slots = &slots[replies..];
+                let taken = match SetId(first.to_set) {
+                    SetId::CLIENT => self.egress_replies(device, slots),
+                    _ if has_all_members => self.egress_to_set(device, slots),
+                    _ => 0,
+                };
+                if taken > 0 {
+                    slots = &slots[taken..];
                     continue;
                 }
                 self.egress(device, std::slice::from_ref(first));
@@ -78,6 +93,24 @@ impl NodeProto {
         count
     }
 
+    /// Queues the one-slot messages that `slots` begins with, as far as they go to one set and need none of the special cases of
+    /// [`NodeProto::egress`]. Returns how many. A shard's route is decided once.
+    fn egress_to_set(&mut self, device: DeviceIndex, slots: &[Envelope]) -> usize {
+        let set = SetId(slots[0].to_set);
+        let Some(&Some(SetEntry { keys, shards, .. })) = self.sets.get(usize::from(set.0)) else { return 0 };
+        let (resident_of, residents) = (&self.resident_of, &self.residents);
+        let mut appender = self.outbound.appender();
+        let append = |envelope: &&Envelope| {
+            let is_plain = envelope.to_set == set.0 && envelope.check().is_ok() && !envelope.is_control();
+            let Some(shard) = shard_of(set, keys, shards, envelope.to_key).filter(|_| is_plain) else { return false };
+            appender.append(shard, envelope, || !is_direct(resident_of, residents, device, shard)).is_some()
+        };
+        let count = slots.iter().take_while(append).count();
+        drop(appender);
+        self.count_egress(device, &slots[..count]);
+        count
+    }
+
     #[inline]
     fn count_egress(&mut self, device: DeviceIndex, slots: &[Envelope]) {
         self.ledger.egress_in += slots.len() as u64;
@@ -102,9 +135,7 @@ impl NodeProto {
         let Some(shard) = shard_of(set, entry.keys, entry.shards, envelope.to_key) else {
             return self.dead_message(message, DeadReason::NoSuchKey);
         };
-        let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
-        let resident = slot.and_then(|slot| self.residents[slot as usize].as_ref());
-        if resident.is_some_and(|resident| resident.routed && resident.device == device) {
+        if is_direct(&self.resident_of, &self.residents, device, shard) {
             // No worker sends this: it held such messages until it had the direct route (`detours`), by which later ones may have overtaken it.
             self.ledger.lost[LostReason::ShardRestarted as usize] += slots;
             return;

@@ -41,6 +41,7 @@ mod detours;
 mod durability;
 mod egress;
 mod flow;
+mod gatekeeper;
 mod leaving;
 mod links;
 mod lost;

@@ -143,6 +143,11 @@ impl WorkerQueue {
         self.pending.push_back(envelope);
     }
 
+    #[inline]
+    pub fn extend(&mut self, envelopes: impl Iterator<Item = Envelope>) {
+        self.pending.extend(envelopes);
+    }
+
     /// Books the envelopes pushed last (`count`; none for a dead run) as a run.
     #[allow(clippy::too_many_arguments)]
     pub fn book(

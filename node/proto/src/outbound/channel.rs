@@ -90,6 +90,8 @@ pub(super) struct Channel {
     pub waits_since_ns: u64,
     /// Whether it was given up as undeliverable and nothing of it was handled since.
     pub given_up: bool,
+    /// Whether the current [`super::Appender`] has added to it.
+    pub is_unbooked: bool,
     /// Whether its slot is free.
     pub free: bool,
 }
@@ -114,6 +116,7 @@ impl Channel {
             half_full: false,
             waits_since_ns: 0,
             given_up: false,
+            is_unbooked: false,
             free: false,
         }
     }
@@ -128,6 +131,7 @@ impl Channel {
         slots.enumerate().filter_map(ends).sum()
     }
 
+    #[inline]
     pub fn len(&self) -> usize {
         self.unacked.len()
     }

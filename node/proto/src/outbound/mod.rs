@@ -26,6 +26,7 @@
 //!
 //! Deliberately absent: a clock (`now` is an argument), per-message timers, and re-ordering by priority.
 
+mod appender;
 mod bounds;
 mod channel;
 mod durability;
@@ -37,6 +38,7 @@ mod placement;
 mod tests;
 mod types;
 
+pub use appender::Appender;
 pub(crate) use leaving::Mark;
 pub use types::{EnqueueError, GiveUpError, OutboundConfig, OutboundEvent, OutboundStats};
 
@@ -81,6 +83,8 @@ pub struct Outbound {
     view_index: u64,
     channels: Vec<Channel>,
     free: Vec<u32>,
+    /// The channels that an [`Appender`] has added to, with their lengths before.
+    unbooked: Vec<(u32, usize)>,
     peers: Peers,
     /// The highest generation of any channel.
     generation: u32,
@@ -119,6 +123,7 @@ impl Outbound {
             view_index: 0,
             channels: Vec::new(),
             free: Vec::new(),
+            unbooked: Vec::new(),
             peers: Peers::default(),
             generation: 1,
             total: 0,
@@ -414,17 +419,24 @@ impl Outbound {
     fn push(&mut self, slot: u32, envelope: &Envelope) -> usize {
         let channel = &mut self.channels[slot as usize];
         let index = channel.len();
-        if index == 0 {
+        channel.push(envelope);
+        self.appended(slot, index);
+        index
+    }
+
+    /// Books what a channel has gained since its length was `before`.
+    fn appended(&mut self, slot: u32, before: usize) {
+        let channel = &mut self.channels[slot as usize];
+        if before == 0 {
             channel.waits_since_ns = self.now.mono_ns;
         }
-        channel.push(envelope);
-        self.total += 1;
+        let count = channel.len() - before;
+        self.total += count;
         if let Some(target) = channel.target {
-            self.peers.of_mut(target.peer).queued += 1;
+            self.peers.of_mut(target.peer).queued += count;
         }
         self.weigh(slot);
         self.list(slot);
-        index
     }
 
     fn handled(&mut self, slot: u32, count: u64) {

@@ -411,3 +411,26 @@ fn frames_shedding_and_acknowledgements_cut_only_between_long_messages() {
     assert_eq!(outbound.give_up(shard(0), 200 * 7).map(|first| first.to_key), Ok(202));
     assert_eq!(outbound.waiting(shard(0)), (301 - 39 - 2 - 1) * 7);
 }
+
+#[test]
+fn a_batch_leaves_the_same_frames_and_bounds_as_single_messages() {
+    let config = OutboundConfig { channel_max: 100, ..OutboundConfig::default() };
+    let (mut singly, mut batched) = (client(config), client(config));
+    let of = |key: u64| shard(u16::from(key.is_multiple_of(3)));
+    for outbound in [&mut singly, &mut batched] {
+        assert_eq!(outbound.appender().append(of(0), &message(0), || true), None, "there is no channel yet");
+        (0..2).for_each(|key| _ = outbound.enqueue(of(key), &message(key)).expect("room"));
+        assert_eq!(outbound.appender().append(of(0), &message(0), || false), None);
+        assert_eq!(sent(outbound).len(), 2);
+    }
+    let (mut appender, asked) = (batched.appender(), std::cell::Cell::new(0));
+    for key in 2..90 {
+        let position = appender.append(of(key), &message(key), || asked.replace(asked.get() + 1) < 2);
+        assert_eq!(position, singly.enqueue(of(key), &message(key)).ok());
+    }
+    drop(appender);
+    let bounds = |outbound: &Outbound| (outbound.len(), outbound.room(shard(0)), outbound.is_congested());
+    assert_eq!((bounds(&batched), asked.get()), ((90, 40, true), 2));
+    assert_eq!(batched.peers.iter().map(|peer| peer.queued).sum::<usize>(), 90);
+    assert_eq!(sent(&mut batched), sent(&mut singly));
+}

@@ -1,0 +1,89 @@
+//! Stamps the messages of a session and sorts them into their channels (C3, C6).
+
+use ringfleet_abi::{Envelope, Hlc, HlcClock, ShardId};
+use ringfleet_proto::map::IdMap;
+use ringfleet_proto::outbound::EnqueueError;
+
+use super::Driver;
+use super::asks::Sent;
+use crate::session::SetRoute;
+
+const WINDOW_BOUNDS_CHANNELS: &str = "C9: the session's window bounds what its outbound holds";
+
+impl Driver {
+    pub(super) fn enqueue(&mut self, mut envelopes: &[Envelope]) {
+        // C6: stamps of one session only grow. Without the wall clock: nodes refuse what is ahead of theirs.
+        let mut stamp = self.clock.last().0;
+        while let Some(first) = envelopes.first() {
+            let route = self.routes.get(&first.to_set).copied();
+            let mut taken = route.map_or(0, |route| self.append(route, envelopes, stamp));
+            stamp += taken as u64;
+            if taken == 0 {
+                stamp += u64::from(!first.is_continuation());
+                self.enqueue_slot(route, &Envelope { hlc: stamp, ..*first });
+                taken = 1;
+            }
+            envelopes = &envelopes[taken..];
+        }
+        self.clock = HlcClock::new(Hlc(stamp));
+        self.asks.note(&self.sent);
+        self.sent.clear();
+    }
+
+    /// Appends the one-slot messages that `envelopes` begins with, while they go to one set and its open channels. Returns how many.
+    fn append(&mut self, route: SetRoute, envelopes: &[Envelope], last_stamp: u64) -> usize {
+        let (set, mut taken) = (envelopes[0].to().set, 0);
+        let mut appender = self.outbound.appender();
+        for envelope in envelopes.iter().take_while(|envelope| envelope.to_set == set.0 && envelope.check().is_ok()) {
+            let Some(index) = route.keys.shard_of(route.shards, envelope.to_key) else { break };
+            let shard = ShardId::new(set, index);
+            let stamped = Envelope { hlc: last_stamp + 1 + taken as u64, ..*envelope };
+            let Some(at) = appender.append(shard, &stamped, || true) else { break };
+            note_ask(&mut self.sent, &self.left, shard, at, envelope);
+            if at == 0 {
+                self.refilled.push(shard);
+            }
+            taken += 1;
+        }
+        drop(appender);
+        assert!(self.outbound.stats().queued_now <= self.bound as u64, "{WINDOW_BOUNDS_CHANNELS}");
+        while let Some(shard) = self.refilled.pop() {
+            self.want_owner(shard);
+        }
+        taken
+    }
+
+    fn enqueue_slot(&mut self, route: Option<SetRoute>, envelope: &Envelope) {
+        self.is_extended |= envelope.check().is_err();
+        let index = route.and_then(|route| route.keys.shard_of(route.shards, envelope.to_key));
+        let shard = ShardId::new(envelope.to().set, index.unwrap_or_default());
+        match index.map(|_| self.outbound.enqueue(shard, envelope)) {
+            Some(Ok(at)) => {
+                note_ask(&mut self.sent, &self.left, shard, at, envelope);
+                // The owner of a channel that has messages is wanted already.
+                if at == 0 {
+                    self.want_owner(shard);
+                }
+            }
+            Some(Err(EnqueueError::NoRoom)) => panic!("{WINDOW_BOUNDS_CHANNELS}"),
+            Some(Err(EnqueueError::NoSuchShard)) | None => self.end_unsent(shard, envelope),
+        }
+    }
+
+    fn want_owner(&mut self, shard: ShardId) {
+        if let Some((_, owner)) = self.outbound.owner(shard) {
+            self.want(owner);
+        }
+    }
+}
+
+/// Records where an ask lies whose first slot was appended at `at`.
+#[inline]
+fn note_ask(sent: &mut Vec<(u32, Sent)>, left: &IdMap<u32, u64>, shard: ShardId, at: usize, envelope: &Envelope) {
+    if let Some((_, number @ 1..)) = envelope.from().as_client()
+        && !envelope.is_continuation()
+    {
+        let position = left.get(&shard.pack()).copied().unwrap_or_default() + at as u64;
+        sent.push((number, Sent { shard, position, is_extended: envelope.check().is_err() }));
+    }
+}
