@@ -44,6 +44,7 @@ struct Facts {
     code_hash: u64,
     sent: Vec<KindDescriptor>,
     may_broadcast: bool,
+    may_set_timers: bool,
 }
 
 impl TypeDescriptor {
@@ -73,6 +74,13 @@ impl TypeDescriptor {
     #[must_use]
     pub fn may_broadcast(&'static self) -> bool {
         self.facts().may_broadcast
+    }
+
+    /// Whether the handlers may call `ctx.after`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_set_timers(&'static self) -> bool {
+        self.facts().may_set_timers
     }
 
     /// The kinds that the handlers send and that merge, each with its combiner. `program` is the type's own.
@@ -112,7 +120,8 @@ impl TypeDescriptor {
             return Arc::clone(known);
         }
         // What has no program runs its native functions only, and those are of the text.
-        let mut facts = Facts { code_hash: self.text_hash, sent: self.sends.to_vec(), may_broadcast: true };
+        let mut facts =
+            Facts { code_hash: self.text_hash, sent: self.sends.to_vec(), may_broadcast: true, may_set_timers: true };
         let source = self.source();
         let structs: Vec<FieldType> = origins(&source);
         if let Ok(program) = ringfleet_ir::build(source) {
@@ -127,6 +136,7 @@ impl TypeDescriptor {
                 facts.sent.extend(found.filter(|found| !self.sends.iter().any(|known| known.name == found.name)));
             }
             facts.may_broadcast = program.calls("broadcast");
+            facts.may_set_timers = program.calls("after");
             let combiners = self.combiners(&program);
             facts.code_hash = fnv(self.text_hash, &program.without_places().to_bytes());
             for (kind, combiner) in combiners {

@@ -71,6 +71,8 @@ pub(super) struct Resident {
     pub gate_until: Option<u64>,
     /// Whether its device routes it to its worker.
     pub routed: bool,
+    /// Whether an image has brought timers. They may be those of earlier code.
+    pub was_given_timers: bool,
     /// Whether the coordinator waits for the release.
     pub report: bool,
 }
@@ -286,6 +288,7 @@ impl NodeProto {
             outstanding: 0,
             gate_until: None,
             routed: false,
+            was_given_timers: false,
             report: false,
         };
         let slot = match self.residents_free.pop() {

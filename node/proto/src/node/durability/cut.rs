@@ -82,7 +82,7 @@ impl NodeProto {
                 return Err(format!("a device cannot capture shard {shard}: {}", explain(why)));
             }
             is_drained &= resident.outstanding == 0 && resident.gate_until.is_none();
-            is_captured &= paused.step == Step::Emptied;
+            is_captured &= matches!(paused.step, Step::Emptied | Step::Copied);
         }
         Ok(Some(match &group.phase {
             Phase::Draining(flush) if is_drained && self.is_flushed(flush) => {

@@ -121,6 +121,8 @@ pub(super) struct Durable {
     /// By set id; shorter if the last sets are volatile.
     sets: Vec<SetRole>,
     paused: BTreeMap<ShardId, Paused>,
+    /// By type index: whether its handlers never set a timer.
+    timerless_types: Vec<bool>,
     unclaimed: Unclaimed,
     jobs: VecDeque<Job>,
     wake_ns: Option<u64>,

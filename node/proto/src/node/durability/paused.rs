@@ -19,6 +19,10 @@ pub(super) enum Step {
     /// Its actors are in the image.
     Emptied,
     Restoring,
+    /// The device copies its actors, and keeps them.
+    Copying,
+    /// Its actors are in the image and on the device.
+    Copied,
 }
 
 /// A resident shard that takes no messages from rings or channels.
@@ -75,29 +79,48 @@ impl NodeProto {
         }
     }
 
+    /// Says for each type of [`crate::node::NodeConfig::types`] whether its handlers never set a timer. By default every type may.
+    #[doc(hidden)]
+    pub fn set_timerless_types(&mut self, types: Vec<bool>) {
+        self.durable.timerless_types = types;
+    }
+
+    /// Takes the image of a drained shard. Only timers could still run its actors, so a shard without any stays on its device, and
+    /// needs no restore.
     pub(super) fn capture_paused(&mut self, shard: ShardId) {
-        if let (Some((_, resident)), Some(paused)) = (self.resident(shard), self.durable.paused.get_mut(&shard)) {
-            paused.step = Step::Capturing;
-            self.submit(resident.device, Control::Capture { shard, epoch: resident.device_epoch });
-        }
+        let Some((_, resident)) = self.resident(shard) else { return };
+        let ty = self.sets.get(usize::from(shard.set.0)).and_then(|set| set.as_ref()?.type_index);
+        let is_timerless = ty.is_some_and(|ty| self.durable.timerless_types.get(usize::from(ty)) == Some(&true));
+        let Some(paused) = self.durable.paused.get_mut(&shard) else { return };
+        let epoch = resident.device_epoch;
+        let (step, control) = if is_timerless && !resident.was_given_timers {
+            (Step::Copying, Control::Snapshot { shard, epoch })
+        } else {
+            (Step::Capturing, Control::Capture { shard, epoch })
+        };
+        paused.step = step;
+        self.submit(resident.device, control);
     }
 
     /// Restores the group's images, and retries those that a device refuses. Returns whether none is left.
     pub(super) fn restore_paused(&mut self, group: &mut Group) -> bool {
         let (mut is_done, mut refused) = (true, None);
         for &shard in &group.shards {
-            let Some(paused) = self.durable.paused.get(&shard).filter(|paused| paused.step != Step::Filled) else {
+            let is_on_device = |paused: &Paused| matches!(paused.step, Step::Filled | Step::Copied);
+            let Some(paused) = self.durable.paused.get(&shard).filter(|paused| !is_on_device(paused)) else {
                 continue;
             };
             is_done = false;
             refused = refused.or(paused.refusal.map(|why| (shard, why)));
             let (restore_ns, captured_ns) = (paused.restore_ns, paused.captured_ns);
             let Some(image) = paused.image.clone().filter(|_| paused.step == Step::Emptied) else { continue };
-            let Some((_, resident)) = self.resident(shard).filter(|_| self.has_passed(restore_ns)) else { continue };
-            let elapsed_ms = captured_ns.map_or(0, |since_ns| self.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
+            if self.resident(shard).is_none() || !self.has_passed(restore_ns) {
+                continue;
+            }
+            // An image from the store is older than the 1 ms by which its capture rounded the delays up.
+            let elapsed_ms = captured_ns.map_or(1, |since_ns| self.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
             let timers = RestoreTimers::Running { elapsed_ms: elapsed_ms.try_into().unwrap_or(u32::MAX) };
-            let (device, epoch) = (resident.device, resident.device_epoch);
-            self.actions.push_back(Action::Restore { device, shard, epoch, image, timers });
+            self.restore_image(shard, image, timers);
             self.durable.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
         }
         let problem = refused.map(|(shard, why)| format!("a device cannot restore shard {shard}: {}", explain(why)));
@@ -117,7 +140,7 @@ impl NodeProto {
     pub(super) fn release_unwanted(&mut self) -> bool {
         let is_unwanted = |&(&shard, paused): &(&ShardId, &Paused)| {
             let placed = self.placement.of(shard).filter(|placed| placed.resident && placed.epoch == paused.epoch);
-            let is_idle = matches!(paused.step, Step::Filled | Step::Emptied);
+            let is_idle = matches!(paused.step, Step::Filled | Step::Emptied | Step::Copied);
             self.resident(shard).is_none() || (placed.is_none() && is_idle)
         };
         let unwanted: Vec<ShardId> = self.durable.paused.iter().filter(is_unwanted).map(|(&shard, _)| shard).collect();
@@ -139,9 +162,15 @@ impl NodeProto {
         shard: ShardId,
         image: ShardImage,
     ) -> Option<ShardImage> {
-        let Some(paused) = self.durable.paused.get_mut(&shard).filter(|paused| paused.step == Step::Capturing) else {
-            return Some(image);
-        };
+        let Some(paused) = self.durable.paused.get_mut(&shard) else { return Some(image) };
+        match paused.step {
+            Step::Capturing => {}
+            Step::Copying => {
+                (paused.step, paused.image) = (Step::Copied, Some(image));
+                return None;
+            }
+            _ => return Some(image),
+        }
         self.ledger.timers_captured += u64::from(image.timers);
         self.devices[usize::from(device.0)].account.timers_captured += u64::from(image.timers);
         // A capture rounds delays up by at most 1 ms. Waiting that long keeps old timers ahead of new ones with the same delay.
@@ -170,7 +199,7 @@ impl NodeProto {
                 self.actions.push_back(Action::AssignFailed { device, shard, epoch: resident.epoch });
                 self.drop_resident(slot, resident);
             }
-            (Step::Capturing, Status::TransferFailed { why, .. }) => {
+            (Step::Capturing | Step::Copying, Status::TransferFailed { why, .. }) => {
                 (paused.step, paused.refusal) = (Step::Filled, Some(why));
             }
             (Step::Restoring, Status::Restored { .. }) => {

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Control, DeadReason, DeviceIndex, Epoch, SetId};
+use ringfleet_abi::{Control, DeadReason, DeviceIndex, Epoch, SetId, ShardId};
 
 use super::{Migration, RestoreTimers, Step};
 use crate::action::Action;
 use crate::control::migration::{Location, MigrationEvent, MigrationPhase};
-use crate::node::NodeProto;
 use crate::node::deliver::shard_of;
 use crate::node::residence::{Resident, State};
+use crate::node::{NodeProto, ShardImage};
 use crate::now::NS_PER_MS;
 
 #[derive(Clone, Copy, Debug)]
@@ -144,14 +144,18 @@ impl NodeProto {
     }
 
     fn restore(&mut self, migration: &Migration, resident: Resident, timers: RestoreTimers) {
-        let Resident { device, shard, device_epoch: epoch, .. } = resident;
-        self.actions.extend(migration.image.clone().map(|image| Action::Restore {
-            device,
-            shard,
-            epoch,
-            image,
-            timers,
-        }));
+        if let Some(image) = migration.image.clone() {
+            self.restore_image(resident.shard, image, timers);
+        }
+    }
+
+    /// Has the device of a resident shard restore an image.
+    pub(in crate::node) fn restore_image(&mut self, shard: ShardId, image: ShardImage, timers: RestoreTimers) {
+        let Some((slot, resident)) = self.resident(shard) else { return };
+        let was_given_timers = resident.was_given_timers || image.timers > 0;
+        self.residents[slot as usize] = Some(Resident { was_given_timers, ..resident });
+        let Resident { device, device_epoch: epoch, .. } = resident;
+        self.actions.push_back(Action::Restore { device, shard, epoch, image, timers });
     }
 
     /// Puts the recalled messages into our channels, ahead of anything that the shard sends from now on.

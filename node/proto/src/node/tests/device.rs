@@ -119,6 +119,9 @@ pub struct Device {
     restoring: HashMap<u32, (ShardImage, RestoreTimers)>,
     /// Shards that must get no message.
     closed: HashSet<u32>,
+    /// Shards that were restored with timers.
+    given_timers: HashSet<u32>,
+    pub snapshots: u64,
     pub images: Vec<(ShardId, ShardImage)>,
     pub no_room_percent: u64,
     /// Whether each actor always sends to the same one of a few, so that consecutive messages of a pair are close in time.
@@ -154,6 +157,8 @@ impl Device {
             epochs: HashMap::new(),
             restoring: HashMap::new(),
             closed: HashSet::new(),
+            given_timers: HashSet::new(),
+            snapshots: 0,
             images: Vec::new(),
             no_room_percent: 0,
             fixed_receivers: false,
@@ -274,6 +279,9 @@ impl Device {
             checker.last.retain(|(_, target), _| !Checker::is_of(*target, shard));
             checker.last.extend(of_kind(HANDLED).map(|&[sender, target, seq]| ((sender, target ^ HANDLED), seq)));
         }
+        let keeps_rounding = image.timers > 0 && timers == RestoreTimers::Running { elapsed_ms: 0 };
+        assert!(!keeps_rounding, "C5, C8: a new timer of {shard} can overtake a restored one with the same delay");
+        self.given_timers.extend((image.timers > 0).then_some(shard.pack()));
         if image.timers > 0 && timers == RestoreTimers::Parked {
             self.closed.insert(shard.pack());
         } else {
@@ -375,6 +383,15 @@ impl Device {
                 let image = self.capture(shard, checker);
                 self.images.push((shard, image));
             }
+            Control::Snapshot { shard, .. } => {
+                assert!(!self.given_timers.contains(&shard.pack()), "C5: a snapshot leaves out the timers of {shard}");
+                let sequences = self.sequences.clone();
+                let image = ShardImage { timers: 0, ..self.capture(shard, checker) };
+                self.sequences = sequences;
+                self.closed.remove(&shard.pack());
+                self.snapshots += 1;
+                self.images.push((shard, image));
+            }
             Control::Restore { shard, epoch, .. } if rng.percent(self.no_room_percent) => {
                 self.statuses.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NoRoom });
             }
@@ -388,6 +405,7 @@ impl Device {
                 *start = epoch.0.max(*start + 1);
                 self.lineages.insert(shard.pack(), self.token << 40 | *start << 20);
                 self.closed.remove(&shard.pack());
+                self.given_timers.remove(&shard.pack());
                 self.workers[at].shards.insert(shard.pack(), epoch);
                 self.statuses.push_back(Status::Assigned { shard, epoch, worker });
             }

@@ -276,6 +276,21 @@ fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
 }
 
 #[test]
+fn shards_of_a_type_without_timers_stay_on_their_device_unless_a_migration_brought_timers() {
+    for seed in seeds(1) {
+        let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });
+        // The images of odd shards have a timer, and a device checks that it does not get a snapshot in their place.
+        net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![true]));
+        net.work(3_000);
+        net.kill(1);
+        net.work(3_000);
+        net.assert_exactly_once(seed);
+        let snapshots: u64 = net.nodes.iter().flat_map(|node| &node.devices).map(|device| device.snapshots).sum();
+        assert!(snapshots > 0 && net.groups.recoveries > 0, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_snapshot_taken_amid_cyclic_traffic_finishes_every_chain_once() {
     for seed in seeds(3) {
         let mut net = Net::durable(seed, Durability::Snapshot, Faults::NONE);
