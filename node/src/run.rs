@@ -468,7 +468,9 @@ impl Node {
             Now::new(self.env.monotonic_ns(), self.env.wall_ms()),
             self.proto_config(&membership, protos),
         );
-        proto.set_timerless_types(self.types.iter().map(|ty| !ty.may_set_timers()).collect());
+        proto.set_timerless_types(
+            self.types.iter().map(|ty| (!ty.may_set_timers()).then_some(ty.state_bytes)).collect(),
+        );
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());

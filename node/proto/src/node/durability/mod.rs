@@ -121,8 +121,8 @@ pub(super) struct Durable {
     /// By set id; shorter if the last sets are volatile.
     sets: Vec<SetRole>,
     paused: BTreeMap<ShardId, Paused>,
-    /// By type index: whether its handlers never set a timer.
-    timerless_types: Vec<bool>,
+    /// By type index: the size of its state, if its handlers never set a timer.
+    timerless_types: Vec<Option<usize>>,
     unclaimed: Unclaimed,
     jobs: VecDeque<Job>,
     wake_ns: Option<u64>,

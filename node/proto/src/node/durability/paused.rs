@@ -1,6 +1,6 @@
 //! Shards that a cut or a recovery has taken out of service, and their images (C5, C7).
 
-use ringfleet_abi::{Control, DeviceIndex, Epoch, LostReason, RouteTarget, ShardId, Status, TransferError};
+use ringfleet_abi::{Control, DeviceIndex, Epoch, KeySpace, LostReason, RouteTarget, ShardId, Status, TransferError};
 
 use super::Group;
 use crate::action::Action;
@@ -9,6 +9,11 @@ use crate::node::migration::explain;
 use crate::node::residence::{Resident, State};
 use crate::node::{NodeProto, RestoreTimers, ShardImage};
 use crate::now::NS_PER_MS;
+
+/// A copy stops all shards of a GPU worker. Beside shards that run, it must end long before their backlog counts as overload (C9).
+const COPY_BYTES_MAX: u64 = 16 << 20;
+/// What a device keeps of an actor beside its state.
+const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -79,21 +84,33 @@ impl NodeProto {
         }
     }
 
-    /// Says for each type of [`crate::node::NodeConfig::types`] whether its handlers never set a timer. By default every type may.
+    /// Gives the state's size for each type of [`crate::node::NodeConfig::types`] whose handlers never set a timer. By default every
+    /// type may.
     #[doc(hidden)]
-    pub fn set_timerless_types(&mut self, types: Vec<bool>) {
-        self.durable.timerless_types = types;
+    pub fn set_timerless_types(&mut self, state_bytes: Vec<Option<usize>>) {
+        self.durable.timerless_types = state_bytes;
     }
 
-    /// Takes the image of a drained shard. Only timers could still run its actors, so a shard without any stays on its device, and
-    /// needs no restore.
+    /// Whether a drained shard can stay on its device during a cut, so that it needs no restore. Only timers could still run its actors.
+    fn can_copy(&self, resident: &Resident) -> bool {
+        let Some(Some(set)) = self.sets.get(usize::from(resident.shard.set.0)) else { return false };
+        let timerless = set.type_index.and_then(|ty| *self.durable.timerless_types.get(usize::from(ty))?);
+        let Some(state_bytes) = timerless.filter(|_| !resident.was_given_timers) else { return false };
+        let actors = match set.keys {
+            KeySpace::Hashed => self.config.actors_per_shard.into(),
+            KeySpace::Dense { .. } => set.keys.keys_per_shard(set.shards),
+        };
+        let are_all_paused = self.durable.paused.len() == self.residents.len() - self.residents_free.len();
+        are_all_paused || actors.saturating_mul(state_bytes as u64 + RECORD_OVERHEAD_BYTES) <= COPY_BYTES_MAX
+    }
+
+    /// Takes the image of a drained shard.
     pub(super) fn capture_paused(&mut self, shard: ShardId) {
         let Some((_, resident)) = self.resident(shard) else { return };
-        let ty = self.sets.get(usize::from(shard.set.0)).and_then(|set| set.as_ref()?.type_index);
-        let is_timerless = ty.is_some_and(|ty| self.durable.timerless_types.get(usize::from(ty)) == Some(&true));
+        let can_copy = self.can_copy(&resident);
         let Some(paused) = self.durable.paused.get_mut(&shard) else { return };
         let epoch = resident.device_epoch;
-        let (step, control) = if is_timerless && !resident.was_given_timers {
+        let (step, control) = if can_copy {
             (Step::Copying, Control::Snapshot { shard, epoch })
         } else {
             (Step::Capturing, Control::Capture { shard, epoch })

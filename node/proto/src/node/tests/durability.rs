@@ -54,16 +54,23 @@ pub struct Groups {
 impl Net {
     /// A network whose sets form one group, with its first checkpoint taken.
     fn durable(seed: u64, durability: Durability, faults: Faults) -> Self {
-        let mut net = Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults);
-        net.migrations.enabled = true;
-        net.nodes.iter_mut().for_each(|node| node.views.clear());
-        net.clients.iter_mut().for_each(|client| client.views.clear());
-        net.view.sets.iter_mut().for_each(|set| set.durability = durability);
-        net.view.groups.push(GroupView { prefix: PREFIX.into(), sets: SETS.into(), ..GroupView::default() });
-        net.groups.placed = net.placement();
-        net.open_streams();
-        net.checkpoint();
-        net
+        Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults).with_group(&SETS, durability)
+    }
+
+    fn with_group(mut self, sets: &[u16], durability: Durability) -> Self {
+        self.migrations.enabled = true;
+        self.nodes.iter_mut().for_each(|node| node.views.clear());
+        self.clients.iter_mut().for_each(|client| client.views.clear());
+        self.view.sets.iter_mut().filter(|set| sets.contains(&set.set)).for_each(|set| set.durability = durability);
+        self.view.groups.push(GroupView { prefix: PREFIX.into(), sets: sets.into(), ..GroupView::default() });
+        self.groups.placed = self.placement();
+        self.open_streams();
+        self.checkpoint();
+        self
+    }
+
+    fn snapshots(&self) -> u64 {
+        self.nodes.iter().flat_map(|node| &node.devices).map(|device| device.snapshots).sum()
     }
 
     fn group(&mut self) -> &mut GroupView {
@@ -138,7 +145,8 @@ impl Net {
             return;
         }
         self.groups.uploaded.push(upload);
-        if self.groups.uploaded.iter().map(|it| it.part.shards.len()).sum::<usize>() < self.view.shards.len() {
+        let shards = self.view.shards.iter().filter(|shard| self.view.groups[0].sets.contains(&shard.set)).count();
+        if self.groups.uploaded.iter().map(|it| it.part.shards.len()).sum::<usize>() < shards {
             return;
         }
         let (groups, group) = (&mut self.groups, &mut self.view.groups[0]);
@@ -280,13 +288,22 @@ fn shards_of_a_type_without_timers_stay_on_their_device_unless_a_migration_broug
     for seed in seeds(1) {
         let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });
         // The images of odd shards have a timer, and a device checks that it does not get a snapshot in their place.
-        net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![true]));
+        net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![Some(16)]));
         net.work(3_000);
         net.kill(1);
         net.work(3_000);
         net.assert_exactly_once(seed);
-        let snapshots: u64 = net.nodes.iter().flat_map(|node| &node.devices).map(|device| device.snapshots).sum();
-        assert!(snapshots > 0 && net.groups.recoveries > 0, "seed {seed}");
+        assert!(net.snapshots() > 0 && net.groups.recoveries > 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_shard_that_may_be_large_is_copied_only_while_no_other_shard_runs() {
+    for (state_bytes, has_volatile_set, is_copied) in [(16, true, true), (4096, false, true), (4096, true, false)] {
+        let mut net = Net::new(1, Shape::SMALL, Faults::NONE);
+        net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![Some(state_bytes)]));
+        let net = net.with_group(&SETS[usize::from(has_volatile_set)..], Durability::Snapshot);
+        assert_eq!(net.snapshots() > 0, is_copied, "{state_bytes} bytes, volatile set: {has_volatile_set}");
     }
 }
 
