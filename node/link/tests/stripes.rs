@@ -239,8 +239,11 @@ fn a_port_that_sockets_share_serves_every_peer_and_is_taken_for_other_endpoints(
     run(async |env| {
         let mut server = Server::start(&env, 8, LinkConfig::LOOPBACK);
         let port = format!(":{:04X} ", server.addr.port());
-        let table = std::fs::read_to_string("/proc/net/udp").unwrap();
-        assert_eq!(table.lines().filter(|line| line.contains(&port)).count(), 8);
+        // A read of the table can skip or repeat a line while other tests open sockets.
+        let tables: String = (0..5).map(|_| std::fs::read_to_string("/proc/net/udp").unwrap()).collect();
+        let lines = tables.lines().filter(|line| line.contains(&port));
+        let inodes: std::collections::BTreeSet<_> = lines.map(|line| line.split_whitespace().nth(9)).collect();
+        assert_eq!(inodes.len(), 8);
         for _ in 0..12 {
             let (_connection, mut near, mut far) = server.link(1, LinkConfig::LOOPBACK).await;
             carry(&mut near.data_out, &mut far.data_in, 2).await;

@@ -120,6 +120,8 @@ fn a_connection_of_a_link_that_goes_silent_costs_no_message() {
         streams.at(RELAY, 0).await?;
         let first = proxies[0].sources();
         send_until_striped(&cluster, &mut streams, 1).await?;
+        // A stripe that fails before it has joined leaves its link up.
+        cluster.until("the client's stripes", async || Ok(cluster.metric(STRIPES).await? >= 6)).await?;
         let stripes: Vec<_> = proxies[0].sources().into_iter().filter(|source| !first.contains(source)).collect();
         let reconnects = streams.session.counters().reconnects;
         ensure!(proxies[0].cut(*stripes.first().context("the client has no stripe")?, PATIENCE));

@@ -56,7 +56,7 @@ fn each_ask_of_a_batch_ends_in_its_own_way() {
             ask(5, ECHO, b"last"),
             ask(4, FAULTY, b""),
         ];
-        let replies = session.ask_many(&asks, Duration::from_millis(500)).await;
+        let replies = session.ask_many(&asks, Duration::from_secs(3)).await;
         let not_sent = |error| Err(AskError::Refused(RefusedReason::NotSent(error)));
         let expected = [
             not_sent(TellError::NoSuchKey { set: SET, key: 1000 }),

@@ -76,7 +76,12 @@ fn a_checkpoint_and_its_journal_restore_into_a_fresh_cluster_after_the_loss_of_e
 #[test]
 fn a_snapshot_set_keeps_everything_in_an_orderly_stop_and_goes_back_to_its_checkpoint_in_a_crash() {
     run(async |env| {
-        let mut cluster = TestCluster::start(&env, BINARY, small).await?;
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            // The sums are exact only with a single rollback.
+            config.lease_ms = None;
+        })
+        .await?;
         let mut set = ActorSet::new("counter", "counter").with_policy(Default::default());
         (set.spec.shards, set.spec.durability, set.spec.recovery.interval_ms) =
             (4, Durability::Snapshot, Some(HOUR_MS));

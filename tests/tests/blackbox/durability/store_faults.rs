@@ -157,7 +157,7 @@ fn nodes_that_do_not_share_a_store_get_no_durable_set() {
         let other = tempfile::tempdir()?;
         let cluster = TestCluster::start(&env, BINARY, |config| {
             small(config);
-            config.nodes = 3;
+            (config.nodes, config.lease_ms) = (3, None);
             let with = |store: &str| host(&["env", &format!("RINGFLEET_STORE={store}")]);
             config.hosts = vec![host(&[]), host(&[]), with(&other.path().display().to_string()), with("none")];
         })
