@@ -50,7 +50,8 @@ fn a_small_graph_is_computed_by_a_cluster_and_every_check_holds() {
 }
 
 #[test]
-fn a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
+#[ignore = "full tier: load"]
+fn full_load_a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
     let checks = ["every trace completed", "that were published", "match a serial computation"];
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1", LEDGER, &checks);
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 1 --coordinators 1", LEDGER, &checks);

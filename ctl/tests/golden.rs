@@ -136,7 +136,8 @@ fn a_reader_that_goes_away_is_no_error() {
 
 /// Regression: without a GPU it never ended. More messages were in flight than threads take, and nobody looked for those that were refused.
 #[test]
-fn a_device_of_threads_is_measured_to_the_end() {
+#[ignore = "full tier: load"]
+fn full_load_a_device_of_threads_is_measured_to_the_end() {
     let home = tempfile::tempdir().expect("a folder");
     let shown = run("bench device --devices process:cpu:1 --actors 1024 --millis 50", home.path());
     let rows = ["a thread each way", "throughput, hashed keys", "restore of a shard"];

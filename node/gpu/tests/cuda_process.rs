@@ -209,8 +209,8 @@ fn is_noticed_and_back(limit: Duration, end: impl Fn(&ProcessDevice, &Fault)) {
 
 /// Without a GPU its process ends and starts again as with one, only that the kernel is slow.
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn processes_of_an_emulated_gpu_hold() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_processes_of_an_emulated_gpu_hold() {
     emulated::run(
         1,
         module_path!(),

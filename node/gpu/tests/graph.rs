@@ -69,7 +69,8 @@ fn a_stepped_device_gives_the_same_through_full_rings_and_stays_below_the_bound(
 }
 
 #[test]
-fn threads_give_the_same_for_the_whole_of_wordnet() {
+#[ignore = "full tier: load"]
+fn full_load_threads_give_the_same_for_the_whole_of_wordnet() {
     threaded(&CpuDeviceConfig::DEFAULT, &wordnet(), 5, RANK_COMBINED);
 }
 

@@ -32,12 +32,13 @@ fn full_archs_shipped_types_compile_for_hopper() {
     compiles_for(9);
 }
 
-/// The NEXMark types take minutes, so only the full tier compiles them.
+/// The whole kernel with a single type. All shipped types take minutes, so the full tier compiles them.
 #[test]
 #[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
-fn the_smaller_shipped_types_compile_for_hopper() {
+fn the_kernel_compiles_for_hopper() {
     let mut types = shipped();
-    types.retain(|ty| !ty.name.starts_with("nexmark."));
+    types.retain(|ty| ty.name == "counter");
+    assert_eq!(types.len(), 1);
     assert!(compile(&unit(&types, 9)).unwrap_or_else(|error| panic!("{error}")).starts_with(b"\x7fELF"));
 }
 

@@ -61,7 +61,8 @@ fn find_nothing(plans: impl Iterator<Item = Plan>, run: impl Fn(&Plan) -> std::i
 }
 
 #[test]
-fn one_seed_of_every_scenario_keeps_the_contract() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_one_seed_of_every_scenario_keeps_the_contract() {
     find_nothing(plans(Depth::T1, 1).take(scenarios().count()), run);
 }
 

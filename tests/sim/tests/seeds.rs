@@ -105,7 +105,8 @@ fn a_fourth_and_a_fifth_coordinator_are_taken_in_and_any_of_them_out_under_traff
 }
 
 #[test]
-fn nodes_and_clients_of_two_versions_work_together_while_nodes_are_upgraded() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_nodes_and_clients_of_two_versions_work_together_while_nodes_are_upgraded() {
     for (plan, upgrades) in [(plan("upgrades", 1, 15), 1), (at_t1("upgrades", 1, 60), 8)] {
         let report = passes(&plan);
         assert!(report.faults["upgrade"] >= upgrades, "{:?}", report.faults);
@@ -138,7 +139,8 @@ fn full_seeds_over_lanes_a_cluster_keeps_the_contract_whatever_goes_wrong() {
 /// than 100 ms, so that the agent (seeds 2 and 7) and a worker that waited for that agent (seed 6) shed, as C9 says. Where nodes have
 /// room for what waits, nothing is shed.
 #[test]
-fn seeds_2_6_and_7_with_room_for_what_waits_for_a_moving_shard_nothing_is_shed() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_seeds_2_6_and_7_with_room_for_what_waits_for_a_moving_shard_nothing_is_shed() {
     for (seed, seconds) in [(2, 120), (6, 120), (7, 15)] {
         passes(&at_t1("moves", seed, seconds));
     }
@@ -183,7 +185,8 @@ fn seed_47_agent_and_worker_differed_on_how_far_a_stamp_may_be_ahead() {
 }
 
 #[test]
-fn a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to_be_short() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to_be_short() {
     let faults = |seconds| passes(&at_t1("splits", 1, seconds)).faults.values().sum::<u64>();
     assert_eq!(faults(60), 20);
     assert!(faults(59) < 20);

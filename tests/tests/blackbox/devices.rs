@@ -72,7 +72,8 @@ fn actors_in_device_processes_keep_order_and_lose_nothing() {
 /// Regression: nobody noticed a device process that hung, and when its node was stopped it ended as failed, without a word to the
 /// coordinators.
 #[test]
-fn a_device_process_that_hangs_is_replaced_and_does_not_keep_its_node_from_leaving() {
+#[ignore = "full tier: faults"]
+fn full_faults_a_device_process_that_hangs_is_replaced_and_does_not_keep_its_node_from_leaving() {
     run(async |env| -> Result<()> {
         let mut cluster = TestCluster::start(&env, BINARY, |config| {
             (config.coordinators, config.nodes) = (1, 1);

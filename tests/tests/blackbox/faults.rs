@@ -54,7 +54,8 @@ async fn placed(cluster: &TestCluster) -> Result<Vec<usize>> {
 
 /// Regression: the first node that was back after a restart of everything had every shard, and the others none.
 #[test]
-fn nodes_of_a_cluster_that_starts_again_share_its_shards_also_when_one_stays_away() {
+#[ignore = "full tier: faults"]
+fn full_faults_nodes_of_a_cluster_that_starts_again_share_its_shards_also_when_one_stays_away() {
     run(async |env| -> Result<()> {
         let mut cluster = TestCluster::start(&env, BINARY, |_| ()).await?;
         cluster.apply("counter", Keys::Dense { count: 100 }, 12).await?;
@@ -224,7 +225,8 @@ fn a_link_that_is_cut_and_restored_under_load_loses_repeats_and_reorders_nothing
 }
 
 #[test]
-fn links_that_are_dead_for_so_long_that_quic_gives_up_lose_repeat_and_reorder_nothing() {
+#[ignore = "full tier: faults"]
+fn full_faults_links_that_are_dead_for_so_long_that_quic_gives_up_lose_repeat_and_reorder_nothing() {
     run(async |env| -> Result<()> {
         const STREAMS: u64 = 256;
         /// What is sent while the links are dead is more than the client's window, so that the load goes on all the time.

@@ -137,7 +137,8 @@ fn enums_do_the_same_natively_as_programs_and_as_device_code() {
 }
 
 #[test]
-fn free_functions_do_the_same_natively_as_programs_and_as_device_code() {
+#[ignore = "full tier: macros"]
+fn full_macros_free_functions_do_the_same_natively_as_programs_and_as_device_code() {
     let (handled, failed) = compare("functions", &functions::types(), 300, 11);
     println!("{handled} messages handled, {failed} streams ended in a fault");
     assert!(handled > 1_000 && failed > 100, "{handled} handled, {failed} failed: the streams say too little");
@@ -257,7 +258,8 @@ fn programs_survive_being_sent() {
 
 /// A program may come from anywhere: what is broken is refused, and what is not refused runs, and is translated, without a panic.
 #[test]
-fn broken_programs_are_refused_or_harmless() {
+#[ignore = "full tier: macros"]
+fn full_macros_broken_programs_are_refused_or_harmless() {
     let mut random = Random(99);
     let (mut refused, mut ran) = (0, 0);
     for ty in

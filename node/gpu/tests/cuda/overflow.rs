@@ -315,8 +315,8 @@ fn a_whole_gpu_completes_a_fork_tree_a_fan_in_and_millions_of_timers() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn queues_and_timers_grow_on_an_emulated_gpu() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_queues_and_timers_grow_on_an_emulated_gpu() {
     let tests = [
         "an_endless_multiplier_is_shed_when_the_pool_is_full_and_another_set_goes_on",
         "at_its_budget_a_gpu_waits_and_sheds_only_the_set_that_it_is_told",
