@@ -90,7 +90,17 @@ const ONLY: &[(&[&str], &[&str])] = &[
     (CUDA, &["ringfleet-cuda"]),
     (RAFT, &["ringfleet-coordinator"]),
     (&["redb"], &["ringfleet-coordinator"]),
-    (&["anyhow", "eyre"], &["ringfleet", "ringfleet-operator"]),
+    (
+        &["anyhow", "eyre"],
+        &[
+            "ringfleet",
+            "ringfleet-commands",
+            "ringfleet-local",
+            "ringfleet-bench",
+            "ringfleet-apps",
+            "ringfleet-operator",
+        ],
+    ),
     (&["loom"], &["ringfleet-abi", "ringfleet-thread-tests"]),
     (&["shuttle"], &["ringfleet-thread-tests"]),
 ];

@@ -1,0 +1,1 @@
+//! The subcommands that run and operate a cluster.

@@ -1,0 +1,1 @@
+//! The control schema: what coordinators, nodes and clients say to each other.
