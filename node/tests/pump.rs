@@ -20,7 +20,7 @@ use ringfleet_actor::{Behaviour as _, Message as _};
 use ringfleet_actors::counter::{self, Counter};
 use ringfleet_env::{Env, Instant, ManualClock};
 use ringfleet_gpu::{
-    CpuDevice, CpuDeviceConfig, Device, Full,
+    CpuDevice, CpuDeviceConfig, Device, Full, Transfers,
     device::Ingress,
     process::{Member, PeerAnswer},
 };
@@ -431,6 +431,8 @@ struct GpuState {
     full: bool,
     behind: bool,
     done: u64,
+    /// Parts of an image that have yet to move.
+    image_parts: u32,
     pushed: Vec<u64>,
     statuses: VecDeque<Status>,
 }
@@ -473,6 +475,12 @@ impl Device for Gpu {
     fn workers(&self) -> u16 {
         1
     }
+    fn take_transfers(&mut self) -> Transfers {
+        let mut state = self.state();
+        let Some(left) = state.image_parts.checked_sub(1) else { return Transfers::Idle };
+        state.image_parts = left;
+        Transfers::Moving
+    }
     fn can_wake(&self) -> bool {
         true
     }
@@ -497,6 +505,17 @@ impl Member for Gpu {
         None
     }
     fn condemn_for(&mut self, _: String) {}
+}
+
+#[test]
+fn a_pump_does_not_sleep_between_the_parts_of_an_image() {
+    let (idle, busy) = (Gpu::default(), Gpu::default());
+    let members: Vec<Box<dyn Member>> = vec![Box::new(idle), Box::new(busy.clone())];
+    let mut pump = Pump::start_group(&Env::tokio(), DeviceIndex(0), members, Arc::default()).expect("no thread");
+    let mut turns_until_sleep = || (0..10_000).take_while(|_| pump.turn(Waker::noop()) == Next::Now).count();
+    turns_until_sleep();
+    busy.state().image_parts = 1_000;
+    assert_eq!(turns_until_sleep(), 1_000);
 }
 
 #[test]

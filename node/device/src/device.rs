@@ -62,6 +62,17 @@ impl CodeChanges {
     }
 }
 
+/// What the captures and restores of a device are doing, see [`Device::take_transfers`]. Ordered by urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Transfers {
+    /// None is unanswered, or the device needs no polling for them.
+    Idle,
+    /// Some are unanswered, and no part of an image has moved.
+    Waiting,
+    /// Part of an image has moved. The next part may be ready at once.
+    Moving,
+}
+
 /// The way into a device, see [`Device::split`].
 pub type Ingress<'a> = Box<dyn FnMut(&[Envelope]) -> usize + Send + 'a>;
 /// The way out of a device, see [`Device::split`].
@@ -118,6 +129,12 @@ pub trait Device: Send {
     /// Where [`Control::Capture`] puts the image of a shard, and [`Control::Restore`] looks for one. See [`crate::image`].
     fn images(&self) -> Images {
         Images::default()
+    }
+
+    /// What the transfers have done since the last call. [`Device::poll_status`] moves a large image in parts and reports only the
+    /// last, so a driver that polls asks this before it sleeps.
+    fn take_transfers(&mut self) -> Transfers {
+        Transfers::Idle
     }
 
     /// [`Device::push_ingress`] and [`Device::poll_egress`] apart, for a thread each; `None` if they cannot be.

@@ -18,4 +18,4 @@ pub mod shm;
 pub mod sync;
 
 pub use config::{ConfigError, CpuDeviceConfig};
-pub use device::{CodeChanges, Device, Full};
+pub use device::{CodeChanges, Device, Full, Transfers};

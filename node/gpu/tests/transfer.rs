@@ -18,7 +18,7 @@ use ringfleet_actor::{Handles, TypeDescriptor};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::image::{Builder, Image, PendingTimer, Schema};
 use ringfleet_gpu::process::device::TRANSFERS_MAX;
-use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
+use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, Transfers};
 
 /// Appends a decimal digit to the sum.
 #[message]
@@ -522,4 +522,29 @@ fn full_emulator_transfers_hold_on_two_emulated_gpus() {
             "what_is_refused_says_why_and_loses_nothing",
         ],
     );
+}
+
+#[test]
+fn a_device_process_reports_the_parts_of_a_large_image_as_progress() {
+    // The image is more than twice what the agent's side moves at a time.
+    const ACTORS: u64 = 8192;
+    let mut rig = Rig::new(devices().swap_remove(1), SetId(1), KeySpace::Dense { count: ACTORS }, 1);
+    rig.tell(&(0..ACTORS).collect::<Vec<_>>(), &Digit { digit: 7 });
+    let (shard, epoch) = (rig.shard, rig.epoch);
+    let run = |rig: &mut Rig, control| {
+        assert_eq!(rig.device.take_transfers(), Transfers::Idle);
+        rig.device.submit(control).expect("room");
+        assert_eq!(rig.device.take_transfers(), Transfers::Waiting);
+        let (deadline, mut parts) = (Deadline::new(), 0);
+        while !matches!(rig.device.poll_status(), Some(Status::Captured { .. } | Status::Restored { .. })) {
+            parts += u32::from(rig.device.take_transfers() == Transfers::Moving);
+            deadline.look_again("the transfer");
+        }
+        rig.device.take_transfers();
+        assert!(parts >= 2, "{control:?} moved {parts} parts before its answer");
+    };
+    run(&mut rig, Control::Capture { shard, epoch });
+    let image = rig.device.images().take(shard).expect("its image");
+    rig.device.images().put(shard, image.clone());
+    run(&mut rig, Control::Restore { shard, epoch, digest: image.digest() });
 }

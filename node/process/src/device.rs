@@ -30,7 +30,7 @@ use super::routing::Routing;
 use super::shape::Shape;
 use super::shared::SharedMap;
 use ringfleet_device::config::CpuDeviceConfig;
-use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress};
+use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::lease::Lease;
 use ringfleet_device::shm::port::{self, EgressPort, IngressPort};
@@ -195,6 +195,8 @@ pub struct ProcessDevice {
     /// Shards of which a capture or a restore has not been answered. The next of one waits for that ([`Full`]): images pass by rings of their own,
     /// and each side has one place for a shard's.
     transfers: BTreeSet<ShardId>,
+    /// Whether part of an image has moved since [`Device::take_transfers`].
+    has_carried: bool,
     routing: Routing,
     clock: Arc<dyn Clock>,
     lease: Lease,
@@ -243,6 +245,7 @@ impl ProcessDevice {
             to_restore: ImageSender::new(map.to_restore()),
             captured: ImageReceiver::new(map.captured()),
             transfers: BTreeSet::new(),
+            has_carried: false,
             routing: Routing::new(shape.workers),
             lease: Lease::new(clock.clone()),
             clock,
@@ -344,8 +347,10 @@ impl ProcessDevice {
 
     /// Carries images on, both ways; tells a capture when its image is whole.
     fn carry_images(&mut self) -> Result<Option<Status>, Broken> {
-        self.to_restore.poll()?;
-        let Some((word, image)) = self.captured.poll()? else { return Ok(None) };
+        let (has_sent, received) = (self.to_restore.poll()?, self.captured.received());
+        let whole = self.captured.poll()?;
+        self.has_carried |= has_sent || self.captured.received() != received;
+        let Some((word, image)) = whole else { return Ok(None) };
         match Status::decode(&bytemuck::cast(word)) {
             Ok(status @ Status::Captured { shard, .. }) if self.transfers.remove(&shard) => {
                 self.images.put(shard, image);
@@ -562,6 +567,16 @@ impl Device for ProcessDevice {
 
     fn images(&self) -> Images {
         self.images.clone()
+    }
+
+    fn take_transfers(&mut self) -> Transfers {
+        if std::mem::take(&mut self.has_carried) {
+            Transfers::Moving
+        } else if self.transfers.is_empty() || self.is_lost() {
+            Transfers::Idle
+        } else {
+            Transfers::Waiting
+        }
     }
 
     fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {

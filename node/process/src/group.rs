@@ -51,7 +51,7 @@ use super::device::{GpuConfig, ProcessDevice, Wanted, begin_member};
 use super::handshake::PeerAnswer;
 use super::hub::Hub;
 use super::routing::{Residence, Routing};
-use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress};
+use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
 use ringfleet_device::image::Images;
 use ringfleet_device::pass::Pass;
 
@@ -633,6 +633,10 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
 
     fn images(&self) -> Images {
         self.images.clone()
+    }
+
+    fn take_transfers(&mut self) -> Transfers {
+        self.members_mut().map(Device::take_transfers).max().unwrap_or(Transfers::Idle)
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

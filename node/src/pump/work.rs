@@ -13,7 +13,7 @@ use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{
-    CodeChanges, Device,
+    CodeChanges, Device, Transfers,
     helper::Helper,
     process::{GroupDevice, Member},
 };
@@ -35,7 +35,7 @@ const RETRY_AFTER: Duration = Duration::from_micros(500);
 const SPIN_ROUNDS: u32 = 64;
 /// A polled device: the first sleep of an idle pump.
 const SLEEP_FIRST: Duration = Duration::from_micros(30);
-/// A polled device: the longest sleep while messages are outstanding in it: what it adds to a round trip at most.
+/// A polled device: the longest sleep while messages or transfers are outstanding in it: what it adds to a round trip at most.
 const SLEEP_BUSY_MAX: Duration = Duration::from_micros(200);
 /// A polled device: the longest sleep of a pump whose device has nothing to do.
 const SLEEP_IDLE_MAX: Duration = Duration::from_millis(2);
@@ -213,6 +213,8 @@ impl Pumping {
         }
         let mut progress = self.take_orders(now);
         progress |= self.exchange();
+        let transfers = self.device.take_transfers();
+        progress |= transfers == Transfers::Moving;
         self.give_up(now);
         if self.ended {
             // What was published between the last look at egress and the end; nothing follows it.
@@ -239,7 +241,7 @@ impl Pumping {
         }
         self.refresh_counters();
         let outstanding = self.pushed - self.pushed_for_lost != self.done_told.iter().sum::<u64>();
-        let longest = if outstanding { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
+        let longest = if outstanding || transfers == Transfers::Waiting { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
         let sleep = self.sleep;
         self.sleep = Backoff::new(SLEEP_FIRST, longest).after(sleep);
         Next::At(now + sleep)
