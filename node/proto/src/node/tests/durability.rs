@@ -271,7 +271,7 @@ impl Net {
 
 #[test]
 fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
-    for seed in seeds(1) {
+    for seed in seeds(3) {
         let faults = Faults { cut_once_in: 300, refuse_percent: 1, ..Faults::NONE };
         let mut net = Net::durable(seed, Durability::Journal, faults);
         net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.no_room_percent = 2);
@@ -285,7 +285,7 @@ fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
 
 #[test]
 fn shards_of_a_type_without_timers_stay_on_their_device_unless_a_migration_brought_timers() {
-    for seed in seeds(1) {
+    for seed in seeds(3) {
         let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });
         // The images of odd shards have a timer, and a device checks that it does not get a snapshot in their place.
         net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![Some(16)]));
@@ -309,7 +309,7 @@ fn a_shard_that_may_be_large_is_copied_only_while_no_other_shard_runs() {
 
 #[test]
 fn a_snapshot_taken_amid_cyclic_traffic_finishes_every_chain_once() {
-    for seed in seeds(3) {
+    for seed in seeds(6) {
         let mut net = Net::durable(seed, Durability::Snapshot, Faults::NONE);
         (0..100).for_each(|_| assert!(net.tell(0, 100, false)));
         net.run_until(|net| net.clients[0].handled == 100);
@@ -325,7 +325,7 @@ fn a_snapshot_taken_amid_cyclic_traffic_finishes_every_chain_once() {
 #[test]
 fn clients_of_a_journal_ride_through_the_death_of_nodes() {
     let mut replayed = 0;
-    for seed in seeds(3) {
+    for seed in seeds(6) {
         let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });
         net.work(1_500);
         net.kill(1);
@@ -342,7 +342,7 @@ fn clients_of_a_journal_ride_through_the_death_of_nodes() {
 
 #[test]
 fn an_ask_that_was_durable_and_unanswered_gets_the_reply_of_its_replay() {
-    for seed in seeds(1) {
+    for seed in seeds(3) {
         let mut net = Net::durable(seed, Durability::Journal, Faults::NONE);
         (0..100).for_each(|_| net.step());
         net.groups.is_store_down = true;
@@ -359,7 +359,7 @@ fn an_ask_that_was_durable_and_unanswered_gets_the_reply_of_its_replay() {
 
 #[test]
 fn lost_devices_and_broken_links_lose_no_acknowledged_message() {
-    for seed in seeds(1) {
+    for seed in seeds(3) {
         let mut net = Net::durable(seed, Durability::Journal, Faults::NONE);
         net.faults = Faults { cut_once_in: 300, lose_once_in: 6_000, ..Faults::NONE };
         net.work(1_000);
