@@ -1,52 +1,132 @@
 #!/usr/bin/env bash
-# Everything that needs a GPU, in one go; a short table last.
-#   bash tests/device/run.sh            builds here and runs here: on a machine with a GPU
-#   bash tests/device/run.sh build DIR  builds stripped programs into DIR, to be carried to a machine with a GPU
-#   bash DIR/run.sh run [OUT]           runs the carried programs there; raw results go to OUT
-# It runs the tests that `cargo test` ignores for want of a GPU. What needs two GPUs or NVSHMEM is listed as not run where those are missing.
+# Runs the demos, tests and benchmarks that need a GPU, the most important first.
+#   run.sh [OPTIONS] [STEP...]          builds here and runs here
+#   run.sh build DIR [STEP...]          builds stripped programs into DIR, to be carried to a machine with a GPU
+#   DIR/run.sh run [OPTIONS] [STEP...]  runs the carried programs there
+#   run.sh list                         names the steps
+# A STEP may be a pattern, such as 'demo*'. Steps run in the order given; the default is all.
+#   --budget SECONDS   no step runs past this time; the steps that do not fit are listed as not run
+#   --out DIR          where each step's output and summary.txt are saved as soon as the step ends
+# Exit code: 0 if every selected step that this machine can run has passed, 1 if one failed, 3 if the budget ran out first.
 set -uo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 
-tests=(on_gpu ringfleet_cuda)
+# Name, usual seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
+table='
+doctor            2   30  ringfleet       -
+demo             45  180  ringfleet       -
+demo-graph       25  120  ringfleet       -
+demo-txmon       25  120  ringfleet       -
+demo-nexmark     25  120  ringfleet       -
+bench            20  120  ringfleet       -
+test-recovery    20  120  gpus            -
+test-conformance 40  300  on_gpu          -
+test-transfer    30  300  on_gpu          -
+test-process     30  300  on_gpu          -
+test-kernel      60  400  on_gpu          -
+test-apps        60  300  on_gpu          -
+alone-flights    30  120  ringfleet       -
+alone-graph      20  120  ringfleet       -
+alone-txmon      20  120  ringfleet       -
+alone-nexmark    20  120  ringfleet       -
+test-migration   60  400  gpus            -
+bench-durability 60  180  ringfleet       -
+bench-cluster   150  500  ringfleet       -
+bench-99k        20  120  ringfleet       -
+bench-163k       20  120  ringfleet       -
+bench-sizes      60  300  ringfleet       -
+kernel-alone    120  600  cuda_bench      -
+group-tests     120  500  on_gpu          gpus
+group-node      120  500  gpus            gpus
+group-demo       45  180  ringfleet       gpus
+group-bench      60  180  ringfleet       gpus
+nvshmem-library   5   60  ringfleet_cuda  nvshmem
+nvshmem-tests    60  300  on_gpu          nvshmem
+nvshmem-bench    40  180  ringfleet       nvshmem
+'
 
-build() {
-    local to="$1" repository profile=()
-    repository="$(cd "$here/../.." && pwd)"
-    mkdir -p "$to"
-    to="$(cd "$to" && pwd)"
-    cd "$repository" || exit 1
-    [[ -n "${RINGFLEET_DEV_BUILD:-}" ]] || profile=(--release)
-    cargo build "${profile[@]}" -p ringfleet --bin ringfleet --message-format=json |
-        python3 "$here/artifacts.py" ringfleet "$to" || exit 1
-    cargo test "${profile[@]}" -p ringfleet-gpu -p ringfleet-cuda --lib --test on_gpu --no-run --message-format=json |
-        python3 "$here/artifacts.py" "$(IFS=, && echo "${tests[*]}")" "$to" || exit 1
-    cargo build "${profile[@]}" -p ringfleet-gpu --example cuda_bench --message-format=json |
-        python3 "$here/artifacts.py" cuda_bench "$to" || exit 1
+# Sets `command` to the command line of a step.
+command_of() {
+    local ringfleet="$here/ringfleet" device=("$here/ringfleet" bench device --devices gpu:0)
+    local on_gpu=("$here/on_gpu" --include-ignored --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
+    local node=(env "RINGFLEET_UNDER_TEST=$here/ringfleet-under-test" "$here/gpus" --ignored --test-threads 1)
+    case "$1" in
+    doctor) command=("$ringfleet" doctor --devices gpu:0) ;;
+    demo) command=("$ringfleet" demo) ;;
+    demo-*) command=("$ringfleet" demo --app "${1#demo-}") ;;
+    # Every shard on the GPU.
+    alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
+    bench) command=("${device[@]}" --actors 1048576) ;;
+    test-recovery) command=("${node[@]}" a_killed_device_process) ;;
+    test-conformance) command=("${on_gpu[@]}" conformance:: failures::) ;;
+    test-transfer) command=("${on_gpu[@]}" transfer:: --skip a_peer_copy) ;;
+    test-process) command=("${on_gpu[@]}" cuda_process::) ;;
+    test-apps) command=("${on_gpu[@]}" cuda_flights:: cuda_graph:: cuda_txmon::) ;;
+    # Whatever no other step runs.
+    test-kernel) command=("${on_gpu[@]}" --skip={conformance,failures,transfer,cuda_{process,flights,graph,txmon,group}}::) ;;
+    test-migration) command=("${node[@]}" a_gpu_node) ;;
+    bench-durability) command=("$ringfleet" bench durability --nodes 1 --devices gpu:0 --duration 4s --interval 2s) ;;
+    bench-cluster)
+        command=("$ringfleet" bench cluster --devices gpu:0 --against cpu:12 --clients 6 --actors 1000000 --in-flight 65536)
+        ;;
+    bench-99k | bench-163k) command=(env "RINGFLEET_GPU_SHARED_KIB=${1//[^0-9]/}" "${device[@]}" --actors 1048576) ;;
+    bench-sizes) command=("${device[@]}" --actors "1024,16384,131072,1048576,4194304,16777216,67108864") ;;
+    kernel-alone) command=(sh "$here/cuda_bench.sh" "$here/cuda_bench") ;;
+    group-tests) command=(env RINGFLEET_REQUIRE_GPUS=2 "${on_gpu[@]}" cuda_group:: a_peer_copy --skip nvshmem) ;;
+    group-node) command=(env RINGFLEET_REQUIRE_GPUS=2 "${node[@]}" a_killed_gpu within_a_group) ;;
+    group-demo) command=("$ringfleet" demo --nodes 1 --devices "$all") ;;
+    group-bench) command=("$ringfleet" bench device --devices "$all" --actors "131072,1048576,2097152,4194304,16777216") ;;
+    nvshmem-library) command=("$here/ringfleet_cuda" --ignored nvshmem) ;;
+    nvshmem-tests) command=("${on_gpu[@]}" nvshmem) ;;
+    nvshmem-bench) command=("$ringfleet" bench device --devices "$all" --fabric nvshmem --actors "131072,2097152") ;;
+    esac
+}
+
+usage() {
+    echo "error: $1" >&2
+    sed -n '3,10s/^# //p' "${BASH_SOURCE[0]}" >&2
+    exit 2
+}
+
+# Sets `steps` to the rows of the table that the patterns select.
+select_steps() {
+    local pattern name rest is_known
+    steps=()
+    for pattern in "${@:-*}"; do
+        is_known=0
+        while read -r name rest; do
+            # shellcheck disable=SC2053 # It is a pattern.
+            [[ -n "$name" && "$name" == $pattern ]] || continue
+            is_known=1
+            [[ " ${steps[*]} " == *" $name $rest "* ]] || steps+=("$name $rest")
+        done <<<"$table"
+        ((is_known)) || usage "no step is named '$pattern'"
+    done
+}
+
+# copy NAMES CARGO_ARGS...: builds these programs and copies them to $to, if a selected step needs the first of them.
+copy() {
+    [[ "${steps[*]}" == *" ${1%%,*} "* ]] || return 0
+    cargo "${@:2}" --message-format=json-render-diagnostics | python3 "$here/artifacts.py" "$1" "$to" || exit 1
+    (cd "$to" && tr , '\n' <<<"$1" | xargs strip)
+}
+
+# Figures come from release builds. Tests keep their debug assertions, and reuse the build of `cargo test --workspace`.
+build() (
+    mkdir -p "$1" && to="$(cd "$1" && pwd)" && cd "$here/../.." || exit 1
+    copy ringfleet build --release
+    copy cuda_bench build --release -p ringfleet-gpu --example cuda_bench
+    copy on_gpu test --workspace --no-run --test on_gpu
+    copy gpus,ringfleet-under-test test --workspace --no-run --test gpus
+    copy ringfleet_cuda test --workspace --no-run --lib
     cp node/gpu/examples/cuda_bench/run.sh "$to/cuda_bench.sh"
-    strip "$to"/{ringfleet,cuda_bench} "${tests[@]/#/$to/}"
     cp "$here/run.sh" "$to/"
-    git rev-parse HEAD >"$to/commit"
+    git describe --always --dirty >"$to/commit"
     ls -l "$to"
-}
+)
 
-rows=()
-failed=0
-# step NAME COMMAND...: its output goes to the results and its outcome to the table.
-step() {
-    local name="$1" begun=$SECONDS
-    shift
-    echo "== $name"
-    if "$@" >"$out/$name.txt" 2>&1; then
-        rows+=("$(printf '%-28s ok     %4d s' "$name" $((SECONDS - begun)))")
-    else
-        rows+=("$(printf '%-28s FAILED %4d s' "$name" $((SECONDS - begun)))")
-        failed=1
-    fi
-    tail -n 12 "$out/$name.txt"
-}
-
-# NVRTC comes with the toolkit, or with wheels for Python.
+# NVRTC and NVSHMEM come with the toolkit, or with wheels for Python.
 libraries() {
     python3 - 2>/dev/null <<'PYTHON'
 import glob, sys
@@ -54,79 +134,101 @@ print(":".join(d for p in sys.path for part in ("cu13", "cuda_nvrtc", "nvshmem")
 PYTHON
 }
 
-run() {
-    out="${1:-results}"
-    mkdir -p "$out"
-    out="$(cd "$out" && pwd)"
-    export RINGFLEET_REQUIRE_GPU=1
-    LD_LIBRARY_PATH="$(libraries):/usr/local/cuda/lib64:${LD_LIBRARY_PATH:-}"
-    export LD_LIBRARY_PATH
-    export XDG_CACHE_HOME="${XDG_CACHE_HOME:-$out/../cache}"
-    { date -u; cat "$here/commit" 2>/dev/null; nvidia-smi -L; nvidia-smi --query-gpu=driver_version --format=csv,noheader; } >"$out/machine.txt" 2>&1
-    step doctor timeout 30 "$here/ringfleet" doctor --devices gpu:0
-    local gpus all=gpu:0
-    local on_gpu=(timeout 500 "$here/on_gpu" --include-ignored --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
-    step tests "${on_gpu[@]}" --skip cuda_group:: --skip a_peer_copy
-    step bench timeout 180 "$here/ringfleet" bench device --devices gpu:0
-    gpus=$(nvidia-smi -L | wc -l)
-    if ((gpus > 1)); then
-        all="gpu:$(seq -s, 0 $((gpus - 1)))"
-        step tests-group env RINGFLEET_REQUIRE_GPUS=2 "${on_gpu[@]}" cuda_group:: a_peer_copy --skip nvshmem
-        step bench-group timeout 180 "$here/ringfleet" bench device --devices "$all" --actors 131072,1048576,2097152,4194304,16777216
-        # It starts the binary where it was built, so it is not carried.
-        if [[ -n "${manifest:-}" ]]; then
-            step node-group env RINGFLEET_REQUIRE_GPUS=2 cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored --test-threads 1 a_killed_gpu within_a_group
-        else
-            rows+=("$(printf '%-28s not run: it needs the repository' node-group)")
-        fi
-        if [[ -n "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] || "$here/ringfleet" doctor --devices "$all" --fabric nvshmem >"$out/doctor-nvshmem.txt" 2>&1; then
-            step bench-nvshmem timeout 180 "$here/ringfleet" bench device --devices "$all" --fabric nvshmem --actors 131072,2097152
-            step tests-nvshmem "${on_gpu[@]}" nvshmem
-            step library-nvshmem "$here/ringfleet_cuda" --ignored nvshmem
-        else
-            rows+=("$(printf '%-28s not run: NVSHMEM is not usable' tests-nvshmem)")
-        fi
-    else
-        rows+=("$(printf '%-28s not run: it needs two GPUs' tests-group)")
+# lacks PROGRAM NEED: prints why this machine cannot run such a step, if it cannot.
+lacks() {
+    if [[ ! -x "$here/$1" ]]; then
+        echo "$1 was not built"
+    elif [[ "$2" != - ]] && ((gpus < 2)); then
+        echo "it needs two GPUs"
+    elif [[ "$2" == nvshmem && -z "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] &&
+        ! timeout 30 "$here/ringfleet" doctor --devices "$all" --fabric nvshmem >"$out/nvshmem-doctor.txt" 2>&1; then
+        echo "NVSHMEM is not usable"
     fi
-    if [[ -n "${manifest:-}" ]]; then
-        step migration cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_gpu_node
-        step recovery cargo test --manifest-path "$manifest" -p ringfleet-tests --test gpus -- --ignored a_killed_device_process
-    else
-        rows+=("$(printf '%-28s not run: it needs the repository' migration)")
-    fi
-    local kib
-    for kib in 99 163; do
-        step "bench-shared-$kib" env RINGFLEET_GPU_SHARED_KIB=$kib timeout 120 "$here/ringfleet" bench device --devices gpu:0 --actors 1048576
-    done
-    step bench-64m timeout 180 "$here/ringfleet" bench device --devices gpu:0 --actors 67108864
-    # What order, HLC and counters cost; memcheck and racecheck.
-    step kernel-alone timeout 600 sh "$here/cuda_bench.sh" "$here/cuda_bench"
-    command -v compute-sanitizer >/dev/null || rows+=("$(printf '%-28s not run: it is not on the PATH' compute-sanitizer)")
-    step bench-json timeout 120 "$here/ringfleet" bench device --devices gpu:0 --actors 131072,1048576 -o json
-    step bench-cluster timeout 500 "$here/ringfleet" bench cluster --devices gpu:0 --against cpu:12 --clients 6 --actors 1000000 --in-flight 65536
-    step demo-default timeout 180 "$here/ringfleet" demo
-    step demo timeout 120 "$here/ringfleet" demo --nodes 1 --devices "$all"
-    step demo-graph timeout 120 "$here/ringfleet" demo --app graph --nodes 1 --devices "$all"
-    step demo-txmon timeout 120 "$here/ringfleet" demo --app txmon --nodes 1 --devices "$all"
-    step demo-nexmark timeout 120 "$here/ringfleet" demo --app nexmark --nodes 1 --devices "$all"
-    echo
-    echo "== $(tr '\n' ' ' <"$out/machine.txt")"
-    printf '%s\n' "${rows[@]}"
-    return "$failed"
 }
 
-case "${1:-all}" in
-build) build "${2:?a folder}" ;;
-run) run "${2:-}" ;;
-all)
-    to="$here/../../target/device" manifest="$here/../../Cargo.toml"
-    build "$to"
-    here="$(cd "$to" && pwd)"
-    run "$to/results"
+note() {
+    printf '%-18s %s\n' "$1" "$2" | tee -a "$out/summary.txt"
+}
+
+# step NAME USUAL LIMIT PROGRAM NEED
+step() {
+    local name="$1" limit="$3" left=$((deadline - SECONDS)) begun=$SECONDS missing code=0 command
+    missing="$(lacks "$4" "$5")"
+    if [[ -n "$missing" ]]; then
+        note "$name" "not run: $missing"
+        return
+    elif ((left < $2)); then
+        note "$name" "not run: it takes about $2 s, and the budget has $((left > 0 ? left : 0)) s left"
+        is_incomplete=1
+        return
+    fi
+    command_of "$name"
+    # timeout signals its whole process group, so no node keeps the GPU from the next step.
+    timeout --kill-after 5 $((left < limit ? left : limit)) "${command[@]}" </dev/null >"$out/$name.txt" 2>&1 || code=$?
+    if ((code == 0)) && ! grep -q '^running 0 tests' "$out/$name.txt"; then
+        note "$name" "ok, $((SECONDS - begun)) s"
+    elif ((code != 0 && SECONDS >= deadline)); then
+        note "$name" "not finished: the budget ran out after $((SECONDS - begun)) s"
+        is_incomplete=1
+    else
+        note "$name" "FAILED with exit code $code, $((SECONDS - begun)) s"
+        tail -n 20 "$out/$name.txt"
+        has_failed=1
+    fi
+}
+
+run() {
+    local line row has_failed=0 is_incomplete=0 deadline=$((SECONDS + budget))
+    mkdir -p "$out" && out="$(cd "$out" && pwd)" || exit 1
+    gpus=$(nvidia-smi -L 2>/dev/null | grep -c '^GPU')
+    if ((gpus == 0)); then
+        echo "error: nvidia-smi lists no GPU" >&2
+        exit 1
+    fi
+    all="gpu:$(seq -s, 0 $((gpus - 1)))"
+    LD_LIBRARY_PATH="$(libraries):/usr/local/cuda/lib64:${LD_LIBRARY_PATH:-}"
+    export LD_LIBRARY_PATH RINGFLEET_REQUIRE_GPU=1 XDG_CACHE_HOME="${XDG_CACHE_HOME:-$here/cache}"
+    {
+        echo "commit $(cat "$here/commit"), $(date -u +%F), $(nproc) cores"
+        nvidia-smi --query-gpu=name,driver_version --format=csv,noheader
+    } | tee "$out/summary.txt"
+    for line in "${steps[@]}"; do
+        read -ra row <<<"$line"
+        step "${row[@]}"
+    done
+    ((has_failed == 0)) || return 1
+    ((is_incomplete == 0)) || return 3
+}
+
+mode=all budget=86400 out=""
+case "${1:-}" in
+list)
+    awk 'NF { printf "%-18s about %3d s%s\n", $1, $2, $5 == "-" ? "" : ", two GPUs" }' <<<"$table"
+    exit
     ;;
-*)
-    sed -n '2,6p' "${BASH_SOURCE[0]}" >&2
-    exit 2
+build)
+    (($# >= 2)) || usage "build needs a folder"
+    select_steps "${@:3}"
+    build "$2"
+    exit
     ;;
+run) mode=run && shift ;;
 esac
+while [[ "${1:-}" == -* ]]; do
+    case "$1=${2:-}" in
+    --budget=*)
+        [[ "${2:-}" =~ ^[1-9][0-9]*$ ]] || usage "--budget needs a number of seconds"
+        budget="$2"
+        ;;
+    --out=?*) out="$2" ;;
+    *) usage "cannot read '$1'" ;;
+    esac
+    shift 2
+done
+select_steps "$@"
+if [[ "$mode" == all ]]; then
+    build "$here/../../target/device" || exit
+    here="$(cd "$here/../../target/device" && pwd)"
+fi
+out="${out:-$here/results}"
+run

@@ -10,6 +10,7 @@ mod recovery;
 mod support;
 
 use std::process::Command;
+use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result, ensure};
 use ringfleet_abi::KeySpace;
@@ -17,7 +18,13 @@ use ringfleet_proto::control::Keys;
 use ringfleet_tests::actors::{RELAY, SINK, StreamReport};
 use ringfleet_tests::cluster::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
-use support::{BINARY, Streams, run};
+use support::{Streams, run};
+
+/// The binary under test. `tests/device/run.sh` names it where the tests run on another machine than they were built on.
+fn binary() -> &'static str {
+    static PATH: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("RINGFLEET_UNDER_TEST").ok());
+    PATH.as_deref().unwrap_or(support::BINARY)
+}
 
 const STREAMS: u64 = 24;
 /// Shards of relays and of sinks: not as many, so that streams go within each GPU and between them.
@@ -75,7 +82,7 @@ async fn lose(cluster: &TestCluster, streams: &mut Streams, gpu: u16) -> Result<
 #[ignore = "needs two GPUs"]
 fn a_killed_gpu_costs_its_peer_nothing_and_comes_back() {
     run(async |env| -> Result<()> {
-        let cluster = TestCluster::start(&env, BINARY, |config| {
+        let cluster = TestCluster::start(&env, binary(), |config| {
             (config.coordinators, config.nodes) = (1, 1);
             config.devices = vec!["gpu:0,1".to_owned()];
         })
@@ -104,7 +111,7 @@ fn a_killed_gpu_costs_its_peer_nothing_and_comes_back() {
         std::fs::write(state.join("suspect-gpu-1"), "signal: 9\n")?;
         lose(&cluster, &mut streams, 1).await?;
         cluster.until("the coordinators know it", async || Ok(cluster.node("n1").await?.devices_lost == [1])).await?;
-        let cleared = Command::new(BINARY).args(["device", "clear", "gpu-1", "--state"]).arg(&state).output()?;
+        let cleared = Command::new(binary()).args(["device", "clear", "gpu-1", "--state"]).arg(&state).output()?;
         ensure!(cleared.status.success(), "{cleared:?}");
         cluster.until("it is back", both_up).await?;
 

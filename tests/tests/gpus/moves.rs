@@ -2,19 +2,19 @@
 
 use ringfleet_tests::moves::move_under_load;
 
-use crate::emulated;
-use crate::support::{BINARY, run};
+use crate::support::run;
+use crate::{binary, emulated};
 
 #[test]
 #[ignore = "needs a GPU"]
 fn a_thousand_moves_between_a_gpu_node_and_a_cpu_node_lose_nothing() {
-    run(async |env| move_under_load(&env, BINARY, &["gpu:0", "cpu:2"], 1000).await);
+    run(async |env| move_under_load(&env, binary(), &["gpu:0", "cpu:2"], 1000).await);
 }
 
 #[test]
 #[ignore = "needs two GPUs"]
 fn moves_within_a_group_lose_nothing() {
-    run(async |env| move_under_load(&env, BINARY, &["gpu:0,1"], emulated::sized(1000, 40)).await);
+    run(async |env| move_under_load(&env, binary(), &["gpu:0,1"], emulated::sized(1000, 40)).await);
 }
 
 #[test]

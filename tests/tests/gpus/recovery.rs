@@ -4,14 +4,14 @@ use ringfleet_proto::control::{AdminVerb, Durability};
 use ringfleet_tests::bank::{self, Bank};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
-use crate::emulated;
-use crate::support::{BINARY, run};
+use crate::support::run;
+use crate::{binary, emulated};
 
 #[test]
 #[ignore = "needs a GPU"]
 fn a_killed_device_process_loses_no_acknowledged_deposit() {
     run(async |env| {
-        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+        let mut cluster = TestCluster::start(&env, binary(), |config| {
             (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
         })
         .await?;
