@@ -1,4 +1,4 @@
-//! Contexts, certificates, node state and code hashes of release d847c48.
+//! Contexts, certificates, node state, code hashes and layouts of the releases.
 
 use std::path::Path;
 use std::process::Command;
@@ -32,12 +32,39 @@ fn contexts_certificates_and_suspect_marks_still_load() {
     assert!(ringfleet(&["device", "suspects", "--state", "node"]).contains("cpu-0"));
 }
 
-/// Remove a type's line from the fixture when its source changes. Any other difference means that the encoding of programs has changed.
+/// The types whose handlers differ from those of d847c48. For any other, a new code hash means that the encoding of programs has changed.
+const NEW_HANDLERS: &[&str] = &["graph.block", "graph.rounds", "graph.vertex"];
+
 #[test]
-fn unchanged_actor_types_keep_their_hashes() {
+fn actor_types_keep_their_layout_hashes_and_unchanged_ones_their_code_hashes() {
     let types = ringfleet_actors::types();
-    let ours: Vec<_> = types.iter().map(|ty| format!("{} {} {}", ty.name, ty.code_hash(), ty.layout_hash)).collect();
-    for released in include_str!("../../fixtures/d847c48/types.txt").lines() {
-        assert!(ours.iter().any(|line| line == released), "{released} is not among {ours:#?}");
+    for line in include_str!("../../fixtures/d847c48/types.txt").lines() {
+        let [name, code, layout] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("three columns: {line}") };
+        let ours = types.iter().find(|ty| ty.name == name).unwrap_or_else(|| panic!("{name} is gone"));
+        assert_eq!(ours.layout_hash.to_string(), layout, "the state of {name}");
+        assert_eq!(ours.code_hash().to_string() != code, NEW_HANDLERS.contains(&name), "whether {name} has new code");
     }
+}
+
+/// A line for the state of each built-in type, and for each message that it handles or sends.
+fn layouts() -> Vec<String> {
+    let mut lines = Vec::new();
+    for ty in ringfleet_actors::types() {
+        lines.push(format!("{} state {} {}", ty.name, ty.state_bytes, ty.layout_hash));
+        for (verb, messages) in [("handles", ty.kinds), ("sends", ty.sends)] {
+            lines.extend(messages.iter().map(|message| {
+                let hash = ringfleet_actor::plain::layout_hash(message.fields);
+                format!("{} {verb} {} {} {} {hash}", ty.name, message.name, message.kind, message.bytes)
+            }));
+        }
+    }
+    lines
+}
+
+#[test]
+fn released_states_and_messages_keep_their_layouts() {
+    let ours = layouts();
+    let released = include_str!("../../fixtures/2b89472/layouts.txt").lines();
+    let changed: Vec<_> = released.filter(|line| !ours.iter().any(|our| our == line)).collect();
+    assert!(changed.is_empty(), "changed or gone; a new version needs a new name: {changed:#?}");
 }
