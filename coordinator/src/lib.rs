@@ -1,4 +1,5 @@
 //! The coordinator: a Raft group that knows who is a member, which actor sets there are, and where their shards live.
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! ```text
 //!   nodes, clients, ctl --link--> Service --propose/confirm--> Group --> openraft --> log on disk

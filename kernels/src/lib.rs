@@ -1,4 +1,5 @@
 //! Device code and all that is needed to compile and launch it (C2, C3, C6, C7, C9): data and text, no driver calls.
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! The persistent kernel is in `device/*.cuh`, small files with one job each:
 //!

@@ -1,4 +1,5 @@
 //! The agent: the process of a node. One loop that owns the protocol and turns its actions into calls on devices and links.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! ```text
 //!   thread "membership"                      task of the agent                         thread per worker

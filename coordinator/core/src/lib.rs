@@ -1,4 +1,5 @@
 //! Pure cluster state: what the coordinators agree on, as a function of the Raft log alone (C1, C2, C10).
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! ```text
 //!   log record (index, Command) --> ClusterState::apply --> Outcome        same log, same state, on every replica

@@ -1,4 +1,5 @@
 //! Contexts, and connections made from them. The command line, the Rust API and the Python module share this code.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! Applications use it through the `ringfleet` crate.
 

@@ -1,4 +1,5 @@
 //! The server behind `ringfleet gateway`: JSON over HTTP to a cluster's actors, and topics as server-sent events.
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! It learns sets and message layouts from the cluster, so it needs none of the actor types linked in.
 

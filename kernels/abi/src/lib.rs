@@ -1,4 +1,5 @@
 //! Contract of host and device: everything that both sides of a ring, a control port or a wire read.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! The crate has no `std` and knows neither clock nor driver. The C header of the device side is generated from
 //! these definitions ([`header`]), a test compares it with the committed text, and [`LAYOUT_HASH`] lets a kernel refuse

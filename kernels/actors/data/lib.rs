@@ -1,4 +1,5 @@
 //! The data sets of `ringfleet demo`. They have their own crate so that a build without the demo does not download them.
+//! Internal to Ringfleet: its API may change in any release.
 
 /// All flights from New York in 2013, as gzipped CSV.
 pub static FLIGHTS: &[u8] = include_bytes!("nyc-flights-2013.csv.gz");

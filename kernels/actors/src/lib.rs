@@ -1,4 +1,5 @@
 //! The actors that ship with Ringfleet and its example applications.
+//! Internal to Ringfleet as a crate: programs use its items as `ringfleet::actors`, where they are stable.
 //!
 //! | module | actor types |
 //! |---|---|

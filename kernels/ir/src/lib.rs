@@ -1,4 +1,5 @@
 //! Handlers as data: what `#[handlers]` has read becomes a typed program that can be stored, checked, run and translated.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! ```text
 //!   text --macro--> tree (raw) --infer, lower--> program --cuda--> CUDA C++ text

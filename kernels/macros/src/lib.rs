@@ -1,4 +1,5 @@
 //! The macros behind `#[message]`, `#[plain]`, `#[actor]` and `#[handlers]`. Users import them from `ringfleet-actor`.
+//! Internal to Ringfleet: only those re-exports are stable.
 //!
 //! ```text
 //!   text --lower--> checked form (ir) --native--> a Rust function that cannot panic

@@ -1,4 +1,5 @@
 //! The CPU device (C2, C3, C6, C7, C9).
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! A device runs the actors of the shards assigned to it. The host side is one value that implements [`device::Device`]: it
 //! pushes envelopes in, takes envelopes out, submits controls and polls status; nothing blocks and state leaves only as

@@ -1,4 +1,5 @@
 //! GPUs (C2, C3, C6, C7, C9): the persistent kernel of `ringfleet-kernels`, compiled, launched and driven.
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! Builds and links without CUDA; the driver and NVRTC are loaded at run time, and a machine without them answers with
 //! [`CudaError::Missing`].

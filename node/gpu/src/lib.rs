@@ -1,4 +1,5 @@
 //! All kinds of device under one name. This crate only re-exports; its integration tests run the same workloads on each kind.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! | crate | job | here |
 //! |---|---|---|

@@ -1,4 +1,5 @@
 //! QUIC endpoints, identity and streams: the only user of quinn.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! ```text
 //! ClusterCa ──issue──▶ Identity ──▶ Endpoint ──connect──▶ Connection ──open_stream──▶ FrameSender

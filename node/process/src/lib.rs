@@ -1,5 +1,6 @@
 //! A device in a process of its own (C2, C3, C9): the agent has no context of a driver, a fault of a device ends only its process, and a
 //! process that is gone is replaced.
+//! Internal to Ringfleet: its API may change in any release, except what the `ringfleet` crate re-exports or names in its signatures.
 //!
 //! ```text
 //!   agent                                   device process (`ringfleet device run`)

@@ -1,5 +1,6 @@
 //! The whole cluster in one thread and virtual time: real coordinators, nodes and clients, a simulated machine under each, faults
 //! by seed, and the contract checked after every step.
+//! Internal to Ringfleet: its API may change in any release.
 //!
 //! ```text
 //!   Plan (seed, scenario, depth) ──▶ run ──▶ World: hosts ──▶ coordinators, nodes, clients (the shipped code)

@@ -5,5 +5,6 @@ mod architecture;
 mod documents;
 mod metrics;
 mod mutants;
+mod stability;
 mod style;
 mod text;
