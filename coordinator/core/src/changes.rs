@@ -14,7 +14,7 @@ use crate::query::{member_view, set_view, shard_view};
 use crate::state::ClusterState;
 use ringfleet_abi::ShardId;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_proto::control::ViewChange;
+use ringfleet_control::ViewChange;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 

@@ -31,8 +31,8 @@
 //! not say which of them is wrong. A clock that is only reachable over more than `2 * CLOCK_ERROR_MS_MAX` of round trip is judged with
 //! its error subtracted: it may be off by that much more.
 
-use ringfleet_proto::control::ClockSample;
-use ringfleet_proto::control::limits::{CLOCK_ERROR_MS_MAX, CLOCK_OFFSET_MS_MAX, CLOCK_STRIKES};
+use ringfleet_control::ClockSample;
+use ringfleet_control::limits::{CLOCK_ERROR_MS_MAX, CLOCK_OFFSET_MS_MAX, CLOCK_STRIKES};
 use std::collections::BTreeMap;
 
 /// Voices that it takes to know the time: with two that differ nobody could say which is wrong.

@@ -4,12 +4,10 @@ use crate::groups::GroupCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::durability::StoreReport;
-use ringfleet_proto::control::encoding::{self, INFLATED_BYTES_MAX, Root};
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{
-    ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport,
-};
+use ringfleet_control::durability::StoreReport;
+use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
+use ringfleet_control::node::Released;
+use ringfleet_control::{ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport};
 
 record! {
     /// One record of the log.

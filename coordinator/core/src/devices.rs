@@ -14,7 +14,7 @@
 use crate::changes::Part;
 use crate::command::Outcome;
 use crate::state::ClusterState;
-use ringfleet_proto::control::{Refusal, RefusalCode};
+use ringfleet_control::{Refusal, RefusalCode};
 
 record! {
     /// One device of a live member.

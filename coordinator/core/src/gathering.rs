@@ -12,7 +12,7 @@
 
 use crate::command::Outcome;
 use crate::state::ClusterState;
-use ringfleet_proto::control::ShardState;
+use ringfleet_control::ShardState;
 
 /// Nobody has joined for so long: who is missing does not come soon. Several tries to join fit in.
 const QUIET_NS: u64 = 500_000_000;

@@ -6,7 +6,7 @@ use crate::sessions::Sessions;
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::{SetId, ShardId};
-use ringfleet_proto::control::{SetState, ShardState};
+use ringfleet_control::{SetState, ShardState};
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 

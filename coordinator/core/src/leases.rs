@@ -15,8 +15,8 @@
 use crate::clocks::ClockTable;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_proto::control::Load;
-use ringfleet_proto::control::limits::{CLOCK_ERROR_MS_MAX, CLOCK_OFFSET_MS_MAX};
+use ringfleet_control::Load;
+use ringfleet_control::limits::{CLOCK_ERROR_MS_MAX, CLOCK_OFFSET_MS_MAX};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

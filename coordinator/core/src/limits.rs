@@ -1,6 +1,6 @@
-//! Bounds of the state (C9). What the wire bounds stands in `ringfleet_proto::control::limits`.
+//! Bounds of the state (C9). What the wire bounds stands in `ringfleet_control::limits`.
 
-use ringfleet_proto::control::limits::SHARDS_TOTAL_MAX;
+use ringfleet_control::limits::SHARDS_TOTAL_MAX;
 
 /// Outcomes kept for retries. The oldest is forgotten; a retry that comes later than this many operations is executed anew.
 pub const OPERATIONS_KEPT: usize = 4096;
@@ -24,4 +24,4 @@ const _: () = assert!(LEASE_MS_MIN <= LEASE_MS_DEFAULT && LEASE_MS_DEFAULT <= LE
 const _: () = assert!(SESSION_AGE_KEPT as usize <= SESSIONS_KEPT / 2);
 const _: () =
     assert!(CHANGES_KEPT <= SHARDS_TOTAL_MAX, "C9, C10: what changed fits into one message where a whole view does");
-const _: () = assert!(GONE_KEPT < ringfleet_proto::control::limits::MEMBERS_MAX);
+const _: () = assert!(GONE_KEPT < ringfleet_control::limits::MEMBERS_MAX);

@@ -10,7 +10,7 @@ use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::{KeySpace, SetId};
-use ringfleet_proto::control::{DeviceKind, DeviceReport, ShardState, TypeReport};
+use ringfleet_control::{DeviceKind, DeviceReport, ShardState, TypeReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a device that is up owns.

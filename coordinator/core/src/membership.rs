@@ -19,9 +19,9 @@ use crate::state::ClusterState;
 use crate::validate;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, NodeId};
-use ringfleet_proto::control::durability::StoreReport;
-use ringfleet_proto::control::limits::{MEMBERS_MAX, MEMBERS_VIEW_BYTES_MAX};
-use ringfleet_proto::control::{DeviceReport, MemberView, Refusal, RefusalCode, TypeReport};
+use ringfleet_control::durability::StoreReport;
+use ringfleet_control::limits::{MEMBERS_MAX, MEMBERS_VIEW_BYTES_MAX};
+use ringfleet_control::{DeviceReport, MemberView, Refusal, RefusalCode, TypeReport};
 
 record! {
     /// What a member is doing.

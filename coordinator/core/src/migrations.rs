@@ -1,4 +1,4 @@
-//! The migration state machine (C8); its phases are drawn in [`ringfleet_proto::control::migration`].
+//! The migration state machine (C8); its phases are drawn in [`ringfleet_control::migration`].
 //!
 //! The log holds everything about a migration, so a new leader continues it. Of commit and abort, the first record counts.
 
@@ -8,8 +8,8 @@ use crate::placement::{Inventory, Move};
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, ShardId};
-use ringfleet_proto::control::limits::MIGRATIONS_MAX;
-use ringfleet_proto::control::{
+use ringfleet_control::limits::MIGRATIONS_MAX;
+use ringfleet_control::{
     Destination, Location, MigrationEvent, MigrationInfo, MigrationPhase, MigrationReport, MigrationStats,
     MigrationView, MoveInfo, Refusal, RefusalCode, ShardState,
 };

@@ -5,8 +5,8 @@ use crate::limits::OPERATIONS_KEPT;
 use crate::rules::Rules;
 use ciborium::Value;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::RefusalCode;
-use ringfleet_proto::control::encoding::{self, Root};
+use ringfleet_control::RefusalCode;
+use ringfleet_control::encoding::{self, Root};
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 

@@ -17,7 +17,7 @@
 
 use crate::shards::Residence;
 use ringfleet_abi::ShardId;
-use ringfleet_proto::control::DeviceReport;
+use ringfleet_control::DeviceReport;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@ use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
 use crate::state::ClusterState;
 use ringfleet_abi::{SetId, ShardId};
-use ringfleet_proto::control::{
+use ringfleet_control::{
     AdminAnswer, ClusterStatus, CoordinatorView, DeviceReport, DeviceView, FailureView, Load, MemberView, NodeInfo,
     NodeState, NodeView, Refusal, RefusalCode, SetDetail, SetInfo, SetView, ShardState, ShardView, TypeInfo,
 };

@@ -9,7 +9,7 @@ use crate::membership::Member;
 use crate::sets::{SetRecord, allows};
 use crate::{ClusterState, Rules};
 use ringfleet_abi::SetId;
-use ringfleet_proto::control::{BuildInfo, Refusal, RefusalCode, SetState, TypeReport};
+use ringfleet_control::{BuildInfo, Refusal, RefusalCode, SetState, TypeReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A code hash and a layout hash.

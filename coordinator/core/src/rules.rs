@@ -6,7 +6,7 @@
 
 use crate::{ClusterState, Outcome};
 use ringfleet_abi::limits::{SET_SHARDS_MAX, SHARDS_MAX};
-use ringfleet_proto::control::limits::{CLUSTER_SHARDS_MAX, SHARDS_TOTAL_MAX};
+use ringfleet_control::limits::{CLUSTER_SHARDS_MAX, SHARDS_TOTAL_MAX};
 
 record! {
     /// A version of the rules. A build cannot decode a version that it does not implement.

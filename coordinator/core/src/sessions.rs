@@ -8,7 +8,7 @@ use crate::limits::{SESSION_AGE_KEPT, SESSIONS_KEPT};
 use crate::state::ClusterState;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_proto::control::{Refusal, RefusalCode, Role};
+use ringfleet_control::{Refusal, RefusalCode, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 

@@ -19,8 +19,8 @@ use crate::validate;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::{SETS_MAX, SHARDS_MAX};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::limits::{SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
-use ringfleet_proto::control::{
+use ringfleet_control::limits::{SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
+use ringfleet_control::{
     ActorSet, Placement, PlacementPolicy, Refusal, RefusalCode, SetChange, SetSpec, SetState, ShardState, TypeReport,
 };
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,9 +18,9 @@ use crate::rules::Rules;
 use crate::state::ClusterState;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Epoch, SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::limits::RELEASED_MAX;
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{Refusal, RefusalCode, SetState, ShardState};
+use ringfleet_control::limits::RELEASED_MAX;
+use ringfleet_control::node::Released;
+use ringfleet_control::{Refusal, RefusalCode, SetState, ShardState};
 
 record! {
     /// The worker that owns a shard.

@@ -9,7 +9,7 @@ use crate::rules::Rules;
 use crate::state::ClusterState;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_proto::control::encoding::{self, Root};
+use ringfleet_control::encoding::{self, Root};
 use rkyv::rancor::Error as RkyvError;
 
 /// The first four bytes.

@@ -12,7 +12,7 @@ use crate::sessions::Sessions;
 use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_proto::control::{CoordinatorView, PlacementPolicy, Refusal, RefusalCode};
+use ringfleet_control::{CoordinatorView, PlacementPolicy, Refusal, RefusalCode};
 use std::collections::BTreeMap;
 
 record! {

@@ -2,13 +2,13 @@
 
 use crate::rules::Rules;
 use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WORKERS_MAX};
-use ringfleet_proto::control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
-use ringfleet_proto::control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
-use ringfleet_proto::control::limits::{
+use ringfleet_control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
+use ringfleet_control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
+use ringfleet_control::limits::{
     ADDRESS_BYTES_MAX, DEVICES_MAX, FIELDS_MAX, GPU_TEXT_BYTES_MAX, GPUS_MAX, LAYOUT_BYTES_MAX, MESSAGES_MAX,
     NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
-use ringfleet_proto::control::{
+use ringfleet_control::{
     ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
     TypeReport,
 };

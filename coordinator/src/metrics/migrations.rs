@@ -2,7 +2,7 @@
 
 use super::register;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry, exponential_buckets};
-use ringfleet_proto::control::{MigrationInfo, MigrationPhase};
+use ringfleet_control::{MigrationInfo, MigrationPhase};
 
 pub(crate) struct MigrationMetrics {
     pub(super) active: IntGauge,

@@ -5,13 +5,13 @@ use super::{Caller, Said, Service};
 use crate::config::Peer;
 use crate::raft::ChangeError;
 use ringfleet_abi::SessionId;
+use ringfleet_control::{AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, RefusalCode};
 use ringfleet_coordinator_core::groups::GroupCommand;
 use ringfleet_coordinator_core::query::Liveness;
 use ringfleet_coordinator_core::sessions::unknown_session;
 use ringfleet_coordinator_core::validate;
 use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, LeaseTable, Outcome};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::{AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, RefusalCode};
 
 type Answer = Result<AdminAnswer, Failure>;
 

@@ -2,11 +2,11 @@
 
 use super::node::odd;
 use super::{Caller, Service};
+use ringfleet_control::durability::GroupEvent;
+use ringfleet_control::{ActorSet, AdminAnswer, Durability, Failure, NodeAnswer, Refusal};
 use ringfleet_coordinator_core::groups::{GroupCommand, Scheduler};
 use ringfleet_coordinator_core::{Command, CommandBody, Outcome, Rules};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::durability::GroupEvent;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, Durability, Failure, NodeAnswer, Refusal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,14 +20,14 @@ use crate::metrics::Metrics;
 use crate::raft::{self, Group, ProposeError, ReadError};
 use crate::steward::Leases;
 use bytes::Bytes;
-use ringfleet_coordinator_core::{Command, Outcome};
-use ringfleet_env::{BoxFuture, Env, Instant};
-use ringfleet_proto::control::codec::is_previous;
-use ringfleet_proto::control::limits::{DEADLINE_MS_MAX, WATCH_WAIT_MS_MAX};
-use ringfleet_proto::control::{
+use ringfleet_control::codec::is_previous;
+use ringfleet_control::limits::{DEADLINE_MS_MAX, WATCH_WAIT_MS_MAX};
+use ringfleet_control::{
     AdminReply, AdminRequest, CodecError, ControlMessage, Failure, MessageKind, NodeReply, NodeRequest, Refusal,
     RefusalCode, Role, Verb, allowed, decode, encode, peek_kind,
 };
+use ringfleet_coordinator_core::{Command, Outcome};
+use ringfleet_env::{BoxFuture, Env, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 

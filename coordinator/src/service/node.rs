@@ -5,16 +5,16 @@ use crate::own_clock::OwnClock;
 use crate::steward::Grant;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, SessionId};
+use ringfleet_control::limits::CLOCK_OFFSET_MS_MAX;
+use ringfleet_control::{
+    ClockReading, ClockSample, Failure, Joined, NodeAnswer, NodeReply, NodeRequest, RefusalCode, RenewGranted,
+    SessionIdentity,
+};
 use ringfleet_coordinator_core::leases::Renewal;
 use ringfleet_coordinator_core::placement::PlacementCommand;
 use ringfleet_coordinator_core::sessions::unknown_session;
 use ringfleet_coordinator_core::{Command, CommandBody, Outcome};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::limits::CLOCK_OFFSET_MS_MAX;
-use ringfleet_proto::control::{
-    ClockReading, ClockSample, Failure, Joined, NodeAnswer, NodeReply, NodeRequest, RefusalCode, RenewGranted,
-    SessionIdentity,
-};
 
 /// How long a watch may take to confirm that it may be answered, besides its wait.
 const WATCH_CONFIRM_MS: u32 = 2_000;

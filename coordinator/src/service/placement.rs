@@ -2,12 +2,12 @@
 
 use super::node::odd;
 use super::{Caller, Service};
+use ringfleet_control::{
+    AdminAnswer, CordonMode, Destination, Failure, MigrationEvent, MigrationReport, NodeAnswer, Usage,
+};
 use ringfleet_coordinator_core::placement::{Balancer, PlacementCommand};
 use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, Outcome, Rules};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::{
-    AdminAnswer, CordonMode, Destination, Failure, MigrationEvent, MigrationReport, NodeAnswer, Usage,
-};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;

@@ -6,13 +6,13 @@
 
 use crate::raft::Published;
 use bytes::Bytes;
-use ringfleet_coordinator_core::ClusterState;
-use ringfleet_env::Env;
-use ringfleet_proto::control::codec::to_previous;
-use ringfleet_proto::control::{
+use ringfleet_control::codec::to_previous;
+use ringfleet_control::{
     AdminAnswer, AdminReply, CodecError, ControlMessage, Failure, MessageKind, NodeAnswer, NodeReply, NodeView,
     ViewChange, encode, peek_kind,
 };
+use ringfleet_coordinator_core::ClusterState;
+use ringfleet_env::Env;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Three coordinators: what survives, what is refused, and how soon.
 
 use crate::memory::{CLUSTER, Cluster, LEASE_MS, PATIENCE, join, renew, renew_with_clock};
-use ringfleet_coordinator::store::{Owner, Store};
-use ringfleet_env::Env;
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{
+use ringfleet_control::node::Released;
+use ringfleet_control::{
     ActorSet, AdminAnswer, AdminRequest, AdminVerb, ClockReading, ClockSample, Failure, NodeAnswer, NodeRequest,
     NodeState, RefusalCode, Role, SetChange, ShardState,
 };
+use ringfleet_coordinator::store::{Owner, Store};
+use ringfleet_env::Env;
 use std::future::Future;
 use std::time::Duration;
 

@@ -6,17 +6,17 @@ use bytes::Bytes;
 use ringfleet_abi::hash::{fnv1a64, mix64};
 use ringfleet_abi::limits::SET_SHARDS_MAX;
 use ringfleet_abi::{Control, DeviceIndex, Incarnation, NodeId, RouteTarget, ShardId, Status, WorkerIndex};
-use ringfleet_coordinator::config::{CoordinatorConfig, Peer};
-use ringfleet_coordinator::run::Coordinator;
-use ringfleet_env::Env;
-use ringfleet_link::{Alpn, ClusterCa, Connection, Endpoint, Expect, LinkConfig, Role, Validity};
-use ringfleet_proto::control::codec::to_previous;
-use ringfleet_proto::control::limits::{CLUSTER_SHARDS_MAX, REPLY_BYTES_MAX};
-use ringfleet_proto::control::{
+use ringfleet_control::codec::to_previous;
+use ringfleet_control::limits::{CLUSTER_SHARDS_MAX, REPLY_BYTES_MAX};
+use ringfleet_control::{
     ActorSet, AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockSample, DeviceKind, DeviceReport, Failure,
     GpuReport, Keys, LinkReport, NodeAnswer, NodeProfile, NodeReply, NodeRequest, NodeView, RefusalCode, ShardState,
     ShardView, decode, encode,
 };
+use ringfleet_coordinator::config::{CoordinatorConfig, Peer};
+use ringfleet_coordinator::run::Coordinator;
+use ringfleet_env::Env;
+use ringfleet_link::{Alpn, ClusterCa, Connection, Endpoint, Expect, LinkConfig, Role, Validity};
 use ringfleet_proto::{Action, DeviceConfig, NodeConfig, NodeProto, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,14 +1,14 @@
 //! Whole coordinators over real links on loopback, each on a runtime of its own that can be taken away at once.
 
 use crate::memory::{join, renew};
+use ringfleet_control::{
+    AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockSample, Failure, Joined, NodeAnswer, NodeReply, NodeRequest,
+    RefusalCode, decode, encode,
+};
 use ringfleet_coordinator::config::{CoordinatorConfig, Peer};
 use ringfleet_coordinator::run::{Coordinator, CoordinatorError};
 use ringfleet_env::Env;
 use ringfleet_link::{Alpn, ClusterCa, Connection, Endpoint, Expect, Identity, LinkConfig, Role, Validity};
-use ringfleet_proto::control::{
-    AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockSample, Failure, Joined, NodeAnswer, NodeReply, NodeRequest,
-    RefusalCode, decode, encode,
-};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;

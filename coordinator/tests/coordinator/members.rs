@@ -5,11 +5,11 @@ use crate::memory::{Cluster, PATIENCE, renew};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
-use ringfleet_coordinator::raft::inside::{Entry, LogId, Vote};
-use ringfleet_coordinator::raft::{Letter, RaftReply, RaftRequest, decode, encode};
-use ringfleet_proto::control::{
+use ringfleet_control::{
     AdminAnswer, AdminRequest, AdminVerb, CoordinatorInfo, Failure, NodeAnswer, RefusalCode, Role,
 };
+use ringfleet_coordinator::raft::inside::{Entry, LogId, Vote};
+use ringfleet_coordinator::raft::{Letter, RaftReply, RaftRequest, decode, encode};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! Coordinators of one process over a network in memory, with everything but links: disk, group, steward, services.
 
 use crate::slow_disk::{SlowDisk, SyncTime};
+use ringfleet_control::{
+    ActorSet, AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockSample, DeviceKind, DeviceReport, Failure, Joined,
+    Load, NodeAnswer, NodeReply, NodeRequest, Role, TypeReport, decode, encode,
+};
 use ringfleet_coordinator::config::{Peer, Timing};
 use ringfleet_coordinator::metrics::Metrics;
 use ringfleet_coordinator::raft::{Group, ping};
@@ -11,10 +15,6 @@ use ringfleet_coordinator::steward::{Leases, Steward};
 use ringfleet_coordinator::store::{Owner, Store};
 use ringfleet_coordinator::transport::{Transport, TransportError};
 use ringfleet_env::{BoxFuture, Clock, Disk, Env, SystemClock, TaskHandle};
-use ringfleet_proto::control::{
-    ActorSet, AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockSample, DeviceKind, DeviceReport, Failure, Joined,
-    Load, NodeAnswer, NodeReply, NodeRequest, Role, TypeReport, decode, encode,
-};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
@@ -340,7 +340,7 @@ impl Cluster {
     }
 
     /// What every caller sees of the placement.
-    pub async fn directory(&self) -> ringfleet_proto::control::Directory {
+    pub async fn directory(&self) -> ringfleet_control::Directory {
         match self.operate(0, AdminVerb::Directory { have_index: 0, wait_ms: 0 }).await {
             Ok(AdminAnswer::Directory(directory)) => directory,
             other => panic!("{other:?}"),

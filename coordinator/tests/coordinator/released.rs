@@ -2,14 +2,14 @@
 
 use crate::cluster::{code, with_cluster};
 use crate::memory::{Cluster, PATIENCE};
-use ringfleet_coordinator::raft::{self, Group, Letter, RaftReply};
-use ringfleet_coordinator::service::Caller;
-use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, Outcome, Rules};
-use ringfleet_proto::control::codec::{is_previous, to_previous};
-use ringfleet_proto::control::{
+use ringfleet_control::codec::{is_previous, to_previous};
+use ringfleet_control::{
     AdminAnswer, AdminReply, AdminRequest, AdminVerb, ControlMessage, MessageKind, MigrationInfo, NodeAnswer,
     NodeReply, NodeRequest, RefusalCode, Role, decode, encode, peek_kind,
 };
+use ringfleet_coordinator::raft::{self, Group, Letter, RaftReply};
+use ringfleet_coordinator::service::Caller;
+use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, Outcome, Rules};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 use crate::cluster::with_cluster;
 use crate::memory::{LEASE_MS, PATIENCE, renew};
 use bytes::Bytes;
-use ringfleet_coordinator::service::{Caller, Service};
-use ringfleet_proto::control::limits::SHARDS_TOTAL_MAX;
-use ringfleet_proto::control::{
+use ringfleet_control::limits::SHARDS_TOTAL_MAX;
+use ringfleet_control::{
     ActorSet, AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, NodeAnswer, Role, decode, encode,
 };
+use ringfleet_coordinator::service::{Caller, Service};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -18,7 +18,7 @@ macro_rules! frozen {
     };
 }
 
-#[allow(missing_docs, reason = "the types of the same names in ringfleet-proto are documented")]
+#[allow(missing_docs, reason = "the types of the same names in ringfleet-control are documented")]
 pub mod control;
 mod stored;
 

@@ -1,35 +1,37 @@
-//! Messages between the coordinator and everybody who talks to it: nodes, clients and the ctl (C1, C2, C11).
+//! The control schema: the requests and replies that nodes, clients and the command line exchange with coordinators (C1, C2, C11).
+//! Internal to Ringfleet.
 //!
-//! One request, one reply, on the ALPN `ringfleet-control`. Every request may be answered by [`Failure`], whose variants
-//! say whether the request may be sent again and where (C4):
+//! Each request gets one reply, on the ALPN `ringfleet-control`. Any reply may be a [`Failure`], whose variant says whether the request
+//! may have been executed, and where to retry it (C4):
 //!
 //! ```text
-//!   request --> NotLeader{hint}  follow the hint or ask another coordinator; not executed
-//!           --> Refused{code}    final; not executed
-//!           --> Unavailable      no quorum by the deadline; not executed
-//!           --> Unknown          no answer by the deadline; retry with the SAME operation id
+//!   request --> NotLeader{hint}  not executed; follow the hint or ask another coordinator
+//!           --> Refused{code}    not executed; final
+//!           --> Unavailable      not executed; no quorum before the deadline
+//!           --> Unknown          no answer before the deadline; retry with the same operation id
 //!           --> the answer
 //! ```
 //!
-//! | module | what it holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`codec`] | the envelope of every message: magic, version, kind, length, body |
-//! | [`node`] | what a node asks: join, renew, watch, report |
-//! | [`clock`] | measuring one clock against another (C6) |
-//! | [`admin`] | what an operator, a viewer or a client asks |
-//! | [`view`] | placement as nodes and clients see it |
-//! | [`change`] | what changed between two views |
-//! | [`report`] | what a node says of itself: devices, actor types |
-//! | [`document`] | the actor-set document |
-//! | [`placement`] | placement policies and requests to move shards |
-//! | [`migration`] | phases and reports of live migration |
-//! | [`durability`] | recovery groups, checkpoints and journal streams |
-//! | [`failure`] | the closed list of reasons for a refusal |
-//! | [`access`] | the one table of roles x verbs (C11) |
-//! | [`limits`] | bounds of names and lists (C9) |
+//! | [`codec`] | The header of every message: magic, version, kind and length |
+//! | [`node`] | A node's requests: join, renew, watch, report |
+//! | [`clock`] | Clock offset measurement (C6) |
+//! | [`admin`] | Requests of operators, viewers and clients |
+//! | [`view`] | Placement as nodes and clients see it |
+//! | [`change`] | The delta between two views |
+//! | [`report`] | A node's description of its devices and actor types |
+//! | [`document`] | The actor-set document |
+//! | [`placement`] | Placement policies and requests to move shards |
+//! | [`migration`] | Phases and reports of live migration |
+//! | [`durability`] | Recovery groups, checkpoints and journal streams |
+//! | [`failure`] | Failures and refusal codes |
+//! | [`access`] | The table of roles and verbs (C11) |
+//! | [`limits`] | Bounds on names and lists (C9) |
 //!
-//! Ids are plain integers here, because these structs are the wire; the accessors give the newtypes of `ringfleet-abi`.
-//! Deliberately absent: anything on the message path.
+//! These structs are the wire format, so ids are plain integers. Accessors return the newtypes of `ringfleet-abi`.
+
+#![warn(unreachable_pub)]
 
 /// Derives what every struct and enum of this module needs. `docs/internals/formats.md` says how these types may change.
 macro_rules! wire {

@@ -1,22 +1,23 @@
-//! Sans-I/O protocol of nodes, clients and coordinators: time, links and devices come in as arguments, effects go out as data.
+//! The data protocol of nodes and clients as sans-I/O state machines: time and events come in as arguments, and effects go out as
+//! values. Internal to Ringfleet.
 //!
-//! | module | what it holds | contract |
+//! | Module | Contents | Guarantees |
 //! |---|---|---|
-//! | [`control`] | control messages between coordinator, nodes, clients and ctl | C1, C2, C11 |
-//! | [`wire`] | frames of a data connection, fixed layouts | C3, C9 |
-//! | [`outbound`] | the sending side of channels, for a node's incarnation and for a client's session | C3, C9 |
-//! | [`inbound`] | the receiving side: order and duplicate filters, expiry of sessions | C3, C9 |
-//! | [`node`] | everything that one agent decides: residence, ingress, egress, fencing | C2, C3, C4, C7, C9 |
-//! | [`turns`] | whose data frames a node reads next | C9 |
-//! | [`ledger`] | what the agent counts | C7 |
-//! | [`limits`] | every bound of this crate | C9 |
+//! | [`wire`] | The frames of a data connection | C3, C9 |
+//! | [`outbound`] | The sending side of channels, for nodes and client sessions | C3, C9 |
+//! | [`inbound`] | The receiving side: ordering, duplicate filters and session expiry | C3, C9 |
+//! | [`node`] | The state machine of one node: residence, ingress, egress and fencing | C2, C3, C4, C7, C9 |
+//! | [`turns`] | Which link's data frames a node reads next | C9 |
+//! | [`ledger`] | The node's message counters | C7 |
+//! | [`limits`] | The bounds of this crate | C9 |
+//! | [`control`] | A re-export of `ringfleet-control` | C1, C2, C11 |
 //!
-//! Methods come in four kinds: getters, `handle_*` and commands (an event has happened), and `poll_*` (what is to be done now).
-//! After any `handle_*` the caller polls until there is nothing left; [`Now`] is read once per batch, never per message.
+//! A `handle_*` method reports an event, and a `poll_*` method returns the next thing to do. After each event the caller polls until
+//! nothing is left. It reads [`Now`] once per batch, never per message.
 //!
-//! Deliberately absent: tokio, clocks, random numbers, files and sockets.
+//! The crate uses no runtime, clock, random numbers, files or sockets.
+
 pub mod action;
-pub mod control;
 #[doc(hidden)]
 pub mod durable;
 pub mod inbound;
@@ -41,4 +42,5 @@ pub use node::{DeviceAccount, DeviceConfig, NodeConfig, NodeProto, ProtocolError
 pub use now::Now;
 pub use outbound::{Outbound, OutboundConfig, OutboundEvent};
 pub use peer::{CloseReason, Lane, LinkId, PeerIdentity, Source};
+pub use ringfleet_control as control;
 pub use turns::Turns;

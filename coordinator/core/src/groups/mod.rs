@@ -20,11 +20,11 @@ pub use status::GroupCounts;
 use crate::command::Outcome;
 use crate::sets::SetRecord;
 use crate::state::ClusterState;
-use ringfleet_proto::control::durability::{
+use ringfleet_control::durability::{
     CheckpointInfo, GroupEvent, GroupView, INTERVAL_MS_DEFAULT, KEEP_DEFAULT, PartRef, Recovery, RecoveryPlan,
     RestoreRequest, StoreReport, StoredSet, StreamRef,
 };
-use ringfleet_proto::control::{Durability, Refusal, RefusalCode};
+use ringfleet_control::{Durability, Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
 
 record! {

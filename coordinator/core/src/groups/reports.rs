@@ -3,7 +3,7 @@
 use super::{Group, Upload};
 use crate::state::ClusterState;
 use ringfleet_abi::Incarnation;
-use ringfleet_proto::control::durability::{
+use ringfleet_control::durability::{
     CheckpointInfo, CheckpointManifest, CheckpointRef, GroupEvent, GroupProgress, PartRef, RecoveryPlan, StreamRef,
 };
 

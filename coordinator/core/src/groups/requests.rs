@@ -6,8 +6,8 @@ use crate::membership::Member;
 use crate::sets::{allows, list};
 use crate::state::ClusterState;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::durability::{GROUPS_MAX, RecoveryPlan, RestoreRequest, StoreReport, StoredSet};
-use ringfleet_proto::control::{ActorSet, Durability, Refusal, RefusalCode};
+use ringfleet_control::durability::{GROUPS_MAX, RecoveryPlan, RestoreRequest, StoreReport, StoredSet};
+use ringfleet_control::{ActorSet, Durability, Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Journal streams that a restore may replay.

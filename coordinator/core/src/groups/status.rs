@@ -4,8 +4,8 @@ use super::Group;
 use crate::sets::{SetRecord, allows, list};
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId};
-use ringfleet_proto::control::durability::GroupInfo;
-use ringfleet_proto::control::{MigrationPhase, SetState, ShardState};
+use ringfleet_control::durability::GroupInfo;
+use ringfleet_control::{MigrationPhase, SetState, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Problems and warnings that are listed for one group.

@@ -7,8 +7,8 @@ use super::{Cut, Group};
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId, ShardId};
-use ringfleet_proto::control::durability::{StoredSet, StreamRef};
-use ringfleet_proto::control::{Durability, MigrationPhase};
+use ringfleet_control::durability::{StoredSet, StreamRef};
+use ringfleet_control::{Durability, MigrationPhase};
 use std::collections::BTreeMap;
 
 /// Where a group's shards are.

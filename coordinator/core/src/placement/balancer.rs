@@ -6,8 +6,8 @@ use super::skew::Measurements;
 use super::{Inventory, Move, PlacementCommand};
 use crate::sets::SetRecord;
 use crate::state::ClusterState;
-use ringfleet_proto::control::limits::MIGRATIONS_MAX;
-use ringfleet_proto::control::{MigrationPhase, MoveCause, Usage};
+use ringfleet_control::limits::MIGRATIONS_MAX;
+use ringfleet_control::{MigrationPhase, MoveCause, Usage};
 use std::collections::BTreeMap;
 
 pub(super) const SECOND_NS: u64 = 1_000_000_000;

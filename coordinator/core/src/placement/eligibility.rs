@@ -7,7 +7,7 @@ use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::SetId;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
-use ringfleet_proto::control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode};
+use ringfleet_control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode};
 
 /// Failed migrations in a row after which a device is excluded for a set, until the leader allows a retry.
 const FAILURES_MAX: u32 = 3;

@@ -9,7 +9,7 @@ use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::KeySpace;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
-use ringfleet_proto::control::{DeviceKind, DeviceReport, FailureView, ShardState};
+use ringfleet_control::{DeviceKind, DeviceReport, FailureView, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Bytes of its arena that a GPU reserves for one shard; `extended` records count restarts or random draws.

@@ -10,7 +10,7 @@ use crate::sets::SetRecord;
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::{DeviceKind, MoveCause, SetState, ShardState, Strategy};
+use ringfleet_control::{DeviceKind, MoveCause, SetState, ShardState, Strategy};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -27,7 +27,7 @@ pub use inventory::gpu_shard_bytes;
 
 use crate::shards::Residence;
 use ringfleet_abi::ShardId;
-use ringfleet_proto::control::{
+use ringfleet_control::{
     Cordon, CordonMode, Destination, MigrationReport, MoveCause, NodeProfile, PlacementPolicy, Released,
 };
 

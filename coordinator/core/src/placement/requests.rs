@@ -9,8 +9,8 @@ use crate::shards::Residence;
 use crate::state::ClusterState;
 use crate::validate;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::limits::{MIGRATIONS_MAX, TYPES_MAX};
-use ringfleet_proto::control::{
+use ringfleet_control::limits::{MIGRATIONS_MAX, TYPES_MAX};
+use ringfleet_control::{
     ActorSet, Cordon, CordonMode, Destination, DeviceKind, MoveCause, NodeProfile, PlacementPolicy, RebalanceMode,
     Refusal, RefusalCode, Released, ShardState, Strategy,
 };

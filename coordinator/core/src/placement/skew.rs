@@ -9,7 +9,7 @@ use crate::sets::SetRecord;
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::ShardId;
-use ringfleet_proto::control::{MoveCause, Strategy, Usage};
+use ringfleet_control::{MoveCause, Strategy, Usage};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@ use crate::sets::SetRecord;
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId};
-use ringfleet_proto::control::{AdminAnswer, DrainStatus, MoveCause, Refusal, SetInfo, SetState};
+use ringfleet_control::{AdminAnswer, DrainStatus, MoveCause, Refusal, SetInfo, SetState};
 
 /// Reasons in one explanation. The rest are counted.
 const REASONS_MAX: usize = 4;

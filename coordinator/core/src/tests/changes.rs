@@ -5,7 +5,7 @@ use super::histories::{Step, step, take};
 use crate::ClusterState;
 use crate::limits::CHANGES_KEPT;
 use proptest::prelude::*;
-use ringfleet_proto::control::{CoordinatorView, NodeView};
+use ringfleet_control::{CoordinatorView, NodeView};
 use std::collections::BTreeMap;
 
 /// Asks a coordinator with this state, as nodes and clients do.

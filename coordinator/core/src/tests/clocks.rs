@@ -2,8 +2,8 @@ use super::helpers::*;
 use crate::clocks::{ClockTable, Judgement, VOICE_FRESH_MS, base_ms};
 use crate::{CommandBody, LeaseTable, Outcome};
 use proptest::prelude::*;
-use ringfleet_proto::control::limits::{CLOCK_OFFSET_MS_MAX, CLOCK_STRIKES};
-use ringfleet_proto::control::{ClockSample, RefusalCode};
+use ringfleet_control::limits::{CLOCK_OFFSET_MS_MAX, CLOCK_STRIKES};
+use ringfleet_control::{ClockSample, RefusalCode};
 
 /// What the leader's clocks are apart before its wall clock is set.
 const BASE_MS: i64 = 1_700_000_000_000;

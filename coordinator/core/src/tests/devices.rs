@@ -1,7 +1,7 @@
 use super::helpers::*;
 use crate::{CommandBody, Outcome};
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{RefusalCode, ShardState};
+use ringfleet_control::node::Released;
+use ringfleet_control::{RefusalCode, ShardState};
 
 fn change(cluster: &mut Cluster, incarnation: u64, device: u16, generation: u32, up: bool) -> Outcome {
     cluster.plain(CommandBody::DeviceChanged { incarnation, device, generation, up })

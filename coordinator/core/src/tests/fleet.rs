@@ -4,7 +4,7 @@ use super::helpers::{Cluster, TYPES, both_types, document, join_body};
 use crate::placement::{Balancer, PlacementCommand};
 use crate::{CommandBody, Outcome, Rules};
 use ringfleet_abi::SetId;
-use ringfleet_proto::control::{
+use ringfleet_control::{
     CordonMode, Destination, DeviceReport, Manifest, MigrationEvent, MigrationPhase, MigrationReport, MigrationView,
     NodeProfile,
 };

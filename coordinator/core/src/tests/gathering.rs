@@ -1,6 +1,6 @@
 use super::helpers::*;
 use crate::{CommandBody, Gathering, Outcome};
-use ringfleet_proto::control::ShardState;
+use ringfleet_control::ShardState;
 
 const MS: u64 = 1_000_000;
 const NODES: [&str; 3] = ["n1", "n2", "n3"];

@@ -8,10 +8,10 @@ use crate::groups::{GroupCommand, Scheduler};
 use crate::placement::PlacementCommand;
 use crate::{CommandBody, Outcome};
 use ringfleet_abi::hash::fnv1a32;
-use ringfleet_proto::control::durability::{
+use ringfleet_control::durability::{
     CheckpointManifest, GroupEvent, GroupInfo, GroupProgress, GroupView, PartRef, RestoreRequest, StoreReport,
 };
-use ringfleet_proto::control::{ActorSet, Durability, Manifest, MigrationPhase, NodeProfile, RefusalCode, Released};
+use ringfleet_control::{ActorSet, Durability, Manifest, MigrationPhase, NodeProfile, RefusalCode, Released};
 use std::collections::BTreeMap;
 
 const GROUP: &str = "default";

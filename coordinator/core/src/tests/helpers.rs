@@ -2,8 +2,8 @@
 
 use crate::{ClusterState, Command, CommandBody, Outcome};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{ActorSet, DeviceKind, DeviceReport, RefusalCode, SetChange, ShardState, TypeReport};
+use ringfleet_control::node::Released;
+use ringfleet_control::{ActorSet, DeviceKind, DeviceReport, RefusalCode, SetChange, ShardState, TypeReport};
 use std::collections::BTreeMap;
 
 pub const TYPES: [&str; 2] = ["flights.carrier", "flights.airport"];

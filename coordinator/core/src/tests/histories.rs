@@ -4,8 +4,8 @@ use super::helpers::*;
 use crate::{ClusterState, Command, CommandBody};
 use proptest::prelude::*;
 use ringfleet_abi::{SetId, ShardId};
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{Role, ShardState};
+use ringfleet_control::node::Released;
+use ringfleet_control::{Role, ShardState};
 use std::collections::BTreeMap;
 
 /// A step of a history, before names and numbers are looked up in the state.

@@ -4,7 +4,7 @@ use super::fleet::Fleet;
 use super::helpers::{Cluster, TYPES, both_types, document, join_body, refusal};
 use super::topology::gpus;
 use crate::{CommandBody, Outcome};
-use ringfleet_proto::control::{RefusalCode, ShardState};
+use ringfleet_control::{RefusalCode, ShardState};
 
 fn pending(fleet: &Fleet, name: &str) -> usize {
     fleet.cluster.in_state(fleet.set(name), ShardState::Pending)

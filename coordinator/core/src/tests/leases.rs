@@ -1,7 +1,7 @@
 use super::helpers::Cluster;
 use crate::leases::{IN_TOUCH_NS, LeaseTable, MARGIN_MS, Renewal};
 use crate::query::Liveness;
-use ringfleet_proto::control::Load;
+use ringfleet_control::Load;
 
 const MS: u64 = 1_000_000;
 

@@ -1,7 +1,7 @@
 use super::helpers::*;
 use crate::{ClusterState, Command, CommandBody, Outcome};
 use ringfleet_abi::{Incarnation, SessionId};
-use ringfleet_proto::control::{Fence, RefusalCode, Role, ShardState};
+use ringfleet_control::{Fence, RefusalCode, Role, ShardState};
 
 #[test]
 fn a_second_node_of_a_name_is_refused_while_the_first_is_alive_and_gets_a_new_incarnation_after() {
@@ -157,7 +157,7 @@ fn views_carry_the_coordinators_and_change_with_them() {
     let of = |names: &[&str]| {
         let view = |(at, name): (usize, &&str)| {
             let addr = format!("{name}.test:1");
-            (at as u64 + 10, ringfleet_proto::control::CoordinatorView { name: (*name).to_owned(), addr })
+            (at as u64 + 10, ringfleet_control::CoordinatorView { name: (*name).to_owned(), addr })
         };
         names.iter().enumerate().map(view).collect::<std::collections::BTreeMap<_, _>>()
     };

@@ -7,8 +7,8 @@ use crate::placement::{Balancer, PlacementCommand};
 use crate::{ClusterState, Outcome};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use ringfleet_proto::control::MigrationPhase::{Aborted, Committed, Preparing, Transferring};
-use ringfleet_proto::control::{CordonMode, MigrationEvent, MigrationInfo, RefusalCode};
+use ringfleet_control::MigrationPhase::{Aborted, Committed, Preparing, Transferring};
+use ringfleet_control::{CordonMode, MigrationEvent, MigrationInfo, RefusalCode};
 
 /// Migration 1 takes the only shard from `n1` to `n2`, and has finished `phases` phases.
 fn moving(phases: usize) -> Fleet {

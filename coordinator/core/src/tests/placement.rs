@@ -4,7 +4,7 @@ use super::fleet::{Fleet, SHARD_BYTES};
 use super::helpers::{assert_balanced, devices};
 use super::topology::gpus;
 use crate::placement::PlacementCommand;
-use ringfleet_proto::control::{CordonMode, Released, SetUsage, Usage};
+use ringfleet_control::{CordonMode, Released, SetUsage, Usage};
 
 fn measure(fleet: &mut Fleet, node: u32, busy_percent: u8, internal_per_s: u64) {
     let sets = vec![SetUsage { set: 1, handled_per_s: internal_per_s + 1000, internal_per_s }];

@@ -5,7 +5,7 @@ use super::helpers::{TYPES, join_body, refusal, report};
 use crate::Outcome;
 use crate::placement::PlacementCommand;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::{FieldReport, MessageReport, NodeProfile, RefusalCode, Scalar, SetChange, TypeReport};
+use ringfleet_control::{FieldReport, MessageReport, NodeProfile, RefusalCode, Scalar, SetChange, TypeReport};
 
 /// A type with a `u64` for each letter of `fields`.
 fn build(code: u64, fields: &str) -> TypeReport {

@@ -4,8 +4,8 @@ use super::helpers::{Cluster, TYPES, document, join_body, refusal, report};
 use crate::{CommandBody, Outcome};
 use proptest::prelude::*;
 use ringfleet_abi::{SetId, ShardId};
-use ringfleet_proto::control::node::Released;
-use ringfleet_proto::control::{Keys, RefusalCode, ShardState, TypeReport};
+use ringfleet_control::node::Released;
+use ringfleet_control::{Keys, RefusalCode, ShardState, TypeReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYS_PER_SHARD: u64 = 1000;

@@ -3,7 +3,7 @@
 use crate::limits::{SESSION_AGE_KEPT, SESSIONS_KEPT};
 use crate::{ClusterState, Command, CommandBody, Outcome};
 use ringfleet_abi::SessionId;
-use ringfleet_proto::control::{RefusalCode, Role};
+use ringfleet_control::{RefusalCode, Role};
 
 /// A state and the records that made it.
 #[derive(Default)]

@@ -2,8 +2,8 @@ use super::helpers::*;
 use crate::Outcome;
 use ringfleet_abi::RestartMode;
 use ringfleet_abi::hash::fnv1a32;
-use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
-use ringfleet_proto::control::{ActorSet, Durability, Keys, RefusalCode, Restart, SetChange, SetState, ShardState};
+use ringfleet_control::document::{FailurePolicy, OnFailure};
+use ringfleet_control::{ActorSet, Durability, Keys, RefusalCode, Restart, SetChange, SetState, ShardState};
 
 fn change(outcome: Outcome) -> SetChange {
     match outcome {
@@ -212,7 +212,7 @@ fn policies_of_failure_are_read_and_what_cannot_be_done_is_refused() {
     assert!(refusal(cluster.apply(both)).1.contains("conflicts with spec.restart"));
 
     let yaml = "{type: t, on_failure: {policy: restart, max_restarts: 3, window_ms: 60000, parent: top}}";
-    let spec: ringfleet_proto::control::SetSpec = serde_yaml_ng::from_str(yaml).unwrap();
+    let spec: ringfleet_control::SetSpec = serde_yaml_ng::from_str(yaml).unwrap();
     assert_eq!(spec.on_failure, Some(on_failure(Again, Some(3), Some(60_000), "top")));
 }
 
@@ -379,7 +379,7 @@ fn a_set_is_gone_when_its_last_shard_is_released_and_its_id_is_not_given_again()
 #[test]
 fn a_late_or_foreign_release_changes_nothing() {
     use crate::CommandBody;
-    use ringfleet_proto::control::node::Released;
+    use ringfleet_control::node::Released;
     let mut cluster = Cluster::new();
     let owner = cluster.join("n1", &[2]);
     let set = cluster.create(document("a", TYPES[0], 2));
@@ -434,8 +434,8 @@ fn a_placement_that_no_live_worker_fits_is_refused_while_there_is_state_to_lose(
 #[test]
 fn a_view_of_the_largest_state_fits_into_one_message_and_more_is_refused() {
     use crate::{Command, CommandBody};
-    use ringfleet_proto::control::limits::{DEVICES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
-    use ringfleet_proto::control::{AdminAnswer, AdminReply, CoordinatorView, NodeAnswer, NodeReply, encode};
+    use ringfleet_control::limits::{DEVICES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
+    use ringfleet_control::{AdminAnswer, AdminReply, CoordinatorView, NodeAnswer, NodeReply, encode};
     let mut cluster = Cluster::new();
     let long = |text: String| format!("{text:x<NAME_BYTES_MAX$}");
     let actor_type = long("t".into());

@@ -7,9 +7,7 @@ use crate::shards::Residence;
 use crate::{CommandBody, Outcome};
 use ringfleet_abi::control::GPU_SETS_MAX;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::{
-    DeviceKind, DeviceReport, GpuReport, Keys, LinkReport, RefusalCode, ShardState, TypeReport,
-};
+use ringfleet_control::{DeviceKind, DeviceReport, GpuReport, Keys, LinkReport, RefusalCode, ShardState, TypeReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Devices of one GPU each; `links` are pairs of devices with NVLinks between them.
@@ -43,7 +41,7 @@ fn join_with(cluster: &mut Cluster, name: &str, devices: Vec<DeviceReport>, type
     cluster.plain(body)
 }
 
-fn small(name: &str, workers: u32) -> ringfleet_proto::control::ActorSet {
+fn small(name: &str, workers: u32) -> ringfleet_control::ActorSet {
     let mut set = document(name, TYPES[0], 8);
     set.spec.workers = Some(workers);
     set

@@ -5,7 +5,7 @@ use crate::snapshot::PREVIOUS_VERSION;
 use crate::{ClusterState, CommandBody, Outcome};
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::{GpuReport, Keys, LinkReport};
+use ringfleet_control::{GpuReport, Keys, LinkReport};
 
 /// A node whose memory holds so many shards, 0: any number; with NVLinks between pairs of its devices, or without; of one build or another.
 fn join(cluster: &mut Cluster, workers: &[u16], shards: u64, linked: bool, build: u64) {

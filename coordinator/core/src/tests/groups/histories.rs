@@ -29,7 +29,7 @@ impl Store {
         let group = fleet.group();
         if group.cutting && !self.covered.contains_key(&group.cut) {
             self.covered.insert(group.cut, self.written.clone());
-            let end = |stream: &ringfleet_proto::control::durability::StreamRef| {
+            let end = |stream: &ringfleet_control::durability::StreamRef| {
                 (stream.incarnation, self.end(stream.id, stream.incarnation))
             };
             self.ends = group.writers.iter().map(end).collect();
