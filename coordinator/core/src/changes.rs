@@ -21,7 +21,6 @@ use std::hash::{Hash, Hasher};
 record! {
     /// A part of the view.
     #[derive(Copy, PartialOrd, Ord)]
-    #[rkyv(derive(PartialEq, Eq, PartialOrd, Ord))]
     pub(crate) enum Part {
         Coordinators,
         /// By node id.

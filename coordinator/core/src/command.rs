@@ -218,7 +218,7 @@ pub enum CommandError {
     Damaged,
     /// The archive cannot be written or read.
     #[error("archiving a command")]
-    Archive(#[source] rkyv::rancor::Error),
+    Archive(#[source] encoding::Error),
 }
 
 impl Command {

@@ -39,16 +39,12 @@
 macro_rules! record {
     ($($item:tt)*) => {
         #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-        // No format uses these; they are part of the released API.
-        #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
         $($item)*
     };
 }
 
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod changes;
 pub mod clocks;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod command;
 pub mod devices;
 pub mod gathering;

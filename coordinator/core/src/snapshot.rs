@@ -10,7 +10,6 @@ use crate::state::ClusterState;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::encoding::{self, Root};
-use rkyv::rancor::Error as RkyvError;
 
 /// The first four bytes.
 pub const MAGIC: [u8; 4] = *b"RFS1";
@@ -44,7 +43,7 @@ pub enum SnapshotError {
     },
     /// The archive cannot be written or read.
     #[error("archiving cluster state")]
-    Archive(#[source] RkyvError),
+    Archive(#[source] encoding::Error),
 }
 
 /// Whether a snapshot is in the format of [`PREVIOUS_VERSION`].

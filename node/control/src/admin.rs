@@ -24,7 +24,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What is asked.
     pub enum AdminVerb {
         /// Create a set, or change what may change of one.
@@ -166,7 +166,7 @@ impl AdminVerb {
     }
 }
 
-wire! {
+exported! {
     /// What became of an apply, scale or delete.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]
@@ -182,7 +182,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What a node is doing.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]
@@ -196,7 +196,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A node in a list.
     pub struct NodeInfo {
         /// Its id.
@@ -240,7 +240,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A coordinator in a list.
     pub struct CoordinatorInfo {
         /// Its number in the Raft group: drawn with its data folder, never used again.
@@ -261,7 +261,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A set in a list.
     pub struct SetInfo {
         /// Its id.
@@ -304,7 +304,7 @@ impl SetInfo {
     }
 }
 
-wire! {
+exported! {
     /// A set in full.
     pub struct SetDetail {
         /// As in a list.
@@ -319,7 +319,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// An actor type and who reports it.
     pub struct TypeInfo {
         /// The type.
@@ -329,7 +329,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// The cluster in one page.
     pub struct ClusterStatus {
         /// Its name.
@@ -365,7 +365,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What the coordinator answers.
     pub enum AdminAnswer {
         /// To an apply, scale or delete.

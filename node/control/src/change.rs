@@ -10,7 +10,7 @@ use super::durability::GroupView;
 use super::migration::MigrationView;
 use super::view::{CoordinatorView, MemberView, NodeView, SetView, ShardView};
 
-wire! {
+exported! {
     /// From one view to a younger one.
     #[derive(Default)]
     pub struct ViewChange {

@@ -1,6 +1,6 @@
 //! Node conditions that decide the cluster's health. They travel with lease renewals, so `status` needs no HTTP access.
 
-wire! {
+exported! {
     /// What may be wrong with a node. The default is a node that reports nothing.
     #[derive(Copy, Default)]
     #[serde(default)]

@@ -27,7 +27,7 @@ pub const KIND: &str = "ActorSet";
 /// The only tenant of this build.
 pub const TENANT_DEFAULT: &str = "default";
 
-wire! {
+exported! {
     /// A deployed population of one actor type. [`Manifest`](super::Manifest) is the form that also has a placement policy.
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
     pub struct ActorSet {
@@ -42,7 +42,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// How a document is called.
     #[serde(deny_unknown_fields)]
     pub struct Metadata {
@@ -51,7 +51,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What is wanted of a set.
     #[serde(deny_unknown_fields)]
     pub struct SetSpec {
@@ -85,7 +85,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// The keys of a set.
     #[derive(Copy, Default)]
     #[serde(rename_all = "lowercase", deny_unknown_fields)]
@@ -110,7 +110,7 @@ impl From<Keys> for KeySpace {
     }
 }
 
-wire! {
+exported! {
     /// Where a set may live.
     #[derive(Default)]
     #[serde(deny_unknown_fields)]
@@ -121,7 +121,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What survives the loss of a device (C5).
     #[derive(Copy, Default)]
     #[serde(rename_all = "lowercase")]
@@ -136,7 +136,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What becomes of an actor whose handler failed.
     #[derive(Copy, Default)]
     #[serde(rename_all = "lowercase")]
@@ -149,7 +149,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What becomes of an actor whose handler failed, with bounds.
     #[serde(deny_unknown_fields)]
     pub struct OnFailure {
@@ -167,7 +167,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What is done with an actor whose handler failed.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]

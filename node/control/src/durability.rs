@@ -19,7 +19,7 @@ pub const KEEP_MAX: u16 = 1_000;
 /// The most recovery groups in a cluster.
 pub const GROUPS_MAX: usize = 32;
 
-wire! {
+exported! {
     /// How a durable set is checkpointed. A group uses the shortest interval and the longest retention of its sets.
     #[derive(Default)]
     #[serde(default, deny_unknown_fields)]
@@ -50,7 +50,7 @@ impl RecoveryPolicy {
     }
 }
 
-wire! {
+exported! {
     /// The store that a node uses.
     #[derive(Default)]
     pub struct StoreReport {
@@ -61,7 +61,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// Names a checkpoint's manifest in the store.
     pub struct CheckpointRef {
         /// The group's folder in the store, unique across clusters.
@@ -75,7 +75,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// The tail of one writer's journal: segments numbered without gaps.
     pub struct StreamRef {
         /// The group's folder in the store.
@@ -106,7 +106,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A set as a checkpoint records it.
     pub struct StoredSet {
         /// Its id in the cluster that wrote the checkpoint.
@@ -140,7 +140,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What a group recovers from.
     #[derive(Default)]
     pub struct RecoveryPlan {
@@ -153,7 +153,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A group's return to a checkpoint.
     pub struct Recovery {
         /// Grows with each recovery.
@@ -169,7 +169,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A recovery group as nodes and clients see it.
     #[derive(Default)]
     pub struct GroupView {
@@ -246,7 +246,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A committed checkpoint.
     pub struct CheckpointInfo {
         /// Where it is.
@@ -260,7 +260,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A recovery group as operators see it.
     pub struct GroupInfo {
         /// Its name.
@@ -286,7 +286,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A request to create a checkpoint's sets, with its state, as a new recovery group.
     pub struct RestoreRequest {
         /// The identity of the store that holds the checkpoint.

@@ -7,12 +7,13 @@
 
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
-use rkyv::rancor::{Error, Source};
+use rkyv::rancor::Source;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Read;
 
 pub use ringfleet_compat::Root;
+pub use rkyv::rancor::Error;
 
 const PLAIN: u8 = 0;
 const DEFLATED: u8 = 1;

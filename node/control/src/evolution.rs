@@ -4,7 +4,7 @@ use super::report::{FieldReport, MessageReport, TypeReport};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-wire! {
+exported! {
     /// One build of a set's actor type, and where it runs.
     pub struct BuildInfo {
         /// The type's code.

@@ -2,7 +2,7 @@
 
 macro_rules! refusal_codes {
     ($($(#[$doc:meta])* $variant:ident = $text:literal;)*) => {
-        wire! {
+        exported! {
             /// Why a request is refused: provably not executed, and no retry will change the answer by itself.
             #[derive(Copy, PartialOrd, Ord)]
             #[serde(rename_all = "snake_case")]
@@ -101,7 +101,7 @@ impl std::fmt::Display for RefusalCode {
     }
 }
 
-wire! {
+exported! {
     /// A refusal: a code for programs, a sentence for people.
     pub struct Refusal {
         /// The code.

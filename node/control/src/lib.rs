@@ -33,13 +33,22 @@
 
 #![warn(unreachable_pub)]
 
-/// Derives what every struct and enum of this module needs. `docs/internals/formats.md` says how these types may change.
+/// Declares a type of the schema. `docs/internals/formats.md` says how these types may change.
 macro_rules! wire {
     ($($item:tt)*) => {
         #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-        // No format uses these; they are part of the released API.
-        #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
         $($item)*
+    };
+}
+
+/// Like `wire!`, for a type that users' programs can reach, mostly through `Client::call`. Its rkyv traits are released API, although no
+/// format uses them.
+macro_rules! exported {
+    ($($item:tt)*) => {
+        wire! {
+            #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+            $($item)*
+        }
     };
 }
 
@@ -53,18 +62,14 @@ mod conditions;
 mod digest;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod document;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod durability;
 #[doc(hidden)]
 pub mod encoding;
 mod evolution;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod failure;
 pub mod limits;
 mod manifest;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod migration;
-#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod node;
 pub mod placement;
 pub mod report;

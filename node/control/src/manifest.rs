@@ -6,7 +6,7 @@ use super::document::{
 use super::durability::RecoveryPolicy;
 use super::placement::{DeviceChoice, PlacementPolicy, RebalanceMode, Strategy, is_default};
 
-wire! {
+exported! {
     /// An actor set with its policies, in the shape of a manifest file.
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
     pub struct Manifest {
@@ -21,7 +21,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// `spec` as a manifest writes it.
     #[serde(deny_unknown_fields, expecting = "the spec of an actor set")]
     #[non_exhaustive]
@@ -59,7 +59,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// `spec.placement` as a manifest writes it: [`Placement`] and the placement fields of [`PlacementPolicy`] in one map.
     #[derive(Default)]
     #[serde(default, deny_unknown_fields)]

@@ -11,7 +11,7 @@
 
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 
-wire! {
+exported! {
     /// A worker at one end of a migration.
     #[derive(Copy)]
     pub struct Location {
@@ -26,7 +26,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// How far a migration has come.
     #[derive(Copy, PartialOrd, Ord)]
     #[serde(rename_all = "lowercase")]
@@ -50,7 +50,7 @@ impl MigrationPhase {
     }
 }
 
-wire! {
+exported! {
     /// A migration in progress. A shard has at most one.
     #[derive(Copy)]
     pub struct MigrationView {
@@ -134,7 +134,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// Progress of the drain of a node or a device.
     #[derive(Default)]
     pub struct DrainStatus {

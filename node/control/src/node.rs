@@ -184,7 +184,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What a node is carrying; shown to operators.
     #[derive(Copy, Default)]
     pub struct Load {

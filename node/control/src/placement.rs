@@ -8,7 +8,7 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-wire! {
+exported! {
     /// The kind of device that a set runs on.
     #[derive(Copy, Default)]
     #[serde(rename_all = "lowercase")]
@@ -23,7 +23,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// How a set's shards are distributed.
     #[derive(Copy, Default)]
     #[serde(rename_all = "lowercase")]
@@ -36,7 +36,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// Whether a set's shards move without being asked to.
     #[derive(Copy, Default)]
     #[serde(rename_all = "lowercase")]
@@ -49,7 +49,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and `spec.recovery`.
     #[derive(Default)]
     #[serde(default)]
@@ -69,7 +69,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A node by name, optionally narrowed to a device and a worker: `NODE[/DEVICE[/WORKER]]`.
     pub struct Destination {
         /// The node.
@@ -88,7 +88,7 @@ impl fmt::Display for Destination {
     }
 }
 
-wire! {
+exported! {
     /// How a node or device is closed to shards.
     #[derive(Copy, PartialOrd, Ord)]
     #[serde(rename_all = "lowercase")]
@@ -100,7 +100,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// An operator's cordon. It outlasts restarts of the node.
     #[derive(Copy)]
     pub struct Cordon {
@@ -111,7 +111,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// Why a shard moves.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]
@@ -133,7 +133,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A move, with names instead of ids.
     pub struct MoveInfo {
         /// The shard's set.
@@ -149,7 +149,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What the two ends measured of a migration; 0 until reported.
     #[derive(Copy, Default)]
     #[serde(default)]
@@ -173,7 +173,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A current or recent migration.
     pub struct MigrationInfo {
         /// Its id.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::shape::Shape;
 
-wire! {
+exported! {
     /// What a device is.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]
@@ -31,7 +31,7 @@ impl DeviceKind {
     }
 }
 
-wire! {
+exported! {
     /// Another GPU of the same node whose memory a GPU can reach.
     #[derive(Copy)]
     pub struct LinkReport {
@@ -44,7 +44,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A GPU of a device.
     pub struct GpuReport {
         /// Its name, as its maker calls it.
@@ -62,7 +62,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// One device of a node.
     pub struct DeviceReport {
         /// Index within the node; equal to the position in the list.
@@ -78,7 +78,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// The scalar of a field.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]
@@ -143,7 +143,7 @@ impl Scalar {
     }
 }
 
-wire! {
+exported! {
     /// One field of a message or a state. Nested structs are flattened: their fields are named `outer.inner`.
     pub struct FieldReport {
         /// The name.
@@ -157,7 +157,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// One message.
     pub struct MessageReport {
         /// The struct's name.
@@ -171,7 +171,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A topic that an actor type publishes to.
     pub struct TopicReport {
         /// The topic's name.
@@ -181,7 +181,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// One actor type.
     #[derive(Default)]
     pub struct TypeReport {

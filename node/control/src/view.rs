@@ -19,7 +19,7 @@ use ringfleet_abi::{
     DeviceIndex, Epoch, Incarnation, NodeId, RestartBudget, RestartMode, SetId, ShardId, ShardIndex, WorkerIndex,
 };
 
-wire! {
+exported! {
     /// A live member.
     pub struct MemberView {
         /// Its id; never reused.
@@ -37,7 +37,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// A device of a live member.
     #[derive(Copy)]
     pub struct DeviceView {
@@ -80,7 +80,7 @@ impl MemberView {
     }
 }
 
-wire! {
+exported! {
     /// What a set is doing.
     #[derive(Copy)]
     #[serde(rename_all = "lowercase")]
@@ -92,7 +92,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// What becomes of failed actors, in the numbers of [`RestartBudget`]. The default is that they stay failed.
     #[derive(Copy, Default)]
     pub struct FailureView {
@@ -121,7 +121,7 @@ impl FailureView {
     }
 }
 
-wire! {
+exported! {
     /// A set.
     pub struct SetView {
         /// Its id; never reused.
@@ -162,7 +162,7 @@ impl SetView {
     }
 }
 
-wire! {
+exported! {
     /// What a shard is doing.
     #[derive(Copy, PartialOrd, Ord)]
     #[serde(rename_all = "lowercase")]
@@ -176,7 +176,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// Where a shard lives.
     #[derive(Copy)]
     pub struct ShardView {
@@ -228,7 +228,7 @@ impl ShardView {
     }
 }
 
-wire! {
+exported! {
     /// A coordinator, as nodes and clients reach it.
     pub struct CoordinatorView {
         /// Its name.
@@ -238,7 +238,7 @@ wire! {
     }
 }
 
-wire! {
+exported! {
     /// Everything that a node must know to route and to fence.
     pub struct NodeView {
         /// The placement index: the last log index that changed anything below.
