@@ -16,6 +16,7 @@ use super::{AdminReply, AdminRequest, NodeReply, NodeRequest, Refusal};
 use rkyv::rancor::Error as RkyvError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::borrow::Cow;
 
 /// The first four bytes of every control message.
 pub const MAGIC: [u8; 4] = *b"RFC1";
@@ -123,27 +124,44 @@ pub enum CodecError {
 pub trait ControlMessage: Serialize + DeserializeOwned {
     /// The code in the header.
     const KIND: MessageKind;
+
+    /// The message as bare CBOR.
+    #[doc(hidden)]
+    fn to_cbor(&self) -> Result<Vec<u8>, RkyvError>;
+
+    /// The message in bare CBOR.
+    #[doc(hidden)]
+    fn from_cbor(cbor: &[u8]) -> Result<Self, RkyvError>;
 }
 
-impl ControlMessage for super::NodeRequest {
-    const KIND: MessageKind = MessageKind::NodeRequest;
+/// The methods are not generic, so the serde code of the schema is compiled once, here, and not in each crate that sends a message.
+macro_rules! messages {
+    ($($name:ident),*) => {$(
+        impl ControlMessage for $name {
+            const KIND: MessageKind = MessageKind::$name;
+
+            #[inline(never)]
+            fn to_cbor(&self) -> Result<Vec<u8>, RkyvError> {
+                encoding::to_cbor(self)
+            }
+
+            #[inline(never)]
+            fn from_cbor(cbor: &[u8]) -> Result<Self, RkyvError> {
+                encoding::from_cbor(cbor)
+            }
+        }
+    )*};
 }
-impl ControlMessage for super::NodeReply {
-    const KIND: MessageKind = MessageKind::NodeReply;
-}
-impl ControlMessage for super::AdminRequest {
-    const KIND: MessageKind = MessageKind::AdminRequest;
-}
-impl ControlMessage for super::AdminReply {
-    const KIND: MessageKind = MessageKind::AdminReply;
-}
+
+messages!(NodeRequest, NodeReply, AdminRequest, AdminReply);
 
 /// The bytes of `message`, header first.
 ///
 /// # Errors
 /// [`CodecError::Length`] when the message is longer than [`CONTROL_BYTES_MAX`] or, for a reply, [`REPLY_BYTES_MAX`].
 pub fn encode<M: ControlMessage>(message: &M) -> Result<Vec<u8>, CodecError> {
-    with_header(VERSION, M::KIND, &encoding::write(message, M::KIND.inflated_bytes_max()).map_err(CodecError::Body)?)
+    let body = message.to_cbor().and_then(|cbor| encoding::pack(&cbor, M::KIND.inflated_bytes_max()));
+    with_header(VERSION, M::KIND, &body.map_err(CodecError::Body)?)
 }
 
 fn with_header(version: u16, kind: MessageKind, body: &[u8]) -> Result<Vec<u8>, CodecError> {
@@ -198,17 +216,22 @@ pub fn peek_kind(bytes: &[u8]) -> Result<MessageKind, CodecError> {
 /// # Errors
 /// Every variant of [`CodecError`]; never a panic, whatever the bytes are.
 pub fn decode<M: ControlMessage>(bytes: &[u8]) -> Result<M, CodecError> {
+    M::from_cbor(&body_as_cbor(bytes, M::KIND)?).map_err(CodecError::Body)
+}
+
+/// The body of a message of either version as bare CBOR.
+fn body_as_cbor(bytes: &[u8], expected: MessageKind) -> Result<Cow<'_, [u8]>, CodecError> {
     let kind = peek_kind(bytes)?;
-    if kind != M::KIND {
-        return Err(CodecError::Kind { found: kind as u16, expected: Some(M::KIND) });
+    if kind != expected {
+        return Err(CodecError::Kind { found: kind as u16, expected: Some(expected) });
     }
     let body = &bytes[HEADER_BYTES..];
-    let message = if is_previous(bytes) {
-        encoding::read_archive(kind.root(), body)
+    let cbor = if is_previous(bytes) {
+        ringfleet_compat::to_cbor(kind.root(), body).map(Cow::Owned)
     } else {
-        encoding::read(body, kind.inflated_bytes_max())
+        encoding::unpack(body, kind.inflated_bytes_max())
     };
-    message.map_err(CodecError::Body)
+    cbor.map_err(CodecError::Body)
 }
 
 /// Whether `bytes` begin with a header of [`PREVIOUS_VERSION`].

@@ -10,6 +10,7 @@ use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use rkyv::rancor::Source;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::borrow::Cow;
 use std::io::Read;
 
 pub use ringfleet_compat::Root;
@@ -34,29 +35,38 @@ enum Invalid {
 
 /// Encodes `value`, which may take `limit` bytes before compression.
 pub fn write<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, Error> {
-    let cbor = to_cbor(value)?;
+    pack(&to_cbor(value)?, limit)
+}
+
+/// Adds the compression byte to bare CBOR, and deflates it if it is long.
+pub(crate) fn pack(cbor: &[u8], limit: usize) -> Result<Vec<u8>, Error> {
     if cbor.len() > limit {
         return Err(Error::new(Invalid::TooLong(limit)));
     }
     if cbor.len() <= PLAIN_BYTES_MAX {
-        return Ok([&[PLAIN], &cbor[..]].concat());
+        return Ok([&[PLAIN], cbor].concat());
     }
     let mut bytes = vec![DEFLATED];
-    DeflateEncoder::new(&cbor[..], Compression::fast()).read_to_end(&mut bytes).map_err(Error::new)?;
+    DeflateEncoder::new(cbor, Compression::fast()).read_to_end(&mut bytes).map_err(Error::new)?;
     Ok(bytes)
 }
 
 /// Decodes the output of [`write()`], inflating at most `limit` bytes.
 pub fn read<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, Error> {
+    from_cbor(&unpack(bytes, limit)?)
+}
+
+/// The inverse of [`pack`].
+pub(crate) fn unpack(bytes: &[u8], limit: usize) -> Result<Cow<'_, [u8]>, Error> {
     match bytes {
-        [PLAIN, cbor @ ..] => from_cbor(cbor),
+        [PLAIN, cbor @ ..] => Ok(Cow::Borrowed(cbor)),
         [DEFLATED, deflated @ ..] => {
             let mut cbor = Vec::new();
             DeflateDecoder::new(deflated).take(limit as u64 + 1).read_to_end(&mut cbor).map_err(Error::new)?;
             if cbor.len() > limit {
                 return Err(Error::new(Invalid::TooLong(limit)));
             }
-            from_cbor(&cbor)
+            Ok(Cow::Owned(cbor))
         }
         _ => Err(Error::new(Invalid::Compression)),
     }
