@@ -1,7 +1,7 @@
-//! Messages that come in over links: what is held, refused, accepted (C2, C3, C6, C9, C11).
+//! Admission of the messages that arrive over links, and their accounting when a worker is done (C2, C3, C6, C9, C11).
 //!
-//! A whole frame waits (`Held`) while this node's lease is over, while its view is older than the one by which the sender
-//! routed, or while the sender is younger than the view. Then each run is decided by the first line that applies:
+//! A whole frame is held while this node's lease is over, while its view is older than the sender's, or while the sender joined after
+//! that view. Each run of the frame then gets the answer of the first row that applies:
 //!
 //! ```text
 //!   sender fenced by the view            ChannelLost(SenderFenced), and the link is closed
@@ -20,12 +20,14 @@ use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
-    DeadLetters, DeadReason, Envelope, Flags, Hlc, KeySpace, LostReason, NodeId, SetId, ShardId, Verdict, VerdictBody,
+    DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, Hlc, LostReason, NodeId, ShardId, Verdict, VerdictBody,
+    WorkerIndex,
 };
 
 use super::NodeProto;
+use super::acks::answer_busy;
 use super::gatekeeper::Gatekeeper;
-use super::residence::{Placed, State};
+use super::residence::{Placed, Resident, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
 use crate::control::Role;
 use crate::inbound::{Admission, busy};
@@ -38,9 +40,9 @@ impl NodeProto {
     /// Whether a frame must wait.
     pub(super) fn must_hold(&self, now: Now, deliver: &Deliver<'_>) -> bool {
         self.is_fenced(now)
-            || self.view_index == 0
-            || deliver.header.placement_index > self.view_index
-            || matches!(deliver.header.source, Source::Node(incarnation) if incarnation.0 > self.view_index)
+            || self.residence.view_index() == 0
+            || deliver.header.placement_index > self.residence.view_index()
+            || matches!(deliver.header.source, Source::Node(incarnation) if incarnation.0 > self.residence.view_index())
     }
 
     /// Takes in a frame that need not wait. Returns false if its sender is fenced.
@@ -52,7 +54,7 @@ impl NodeProto {
             self.unknown_busy(link, deliver);
             return true;
         };
-        let fenced = matches!(header.source, Source::Node(incarnation) if !self.live.contains_key(&incarnation.0));
+        let fenced = matches!(header.source, Source::Node(incarnation) if !self.links.is_member(incarnation.0));
         let late = !header.source.is_client() && header.lease_end_ms.saturating_add(LEASE_GRACE_MS) < now.wall_ms;
         let late = late && !is_on(Mutant::LateFrameTaken);
         if let Source::Node(incarnation) = header.source {
@@ -69,8 +71,8 @@ impl NodeProto {
             if fenced {
                 self.lost(source, &run, LostReason::SenderFenced);
             } else if late {
-                self.busy(source, &run);
-            } else if !self.defer_for_group(source, &header, &run) {
+                answer_busy(&mut self.inbound, source, &run.header);
+            } else if !self.with_durable(|durable, cx| durable.defer(source, &header, &run, cx)) {
                 self.deliver_run(now, source, header.source, &run);
             }
         }
@@ -79,55 +81,53 @@ impl NodeProto {
 
     fn deliver_run(&mut self, now: Now, source: u32, of: Source, run: &Run<'_>) {
         let shard = run.header.shard;
-        let Some(placed) = self.placement.of(shard).copied() else {
+        let Some(placed) = self.residence.placed(shard) else {
             return self.lost(source, run, LostReason::SetDeleted);
         };
-        if self.defer_if_paused(of, &run.header) {
-            return self.busy(source, run);
+        if self.migrations.defer(of, &run.header, &self.residence) {
+            return answer_busy(&mut self.inbound, source, &run.header);
         }
-        let slot = self.resident_of.of(shard).copied().unwrap_or(0);
-        let Some(slot) = slot.checked_sub(1) else { return self.moved(source, run, placed) };
-        let Some(resident) = self.residents[slot as usize] else { return self.moved(source, run, placed) };
+        let Some((slot, resident)) = self.residence.resident(shard) else { return self.moved(source, run, placed) };
         if resident.epoch != run.header.epoch && !is_on(Mutant::AnotherEpochTaken) {
             return self.moved(source, run, placed);
         }
         match resident.state {
             State::Live => {}
-            State::Assigning | State::Opening { .. } => return self.busy(source, run),
+            State::Assigning | State::Opening { .. } => return answer_busy(&mut self.inbound, source, &run.header),
             State::Flushing { .. } | State::Draining | State::Releasing | State::Paused => {
                 return self.moved(source, run, placed);
             }
         }
-        let (device, worker) = (usize::from(resident.device.0), usize::from(resident.worker.0));
+        let Resident { device, worker, .. } = resident;
         let client = of.is_client();
-        let full = self.devices[device].workers[worker].pending()
+        let full = self.residence.queue_mut(device, worker).pending()
             >= self.flow.pending_max(shard.set, self.config.pending_worker_max);
         if full || client && (self.flow.refuses(shard.set) || resident.gate_until.is_some()) {
-            return self.busy(source, run);
+            return answer_busy(&mut self.inbound, source, &run.header);
         }
         let (filter, skip) = match self.inbound.admit(source, &run.header) {
             Admission::Take { filter, skip } => (filter, skip),
             Admission::Done { .. } => return,
         };
-        let Some(set) = self.sets.get(shard.set.0 as usize).copied().flatten() else { return };
+        let Some(set) = self.residence.set(shard.set) else { return };
         let session = if let Source::Client(session) = of { Some(session) } else { None };
-        let link = session.and_then(|session| self.links.get(&self.clients.get(&session.0)?.0));
+        let link = session.and_then(|session| self.links.get(self.links.to_client(session)?));
         let (is_old, role) = link.map_or((false, Role::Node), |link| (link.version < STREAMS_SINCE, link.role));
         let (keys, shards, wall_ms) = (set.keys, set.shards, now.wall_ms);
         let mut keeper = Gatekeeper { shard, keys, shards, session, wall_ms, is_old, role, following: (0, Ok(())) };
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
         let (mut good, mut has_asks) = (0, false);
-        let pending = self.devices[device].workers[worker].pending();
+        let pending = self.residence.queue_mut(device, worker).pending();
         let mut unchecked = skip as usize;
         if let Some(flags) = keeper.screen(run.envelopes(unchecked)) {
             let signed = run.envelopes(unchecked).map(|envelope| keeper.signed(envelope));
-            self.devices[device].workers[worker].extend(signed);
+            self.residence.queue_mut(device, worker).extend(signed);
             (good, has_asks, unchecked) = (count, flags.has(Flags::ASK), run.header.count as usize);
         }
         for (mut envelope, at) in run.envelopes(unchecked).zip(unchecked..) {
             let verdict = keeper.admit(&mut envelope, run, at);
-            let queue = &mut self.devices[device].workers[worker];
+            let queue = self.residence.queue_mut(device, worker);
             match verdict {
                 Ok(()) => {
                     has_asks |= envelope.flags().has(Flags::ASK);
@@ -147,10 +147,10 @@ impl NodeProto {
             }
         }
         if good > 0 {
-            let queue = &mut self.devices[device].workers[worker];
+            let queue = self.residence.queue_mut(device, worker);
             queue.book(What::Messages, slot, source, client, filter, next, good);
         }
-        let queue = &mut self.devices[device].workers[worker];
+        let queue = self.residence.queue_mut(device, worker);
         queue.timer.arrived(now.mono_ns, queue.accepted_total());
         if client && has_asks {
             let asks = queue.pending_from(pending).filter(|ask| ask.flags().has(Flags::ASK) && !ask.is_continuation());
@@ -159,12 +159,10 @@ impl NodeProto {
         self.traffic.accepted(shard.set.0, client, count);
         self.inbound.accept(filter, count);
         if let Some(session) = session {
-            self.journal_accepted(&resident, (session, &run.header), (filter, count), pending);
+            self.durable.journal_accepted(session, &run.header, filter, count, queue.pending_from(pending));
         }
-        self.pending_now += u64::from(count);
-        if let Some(resident) = &mut self.residents[slot as usize] {
-            resident.outstanding += u64::from(count);
-        }
+        self.ledger.pending_now += u64::from(count);
+        self.residence.add_outstanding(slot, u64::from(count));
         if client {
             self.ledger.client_in += u64::from(count);
         } else {
@@ -178,7 +176,7 @@ impl NodeProto {
 
     /// Tells a client that its message is not one.
     fn tell_dead(&mut self, now: Now, envelope: &Envelope, reason: DeadReason, is_forbidden: bool) {
-        self.flow.note_dead(DeadLetters::of(envelope, reason, 1));
+        self.dead_letters.note(DeadLetters::of(envelope, reason, 1));
         if envelope.from_client() && !envelope.is_continuation() {
             let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { 0 };
             let fault = if is_forbidden { FAULT_NOT_ALLOWED } else { fault };
@@ -186,11 +184,6 @@ impl NodeProto {
             let answer = Envelope::verdict(envelope, Verdict::BadMessage, body, Hlc::from_wall_ms(now.wall_ms));
             self.reply(&answer);
         }
-    }
-
-    pub(super) fn busy(&mut self, source: u32, run: &Run<'_>) {
-        let (at, certain) = self.inbound.next_of(source, &run.header);
-        self.inbound.queue(source, busy(&run.header, at, certain));
     }
 
     fn lost(&mut self, source: u32, run: &Run<'_>, reason: LostReason) {
@@ -226,44 +219,43 @@ impl NodeProto {
 
     /// Answers Busy to a source for which there is no memory.
     fn unknown_busy(&mut self, link: LinkId, deliver: &Deliver<'_>) {
-        let (mut frame, version) = (self.spare_frame(), self.version_of(link));
+        let (mut frame, version) = (self.effects.spare_frame(), self.links.version_of(link));
         let mut writer = crate::wire::AnswersWriter::new(&mut frame, version, deliver.header.source);
         for run in deliver.runs().take(crate::limits::FRAME_ANSWERS_MAX) {
             writer.answer(&busy(&run.header, run.header.first_seq, false));
         }
         writer.finish();
-        self.actions.push_back(crate::action::Action::Send { link, lane: crate::peer::Lane::Answers, frame });
+        self.effects.answer(link, frame);
     }
 
     /// Books out what workers are done with.
-    pub(super) fn finish_done(&mut self, device: ringfleet_abi::DeviceIndex, worker: ringfleet_abi::WorkerIndex) {
-        let (device, worker) = (usize::from(device.0), usize::from(worker.0));
-        while let Some(run) = self.devices[device].workers[worker].pop_done() {
+    pub(super) fn finish_done(&mut self, device: DeviceIndex, worker: WorkerIndex) {
+        while let Some(run) = self.residence.queue_mut(device, worker).pop_done() {
             if run.what == What::Marker {
-                self.settled(run.resident, 1);
+                self.residence.settled(run.resident, 1, &mut self.effects);
                 continue;
             }
             let count = u64::from(run.count);
-            let counted = self.acknowledge_done(&run);
+            let counted = self.durable.acknowledge_done(&run, &self.residence, &mut self.inbound);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
                 _ => {
                     self.ledger.ingress_done += counted;
-                    self.devices[device].account.ingress_done += counted;
-                    self.devices[device].workers[worker].messages_done += counted;
+                    self.residence.account_mut(device).ingress_done += counted;
+                    self.residence.queue_mut(device, worker).messages_done += counted;
                 }
             }
             self.took_back(&run, count - counted);
             self.booked_out(&run);
         }
-        self.open_gates(device, worker);
+        self.residence.open_gates(device, worker);
     }
 
     /// C7: a member's workers are gone, with it or because this incarnation ends, and will not be done with what was accepted for
     /// them. What clients sent is lost with it, and they are told so by whoever succeeds it; what nodes sent they still own and report
     /// themselves. Nothing of it is acknowledged (C4).
     pub(super) fn give_up_pending(&mut self, member: usize, reason: LostReason) -> u64 {
-        let workers = self.workers_of(member).iter_mut();
+        let workers = self.residence.workers_of(member).iter_mut();
         let runs: Vec<QueuedRun> = workers.flat_map(WorkerQueue::give_up).collect();
         let mut lost = 0;
         for run in runs.iter().filter(|run| run.what != What::Marker) {
@@ -278,7 +270,7 @@ impl NodeProto {
                 _ => self.took_back(run, counted),
             }
             self.took_back(run, count - counted);
-            self.pending_now -= count;
+            self.ledger.pending_now -= count;
         }
         lost
     }
@@ -295,24 +287,14 @@ impl NodeProto {
 
     fn booked_out(&mut self, run: &QueuedRun) {
         let count = u64::from(run.count);
-        self.pending_now -= count;
-        self.settled(run.resident, count);
-    }
-
-    /// Books envelopes out of a shard; a shard that leaves goes with the last one.
-    pub(super) fn settled(&mut self, slot: u32, count: u64) {
-        if let Some(resident) = &mut self.residents[slot as usize] {
-            resident.outstanding -= count;
-            if resident.outstanding == 0 {
-                self.drained(slot);
-            }
-        }
+        self.ledger.pending_now -= count;
+        self.residence.settled(run.resident, count, &mut self.effects);
     }
 
     /// A run that no worker has seen goes back to its sender with an answer made of (shard, generation, attempt, at).
     pub(super) fn withdrawn(&mut self, run: &QueuedRun, answer: impl Fn(ShardId, u32, u32, u64) -> Answer) {
         self.inbound.withdraw(run.source, u64::from(run.count));
-        self.journal_withdrawn(run);
+        self.durable.journal_withdrawn(run, &self.residence);
         self.took_back(run, u64::from(run.count));
         if self.inbound.take_back(run.filter, run.first_seq)
             && let Some((shard, generation, attempt, at)) = self.inbound.position(run.filter)
@@ -323,9 +305,8 @@ impl NodeProto {
     }
 
     /// A device has refused the message of a client at a position of its ingress (C3, C9).
-    pub(super) fn refused(&mut self, device: ringfleet_abi::DeviceIndex, body: VerdictBody) {
-        let at = usize::from(device.0);
-        let Some(queue) = self.devices[at].workers.get(usize::from(body.worker)) else { return };
+    pub(super) fn refused(&mut self, device: DeviceIndex, body: VerdictBody) {
+        let Some(queue) = self.residence.queues_mut(device).get(usize::from(body.worker)) else { return };
         let Some((run, seq)) = queue.at(body.position) else { return };
         let pushed = queue.pushed_total();
         let answer = |shard, generation, attempt, at| Answer::Busy { shard, generation, attempt, at, certain: true };
@@ -334,47 +315,13 @@ impl NodeProto {
         {
             self.inbound.refuse_by(run.filter, answer(shard, generation, attempt, next));
         }
-        let Some(resident) = &mut self.residents[run.resident as usize] else { return };
-        if resident.gate_until.is_some() {
+        if !self.residence.close_gate(run.resident, pushed) {
             return;
         }
-        resident.gate_until = Some(pushed);
-        self.gated.push(run.resident);
-        let queue = &mut self.devices[at].workers[usize::from(body.worker)];
+        let queue = self.residence.queue_mut(device, WorkerIndex(body.worker));
         let slot = run.resident;
         for back in queue.withdraw(|run| run.client && run.resident == slot) {
             self.withdrawn(&back, answer);
         }
     }
-
-    /// Opens the gates of shards whose worker is done with everything that was pushed before they closed.
-    fn open_gates(&mut self, device: usize, worker: usize) {
-        if self.gated.is_empty() {
-            return;
-        }
-        let mut gated = std::mem::take(&mut self.gated);
-        gated.retain(|&slot| {
-            let Some(resident) = &mut self.residents[slot as usize] else { return false };
-            let here = usize::from(resident.device.0) == device && usize::from(resident.worker.0) == worker;
-            let queue = &mut self.devices[device].workers[worker];
-            if !here || resident.gate_until.is_none_or(|until| queue.done_total() < until) {
-                return true;
-            }
-            resident.gate_until = None;
-            // The gate of a shard that leaves goes with it; a marker would come after the release.
-            if matches!(resident.state, State::Live | State::Paused) {
-                queue.push(Envelope::gate_marker(resident.shard));
-                queue.book_marker(slot);
-                resident.outstanding += 1;
-            }
-            false
-        });
-        self.gated = gated;
-    }
-}
-
-/// The shard of a key, if the set has it.
-#[inline]
-pub(super) fn shard_of(set: SetId, keys: KeySpace, shards: u16, key: u64) -> Option<ShardId> {
-    keys.shard_of(shards, key).map(|index| ShardId::new(set, index))
 }

@@ -1,37 +1,20 @@
-//! Messages that come out of devices: to other nodes, to clients, verdicts (C3, C4, C7).
+//! Routing of the devices' output: messages to other shards, replies and publishes to clients, and refusals (C3, C4, C7).
 
-use ringfleet_abi::{
-    DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, LostReason, SessionId, SetId, ShardId, Verdict, VerdictBody,
-};
+use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Flags, LostReason, SetId, ShardId, Verdict, VerdictBody};
 
-use super::deliver::shard_of;
-use super::lost::Member;
-use super::residence::Resident;
-use super::{NodeProto, SetEntry};
-use crate::action::Action;
-use crate::limits::FRAME_REPLIES_MAX;
+use super::NodeProto;
+use super::effects::Effects;
+use super::replies::Replier;
+use super::residence::{SetEntry, shard_of};
 use crate::outbound::EnqueueError;
-use crate::peer::{Lane, LinkId};
-use crate::table::ShardTable;
-use crate::wire::RepliesWriter;
-use crate::wire::failed_tells::FailedTells;
+use crate::peer::LinkId;
 use crate::wire::streams::STREAMS_SINCE;
-
-/// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
-const FAILING_SESSIONS_MAX: usize = 65_536;
-
-/// Whether the workers of `device` reach the shard through their rings.
-fn is_direct(slots: &ShardTable<u32>, residents: &[Option<Resident>], device: DeviceIndex, shard: ShardId) -> bool {
-    let slot = slots.of(shard).and_then(|slot| slot.checked_sub(1));
-    let resident = slot.and_then(|slot| residents[slot as usize].as_ref());
-    resident.is_some_and(|resident| resident.routed && resident.device == device)
-}
 
 impl NodeProto {
     /// Splits a batch into messages. A batch may end inside one.
     pub(super) fn egress_batch(&mut self, device: DeviceIndex, mut slots: &[Envelope]) {
-        let mut partial = std::mem::take(&mut self.devices[usize::from(device.0)].partial);
-        let has_all_members = self.members.iter().all(Member::takes_shards);
+        let mut partial = std::mem::take(self.residence.partial_mut(device));
+        let has_all_members = self.residence.has_all_members();
         while let [first, rest @ ..] = slots {
             if partial.is_empty() && first.following_slots() == 0 && !first.is_continuation() {
                 let taken = match SetId(first.to_set) {
@@ -61,7 +44,7 @@ impl NodeProto {
             }
             slots = rest;
         }
-        self.devices[usize::from(device.0)].partial = partial;
+        *self.residence.partial_mut(device) = partial;
     }
 
     /// Sends the one-slot replies that `slots` begins with, as far as they go from one set to one connected session and no journal holds
@@ -84,7 +67,8 @@ impl NodeProto {
         let count = slots.iter().take_while(|slot| is_alike(slot)).count();
         let replies = &slots[..count];
         self.count_egress(device, replies);
-        if self.append_replies(session, replies) {
+        let (mut replier, effects) = self.replier();
+        if replier.append(session, replies, effects) {
             replies.iter().for_each(|reply| self.traffic.replied(self.now.mono_ns, reply.to_key));
             self.ledger.replies_out += count as u64;
         } else {
@@ -97,13 +81,13 @@ impl NodeProto {
     /// [`NodeProto::egress`]. Returns how many. A shard's route is decided once.
     fn egress_to_set(&mut self, device: DeviceIndex, slots: &[Envelope]) -> usize {
         let set = SetId(slots[0].to_set);
-        let Some(&Some(SetEntry { keys, shards, .. })) = self.sets.get(usize::from(set.0)) else { return 0 };
-        let (resident_of, residents) = (&self.resident_of, &self.residents);
+        let Some(SetEntry { keys, shards, .. }) = self.residence.set(set) else { return 0 };
+        let residence = &self.residence;
         let mut appender = self.outbound.appender();
         let append = |envelope: &&Envelope| {
             let is_plain = envelope.to_set == set.0 && envelope.check().is_ok() && !envelope.is_control();
             let Some(shard) = shard_of(set, keys, shards, envelope.to_key).filter(|_| is_plain) else { return false };
-            appender.append(shard, envelope, || !is_direct(resident_of, residents, device, shard)).is_some()
+            appender.append(shard, envelope, || !residence.is_direct(device, shard)).is_some()
         };
         let count = slots.iter().take_while(append).count();
         drop(appender);
@@ -114,7 +98,7 @@ impl NodeProto {
     #[inline]
     fn count_egress(&mut self, device: DeviceIndex, slots: &[Envelope]) {
         self.ledger.egress_in += slots.len() as u64;
-        self.devices[usize::from(device.0)].account.egress_in += slots.len() as u64;
+        self.residence.account_mut(device).egress_in += slots.len() as u64;
     }
 
     /// Routes the slots of one message, which share their fate.
@@ -129,19 +113,19 @@ impl NodeProto {
             return self.egress_to_client(message);
         }
         let set = SetId(envelope.to_set);
-        let Some(entry) = self.sets.get(usize::from(set.0)).copied().flatten() else {
+        let Some(entry) = self.residence.set(set) else {
             return self.dead_message(message, DeadReason::NoSuchSet);
         };
         let Some(shard) = shard_of(set, entry.keys, entry.shards, envelope.to_key) else {
             return self.dead_message(message, DeadReason::NoSuchKey);
         };
-        if is_direct(&self.resident_of, &self.residents, device, shard) {
-            // No worker sends this: it held such messages until it had the direct route (`detours`), by which later ones may have overtaken it.
+        if self.residence.is_direct(device, shard) {
+            // No worker sends this: it held such messages until it had the direct route (`residence::detours`), by which later ones may have overtaken it.
             self.ledger.lost[LostReason::ShardRestarted as usize] += slots;
             return;
         }
         // C9: what its peers sent to a lost member through rings comes here now, at their rate. It must not hold up what they send to others.
-        if !self.outbound.is_nearly_empty() && self.is_lost_in(device, shard) {
+        if !self.outbound.is_nearly_empty() && self.residence.is_lost_in(device, shard) {
             return self.dead_message(message, DeadReason::DeviceLost);
         }
         if envelope.check().is_err() {
@@ -156,7 +140,7 @@ impl NodeProto {
 
     /// Explains the dead letters that a node of an older release makes of long messages and broadcasts.
     fn warn_if_old(&mut self, shard: ShardId) {
-        let link = self.outbound.owner(shard).and_then(|(_, owner)| self.links.get_mut(&self.nodes.get(&owner.0)?.0));
+        let link = self.outbound.owner(shard).and_then(|(_, owner)| self.links.get_mut(self.links.to_node(owner.0)?));
         if let Some(link) = link.filter(|link| link.version < STREAMS_SINCE && !link.warned) {
             link.warned = true;
             tracing::warn!(
@@ -170,7 +154,9 @@ impl NodeProto {
     fn egress_to_client(&mut self, message: &[Envelope]) {
         let Some(topic) = message[0].as_publish() else {
             // A journal holds all slots of a reply or none.
-            if self.is_too_long(message) || !message.iter().all(|slot| self.hold_reply(slot)) {
+            if self.is_too_long(message)
+                || !message.iter().all(|slot| self.durable.hold_reply(slot, &self.residence, &mut self.ledger))
+            {
                 self.reply_message(message);
             }
             return;
@@ -183,23 +169,28 @@ impl NodeProto {
     }
 
     fn link_of(&self, reply: &Envelope) -> Option<LinkId> {
-        self.clients.get(&reply.to().as_client()?.0.0).copied()
+        self.links.to_client(reply.to().as_client()?.0)
     }
 
     /// Whether the client would take the first slot for the whole reply.
     fn is_too_long(&self, reply: &[Envelope]) -> bool {
-        reply.len() > 1 && self.link_of(&reply[0]).is_some_and(|link| self.version_of(link) < STREAMS_SINCE)
+        reply.len() > 1 && self.link_of(&reply[0]).is_some_and(|link| self.links.version_of(link) < STREAMS_SINCE)
     }
 
     /// Hands an actor's reply to its client.
     pub(super) fn reply_message(&mut self, message: &[Envelope]) {
         let first = &message[0];
-        let Some(link) = self.link_of(first) else { return self.park(message) };
+        let Some(link) = self.link_of(first) else {
+            if !self.parked.park(self.now, message) {
+                self.dead_message(message, DeadReason::ClientGone);
+            }
+            return;
+        };
         if self.is_too_long(message) {
             let ask = Envelope { to_set: first.from_set, to_key: first.from_key, ..*first };
             let ask = Envelope { from_set: first.to_set, from_key: first.to_key, ..ask };
             self.reply(&Envelope::verdict(&ask, Verdict::NoReply, VerdictBody::default(), first.stamp()));
-            if self.links.get_mut(&link.0).is_some_and(|link| !std::mem::replace(&mut link.warned, true)) {
+            if self.links.get_mut(link).is_some_and(|link| !std::mem::replace(&mut link.warned, true)) {
                 tracing::warn!(%link, "replies of more than 32 bytes need data protocol {STREAMS_SINCE}; upgrade this client");
             }
             return self.dead_message(message, DeadReason::BadMessage);
@@ -208,13 +199,8 @@ impl NodeProto {
         self.ledger.replies_out += message.len() as u64;
     }
 
-    pub(super) fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
-        self.dead_message(std::slice::from_ref(envelope), reason);
-    }
-
-    pub(super) fn dead_message(&mut self, message: &[Envelope], reason: DeadReason) {
-        self.flow.note_dead(DeadLetters::of(&message[0], reason, message.len() as u64));
-        self.ledger.dead[reason as usize] += message.len() as u64;
+    fn dead_message(&mut self, message: &[Envelope], reason: DeadReason) {
+        self.dead_letters.record(message, reason, &mut self.ledger);
     }
 
     fn verdict(&mut self, device: DeviceIndex, envelope: &Envelope) {
@@ -222,7 +208,7 @@ impl NodeProto {
         match verdict {
             Verdict::Busy | Verdict::ShardFull => self.refused(device, body),
             _ => {
-                if !self.hold_reply(envelope) && self.reply(envelope) {
+                if !self.durable.hold_reply(envelope, &self.residence, &mut self.ledger) && self.reply(envelope) {
                     self.ledger.verdicts_out += 1;
                 }
             }
@@ -231,47 +217,13 @@ impl NodeProto {
 
     /// Hands an envelope to the link of the session that it is for. False if there is none.
     pub(super) fn reply(&mut self, envelope: &Envelope) -> bool {
-        let Some((session, _)) = envelope.to().as_client() else { return false };
-        if let Some(failed) = FailedTells::of_nack(envelope) {
-            self.failed_tells.entry(session).or_default().add(&failed);
-            if self.failed_tells.len() > FAILING_SESSIONS_MAX {
-                self.failed_tells.pop_first();
-            }
-        }
-        self.traffic.replied(self.now.mono_ns, envelope.to_key);
-        self.append_replies(session, std::slice::from_ref(envelope))
+        let (mut replier, effects) = self.replier();
+        replier.reply(envelope, effects)
     }
 
-    /// Appends to the session's begun frame, and sends each frame that is full. False if the session has no link.
-    fn append_replies(&mut self, session: SessionId, mut replies: &[Envelope]) -> bool {
-        let Some(&id) = self.clients.get(&session.0) else { return false };
-        let Some(link) = self.links.get_mut(&id.0) else { return false };
-        while !replies.is_empty() {
-            if link.replies.is_empty() {
-                link.replies = self.spare.pop().unwrap_or_default();
-                RepliesWriter::new(&mut link.replies, session, self.lease_end_wall_ms);
-                self.replying.push(id);
-            }
-            let mut writer = RepliesWriter::resume(&mut link.replies);
-            let (fitting, rest) = replies.split_at(replies.len().min(FRAME_REPLIES_MAX - writer.len()));
-            if writer.envelopes(fitting) == FRAME_REPLIES_MAX {
-                let frame = std::mem::take(&mut link.replies);
-                self.actions.push_back(Action::Send { link: id, lane: Lane::Answers, frame });
-            }
-            replies = rest;
-        }
-        true
-    }
-
-    /// The next begun frame of replies.
-    pub(super) fn poll_replies(&mut self) -> Option<Action> {
-        while let Some(id) = self.replying.pop() {
-            let Some(link) = self.links.get_mut(&id.0) else { continue };
-            if !link.replies.is_empty() {
-                let frame = std::mem::take(&mut link.replies);
-                return Some(Action::Send { link: id, lane: Lane::Answers, frame });
-            }
-        }
-        None
+    #[inline]
+    fn replier(&mut self) -> (Replier<'_>, &mut Effects) {
+        let Self { now, lease, replies, links, traffic, effects, .. } = self;
+        (Replier::new(*now, lease, replies, links, traffic), effects)
     }
 }

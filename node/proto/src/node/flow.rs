@@ -13,11 +13,16 @@ use std::collections::BTreeMap;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_abi::{Control, DeadLetters, DeadReason, DeviceIndex, SetId, Status, WorkerIndex};
 
-use super::NodeProto;
-use crate::action::Action;
+use super::NodeConfig;
+use super::dead_letters::DeadLetterLog;
+use super::effects::Effects;
+use super::links::Links;
+use super::residence::Residence;
+use crate::ledger::Ledger;
 use crate::limits::{EGRESS_RESERVE, OVERLOADED_AFTER_MS, QUEUE_BYTES_DEFAULT, RUNAWAY_MS, SET_BACKLOG_MAX};
-use crate::now::NS_PER_MS;
-use crate::peer::{Lane, LinkId};
+use crate::now::{NS_PER_MS, Now};
+use crate::outbound::Outbound;
+use crate::peer::LinkId;
 use crate::wire::pressure::{PRESSURE_SETS_MAX, PRESSURE_SINCE, Pressure};
 
 const MESSAGE_BYTES: u64 = ENVELOPE_BYTES as u64;
@@ -48,7 +53,7 @@ pub struct FlowReport {
 
 /// One device's part.
 #[derive(Debug, Default)]
-pub(super) struct DeviceFlow {
+struct DeviceFlow {
     backlog: BTreeMap<(WorkerIndex, SetId), u64>,
     /// The last grant, and whether it paused timers.
     granted: Option<(u64, bool)>,
@@ -79,20 +84,50 @@ pub(super) struct Flow {
     /// The union of `own` and the peers'.
     cluster: Pressure,
     /// Something has changed since the last evaluation.
-    pub stale: bool,
+    stale: bool,
     /// The length of all channels at the last evaluation.
     outbound_seen: usize,
-    pub tick_ns: Option<u64>,
+    tick_ns: Option<u64>,
     shed_after_ns: u64,
     /// Ticks for which egress was stopped and nothing was acknowledged. Not a time, so that a paused process does not count.
     still_ticks: u64,
     handled_seen: u64,
-    dead: BTreeMap<(SetId, DeadReason), DeadLetters>,
+    devices: Vec<DeviceFlow>,
+    /// The bound of one outbound channel.
+    channel_max: usize,
+}
+
+/// What flow control borrows from the node.
+pub(super) struct Context<'a> {
+    pub now: Now,
+    pub residence: &'a Residence,
+    pub links: &'a Links,
+    /// Slots that topics keep for slow subscribers, by publishing set.
+    pub congested: &'a BTreeMap<SetId, u64>,
+    pub outbound: &'a mut Outbound,
+    pub ledger: &'a mut Ledger,
+    pub dead_letters: &'a mut DeadLetterLog,
+    pub effects: &'a mut Effects,
 }
 
 impl Flow {
-    pub fn new() -> Self {
-        Self { budget: QUEUE_BYTES_DEFAULT / MESSAGE_BYTES, stale: true, ..Self::default() }
+    pub fn new(config: &NodeConfig) -> Self {
+        Self {
+            budget: QUEUE_BYTES_DEFAULT / MESSAGE_BYTES,
+            stale: true,
+            devices: config.devices.iter().map(|_| DeviceFlow::default()).collect(),
+            channel_max: config.outbound.channel_max,
+            ..Self::default()
+        }
+    }
+
+    /// Forces an evaluation at the next [`Flow::regulate`].
+    pub fn mark_stale(&mut self) {
+        self.stale = true;
+    }
+
+    pub fn due_ns(&self) -> Option<u64> {
+        self.tick_ns
     }
 
     /// The queue memory, in messages.
@@ -108,11 +143,6 @@ impl Flow {
     /// How much of a worker's queue of `most` this set may fill. A runaway would otherwise keep every other set backing off.
     pub fn pending_max(&self, set: SetId, most: usize) -> usize {
         if self.cluster.sets.get(&set) == Some(&true) { most.div_ceil(8) } else { most }
-    }
-
-    pub fn note_dead(&mut self, letters: DeadLetters) {
-        let entry = self.dead.entry((letters.set, letters.reason)).or_insert(DeadLetters { count: 0, ..letters });
-        *entry = DeadLetters { count: entry.count.saturating_add(letters.count), ..letters };
     }
 
     pub fn heard(&mut self, link: LinkId, pressure: Pressure) {
@@ -139,150 +169,140 @@ impl Flow {
         let all = above(healthy, queues / 2, self.own.all) || sets.len() > PRESSURE_SETS_MAX;
         Pressure { all, sets: sets.into_iter().take(PRESSURE_SETS_MAX).collect() }
     }
-}
 
-/// The actor set with the most queued messages.
-fn largest(backlog: &BTreeMap<SetId, u64>) -> Option<SetId> {
-    backlog.iter().filter(|(set, _)| **set != SetId::CLIENT).max_by_key(|(_, messages)| **messages).map(|(set, _)| *set)
-}
-
-impl NodeProto {
-    /// Sets the memory budget that devices and channels share for queued messages and timers (C9).
-    pub fn set_queue_memory(&mut self, bytes: u64) {
-        self.flow.budget = (bytes / MESSAGE_BYTES).clamp(1, GAUGE_MAX);
-        self.devices.iter_mut().for_each(|device| device.flow.granted = None);
-        self.flow.stale = true;
+    pub fn set_budget(&mut self, bytes: u64) {
+        self.budget = (bytes / MESSAGE_BYTES).clamp(1, GAUGE_MAX);
+        self.devices.iter_mut().for_each(|device| device.granted = None);
+        self.stale = true;
     }
 
-    /// The state of flow control, with the dead letters since the last call.
-    #[doc(hidden)]
-    pub fn take_flow_report(&mut self) -> FlowReport {
-        let flow = &mut self.flow;
+    pub fn report(&self, dead: Vec<DeadLetters>) -> FlowReport {
         FlowReport {
-            budget_bytes: flow.budget * MESSAGE_BYTES,
-            used_bytes: flow.used.saturating_mul(MESSAGE_BYTES),
-            peak_bytes: flow.peak.saturating_mul(MESSAGE_BYTES),
-            backlog: flow.backlog.clone(),
-            pressure: flow.cluster.clone(),
-            dead: std::mem::take(&mut flow.dead).into_values().collect(),
+            budget_bytes: self.budget * MESSAGE_BYTES,
+            used_bytes: self.used.saturating_mul(MESSAGE_BYTES),
+            peak_bytes: self.peak.saturating_mul(MESSAGE_BYTES),
+            backlog: self.backlog.clone(),
+            pressure: self.cluster.clone(),
+            dead,
         }
     }
 
     /// Takes a status if it is about flow control.
-    pub(super) fn flow_status(&mut self, device: DeviceIndex, status: Status) -> bool {
-        let device = &mut self.devices[usize::from(device.0)].flow;
+    pub fn handle_status(&mut self, device: DeviceIndex, status: Status, dead_letters: &mut DeadLetterLog) -> bool {
+        let device = &mut self.devices[usize::from(device.0)];
         match status {
             Status::Backlog { worker, set, messages: 0 } => _ = device.backlog.remove(&(worker, set)),
             Status::Backlog { worker, set, messages } => {
                 _ = device.backlog.insert((worker, set), messages.min(GAUGE_MAX))
             }
             Status::Blocked { .. } => device.blocked = true,
-            Status::DeadLetters(letters) => self.flow.note_dead(letters),
+            Status::DeadLetters(letters) => dead_letters.note(letters),
             _ => return false,
         }
-        self.flow.stale = true;
+        self.stale = true;
         true
     }
 
     /// These workers were lost or are new: they hold nothing and know no grant.
-    pub(super) fn reset_flow(&mut self, device: DeviceIndex, workers: std::ops::Range<u16>) {
-        let device = &mut self.devices[usize::from(device.0)].flow;
+    pub fn reset_workers(&mut self, device: DeviceIndex, workers: std::ops::Range<u16>) {
+        let device = &mut self.devices[usize::from(device.0)];
         device.backlog.retain(|(worker, _), _| !workers.contains(&worker.0));
         device.granted = None;
-        self.flow.stale = true;
+        self.stale = true;
+    }
+
+    /// The device was lost as a whole, or is new.
+    pub fn reset_device(&mut self, device: DeviceIndex) {
+        self.devices[usize::from(device.0)] = DeviceFlow::default();
     }
 
     /// Evaluates the budget if anything has changed notably.
-    pub(super) fn regulate(&mut self) {
-        if self.is_fenced(self.now) {
-            return;
+    #[inline]
+    pub fn regulate(&mut self, cx: &mut Context<'_>) {
+        let len = cx.outbound.len();
+        let stopped = cx.outbound.can_take_egress(cx.now) == 0;
+        if self.tick_ns.take_if(|tick_ns| *tick_ns <= cx.now.mono_ns).is_some() {
+            let handled = cx.outbound.stats().handled;
+            let still = std::mem::replace(&mut self.handled_seen, handled) == handled && stopped;
+            self.still_ticks = if still { self.still_ticks + 1 } else { 0 };
+            self.stale = true;
         }
-        let (flow, len) = (&mut self.flow, self.outbound.len());
-        let stopped = self.outbound.can_take_egress(self.now) == 0;
-        if flow.tick_ns.take_if(|tick_ns| *tick_ns <= self.now.mono_ns).is_some() {
-            let handled = self.outbound.stats().handled;
-            let still = std::mem::replace(&mut flow.handled_seen, handled) == handled && stopped;
-            flow.still_ticks = if still { flow.still_ticks + 1 } else { 0 };
-            flow.stale = true;
-        }
-        let step = (flow.budget as usize / 32).min(self.config.outbound.channel_max / 8);
-        let moved = len.abs_diff(flow.outbound_seen);
-        if flow.stale || moved > step || (moved > 0 && (stopped || len == 0)) {
-            self.evaluate();
+        let step = (self.budget as usize / 32).min(self.channel_max / 8);
+        let moved = len.abs_diff(self.outbound_seen);
+        if self.stale || moved > step || (moved > 0 && (stopped || len == 0)) {
+            self.evaluate(cx);
         }
     }
 
-    fn evaluate(&mut self) {
-        let now_ns = self.now.mono_ns;
-        let mut backlog = self.outbound.unsent_by_set();
+    fn evaluate(&mut self, cx: &mut Context<'_>) {
+        let now_ns = cx.now.mono_ns;
+        let mut backlog = cx.outbound.unsent_by_set();
         let unsent: u64 = backlog.values().sum();
-        let slow = largest(&backlog).filter(|_| self.outbound.is_congested());
-        for (&(_, set), messages) in self.devices.iter().flat_map(|device| &device.flow.backlog) {
+        let slow = largest(&backlog).filter(|_| cx.outbound.is_congested());
+        for (&(_, set), messages) in self.devices.iter().flat_map(|device| &device.backlog) {
             *backlog.entry(set).or_default() += messages;
         }
-        for (&set, messages) in &self.topics.congested {
+        for (&set, messages) in cx.congested {
             *backlog.entry(set).or_default() += messages;
         }
-        let flow = &mut self.flow;
-        let timers = backlog.remove(&SetId::NONE).unwrap_or(0).min(flow.budget / 2);
-        let queues = flow.budget - timers;
-        let used = unsent + self.devices.iter().map(|device| device.flow.used()).sum::<u64>();
-        let used = used + self.topics.congested.values().sum::<u64>();
-        (flow.backlog, flow.used, flow.peak) = (backlog, used + timers, flow.peak.max(used + timers));
-        flow.runaways.retain(|_, until_ns| *until_ns > now_ns);
+        let timers = backlog.remove(&SetId::NONE).unwrap_or(0).min(self.budget / 2);
+        let queues = self.budget - timers;
+        let used = unsent + self.devices.iter().map(DeviceFlow::used).sum::<u64>();
+        let used = used + cx.congested.values().sum::<u64>();
+        (self.backlog, self.used, self.peak) = (backlog, used + timers, self.peak.max(used + timers));
+        self.runaways.retain(|_, until_ns| *until_ns > now_ns);
         let stuck =
-            flow.still_ticks * TICK_MS >= OVERLOADED_AFTER_MS || self.devices.iter().any(|device| device.flow.blocked);
+            self.still_ticks * TICK_MS >= OVERLOADED_AFTER_MS || self.devices.iter().any(|device| device.blocked);
         if used >= queues
-            && now_ns >= flow.shed_after_ns
-            && let Some(set) = largest(&flow.backlog).filter(|set| stuck || flow.runaways.contains_key(set))
+            && now_ns >= self.shed_after_ns
+            && let Some(set) = largest(&self.backlog).filter(|set| stuck || self.runaways.contains_key(set))
         {
-            self.shed(set);
-            return self.evaluate();
+            self.shed(set, cx);
+            return self.evaluate(cx);
         }
-        flow.own = flow.pressure(queues, slow, &self.topics.congested);
-        self.share_pressure();
-        self.grant(queues, used, unsent);
-        let flow = &mut self.flow;
-        (flow.stale, flow.outbound_seen) = (false, self.outbound.len());
-        if flow.own != Pressure::default() || used >= queues {
-            flow.tick_ns.get_or_insert(now_ns + TICK_MS * NS_PER_MS);
+        self.own = self.pressure(queues, slow, cx.congested);
+        self.share_pressure(cx);
+        self.grant(queues, used, unsent, cx);
+        (self.stale, self.outbound_seen) = (false, cx.outbound.len());
+        if self.own != Pressure::default() || used >= queues {
+            self.tick_ns.get_or_insert(now_ns + TICK_MS * NS_PER_MS);
         } else {
-            flow.still_ticks = 0;
+            self.still_ticks = 0;
         }
     }
 
     /// Each holder may keep what it has and take an equal share of what is free; in an overdrawn budget all shrink in proportion.
-    fn grant(&mut self, queues: u64, used: u64, unsent: u64) {
+    fn grant(&mut self, queues: u64, used: u64, unsent: u64, cx: &mut Context<'_>) {
         let devices = self.devices.len() as u64;
         let share = queues.saturating_sub(used).div_ceil(devices + 1);
         let grant = |held: u64| (u128::from(held) * u128::from(queues) / u128::from(used.max(queues))) as u64 + share;
         // The reserve lets replies and acknowledgements out while devices hold the whole budget.
-        let limit = self.outbound.len() - unsent as usize
-            + grant(unsent) as usize
-            + EGRESS_RESERVE.min(queues as usize / 8 + 1);
-        self.outbound.set_egress_limit(limit, self.flow.own != Pressure::default());
-        let (timers, pause_timers) = (self.flow.budget / 2 / TIMER_COST / devices.max(1), self.flow.cluster.all);
+        let limit =
+            cx.outbound.len() - unsent as usize + grant(unsent) as usize + EGRESS_RESERVE.min(queues as usize / 8 + 1);
+        cx.outbound.set_egress_limit(limit, self.own != Pressure::default());
+        let (timers, pause_timers) = (self.budget / 2 / TIMER_COST / devices.max(1), self.cluster.all);
         for at in 0..self.devices.len() {
-            let device = &mut self.devices[at].flow;
+            let device = &mut self.devices[at];
             let messages = grant(device.used());
             device.blocked = false;
             if device.granted.is_none_or(|(last, paused)| paused != pause_timers || last.abs_diff(messages) > share / 4)
             {
                 device.granted = Some((messages, pause_timers));
-                self.submit(DeviceIndex(at as u16), Control::Budget { messages, timers, pause_timers });
+                let budget = Control::Budget { messages, timers, pause_timers };
+                cx.residence.submit(DeviceIndex(at as u16), budget, cx.effects);
             }
         }
     }
 
-    fn shed(&mut self, set: SetId) {
-        self.flow.runaways.insert(set, self.now.mono_ns + RUNAWAY_MS * NS_PER_MS);
-        (self.flow.shed_after_ns, self.flow.still_ticks) = (self.now.mono_ns + TICK_MS * NS_PER_MS, 0);
-        if let Some(letters) = self.outbound.shed(set) {
-            self.ledger.dead[DeadReason::Overloaded as usize] += letters.count;
-            self.flow.note_dead(letters);
+    fn shed(&mut self, set: SetId, cx: &mut Context<'_>) {
+        self.runaways.insert(set, cx.now.mono_ns + RUNAWAY_MS * NS_PER_MS);
+        (self.shed_after_ns, self.still_ticks) = (cx.now.mono_ns + TICK_MS * NS_PER_MS, 0);
+        if let Some(letters) = cx.outbound.shed(set) {
+            cx.ledger.dead[DeadReason::Overloaded as usize] += letters.count;
+            cx.dead_letters.note(letters);
         }
         for at in 0..self.devices.len() {
-            let device = &mut self.devices[at].flow;
+            let device = &mut self.devices[at];
             device.blocked = false;
             let mut holds = false;
             // Anticipates the device's next report, so that one exhaustion sheds once.
@@ -291,31 +311,34 @@ impl NodeProto {
                 holds = true;
             }
             if holds {
-                self.submit(DeviceIndex(at as u16), Control::Shed { set });
+                cx.residence.submit(DeviceIndex(at as u16), Control::Shed { set }, cx.effects);
             }
         }
     }
 
     /// Tells other nodes what they do not know yet, and merges what they said. A peer's pressure ends with its link.
-    fn share_pressure(&mut self) {
-        let Self { flow, links, nodes, actions, .. } = self;
-        flow.peers.retain(|link, _| links.contains_key(&link.0));
-        for link in nodes.values().filter(|link| links.get(&link.0).is_some_and(|link| link.version >= PRESSURE_SINCE))
-        {
-            flow.peers.entry(*link).or_default();
+    fn share_pressure(&mut self, cx: &mut Context<'_>) {
+        self.peers.retain(|link, _| cx.links.get(*link).is_some());
+        for link in cx.links.to_nodes().filter(|&link| cx.links.version_of(link) >= PRESSURE_SINCE) {
+            self.peers.entry(link).or_default();
         }
-        flow.cluster.clone_from(&flow.own);
-        for (&link, (told, said)) in &mut flow.peers {
-            if *told != flow.own {
-                told.clone_from(&flow.own);
+        self.cluster.clone_from(&self.own);
+        for (&link, (told, said)) in &mut self.peers {
+            if *told != self.own {
+                told.clone_from(&self.own);
                 let mut frame = Vec::new();
                 told.encode(&mut frame);
-                actions.push_back(Action::Send { link, lane: Lane::Answers, frame });
+                cx.effects.answer(link, frame);
             }
-            flow.cluster.all |= said.all;
+            self.cluster.all |= said.all;
             for (&set, &shedding) in &said.sets {
-                *flow.cluster.sets.entry(set).or_default() |= shedding;
+                *self.cluster.sets.entry(set).or_default() |= shedding;
             }
         }
     }
+}
+
+/// The actor set with the most queued messages.
+fn largest(backlog: &BTreeMap<SetId, u64>) -> Option<SetId> {
+    backlog.iter().filter(|(set, _)| **set != SetId::CLIENT).max_by_key(|(_, messages)| **messages).map(|(set, _)| *set)
 }

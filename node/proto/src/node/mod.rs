@@ -1,4 +1,4 @@
-//! Everything that one agent decides (C2, C3, C4, C7, C9): where its shards are, what comes in, what goes out.
+//! The state machine of one node: where its shards are, which messages it accepts, and what it sends (C2, C3, C4, C7, C9).
 //!
 //! ```text
 //!   link --Deliver--> [held?] --> filter --> worker queue --poll_ingress--> device
@@ -8,47 +8,51 @@
 //!   coordinator --view, lease--> residence --> Device(control)
 //! ```
 //!
-//! **How the shell calls it.** Any `handle_*` in the order in which things happen; then [`NodeProto::poll_ingress`] for each
-//! device and [`NodeProto::poll_action`] until there is nothing left; then it waits until [`NodeProto::poll_timeout`]. Three rules
-//! carry correctness:
+//! **Structure.** [`NodeProto`] holds one value per concern. Migration, durability, topics, scans and flow control keep their state
+//! private and never see the node: `dispatch` lends each the parts that it needs. The message path (`deliver`, `egress`, `links`) and
+//! the events that concern several parts (`reconcile`, `lost`) are methods of the node.
 //!
-//! 1. *Egress before done.* Workers publish what they send, and verdicts, before they advance `ingress_done`. The shell reads the
-//!    counter first, then takes all of the egress, and then reports the counter. So a message is never acknowledged as handled
-//!    before the verdict that says that it was refused has been seen.
-//! 2. *Egress before flushed.* In the same way it reports a `RouteFlushed` only after all egress that was published before it: what a
-//!    shard that leaves has sent is then here (`leaving`).
-//! 3. *Controls in order*, and the shell asks [`NodeProto::can_read_data`] before it takes a frame from a data lane.
+//! **The shell's loop.** The shell reports events with `handle_*`, in the order in which they happen. It then calls
+//! [`NodeProto::poll_ingress`] for each device and [`NodeProto::poll_action`] until nothing is left, and waits until
+//! [`NodeProto::poll_timeout`]. Correctness depends on three rules:
 //!
-//! **Lease (C2).** After its end nothing is accepted, sent or answered; everything is kept, and a renewal goes on where it
-//! stopped. Frames carry the end of the lease by the wall clock, so a frame that a paused process sends late is refused by
-//! who gets it. Devices have the same deadline on the monotonic clock, which they share with the agent.
+//! 1. *Egress before done.* A worker publishes its messages and refusals before it advances `ingress_done`. The shell reads the counter,
+//!    takes all egress, and then reports the counter. So a refused message is never acknowledged as handled.
+//! 2. *Egress before flushed.* Likewise, the shell reports a `RouteFlushed` only after all egress that was published before it. The node
+//!    then has everything that a leaving shard sent (`residence::leaving`).
+//! 3. *Controls stay in order*, and the shell asks [`NodeProto::can_read_data`] before it reads a frame from a data lane.
 //!
-//! **A device refuses a client's message (C3).** The device refuses message n of a client for a shard (`busy`, `shard_full`) and,
-//! by closing the shard's gate, every later message of any client to it. Why nothing overtakes n: (a) in the device, everything
-//! of a client behind n is refused until a gate marker comes through the same ingress; (b) the agent takes back what it has not
-//! pushed yet and refuses new messages of clients to the shard from the moment it sees the verdict; (c) the marker is pushed only
-//! after the worker is done with everything that was pushed before, so every message that was in the ring when the gate closed
-//! has been refused, not handled; (d) what is accepted afterwards lies behind the marker, and filters have gone back to n - 1,
-//! so it begins with n. Messages of actors pass the gate; for them the device has dead letters, not refusals.
+//! **Refusals keep a client's order (C3), by go-back-N.** When a device refuses a client's message n (`busy`, `shard_full`), it closes
+//! the shard's *gate*. Nothing overtakes n, because:
 //!
-//! **What a client may flood.** A client's messages are accepted only while no node asks for backpressure on their set (`flow`).
+//! 1. The device refuses every later message of any client to that shard, until a gate marker arrives through the same ingress.
+//! 2. When the agent sees the refusal, it withdraws the clients' messages that it has not pushed yet, and refuses new ones.
+//! 3. The agent pushes the marker only after the worker is done with everything pushed before. So every message that was in the ring
+//!    when the gate closed has been refused, not handled.
+//! 4. Messages accepted later lie behind the marker, and the filter has gone back to n - 1, so they begin with n.
 //!
-//! Deliberately absent: payloads in controls, per-message timers, ordering between different senders, and any retry of
-//! replies: a reply whose client does not connect soon (`parked`) is a dead letter, its ask ends as Unknown at its deadline (C4).
+//! Messages from actors pass the gate: the device dead-letters them instead of refusing them. Clients are also refused while any node
+//! asks for backpressure on their set (`flow`).
+//!
+//! **Limits.** Controls carry no payload, messages have no timers of their own, and different senders are not ordered. Replies are not
+//! retried: a reply whose client does not connect soon (`parked`) is a dead letter, and its ask ends as Unknown at its deadline (C4).
 
+mod acks;
+mod dead_letters;
 mod deliver;
-mod detours;
+mod dispatch;
 mod durability;
+mod effects;
 mod egress;
 mod flow;
 mod gatekeeper;
-mod leaving;
+mod lease;
 mod links;
 mod lost;
-mod measurements;
 mod migration;
 mod parked;
-mod requests;
+mod reconcile;
+mod replies;
 mod residence;
 mod scans;
 #[cfg(test)]
@@ -56,47 +60,42 @@ mod tests;
 mod topics;
 mod worker;
 
-use std::collections::{BTreeMap, VecDeque};
+use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Incarnation, LostReason, NodeId, SetId, Status, WorkerIndex};
 
-use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{
-    Control, DeviceIndex, Envelope, Epoch, Incarnation, KeySpace, LostReason, NodeId, RouteTarget, SetId, ShardId,
-    ShardIndex, Status, WorkerIndex,
-};
-
-use self::detours::Detours;
+use self::acks::Acks;
+use self::dead_letters::DeadLetterLog;
 use self::durability::Durable;
+use self::effects::Effects;
+use self::flow::Flow;
 pub use self::flow::FlowReport;
-use self::flow::{DeviceFlow, Flow};
-use self::leaving::Leaving;
-use self::links::{Dial, Link};
+use self::lease::Lease;
+use self::links::Links;
 pub use self::lost::DeviceAccount;
-use self::lost::Member;
-use self::migration::Migration;
+use self::migration::Migrations;
 #[doc(hidden)]
 pub use self::migration::{RestoreTimers, ShardImage};
-use self::residence::{Placed, Resident};
+use self::parked::Parked;
+use self::replies::Replies;
+use self::residence::Residence;
+use self::scans::Scans;
 #[doc(hidden)]
 pub use self::scans::ShardRows;
 #[doc(hidden)]
 pub use self::topics::TopicStats;
-use self::worker::WorkerQueue;
+use self::topics::Topics;
 use crate::action::Action;
 use crate::control::NodeView;
-use crate::control::view::{FailureView, Fence};
+use crate::control::view::Fence;
 use crate::inbound::{Inbound, InboundConfig};
 use crate::ledger::Ledger;
-use crate::limits::{ACK_INTERVAL_NS, FRAME_ANSWERS_MAX, PENDING_WORKER_MAX, SESSION_IDLE_MS, SPARE_FRAMES_MAX};
-use crate::map::IdMap;
+use crate::limits::{PENDING_WORKER_MAX, SESSION_IDLE_MS};
 use crate::now::Now;
 use crate::outbound::{Outbound, OutboundConfig};
 use crate::peer::{Lane, LinkId, Source};
-use crate::table::ShardTable;
-use crate::telemetry::TrafficMeter;
-use crate::wire::failed_tells::FailedTells;
+use crate::telemetry::{Histogram, SetTraffic, TrafficMeter};
 use crate::wire::streams::Request;
 use crate::wire::transfer::Transfer;
-use crate::wire::{Answer, AnswersWriter, Frame, WireError, decode, decode_at};
+use crate::wire::{AnswersWriter, Frame, WireError, decode, decode_at};
 
 /// The link of a node to itself: its own actors' messages for another of its devices.
 const SELF_LINK: LinkId = LinkId(u64::MAX);
@@ -173,206 +172,66 @@ pub enum ProtocolError {
     TooManyHeld,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct SetEntry {
-    tag: u32,
-    type_index: Option<u16>,
-    keys: KeySpace,
-    shards: u16,
-    /// What devices have been told of failed actors.
-    failures: FailureView,
-    /// Whether it is being deleted: its shards will live nowhere.
-    deleting: bool,
-}
-
-/// One device: its queues and what it has been told.
-#[derive(Debug)]
-struct DevicePort {
-    /// Whether it is here. If not, it was lost as a whole.
-    here: bool,
-    /// What it was given and has given.
-    account: DeviceAccount,
-    workers: Vec<WorkerQueue>,
-    flow: DeviceFlow,
-    routes: ShardTable<RouteTarget>,
-    /// Sets whose routes it has not been told yet.
-    new_sets: Vec<SetId>,
-    /// Assignments under way.
-    assigning: u32,
-    /// Shards whose set's routes are being adopted.
-    opening: u32,
-    /// Version of its route table.
-    version: u64,
-    /// The version of which it has said that it is flushed.
-    flushed: u64,
-    /// The last version that added a set or paused a shard. No migrated shard starts before it is flushed.
-    barrier: u64,
-    /// Whether routes were told since the last commit.
-    routes_changed: bool,
-    /// Whether a shard leaves: the commit does not wait for assignments.
-    urgent: bool,
-    /// Shards that its workers do not reach directly.
-    detours: Detours,
-    /// Where the next turn of `poll_ingress` begins.
-    turn: usize,
-    /// The first slots of a message whose others are in the next batch of egress.
-    partial: Vec<Envelope>,
-}
-
-impl DevicePort {
-    /// Of a device that knows nothing yet.
-    fn new(config: &DeviceConfig) -> Self {
-        Self {
-            here: true,
-            account: DeviceAccount::default(),
-            workers: (0..config.workers).map(|_| WorkerQueue::new(config.ingress_capacity)).collect(),
-            flow: DeviceFlow::default(),
-            routes: ShardTable::default(),
-            new_sets: Vec::new(),
-            assigning: 0,
-            opening: 0,
-            version: 0,
-            flushed: 0,
-            barrier: 0,
-            routes_changed: false,
-            urgent: false,
-            detours: Detours::default(),
-            turn: 0,
-            partial: Vec::new(),
-        }
-    }
-
-    /// Whether it has been told of a set.
-    fn knows(&self, set: SetId) -> bool {
-        self.routes.of(ShardId::new(set, ShardIndex(0))).is_some()
-    }
-}
-
 /// The protocol of one agent. See the module's documentation.
 #[derive(Debug)]
 pub struct NodeProto {
     config: NodeConfig,
     /// The last time that the shell told.
     now: Now,
-    ledger: Ledger,
-    pending_now: u64,
-    traffic: TrafficMeter,
+    lease: Lease,
+    effects: Effects,
+    residence: Residence,
 
-    // Placement.
-    view_index: u64,
-    applied_index: u64,
-    asked_index: u64,
-    live: IdMap<u64, ()>,
-    sets: Vec<Option<SetEntry>>,
-    placement: ShardTable<Placed>,
-    resident_of: ShardTable<u32>,
-    residents: Vec<Option<Resident>>,
-    residents_free: Vec<u32>,
-    /// Shards whose gate for clients is closed.
-    gated: Vec<u32>,
-    devices: Vec<DevicePort>,
-    /// The members of all devices, by the index that coordinators know them by.
-    members: Vec<Member>,
-    /// Migrations from or to this node, oldest first.
-    migrations: Vec<Migration>,
-    /// The last epoch given to a device, for each shard that a migration has assigned here.
-    device_epochs: IdMap<ShardId, Epoch>,
-    durable: Durable,
-
-    // Lease.
-    lease_end_ns: u64,
-    lease_end_wall_ms: u64,
-    fenced_for_ever: bool,
-
-    // Messages.
-    flow: Flow,
+    // The message path.
+    links: Links,
     inbound: Inbound,
+    acks: Acks,
     outbound: Outbound,
-    parked: parked::Parked,
-    topics: topics::Topics,
-    scans: scans::Scans,
+    replies: Replies,
+    parked: Parked,
+    flow: Flow,
 
-    // Links.
-    links: IdMap<u64, Link>,
-    nodes: IdMap<u64, LinkId>,
-    clients: IdMap<u32, LinkId>,
-    dials: IdMap<u64, Dial>,
-    replying: Vec<LinkId>,
-    /// By session, for its next connection.
-    failed_tells: BTreeMap<ringfleet_abi::SessionId, FailedTells>,
-    held_links: u32,
+    // Protocols that borrow a context (`dispatch`).
+    migrations: Migrations,
+    durable: Durable,
+    topics: Topics,
+    scans: Scans,
 
-    // Effects.
-    /// Released shards whose release has not been reported; at most one entry per release under way.
-    leaving: Vec<Leaving>,
-    /// Frames of channels that broke for the loss of a device may still be taken until then: no loss and no release is reported before.
-    quiet_ns: u64,
-    actions: VecDeque<Action>,
-    spare: Vec<Vec<u8>>,
-    answers: Vec<Answer>,
-    /// When acknowledgements may be sent again.
-    ack_next_ns: u64,
-    /// Until when those that only say "accepted" wait for ones that say "handled"; 0 if there are none.
-    ack_hold_ns: u64,
-    ack_flushing: bool,
+    // Counters.
+    ledger: Ledger,
+    dead_letters: DeadLetterLog,
+    traffic: TrafficMeter,
 }
 
 impl NodeProto {
     /// A node without a view and without a lease: nothing is accepted or sent yet.
     #[must_use]
     pub fn new(now: Now, config: NodeConfig) -> Self {
-        let devices: Vec<DevicePort> = config.devices.iter().map(DevicePort::new).collect();
-        let members = Member::all_of(&config.devices);
         let source = Source::Node(config.incarnation);
         let mut outbound = Outbound::new(source, config.outbound).without_events();
         outbound.peer_up(now, config.incarnation);
         let inbound =
             Inbound::new(InboundConfig { session_idle_ms: config.session_idle_ms, ..InboundConfig::default() });
         Self {
-            config,
             now,
-            ledger: Ledger::default(),
-            pending_now: 0,
-            traffic: TrafficMeter::default(),
-            view_index: 0,
-            applied_index: 0,
-            asked_index: 0,
-            live: IdMap::default(),
-            sets: Vec::new(),
-            placement: ShardTable::default(),
-            resident_of: ShardTable::default(),
-            residents: Vec::new(),
-            residents_free: Vec::new(),
-            gated: Vec::new(),
-            devices,
-            members,
-            migrations: Vec::new(),
-            device_epochs: IdMap::default(),
-            durable: Durable::default(),
-            lease_end_ns: 0,
-            lease_end_wall_ms: 0,
-            fenced_for_ever: false,
-            flow: Flow::new(),
+            lease: Lease::default(),
+            effects: Effects::default(),
+            residence: Residence::new(&config),
+            links: Links::default(),
             inbound,
+            acks: Acks::default(),
             outbound,
-            parked: parked::Parked::default(),
-            topics: topics::Topics::default(),
-            scans: scans::Scans::default(),
-            links: IdMap::default(),
-            nodes: IdMap::default(),
-            clients: IdMap::default(),
-            dials: IdMap::default(),
-            replying: Vec::new(),
-            failed_tells: BTreeMap::new(),
-            held_links: 0,
-            leaving: Vec::new(),
-            quiet_ns: 0,
-            actions: VecDeque::new(),
-            spare: Vec::new(),
-            answers: Vec::new(),
-            ack_next_ns: 0,
-            ack_hold_ns: 0,
-            ack_flushing: false,
+            replies: Replies::default(),
+            parked: Parked::default(),
+            flow: Flow::new(&config),
+            migrations: Migrations::default(),
+            durable: Durable::default(),
+            topics: Topics::default(),
+            scans: Scans::default(),
+            ledger: Ledger::default(),
+            dead_letters: DeadLetterLog::default(),
+            traffic: TrafficMeter::default(),
+            config,
         }
     }
 
@@ -380,22 +239,22 @@ impl NodeProto {
 
     /// A view has come from the coordinator. One that is not younger than the last is ignored.
     pub fn handle_view(&mut self, now: Now, view: &NodeView) {
-        if view.index <= self.view_index || self.fenced_for_ever {
+        if view.index <= self.residence.view_index() || self.lease.is_revoked() {
             return;
         }
-        self.view_index = view.index;
+        self.residence.set_view_index(view.index);
         tracing::trace!(target: "fence", incarnation = self.config.incarnation.0, index = view.index, "saw");
         if view.fence(self.config.incarnation) == Fence::Fenced {
-            self.fenced_for_ever = true;
-            self.actions.push_back(Action::Fenced);
+            self.lease.revoke();
+            self.effects.push(Action::Fenced);
             return;
         }
-        self.live = view.members.iter().map(|member| (member.incarnation, ())).collect();
+        self.links.see_members(view);
         self.outbound.handle_view(now, view);
         self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
         self.see_groups(now, view);
-        self.see_migrations(now, view);
+        self.migrations.handle_view(now, view, self.config.incarnation.0, &mut self.ledger);
         self.place(view);
         self.report_left();
         self.meet_members(now, view);
@@ -405,9 +264,11 @@ impl NodeProto {
     /// A device has said something.
     pub fn handle_status(&mut self, now: Now, device: DeviceIndex, status: Status) {
         self.now = now;
-        let is_taken = self.flow_status(device, status) || self.paused_status(device, status);
-        if !is_taken && !self.migration_status(device, status) {
-            self.status(now, device, status);
+        let is_taken = self.flow.handle_status(device, status, &mut self.dead_letters)
+            || self.with_durable(|durable, cx| durable.handle_status(device, status, cx))
+            || self.with_migrations(|migrations, cx| migrations.handle_status(device, status, cx));
+        if !is_taken {
+            self.placement_status(device, status);
         }
     }
 
@@ -416,35 +277,25 @@ impl NodeProto {
         if self.is_fenced(now) {
             self.outbound.restart_relief(now);
         }
-        self.lease_end_ns = end_mono_ns;
-        self.lease_end_wall_ms = end_wall_ms;
+        self.lease.renew(end_mono_ns, end_wall_ms);
         let incarnation = self.config.incarnation.0;
         tracing::trace!(target: "fence", incarnation, end_ns = end_mono_ns, lease_end_ms = end_wall_ms, "held");
-        for device in 0..self.devices.len() as u16 {
-            self.tell_lease(DeviceIndex(device));
+        for device in 0..self.config.devices.len() as u16 {
+            self.residence.submit(DeviceIndex(device), self.lease.control(), &mut self.effects);
         }
         self.release_held(now);
-    }
-
-    fn tell_lease(&mut self, device: DeviceIndex) {
-        let by_wall = is_on(Mutant::LeaseByWallClock);
-        let deadline_ns = if by_wall { self.lease_end_wall_ms * crate::now::NS_PER_MS } else { self.lease_end_ns };
-        self.submit(device, Control::Lease { deadline_ns });
     }
 
     /// Whether nothing may be accepted or sent now (C2).
     #[must_use]
     pub fn is_fenced(&self, now: Now) -> bool {
-        if is_on(Mutant::LeaseByWallClock) {
-            return self.fenced_for_ever || now.wall_ms >= self.lease_end_wall_ms;
-        }
-        self.fenced_for_ever || now.mono_ns >= self.lease_end_ns && !(is_on(Mutant::NoFence) && self.lease_end_ns > 0)
+        self.lease.is_over(now)
     }
 
     /// The placement index of the view in use, and the one through which everything is in effect here.
     #[must_use]
     pub fn indices(&self) -> (u64, u64) {
-        (self.view_index, self.applied_index)
+        (self.residence.view_index(), self.residence.applied_index())
     }
 
     /// Envelopes have come out of a device. They must not be many more than [`NodeProto::can_take_egress`] allowed.
@@ -465,31 +316,20 @@ impl NodeProto {
     /// handed over first.
     pub fn handle_ingress_done(&mut self, now: Now, device: DeviceIndex, worker: WorkerIndex, done_total: u64) {
         self.now = now;
-        let queue = &mut self.devices[usize::from(device.0)].workers[usize::from(worker.0)];
+        let queue = self.residence.queue_mut(device, worker);
         let has_moved = queue.is_awaited() && queue.done_total() < done_total;
         queue.set_done(done_total);
         queue.timer.finished(now.mono_ns, done_total);
         self.finish_done(device, worker);
         if has_moved {
-            self.awaited_moved(device, worker);
+            self.residence.awaited_moved(device, worker, now, &self.outbound, &mut self.effects);
         }
     }
 
     /// Appends up to `room` envelopes for the ingress of `device`, in order for each worker and never more than its ring takes;
     /// they count as pushed. The last message may exceed `room`: none is cut. Returns how many.
     pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Vec<Envelope>, room: usize) -> usize {
-        let port = &mut self.devices[usize::from(device.0)];
-        let workers = port.workers.len();
-        let mut taken = 0;
-        for turn in 0..workers {
-            if taken >= room {
-                break;
-            }
-            let at = (port.turn + turn) % workers;
-            taken += port.workers[at].take(into, room - taken);
-        }
-        port.turn = (port.turn + 1) % workers.max(1);
-        taken
+        self.residence.poll_ingress(device, into, room)
     }
 
     // ---- frames ----
@@ -499,7 +339,7 @@ impl NodeProto {
     /// # Errors
     /// [`ProtocolError`]: the link is down for the protocol now, and an [`Action::Close`] follows.
     pub fn handle_frame(&mut self, now: Now, link: LinkId, lane: Lane, frame: &[u8]) -> Result<(), ProtocolError> {
-        if !self.links.contains_key(&link.0) {
+        if self.links.get(link).is_none() {
             return Err(ProtocolError::UnknownLink);
         }
         let result = self.take_frame(now, link, lane, frame);
@@ -510,14 +350,14 @@ impl NodeProto {
     }
 
     fn take_frame(&mut self, now: Now, id: LinkId, lane: Lane, bytes: &[u8]) -> Result<(), ProtocolError> {
-        let Some(link) = self.links.get(&id.0) else { return Err(ProtocolError::UnknownLink) };
+        let Some(link) = self.links.get(id) else { return Err(ProtocolError::UnknownLink) };
         let peer = link.peer;
         if let Some(transfer) = Transfer::decode(link.version, bytes)? {
             let (Lane::Answers, Source::Node(from)) = (lane, peer.source()) else {
                 return Err(ProtocolError::WrongLane);
             };
             self.now = now;
-            self.handle_transfer(id, from, transfer);
+            self.with_migrations(|migrations, cx| migrations.handle_transfer(id, from, transfer, cx));
             return Ok(());
         }
         if let Some(request) = Request::decode(link.version, bytes)? {
@@ -533,7 +373,7 @@ impl NodeProto {
                 if deliver.header.source != peer.source() {
                     return Err(ProtocolError::WrongSource);
                 }
-                if !link.held.is_empty() || self.must_hold(now, &deliver) {
+                if link.is_holding() || self.must_hold(now, &deliver) {
                     let index = deliver.header.placement_index;
                     return self.hold(now, id, bytes, index);
                 }
@@ -570,16 +410,8 @@ impl NodeProto {
     /// Whether the next frame may be read from the data lane of this link. Ask again after any `handle_*`.
     #[must_use]
     pub fn can_read_data(&self, now: Now, link: LinkId) -> bool {
-        let idle = self.links.get(&link.0).is_none_or(|link| link.held.is_empty());
-        idle && !self.is_fenced(now) && self.has_room()
-    }
-
-    /// Whether some worker that owns shards is less than a quarter full. Workers at their bound, however many, must not stop the
-    /// reading for the others; all of them a quarter full must: then the transport holds the senders back and nobody is told Busy.
-    fn has_room(&self) -> bool {
-        let workers = self.devices.iter().flat_map(|device| &device.workers);
-        let mut owners = workers.filter(|worker| worker.shards > 0).peekable();
-        owners.peek().is_none() || owners.any(|worker| worker.pending() * 4 < self.config.pending_worker_max)
+        let idle = self.links.get(link).is_none_or(|link| !link.is_holding());
+        idle && !self.is_fenced(now) && self.residence.has_room(self.config.pending_worker_max)
     }
 
     // ---- time and effects ----
@@ -593,28 +425,37 @@ impl NodeProto {
             self.regulate();
         }
         self.inbound.expire(now.mono_ns);
-        self.expire_parked();
+        self.parked.expire(now, |message| self.dead_letters.record(message, DeadReason::ClientGone, &mut self.ledger));
         self.report_left();
         self.settle_routes();
-        self.dial(now);
+        self.links.dial(now, &mut self.effects);
         self.give_up_held(now);
     }
 
     /// When [`NodeProto::handle_timeout`] has something to do, in monotonic ns.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<u64> {
+        let always = [
+            self.outbound.poll_timeout(),
+            self.inbound.next_sweep(),
+            self.links.due_ns(),
+            self.parked.due_ns(),
+            self.residence.left_due_ns(self.now),
+            self.residence.detours_due_ns(self.now, &self.outbound),
+        ];
         // Nothing is sent or answered while the lease is over, so nothing of that is due either.
-        let fenced = self.is_fenced(self.now);
-        let acks = (self.inbound.has_due() && !fenced).then(|| self.ack_due_ns());
-        let relief =
-            if fenced { None } else { self.outbound.relief_due_ns().into_iter().chain(self.flow.tick_ns).min() };
-        let dials = self.dials.values().filter_map(Dial::due_ns).min();
-        let held = if self.held_links == 0 { None } else { self.links.values().filter_map(Link::held_until_ns).min() };
-        let (left, detours) = (self.left_due_ns(), self.detours_due_ns());
-        let due = [self.outbound.poll_timeout(), relief, self.inbound.next_sweep(), acks, dials, held, left, detours];
-        let streams = [self.topics.due_ns, self.scans.due_ns].into_iter().filter(|_| !fenced);
-        let due = due.into_iter().chain(streams).chain([self.parked.due_ns()]);
-        due.flatten().chain(self.migrations_due_ns()).chain(self.groups_due_ns()).min()
+        let under_lease = (!self.is_fenced(self.now)).then(|| {
+            [
+                self.inbound.has_due().then(|| self.acks.due_ns(&self.inbound)),
+                self.outbound.relief_due_ns(),
+                self.flow.due_ns(),
+                self.topics.due_ns(),
+                self.scans.due_ns(),
+                self.migrations.due_ns(),
+                self.durable.due_ns(),
+            ]
+        });
+        always.into_iter().chain(under_lease.into_iter().flatten()).flatten().min()
     }
 
     /// The next thing to do. Nothing is sent while the lease is over.
@@ -622,15 +463,15 @@ impl NodeProto {
         self.now = now;
         loop {
             self.regulate();
-            if let Some(action) = self.actions.pop_front() {
+            if let Some(action) = self.effects.pop() {
                 return Some(action);
             }
             if self.is_fenced(now) {
                 return None;
             }
-            if let Some(action) = self.poll_replies() {
+            if let Some(action) = self.replies.poll(&mut self.links) {
                 // Acknowledgements ride along: one packet less to send, and one wake-up less for its receiver.
-                self.ack_flushing = true;
+                self.acks.flush();
                 return Some(action);
             }
             match self.poll_answers(now) {
@@ -643,7 +484,7 @@ impl NodeProto {
                 Polled::Looped => continue,
                 Polled::Nothing => {}
             }
-            if self.advance_topics() || self.advance_scans() {
+            if self.advance_topics() || self.with_scans(Scans::advance) {
                 continue;
             }
             if !self.advance_migrations() && !self.advance_groups() {
@@ -652,94 +493,50 @@ impl NodeProto {
         }
     }
 
-    /// When the acknowledgements that are due are sent.
-    fn ack_due_ns(&self) -> u64 {
-        if self.inbound.has_urgent() { self.ack_next_ns } else { self.ack_next_ns.max(self.ack_hold_ns) }
-    }
-
     fn poll_answers(&mut self, now: Now) -> Polled {
-        if !self.inbound.has_due() {
-            self.ack_flushing = false;
-            return Polled::Nothing;
-        }
-        if self.ack_hold_ns == 0 {
-            self.ack_hold_ns = now.mono_ns + ACK_INTERVAL_NS;
-        }
-        if now.mono_ns < self.ack_due_ns() && !self.ack_flushing {
-            return Polled::Nothing;
-        }
-        self.ack_flushing = true;
-        let mut answers = std::mem::take(&mut self.answers);
-        answers.clear();
-        let to = self.inbound.poll_answers(FRAME_ANSWERS_MAX, &mut answers);
-        let polled = match to {
-            None => {
-                self.ack_flushing = false;
-                self.ack_next_ns = now.mono_ns + ACK_INTERVAL_NS;
-                self.ack_hold_ns = 0;
-                Polled::Nothing
+        let Some((link, source, answers)) = self.acks.poll(now, &mut self.inbound) else { return Polled::Nothing };
+        if link == SELF_LINK {
+            for answer in answers {
+                self.outbound.handle_answer(now, self.config.incarnation, answer);
             }
-            Some((SELF_LINK, _)) => {
-                for answer in &answers {
-                    self.outbound.handle_answer(now, self.config.incarnation, answer);
-                }
-                self.settle_routes();
-                self.report_left();
-                Polled::Looped
-            }
-            Some((link, source)) => {
-                let (mut frame, version) = (self.spare_frame(), self.version_of(link));
-                let mut writer = AnswersWriter::new(&mut frame, version, source);
-                answers.iter().for_each(|answer| writer.answer(answer));
-                writer.finish();
-                Polled::Action(Action::Send { link, lane: Lane::Answers, frame })
-            }
-        };
-        self.answers = answers;
-        polled
+            self.settle_routes();
+            self.report_left();
+            return Polled::Looped;
+        }
+        let mut frame = self.effects.spare_frame();
+        let mut writer = AnswersWriter::new(&mut frame, self.links.version_of(link), source);
+        answers.iter().for_each(|answer| writer.answer(answer));
+        writer.finish();
+        Polled::Action(Action::Send { link, lane: Lane::Answers, frame })
     }
 
     fn poll_data(&mut self, now: Now) -> Polled {
-        let mut frame = self.spare_frame();
-        let Some(peer) = self.outbound.poll_frame(self.lease_end_wall_ms, &mut frame) else {
-            self.recycle(frame);
+        let mut frame = self.effects.spare_frame();
+        let Some(peer) = self.outbound.poll_frame(self.lease.end_wall_ms(), &mut frame) else {
+            self.effects.recycle(frame);
             return Polled::Nothing;
         };
         if peer == self.config.incarnation {
             if let Ok(Frame::Deliver(deliver)) = decode(&frame) {
                 self.deliver(now, SELF_LINK, &deliver);
             }
-            self.recycle(frame);
+            self.effects.recycle(frame);
             return Polled::Looped;
         }
-        match self.nodes.get(&peer.0) {
-            Some(&link) => {
-                let (incarnation, lease_end_ms) = (self.config.incarnation.0, self.lease_end_wall_ms);
+        match self.links.to_node(peer.0) {
+            Some(link) => {
+                let (incarnation, lease_end_ms) = (self.config.incarnation.0, self.lease.end_wall_ms());
                 tracing::trace!(target: "fence", incarnation, lease_end_ms, "published");
                 Polled::Action(Action::Send { link, lane: Lane::Data, frame })
             }
-            // Cannot happen while `peer_up` and `nodes` change together; the channel sends it again with the next link.
+            // Cannot happen while `peer_up` and `links` change together; the channel sends it again with the next link.
             None => Polled::Looped,
         }
     }
 
     /// Gives a sent frame's buffer back for reuse.
-    pub fn recycle(&mut self, mut frame: Vec<u8>) {
-        if self.spare.len() < SPARE_FRAMES_MAX && frame.capacity() > 0 {
-            frame.clear();
-            self.spare.push(frame);
-        }
-    }
-
-    fn spare_frame(&mut self) -> Vec<u8> {
-        self.spare.pop().unwrap_or_default()
-    }
-
-    /// Tells a device something; one that was lost need not know.
-    fn submit(&mut self, device: DeviceIndex, control: Control) {
-        if self.devices[usize::from(device.0)].here {
-            self.actions.push_back(Action::Device { device, control });
-        }
+    pub fn recycle(&mut self, frame: Vec<u8>) {
+        self.effects.recycle(frame);
     }
 
     // ---- counters ----
@@ -753,8 +550,7 @@ impl NodeProto {
             *sum += lost;
         }
         ledger.node_out += out.handled;
-        ledger.outbound_now = out.queued_now + self.messages_migrating() + self.durable.in_custody();
-        ledger.pending_now = self.pending_now;
+        ledger.outbound_now = out.queued_now + self.migrations.in_custody() + self.durable.in_custody();
         ledger.outbound_now += self.parked.len();
         ledger.channels_lost = out.channels_lost;
         ledger.busy_answers = inbound.busy_answers;
@@ -765,19 +561,33 @@ impl NodeProto {
         ledger
     }
 
+    /// Traffic by set id since the last call.
+    #[doc(hidden)]
+    pub fn take_traffic(&mut self) -> Vec<(u16, SetTraffic)> {
+        self.traffic.take(self.now.mono_ns, |set| self.residence.set(SetId(set)).is_some())
+    }
+
+    /// For each worker of a device: the depth of its ingress queue, and the delays since the last call.
+    #[doc(hidden)]
+    pub fn take_queue_delays(&mut self, device: DeviceIndex) -> impl ExactSizeIterator<Item = (u64, Histogram)> {
+        let queues = self.residence.queues_mut(device).iter_mut();
+        queues.map(|queue| (queue.depth(), std::mem::take(&mut queue.timer.delay)))
+    }
+
     /// This incarnation is fenced or ends: reports what it holds as lost. Returns how many messages. Whatever the devices had
     /// published must have been handed over before; nothing is accepted, sent or answered afterwards (C2, C7).
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
-        self.fenced_for_ever = true;
-        let lost: u64 = (0..self.members.len()).map(|member| self.give_up_pending(member, reason)).sum();
-        let lost = lost + self.abandon_parked(reason);
-        lost + self.outbound.abandon(reason) + self.abandon_migrations(reason) + self.abandon_groups(reason)
+        self.lease.revoke();
+        let lost: u64 = (0..self.residence.member_count()).map(|member| self.give_up_pending(member, reason)).sum();
+        let held = self.parked.abandon() + self.migrations.abandon(&mut self.ledger) + self.durable.abandon();
+        self.ledger.lost[reason as usize] += held;
+        lost + held + self.outbound.abandon(reason)
     }
 
     /// Shards resident here, in any state.
     #[must_use]
     pub fn resident_shards(&self) -> usize {
-        self.residents.iter().flatten().count()
+        self.residence.resident_count()
     }
 }
 

@@ -5,10 +5,9 @@
 
 use std::collections::VecDeque;
 
-use ringfleet_abi::{DeadReason, Envelope, LostReason, SessionId};
+use ringfleet_abi::{Envelope, SessionId};
 
-use super::NodeProto;
-use crate::now::NS_PER_MS;
+use crate::now::{NS_PER_MS, Now};
 
 /// How long a reply waits. Then it is a dead letter.
 const PARKED_NS: u64 = 2_000 * NS_PER_MS;
@@ -29,37 +28,33 @@ impl Parked {
     pub fn due_ns(&self) -> Option<u64> {
         self.slots.front().map(|(due_ns, _)| *due_ns)
     }
-}
 
-impl NodeProto {
-    /// Keeps a reply whose client has no link here.
-    pub(super) fn park(&mut self, message: &[Envelope]) {
-        if self.parked.slots.len() >= PARKED_SLOTS_MAX {
-            return self.dead_message(message, DeadReason::ClientGone);
+    /// Keeps a reply whose client has no link here. Returns false if there is no room.
+    pub fn park(&mut self, now: Now, message: &[Envelope]) -> bool {
+        let has_room = self.slots.len() < PARKED_SLOTS_MAX;
+        if has_room {
+            self.slots.extend(message.iter().map(|slot| (now.mono_ns + PARKED_NS, *slot)));
         }
-        self.parked.slots.extend(message.iter().map(|slot| (self.now.mono_ns + PARKED_NS, *slot)));
+        has_room
     }
 
-    /// Sends what waited for this session.
-    pub(super) fn unpark(&mut self, session: SessionId) {
+    /// Takes the slots that waited for this session.
+    pub fn take_for(&mut self, session: SessionId) -> Vec<Envelope> {
         let is_ours = |slot: &Envelope| slot.to().as_client().is_some_and(|(to, _)| to == session);
-        let slots: Vec<Envelope> = self.parked.slots.iter().map(|(_, slot)| *slot).filter(is_ours).collect();
-        self.parked.slots.retain(|(_, slot)| !is_ours(slot));
-        slots.chunk_by(|_, next| next.is_continuation()).for_each(|message| self.reply_message(message));
+        let slots = self.slots.iter().map(|(_, slot)| *slot).filter(is_ours).collect();
+        self.slots.retain(|(_, slot)| !is_ours(slot));
+        slots
     }
 
-    pub(super) fn expire_parked(&mut self) {
-        let expired = self.parked.slots.partition_point(|(due_ns, _)| *due_ns <= self.now.mono_ns);
-        let slots: Vec<Envelope> = self.parked.slots.drain(..expired).map(|(_, slot)| slot).collect();
-        for message in slots.chunk_by(|_, next| next.is_continuation()) {
-            self.dead_message(message, DeadReason::ClientGone);
-        }
+    /// Removes each reply that has waited too long, and passes it to `dead`.
+    pub fn expire(&mut self, now: Now, dead: impl FnMut(&[Envelope])) {
+        let expired = self.slots.partition_point(|(due_ns, _)| *due_ns <= now.mono_ns);
+        let slots: Vec<Envelope> = self.slots.drain(..expired).map(|(_, slot)| slot).collect();
+        slots.chunk_by(|_, next| next.is_continuation()).for_each(dead);
     }
 
-    /// This incarnation ends. Returns how many slots are reported lost.
-    pub(super) fn abandon_parked(&mut self, reason: LostReason) -> u64 {
-        let lost = std::mem::take(&mut self.parked).len();
-        self.ledger.lost[reason as usize] += lost;
-        lost
+    /// Drops everything. Returns how many slots are lost.
+    pub fn abandon(&mut self) -> u64 {
+        std::mem::take(self).len()
     }
 }

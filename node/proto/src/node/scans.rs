@@ -7,12 +7,11 @@ use std::fmt;
 
 use ringfleet_abi::{ActorKey, Control, DeviceIndex, Epoch, ShardId};
 
-use super::NodeProto;
-use super::residence::State;
-use crate::action::Action;
+use super::effects::Effects;
+use super::residence::{Residence, State};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::now::NS_PER_MS;
-use crate::peer::{Lane, LinkId};
+use crate::now::{NS_PER_MS, Now};
+use crate::peer::LinkId;
 use crate::wire::streams::{HEADER_BYTES, ROW_HEADER_BYTES, Refusal, Response, StateRow};
 
 /// Scans per node, including those that wait. One more is told to retry.
@@ -81,7 +80,14 @@ pub(super) struct Scans {
     scans: Vec<Scan>,
     /// Snapshots that a device has not answered, with the residence that they were asked of.
     snapshots: BTreeMap<ShardId, (DeviceIndex, Epoch)>,
-    pub due_ns: Option<u64>,
+    due_ns: Option<u64>,
+}
+
+/// What scans borrow from the node.
+pub(super) struct Context<'a> {
+    pub now: Now,
+    pub residence: &'a mut Residence,
+    pub effects: &'a mut Effects,
 }
 
 impl Scans {
@@ -118,88 +124,82 @@ impl Scans {
     pub fn link_down(&mut self, link: LinkId) {
         self.scans.retain(|scan| scan.link != link);
     }
-}
 
-impl NodeProto {
-    /// Whether the device's next image of this shard, or its failure to make one, is for [`NodeProto::handle_snapshot`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_exporting(&self, shard: ShardId) -> bool {
-        self.scans.snapshots.get(&shard).is_some_and(|asked| self.slot_of_snapshot(shard, *asked).is_some())
+    pub fn due_ns(&self) -> Option<u64> {
+        self.due_ns
+    }
+
+    /// Whether a snapshot of this shard is awaited.
+    pub fn is_exporting(&self, shard: ShardId, residence: &Residence) -> bool {
+        self.snapshots.get(&shard).is_some_and(|asked| slot_of_snapshot(residence, shard, *asked).is_some())
     }
 
     /// A device answered [`Control::Snapshot`]. Without rows the client is told to retry.
-    #[doc(hidden)]
-    pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>) {
-        let asked = self.scans.snapshots.remove(&shard);
-        if let Some(slot) = asked.and_then(|asked| self.slot_of_snapshot(shard, asked)) {
-            self.settled(slot, 1);
+    pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>, cx: &mut Context<'_>) {
+        let asked = self.snapshots.remove(&shard);
+        if let Some(slot) = asked.and_then(|asked| slot_of_snapshot(cx.residence, shard, asked)) {
+            cx.residence.settled(slot, 1, cx.effects);
         }
         let waits = |scan: &&mut Scan| scan.shard == shard && scan.has_begun && scan.rows.is_none();
-        if let Some(scan) = self.scans.scans.iter_mut().find(waits) {
-            (scan.rows, scan.active_ns) = (rows, self.now.mono_ns);
+        if let Some(scan) = self.scans.iter_mut().find(waits) {
+            (scan.rows, scan.active_ns) = (rows, cx.now.mono_ns);
         }
-    }
-
-    /// `None` if the device that was asked is lost.
-    fn slot_of_snapshot(&self, shard: ShardId, asked: (DeviceIndex, Epoch)) -> Option<u32> {
-        let slot = self.resident_of.of(shard)?.checked_sub(1)?;
-        self.residents[slot as usize].filter(|resident| (resident.device, resident.device_epoch) == asked).map(|_| slot)
-    }
-
-    /// Returns false if the shard is not running here.
-    fn begin_snapshot(&mut self, shard: ShardId) -> bool {
-        let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
-        let resident = slot.and_then(|slot| self.residents[slot as usize].as_mut());
-        let Some(resident) = resident.filter(|resident| resident.state == State::Live) else { return false };
-        resident.outstanding += 1;
-        let (device, epoch) = (resident.device, resident.device_epoch);
-        self.scans.snapshots.insert(shard, (device, epoch));
-        self.submit(device, Control::Snapshot { shard, epoch });
-        true
     }
 
     /// Starts snapshots and sends frames. Returns whether there are new actions.
-    pub(super) fn advance_scans(&mut self) -> bool {
-        self.scans.due_ns = None;
-        if self.scans.scans.is_empty() {
+    pub fn advance(&mut self, cx: &mut Context<'_>) -> bool {
+        self.due_ns = None;
+        if self.scans.is_empty() {
             return false;
         }
-        let (mut scans, mut snapshots) =
-            (std::mem::take(&mut self.scans.scans), std::mem::take(&mut self.scans.snapshots));
-        snapshots.retain(|shard, asked| self.slot_of_snapshot(*shard, *asked).is_some());
-        self.scans.snapshots = snapshots;
-        let has_memory = scans.iter().map(Scan::held_bytes).sum::<usize>() < HELD_BYTES_MAX;
-        let is_contended = !has_memory && scans.iter().any(|scan| !scan.has_begun);
-        scans.retain_mut(|scan| {
-            let is_taking = self.scans.snapshots.contains_key(&scan.shard);
+        self.snapshots.retain(|shard, asked| slot_of_snapshot(cx.residence, *shard, *asked).is_some());
+        let has_memory = self.scans.iter().map(Scan::held_bytes).sum::<usize>() < HELD_BYTES_MAX;
+        let is_contended = !has_memory && self.scans.iter().any(|scan| !scan.has_begun);
+        self.scans.retain_mut(|scan| {
+            let is_taking = self.snapshots.contains_key(&scan.shard);
             let goes_on = if let Some(rows) = scan.rows.take() {
                 while scan.sent < scan.consumed + WINDOW_FRAMES {
-                    let mut frame = self.spare_frame();
+                    let mut frame = cx.effects.spare_frame();
                     let is_last = scan.write(&*rows, &mut frame);
-                    self.actions.push_back(Action::Send { link: scan.link, lane: Lane::Answers, frame });
+                    cx.effects.answer(scan.link, frame);
                     if is_last {
                         return false;
                     }
                 }
                 scan.rows = Some(rows);
                 let due_ns = scan.active_ns + IDLE_MS[usize::from(!is_contended)] * NS_PER_MS;
-                self.scans.due_ns = Some(self.scans.due_ns.map_or(due_ns, |other| other.min(due_ns)));
-                self.now.mono_ns < due_ns
+                self.due_ns = Some(self.due_ns.map_or(due_ns, |other| other.min(due_ns)));
+                cx.now.mono_ns < due_ns
             } else if scan.has_begun {
                 is_taking
-            } else if has_memory && !is_taking && self.scans.snapshots.len() < SNAPSHOTS_MAX {
+            } else if has_memory && !is_taking && self.snapshots.len() < SNAPSHOTS_MAX {
                 scan.has_begun = true;
-                self.begin_snapshot(scan.shard)
+                let asked = begin_snapshot(scan.shard, cx);
+                self.snapshots.extend(asked.map(|asked| (scan.shard, asked)));
+                asked.is_some()
             } else {
                 true
             };
             if !goes_on {
-                self.refuse_request(scan.link, scan.id, Refusal::Retry);
+                cx.effects.refuse_request(scan.link, scan.id, Refusal::Retry);
             }
             goes_on
         });
-        self.scans.scans = scans;
-        !self.actions.is_empty()
+        !cx.effects.is_empty()
     }
+}
+
+/// `None` if the device that was asked is lost.
+fn slot_of_snapshot(residence: &Residence, shard: ShardId, asked: (DeviceIndex, Epoch)) -> Option<u32> {
+    let (slot, resident) = residence.resident(shard)?;
+    ((resident.device, resident.device_epoch) == asked).then_some(slot)
+}
+
+/// Returns the device and epoch that were asked, or `None` if the shard is not running here.
+fn begin_snapshot(shard: ShardId, cx: &mut Context<'_>) -> Option<(DeviceIndex, Epoch)> {
+    let (slot, resident) = cx.residence.resident(shard).filter(|(_, resident)| resident.state == State::Live)?;
+    let (device, epoch) = (resident.device, resident.device_epoch);
+    cx.residence.add_outstanding(slot, 1);
+    cx.residence.submit(device, Control::Snapshot { shard, epoch }, cx.effects);
+    Some((device, epoch))
 }

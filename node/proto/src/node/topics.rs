@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use bytemuck::bytes_of;
 use ringfleet_abi::{Envelope, SessionId, SetId};
 
-use super::NodeProto;
-use crate::action::Action;
+use super::effects::Effects;
 use crate::control::NodeView;
 use crate::now::NS_PER_MS;
-use crate::peer::{Lane, LinkId};
+use crate::peer::LinkId;
 use crate::wire::streams::{Position, Response};
 
 /// Subscriptions per node. One more is refused.
@@ -150,10 +149,10 @@ pub(super) struct Topics {
     /// Until when messages are kept without subscribers; set by the first view.
     new_until_ns: u64,
     /// When a subscription or `new_until_ns` expires.
-    pub due_ns: Option<u64>,
+    due_ns: Option<u64>,
     is_dirty: bool,
     /// Slots kept beyond the lag limit, by publishing set.
-    pub congested: BTreeMap<SetId, u64>,
+    congested: BTreeMap<SetId, u64>,
     stats: TopicStats,
 }
 
@@ -274,52 +273,50 @@ impl Topics {
     fn slots(&self) -> usize {
         self.topics.values().map(|topic| topic.slots.len()).sum()
     }
-}
 
-impl NodeProto {
-    /// Sends what subscribers have room for. Returns whether there may be new actions.
-    pub(super) fn advance_topics(&mut self) -> bool {
-        let (topics, now_ns) = (&mut self.topics, self.now.mono_ns);
-        if !std::mem::take(&mut topics.is_dirty) && topics.due_ns.is_none_or(|due_ns| due_ns > now_ns) {
+    pub fn due_ns(&self) -> Option<u64> {
+        self.due_ns
+    }
+
+    /// Slots kept beyond the lag limit, by publishing set.
+    pub fn congested(&self) -> &BTreeMap<SetId, u64> {
+        &self.congested
+    }
+
+    /// Sends what subscribers have room for. `budget` is the queue memory in slots. Returns whether there may be new actions.
+    pub fn advance(&mut self, now_ns: u64, budget: usize, effects: &mut Effects) -> bool {
+        if !std::mem::take(&mut self.is_dirty) && self.due_ns.is_none_or(|due_ns| due_ns > now_ns) {
             return false;
         }
-        for topic in topics.topics.values_mut() {
-            let now = Position { first: topic.end, view: topics.view, losses: topics.losses, idle: topics.is_idle };
+        for topic in self.topics.values_mut() {
+            let now = Position { first: topic.end, view: self.view, losses: self.losses, idle: self.is_idle };
             let mut subscribers = std::mem::take(&mut topic.subscribers);
             subscribers.retain(|key, subscriber| match subscriber.link {
                 Ok(link) => loop {
-                    let mut frame = self.spare.pop().unwrap_or_default();
-                    topic.write(key.1, subscriber, now, &mut topics.stats, &mut frame);
+                    let mut frame = effects.spare_frame();
+                    topic.write(key.1, subscriber, now, &mut self.stats, &mut frame);
                     if frame.is_empty() {
-                        self.spare.push(frame);
+                        effects.recycle(frame);
                         return true;
                     }
-                    self.actions.push_back(Action::Send { link, lane: Lane::Answers, frame });
+                    effects.answer(link, frame);
                 },
-                Err(expires_ns) => expires_ns > now_ns || topics.tags.remove(key).is_none(),
+                Err(expires_ns) => expires_ns > now_ns || self.tags.remove(key).is_none(),
             });
             topic.subscribers = subscribers;
         }
-        let was_congested = !topics.congested.is_empty();
-        topics.trim(now_ns, self.flow.budget());
-        self.flow.stale |= was_congested == topics.congested.is_empty();
+        self.trim(now_ns, budget);
         true
     }
 
     /// Whether this node has no shards, and a connected subscriber has yet to confirm that it has everything.
-    #[doc(hidden)]
-    #[must_use]
     pub fn has_unconfirmed_publishes(&self) -> bool {
-        let Topics { topics, view, is_idle, .. } = &self.topics;
+        let Topics { topics, view, is_idle, .. } = self;
         let mut subscribers = topics.values().flat_map(|topic| topic.subscribers.values());
         *is_idle && subscribers.any(|subscriber| subscriber.link.is_ok() && subscriber.idle_view < *view)
     }
 
-    /// What topics have counted.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn topic_stats(&self) -> TopicStats {
-        let topics = &self.topics;
-        TopicStats { subscriptions: topics.tags.len() as u64, slots: topics.slots() as u64, ..topics.stats }
+    pub fn stats(&self) -> TopicStats {
+        TopicStats { subscriptions: self.tags.len() as u64, slots: self.slots() as u64, ..self.stats }
     }
 }

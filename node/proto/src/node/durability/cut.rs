@@ -8,13 +8,12 @@ use ringfleet_abi::ShardId;
 use ringfleet_abi::mutants::{Mutant, is_on};
 
 use super::paused::Step;
-use super::{Group, Phase};
+use super::{Context, Durable, Group, Phase};
 use crate::control::durability::GroupEvent;
 use crate::durable::{Job, Part, PartUpload, ShardCut};
-use crate::node::NodeProto;
 use crate::node::migration::explain;
 use crate::node::residence::State;
-use crate::now::NS_PER_MS;
+use crate::now::{NS_PER_MS, Now};
 
 /// How long a cut keeps clients waiting for a shard that is still being loaded.
 const START_WAIT_MS: u64 = 500;
@@ -33,49 +32,51 @@ pub(super) struct Cut {
 /// A recorded part that waits for the journal segments that it covers.
 pub(super) type Upload = Box<PartUpload>;
 
-impl NodeProto {
-    pub(super) fn see_cut(&mut self, group: &mut Group, before: u64) {
-        let (id, committed, cutting) = (group.view.cut, group.view.committed, group.view.cutting);
+impl Group {
+    pub(super) fn see_cut(&mut self, before: u64, now: Now) {
+        let (id, committed, cutting) = (self.view.cut, self.view.committed, self.view.cutting);
         if id != before || !cutting {
-            group.upload = None;
-            if let Some(phase) = self.abandon_cut(group) {
-                group.phase = phase;
+            self.upload = None;
+            if let Some(phase) = self.abandon_cut() {
+                self.phase = phase;
             }
         }
-        if id != before && cutting && !group.shards.is_empty() {
-            group.cut = Some(Cut { id, committed, began_ns: self.now.mono_ns, time_ms: self.now.wall_ms });
+        if id != before && cutting && !self.shards.is_empty() {
+            self.cut = Some(Cut { id, committed, began_ns: now.mono_ns, time_ms: now.wall_ms });
         }
     }
 
     /// Returns the phase that undoes the cut in progress, if there is one.
-    fn abandon_cut(&mut self, group: &mut Group) -> Option<Phase> {
-        group.cut = None;
-        match &mut group.phase {
+    fn abandon_cut(&mut self) -> Option<Phase> {
+        self.cut = None;
+        match &mut self.phase {
             Phase::Waiting | Phase::Capturing => Some(Phase::Resuming(Vec::new())),
             // Messages that now come through the agent must not overtake those still in rings.
             Phase::Draining(flush) | Phase::Flushing(flush) => Some(Phase::Resuming(std::mem::take(flush))),
             _ => None,
         }
     }
+}
 
-    pub(super) fn advance_cut(&mut self, group: &mut Group) -> Option<Phase> {
+impl Durable {
+    pub(super) fn advance_cut(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         let cut = group.cut?;
-        self.try_cut(group, cut).unwrap_or_else(|reason| {
-            self.durable.jobs.push_back(group.report(GroupEvent::Failed { checkpoint: cut.id, reason }));
-            self.abandon_cut(group)
+        self.try_cut(group, cut, cx).unwrap_or_else(|reason| {
+            self.jobs.push_back(group.report(GroupEvent::Failed { checkpoint: cut.id, reason }));
+            group.abandon_cut()
         })
     }
 
-    fn try_cut(&mut self, group: &mut Group, cut: Cut) -> Result<Option<Phase>, String> {
+    fn try_cut(&mut self, group: &mut Group, cut: Cut, cx: &mut Context<'_>) -> Result<Option<Phase>, String> {
         if group.has_lost_messages {
             return Err("messages of the group were lost, and it has not rolled back yet".to_owned());
         }
         if matches!(group.phase, Phase::Waiting) {
-            return self.pause_group(group, cut);
+            return self.pause_group(group, cut, cx);
         }
         let (mut is_drained, mut is_captured) = (true, true);
         for &shard in &group.shards {
-            let (Some((_, resident)), Some(paused)) = (self.resident(shard), self.durable.paused.get(&shard)) else {
+            let (Some((_, resident)), Some(paused)) = (cx.residence.resident(shard), self.paused.get(&shard)) else {
                 return Err(format!("the device of shard {shard} was lost"));
             };
             if let Some(why) = paused.refusal {
@@ -85,66 +86,66 @@ impl NodeProto {
             is_captured &= matches!(paused.step, Step::Emptied | Step::Copied);
         }
         Ok(Some(match &group.phase {
-            Phase::Draining(flush) if is_drained && self.is_flushed(flush) => {
-                group.shards.iter().for_each(|&shard| self.capture_paused(shard));
+            Phase::Draining(flush) if is_drained && cx.is_flushed(flush) => {
+                group.shards.iter().for_each(|&shard| self.capture_paused(shard, cx));
                 Phase::Capturing
             }
-            Phase::Capturing if is_captured => Phase::Flushing(self.flush_devices_of(&group.shards)),
-            Phase::Flushing(flush) if self.is_flushed(flush) => {
-                self.record(group, cut);
+            Phase::Capturing if is_captured => Phase::Flushing(cx.flush_devices_of(&group.shards)),
+            Phase::Flushing(flush) if cx.is_flushed(flush) => {
+                self.record(group, cut, cx);
                 Phase::Resuming(Vec::new())
             }
-            _ if self.has_passed(cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
+            _ if self.has_passed(cx.now, cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
                 return Err(format!("a device did not drain its queues within {} s", CUT_TIMEOUT_MS / 1000));
             }
             _ => return Ok(None),
         }))
     }
 
-    fn pause_group(&mut self, group: &mut Group, cut: Cut) -> Result<Option<Phase>, String> {
+    fn pause_group(&mut self, group: &mut Group, cut: Cut, cx: &mut Context<'_>) -> Result<Option<Phase>, String> {
         let is_running = |shard: ShardId| {
-            let epoch = self.placement.of(shard).map(|placed| placed.epoch);
-            self.resident(shard).is_some_and(|(_, it)| it.state == State::Live && Some(it.epoch) == epoch)
+            let epoch = cx.residence.placed(shard).map(|placed| placed.epoch);
+            cx.residence.resident(shard).is_some_and(|(_, it)| it.state == State::Live && Some(it.epoch) == epoch)
         };
         if let Some(&shard) = group.shards.iter().find(|&&shard| !is_running(shard)) {
             let wait_ms = if group.view.open.is_empty() { CUT_TIMEOUT_MS } else { START_WAIT_MS };
-            let is_late = self.has_passed(cut.began_ns + wait_ms * NS_PER_MS);
+            let is_late = self.has_passed(cx.now, cut.began_ns + wait_ms * NS_PER_MS);
             return if is_late { Err(format!("shard {shard} is not running yet")) } else { Ok(None) };
         }
-        group.shards.iter().for_each(|&shard| self.pause_shard(shard));
-        Ok(Some(Phase::Draining(self.flush_devices_of(&group.shards))))
+        group.shards.iter().for_each(|&shard| self.pause_shard(shard, cx));
+        Ok(Some(Phase::Draining(cx.flush_devices_of(&group.shards))))
     }
 
     /// Every shard is captured, and all that they sent is in the channels.
-    fn record(&mut self, group: &mut Group, cut: Cut) {
-        let mut filters = self.inbound.accepted_filters(&group.view.sets);
+    fn record(&mut self, group: &mut Group, cut: Cut, cx: &mut Context<'_>) {
+        let mut filters = cx.inbound.accepted_filters(&group.view.sets);
         let shard_cut = |&shard: &ShardId| {
-            let image = self.durable.paused.get(&shard)?.image.as_ref()?;
+            let image = self.paused.get(&shard)?.image.as_ref()?;
             let filters = filters.remove(&shard).unwrap_or_default();
             Some(ShardCut { shard, image: image.bytes.clone(), actors: image.actors, filters })
         };
         let shards = group.shards.iter().filter_map(shard_cut).collect();
         let omits = is_on(Mutant::CheckpointOmitsChannels);
-        let channels = if omits { Vec::new() } else { self.outbound.unacknowledged(&group.view.sets) };
+        let channels = if omits { Vec::new() } else { cx.outbound.unacknowledged(&group.view.sets) };
         group.upload = Some(Box::new(PartUpload {
             prefix: group.view.prefix.clone(),
             checkpoint: cut.id,
             committed: cut.committed,
             time_ms: cut.time_ms,
             segment: group.journal.cut(),
-            part: Part { incarnation: self.config.incarnation.0, shards, channels, types: Vec::new() },
+            part: Part { incarnation: cx.residence.incarnation(), shards, channels, types: Vec::new() },
         }));
         (group.cut, group.paused_ns) = (None, Some(cut.began_ns));
     }
 
-    pub(super) fn resume(&mut self, group: &mut Group) -> Option<Phase> {
-        let is_flushed = matches!(&group.phase, Phase::Resuming(flush) if self.is_flushed(flush));
-        if !(self.restore_paused(group) && is_flushed) {
+    pub(super) fn resume(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
+        let is_flushed = matches!(&group.phase, Phase::Resuming(flush) if cx.is_flushed(flush));
+        if !(self.restore_paused(group, cx) && is_flushed) {
             return None;
         }
-        group.shards.iter().for_each(|&shard| self.unpause(shard));
+        group.shards.iter().for_each(|&shard| self.unpause(shard, cx));
         if let Some(since_ns) = group.paused_ns.take() {
-            group.pause_ns = self.now.mono_ns.saturating_sub(since_ns);
+            group.pause_ns = cx.now.mono_ns.saturating_sub(since_ns);
         }
         Some(Phase::Running)
     }
@@ -152,6 +153,6 @@ impl NodeProto {
     /// A checkpoint must not cover a message whose reply is still held: a rollback would drop the reply and not replay the message.
     pub(super) fn begin_upload_of(&mut self, group: &mut Group) {
         let upload = group.upload.take_if(|upload| group.journal.is_durable_below(upload.segment));
-        self.durable.jobs.extend(upload.map(Job::Upload));
+        self.jobs.extend(upload.map(Job::Upload));
     }
 }

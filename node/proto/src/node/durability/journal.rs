@@ -9,13 +9,13 @@ use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Flags, LostReason, SessionId, SetId, ShardId};
 
-use super::{Group, Phase, SetRole};
+use super::{Context, Durable, Group, Phase, SetRole};
 use crate::control::durability::{GroupEvent, StreamRef};
 use crate::durable::{Job, JournalRecord};
-use crate::inbound::FilterId;
+use crate::inbound::{FilterId, Inbound};
+use crate::ledger::Ledger;
 use crate::map::IdMap;
-use crate::node::NodeProto;
-use crate::node::residence::Resident;
+use crate::node::residence::{Residence, Resident};
 use crate::node::worker::{QueuedRun, What};
 use crate::wire::RunHeader;
 
@@ -139,36 +139,39 @@ impl Journal {
     }
 }
 
-impl NodeProto {
-    pub(super) fn see_writers(&mut self, group: &mut Group) {
-        let stream = group.view.writers.iter().find(|stream| stream.incarnation == self.config.incarnation.0).cloned();
-        if stream.as_ref().map(|stream| stream.id) != group.journal.stream.as_ref().map(|stream| stream.id) {
-            self.discard_journal(group);
-            group.journal.stream = stream;
+impl Group {
+    pub(super) fn see_writers(&mut self, cx: &mut Context<'_>) {
+        let stream = self.view.writers.iter().find(|stream| stream.incarnation == cx.residence.incarnation()).cloned();
+        if stream.as_ref().map(|stream| stream.id) != self.journal.stream.as_ref().map(|stream| stream.id) {
+            self.discard_journal(cx.ledger);
+            self.journal.stream = stream;
         }
     }
 
     /// Forgets everything that is not durable. Its clients still have it.
-    pub(super) fn discard_journal(&mut self, group: &mut Group) {
-        self.ledger.lost[LostReason::ShardRestarted as usize] += std::mem::take(&mut group.journal).held_replies;
+    pub(super) fn discard_journal(&mut self, ledger: &mut Ledger) {
+        ledger.lost[LostReason::ShardRestarted as usize] += std::mem::take(&mut self.journal).held_replies;
     }
+}
 
+impl Durable {
     fn journal_of(&mut self, set: SetId) -> Option<&mut Journal> {
-        let SetRole { group: Some(at), is_journaled: true } = self.durable.role(set) else { return None };
-        Some(&mut self.durable.groups[at].journal)
+        let SetRole { group: Some(at), is_journaled: true } = self.role(set) else { return None };
+        Some(&mut self.groups[at].journal)
     }
 
-    /// Keeps a copy of the `count` sequence numbers of a client's run that were just queued behind `pending` other envelopes.
+    /// Keeps a copy of the `count` sequence numbers of a client's run that were just accepted. `queued` are the well-formed ones.
     #[inline]
-    pub(in crate::node) fn journal_accepted(
+    pub fn journal_accepted<'a>(
         &mut self,
-        resident: &Resident,
-        (session, run): (SessionId, &RunHeader),
-        (filter, count): (FilterId, u32),
-        pending: usize,
+        session: SessionId,
+        run: &RunHeader,
+        filter: FilterId,
+        count: u32,
+        queued: impl Iterator<Item = &'a Envelope>,
     ) {
-        let SetRole { group: Some(at), is_journaled: true } = self.durable.role(run.shard.set) else { return };
-        let journal = &mut self.durable.groups[at].journal;
+        let SetRole { group: Some(at), is_journaled: true } = self.role(run.shard.set) else { return };
+        let journal = &mut self.groups[at].journal;
         let accepted = journal.accepted.entry(filter).or_insert_with(|| Accepted {
             session: session.0,
             generation: run.generation,
@@ -176,8 +179,7 @@ impl NodeProto {
             envelopes: VecDeque::new(),
         });
         accepted.outstanding += u64::from(count);
-        let queue = &self.devices[usize::from(resident.device.0)].workers[usize::from(resident.worker.0)];
-        for envelope in queue.pending_from(pending) {
+        for envelope in queued {
             if envelope.flags().has(Flags::ASK) {
                 journal.asks.entry(envelope.from_key).or_default();
             }
@@ -185,27 +187,27 @@ impl NodeProto {
         }
     }
 
-    /// Like [`crate::inbound::Inbound::done`], but a client of a journaled set is acknowledged later.
+    /// Like [`Inbound::done`], but a client of a journaled set is acknowledged later.
     #[inline]
-    pub(in crate::node) fn acknowledge_done(&mut self, run: &QueuedRun) -> u64 {
+    pub fn acknowledge_done(&mut self, run: &QueuedRun, residence: &Residence, inbound: &mut Inbound) -> u64 {
         let count = u64::from(run.count);
         let through = run.first_seq + count - 1;
-        let resident = self.residents[run.resident as usize].filter(|resident| {
-            run.client && self.durable.role(resident.shard.set).is_journaled && !self.inbound.is_local(run.filter)
+        let resident = residence.at(run.resident).filter(|resident| {
+            run.client && self.role(resident.shard.set).is_journaled && !inbound.is_local(run.filter)
         });
-        let Some(resident) = resident else { return self.inbound.done(run.source, run.filter, through, count) };
-        let executed = self.inbound.lose(run.source, run.filter, through, count);
+        let Some(resident) = resident else { return inbound.done(run.source, run.filter, through, count) };
+        let executed = inbound.lose(run.source, run.filter, through, count);
         if let Some(journal) = self.journal_of(resident.shard.set) {
             journal.log(run, executed, &resident);
         }
         if is_on(Mutant::JournalAckEarly) && executed > 0 {
-            self.inbound.confirm(run.filter, run.first_seq + executed - 1);
+            inbound.confirm(run.filter, run.first_seq + executed - 1);
         }
         executed
     }
 
-    pub(in crate::node) fn journal_withdrawn(&mut self, run: &QueuedRun) {
-        let resident = self.residents[run.resident as usize];
+    pub fn journal_withdrawn(&mut self, run: &QueuedRun, residence: &Residence) {
+        let resident = residence.at(run.resident);
         if let Some(journal) = resident.and_then(|resident| self.journal_of(resident.shard.set)) {
             journal.withdraw(run);
         }
@@ -213,20 +215,20 @@ impl NodeProto {
 
     /// Takes a reply or verdict of a durable set that may not be sent now. Returns whether it did.
     #[inline]
-    pub(in crate::node) fn hold_reply(&mut self, envelope: &Envelope) -> bool {
-        let SetRole { group: Some(at), is_journaled: true } = self.durable.role(SetId(envelope.from_set)) else {
+    pub fn hold_reply(&mut self, envelope: &Envelope, residence: &Residence, ledger: &mut Ledger) -> bool {
+        let SetRole { group: Some(at), is_journaled: true } = self.role(SetId(envelope.from_set)) else {
             return false;
         };
         if !envelope.flags().has(Flags::REPLY) {
             return false;
         }
-        let (group, messages) = (&mut self.durable.groups[at], u64::from(!envelope.is_control()));
+        let (group, messages) = (&mut self.groups[at], u64::from(!envelope.is_control()));
         match &group.recovery {
             Some(recovery) if !matches!(group.phase, Phase::Stopping(_)) => {
-                self.ledger.replies_out += messages;
+                ledger.replies_out += messages;
                 // Session numbers of another cluster mean other clients here.
                 if !recovery.is_foreign {
-                    self.keep_unclaimed(envelope);
+                    self.unclaimed.keep(envelope, residence);
                 }
             }
             _ => {
@@ -239,7 +241,7 @@ impl NodeProto {
     }
 
     /// Begins the next write. Returns whether it released replies.
-    pub(super) fn advance_journal(&mut self, group: &mut Group) -> bool {
+    pub(super) fn advance_journal(&mut self, group: &mut Group, cx: &mut Context<'_>) -> bool {
         let journal = &mut group.journal;
         if journal.is_writing || journal.is_sealed {
             return false;
@@ -250,65 +252,64 @@ impl NodeProto {
         if let (Some(batch), Some(stream)) = (journal.closed.front_mut(), &journal.stream) {
             journal.is_writing = true;
             let records = std::mem::take(&mut batch.records);
-            self.durable.jobs.push_back(Job::Append { stream: stream.clone(), records });
+            self.jobs.push_back(Job::Append { stream: stream.clone(), records });
             return false;
         }
         // These came after their asks were logged.
         let replies = std::mem::take(&mut journal.open.replies);
-        self.release_replies(&mut journal.held_replies, &replies);
+        self.release_replies(&mut journal.held_replies, &replies, cx);
         !replies.is_empty()
     }
 
     /// The store has answered a [`Job::Append`]: the segment is durable, or the stream `is_sealed`.
-    #[doc(hidden)]
-    pub fn handle_appended(&mut self, stream: &StreamRef, is_sealed: bool) {
-        let mut groups = std::mem::take(&mut self.durable.groups);
+    pub fn handle_appended(&mut self, stream: &StreamRef, is_sealed: bool, cx: &mut Context<'_>) {
+        let mut groups = std::mem::take(&mut self.groups);
         let is_current = |group: &&mut Group| group.journal.is_writing && group.journal.stream.as_ref() == Some(stream);
         match groups.iter_mut().find(is_current) {
             Some(group) if is_sealed && !is_on(Mutant::ZombieWriter) => {
                 group.journal.is_sealed = true;
-                self.durable.jobs.push_back(group.report(GroupEvent::Sealed { stream: stream.id }));
+                self.jobs.push_back(group.report(GroupEvent::Sealed { stream: stream.id }));
             }
-            Some(group) => self.release_batch(group),
+            Some(group) => self.release_batch(group, cx),
             None => {}
         }
-        self.durable.groups = groups;
+        self.groups = groups;
     }
 
-    fn release_batch(&mut self, group: &mut Group) {
+    fn release_batch(&mut self, group: &mut Group, cx: &mut Context<'_>) {
         let journal = &mut group.journal;
         let Some(batch) = journal.closed.pop_front() else { return };
         group.may_invite |= !journal.has_room();
         (journal.is_writing, journal.durable) = (false, journal.durable + 1);
         journal.pending_bytes -= batch.bytes;
         // Replies first: a client does not resend an ask that is acknowledged.
-        self.release_replies(&mut journal.held_replies, &batch.replies);
-        batch.acks.iter().for_each(|&(_, filter, through)| self.inbound.confirm(filter, through));
+        self.release_replies(&mut journal.held_replies, &batch.replies, cx);
+        batch.acks.iter().for_each(|&(_, filter, through)| cx.inbound.confirm(filter, through));
         journal.bytes_since_cut += batch.bytes;
         if journal.bytes_since_cut >= LONG_BYTES {
             journal.bytes_since_cut = 0;
-            self.durable.jobs.push_back(group.report(GroupEvent::JournalLong));
+            self.jobs.push_back(group.report(GroupEvent::JournalLong));
         }
     }
 
-    fn release_replies(&mut self, held: &mut u64, replies: &[Envelope]) {
+    fn release_replies(&mut self, held: &mut u64, replies: &[Envelope], cx: &mut Context<'_>) {
         for reply in replies {
-            let is_sent = self.reply(reply);
+            let is_sent = cx.reply(reply);
             if !is_sent {
-                self.keep_unclaimed(reply);
+                self.unclaimed.keep(reply, cx.residence);
             }
             if reply.is_control() {
-                self.ledger.verdicts_out += u64::from(is_sent);
+                cx.ledger.verdicts_out += u64::from(is_sent);
             } else {
-                (*held, self.ledger.replies_out) = (*held - 1, self.ledger.replies_out + 1);
+                (*held, cx.ledger.replies_out) = (*held - 1, cx.ledger.replies_out + 1);
             }
         }
     }
 
     /// Whether messages that the shard has handled are not durable yet. It may not migrate then.
-    pub(in crate::node) fn awaits_journal(&self, shard: ShardId) -> bool {
-        let Some(at) = self.durable.role(shard.set).group else { return false };
-        let journal = &self.durable.groups[at].journal;
+    pub fn awaits_journal(&self, shard: ShardId) -> bool {
+        let Some(at) = self.role(shard.set).group else { return false };
+        let journal = &self.groups[at].journal;
         journal.closed.iter().chain([&journal.open]).flat_map(|batch| &batch.acks).any(|(of, ..)| *of == shard)
     }
 }

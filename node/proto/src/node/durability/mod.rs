@@ -4,7 +4,7 @@
 //!   `cut`        Running -> Waiting -> Draining -> Capturing -> Flushing -> Resuming -> Running
 //!   `recovery`   any -> Stopping -> Restoring -> Replaying -> Finishing -> Running
 //! ```
-//! The store is the shell's: it takes [`Job`]s from [`NodeProto::poll_job`] and reports their outcomes.
+//! The shell owns the store: it takes [`Job`]s from [`crate::NodeProto::poll_job`] and reports their outcomes.
 
 mod cut;
 mod journal;
@@ -14,20 +14,27 @@ mod replies;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfleet_abi::{DeviceIndex, LostReason, SetId, ShardId};
+use ringfleet_abi::{DeviceIndex, Envelope, SetId, ShardId};
 
 use self::cut::{Cut, Upload};
 use self::journal::Journal;
 use self::paused::Paused;
 use self::recovery::Recovery;
 use self::replies::Unclaimed;
-use super::NodeProto;
+use super::acks::answer_busy;
+use super::effects::Effects;
+use super::flow::Flow;
+use super::migration::Migrations;
+use super::replies::Replier;
+use super::residence::Residence;
 use crate::control::durability::{GroupEvent, GroupView};
 use crate::control::view::ShardState;
 use crate::control::{Durability, NodeView};
 use crate::durable::{GroupStats, Job};
-use crate::inbound::busy;
+use crate::inbound::{Inbound, busy};
+use crate::ledger::Ledger;
 use crate::now::Now;
+use crate::outbound::Outbound;
 use crate::peer::Source;
 use crate::wire::{DeliverHeader, Run};
 
@@ -114,6 +121,52 @@ struct SetRole {
     is_journaled: bool,
 }
 
+/// What durability borrows from the node.
+pub(super) struct Context<'a> {
+    pub now: Now,
+    /// The bound of a worker's queue, which a replay respects.
+    pub pending_worker_max: usize,
+    /// A replay is subject to backpressure.
+    pub flow: &'a Flow,
+    /// A rollback waits for the migrations of its shards.
+    pub migrations: &'a Migrations,
+    pub residence: &'a mut Residence,
+    pub inbound: &'a mut Inbound,
+    pub outbound: &'a mut Outbound,
+    pub replier: Replier<'a>,
+    pub ledger: &'a mut Ledger,
+    pub effects: &'a mut Effects,
+}
+
+impl Context<'_> {
+    fn reply(&mut self, reply: &Envelope) -> bool {
+        self.replier.reply(reply, self.effects)
+    }
+
+    /// Asks the devices of these shards for a flush.
+    fn flush_devices_of(&mut self, shards: &[ShardId]) -> Flush {
+        let mut devices: Vec<u16> =
+            shards.iter().filter_map(|&shard| Some(self.residence.resident(shard)?.1.device.0)).collect();
+        devices.sort_unstable();
+        devices.dedup();
+        devices
+            .into_iter()
+            .map(|device| (DeviceIndex(device), self.residence.request_flush(DeviceIndex(device), self.effects)))
+            .collect()
+    }
+
+    fn is_flushed(&self, flush: &Flush) -> bool {
+        flush.iter().all(|&(device, version)| self.residence.is_flushed(device, version))
+    }
+}
+
+/// What [`Durable::advance`] has done.
+pub(super) struct Advanced {
+    pub has_new_phase: bool,
+    /// Replies were released, or refused senders invited to retry.
+    pub has_answers: bool,
+}
+
 /// What a node keeps for durable sets.
 #[derive(Debug, Default)]
 pub(super) struct Durable {
@@ -154,50 +207,52 @@ impl Durable {
     pub(super) fn is_recovering(&self, set: SetId) -> bool {
         self.role(set).group.is_some_and(|at| self.groups[at].view.plan.is_some())
     }
-}
 
-impl NodeProto {
-    /// The next thing to do with the store or to tell the coordinator about a group. Poll it after [`NodeProto::poll_action`].
-    #[doc(hidden)]
     pub fn poll_job(&mut self) -> Option<Job> {
-        self.durable.jobs.pop_front()
+        self.jobs.pop_front()
     }
 
     /// The state of each group, by name.
-    #[doc(hidden)]
     pub fn group_stats(&self) -> impl Iterator<Item = (&str, GroupStats)> {
-        self.durable.groups.iter().map(|group| {
+        self.groups.iter().map(|group| {
             let stats = GroupStats { pause_ns: group.pause_ns, pending_bytes: group.journal.pending_bytes() };
             (group.view.name.as_str(), stats)
         })
     }
 
+    /// Whether neither this view nor the last one has durable sets.
+    pub fn ignores(&self, view: &NodeView) -> bool {
+        view.groups.is_empty() && self.sets.is_empty()
+    }
+
+    /// Begins a round of steps, in which each wait sets its deadline again. Returns false if there is nothing to advance.
+    pub fn begin_round(&mut self) -> bool {
+        self.wake_ns = None;
+        !(self.groups.is_empty() && self.paused.is_empty())
+    }
+
     /// Adopts the groups of a view. Runs before any message is sent or accepted under that view, which makes cuts consistent.
-    pub(super) fn see_groups(&mut self, now: Now, view: &NodeView) {
-        if view.groups.is_empty() && self.durable.sets.is_empty() {
-            return;
-        }
-        self.now = now;
-        self.durable.sets.clear();
+    pub fn handle_view(&mut self, view: &NodeView, cx: &mut Context<'_>) {
+        self.sets.clear();
         for set in view.sets.iter().filter(|set| set.durability != Durability::Volatile) {
-            let (sets, at) = (&mut self.durable.sets, usize::from(set.set));
+            let (sets, at) = (&mut self.sets, usize::from(set.set));
             sets.resize(sets.len().max(at + 1), SetRole::default());
             let group = view.groups.iter().position(|group| group.sets.contains(&set.set));
             sets[at] = SetRole { group, is_journaled: set.durability == Durability::Journal };
         }
-        let mut old = std::mem::take(&mut self.durable.groups);
+        let mut old = std::mem::take(&mut self.groups);
         for entry in &view.groups {
             let known = old.iter().position(|group| group.view.prefix == entry.prefix);
             let mut group = known.map(|at| old.swap_remove(at)).unwrap_or_default();
-            self.see_group(&mut group, entry, view);
-            self.durable.groups.push(group);
+            self.see_group(&mut group, entry, view, cx);
+            self.groups.push(group);
         }
-        old.iter_mut().for_each(|group| self.discard_journal(group));
-        self.freeze_channels();
+        old.iter_mut().for_each(|group| group.discard_journal(cx.ledger));
+        self.freeze_channels(cx);
     }
 
-    fn see_group(&mut self, group: &mut Group, entry: &GroupView, view: &NodeView) {
-        let own = self.config.incarnation.0;
+    fn see_group(&mut self, group: &mut Group, entry: &GroupView, view: &NodeView, cx: &mut Context<'_>) {
+        let own = cx.residence.incarnation();
         let before = std::mem::replace(&mut group.view, entry.clone());
         let shards = || view.shards.iter().filter(|shard| entry.sets.contains(&shard.set));
         group.shards = shards().filter(|shard| shard.incarnation == own).map(|shard| shard.shard_id()).collect();
@@ -205,108 +260,95 @@ impl NodeProto {
         let recovery_of = |view: &GroupView| view.recovery.as_ref().map(|recovery| recovery.id);
         if recovery_of(entry) != recovery_of(&before) {
             // The rollback makes up for every earlier loss.
-            self.outbound.forget_losses_to(&entry.sets);
+            cx.outbound.forget_losses_to(&entry.sets);
             group.has_lost_messages = false;
         }
         if entry.plan.is_some() {
             if recovery_of(entry) != recovery_of(&before) {
-                self.roll_back(group);
+                self.roll_back(group, cx);
             }
             if shards().all(|shard| shard.state == ShardState::Resident) {
                 self.begin_load(group);
             }
         } else if recovery_of(entry) != recovery_of(&before) || group.recovery.is_some() {
             // It has finished without this node, which owned none of its shards.
-            self.outbound.drop_between(&entry.sets);
+            cx.outbound.drop_between(&entry.sets);
             (group.phase, group.recovery) = (Phase::Running, None);
         }
-        self.see_writers(group);
-        self.see_cut(group, before.cut);
+        group.see_writers(cx);
+        group.see_cut(before.cut, cx.now);
     }
 
     /// Asks for the rollback of each group whose own messages went with a broken channel. All senders of a node share their channels,
     /// so this can follow from the loss of a volatile shard.
-    fn report_lost_messages(&mut self) {
-        for (from, to) in self.outbound.take_durable_losses() {
-            let Some(at) = self.durable.role(to).group else { continue };
-            let group = &self.durable.groups[at];
+    pub fn report_lost_messages(&mut self, cx: &mut Context<'_>) {
+        for (from, to) in cx.outbound.take_durable_losses() {
+            let Some(at) = self.role(to).group else { continue };
+            let group = &self.groups[at];
             let is_on_lost_device = |&own: &ShardId| {
-                !self.is_migrating(own) && self.placement.of(own).is_some_and(|it| it.is_on_lost(&self.members))
+                !cx.migrations.controls(own) && cx.residence.placed(own).is_some_and(|it| cx.residence.is_on_lost(&it))
             };
             // A rollback is under way and has restored no sender yet, or the report of a lost device will start one.
             let rolls_back = matches!(group.phase, Phase::Stopping(_)) || group.shards.iter().any(is_on_lost_device);
             if group.view.sets.contains(&from) && !rolls_back && !group.has_lost_messages {
                 let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
-                self.durable.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
-                self.durable.groups[at].has_lost_messages = true;
+                self.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
+                self.groups[at].has_lost_messages = true;
             }
         }
     }
 
-    fn freeze_channels(&mut self) {
-        let frozen = self.durable.groups.iter().filter(|group| group.is_frozen());
-        self.outbound.freeze(frozen.flat_map(|group| &group.view.sets).map(|&set| SetId(set)).collect());
+    pub fn freeze_channels(&mut self, cx: &mut Context<'_>) {
+        let frozen = self.groups.iter().filter(|group| group.is_frozen());
+        cx.outbound.freeze(frozen.flat_map(|group| &group.view.sets).map(|&set| SetId(set)).collect());
     }
 
-    /// Takes every step that is possible now. Returns whether anything changed.
-    pub(super) fn advance_groups(&mut self) -> bool {
-        self.durable.wake_ns = None;
-        if self.durable.groups.is_empty() && self.durable.paused.is_empty() {
-            return false;
-        }
-        self.report_lost_messages();
-        let (mut progress, mut invited) = (self.release_unwanted(), false);
-        let mut groups = std::mem::take(&mut self.durable.groups);
+    /// Takes every step that is possible now.
+    pub fn advance(&mut self, cx: &mut Context<'_>) -> Advanced {
+        let (mut progress, mut invited) = (false, false);
+        let mut groups = std::mem::take(&mut self.groups);
         for group in &mut groups {
-            while let Some(phase) = self.next_phase(group) {
+            while let Some(phase) = self.next_phase(group, cx) {
                 tracing::debug!(group = group.view.name, ?phase, "durability");
                 (group.phase, group.may_invite, progress) = (phase, true, true);
             }
-            invited |= self.advance_journal(group);
+            invited |= self.advance_journal(group, cx);
             self.begin_upload_of(group);
-            invited |= self.invite_refused(group);
+            invited |= self.invite_refused(group, cx);
         }
-        self.durable.groups = groups;
-        if progress {
-            self.freeze_channels();
-            self.remove_sets();
-            self.settle_routes();
-            self.report_left();
-        }
-        self.commit_routes();
-        self.report_applied();
-        progress || invited || !self.actions.is_empty()
+        self.groups = groups;
+        Advanced { has_new_phase: progress, has_answers: invited }
     }
 
-    fn next_phase(&mut self, group: &mut Group) -> Option<Phase> {
+    fn next_phase(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         match group.phase {
             Phase::Running => group.cut.is_some().then_some(Phase::Waiting),
-            Phase::Waiting | Phase::Draining(_) | Phase::Capturing | Phase::Flushing(_) => self.advance_cut(group),
-            Phase::Resuming(_) => self.resume(group),
-            Phase::Stopping(_) => self.stop_group(group),
-            Phase::Restoring => self.restore_group(group),
-            Phase::Replaying => self.replay(group),
-            Phase::Finishing(_) => self.finish_recovery(group),
+            Phase::Waiting | Phase::Draining(_) | Phase::Capturing | Phase::Flushing(_) => self.advance_cut(group, cx),
+            Phase::Resuming(_) => self.resume(group, cx),
+            Phase::Stopping(_) => self.stop_group(group, cx),
+            Phase::Restoring => self.restore_group(group, cx),
+            Phase::Replaying => self.replay(group, cx),
+            Phase::Finishing(_) => self.finish_recovery(group, cx),
         }
     }
 
     /// Answers `Busy` to a run that a cut, a recovery or the journal does not allow now. Returns whether it did.
     #[inline]
-    pub(super) fn defer_for_group(&mut self, source: u32, frame: &DeliverHeader, run: &Run<'_>) -> bool {
+    pub fn defer(&mut self, source: u32, frame: &DeliverHeader, run: &Run<'_>, cx: &mut Context<'_>) -> bool {
         let (shard, sender) = (run.header.shard, frame.source);
-        let SetRole { group: Some(at), is_journaled } = self.durable.role(shard.set) else { return false };
-        if self.placement.of(shard).is_none_or(|placed| placed.incarnation != self.config.incarnation.0) {
+        let SetRole { group: Some(at), is_journaled } = self.role(shard.set) else { return false };
+        if cx.residence.placed(shard).is_none_or(|placed| placed.incarnation != cx.residence.incarnation()) {
             return false;
         }
-        let is_recovering = self.durable.groups[at].recovery.is_some();
+        let is_recovering = self.groups[at].recovery.is_some();
         if is_journaled && !is_recovering {
-            self.resend_unclaimed(source, sender, &run.header);
+            self.resend_unclaimed(source, sender, &run.header, cx);
         }
-        let group = &mut self.durable.groups[at];
+        let group = &mut self.groups[at];
         let must_wait = if sender.is_client() {
             !group.admits_clients(shard.set, is_journaled)
         } else {
-            group.is_frozen() || self.durable.paused.contains_key(&shard)
+            group.is_frozen() || self.paused.contains_key(&shard)
         };
         if must_wait && group.refused.len() < REFUSED_MAX {
             group.refused.insert((shard, sender), run.header.generation);
@@ -315,15 +357,15 @@ impl NodeProto {
         let is_behind = !sender.is_client() && frame.placement_index < group.view.cut;
         if is_recovering && (must_wait || is_behind) {
             // Until the replay has ended, no filter knows which messages took effect.
-            self.inbound.queue(source, busy(&run.header, run.header.first_seq, false));
+            cx.inbound.queue(source, busy(&run.header, run.header.first_seq, false));
         } else if must_wait || is_behind {
-            self.busy(source, run);
+            answer_busy(cx.inbound, source, &run.header);
         }
         must_wait || is_behind
     }
 
     /// Ends the backoff of senders that need not wait any more. Returns whether there were any.
-    fn invite_refused(&mut self, group: &mut Group) -> bool {
+    fn invite_refused(&mut self, group: &mut Group, cx: &mut Context<'_>) -> bool {
         if !std::mem::take(&mut group.may_invite) || group.is_frozen() {
             return false;
         }
@@ -331,11 +373,11 @@ impl NodeProto {
         let before = refused.len();
         refused.retain(|&(shard, source), generation| {
             let is_welcome = match source {
-                Source::Client(_) => group.admits_clients(shard.set, self.durable.role(shard.set).is_journaled),
-                Source::Node(_) => !self.durable.paused.contains_key(&shard),
+                Source::Client(_) => group.admits_clients(shard.set, self.role(shard.set).is_journaled),
+                Source::Node(_) => !self.paused.contains_key(&shard),
             };
             if is_welcome {
-                self.inbound.invite_retry(source, shard, *generation);
+                cx.inbound.invite_retry(source, shard, *generation);
             }
             !is_welcome
         });
@@ -343,40 +385,23 @@ impl NodeProto {
         group.refused.len() < before
     }
 
-    /// Asks the devices of these shards for a flush.
-    fn flush_devices_of(&mut self, shards: &[ShardId]) -> Flush {
-        let mut devices: Vec<u16> = shards.iter().filter_map(|&shard| Some(self.resident(shard)?.1.device.0)).collect();
-        devices.sort_unstable();
-        devices.dedup();
-        devices.into_iter().map(|device| (DeviceIndex(device), self.request_flush(DeviceIndex(device)))).collect()
-    }
-
-    fn is_flushed(&self, flush: &Flush) -> bool {
-        flush.iter().all(|&(device, version)| {
-            let port = &self.devices[usize::from(device.0)];
-            // A device that replaces a lost one counts its versions from the start.
-            !port.here || port.flushed >= version || (port.flushed >= port.version && !port.routes_changed)
-        })
-    }
-
     /// Whether the deadline has passed. If not, the groups are polled again then.
-    fn has_passed(&mut self, deadline_ns: u64) -> bool {
-        if self.now.mono_ns < deadline_ns {
-            self.durable.wake_ns = Some(self.durable.wake_ns.map_or(deadline_ns, |wake_ns| wake_ns.min(deadline_ns)));
+    fn has_passed(&mut self, now: Now, deadline_ns: u64) -> bool {
+        if now.mono_ns < deadline_ns {
+            self.wake_ns = Some(self.wake_ns.map_or(deadline_ns, |wake_ns| wake_ns.min(deadline_ns)));
         }
-        self.now.mono_ns >= deadline_ns
+        now.mono_ns >= deadline_ns
     }
 
-    pub(super) fn groups_due_ns(&self) -> Option<u64> {
-        self.durable.wake_ns.filter(|_| !self.is_fenced(self.now))
+    pub fn due_ns(&self) -> Option<u64> {
+        self.wake_ns
     }
 
-    /// This incarnation ends. Reports what its groups hold as lost, and returns the count.
-    pub(super) fn abandon_groups(&mut self, reason: LostReason) -> u64 {
-        let lost = self.durable.in_custody();
-        self.durable.groups.iter_mut().for_each(|group| group.journal = Journal::default());
-        self.durable.paused.clear();
-        self.ledger.lost[reason as usize] += lost;
+    /// This incarnation ends. Returns how many timers and replies are lost with its groups.
+    pub fn abandon(&mut self) -> u64 {
+        let lost = self.in_custody();
+        self.groups.iter_mut().for_each(|group| group.journal = Journal::default());
+        self.paused.clear();
         lost
     }
 }

@@ -1,13 +1,13 @@
 //! Shards that a cut or a recovery has taken out of service, and their images (C5, C7).
 
-use ringfleet_abi::{Control, DeviceIndex, Epoch, KeySpace, LostReason, RouteTarget, ShardId, Status, TransferError};
+use ringfleet_abi::{Control, DeviceIndex, Epoch, KeySpace, LostReason, ShardId, Status, TransferError};
 
-use super::Group;
+use super::{Context, Durable, Group};
 use crate::action::Action;
 use crate::limits::MIGRATION_RETRY_MS;
 use crate::node::migration::explain;
-use crate::node::residence::{Resident, State};
-use crate::node::{NodeProto, RestoreTimers, ShardImage};
+use crate::node::residence::{Residence, Resident, State};
+use crate::node::{RestoreTimers, ShardImage};
 use crate::now::NS_PER_MS;
 
 /// A copy stops all shards of a GPU worker. Beside shards that run, it must end long before their backlog counts as overload (C9).
@@ -54,61 +54,53 @@ impl Paused {
     }
 }
 
-impl NodeProto {
+impl Durable {
     /// Routes a running shard through the agent. A flush of its device must follow.
-    pub(super) fn pause_shard(&mut self, shard: ShardId) {
-        let Some((slot, resident)) = self.resident(shard) else { return };
-        self.residents[slot as usize] = Some(Resident { state: State::Paused, routed: false, ..resident });
-        let version = self.request_flush(resident.device);
-        let port = &mut self.devices[usize::from(resident.device.0)];
-        port.detours.remove(slot);
-        port.barrier = version;
-        self.route(resident.device, shard, RouteTarget::Egress);
-        self.durable.paused.insert(shard, Paused::new(resident.epoch, Step::Filled));
+    pub(super) fn pause_shard(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        let Some((slot, resident)) = cx.residence.resident(shard) else { return };
+        cx.residence.pause(slot, resident, cx.effects);
+        self.paused.insert(shard, Paused::new(resident.epoch, Step::Filled));
     }
 
     /// Assigns a shard that no message can reach yet.
-    pub(super) fn assign_paused(&mut self, shard: ShardId) {
-        let Some(placed) = self.placement.of(shard).copied().filter(|placed| !placed.is_on_lost(&self.members)) else {
+    pub(super) fn assign_paused(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        let Some(placed) = cx.residence.placed(shard).filter(|placed| !cx.residence.is_on_lost(placed)) else {
             return;
         };
-        match self.members.get(placed.member).and_then(|member| member.worker(placed.worker)) {
+        match cx.residence.worker_of(placed.member, placed.worker) {
             Some(place) => {
-                self.add_resident(shard, placed.epoch, placed.member, place, State::Paused);
-                self.durable.paused.insert(shard, Paused::new(placed.epoch, Step::Assigning));
+                cx.residence.add_resident(shard, placed.epoch, placed.member, place, State::Paused, cx.effects);
+                self.paused.insert(shard, Paused::new(placed.epoch, Step::Assigning));
             }
             None => {
                 let device = DeviceIndex(placed.member as u16);
-                self.actions.push_back(Action::AssignFailed { device, shard, epoch: placed.epoch });
+                cx.effects.push(Action::AssignFailed { device, shard, epoch: placed.epoch });
             }
         }
     }
 
-    /// Gives the state's size for each type of [`crate::node::NodeConfig::types`] whose handlers never set a timer. By default every
-    /// type may.
-    #[doc(hidden)]
     pub fn set_timerless_types(&mut self, state_bytes: Vec<Option<usize>>) {
-        self.durable.timerless_types = state_bytes;
+        self.timerless_types = state_bytes;
     }
 
     /// Whether a drained shard can stay on its device during a cut, so that it needs no restore. Only timers could still run its actors.
-    fn can_copy(&self, resident: &Resident) -> bool {
-        let Some(Some(set)) = self.sets.get(usize::from(resident.shard.set.0)) else { return false };
-        let timerless = set.type_index.and_then(|ty| *self.durable.timerless_types.get(usize::from(ty))?);
+    fn can_copy(&self, resident: &Resident, cx: &Context<'_>) -> bool {
+        let Some(set) = cx.residence.set(resident.shard.set) else { return false };
+        let timerless = set.type_index.and_then(|ty| *self.timerless_types.get(usize::from(ty))?);
         let Some(state_bytes) = timerless.filter(|_| !resident.was_given_timers) else { return false };
         let actors = match set.keys {
-            KeySpace::Hashed => self.config.actors_per_shard.into(),
+            KeySpace::Hashed => cx.residence.actors_per_shard().into(),
             KeySpace::Dense { .. } => set.keys.keys_per_shard(set.shards),
         };
-        let are_all_paused = self.durable.paused.len() == self.residents.len() - self.residents_free.len();
+        let are_all_paused = self.paused.len() == cx.residence.resident_count();
         are_all_paused || actors.saturating_mul(state_bytes as u64 + RECORD_OVERHEAD_BYTES) <= COPY_BYTES_MAX
     }
 
     /// Takes the image of a drained shard.
-    pub(super) fn capture_paused(&mut self, shard: ShardId) {
-        let Some((_, resident)) = self.resident(shard) else { return };
-        let can_copy = self.can_copy(&resident);
-        let Some(paused) = self.durable.paused.get_mut(&shard) else { return };
+    pub(super) fn capture_paused(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        let Some((_, resident)) = cx.residence.resident(shard) else { return };
+        let can_copy = self.can_copy(&resident, cx);
+        let Some(paused) = self.paused.get_mut(&shard) else { return };
         let epoch = resident.device_epoch;
         let (step, control) = if can_copy {
             (Step::Copying, Control::Snapshot { shard, epoch })
@@ -116,70 +108,70 @@ impl NodeProto {
             (Step::Capturing, Control::Capture { shard, epoch })
         };
         paused.step = step;
-        self.submit(resident.device, control);
+        cx.residence.submit(resident.device, control, cx.effects);
     }
 
     /// Restores the group's images, and retries those that a device refuses. Returns whether none is left.
-    pub(super) fn restore_paused(&mut self, group: &mut Group) -> bool {
+    pub(super) fn restore_paused(&mut self, group: &mut Group, cx: &mut Context<'_>) -> bool {
         let (mut is_done, mut refused) = (true, None);
         for &shard in &group.shards {
             let is_on_device = |paused: &Paused| matches!(paused.step, Step::Filled | Step::Copied);
-            let Some(paused) = self.durable.paused.get(&shard).filter(|paused| !is_on_device(paused)) else {
+            let Some(paused) = self.paused.get(&shard).filter(|paused| !is_on_device(paused)) else {
                 continue;
             };
             is_done = false;
             refused = refused.or(paused.refusal.map(|why| (shard, why)));
             let (restore_ns, captured_ns) = (paused.restore_ns, paused.captured_ns);
             let Some(image) = paused.image.clone().filter(|_| paused.step == Step::Emptied) else { continue };
-            if self.resident(shard).is_none() || !self.has_passed(restore_ns) {
+            if cx.residence.resident(shard).is_none() || !self.has_passed(cx.now, restore_ns) {
                 continue;
             }
             // An image from the store is older than the 1 ms by which its capture rounded the delays up.
-            let elapsed_ms = captured_ns.map_or(1, |since_ns| self.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
+            let elapsed_ms = captured_ns.map_or(1, |since_ns| cx.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
             let timers = RestoreTimers::Running { elapsed_ms: elapsed_ms.try_into().unwrap_or(u32::MAX) };
-            self.restore_image(shard, image, timers);
-            self.durable.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
+            cx.residence.restore_image(shard, image, timers, cx.effects);
+            self.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
         }
         let problem = refused.map(|(shard, why)| format!("a device cannot restore shard {shard}: {}", explain(why)));
-        self.durable.jobs.extend(group.set_problem(problem));
+        self.jobs.extend(group.set_problem(problem));
         is_done
     }
 
     /// Puts a paused shard back into service.
-    pub(super) fn unpause(&mut self, shard: ShardId) {
-        if let (Some(_), Some((slot, resident))) = (self.durable.paused.remove(&shard), self.resident(shard)) {
-            self.residents[slot as usize] = Some(Resident { state: State::Live, ..resident });
-            self.devices[usize::from(resident.device.0)].detours.add(slot);
+    pub(super) fn unpause(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        if let (Some(_), Some((slot, resident))) = (self.paused.remove(&shard), cx.residence.resident(shard)) {
+            cx.residence.unpause(slot, resident);
         }
     }
 
-    /// Hands shards whose residence has ended to the ordinary release, and forgets those of lost devices. Returns whether there were any.
-    pub(super) fn release_unwanted(&mut self) -> bool {
+    /// The paused shards whose residence has ended, or whose device is lost.
+    pub fn unwanted(&self, residence: &Residence) -> Vec<ShardId> {
         let is_unwanted = |&(&shard, paused): &(&ShardId, &Paused)| {
-            let placed = self.placement.of(shard).filter(|placed| placed.resident && placed.epoch == paused.epoch);
+            let placed = residence.placed(shard).filter(|placed| placed.resident && placed.epoch == paused.epoch);
             let is_idle = matches!(paused.step, Step::Filled | Step::Emptied | Step::Copied);
-            self.resident(shard).is_none() || (placed.is_none() && is_idle)
+            residence.resident(shard).is_none() || (placed.is_none() && is_idle)
         };
-        let unwanted: Vec<ShardId> = self.durable.paused.iter().filter(is_unwanted).map(|(&shard, _)| shard).collect();
-        for &shard in &unwanted {
-            self.ledger.lost[LostReason::ShardRestarted as usize] += self.durable.paused[&shard].timers();
-            if self.resident(shard).is_none() {
-                self.inbound.forget_shard(shard);
-            }
-            self.unpause(shard);
-            self.reconcile(shard);
+        self.paused.iter().filter(is_unwanted).map(|(&shard, _)| shard).collect()
+    }
+
+    /// Gives up an unwanted shard. The caller must reconcile it, which begins its ordinary release.
+    pub fn give_up(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        cx.ledger.lost[LostReason::ShardRestarted as usize] += self.paused[&shard].timers();
+        if cx.residence.resident(shard).is_none() {
+            cx.inbound.forget_shard(shard);
         }
-        !unwanted.is_empty()
+        self.unpause(shard, cx);
     }
 
     /// Takes the image of a shard that a cut has captured. Gives any other back.
-    pub(in crate::node) fn keep_cut_image(
+    pub fn handle_captured(
         &mut self,
         device: DeviceIndex,
         shard: ShardId,
         image: ShardImage,
+        cx: &mut Context<'_>,
     ) -> Option<ShardImage> {
-        let Some(paused) = self.durable.paused.get_mut(&shard) else { return Some(image) };
+        let Some(paused) = self.paused.get_mut(&shard) else { return Some(image) };
         match paused.step {
             Step::Capturing => {}
             Step::Copying => {
@@ -188,16 +180,16 @@ impl NodeProto {
             }
             _ => return Some(image),
         }
-        self.ledger.timers_captured += u64::from(image.timers);
-        self.devices[usize::from(device.0)].account.timers_captured += u64::from(image.timers);
+        cx.ledger.timers_captured += u64::from(image.timers);
+        cx.residence.account_mut(device).timers_captured += u64::from(image.timers);
         // A capture rounds delays up by at most 1 ms. Waiting that long keeps old timers ahead of new ones with the same delay.
-        paused.restore_ns = if image.timers > 0 { self.now.mono_ns + NS_PER_MS } else { 0 };
-        (paused.step, paused.image, paused.captured_ns) = (Step::Emptied, Some(image), Some(self.now.mono_ns));
+        paused.restore_ns = if image.timers > 0 { cx.now.mono_ns + NS_PER_MS } else { 0 };
+        (paused.step, paused.image, paused.captured_ns) = (Step::Emptied, Some(image), Some(cx.now.mono_ns));
         None
     }
 
     /// Handles a device's answer about a paused shard. Returns false for any other status.
-    pub(in crate::node) fn paused_status(&mut self, device: DeviceIndex, status: Status) -> bool {
+    pub fn handle_status(&mut self, device: DeviceIndex, status: Status, cx: &mut Context<'_>) -> bool {
         let (Status::Assigned { shard, epoch, .. }
         | Status::AssignFailed { shard, epoch }
         | Status::Restored { shard, epoch }
@@ -205,28 +197,28 @@ impl NodeProto {
         else {
             return false;
         };
-        let resident = self.resident(shard).filter(|(_, it)| (it.device, it.device_epoch) == (device, epoch));
-        let (Some((slot, resident)), Some(paused)) = (resident, self.durable.paused.get_mut(&shard)) else {
+        let resident = cx.residence.resident(shard).filter(|(_, it)| (it.device, it.device_epoch) == (device, epoch));
+        let (Some((slot, resident)), Some(paused)) = (resident, self.paused.get_mut(&shard)) else {
             return false;
         };
         match (paused.step, status) {
             (Step::Assigning, Status::Assigned { .. }) => paused.step = Step::Filled,
             (Step::Assigning, Status::AssignFailed { .. }) => {
                 let device = DeviceIndex(resident.member as u16);
-                self.actions.push_back(Action::AssignFailed { device, shard, epoch: resident.epoch });
-                self.drop_resident(slot, resident);
+                cx.effects.push(Action::AssignFailed { device, shard, epoch: resident.epoch });
+                cx.residence.drop_resident(slot, resident);
             }
             (Step::Capturing | Step::Copying, Status::TransferFailed { why, .. }) => {
                 (paused.step, paused.refusal) = (Step::Filled, Some(why));
             }
             (Step::Restoring, Status::Restored { .. }) => {
-                self.ledger.timers_restored += paused.timers();
-                self.devices[usize::from(device.0)].account.timers_restored += paused.timers();
+                cx.ledger.timers_restored += paused.timers();
+                cx.residence.account_mut(device).timers_restored += paused.timers();
                 *paused = Paused::new(paused.epoch, Step::Filled);
             }
             (Step::Restoring, Status::TransferFailed { why, .. }) => {
                 (paused.step, paused.refusal) = (Step::Emptied, Some(why));
-                paused.restore_ns = self.now.mono_ns + MIGRATION_RETRY_MS * NS_PER_MS;
+                paused.restore_ns = cx.now.mono_ns + MIGRATION_RETRY_MS * NS_PER_MS;
             }
             _ => return false,
         }

@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use ringfleet_abi::{DeviceIndex, SessionId, ShardId};
+use ringfleet_abi::ShardId;
 
 use super::paused::Step;
-use super::{Group, Phase};
+use super::{Context, Durable, Group, Phase};
 use crate::control::durability::GroupEvent;
 use crate::durable::{Job, Replay, StoredShard};
 use crate::limits::{BACKOFF_MS_FIRST, FRAME_ENVELOPES_MAX};
-use crate::node::leaving::HANDOVER_NS;
+use crate::node::ShardImage;
+use crate::node::residence::HANDOVER_NS;
 use crate::node::worker::What;
-use crate::node::{NodeProto, ShardImage};
 use crate::now::NS_PER_MS;
 
 /// How long a device may refuse a replayed message before operators are told.
@@ -46,15 +46,15 @@ struct Feed {
     is_done: bool,
 }
 
-impl NodeProto {
-    pub(super) fn roll_back(&mut self, group: &mut Group) {
-        self.discard_journal(group);
-        self.forget_unclaimed(&group.view.sets);
+impl Durable {
+    pub(super) fn roll_back(&mut self, group: &mut Group, cx: &mut Context<'_>) {
+        group.discard_journal(cx.ledger);
+        self.unclaimed.forget(&group.view.sets);
         let checkpoint = group.view.plan.as_ref().and_then(|plan| plan.checkpoint.as_ref());
         group.recovery = Some(Recovery {
             id: group.view.recovery.as_ref().map_or(0, |recovery| recovery.id),
             is_foreign: checkpoint.is_some_and(|checkpoint| checkpoint.prefix != group.view.prefix),
-            start_ns: self.now.mono_ns + HANDOVER_NS,
+            start_ns: cx.now.mono_ns + HANDOVER_NS,
             ..Recovery::default()
         });
         (group.phase, group.cut, group.upload) = (Phase::Stopping(None), None, None);
@@ -66,14 +66,13 @@ impl NodeProto {
         let (Some(recovery), Some(plan)) = (&mut group.recovery, &group.view.plan) else { return };
         if !group.shards.is_empty() && !std::mem::replace(&mut recovery.is_loading, true) {
             let (prefix, plan, shards) = (group.view.prefix.clone(), plan.clone(), group.shards.clone());
-            self.durable.jobs.push_back(Job::Load { prefix, recovery: recovery.id, plan, shards });
+            self.jobs.push_back(Job::Load { prefix, recovery: recovery.id, plan, shards });
         }
     }
 
     /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
-    #[doc(hidden)]
     pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>) {
-        let Some(Group { recovery: Some(recovery), view, .. }) = self.durable.group_mut(prefix) else { return };
+        let Some(Group { recovery: Some(recovery), view, .. }) = self.group_mut(prefix) else { return };
         let Some(plan) = view.plan.as_ref().filter(|_| recovery.id == id) else { return };
         let mut images = Vec::new();
         for mut stored in shards {
@@ -85,100 +84,101 @@ impl NodeProto {
         recovery.images = Some(images);
     }
 
-    pub(super) fn stop_group(&mut self, group: &mut Group) -> Option<Phase> {
+    pub(super) fn stop_group(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         // The last replies of the old shards.
-        self.discard_journal(group);
+        group.discard_journal(cx.ledger);
         let sets = &group.view.sets;
-        self.outbound.drop_between(sets);
+        cx.outbound.drop_between(sets);
         if let Phase::Stopping(Some(flush)) = &group.phase {
-            if !self.is_flushed(flush) {
+            if !cx.is_flushed(flush) {
                 return None;
             }
             if group.shards.is_empty() {
                 group.recovery = None;
                 return Some(Phase::Running);
             }
-            group.shards.iter().for_each(|&shard| self.assign_paused(shard));
+            group.shards.iter().for_each(|&shard| self.assign_paused(shard, cx));
             return Some(Phase::Restoring);
         }
-        let is_any_left = self.residents.iter().flatten().any(|resident| sets.contains(&resident.shard.set.0))
-            || group.shards.iter().any(|&shard| self.is_migrating(shard));
+        let is_any_left = cx.residence.residents().any(|resident| sets.contains(&resident.shard.set.0))
+            || group.shards.iter().any(|&shard| cx.migrations.controls(shard));
         if is_any_left {
             return None;
         }
-        let devices = (0..self.devices.len() as u16).map(DeviceIndex);
-        let here: Vec<DeviceIndex> = devices.filter(|device| self.devices[usize::from(device.0)].here).collect();
-        Some(Phase::Stopping(Some(here.into_iter().map(|device| (device, self.request_flush(device))).collect())))
+        let here = cx.residence.devices_here().into_iter();
+        let flush = here.map(|device| (device, cx.residence.request_flush(device, cx.effects))).collect();
+        Some(Phase::Stopping(Some(flush)))
     }
 
-    pub(super) fn restore_group(&mut self, group: &mut Group) -> Option<Phase> {
+    pub(super) fn restore_group(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         let recovery = group.recovery.as_mut()?;
         if !recovery.is_restoring {
+            let residence = &*cx.residence;
             let is_ready = |shard: &ShardId| {
-                self.durable.paused.get(shard).is_some_and(|paused| paused.step == Step::Filled)
-                    && self.resident(*shard).is_some_and(|(_, resident)| self.has_current_routes(resident.device))
+                self.paused.get(shard).is_some_and(|paused| paused.step == Step::Filled)
+                    && residence.resident(*shard).is_some_and(|(_, it)| residence.has_current_routes(it.device))
             };
-            if !(group.shards.iter().all(is_ready) && self.has_passed(recovery.start_ns)) {
+            if !(group.shards.iter().all(is_ready) && self.has_passed(cx.now, recovery.start_ns)) {
                 return None;
             }
             for (shard, image) in recovery.images.take()? {
-                let Some(paused) = self.durable.paused.get_mut(&shard) else { continue };
-                self.ledger.node_in += u64::from(image.timers);
+                let Some(paused) = self.paused.get_mut(&shard) else { continue };
+                cx.ledger.node_in += u64::from(image.timers);
                 (paused.step, paused.image) = (Step::Emptied, Some(image));
             }
             recovery.is_restoring = true;
         }
-        self.restore_paused(group).then_some(Phase::Replaying)
+        self.restore_paused(group, cx).then_some(Phase::Replaying)
     }
 
-    pub(super) fn replay(&mut self, group: &mut Group) -> Option<Phase> {
+    pub(super) fn replay(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         let feeds = &mut group.recovery.as_mut()?.feeds;
         let (mut is_done, mut stuck) = (true, None);
         for &shard in &group.shards {
             // The device was lost: another recovery follows.
-            self.resident(shard)?;
+            cx.residence.resident(shard)?;
             let mut feed = feeds.get_mut(&shard).filter(|feed| !feed.is_done);
-            if feed.as_mut().is_none_or(|feed| self.feed(shard, feed)) && self.durable.paused.contains_key(&shard) {
-                self.unpause(shard);
+            if feed.as_mut().is_none_or(|feed| self.feed(shard, feed, cx)) && self.paused.contains_key(&shard) {
+                self.unpause(shard, cx);
                 group.may_invite = true;
-                self.settle_routes();
+                cx.residence.settle_routes(cx.now, cx.outbound, cx.effects);
             }
             let Some(feed) = feed else { continue };
             is_done &= feed.is_done;
-            let is_stuck = |(_, since_ns)| since_ns + REFUSED_MS_MAX * NS_PER_MS < self.now.mono_ns;
+            let is_stuck = |(_, since_ns)| since_ns + REFUSED_MS_MAX * NS_PER_MS < cx.now.mono_ns;
             stuck = stuck.or(feed.refused.is_some_and(is_stuck).then_some(shard));
         }
         let problem = stuck.map(|shard| format!("shard {shard} is full or overloaded and refuses its journal"));
-        self.durable.jobs.extend(group.set_problem(problem));
-        is_done.then(|| Phase::Finishing(self.flush_devices_of(&group.shards)))
+        self.jobs.extend(group.set_problem(problem));
+        is_done.then(|| Phase::Finishing(cx.flush_devices_of(&group.shards)))
     }
 
     /// Queues the next envelopes of a replay. Returns whether the messages that were in flight have been handled, so that later
     /// messages of their senders cannot overtake them.
-    fn feed(&mut self, shard: ShardId, feed: &mut Feed) -> bool {
-        let Some((slot, resident)) = self.resident(shard) else { return false };
-        let channel = self.inbound.local_channel(shard, self.now.mono_ns);
+    fn feed(&mut self, shard: ShardId, feed: &mut Feed, cx: &mut Context<'_>) -> bool {
+        let Some((slot, resident)) = cx.residence.resident(shard) else { return false };
+        let channel = cx.inbound.local_channel(shard, cx.now.mono_ns);
         let (in_flight, total) = (feed.replay.in_flight as u64, feed.replay.envelopes.len() as u64);
         let is_journal = channel.handled >= in_flight;
         feed.refused.take_if(|(position, _)| channel.handled > *position);
         if channel.handled == total {
-            self.inbound.end_local_channel(channel.filter);
+            cx.inbound.end_local_channel(channel.filter);
             (feed.is_done, feed.replay.envelopes) = (true, Vec::new());
             return true;
         }
         if channel.accepted < feed.fed {
-            (feed.fed, feed.retry_ns) = (channel.accepted, self.now.mono_ns + BACKOFF_MS_FIRST * NS_PER_MS);
-            feed.refused.get_or_insert((channel.accepted, self.now.mono_ns));
+            (feed.fed, feed.retry_ns) = (channel.accepted, cx.now.mono_ns + BACKOFF_MS_FIRST * NS_PER_MS);
+            feed.refused.get_or_insert((channel.accepted, cx.now.mono_ns));
         }
         // The journal is subject to the backpressure that its clients were.
-        let must_wait = is_journal && (resident.gate_until.is_some() || self.flow.refuses(shard.set));
-        if must_wait || !self.has_passed(feed.retry_ns) {
+        let must_wait = is_journal && (resident.gate_until.is_some() || cx.flow.refuses(shard.set));
+        if must_wait || !self.has_passed(cx.now, feed.retry_ns) {
             return is_journal;
         }
         let rest = &feed.replay.envelopes[feed.fed as usize..if is_journal { total } else { in_flight } as usize];
-        let queue = &mut self.devices[usize::from(resident.device.0)].workers[usize::from(resident.worker.0)];
+        let queue = cx.residence.queue_mut(resident.device, resident.worker);
         // Other senders may keep the queue full, so an idle replay does not wait for room.
-        let has_room = feed.fed == channel.handled || queue.pending() < self.config.pending_worker_max / 8;
+        let has_room = feed.fed == channel.handled || queue.pending() < cx.pending_worker_max / 8;
         let room = if has_room { FRAME_ENVELOPES_MAX } else { 0 };
         // A long message is never split.
         let count = (room..rest.len()).find(|&at| !rest[at].is_continuation()).unwrap_or(rest.len());
@@ -187,26 +187,26 @@ impl NodeProto {
         }
         rest[..count].iter().for_each(|envelope| queue.push(*envelope));
         queue.book(What::Messages, slot, channel.source, is_journal, channel.filter, feed.fed + 1, count as u32);
-        self.inbound.accept(channel.filter, count as u32);
+        cx.inbound.accept(channel.filter, count as u32);
         let count = count as u64;
-        self.residents[slot as usize].iter_mut().for_each(|resident| resident.outstanding += count);
-        *if is_journal { &mut self.ledger.client_in } else { &mut self.ledger.node_in } += count;
-        self.pending_now += count;
+        cx.residence.add_outstanding(slot, count);
+        *if is_journal { &mut cx.ledger.client_in } else { &mut cx.ledger.node_in } += count;
+        cx.ledger.pending_now += count;
         feed.fed += count;
         is_journal
     }
 
-    pub(super) fn finish_recovery(&mut self, group: &mut Group) -> Option<Phase> {
-        let is_here = group.shards.iter().all(|&shard| self.resident(shard).is_some());
-        if !(is_here && matches!(&group.phase, Phase::Finishing(flush) if self.is_flushed(flush))) {
+    pub(super) fn finish_recovery(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
+        let is_here = group.shards.iter().all(|&shard| cx.residence.resident(shard).is_some());
+        if !(is_here && matches!(&group.phase, Phase::Finishing(flush) if cx.is_flushed(flush))) {
             return None;
         }
         let recovery = group.recovery.as_mut()?;
         for (&shard, feed) in recovery.feeds.iter_mut().filter(|_| !recovery.is_foreign) {
             let filters = &mut feed.replay.filters;
-            if !filters.is_empty() && !self.inbound.import(shard, filters, self.now.mono_ns) {
+            if !filters.is_empty() && !cx.inbound.import(shard, filters, cx.now.mono_ns) {
                 let problem = "the node tracks too many sessions to take those of the checkpoint".to_owned();
-                self.durable.jobs.extend(group.set_problem(Some(problem)));
+                self.jobs.extend(group.set_problem(Some(problem)));
                 return None;
             }
             filters.clear();
@@ -215,14 +215,12 @@ impl NodeProto {
             recovery: recovery.id,
             shards: group.shards.len() as u32,
             replayed: recovery.feeds.values().map(|feed| feed.replay.journaled).sum(),
-            time_ms: self.now.wall_ms,
+            time_ms: cx.now.wall_ms,
         };
-        self.durable.jobs.extend(group.set_problem(None));
-        self.durable.jobs.push_back(group.report(event));
+        self.jobs.extend(group.set_problem(None));
+        self.jobs.push_back(group.report(event));
         group.recovery = None;
-        let mut sessions: Vec<u32> = self.clients.keys().copied().collect();
-        sessions.sort_unstable();
-        sessions.into_iter().for_each(|session| self.offer_unclaimed(SessionId(session)));
+        cx.replier.sessions().into_iter().for_each(|session| self.offer_unclaimed(session, cx));
         Some(Phase::Running)
     }
 }

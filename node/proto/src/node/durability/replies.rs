@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringfleet_abi::{Envelope, SessionId, ShardId};
 
-use crate::node::NodeProto;
-use crate::node::leaving::sender;
+use super::{Context, Durable};
+use crate::node::residence::Residence;
 use crate::peer::Source;
 use crate::wire::RunHeader;
 
@@ -40,10 +40,10 @@ pub(super) struct Unclaimed {
     slots: usize,
 }
 
-impl NodeProto {
-    pub(super) fn keep_unclaimed(&mut self, reply: &Envelope) {
-        let (Some((session, 1..)), Some(shard)) = (reply.to().as_client(), sender(&self.sets, reply)) else { return };
-        let Unclaimed { by_channel, slots } = &mut self.durable.unclaimed;
+impl Unclaimed {
+    pub(super) fn keep(&mut self, reply: &Envelope, residence: &Residence) {
+        let (Some((session, 1..)), Some(shard)) = (reply.to().as_client(), residence.sender(reply)) else { return };
+        let Self { by_channel, slots } = self;
         let replies = by_channel.entry((session, shard)).or_default();
         if replies.slots.len() == CHANNEL_SLOTS_MAX {
             let oldest = replies.slots.iter().take_while(|slot| slot.to_key == replies.slots[0].to_key).count();
@@ -57,15 +57,17 @@ impl NodeProto {
     }
 
     /// A rollback undoes what these replies say, and its replay makes them again.
-    pub(super) fn forget_unclaimed(&mut self, sets: &[u16]) {
-        let Unclaimed { by_channel, slots } = &mut self.durable.unclaimed;
+    pub(super) fn forget(&mut self, sets: &[u16]) {
+        let Self { by_channel, slots } = self;
         by_channel.retain(|(_, shard), _| !sets.contains(&shard.set.0));
         *slots = by_channel.values().map(|replies| replies.slots.len()).sum();
     }
+}
 
+impl Durable {
     /// Sends a connected session the newest replies of each shard, once.
-    pub(in crate::node) fn offer_unclaimed(&mut self, session: SessionId) {
-        let later = self.durable.unclaimed.by_channel.range_mut((session, ShardId::default())..);
+    pub fn offer_unclaimed(&mut self, session: SessionId, cx: &mut Context<'_>) {
+        let later = self.unclaimed.by_channel.range_mut((session, ShardId::default())..);
         let channels = later.take_while(|((of, _), _)| *of == session).map(|(_, replies)| replies);
         let channels: Vec<&mut Replies> = channels.filter(|replies| !replies.is_offered).collect();
         let (each, mut offered) = (OFFERED_MAX.div_ceil(channels.len().max(1)), Vec::new());
@@ -73,16 +75,16 @@ impl NodeProto {
             replies.is_offered = true;
             offered.extend_from_slice(replies.newest(each));
         }
-        offered.iter().for_each(|reply| _ = self.reply(reply));
+        offered.iter().for_each(|reply| _ = cx.reply(reply));
     }
 
     /// Sends as many of the newest replies as the client has duplicates to resend.
     #[inline]
-    pub(super) fn resend_unclaimed(&mut self, source: u32, of: Source, run: &RunHeader) {
+    pub(super) fn resend_unclaimed(&mut self, source: u32, of: Source, run: &RunHeader, cx: &mut Context<'_>) {
         let Source::Client(session) = of else { return };
-        let Some(mut replies) = self.durable.unclaimed.by_channel.remove(&(session, run.shard)) else { return };
-        self.durable.unclaimed.slots -= replies.slots.len();
-        let duplicates = self.inbound.duplicates_from(source, run) as usize;
-        replies.newest(duplicates).iter().for_each(|reply| _ = self.reply(reply));
+        let Some(mut replies) = self.unclaimed.by_channel.remove(&(session, run.shard)) else { return };
+        self.unclaimed.slots -= replies.slots.len();
+        let duplicates = cx.inbound.duplicates_from(source, run) as usize;
+        replies.newest(duplicates).iter().for_each(|reply| _ = cx.reply(reply));
     }
 }

@@ -19,17 +19,22 @@ use std::sync::Arc;
 
 use ringfleet_abi::control::STAGING_SLOTS;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{DeviceIndex, Envelope, Epoch, LostReason, ShardId, Status, TransferError};
+use ringfleet_abi::{DeviceIndex, Envelope, LostReason, ShardId, Status, TransferError};
 
 use self::transfer::Upload;
-use super::NodeProto;
-use super::residence::{Resident, State};
+use super::dead_letters::DeadLetterLog;
+use super::durability::Durable;
+use super::effects::Effects;
+use super::links::Links;
+use super::residence::{Residence, State};
 use crate::action::Action;
 use crate::control::NodeView;
 use crate::control::migration::{MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
+use crate::inbound::Inbound;
+use crate::ledger::Ledger;
 use crate::limits::{MIGRATION_RETRY_MS, MIGRATION_STALL_MS};
 use crate::now::{NS_PER_MS, Now};
-use crate::outbound::Mark;
+use crate::outbound::{Mark, Outbound};
 use crate::peer::Source;
 use crate::wire::RunHeader;
 
@@ -103,7 +108,7 @@ struct Times {
 
 /// A migration of which this node is the source, the target or both.
 #[derive(Debug)]
-pub(super) struct Migration {
+struct Migration {
     view: MigrationView,
     is_source: bool,
     is_target: bool,
@@ -200,18 +205,113 @@ impl Migration {
         }
         if self.is_target { self.fail(format!("the target's device refused the shard: {why}"), no_room) } else { None }
     }
+
+    fn next_step(&mut self, cx: &mut Context<'_>) -> Option<Step> {
+        match self.step {
+            Step::Serving => self.pause(cx),
+            Step::Pausing(version) => self.capture(version, cx),
+            Step::Capturing => self.flush_captured(cx),
+            Step::Flushing(version) => self.begin_recall(version, cx),
+            Step::Recalling => self.recall(cx),
+            Step::Absent | Step::Empty | Step::Loaded => self.pursue_goal(cx),
+            // The image is dropped when the device confirms the restore.
+            Step::Starting if self.image.is_none() => self.open(cx),
+            Step::Assigning | Step::Loading | Step::Unloading | Step::Starting | Step::Releasing | Step::Finished => {
+                None
+            }
+        }
+    }
+
+    /// Bounds the pause when the source waits for other nodes or for a backlog (C9).
+    fn check_stall(&mut self, cx: &mut Context<'_>) {
+        let cause = match self.step {
+            _ if self.view.phase != MigrationPhase::Transferring || self.failed => return,
+            Step::Serving => "the shard is not running or the target is unreachable",
+            Step::Pausing(_) | Step::Flushing(_) => "the source's device did not drain its queues",
+            Step::Recalling => "a receiver did not acknowledge the shard's messages",
+            _ if self.upload.is_some() => "the target did not acknowledge the image",
+            _ => return,
+        };
+        if self.is_due(cx.now, self.progress_ns + MIGRATION_STALL_MS * NS_PER_MS) {
+            let reason = format!("no progress for {} s: {cause}", MIGRATION_STALL_MS / 1000);
+            cx.effects.extend(self.fail(reason, false));
+        }
+    }
+
+    fn finish(&mut self, cx: &mut Context<'_>) {
+        let Times { paused, captured, sent, received, loaded, decided } = self.times;
+        let now = Some(cx.now.mono_ns);
+        let us =
+            |from: Option<u64>, to: Option<u64>| from.zip(to).map_or(0, |(from, to)| to.saturating_sub(from) / 1000);
+        let is_committed = self.view.phase == MigrationPhase::Committed;
+        if self.is_source {
+            cx.effects.push(self.report(MigrationEvent::SourceDone {
+                capture_us: us(paused, captured),
+                transfer_us: us(captured, sent.or(decided.filter(|_| !self.is_target))),
+                pause_us: us(paused, if is_committed { decided } else { now }),
+            }));
+        }
+        if self.is_target {
+            cx.effects.push(self.report(MigrationEvent::TargetDone {
+                restore_us: us(received.or(captured), loaded),
+                commit_us: us(loaded, decided),
+                activate_us: us(decided.filter(|_| is_committed), now),
+            }));
+        }
+        if self.in_custody {
+            cx.ledger.lost[LostReason::ShardRestarted as usize] += self.carried();
+        }
+        // Frees the buffers. The entry stays until the view drops it, so that it is not started again.
+        *self = Migration { step: Step::Finished, ..Migration::new(self.view, 0, 0) };
+    }
+
+    /// Lets a paused shard take messages.
+    fn open(&mut self, cx: &mut Context<'_>) -> Option<Step> {
+        let (slot, resident) = cx.residence.resident(self.shard())?;
+        cx.residence.unpause(slot, resident);
+        if is_on(Mutant::MigrationForgetsFilters) {
+            cx.inbound.forget_shard(resident.shard);
+        }
+        for (&source, &generation) in &self.refused {
+            cx.inbound.invite_retry(source, resident.shard, generation);
+        }
+        Some(Step::Finished)
+    }
 }
 
-impl NodeProto {
+/// What migration borrows from the node.
+pub(super) struct Context<'a> {
+    pub now: Now,
+    pub links: &'a Links,
+    /// A shard is not captured while its journal has pending writes.
+    pub durable: &'a Durable,
+    pub residence: &'a mut Residence,
+    pub inbound: &'a mut Inbound,
+    pub outbound: &'a mut Outbound,
+    pub ledger: &'a mut Ledger,
+    pub dead_letters: &'a mut DeadLetterLog,
+    pub effects: &'a mut Effects,
+}
+
+/// The migrations from or to this node.
+#[derive(Debug, Default)]
+pub(super) struct Migrations {
+    /// Oldest first.
+    all: Vec<Migration>,
+}
+
+impl Migrations {
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     /// A device answered [`ringfleet_abi::Control::Capture`] with this image.
-    #[doc(hidden)]
-    pub fn handle_captured(&mut self, device: DeviceIndex, shard: ShardId, image: ShardImage) {
-        let Some(image) = self.keep_cut_image(device, shard, image) else { return };
-        let Some(migration) = self.migrations.iter_mut().find(|migration| migration.controls(shard)) else { return };
+    pub fn handle_captured(&mut self, device: DeviceIndex, shard: ShardId, image: ShardImage, cx: &mut Context<'_>) {
+        let Some(migration) = self.all.iter_mut().find(|migration| migration.controls(shard)) else { return };
         match migration.step {
             Step::Capturing => {
-                self.ledger.timers_captured += u64::from(image.timers);
-                self.devices[usize::from(device.0)].account.timers_captured += u64::from(image.timers);
+                cx.ledger.timers_captured += u64::from(image.timers);
+                cx.residence.account_mut(device).timers_captured += u64::from(image.timers);
                 migration.image = Some(image);
             }
             Step::Unloading => migration.step = Step::Empty,
@@ -219,15 +319,15 @@ impl NodeProto {
         }
     }
 
-    pub(super) fn see_migrations(&mut self, now: Now, view: &NodeView) {
-        let own = self.config.incarnation.0;
+    /// Adopts the migrations of a view that involve incarnation `own`.
+    pub fn handle_view(&mut self, now: Now, view: &NodeView, own: u64, ledger: &mut Ledger) {
         for entry in &view.migrations {
             let is_ours = entry.source.incarnation == own || entry.target.incarnation == own;
-            if is_ours && self.migrations.iter().all(|migration| migration.view.id != entry.id) {
-                self.migrations.push(Migration::new(*entry, own, now.mono_ns));
+            if is_ours && self.all.iter().all(|migration| migration.view.id != entry.id) {
+                self.all.push(Migration::new(*entry, own, now.mono_ns));
             }
         }
-        self.migrations.retain_mut(|migration| {
+        self.all.retain_mut(|migration| {
             let entry = view.migrations.iter().find(|entry| entry.id == migration.view.id);
             // An entry disappears before we report only if our device was lost.
             let phase = entry.map_or(MigrationPhase::Aborted, |entry| entry.phase);
@@ -235,7 +335,7 @@ impl NodeProto {
                 (migration.view.phase, migration.progress_ns) = (phase, now.mono_ns);
                 migration.times.decided = phase.is_decided().then_some(now.mono_ns);
                 if phase == MigrationPhase::Committed && migration.is_source != migration.is_target {
-                    let count = if migration.is_source { &mut self.ledger.node_out } else { &mut self.ledger.node_in };
+                    let count = if migration.is_source { &mut ledger.node_out } else { &mut ledger.node_in };
                     *count += migration.carried();
                     migration.in_custody = migration.is_target;
                 }
@@ -244,113 +344,41 @@ impl NodeProto {
         });
     }
 
-    /// Takes every step that is possible now. Returns whether anything changed.
-    pub(super) fn advance_migrations(&mut self) -> bool {
-        if self.migrations.is_empty() {
-            return false;
-        }
-        let (mut migrations, mut finished) = (std::mem::take(&mut self.migrations), Vec::new());
-        let mut progress = false;
-        for at in 0..migrations.len() {
-            let (earlier, [migration, later @ ..]) = migrations.split_at_mut(at) else { break };
+    /// Takes every step that is possible now. If there was one, returns the shards whose migration has finished.
+    pub fn advance(&mut self, cx: &mut Context<'_>) -> Option<Vec<ShardId>> {
+        let (mut finished, mut progress) = (Vec::new(), false);
+        for at in 0..self.all.len() {
+            let (earlier, [migration, later @ ..]) = self.all.split_at_mut(at) else { break };
             migration.wake_ns = None;
             if migration.step == Step::Finished || earlier.iter().any(|earlier| earlier.controls(migration.shard())) {
                 continue;
             }
             if matches!(migration.step, Step::Serving | Step::Pausing(_))
                 && migration.slot.is_none()
-                && self.peer_of(migration).is_some()
+                && migration.peer_of(cx).is_some()
             {
                 let is_free = |slot: &u8| earlier.iter().chain(&*later).all(|other| other.slot != Some(*slot));
                 migration.slot = (0..STAGING_SLOTS).find(is_free);
             }
             let messages = migration.messages.len();
-            while let Some(step) = self.next_step(migration) {
+            while let Some(step) = migration.next_step(cx) {
                 tracing::debug!(id = migration.view.id, shard = %migration.shard(), ?step, "migration");
-                (migration.step, migration.progress_ns, progress) = (step, self.now.mono_ns, true);
+                (migration.step, migration.progress_ns, progress) = (step, cx.now.mono_ns, true);
             }
             progress |= migration.messages.len() != messages;
             if migration.step == Step::Finished {
-                self.finish(migration);
+                migration.finish(cx);
                 finished.push(migration.shard());
             } else {
-                self.check_stall(migration);
+                migration.check_stall(cx);
             }
         }
-        self.send_chunks(&mut migrations);
-        self.migrations = migrations;
-        if progress {
-            finished.into_iter().for_each(|shard| self.reconcile(shard));
-            self.remove_sets();
-            self.commit_routes();
-            self.settle_routes();
-            self.report_left();
-            self.report_applied();
-        }
-        progress || !self.actions.is_empty()
-    }
-
-    fn next_step(&mut self, migration: &mut Migration) -> Option<Step> {
-        match migration.step {
-            Step::Serving => self.pause(migration),
-            Step::Pausing(version) => self.capture(migration, version),
-            Step::Capturing => self.flush_captured(migration),
-            Step::Flushing(version) => self.begin_recall(migration, version),
-            Step::Recalling => self.recall(migration),
-            Step::Absent | Step::Empty | Step::Loaded => self.pursue_goal(migration),
-            // The image is dropped when the device confirms the restore.
-            Step::Starting if migration.image.is_none() => self.open(migration),
-            Step::Assigning | Step::Loading | Step::Unloading | Step::Starting | Step::Releasing | Step::Finished => {
-                None
-            }
-        }
-    }
-
-    /// Bounds the pause when the source waits for other nodes or for a backlog (C9).
-    fn check_stall(&mut self, migration: &mut Migration) {
-        let cause = match migration.step {
-            _ if migration.view.phase != MigrationPhase::Transferring || migration.failed => return,
-            Step::Serving => "the shard is not running or the target is unreachable",
-            Step::Pausing(_) | Step::Flushing(_) => "the source's device did not drain its queues",
-            Step::Recalling => "a receiver did not acknowledge the shard's messages",
-            _ if migration.upload.is_some() => "the target did not acknowledge the image",
-            _ => return,
-        };
-        if migration.is_due(self.now, migration.progress_ns + MIGRATION_STALL_MS * NS_PER_MS) {
-            let reason = format!("no progress for {} s: {cause}", MIGRATION_STALL_MS / 1000);
-            self.actions.extend(migration.fail(reason, false));
-        }
-    }
-
-    fn finish(&mut self, migration: &mut Migration) {
-        let Times { paused, captured, sent, received, loaded, decided } = migration.times;
-        let now = Some(self.now.mono_ns);
-        let us =
-            |from: Option<u64>, to: Option<u64>| from.zip(to).map_or(0, |(from, to)| to.saturating_sub(from) / 1000);
-        let is_committed = migration.view.phase == MigrationPhase::Committed;
-        if migration.is_source {
-            self.actions.push_back(migration.report(MigrationEvent::SourceDone {
-                capture_us: us(paused, captured),
-                transfer_us: us(captured, sent.or(decided.filter(|_| !migration.is_target))),
-                pause_us: us(paused, if is_committed { decided } else { now }),
-            }));
-        }
-        if migration.is_target {
-            self.actions.push_back(migration.report(MigrationEvent::TargetDone {
-                restore_us: us(received.or(captured), loaded),
-                commit_us: us(loaded, decided),
-                activate_us: us(decided.filter(|_| is_committed), now),
-            }));
-        }
-        if migration.in_custody {
-            self.ledger.lost[LostReason::ShardRestarted as usize] += migration.carried();
-        }
-        // Frees the buffers. The entry stays until the view drops it, so that it is not started again.
-        *migration = Migration { step: Step::Finished, ..Migration::new(migration.view, 0, 0) };
+        self.send_chunks(cx);
+        progress.then_some(finished)
     }
 
     /// Handles a device's answer about a migrating shard. Returns false for any other status.
-    pub(super) fn migration_status(&mut self, device: DeviceIndex, status: Status) -> bool {
+    pub fn handle_status(&mut self, device: DeviceIndex, status: Status, cx: &mut Context<'_>) -> bool {
         let (Status::Assigned { shard, epoch, .. }
         | Status::AssignFailed { shard, epoch }
         | Status::Released { shard, epoch }
@@ -359,11 +387,11 @@ impl NodeProto {
         else {
             return false;
         };
-        let Some((slot, resident)) = self.resident(shard) else { return false };
+        let Some((slot, resident)) = cx.residence.resident(shard) else { return false };
         if (resident.state, resident.device, resident.device_epoch) != (State::Paused, device, epoch) {
             return false;
         }
-        let Some(migration) = self.migrations.iter_mut().find(|migration| migration.controls(shard)) else {
+        let Some(migration) = self.all.iter_mut().find(|migration| migration.controls(shard)) else {
             return false;
         };
         migration.step = match (migration.step, status) {
@@ -371,106 +399,80 @@ impl NodeProto {
                 Step::Empty
             }
             (Step::Assigning, Status::AssignFailed { .. }) => {
-                self.actions.extend(migration.device_refused(self.now, "it has no room or cannot run the type", true));
+                cx.effects.extend(migration.device_refused(cx.now, "it has no room or cannot run the type", true));
                 Step::Absent
             }
             (Step::Releasing, Status::Released { .. }) => Step::Absent,
             (Step::Loading, Status::Restored { .. }) => Step::Loaded,
             (Step::Starting, Status::Restored { .. }) => {
-                self.ledger.timers_restored += migration.timers();
-                self.devices[usize::from(device.0)].account.timers_restored += migration.timers();
+                cx.ledger.timers_restored += migration.timers();
+                cx.residence.account_mut(device).timers_restored += migration.timers();
                 migration.image = None;
                 Step::Starting
             }
             (Step::Loading | Step::Starting, Status::TransferFailed { why, .. }) => {
-                self.actions.extend(migration.device_refused(self.now, explain(why), why == TransferError::NoRoom));
+                cx.effects.extend(migration.device_refused(cx.now, explain(why), why == TransferError::NoRoom));
                 Step::Empty
             }
             (Step::Capturing, Status::TransferFailed { why, .. }) => {
-                self.actions.extend(migration.fail(format!("the capture failed: {}", explain(why)), false));
+                cx.effects.extend(migration.fail(format!("the capture failed: {}", explain(why)), false));
                 Step::Pausing(0)
             }
             (step, _) => step,
         };
         if migration.step == Step::Absent {
-            self.drop_resident(slot, resident);
+            cx.residence.drop_resident(slot, resident);
         }
         true
     }
 
     /// The device that held this node's copy of a migrating shard is lost.
-    pub(super) fn migration_lost(&mut self, shard: ShardId) {
-        if let Some(migration) = self.migrations.iter_mut().find(|migration| migration.controls(shard)) {
+    pub fn device_lost(&mut self, shard: ShardId, effects: &mut Effects) {
+        if let Some(migration) = self.all.iter_mut().find(|migration| migration.controls(shard)) {
             migration.step = Step::Absent;
-            self.actions.extend(migration.fail("a device was lost".to_owned(), false));
+            effects.extend(migration.fail("a device was lost".to_owned(), false));
         }
     }
 
-    /// This incarnation ends. Reports what migrations carry as lost, and returns the count.
-    pub(super) fn abandon_migrations(&mut self, reason: LostReason) -> u64 {
+    /// This incarnation ends. Returns how many messages and timers are lost with its migrations.
+    pub fn abandon(&mut self, ledger: &mut Ledger) -> u64 {
         let mut lost = 0;
-        for migration in std::mem::take(&mut self.migrations) {
+        for migration in std::mem::take(&mut self.all) {
             // The commit may be in the log already, and then the source reports nothing.
             let may_be_committed = migration.times.loaded.is_some() && !migration.view.phase.is_decided();
             if migration.in_custody || may_be_committed {
-                self.ledger.node_in += if migration.in_custody { 0 } else { migration.carried() };
+                ledger.node_in += if migration.in_custody { 0 } else { migration.carried() };
                 lost += migration.carried();
             }
         }
-        self.ledger.lost[reason as usize] += lost;
         lost
     }
 
     /// Whether a run is for a paused shard that this node owns. If so, its sender is told when the shard runs again.
-    pub(super) fn defer_if_paused(&mut self, source: Source, run: &RunHeader) -> bool {
-        let Some(migration) = self.migrations.iter_mut().find(|migration| migration.controls(run.shard)) else {
+    pub fn defer(&mut self, source: Source, run: &RunHeader, residence: &Residence) -> bool {
+        let Some(migration) = self.all.iter_mut().find(|migration| migration.controls(run.shard)) else {
             return false;
         };
-        let owner = self.placement.of(run.shard).map(|placed| (placed.incarnation, placed.epoch));
-        let is_ours = owner == Some((self.config.incarnation.0, run.epoch));
+        let owner = residence.placed(run.shard).map(|placed| (placed.incarnation, placed.epoch));
+        let is_ours = owner == Some((residence.incarnation(), run.epoch));
         if is_ours {
             migration.refused.insert(source, run.generation);
         }
         is_ours
     }
 
-    pub(super) fn is_migrating(&self, shard: ShardId) -> bool {
-        self.migrations.iter().any(|migration| migration.controls(shard))
+    /// Whether a migration, and not ordinary placement, controls the shard on this node.
+    pub fn controls(&self, shard: ShardId) -> bool {
+        self.all.iter().any(|migration| migration.controls(shard))
     }
 
     /// Messages and timers that migrations hold on this node.
-    pub(super) fn messages_migrating(&self) -> u64 {
-        self.migrations.iter().filter(|migration| migration.in_custody).map(Migration::carried).sum()
+    pub fn in_custody(&self) -> u64 {
+        self.all.iter().filter(|migration| migration.in_custody).map(Migration::carried).sum()
     }
 
-    pub(super) fn migrations_due_ns(&self) -> Option<u64> {
-        self.migrations.iter().filter_map(|migration| migration.wake_ns).min().filter(|_| !self.is_fenced(self.now))
-    }
-
-    /// The epoch under which a device gets a shard. Devices accept each epoch once, and aborted migrations use some up.
-    pub(super) fn next_device_epoch(&mut self, shard: ShardId, epoch: Epoch) -> Epoch {
-        let Some(last) = self.device_epochs.get_mut(&shard) else { return epoch };
-        *last = epoch.max(last.next());
-        *last
-    }
-
-    pub(super) fn resident(&self, shard: ShardId) -> Option<(u32, Resident)> {
-        let slot = self.resident_of.of(shard)?.checked_sub(1)?;
-        Some((slot, self.residents[slot as usize]?))
-    }
-
-    /// Lets a paused shard take messages.
-    fn open(&mut self, migration: &mut Migration) -> Option<Step> {
-        let (slot, resident) = self.resident(migration.shard())?;
-        self.residents[slot as usize] = Some(Resident { state: State::Live, ..resident });
-        self.devices[usize::from(resident.device.0)].detours.add(slot);
-        if is_on(Mutant::MigrationForgetsFilters) {
-            self.inbound.forget_shard(resident.shard);
-        }
-        for (&source, &generation) in &migration.refused {
-            self.inbound.invite_retry(source, resident.shard, generation);
-        }
-        Some(Step::Finished)
+    pub fn due_ns(&self) -> Option<u64> {
+        self.all.iter().filter_map(|migration| migration.wake_ns).min()
     }
 }
 

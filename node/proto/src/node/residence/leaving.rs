@@ -1,51 +1,53 @@
-//! What a released shard leaves behind, and when its release is reported (C3, C6).
+//! The handover of a released shard: its release is reported only after its messages have drained and a commit wait has passed (C3, C6).
 //!
 //! ```text
-//!   Released --no flush under way--> RouteCommit(v) --RouteFlushed(v)--> everything it sent is handled here or in our channels
-//!            --no message of it in our channels, and every clock past its stamps--> ReportReleased
+//!   Released --no flush under way--> RouteCommit(v) --RouteFlushed(v)--> all that it sent is handled here or in our channels
+//!            --none of it in our channels, and every clock past its timestamps--> ReportReleased
 //! ```
-//! **Order (C3).** An actor of the shard goes on at the next owner as soon as that may begin, and what it sends there takes another way
-//! than what it sent here. So the release is reported only after everything that it sent here has been handled or reported lost:
+//! **Order (C3).** After the report, the shard's actors continue at the next owner, and their new messages take another path. So the
+//! report waits until everything that they sent here has been handled or reported lost:
 //!
-//! * (a) Through the device's rings: its worker has sent everything before `Released`, so before the markers of the commit that
-//!   follows. `RouteFlushed` says that those have arrived, and with them everything before.
-//! * (b) To egress: whoever calls the protocol hands over a `RouteFlushed` only after all egress that was published before it. From
-//!   then on no message of the shard comes into our channels any more, and those which are there are found by their sender.
-//! * (c) From there: a channel gives a message up when it is acknowledged as handled, or reported lost.
+//! * (a) In the device's rings: the worker sent everything before `Released`, and so before the markers of the following commit.
+//!   `RouteFlushed` says that those markers have arrived, and with them everything earlier.
+//! * (b) In egress: the shell hands over a `RouteFlushed` only after all egress that was published before it. No later message of the
+//!   shard enters our channels, and those already there are found by their sender.
+//! * (c) In our channels: a channel drops a message when it is acknowledged as handled, or reported lost.
 //!
-//! **Bounds (C9).** (c) waits for receivers. Shards that move at the same time and send to each other would wait for each other's new
-//! owners for ever, and a link may be down for long. So after [`CLOSED_MS_MAX`] at a shard which nobody runs, and after
-//! [`OPEN_MS_MAX`] anywhere, what the released shard sent there is reported lost (`shard_restarted`) with all that may have been handled
-//! of its channel. What it sent to itself could only be taken by its successor, which waits for the report: it is reported lost at once.
-//! Like every message that may have been handled when its channel broke, one that is reported lost after [`OPEN_MS_MAX`] may have been
-//! accepted by a receiver that is that far behind, and be handled after what the successor sends.
+//! **Bounds (C9).** Step (c) waits for receivers. Shards that move at the same time and send to each other would deadlock, each waiting
+//! for the other's new owner, and a link may be down for long. So the wait ends after [`CLOSED_MS_MAX`] if no node runs the receiver, and
+//! after [`OPEN_MS_MAX`] in any case. The shard's messages are then reported lost (`shard_restarted`), with every message of that channel
+//! that may have been handled. Its messages to itself are reported lost at once: only its successor could take them, and that waits for
+//! the report. As with any broken channel, a receiver that is more than [`OPEN_MS_MAX`] behind may have accepted a message that was
+//! reported lost, and may handle it after the successor's messages.
 //!
-//! **Time (C6).** Actors of the shard may have stamps ahead of this node's clock, and the next owner's clock may be behind it. So the
-//! report also waits until every clock that nobody quarantines is past every stamp given here ([`HANDOVER_NS`]): the successor's stamps
-//! are above its predecessor's. A lost node needs no such wait, its lease's margin is longer; one that leaves waits as long itself.
+//! **Time (C6).** The shard's actors may have timestamps ahead of this node's clock, and the next owner's clock may be behind it. So the
+//! report also waits until every clock that is not quarantined has passed every timestamp given here ([`HANDOVER_NS`]). The successor's
+//! timestamps are then above its predecessor's. A lost node needs no such wait, because the margin of its lease is longer, and a node
+//! that leaves waits as long itself.
 //!
-//! A set that is being deleted has no successors: its shards are reported at once. So are shards that the view asks back before this
-//! node has heard that they were given to it. Replies to clients are not waited for: an ask has one reply, whoever sends it (C4).
+//! Two kinds of shard are reported at once: those of a set that is being deleted, which have no successor, and those that the view takes
+//! back before this node has seen them assigned. Replies to clients are not awaited: an ask has one reply, whoever sends it (C4).
 
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{DeviceIndex, Envelope, Epoch, LostReason, SetId, ShardId};
+use ringfleet_abi::{DeviceIndex, Envelope, Epoch, LostReason, ShardId};
 
-use super::deliver::shard_of;
-use super::lost::LOST_MS_MAX;
-use super::residence::Resident;
-use super::{NodeProto, SetEntry};
+use super::{Member, Residence, Resident, SetEntry};
 use crate::action::Action;
 use crate::control::limits::HANDOVER_MS;
 use crate::limits::UNDELIVERABLE_AFTER_MS;
-use crate::now::NS_PER_MS;
-use crate::outbound::Mark;
+use crate::node::effects::Effects;
+use crate::node::lease::Lease;
+use crate::now::{NS_PER_MS, Now};
+use crate::outbound::{Mark, Outbound};
 
 /// [`HANDOVER_MS`] in nanoseconds.
-pub(super) const HANDOVER_NS: u64 = HANDOVER_MS * NS_PER_MS;
+pub(in crate::node) const HANDOVER_NS: u64 = HANDOVER_MS * NS_PER_MS;
 /// How long a release waits for a shard that nobody runs to take its messages.
-pub(super) const CLOSED_MS_MAX: u64 = 5_000;
+pub(in crate::node) const CLOSED_MS_MAX: u64 = 5_000;
 /// How long a release waits for its messages to be handled.
-pub(super) const OPEN_MS_MAX: u64 = UNDELIVERABLE_AFTER_MS;
+pub(in crate::node) const OPEN_MS_MAX: u64 = UNDELIVERABLE_AFTER_MS;
+/// How long the report of a lost device waits for its messages to be handled.
+pub(in crate::node) const LOST_MS_MAX: u64 = 1_000;
 
 /// A shard that is gone from its device and whose release has not been reported.
 #[derive(Debug)]
@@ -56,7 +58,7 @@ pub(super) struct Leaving {
     member: usize,
     released_ns: u64,
     phase: Phase,
-    /// Its device was lost: `lost` says when that is reported, and its own release never is.
+    /// Its device was lost: `node::lost` says when that is reported, and its own release never is.
     lost: bool,
 }
 
@@ -70,25 +72,30 @@ enum Phase {
     Sending(Vec<Mark>),
 }
 
-impl NodeProto {
+impl Residence {
     /// A shard is gone from its device, and the coordinator waits for word of it.
-    pub(super) fn leave(&mut self, &Resident { device, member, shard, epoch, .. }: &Resident) {
+    pub(super) fn leave(
+        &mut self,
+        &Resident { device, member, shard, epoch, .. }: &Resident,
+        now: Now,
+        effects: &mut Effects,
+    ) {
         // At most one entry per shard: an earlier one was for a residence that nobody asks for any more.
         self.leaving.retain(|leaving| leaving.shard != shard);
         if is_deleting(&self.sets, shard) {
-            self.actions.push_back(Action::ReportReleased { shard, epoch });
+            effects.push(Action::ReportReleased { shard, epoch });
             return;
         }
-        let released_ns = self.now.mono_ns;
+        let released_ns = now.mono_ns;
         self.leaving.push(Leaving { shard, epoch, device, member, released_ns, phase: Phase::Waiting, lost: false });
         self.flush_leaving(device);
     }
 
     /// These shards, and those that have just been released there, are gone with their member. Nothing more of it comes into our channels.
-    pub(super) fn leave_with(&mut self, member: usize, shards: &[(ShardId, Epoch)]) {
+    pub fn leave_with(&mut self, member: usize, shards: &[(ShardId, Epoch)], now: Now, outbound: &Outbound) {
         let device = self.members[member].device;
         self.leaving.retain(|leaving| shards.iter().all(|(shard, _)| *shard != leaving.shard));
-        let released_ns = self.now.mono_ns;
+        let released_ns = now.mono_ns;
         // Those that had been released before wait as long as the others now.
         for leaving in self.leaving.iter_mut().filter(|leaving| leaving.member == member && !leaving.lost) {
             (leaving.lost, leaving.released_ns) = (true, released_ns);
@@ -96,7 +103,7 @@ impl NodeProto {
         let gone =
             |&(shard, epoch)| Leaving { shard, epoch, device, member, released_ns, phase: Phase::Waiting, lost: true };
         self.leaving.extend(shards.iter().map(gone));
-        self.mark_leaving(|leaving| leaving.member == member);
+        self.mark_leaving(|leaving| leaving.member == member, outbound);
     }
 
     /// Whether something that a lost member has sent is still under way.
@@ -105,9 +112,9 @@ impl NodeProto {
     }
 
     /// The view asks for a shard back that does not live here.
-    pub(super) fn leave_unheard(&mut self, shard: ShardId, epoch: Epoch) {
+    pub(super) fn leave_unheard(&mut self, shard: ShardId, epoch: Epoch, effects: &mut Effects) {
         if !self.leaving.iter().any(|leaving| leaving.shard == shard) {
-            self.actions.push_back(Action::ReportReleased { shard, epoch });
+            effects.push(Action::ReportReleased { shard, epoch });
         }
     }
 
@@ -131,17 +138,16 @@ impl NodeProto {
     }
 
     /// What was sent under routes before `flushed` has been consumed, and its egress handed over.
-    pub(super) fn leaving_flushed(&mut self, device: DeviceIndex, flushed: u64) {
+    pub(super) fn leaving_flushed(&mut self, device: DeviceIndex, flushed: u64, outbound: &Outbound) {
         let sent = |leaving: &Leaving| {
             leaving.device == device && matches!(leaving.phase, Phase::Flushing(version) if version <= flushed)
         };
-        self.mark_leaving(sent);
+        self.mark_leaving(sent, outbound);
         self.flush_leaving(device);
-        self.report_left();
     }
 
     /// Looks up in the channels what those shards have sent that `which` selects.
-    fn mark_leaving(&mut self, which: impl Fn(&Leaving) -> bool) {
+    fn mark_leaving(&mut self, which: impl Fn(&Leaving) -> bool, outbound: &Outbound) {
         let mut shards: Vec<ShardId> =
             self.leaving.iter().filter(|leaving| which(leaving)).map(|leaving| leaving.shard).collect();
         if shards.is_empty() {
@@ -149,9 +155,9 @@ impl NodeProto {
         }
         shards.sort_unstable();
         let mut marks = vec![Vec::new(); shards.len()];
-        self.outbound.last_of_each(
+        outbound.last_of_each(
             shards.len(),
-            |envelope| shards.binary_search(&sender(&self.sets, envelope)?).ok(),
+            |envelope| shards.binary_search(&self.sender(envelope)?).ok(),
             |at, mark| marks[at].push(mark),
         );
         for leaving in self.leaving.iter_mut().filter(|leaving| which(leaving)) {
@@ -161,24 +167,24 @@ impl NodeProto {
         }
     }
 
-    /// Reports what has nothing under way any more. Called whenever messages were acknowledged, or lost, or time has passed.
-    pub(super) fn report_left(&mut self) {
-        self.report_shards();
-        self.report_devices();
+    /// Reports the releases and losses of which nothing is in flight any more. Call it whenever messages were acknowledged or lost, a
+    /// flush has ended, or time has passed.
+    pub fn report_left(&mut self, now: Now, lease: &Lease, outbound: &mut Outbound, effects: &mut Effects) {
+        self.report_shards(now.mono_ns, lease, outbound, effects);
+        self.report_devices(now, effects);
     }
 
-    fn report_shards(&mut self) {
+    fn report_shards(&mut self, now_ns: u64, lease: &Lease, outbound: &mut Outbound, effects: &mut Effects) {
         if self.leaving.is_empty() {
             return;
         }
-        let now_ns = self.now.mono_ns;
-        self.look_at_marks();
-        if self.give_up_left(now_ns) {
+        self.look_at_marks(outbound);
+        if self.give_up_left(now_ns, lease, outbound) {
             // Marks of others in the same channels.
-            self.look_at_marks();
+            self.look_at_marks(outbound);
         }
         let quiet_ns = self.quiet_ns;
-        let Self { actions, sets, .. } = self;
+        let sets = &self.sets;
         self.leaving.retain(|leaving| {
             let sent = matches!(&leaving.phase, Phase::Sending(marks) if marks.is_empty());
             let (mut sent, mut past) = (sent, quiet_ns.max(leaving.released_ns + HANDOVER_NS) <= now_ns);
@@ -186,15 +192,14 @@ impl NodeProto {
             sent |= is_on(Mutant::ReleaseEarly);
             let done = sent && (past || leaving.lost) || is_deleting(sets, leaving.shard);
             if done && !leaving.lost {
-                actions.push_back(Action::ReportReleased { shard: leaving.shard, epoch: leaving.epoch });
+                effects.push(Action::ReportReleased { shard: leaving.shard, epoch: leaving.epoch });
             }
             !done
         });
     }
 
     /// Forgets the marks of what does not wait any more.
-    fn look_at_marks(&mut self) {
-        let outbound = &self.outbound;
+    fn look_at_marks(&mut self, outbound: &Outbound) {
         let mut renumbered = false;
         for leaving in &mut self.leaving {
             if let Phase::Sending(marks) = &mut leaving.phase {
@@ -204,16 +209,16 @@ impl NodeProto {
             }
         }
         if renumbered {
-            self.mark_leaving(|leaving| matches!(leaving.phase, Phase::Sending(_)));
+            self.mark_leaving(|leaving| matches!(leaving.phase, Phase::Sending(_)), outbound);
         }
     }
 
     /// Reports lost what has waited for too long, or for itself (C9). Says whether there was any.
-    fn give_up_left(&mut self, now_ns: u64) -> bool {
-        let Self { leaving, outbound, sets, members, placement, config, .. } = self;
+    fn give_up_left(&mut self, now_ns: u64, lease: &Lease, outbound: &mut Outbound) -> bool {
+        let Self { leaving, members, placement, incarnation, .. } = self;
         let nobody_runs = |shard| {
-            let placed = placement.of(shard).filter(|placed| placed.incarnation == config.incarnation.0);
-            placed.is_some_and(|placed| placed.is_on_lost(members))
+            let placed = placement.of(shard).filter(|placed| placed.incarnation == *incarnation);
+            placed.is_some_and(|placed| members.get(placed.member).is_some_and(Member::is_stale))
         };
         // By channel and sender, so that each channel breaks once.
         let mut losing: Vec<(Mark, ShardId)> = Vec::new();
@@ -238,17 +243,17 @@ impl NodeProto {
         losing.sort_unstable_by_key(|(mark, shard)| (mark.shard(), *shard));
         for channel in losing.chunk_by(|(one, _), (next, _)| one.shard() == next.shard()) {
             let is_lost = |shard| channel.binary_search_by_key(&shard, |(_, shard)| *shard).is_ok();
-            let of_it = |envelope: &Envelope| sender(sets, envelope).is_some_and(is_lost);
+            let of_it = |envelope: &Envelope| self.sender(envelope).is_some_and(is_lost);
             outbound.lose(&channel[0].0, LostReason::ShardRestarted, of_it);
         }
         if too_late {
-            self.quiet_ns = self.quiet_ns.max(self.lease_end_ns + HANDOVER_NS);
+            self.quiet_ns = self.quiet_ns.max(lease.end_ns() + HANDOVER_NS);
         }
         !losing.is_empty()
     }
 
-    /// When [`NodeProto::report_left`] has something to do by the clock alone.
-    pub(super) fn left_due_ns(&self) -> Option<u64> {
+    /// When [`Residence::report_left`] has something to do by the clock alone.
+    pub fn left_due_ns(&self, now: Now) -> Option<u64> {
         let due = |leaving: &Leaving| {
             let Phase::Sending(marks) = &leaving.phase else { return None };
             let after_ms = |ms: u64| leaving.released_ns + ms * NS_PER_MS;
@@ -256,7 +261,7 @@ impl NodeProto {
                 after_ms(LOST_MS_MAX)
             } else if marks.is_empty() {
                 self.quiet_ns.max(leaving.released_ns + HANDOVER_NS)
-            } else if self.now.mono_ns < after_ms(CLOSED_MS_MAX) {
+            } else if now.mono_ns < after_ms(CLOSED_MS_MAX) {
                 after_ms(CLOSED_MS_MAX)
             } else {
                 // A channel that is open now may be closed by a view, which comes through here anyway.
@@ -269,10 +274,4 @@ impl NodeProto {
 
 fn is_deleting(sets: &[Option<SetEntry>], shard: ShardId) -> bool {
     sets.get(usize::from(shard.set.0)).copied().flatten().is_none_or(|set| set.deleting)
-}
-
-/// The shard whose actor has sent this.
-pub(super) fn sender(sets: &[Option<SetEntry>], envelope: &Envelope) -> Option<ShardId> {
-    let entry = sets.get(usize::from(envelope.from_set)).copied().flatten()?;
-    shard_of(SetId(envelope.from_set), entry.keys, entry.shards, envelope.from_key)
 }

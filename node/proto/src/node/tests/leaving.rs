@@ -8,7 +8,7 @@ use super::net::{Faults, Net, SHARDS, Shape, shard_of};
 use crate::action::Action;
 use crate::control::NodeView;
 use crate::control::view::{SetState, ShardState};
-use crate::node::leaving::{CLOSED_MS_MAX, HANDOVER_NS, OPEN_MS_MAX};
+use crate::node::residence::{CLOSED_MS_MAX, HANDOVER_NS, OPEN_MS_MAX};
 use crate::node::{DeviceConfig, NodeConfig, NodeProto};
 use crate::now::{NS_PER_MS, Now};
 use crate::peer::{Lane, LinkId, PeerIdentity, Source};

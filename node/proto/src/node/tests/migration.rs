@@ -213,7 +213,7 @@ fn a_source_that_cannot_reach_its_target_gives_up_and_resumes() {
     net.settle();
     let (shard, source) = (net.view.shards[0].shard_id(), net.view.shards[0].node as usize - 1);
     net.migrate(0, (source + 1) % 3);
-    while !net.nodes[source].proto.is_migrating(shard) {
+    while !net.nodes[source].proto.migrations.controls(shard) {
         net.step();
     }
     for _ in 0..(MIGRATION_STALL_MS + 100) * NS_PER_MS / STEP_NS {

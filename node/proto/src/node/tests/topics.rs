@@ -279,7 +279,7 @@ fn a_slow_subscriber_gets_the_gap_or_the_backpressure_that_it_chose() {
 #[test]
 fn a_subscriber_that_has_gone_holds_nobody_back_for_long() {
     let mut net = stalled(false, 12_000);
-    let link = net.nodes[0].proto.clients[&1];
+    let link = net.nodes[0].proto.links.to_client(SessionId(1)).expect("connected");
     let now = net.now();
     net.nodes[0].proto.link_down(now, link);
     for (seconds, waits) in [(9, true), (11, false)] {

@@ -1,0 +1,238 @@
+//! Dispatch from the node to migration, durability, topics, scans and flow control.
+//!
+//! Each of these owns its state and never sees [`NodeProto`]. A `with_*` method lends it a context of the parts that it needs, as
+//! openraft's engine does for its handlers. A step that concerns several parts is sequenced here.
+
+use ringfleet_abi::{DeviceIndex, SessionId, ShardId};
+
+use super::durability::{self, Durable};
+use super::migration::{self, Migrations};
+use super::replies::Replier;
+use super::scans::{self, Scans};
+use super::{FlowReport, NodeProto, ShardImage, ShardRows, TopicStats, flow};
+use crate::control::NodeView;
+use crate::control::durability::StreamRef;
+use crate::durable::{GroupStats, Job, StoredShard};
+use crate::now::Now;
+use crate::peer::LinkId;
+use crate::wire::streams::{Refusal, Request};
+
+impl NodeProto {
+    // ---- migration ----
+
+    pub(super) fn with_migrations<T>(
+        &mut self,
+        call: impl FnOnce(&mut Migrations, &mut migration::Context<'_>) -> T,
+    ) -> T {
+        let Self { now, links, durable, residence, inbound, outbound, ledger, dead_letters, effects, .. } = self;
+        let mut cx = migration::Context {
+            now: *now,
+            links,
+            durable,
+            residence,
+            inbound,
+            outbound,
+            ledger,
+            dead_letters,
+            effects,
+        };
+        call(&mut self.migrations, &mut cx)
+    }
+
+    /// A device answered [`ringfleet_abi::Control::Capture`] with this image.
+    #[doc(hidden)]
+    pub fn handle_captured(&mut self, device: DeviceIndex, shard: ShardId, image: ShardImage) {
+        if let Some(image) = self.with_durable(|durable, cx| durable.handle_captured(device, shard, image, cx)) {
+            self.with_migrations(|migrations, cx| migrations.handle_captured(device, shard, image, cx));
+        }
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn advance_migrations(&mut self) -> bool {
+        if self.migrations.is_empty() {
+            return false;
+        }
+        let Some(finished) = self.with_migrations(Migrations::advance) else { return !self.effects.is_empty() };
+        finished.into_iter().for_each(|shard| self.reconcile(shard));
+        self.residence.remove_sets(&mut self.effects);
+        self.residence.commit_routes(&mut self.effects);
+        self.settle_routes();
+        self.report_left();
+        self.residence.report_applied(&mut self.effects);
+        true
+    }
+
+    // ---- durability ----
+
+    #[inline]
+    pub(super) fn with_durable<T>(&mut self, call: impl FnOnce(&mut Durable, &mut durability::Context<'_>) -> T) -> T {
+        let Self { now, flow, migrations, residence, inbound, outbound, ledger, effects, .. } = self;
+        let mut cx = durability::Context {
+            now: *now,
+            pending_worker_max: self.config.pending_worker_max,
+            flow,
+            migrations,
+            residence,
+            inbound,
+            outbound,
+            replier: Replier::new(*now, &self.lease, &mut self.replies, &mut self.links, &mut self.traffic),
+            ledger,
+            effects,
+        };
+        call(&mut self.durable, &mut cx)
+    }
+
+    pub(super) fn see_groups(&mut self, now: Now, view: &NodeView) {
+        if !self.durable.ignores(view) {
+            self.now = now;
+            self.with_durable(|durable, cx| durable.handle_view(view, cx));
+        }
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn advance_groups(&mut self) -> bool {
+        if !self.durable.begin_round() {
+            return false;
+        }
+        self.with_durable(Durable::report_lost_messages);
+        let unwanted = self.durable.unwanted(&self.residence);
+        for &shard in &unwanted {
+            self.with_durable(|durable, cx| durable.give_up(shard, cx));
+            self.reconcile(shard);
+        }
+        let advanced = self.with_durable(Durable::advance);
+        let progress = advanced.has_new_phase || !unwanted.is_empty();
+        if progress {
+            self.with_durable(Durable::freeze_channels);
+            self.residence.remove_sets(&mut self.effects);
+            self.settle_routes();
+            self.report_left();
+        }
+        self.residence.commit_routes(&mut self.effects);
+        self.residence.report_applied(&mut self.effects);
+        progress || advanced.has_answers || !self.effects.is_empty()
+    }
+
+    /// The next thing to do with the store or to tell the coordinator about a group. Poll it after [`NodeProto::poll_action`].
+    #[doc(hidden)]
+    pub fn poll_job(&mut self) -> Option<Job> {
+        self.durable.poll_job()
+    }
+
+    /// The store has answered a [`Job::Append`]: the segment is durable, or the stream `is_sealed`.
+    #[doc(hidden)]
+    pub fn handle_appended(&mut self, stream: &StreamRef, is_sealed: bool) {
+        self.with_durable(|durable, cx| durable.handle_appended(stream, is_sealed, cx));
+    }
+
+    /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
+    #[doc(hidden)]
+    pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>) {
+        self.durable.handle_loaded(prefix, id, shards);
+    }
+
+    /// Gives the state's size for each type of [`super::NodeConfig::types`] whose handlers never set a timer. By default every type may.
+    #[doc(hidden)]
+    pub fn set_timerless_types(&mut self, state_bytes: Vec<Option<usize>>) {
+        self.durable.set_timerless_types(state_bytes);
+    }
+
+    /// The state of each group, by name.
+    #[doc(hidden)]
+    pub fn group_stats(&self) -> impl Iterator<Item = (&str, GroupStats)> {
+        self.durable.group_stats()
+    }
+
+    // ---- topics and scans ----
+
+    pub(super) fn with_scans<T>(&mut self, call: impl FnOnce(&mut Scans, &mut scans::Context<'_>) -> T) -> T {
+        let Self { now, residence, effects, .. } = self;
+        call(&mut self.scans, &mut scans::Context { now: *now, residence, effects })
+    }
+
+    /// Requests are keyed by the link's own session, so no client can touch another's (C11).
+    pub(super) fn handle_request(&mut self, link: LinkId, session: SessionId, request: Request) {
+        match request {
+            Request::Subscribe { id, topic, skip, from, consumed } => {
+                if !self.topics.subscribe((session, id), link, topic, skip, from.map(|from| (from, consumed))) {
+                    self.effects.refuse_request(link, id, Refusal::TooMany);
+                }
+            }
+            Request::Scan { id, shard, from_key, failed_only } => {
+                if !self.scans.start(link, id, shard, from_key, failed_only) {
+                    self.effects.refuse_request(link, id, Refusal::Retry);
+                }
+            }
+            Request::Consumed { id, count, idle_view } => {
+                if !self.topics.consumed((session, id), count, idle_view) {
+                    self.scans.consumed(self.now.mono_ns, link, id, count);
+                }
+            }
+            Request::Cancel { id } => {
+                self.topics.cancel((session, id));
+                self.scans.cancel(link, id);
+            }
+        }
+    }
+
+    /// Returns whether there may be new actions.
+    pub(super) fn advance_topics(&mut self) -> bool {
+        let was_congested = !self.topics.congested().is_empty();
+        let has_run = self.topics.advance(self.now.mono_ns, self.flow.budget(), &mut self.effects);
+        if was_congested == self.topics.congested().is_empty() {
+            self.flow.mark_stale();
+        }
+        has_run
+    }
+
+    /// Whether this node has no shards, and a connected subscriber has yet to confirm that it has everything.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unconfirmed_publishes(&self) -> bool {
+        self.topics.has_unconfirmed_publishes()
+    }
+
+    /// What topics have counted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn topic_stats(&self) -> TopicStats {
+        self.topics.stats()
+    }
+
+    /// Whether the device's next image of this shard, or its failure to make one, is for [`NodeProto::handle_snapshot`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_exporting(&self, shard: ShardId) -> bool {
+        self.scans.is_exporting(shard, &self.residence)
+    }
+
+    /// A device answered [`ringfleet_abi::Control::Snapshot`]. Without rows the client is told to retry.
+    #[doc(hidden)]
+    pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>) {
+        self.with_scans(|scans, cx| scans.handle_snapshot(shard, rows, cx));
+    }
+
+    // ---- flow control ----
+
+    /// Evaluates the memory budget, unless the lease is over.
+    pub(super) fn regulate(&mut self) {
+        if self.is_fenced(self.now) {
+            return;
+        }
+        let Self { now, residence, links, outbound, ledger, dead_letters, effects, .. } = self;
+        let congested = self.topics.congested();
+        let mut cx = flow::Context { now: *now, residence, links, congested, outbound, ledger, dead_letters, effects };
+        self.flow.regulate(&mut cx);
+    }
+
+    /// Sets the memory budget that devices and channels share for queued messages and timers (C9).
+    pub fn set_queue_memory(&mut self, bytes: u64) {
+        self.flow.set_budget(bytes);
+    }
+
+    /// The state of flow control, with the dead letters since the last call.
+    #[doc(hidden)]
+    pub fn take_flow_report(&mut self) -> FlowReport {
+        self.flow.report(self.dead_letters.take())
+    }
+}

@@ -1,0 +1,105 @@
+//! Batching of replies into one frame per client link, and each session's count of failed tells (C4).
+
+use std::collections::BTreeMap;
+
+use ringfleet_abi::{Envelope, SessionId};
+
+use super::effects::Effects;
+use super::lease::Lease;
+use super::links::Links;
+use crate::action::Action;
+use crate::limits::FRAME_REPLIES_MAX;
+use crate::now::Now;
+use crate::peer::{Lane, LinkId};
+use crate::telemetry::TrafficMeter;
+use crate::wire::RepliesWriter;
+use crate::wire::failed_tells::FailedTells;
+
+/// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
+const FAILING_SESSIONS_MAX: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub(super) struct Replies {
+    /// Links on which a frame of replies was begun.
+    replying: Vec<LinkId>,
+    /// By session, for its next connection.
+    failed_tells: BTreeMap<SessionId, FailedTells>,
+}
+
+impl Replies {
+    pub fn failed_tells(&self, session: SessionId) -> Option<FailedTells> {
+        self.failed_tells.get(&session).copied()
+    }
+
+    /// The next begun frame of replies.
+    pub fn poll(&mut self, links: &mut Links) -> Option<Action> {
+        while let Some(id) = self.replying.pop() {
+            let Some(link) = links.get_mut(id) else { continue };
+            if !link.replies.is_empty() {
+                let frame = std::mem::take(&mut link.replies);
+                return Some(Action::Send { link: id, lane: Lane::Answers, frame });
+            }
+        }
+        None
+    }
+}
+
+/// The parts of a node that sending a reply needs.
+pub(super) struct Replier<'a> {
+    now_ns: u64,
+    lease_end_ms: u64,
+    replies: &'a mut Replies,
+    links: &'a mut Links,
+    traffic: &'a mut TrafficMeter,
+}
+
+impl<'a> Replier<'a> {
+    #[inline]
+    pub fn new(
+        now: Now,
+        lease: &Lease,
+        replies: &'a mut Replies,
+        links: &'a mut Links,
+        traffic: &'a mut TrafficMeter,
+    ) -> Self {
+        Self { now_ns: now.mono_ns, lease_end_ms: lease.end_wall_ms(), replies, links, traffic }
+    }
+
+    /// The connected sessions, in ascending order.
+    pub fn sessions(&self) -> Vec<SessionId> {
+        self.links.sessions()
+    }
+
+    /// Hands an envelope to the link of the session that it is for. False if there is none.
+    pub fn reply(&mut self, envelope: &Envelope, effects: &mut Effects) -> bool {
+        let Some((session, _)) = envelope.to().as_client() else { return false };
+        if let Some(failed) = FailedTells::of_nack(envelope) {
+            self.replies.failed_tells.entry(session).or_default().add(&failed);
+            if self.replies.failed_tells.len() > FAILING_SESSIONS_MAX {
+                self.replies.failed_tells.pop_first();
+            }
+        }
+        self.traffic.replied(self.now_ns, envelope.to_key);
+        self.append(session, std::slice::from_ref(envelope), effects)
+    }
+
+    /// Appends to the session's begun frame, and sends each frame that is full. False if the session has no link.
+    pub fn append(&mut self, session: SessionId, mut replies: &[Envelope], effects: &mut Effects) -> bool {
+        let Some(id) = self.links.to_client(session) else { return false };
+        let Some(link) = self.links.get_mut(id) else { return false };
+        while !replies.is_empty() {
+            if link.replies.is_empty() {
+                link.replies = effects.spare_frame();
+                RepliesWriter::new(&mut link.replies, session, self.lease_end_ms);
+                self.replies.replying.push(id);
+            }
+            let mut writer = RepliesWriter::resume(&mut link.replies);
+            let (fitting, rest) = replies.split_at(replies.len().min(FRAME_REPLIES_MAX - writer.len()));
+            if writer.envelopes(fitting) == FRAME_REPLIES_MAX {
+                effects.answer(id, std::mem::take(&mut link.replies));
+            }
+            replies = rest;
+        }
+        true
+    }
+}

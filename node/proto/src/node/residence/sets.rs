@@ -1,0 +1,173 @@
+//! The node's copy of the view's sets and placement, and which sets each device knows (C1).
+
+use ringfleet_abi::{Control, DeviceIndex, Envelope, KeySpace, RouteTarget, SetId, ShardId};
+
+use super::{Placed, Residence};
+use crate::action::Action;
+use crate::control::NodeView;
+use crate::control::view::{FailureView, SetState, SetView};
+use crate::node::effects::Effects;
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct SetEntry {
+    tag: u32,
+    pub type_index: Option<u16>,
+    pub keys: KeySpace,
+    pub shards: u16,
+    /// The failure policy that devices were last given.
+    failures: FailureView,
+    /// Whether it is being deleted: its shards will live nowhere.
+    pub(super) deleting: bool,
+}
+
+impl Residence {
+    #[inline]
+    pub fn view_index(&self) -> u64 {
+        self.view_index
+    }
+
+    pub fn applied_index(&self) -> u64 {
+        self.applied_index
+    }
+
+    pub fn set_view_index(&mut self, index: u64) {
+        self.view_index = index;
+    }
+
+    #[inline]
+    pub fn set(&self, set: SetId) -> Option<SetEntry> {
+        self.sets.get(usize::from(set.0)).copied().flatten()
+    }
+
+    #[inline]
+    pub fn placed(&self, shard: ShardId) -> Option<Placed> {
+        self.placement.of(shard).copied()
+    }
+
+    /// The shard whose actor sent this.
+    pub fn sender(&self, envelope: &Envelope) -> Option<ShardId> {
+        let entry = self.set(SetId(envelope.from_set))?;
+        shard_of(SetId(envelope.from_set), entry.keys, entry.shards, envelope.from_key)
+    }
+
+    /// Copies a view's sets and placement. No shard moves until it is reconciled.
+    pub fn adopt(&mut self, view: &NodeView, effects: &mut Effects) {
+        self.see_devices(view);
+        self.placement = Default::default();
+        for set in &view.sets {
+            self.placement.add_set(set.set_id(), set.shards, Placed::default());
+            self.add_set(set, effects);
+        }
+        for shard in &view.shards {
+            if let Some(placed) = self.placement.of_mut(shard.shard_id()) {
+                *placed = Placed::of(shard);
+            }
+        }
+    }
+
+    fn add_set(&mut self, set: &SetView, effects: &mut Effects) {
+        let id = set.set_id();
+        let at = id.0 as usize;
+        if self.sets.len() <= at {
+            self.sets.resize(at + 1, None);
+        }
+        let deleting = set.state == SetState::Deleting;
+        if let Some(known) = &mut self.sets[at] {
+            known.deleting = deleting;
+            // Said again, it changes the policy of a set that devices know.
+            if known.failures != set.failures {
+                known.failures = set.failures;
+                let knows = |device: &DeviceIndex| self.devices[usize::from(device.0)].knows(id);
+                let devices: Vec<_> = (0..self.devices.len() as u16).map(DeviceIndex).filter(knows).collect();
+                devices.into_iter().for_each(|device| self.tell_set(device, id, effects));
+            }
+            return;
+        }
+        let type_index = self.types.iter().position(|name| *name == set.actor_type);
+        self.sets[at] = Some(SetEntry {
+            tag: set.tag,
+            type_index: type_index.and_then(|index| u16::try_from(index).ok()),
+            keys: set.keys.into(),
+            shards: set.shards,
+            failures: set.failures,
+            deleting,
+        });
+        self.resident_of.add_set(id, set.shards, 0);
+    }
+
+    /// Tells devices of the sets that they do not know and can know. Ids grow, so what a device knows is never in the way of an older set.
+    pub fn tell_sets(&mut self, effects: &mut Effects) {
+        for at in 0..self.devices.len() {
+            let sets = (0..).zip(&self.sets).filter_map(|(id, set)| Some((SetId(id), set.as_ref()?.shards)));
+            let port = &self.devices[at];
+            let oldest = sets.take(port.config.sets_max);
+            let new: Vec<_> = oldest.filter(|(id, _)| port.here && !port.knows(*id)).collect();
+            for (id, shards) in new {
+                let port = &mut self.devices[at];
+                port.routes.add_set(id, shards, RouteTarget::None);
+                port.new_sets.push(id);
+                self.tell_set(DeviceIndex(at as u16), id, effects);
+            }
+        }
+    }
+
+    fn tell_set(&mut self, device: DeviceIndex, id: SetId, effects: &mut Effects) {
+        let Some(set) = self.set(id) else { return };
+        let control = Control::AddSet {
+            set: id,
+            tag: set.tag,
+            type_index: set.type_index,
+            keys: set.keys,
+            shards: set.shards,
+            actors_per_shard: self.actors_per_shard,
+            restart: set.failures.mode(),
+        };
+        self.submit(device, control, effects);
+    }
+
+    /// Forgets sets that the view does not have and that have no shard here any more. Others may take their places.
+    pub fn remove_sets(&mut self, effects: &mut Effects) {
+        let mut is_any_gone = false;
+        for at in 1..self.sets.len() {
+            let set = SetId(at as u16);
+            let Some(entry) = self.sets[at] else { continue };
+            let shard = |index| ShardId::new(set, ringfleet_abi::ShardIndex(index));
+            let is_in_view = self.placement.of(shard(0)).is_some();
+            let is_here = |index| self.resident_of.of(shard(index)).is_some_and(|slot| *slot != 0);
+            if is_in_view || (0..entry.shards).any(is_here) {
+                continue;
+            }
+            is_any_gone = true;
+            self.sets[at] = None;
+            self.resident_of.remove_set(set);
+            self.device_epochs.retain(|shard, _| shard.set != set);
+            for device in 0..self.devices.len() as u16 {
+                self.end_holds(DeviceIndex(device), effects);
+                self.devices[usize::from(device)].routes.remove_set(set);
+                self.devices[usize::from(device)].new_sets.retain(|new| *new != set);
+                self.submit(DeviceIndex(device), Control::RemoveSet { set }, effects);
+            }
+        }
+        if is_any_gone {
+            self.tell_sets(effects);
+        }
+    }
+
+    /// Says that the view is in effect, once nothing is being assigned, every route has been told, and no shard is to live on a device
+    /// that was lost.
+    pub fn report_applied(&mut self, effects: &mut Effects) {
+        let told = self.devices.iter().all(|device| {
+            device.assigning == 0 && device.opening == 0 && !device.routes_changed && device.new_sets.is_empty()
+        });
+        if told && self.view_index > self.applied_index && !self.is_stranded() {
+            self.applied_index = self.view_index;
+            effects.push(Action::ReportApplied { index: self.applied_index });
+        }
+    }
+}
+
+/// The shard of a key, if the set has it.
+#[inline]
+pub(in crate::node) fn shard_of(set: SetId, keys: KeySpace, shards: u16, key: u64) -> Option<ShardId> {
+    keys.shard_of(shards, key).map(|index| ShardId::new(set, index))
+}
