@@ -1,1 +1,105 @@
-//! The control schema: what coordinators, nodes and clients say to each other.
+//! The control schema: the requests and replies that nodes, clients and the command line exchange with coordinators (C1, C2, C11).
+//! Internal to Ringfleet.
+//!
+//! Each request gets one reply, on the ALPN `ringfleet-control`. Any reply may be a [`Failure`], whose variant says whether the request
+//! may have been executed, and where to retry it (C4):
+//!
+//! ```text
+//!   request --> NotLeader{hint}  not executed; follow the hint or ask another coordinator
+//!           --> Refused{code}    not executed; final
+//!           --> Unavailable      not executed; no quorum before the deadline
+//!           --> Unknown          no answer before the deadline; retry with the same operation id
+//!           --> the answer
+//! ```
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`codec`] | The header of every message: magic, version, kind and length |
+//! | [`node`] | A node's requests: join, renew, watch, report |
+//! | [`clock`] | Clock offset measurement (C6) |
+//! | [`admin`] | Requests of operators, viewers and clients |
+//! | [`view`] | Placement as nodes and clients see it |
+//! | [`change`] | The delta between two views |
+//! | [`report`] | A node's description of its devices and actor types |
+//! | [`document`] | The actor-set document |
+//! | [`placement`] | Placement policies and requests to move shards |
+//! | [`migration`] | Phases and reports of live migration |
+//! | [`durability`] | Recovery groups, checkpoints and journal streams |
+//! | [`failure`] | Failures and refusal codes |
+//! | [`access`] | The table of roles and verbs (C11) |
+//! | [`limits`] | Bounds on names and lists (C9) |
+//!
+//! These structs are the wire format, so ids are plain integers. Accessors return the newtypes of `ringfleet-abi`.
+
+#![warn(unreachable_pub)]
+
+/// Declares a type of the schema. `docs/internals/formats.md` says how these types may change.
+macro_rules! wire {
+    ($($item:tt)*) => {
+        #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+        $($item)*
+    };
+}
+
+/// Like `wire!`, for a type that users' programs can reach, mostly through `Client::call`. Its rkyv traits are released API, although no
+/// format uses them.
+macro_rules! exported {
+    ($($item:tt)*) => {
+        wire! {
+            #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+            $($item)*
+        }
+    };
+}
+
+pub mod access;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
+pub mod admin;
+pub mod change;
+pub mod clock;
+pub mod codec;
+mod conditions;
+mod digest;
+#[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
+pub mod document;
+pub mod durability;
+#[doc(hidden)]
+pub mod encoding;
+mod evolution;
+pub mod failure;
+pub mod limits;
+mod manifest;
+pub mod migration;
+pub mod node;
+pub mod placement;
+pub mod report;
+mod shape;
+pub mod view;
+
+pub use access::{Role, Verb, allowed};
+pub use admin::{
+    AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClusterStatus, CoordinatorInfo, NodeInfo, NodeState, SetChange,
+    SetDetail, SetInfo, TypeInfo,
+};
+pub use change::ViewChange;
+pub use clock::{ClockReading, ClockSample};
+pub use codec::{CodecError, ControlMessage, MessageKind, decode, encode, peek_kind};
+pub use conditions::Conditions;
+pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, SetSpec};
+pub use evolution::BuildInfo;
+pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};
+pub use manifest::{Manifest, ManifestSpec, PlacementSpec};
+pub use migration::{DrainStatus, Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
+pub use node::{Joined, Load, NodeAnswer, NodeReply, NodeRequest, Released, RenewGranted, SessionIdentity};
+pub use placement::{
+    Cordon, CordonMode, Destination, DeviceChoice, MigrationInfo, MigrationStats, MoveCause, MoveInfo, NodeProfile,
+    PlacementPolicy, RebalanceMode, SetUsage, Strategy, Usage,
+};
+pub use report::{
+    DeviceKind, DeviceReport, FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TopicReport, TypeReport,
+};
+pub use shape::{Shape, TypedField};
+pub use view::{
+    CoordinatorView, DeviceView, Directory, FailureView, Fence, MemberView, NodeView, SetState, SetView, ShardState,
+    ShardView,
+};
