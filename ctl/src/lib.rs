@@ -20,7 +20,7 @@
 //! | module | what it holds |
 //! |---|---|
 //! | [`args`] | the command line |
-//! | [`cmd`] | the verbs, one per file |
+//! | [`cmd`] | the subcommands |
 //! | [`app`] | what every verb is given; calls to the cluster |
 //! | [`config`] | contexts |
 //! | [`document`] | YAML to actor sets |
@@ -34,31 +34,15 @@
 //!
 //! Data goes to stdout, everything else to stderr. Every verb has a deadline.
 
-pub mod actor_types;
-pub mod app;
+#![warn(unreachable_pub)]
+
 pub mod args;
-pub mod bench;
 pub mod cmd;
-pub mod devices;
-pub mod document;
-mod files;
-mod gpu_probe;
-mod groups;
-mod health;
-mod hex_fields;
-pub mod http;
-pub mod local;
+mod completions;
 mod logging;
 #[cfg(any(test, doctest))]
 mod manual;
-pub mod message;
-pub mod metrics;
-mod node_store;
-pub mod out;
-pub mod proxy;
-pub mod settings;
 mod start;
-mod udp_buffers;
 
 pub use ringfleet_actor as actor;
 pub use ringfleet_actor::{TypeDescriptor, prelude, testing, types};
@@ -66,7 +50,72 @@ pub use ringfleet_actors as actors;
 pub use ringfleet_client as client;
 pub use ringfleet_config::connect::{ConnectOptions, Connection, connect};
 pub use ringfleet_config::{config, error};
-use ringfleet_config::{user_dirs, yaml};
 pub use ringfleet_env::Env;
 pub use ringfleet_link::Identity;
 pub use start::{block_on, run};
+
+// Items are listed by name, so that what becomes `pub` in an internal crate is not exported by accident.
+
+/// Actor types by name: their messages and keys.
+pub mod actor_types {
+    pub use ringfleet_commands::actor_types::{KeyForm, answered, find, handled, key, reported, signature};
+}
+
+/// What every command is given, and calls to the cluster.
+pub mod app {
+    pub use ringfleet_commands::app::{App, Cluster, call_error, unexpected};
+}
+
+/// The rig of `ringfleet bench device`.
+pub mod bench {
+    pub use ringfleet_bench::device::{BenchError, Plan, Rig, Row, run};
+}
+
+/// `--devices`: what a node runs its actors on.
+pub mod devices {
+    pub use ringfleet_commands::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM, devices_of_nodes, usable_gpus};
+}
+
+/// Manifests: YAML to actor sets.
+pub mod document {
+    pub use ringfleet_commands::document::{FILE_BYTES_MAX, Located, parse, read, read_text};
+}
+
+/// One HTTP GET, for `/metrics` and `/readyz`.
+pub mod http {
+    pub use ringfleet_commands::http::{body, get};
+}
+
+/// A cluster of real processes on this machine.
+pub mod local {
+    pub use ringfleet_commands::overwrite::refuse_existing;
+    pub use ringfleet_local::cluster::{Host, Kind, LOG_DEFAULT, LocalCluster, LocalConfig, Process, Signal};
+}
+
+/// Payload bytes to and from JSON.
+pub mod message {
+    pub use ringfleet_commands::message::{MessageError, decode, encode, example, type_name};
+}
+
+/// The text of a `/metrics` page, and the conservation sum (C7).
+pub mod metrics {
+    pub use ringfleet_commands::metrics::{Conservation, Metrics, SETTLED_AFTER, Sample};
+}
+
+/// Output as a table, JSON or YAML.
+pub mod out {
+    pub use ringfleet_commands::out::{Format, Table, print, properties, say, thousands, write_text};
+}
+
+/// A UDP proxy that injects network faults.
+pub mod proxy {
+    pub use ringfleet_local::proxy::{UdpProxy, Weather};
+}
+
+/// Settings of server processes: flags over a file over defaults.
+pub mod settings {
+    pub use ringfleet_commands::settings::{
+        IdentityFiles, IdentityFlags, asked_to_stop, check_dialable, cubin_cache, die_with_parent, load, missing,
+        state_folder,
+    };
+}

@@ -46,7 +46,7 @@ impl Write for Stderr {
 }
 
 /// Installs the logger. Long-running processes log at `info` by default.
-pub fn start(global: &GlobalArgs, long_running: bool) -> CtlResult {
+pub(crate) fn start(global: &GlobalArgs, long_running: bool) -> CtlResult {
     let filter = global.log.as_deref().unwrap_or(if long_running { LOG_DEFAULT } else { "warn" });
     let filter = EnvFilter::builder()
         .parse(filter)
@@ -61,7 +61,7 @@ pub fn start(global: &GlobalArgs, long_running: bool) -> CtlResult {
 }
 
 /// Makes logging non-blocking from now on.
-pub fn start_queue() -> CtlResult {
+pub(crate) fn start_queue() -> CtlResult {
     let (queue, entries) = mpsc::sync_channel(QUEUE_LINES);
     let writer = std::thread::Builder::new().name("log".to_owned()).spawn(move || write_entries(&entries));
     writer.map_err(|error| CtlError::failed("starting the log thread", error))?;
@@ -92,12 +92,12 @@ fn write_entries(entries: &mpsc::Receiver<Entry>) {
 }
 
 /// Writes a line after those already logged, whatever the log filter.
-pub fn write_line(line: &str) {
+pub(crate) fn write_line(line: &str) {
     let _ = Stderr.write_all(format!("{line}\n").as_bytes());
 }
 
 /// Waits, for a bounded time, until the queued lines are written.
-pub fn flush() {
+pub(crate) fn flush() {
     let (done, written) = mpsc::channel();
     if QUEUE.get().is_some_and(|queue| queue.try_send(Entry::Flush(done)).is_ok()) {
         let _ = written.recv_timeout(FLUSH_TIMEOUT);

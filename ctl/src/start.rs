@@ -5,10 +5,11 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
+use ringfleet_commands::app::{App, with_connection_error};
+use ringfleet_commands::cmd::{status, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::app::App;
 use crate::args::{Cli, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
@@ -81,7 +82,7 @@ fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) ->
         // Log rotation and closed terminals send SIGHUP. Certificates reload by themselves, so it is caught and ignored.
         let _hangup = stays.then(|| signal(SignalKind::hangup()));
         let app = App::new(types, cli.global, env);
-        let done = dispatch(&app, cli.verb, switches).await.map_err(|error| app.with_connection_error(error));
+        let done = dispatch(&app, cli.verb, switches).await.map_err(|error| with_connection_error(&app, error));
         app.close().await;
         done
     };
@@ -135,7 +136,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Gateway(args) => cmd::gateway::run(app, args).await,
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,
         Verb::Apply(args) => cmd::apply::run(app, &args).await,
-        Verb::Get(verb) if switches.watch => cmd::watch::run(app, &verb).await,
+        Verb::Get(verb) if switches.watch => watch::run(app, &verb).await,
         Verb::Get(verb) => cmd::get::run(app, &verb).await,
         Verb::Describe(verb) => cmd::describe::run(app, &verb).await,
         Verb::Tell(args) => cmd::tell::run(app, &args).await,
@@ -155,8 +156,8 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Delete(args) => cmd::delete::run(app, &args).await,
         #[cfg(feature = "top")]
         Verb::Top(args) => cmd::top::run(app, &args).await,
-        Verb::Status if switches.check => cmd::status::check(app).await,
-        Verb::Status => cmd::status::run(app).await,
+        Verb::Status if switches.check => status::check(app).await,
+        Verb::Status => status::run(app).await,
         Verb::Actor(verb) => cmd::actor::run(app, &verb).await,
         Verb::Config(verb) => cmd::config::run(app, &verb),
         Verb::Completions(args) => cmd::completions::run(&args),
@@ -172,11 +173,11 @@ mod tests {
     use super::*;
 
     #[message]
-    pub struct Look {}
+    pub(crate) struct Look {}
 
     /// Native code has the stack of its thread; a program has a bound for all that a handling holds.
     #[actor(name = "test.wide", init = zero)]
-    pub struct Wide {
+    pub(crate) struct Wide {
         sum: u64,
     }
 

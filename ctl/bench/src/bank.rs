@@ -6,15 +6,14 @@ use clap::Args;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::bank::{Account, Audit, OPENING_BALANCE, Open, Start, Totals, TotalsAsked};
 use ringfleet_client::{AskError, RefusedReason, Session};
+use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::args::duration;
+use ringfleet_commands::cmd::{apply, tell};
+use ringfleet_commands::out::{self, Table, thousands};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::{ActorSet, Keys};
 use serde::Serialize;
-
-use crate::app::{App, Cluster};
-use crate::args::duration;
-use crate::cmd::{apply, tell};
-use crate::error::{CtlError, CtlResult, chain};
-use crate::out::{self, Table, thousands};
 
 const ATTEMPT: &str = "running the bank";
 /// The name of the set and of its actor type.

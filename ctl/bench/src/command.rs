@@ -1,9 +1,13 @@
-//! `ringfleet bench device`: what one device does, through the process that agents use.
+//! The subcommands of `ringfleet bench`, and the flags and report of `bench device`.
 
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use ringfleet_actor::TypeRegistry;
+use ringfleet_commands::app::App;
+use ringfleet_commands::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM};
+use ringfleet_commands::out::{self, Table, thousands};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::cuda::baseline;
 use ringfleet_gpu::process::{GpuConfig, GroupDevice, Kind, ProcessDevice, Wanted, start_group};
@@ -11,11 +15,7 @@ use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 use ringfleet_node::DeviceConfig;
 use serde::Serialize;
 
-use crate::app::App;
-use crate::bench::{self, Plan, Rig, Row};
-use crate::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM};
-use crate::error::{CtlError, CtlResult, chain};
-use crate::out::{self, Table, thousands};
+use crate::device::{self, Plan, Rig, Row};
 
 /// The verbs of `bench`.
 #[derive(Debug, Subcommand)]
@@ -23,18 +23,18 @@ pub enum BenchVerb {
     /// Benchmark one device: throughput, latency, ingress and egress, capture and restore.
     Device(DeviceArgs),
     /// Measure checked rates and open-loop latency through real clients and nodes, on temporary local clusters.
-    Cluster(super::bench_cluster::ClusterArgs),
+    Cluster(crate::cluster::ClusterArgs),
     /// Run transfers on the current cluster and check that no money is lost. Resets the accounts of the set `bank`.
-    Bank(super::bench_bank::BankArgs),
+    Bank(crate::bank::BankArgs),
     /// Measure `load` and `export` against the Rust client, on a temporary local cluster.
-    Files(super::bench_files::FilesArgs),
+    Files(crate::files::FilesArgs),
     /// Measure live migration on a temporary local cluster: pause, effect on other shards, drain rate.
-    Migrate(super::bench_migrate::MigrateArgs),
+    Migrate(crate::migrate::MigrateArgs),
     /// Measure checkpoints, the journal and a recovery on temporary local clusters, against volatile sets.
-    Durability(super::bench_durability::DurabilityArgs),
+    Durability(crate::durability::DurabilityArgs),
     /// Measure five NEXMark queries on a temporary local cluster, in events per second and per CPU second.
     #[cfg(feature = "demo")]
-    Nexmark(super::bench_nexmark::NexmarkArgs),
+    Nexmark(crate::nexmark::NexmarkArgs),
 }
 
 /// Arguments of `bench device`.
@@ -155,7 +155,12 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
     }
     let mut rig = Rig::new(device, types, clock.clone());
     let mut rows = Vec::new();
-    let measured = bench::run(&mut rig, &plan, &mut rows, |what| tracing::info!(%what, "measuring"));
+    let measured = device::run(
+        &mut rig,
+        &plan,
+        &mut rows,
+        |what| tracing::info!(target: "ringfleet::cmd::bench", %what, "measuring"),
+    );
     let stopped = rig.stop();
     let mut ended = measured.and(stopped).map_err(|error| error.to_string());
     if let (Ok(()), Some(gpu)) = (&ended, gpu) {

@@ -7,19 +7,19 @@ use indicatif::HumanBytes;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::{Session, Tell};
+use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::args::duration;
+use ringfleet_commands::cmd::{apply, tell};
+use ringfleet_commands::devices::devices_of_nodes;
+use ringfleet_commands::out::{self, Table, thousands};
+use ringfleet_commands::{groups, query};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
+use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 use ringfleet_proto::control::{ActorSet, AdminVerb, Durability, Keys, PlacementPolicy};
 use serde::Serialize;
 
-use crate::app::{App, Cluster};
-use crate::args::duration;
-use crate::bench::testbed::{STEP_TIMEOUT, Testbed};
-use crate::cmd::bench_bank::Bank;
-use crate::cmd::{apply, get, tell};
-use crate::devices::devices_of_nodes;
-use crate::error::{CtlError, CtlResult, chain};
-use crate::groups;
-use crate::local::{LocalCluster, LocalConfig};
-use crate::out::{self, Table, thousands};
+use crate::bank::Bank;
+use crate::testbed::{STEP_TIMEOUT, Testbed};
 
 const ATTEMPT: &str = "measuring durability";
 /// Transfers in flight.
@@ -48,7 +48,7 @@ pub struct DurabilityArgs {
     #[arg(long, value_name = "LIST", default_value = "cpu")]
     devices: String,
     /// The store, which keeps the objects afterwards [default: a temporary folder].
-    #[arg(long, value_name = "URL", value_parser = crate::node_store::location)]
+    #[arg(long, value_name = "URL", value_parser = ringfleet_commands::node_store::location)]
     store: Option<ringfleet_store::Location>,
 }
 
@@ -168,7 +168,7 @@ async fn recover(cluster: &Cluster, local: &mut LocalCluster) -> CtlResult<Durat
         env.sleep(POLL).await;
     }
     let before = group().await?.recovery;
-    let fullest = get::nodes(cluster).await?.into_iter().max_by_key(|node| node.shards);
+    let fullest = query::nodes(cluster).await?.into_iter().max_by_key(|node| node.shards);
     let victim = fullest.ok_or_else(|| CtlError::failed(ATTEMPT, "no node"))?.name;
     let killed_at = env.now();
     local.kill(&victim).await?;

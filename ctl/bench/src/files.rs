@@ -11,6 +11,12 @@ use futures_util::{StreamExt, TryStreamExt};
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::{Session, Tell};
+use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::cmd::apply;
+use ringfleet_commands::out::{self, Table, thousands};
+use ringfleet_commands::{actor_types, files};
+use ringfleet_config::config::ConfigFile;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
 use ringfleet_link::Role;
 use ringfleet_proto::control::ActorSet;
@@ -19,14 +25,7 @@ use ringfleet_records::write::{self, Writer};
 use ringfleet_records::{Format, Layout};
 use serde::Serialize;
 
-use crate::actor_types;
-use crate::app::{App, Cluster};
-use crate::bench::testbed::{STEP_TIMEOUT, Testbed, memory_bytes};
-use crate::cmd::apply;
-use crate::config::ConfigFile;
-use crate::error::{CtlError, CtlResult, chain};
-use crate::files;
-use crate::out::{self, Table, thousands};
+use crate::testbed::{STEP_TIMEOUT, Testbed, memory_bytes};
 
 const ATTEMPT: &str = "measuring load and export";
 const FORMATS: &[(Format, &str)] = &[

@@ -1,1 +1,20 @@
-//! The benchmarks of `ringfleet bench`.
+//! The benchmarks of `ringfleet bench`. Internal to Ringfleet.
+//!
+//! Each public module but [`command`] is one benchmark. Every figure has its counts checked, and a baseline from the same run where
+//! there is one. The benchmarks share a temporary local cluster, the bare QUIC baselines and the latency histogram.
+
+#![warn(unreachable_pub)]
+
+pub mod bank;
+pub mod cluster;
+pub mod command;
+pub mod device;
+pub mod durability;
+pub mod files;
+mod latency;
+pub mod migrate;
+#[cfg(feature = "demo")]
+pub mod nexmark;
+mod quic;
+mod testbed;
+mod threads;

@@ -10,15 +10,15 @@ use ringfleet_actors::nexmark::generator::Generator;
 use ringfleet_actors::nexmark::plan::panes;
 use ringfleet_actors::nexmark::results::Results;
 use ringfleet_actors::nexmark::{SETS_YAML, serial};
+use ringfleet_apps::nexmark::{send, subscribe};
+use ringfleet_commands::app::App;
+use ringfleet_commands::out::{self, Table, thousands};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
+use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 use serde::Serialize;
 
-use crate::app::App;
-use crate::bench::testbed::{STEP_TIMEOUT, Testbed};
-use crate::cmd::demo::nexmark::{send, subscribe};
-use crate::error::{CtlError, CtlResult, chain};
-use crate::local::{LocalCluster, LocalConfig};
-use crate::out::{self, Table, thousands};
+use crate::testbed::{STEP_TIMEOUT, Testbed};
 
 const ATTEMPT: &str = "measuring NEXMark";
 const QUERIES: [&str; 5] = ["q3", "q4", "q5", "q7", "q8"];

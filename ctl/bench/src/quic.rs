@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
 use ringfleet_link::{
     Alpn, ClusterCa, Endpoint, Expect, FrameReceiver, FrameSender, Identity, LinkConfig, Role, RoleSet, Validity,
@@ -12,7 +13,6 @@ use tokio::sync::oneshot;
 
 use super::latency::Latencies;
 use super::threads::{Work, on_own_runtime};
-use crate::error::{CtlError, CtlResult, chain};
 
 /// The size of an envelope.
 pub(crate) const RECORD_BYTES: usize = 64;

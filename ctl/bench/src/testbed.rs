@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use ringfleet_client::Session;
+use ringfleet_commands::app::Cluster;
+use ringfleet_commands::cmd::tell;
+use ringfleet_commands::http;
+use ringfleet_commands::metrics::{Metrics, SETTLED_AFTER};
+use ringfleet_commands::settings::asked_to_stop;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::Env;
 use ringfleet_link::Role;
-
-use crate::app::Cluster;
-use crate::cmd::tell;
-use crate::error::{CtlError, CtlResult};
-use crate::http;
-use crate::local::{LocalCluster, LocalConfig};
-use crate::metrics::{Metrics, SETTLED_AFTER};
-use crate::settings::asked_to_stop;
+use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 
 /// How long any one step of a benchmark may take.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -67,7 +66,8 @@ impl Testbed {
     /// Creates the sets of a YAML file and waits until they take messages.
     #[cfg(feature = "demo")]
     pub(crate) async fn apply_manifests(&self, yaml: &str) -> CtlResult {
-        use crate::{cmd::apply, document};
+        use ringfleet_commands::cmd::apply;
+        use ringfleet_commands::document;
 
         for manifest in document::parse("the benchmark's manifests", yaml)? {
             apply::apply_with_policy(&self.cluster, manifest.set, manifest.policy, &manifest.place, true).await?;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{Env, Instant};
 use tokio::sync::oneshot;
-
-use crate::error::{CtlError, CtlResult};
 
 /// Runs `work` on a new runtime with so many threads, as a separate program would.
 pub(crate) async fn on_own_runtime<T: Send + 'static>(

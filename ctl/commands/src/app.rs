@@ -44,17 +44,6 @@ impl App {
         }
     }
 
-    /// Adds why a node could not be reached, which a timeout alone does not say.
-    pub(crate) fn with_connection_error(&self, error: CtlError) -> CtlError {
-        let clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        match (error.exit, clients.iter().flat_map(Client::connection_errors).next()) {
-            (Exit::Refused | Exit::Unreachable, Some(cause)) => {
-                CtlError::new(error.exit, format!("{}; {cause}", error.text))
-            }
-            _ => error,
-        }
-    }
-
     /// Where the contexts are.
     pub fn config_path(&self) -> CtlResult<PathBuf> {
         self.global.config.clone().map_or_else(config::default_path, Ok)
@@ -71,6 +60,19 @@ impl App {
         let cluster = Cluster::of(&self.env, &self.context()?, self.global.deadline)?;
         self.clients.lock().unwrap_or_else(PoisonError::into_inner).push(cluster.client.clone());
         Ok(cluster)
+    }
+}
+
+/// Adds why a node could not be reached, which a timeout alone does not say.
+///
+/// Not a method, because every public method of [`App`] is part of the `ringfleet` API.
+pub fn with_connection_error(app: &App, error: CtlError) -> CtlError {
+    let clients = app.clients.lock().unwrap_or_else(PoisonError::into_inner);
+    match (error.exit, clients.iter().flat_map(Client::connection_errors).next()) {
+        (Exit::Refused | Exit::Unreachable, Some(cause)) => {
+            CtlError::new(error.exit, format!("{}; {cause}", error.text))
+        }
+        _ => error,
     }
 }
 

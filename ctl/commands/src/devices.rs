@@ -86,7 +86,7 @@ pub fn devices_of_nodes(devices: &str, nodes: u16) -> CtlResult<Vec<String>> {
 }
 
 /// As [`devices_of_nodes`]; also prints each node's devices and why a GPU is left out.
-pub(crate) fn announce_devices(devices: &str, nodes: u16, workers: u16) -> CtlResult<Vec<String>> {
+pub fn announce_devices(devices: &str, nodes: u16, workers: u16) -> CtlResult<Vec<String>> {
     let (chosen, left_out) = choose_devices(devices, nodes)?;
     let threads = format!("cpu:{workers}");
     let of_node = |at| format!("n{} on {}", at + 1, chosen.get(at).unwrap_or(&threads));
@@ -261,7 +261,7 @@ fn launch(defaults: &Defaults, args: &[&str], wanted: Wanted) -> (Launch, Wanted
 pub fn usable_gpus(program: &Path) -> Vec<u32> {
     let gpus = probe(program).unwrap_or_default();
     for reason in &gpus.left_out {
-        tracing::warn!("{reason}");
+        tracing::warn!(target: "ringfleet::devices", "{reason}");
     }
     gpus.usable
 }

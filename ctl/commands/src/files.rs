@@ -13,9 +13,9 @@ use ringfleet_records::Format;
 
 use crate::actor_types;
 use crate::app::{App, Cluster};
-use crate::cmd::get::directory;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, thousands};
+use crate::query::directory;
 
 /// The format of a file of rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

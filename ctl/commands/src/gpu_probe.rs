@@ -11,8 +11,6 @@ use std::time::Duration;
 use ringfleet_gpu::cuda::look::GpuSeen;
 use serde::Deserialize;
 
-use crate::devices::OWN_PROGRAM;
-
 /// How long `doctor` may take. After that it is killed, and no GPU is used.
 const DOCTOR_LIMIT: Duration = Duration::from_secs(20);
 
@@ -41,9 +39,9 @@ pub(crate) fn probe(program: &Path) -> Option<Gpus> {
     )
 }
 
-/// The UUID of each visible GPU by device name. `None` if `doctor` fails or sees no GPU.
-pub(crate) fn gpu_uuids() -> Option<BTreeMap<String, String>> {
-    let gpus = report_of(Path::new(OWN_PROGRAM)).ok()?.gpus;
+/// The UUID of each visible GPU by device name. `None` if the `doctor` of `program` fails or sees no GPU.
+pub(crate) fn gpu_uuids(program: &Path) -> Option<BTreeMap<String, String>> {
+    let gpus = report_of(program).ok()?.gpus;
     (!gpus.is_empty()).then(|| gpus.into_iter().map(|gpu| (format!("gpu-{}", gpu.ordinal), gpu.uuid)).collect())
 }
 

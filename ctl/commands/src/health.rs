@@ -10,15 +10,15 @@ use ringfleet_proto::control::{
 use serde::Serialize;
 
 use crate::app::{Cluster, unexpected};
-use crate::cmd::get;
 use crate::error::CtlResult;
 use crate::groups;
+use crate::query;
 
 const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
 
 /// The verdict on a cluster.
 #[derive(Debug, Default, Serialize)]
-pub struct Health {
+pub(crate) struct Health {
     pub healthy: bool,
     /// What makes it unhealthy, causes before their symptoms.
     pub problems: Vec<String>,
@@ -36,7 +36,7 @@ impl fmt::Display for Health {
 }
 
 /// What the leading coordinator knows.
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     pub status: ClusterStatus,
     nodes: Vec<NodeInfo>,
     coordinators: Vec<CoordinatorInfo>,
@@ -80,26 +80,26 @@ const NODE_WARNINGS: &[NodeCheck] = &[
 ];
 
 impl ClusterState {
-    pub async fn read(cluster: &Cluster) -> CtlResult<Self> {
+    pub(crate) async fn read(cluster: &Cluster) -> CtlResult<Self> {
         let attempt = "reading the status of the cluster";
         let status = match cluster.call(attempt, AdminVerb::Status).await? {
             AdminAnswer::Status(status) => status,
             other => return Err(unexpected(attempt, &other)),
         };
         let (nodes, coordinators, sets, groups) = tokio::try_join!(
-            get::nodes(cluster),
-            get::coordinators(cluster),
-            get::sets(cluster),
+            query::nodes(cluster),
+            query::coordinators(cluster),
+            query::sets(cluster),
             groups::list(cluster)
         )?;
         Ok(Self { status, nodes, coordinators, sets, groups, now_s: cluster.env.wall_ms() / 1000 })
     }
 
-    pub fn live_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
+    pub(crate) fn live_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
         self.nodes.iter().filter(|node| node.state == NodeState::Alive)
     }
 
-    pub fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> Health {
         let (mut problems, mut warnings) = (self.check_nodes(NODE_PROBLEMS), self.check_nodes(NODE_WARNINGS));
         if self.live_nodes().next().is_none() {
             problems.push("no node is alive".to_owned());

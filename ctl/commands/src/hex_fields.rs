@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Adds `NAME_hex` beside every number named `key` or `*_hash`. The `fields` of a user's message are left as they are.
-pub fn add(value: &mut Value) {
+pub(crate) fn add(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(add),
         Value::Object(object) => {

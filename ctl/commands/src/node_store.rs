@@ -36,7 +36,7 @@ pub async fn choose(env: &Env, setting: Option<&str>, cluster: &str) -> CtlResul
                 let options = options(&Location::Folder(data.join("stores").join(cluster)))?;
                 Store::open(env, options.backend.clone()).await.map(|_| options)
             };
-            let warn = |error: &_| tracing::warn!(%error, "no store, so this node runs no durable set; set --store");
+            let warn = |error: &_| tracing::warn!(target: "ringfleet::node_store", %error, "no store, so this node runs no durable set; set --store");
             Ok(opened.await.inspect_err(warn).ok())
         }
     }

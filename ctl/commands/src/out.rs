@@ -63,7 +63,7 @@ impl Table {
 }
 
 /// Keeps a cell on one line, and keeps its text from being interpreted by the terminal.
-pub(crate) fn escape_controls(text: &str) -> String {
+pub fn escape_controls(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 

@@ -4,7 +4,7 @@ use ringfleet_env::{UDP_BUFFER_BYTES, granted_udp_buffers};
 use ringfleet_gpu::cuda::doctor::{Finding, State};
 
 /// A warning if this machine grants smaller buffers than links ask for.
-pub fn check() -> Option<Finding> {
+pub(crate) fn check() -> Option<Finding> {
     shortfall(UDP_BUFFER_BYTES)
 }
 

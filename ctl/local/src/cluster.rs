@@ -16,9 +16,6 @@
 
 mod nodes;
 
-use std::fmt;
-use std::fs;
-use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::os::unix::process::CommandExt;
@@ -26,16 +23,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+use std::{fs, io};
 
+use ringfleet_commands::http;
+use ringfleet_commands::overwrite::refuse_existing;
+use ringfleet_config::config::{ClusterEntry, Context, CredentialsEntry};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{ClusterCa, Role, Validity};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 use serde::{Deserialize, Serialize};
-
-use crate::config::{ClusterEntry, Context, CredentialsEntry};
-use crate::error::{CtlError, CtlResult, chain};
-use crate::http;
 
 /// What the processes log if nothing else is said: of openraft only errors. It warns of every message that a dead coordinator does not answer,
 /// many times a second; that one cannot be reached the coordinators say themselves.
@@ -278,7 +276,7 @@ impl LocalCluster {
     pub fn open(env: &Env, folder: &Path) -> CtlResult<Option<Self>> {
         let path = folder.join(STATE_FILE);
         let attempt = || format!("reading {}", path.display());
-        let text = match fs::read(&path).and_then(|bytes| crate::yaml::decode(&bytes)) {
+        let text = match fs::read(&path).and_then(|bytes| ringfleet_config::yaml::decode(&bytes)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(CtlError::failed(attempt(), error)),
@@ -379,7 +377,7 @@ impl LocalCluster {
         // It takes no settings from the environment of this process.
         command.env_remove("RINGFLEET_LOG").env_remove("RINGFLEET_CONFIG").env_remove("RINGFLEET_CONTEXT");
         // Not a flag: an older executable would refuse it, and a cluster that an older one made has none.
-        command.env(crate::node_store::VARIABLE, self.folder.join(STORE));
+        command.env(ringfleet_commands::node_store::VARIABLE, self.folder.join(STORE));
         command.process_group(0);
         if self.die_with_parent {
             command.args(["--parent", &std::process::id().to_string()]);
@@ -423,7 +421,7 @@ impl LocalCluster {
         let at = self.index(name)?;
         self.signal_at(at, Signal::TERM)?;
         if self.wait_ended(at, self.env.now() + patience).await.is_err() {
-            tracing::warn!(name, "did not stop in time, killed");
+            tracing::warn!(target: "ringfleet::local", name, "did not stop in time, killed");
             self.signal_at(at, Signal::KILL)?;
             self.wait_ended(at, self.env.now() + Duration::from_secs(10)).await?;
         }
@@ -577,15 +575,6 @@ impl Drop for LocalCluster {
             let _ = child.kill();
             let _ = child.wait();
         }
-    }
-}
-
-/// Refuses to make what is there already: it may be somebody else's, or a key that nobody could make again.
-pub fn refuse_existing(attempted: impl fmt::Display, paths: impl IntoIterator<Item = PathBuf>) -> CtlResult {
-    // A link that leads nowhere is there, too.
-    match paths.into_iter().find(|path| path.symlink_metadata().is_ok()) {
-        Some(path) => Err(CtlError::failed(attempted, format!("{} exists already", path.display()))),
-        None => Ok(()),
     }
 }
 

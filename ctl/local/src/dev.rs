@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ringfleet_commands::app::App;
+use ringfleet_commands::devices::{announce_devices, devices_of_nodes};
+use ringfleet_commands::http;
+use ringfleet_commands::out::{self, Table};
+use ringfleet_commands::settings::asked_to_stop;
+use ringfleet_config::config::ConfigFile;
+use ringfleet_config::error::{CtlError, CtlResult, Exit};
 use ringfleet_coordinator_core::limits::LEASE_MS_DEFAULT;
 use ringfleet_link::Role;
 use serde::Serialize;
 
-use crate::app::App;
-use crate::config::ConfigFile;
-use crate::devices::{announce_devices, devices_of_nodes};
-use crate::error::{CtlError, CtlResult, Exit};
-use crate::http;
-use crate::local::{Kind, LocalCluster, LocalConfig};
-use crate::out::{self, Table};
-use crate::settings::asked_to_stop;
+use crate::cluster::{Kind, LocalCluster, LocalConfig};
 
 /// The cluster's and the context's name.
 const NAME: &str = "dev";
@@ -78,7 +78,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u32>,
     /// Store for durable sets, as in `node --store`. `dev down` leaves it alone [default: `store` in the cluster's folder].
-    #[arg(long, value_name = "URL", value_parser = |text: &str| crate::node_store::location(text).map(|store| store.to_string()))]
+    #[arg(long, value_name = "URL", value_parser = |text: &str| ringfleet_commands::node_store::location(text).map(|store| store.to_string()))]
     pub store: Option<String>,
 }
 
@@ -109,8 +109,8 @@ fn folder(args: &WhereArgs) -> CtlResult<PathBuf> {
     if let Some(dir) = &args.dir {
         return Ok(dir.clone());
     }
-    let data =
-        crate::user_dirs::data().ok_or_else(|| CtlError::usage("choosing a folder", "HOME is not set; use --dir"))?;
+    let data = ringfleet_config::user_dirs::data()
+        .ok_or_else(|| CtlError::usage("choosing a folder", "HOME is not set; use --dir"))?;
     Ok(data.join(NAME))
 }
 
@@ -316,10 +316,18 @@ async fn print_rows(app: &App, cluster: &mut LocalCluster) -> CtlResult {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use ringfleet_commands::args::GlobalArgs;
     use ringfleet_env::Env;
 
     use super::*;
-    use crate::args::{Cli, Verb};
+
+    #[derive(Parser)]
+    struct Cli {
+        #[command(flatten)]
+        global: GlobalArgs,
+        #[command(subcommand)]
+        verb: DevVerb,
+    }
 
     /// What `dev up` makes in `folder`, on this machine's threads; nothing of it runs.
     fn made(env: &Env, folder: &Path) -> LocalCluster {
@@ -331,12 +339,12 @@ mod tests {
 
     fn parsed(arguments: &str, folder: &Path) -> Cli {
         let config = folder.with_file_name("config.yaml");
-        let line = format!("ringfleet --config {} dev {arguments} --dir {}", config.display(), folder.display());
+        let line = format!("dev --config {} {arguments} --dir {}", config.display(), folder.display());
         Cli::try_parse_from(line.split(' ')).expect("a command line")
     }
 
     async fn dev(env: &Env, arguments: &str, folder: &Path) -> CtlResult {
-        let Cli { global, verb: Verb::Dev(verb) } = parsed(arguments, folder) else { unreachable!("it says dev") };
+        let Cli { global, verb } = parsed(arguments, folder);
         run(&App::new(Vec::new(), global, env.clone()), &verb).await
     }
 
@@ -399,7 +407,7 @@ mod tests {
                 assert!(error.exit == Exit::Usage && error.text.contains(&format!("a different {flag}; ")), "{error}");
             }
             let same = parsed("up --coordinators 3 --nodes 1 --workers 2 --devices cpu --lease-ms 3000", &folder);
-            let Verb::Dev(DevVerb::Up(same)) = same.verb else { unreachable!("it says dev up") };
+            let DevVerb::Up(same) = same.verb else { unreachable!("it says dev up") };
             refuse_changes(&same, &cluster).expect("nothing differs");
         };
         Env::run_tokio(1, story).expect("a runtime");

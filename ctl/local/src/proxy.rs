@@ -223,7 +223,7 @@ async fn forward(env: Env, front: Arc<UdpSocket>, target: SocketAddr, state: Arc
             None => match new_source(&env, &front, from, target, &state).await {
                 Ok(source) => source,
                 Err(error) => {
-                    tracing::warn!(%from, %error, "the proxy cannot take another source");
+                    tracing::warn!(target: "ringfleet::proxy", %from, %error, "the proxy cannot take another source");
                     continue;
                 }
             },

@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{Env, TaskHandle};
-
-use crate::error::{CtlError, CtlResult};
-use crate::local::{Kind, LocalCluster};
-use crate::proxy::UdpProxy;
+use ringfleet_local::cluster::{Kind, LocalCluster, Process};
+use ringfleet_local::proxy::UdpProxy;
 
 /// How long a cut lasts.
 const CUT: Duration = Duration::from_secs(1);
@@ -21,7 +20,7 @@ type LinkKey = (usize, SocketAddr);
 
 /// The proxies of all nodes.
 #[derive(Debug, Clone)]
-pub struct Proxies {
+pub(crate) struct Proxies {
     proxies: Arc<Vec<UdpProxy>>,
     /// How often each link was cut.
     cuts: Arc<Mutex<BTreeMap<LinkKey, u64>>>,
@@ -29,9 +28,9 @@ pub struct Proxies {
 
 impl Proxies {
     /// Puts a proxy in front of every node. Before the nodes start: they advertise its address.
-    pub fn start(env: &Env, cluster: &LocalCluster) -> CtlResult<Self> {
+    pub(crate) fn start(env: &Env, cluster: &LocalCluster) -> CtlResult<Self> {
         let nodes = cluster.processes().iter().filter(|process| process.kind == Kind::Node);
-        let start = |process: &crate::local::Process| {
+        let start = |process: &Process| {
             UdpProxy::start(env, process.advertise, process.listen)
                 .map_err(|error| CtlError::failed(format!("starting the proxy of {}", process.name), error))
         };
@@ -40,7 +39,7 @@ impl Proxies {
     }
 
     /// Cuts links until the handle is dropped: always one of those that were cut least.
-    pub fn cut_links(&self, env: &Env) -> TaskHandle {
+    pub(crate) fn cut_links(&self, env: &Env) -> TaskHandle {
         let (chaos, inner) = (self.clone(), env.clone());
         let cut = async move {
             loop {
@@ -69,13 +68,13 @@ impl Proxies {
     }
 
     /// Whether every link seen so far was cut at least once.
-    pub fn all_cut(&self) -> bool {
+    pub(crate) fn all_cut(&self) -> bool {
         let cuts = self.lock();
         !cuts.is_empty() && cuts.values().all(|cut| *cut > 0)
     }
 
     /// Links seen, cuts made, datagrams dropped.
-    pub fn counts(&self) -> (usize, u64, u64) {
+    pub(crate) fn counts(&self) -> (usize, u64, u64) {
         let cuts = self.lock();
         (cuts.len(), cuts.values().sum(), self.proxies.iter().map(|proxy| proxy.counts().1).sum())
     }

@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfleet_abi::ShardId;
+use ringfleet_commands::app::Cluster;
+use ringfleet_commands::cmd::migrate::wait::shards;
+use ringfleet_commands::metrics::SETTLED_AFTER;
+use ringfleet_commands::out::thousands;
+use ringfleet_commands::{groups, query};
+use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_local::cluster::LocalCluster;
 use ringfleet_proto::control::durability::GroupInfo;
 
-use crate::app::Cluster;
-use crate::cmd::demo::progress::Progress;
-use crate::cmd::demo::quiet::conservation;
-use crate::cmd::demo::reshape::{STEP_TIMEOUT, renewed};
-use crate::cmd::get;
-use crate::cmd::migrate::wait::shards;
-use crate::error::{CtlError, CtlResult};
-use crate::groups;
-use crate::local::LocalCluster;
-use crate::metrics::SETTLED_AFTER;
+use crate::demo::quiet::conservation;
+use crate::demo::reshape::{STEP_TIMEOUT, renewed};
+use crate::driver::progress::Progress;
 
 /// Between two looks at the recovery.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The cluster after the recovery, which later checks start from.
 #[derive(Default)]
-pub struct Recovered {
+pub(crate) struct Recovered {
     /// The epoch in which each shard was loaded.
     pub epochs: BTreeMap<ShardId, u64>,
     /// Messages in flight that the rollback discarded. The replay sends them again.
@@ -30,9 +30,9 @@ pub struct Recovered {
 }
 
 /// Kills the node with the most shards, starts it again, and waits until the application's sets have recovered.
-pub async fn run(operator: &Cluster, local: &mut LocalCluster, progress: &Progress) -> CtlResult<Recovered> {
+pub(crate) async fn run(operator: &Cluster, local: &mut LocalCluster, progress: &Progress) -> CtlResult<Recovered> {
     let (operator, attempt) = (renewed(operator), "recovering from the loss of a node");
-    let (env, nodes) = (&operator.env, get::nodes(&operator).await?);
+    let (env, nodes) = (&operator.env, query::nodes(&operator).await?);
     let victim = nodes.iter().max_by_key(|node| node.shards).ok_or_else(|| CtlError::failed(attempt, "no node"))?;
     progress.say(&format!("killing node {} with its {} (SIGKILL)", victim.name, shards(victim.shards)));
     local.kill(&victim.name).await?;
@@ -54,9 +54,9 @@ pub async fn run(operator: &Cluster, local: &mut LocalCluster, progress: &Progre
         "recovered {:.1} s after the kill from checkpoint {}, and replayed {} messages",
         (env.now() - killed_at).as_secs_f64(),
         recovery.checkpoint.map_or(0, |checkpoint| checkpoint.id),
-        crate::out::thousands(recovery.replayed)
+        thousands(recovery.replayed)
     ));
-    let loaded = get::directory(&operator).await?.shards;
+    let loaded = query::directory(&operator).await?.shards;
     let epochs = loaded.iter().map(|shard| (shard.shard_id(), shard.epoch - u64::from(shard.moves))).collect();
     env.sleep(SETTLED_AFTER).await;
     let pages: Vec<_> = nodes.into_iter().map(|node| node.http_addr).collect();

@@ -5,15 +5,14 @@ use std::time::Duration;
 use ringfleet_actor::ActorRef;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::Session;
+use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::cmd::apply;
+use ringfleet_commands::{document, query};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
+use ringfleet_local::cluster::LocalCluster;
 
-use crate::app::{App, Cluster};
-use crate::cmd::apply;
-use crate::cmd::demo::half_way::HalfWay;
-use crate::cmd::demo::progress::Progress;
-use crate::cmd::get;
-use crate::document;
-use crate::error::{CtlError, CtlResult, chain};
-use crate::local::LocalCluster;
+use crate::driver::half_way::HalfWay;
+use crate::driver::progress::Progress;
 
 /// How long finding the new leader, applying and using the second set may take.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -23,7 +22,7 @@ const COUNTERS: u64 = 100;
 const ADDS: i64 = 10;
 
 /// What came of it.
-pub struct Meanwhile {
+pub(crate) struct Meanwhile {
     /// Whether the second set was applied and gave the right answers.
     pub used: bool,
     /// What happened, in words.
@@ -31,7 +30,7 @@ pub struct Meanwhile {
 }
 
 /// Waits for half of the application, kills the leader, applies and uses a second set, and lets the application end.
-pub async fn kill_and_go_on(
+pub(crate) async fn kill_and_go_on(
     app: &App,
     operator: &Cluster,
     cluster: &mut LocalCluster,
@@ -55,7 +54,7 @@ async fn go_on(
 ) -> CtlResult<Meanwhile> {
     let operator =
         Cluster { client: operator.client.clone(), env: operator.env.clone(), deadline: app.env.now() + PATIENCE };
-    let coordinators = get::coordinators(&operator).await?;
+    let coordinators = query::coordinators(&operator).await?;
     let leader = coordinators.iter().find(|coordinator| coordinator.leader);
     let leader = leader.ok_or_else(|| CtlError::failed("finding the leader", "no coordinator leads"))?;
     if coordinators.len() >= 3 {

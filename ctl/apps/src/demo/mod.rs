@@ -14,44 +14,34 @@
 //! - the conservation sum of all nodes is exact and nothing is in flight (C7);
 //! - every process stopped by itself when asked.
 
-mod application;
-mod ask;
 mod chaos;
-mod checks;
 mod crash;
-pub mod flights;
-pub mod graph;
-mod half_way;
-mod input;
 mod leader;
-pub(crate) mod nexmark;
-mod progress;
 mod quiet;
 mod reshape;
-mod stream;
-pub(crate) mod subscriber;
-mod txmon;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ringfleet_client::Session;
+use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::cmd::{apply, tell};
+use ringfleet_commands::devices::announce_devices;
+use ringfleet_commands::settings::asked_to_stop;
+use ringfleet_commands::{document, out};
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_link::Role;
+use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 use ringfleet_proto::control::Durability;
 use tempfile::TempDir;
 
-use crate::app::{App, Cluster};
-use crate::cmd::apply;
-use crate::cmd::demo::application::{Application, Stage};
-use crate::cmd::demo::checks::Checks;
-use crate::cmd::demo::quiet::{node_pages, wait_quiet};
-use crate::devices::announce_devices;
-use crate::document;
-use crate::error::{CtlError, CtlResult};
-use crate::local::{LocalCluster, LocalConfig};
-use crate::out;
-use crate::settings::asked_to_stop;
+use crate::demo::quiet::{node_pages, wait_quiet};
+use crate::driver::checks::Checks;
+use crate::driver::half_way::HalfWay;
+use crate::driver::progress::Progress;
+use crate::driver::{Application, Stage};
+use crate::{flights, graph, nexmark, txmon};
 
 /// How long starting the cluster may take.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -187,11 +177,11 @@ async fn story<A: Application>(
     }
 
     let client = Cluster::of(&app.env, &cluster.context(Role::Client), CALL_PATIENCE)?;
-    let session = crate::cmd::tell::open_session(&client).await?;
+    let session = tell::open_session(&client).await?;
     let spare = (args.nodes > 1).then(|| cluster.add_node(spare_devices, None)).transpose()?;
     let pages = node_pages(cluster);
-    let progress = progress::Progress::new(application.units(), A::UNIT);
-    let half_way = half_way::HalfWay::default();
+    let progress = Progress::new(application.units(), A::UNIT);
+    let half_way = HalfWay::default();
     let span_min = args.chaos.then_some(CHAOS_SPAN);
     let stage = Stage { env: &app.env, session: &session, progress: &progress, half_way: &half_way, span_min };
     let chaos = proxies.as_ref().map(|proxies| proxies.cut_links(&app.env));
@@ -224,7 +214,7 @@ async fn story<A: Application>(
     let what = "a second set was applied and used before the application ended";
     checks.check(what, meanwhile.used, || meanwhile.what.clone());
     if migrated {
-        reshape::check(&operator, &recovered, &mut checks).await?;
+        reshape::check(&operator, &recovered.epochs, &mut checks).await?;
     }
     judge::<A>(told, &stage, &pages, &recovered, &mut checks).await?;
     if let Some(proxies) = &proxies {

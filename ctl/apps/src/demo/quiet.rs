@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use ringfleet_commands::http;
+use ringfleet_commands::metrics::{Conservation, Metrics, SETTLED_AFTER};
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::Env;
-
-use crate::error::{CtlError, CtlResult};
-use crate::http;
-use crate::local::{Kind, LocalCluster};
-use crate::metrics::{Conservation, Metrics, SETTLED_AFTER};
+use ringfleet_local::cluster::{Kind, LocalCluster};
 
 /// How long reading a page may take.
 const PAGE_PATIENCE: Duration = Duration::from_secs(20);
@@ -17,13 +16,13 @@ const QUIET_PATIENCE: Duration = Duration::from_secs(60);
 const QUIET_POLL: Duration = Duration::from_millis(100);
 
 /// The addresses of the pages of all nodes.
-pub fn node_pages(cluster: &LocalCluster) -> Vec<String> {
+pub(crate) fn node_pages(cluster: &LocalCluster) -> Vec<String> {
     let nodes = cluster.processes().iter().filter(|process| process.kind == Kind::Node);
     nodes.map(|process| process.http.to_string()).collect()
 }
 
 /// The sum over all nodes, once nothing is in flight and pages have shown the same for long enough.
-pub async fn wait_quiet(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
+pub(crate) async fn wait_quiet(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
     let deadline = env.now() + QUIET_PATIENCE;
     let (mut last, mut since) = (None, env.now());
     loop {
@@ -43,7 +42,7 @@ pub async fn wait_quiet(env: &Env, pages: &[String]) -> CtlResult<Conservation> 
 }
 
 /// The sum over all nodes now.
-pub async fn conservation(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
+pub(crate) async fn conservation(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
     let mut sum = Conservation::default();
     for page in pages {
         let text = http::get(env, page, "/metrics", PAGE_PATIENCE).await?;

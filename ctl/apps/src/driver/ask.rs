@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use ringfleet_actor::{ActorRef, Message};
 use ringfleet_client::Session;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
-
-use crate::error::{CtlError, CtlResult, chain};
 
 /// Asks under way at a time.
 const ASKERS: usize = 64;
@@ -26,7 +25,12 @@ struct Round<M, R> {
 ///
 /// # Errors
 /// The first actor that did not answer, and why.
-pub async fn ask_all<A, M, R>(env: &Env, session: &Session, keys: Vec<u64>, question: fn() -> M) -> CtlResult<Vec<R>>
+pub(crate) async fn ask_all<A, M, R>(
+    env: &Env,
+    session: &Session,
+    keys: Vec<u64>,
+    question: fn() -> M,
+) -> CtlResult<Vec<R>>
 where
     A: ringfleet_actor::Accepts<M>,
     M: Message + Send + Sync + 'static,
@@ -39,7 +43,7 @@ where
 ///
 /// # Errors
 /// The first actor that did not answer, and why.
-pub async fn ask_each<A, M, R>(env: &Env, session: &Session, questions: Vec<(u64, M)>) -> CtlResult<Vec<R>>
+pub(crate) async fn ask_each<A, M, R>(env: &Env, session: &Session, questions: Vec<(u64, M)>) -> CtlResult<Vec<R>>
 where
     A: ringfleet_actor::Accepts<M>,
     M: Message + Send + Sync + 'static,

@@ -1,17 +1,17 @@
 //! The checks of a demonstration, each told as it is made.
 
-use crate::error::{CtlError, CtlResult};
-use crate::out;
+use ringfleet_commands::out;
+use ringfleet_config::error::{CtlError, CtlResult};
 
 /// What was checked and what did not hold.
 #[derive(Debug, Default)]
-pub struct Checks {
+pub(crate) struct Checks {
     failed: Vec<String>,
 }
 
 impl Checks {
     /// Says whether it holds, and why not.
-    pub fn check(&mut self, what: &str, holds: bool, why: impl FnOnce() -> String) {
+    pub(crate) fn check(&mut self, what: &str, holds: bool, why: impl FnOnce() -> String) {
         if holds {
             out::say(format_args!("  ok      {what}"));
         } else {
@@ -22,7 +22,7 @@ impl Checks {
     }
 
     /// Whether all of them held.
-    pub fn conclude(self) -> CtlResult {
+    pub(crate) fn conclude(self) -> CtlResult {
         match self.failed.first() {
             None => {
                 out::say("all checks passed");

@@ -3,50 +3,49 @@
 use std::fmt::Display;
 use std::path::Path;
 
+use ringfleet_commands::out;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_records::read::{Column, Input, Options, Reader};
 
-use crate::error::{CtlError, CtlResult};
-use crate::out;
-
 /// Rows, and the name of their file for errors.
-pub struct Table {
+pub(crate) struct Table {
     pub reader: Reader,
     name: String,
 }
 
 impl Table {
     /// Opens a file, a pipe, or stdin for `-`.
-    pub fn open(path: &Path, columns: &[Column], options: &Options) -> CtlResult<Self> {
+    pub(crate) fn open(path: &Path, columns: &[Column], options: &Options) -> CtlResult<Self> {
         let name = path.display().to_string();
         let input = Input::open(path).map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
         Self::new(input, &name, columns, options)
     }
 
-    pub fn new(input: Input, name: &str, columns: &[Column], options: &Options) -> CtlResult<Self> {
+    pub(crate) fn new(input: Input, name: &str, columns: &[Column], options: &Options) -> CtlResult<Self> {
         let reader = Reader::open(input, columns, options);
         let reader = reader.map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
         Ok(Self { reader, name: name.to_owned() })
     }
 
     /// Moves to the next row; `false` at the end.
-    pub fn advance(&mut self) -> CtlResult<bool> {
+    pub(crate) fn advance(&mut self) -> CtlResult<bool> {
         self.reader.advance().map_err(|error| self.error(error))
     }
 
     /// Something is wrong with the file.
-    pub fn error(&self, cause: impl Display) -> CtlError {
+    pub(crate) fn error(&self, cause: impl Display) -> CtlError {
         CtlError::usage(format!("reading {}", self.name), out::escape_controls(&cause.to_string()))
     }
 
     /// Something is wrong with the current row.
-    pub fn row_error(&self, cause: impl Display) -> CtlError {
+    pub(crate) fn row_error(&self, cause: impl Display) -> CtlError {
         self.error(format_args!("{}: {cause}", self.reader.place()))
     }
 }
 
 /// Passes `read` the path of a file with this content.
 #[cfg(test)]
-pub fn with_file<T>(content: impl AsRef<[u8]>, read: impl FnOnce(&Path) -> CtlResult<T>) -> Result<T, String> {
+pub(crate) fn with_file<T>(content: impl AsRef<[u8]>, read: impl FnOnce(&Path) -> CtlResult<T>) -> Result<T, String> {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, content).expect("written");
     read(file.path()).map_err(|error| error.text.replace(&format!("reading {}: ", file.path().display()), ""))

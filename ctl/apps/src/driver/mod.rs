@@ -1,17 +1,22 @@
-//! An application as the demonstration sees it: input, actor sets, a stream that takes a while, results that can be judged.
-//!
-//! One application is one implementation in a folder of its own, and a name in [`AppName`](super::AppName). All else (the cluster, the death of
-//! the leader, cut links, progress, acknowledgements, the conservation sum) is the same for all of them.
+//! What the demo needs from an application, and the helpers that the applications' drivers share.
+
+pub(crate) mod ask;
+pub(crate) mod checks;
+pub(crate) mod half_way;
+pub(crate) mod input;
+pub(crate) mod progress;
+pub(crate) mod stream;
+pub(crate) mod subscriber;
 
 use std::time::Duration;
 
 use ringfleet_client::Session;
+use ringfleet_config::error::CtlResult;
 use ringfleet_env::Env;
 
-use crate::cmd::demo::checks::Checks;
-use crate::cmd::demo::half_way::HalfWay;
-use crate::cmd::demo::progress::Progress;
-use crate::error::CtlResult;
+use crate::driver::checks::Checks;
+use crate::driver::half_way::HalfWay;
+use crate::driver::progress::Progress;
 
 /// What an application works with while it runs.
 #[derive(Clone, Copy)]
@@ -29,7 +34,7 @@ pub struct Stage<'a> {
 }
 
 /// An application. Its input has been read, as far as that finds errors: a wrong one should not start a cluster.
-pub trait Application {
+pub(crate) trait Application {
     /// What is known when it has run: what its results are judged by.
     type Told;
 

@@ -7,13 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use ringfleet_commands::app::Cluster;
+use ringfleet_commands::metrics::Metrics;
+use ringfleet_commands::out::{self, thousands};
+use ringfleet_commands::{http, query};
 use ringfleet_env::Env;
-
-use crate::app::Cluster;
-use crate::cmd::get;
-use crate::http;
-use crate::metrics::Metrics;
-use crate::out::{self, thousands};
 
 /// Between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -99,7 +97,7 @@ impl Progress {
 async fn where_shards_are(operator: &Cluster) -> Option<String> {
     let now = operator.env.now();
     let patient = Cluster { client: operator.client.clone(), env: operator.env.clone(), deadline: now + LOOK_PATIENCE };
-    let directory = get::directory(&patient).await.ok()?;
+    let directory = query::directory(&patient).await.ok()?;
     let mut counts: BTreeMap<String, u32> = BTreeMap::new();
     for shard in &directory.shards {
         let owner = shard.owner().and_then(|(node, ..)| directory.members.iter().find(|m| m.node == node.0));

@@ -5,17 +5,16 @@ use std::time::Duration;
 use ringfleet_abi::SetId;
 use ringfleet_actor::Message;
 use ringfleet_client::{Session, Tell};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
 
-use crate::error::{CtlError, CtlResult, chain};
-
 /// Messages told with one call.
-pub const BATCH: usize = 512;
+pub(crate) const BATCH: usize = 512;
 /// How long an application may stand still before it is given up.
-pub const STALL_PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const STALL_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Tells each actor its message, in order. Waits for room, not for their handling.
-pub async fn tell_batch<M: Message>(
+pub(crate) async fn tell_batch<M: Message>(
     env: &Env,
     session: &Session,
     attempt: &str,
@@ -37,7 +36,7 @@ pub async fn tell_batch<M: Message>(
 }
 
 /// Waits until all that was told has been handled, or lost, which is counted and checked at the end.
-pub async fn flush(env: &Env, session: &Session, attempt: &str) -> CtlResult {
+pub(crate) async fn flush(env: &Env, session: &Session, attempt: &str) -> CtlResult {
     match env.timeout(STALL_PATIENCE, session.flush()).await {
         Ok(_) => Ok(()),
         Err(elapsed) => {

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use ringfleet_actor::{AnyMessage, Topic};
 use ringfleet_client::{Event, Published, Session, WhenSlow};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::{Env, TaskHandle};
-
-use crate::error::{CtlError, CtlResult, chain};
 
 /// How long subscribing may take, and how long a missing message is waited for after the cluster has become idle.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,12 +31,12 @@ fn lock<T>(received: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<T: Clone + Default + Send + 'static> Subscriber<T> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { received: Arc::default(), tasks: Vec::new() }
     }
 
     /// Passes everything that is published to `topic` from now on to `add`.
-    pub async fn follow<M>(
+    pub(crate) async fn follow<M>(
         &mut self,
         env: &Env,
         session: &Session,

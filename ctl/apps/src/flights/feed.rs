@@ -3,12 +3,12 @@
 use ringfleet_actors::flights::aircraft::Flight;
 use ringfleet_actors::flights::names::Names;
 use ringfleet_actors::flights::serial::Serial;
+use ringfleet_commands::out;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 
 pub use super::read::Events;
-use crate::cmd::demo::application::Stage;
-use crate::cmd::demo::stream::{BATCH, flush, tell_batch};
-use crate::error::{CtlError, CtlResult, chain};
-use crate::out;
+use crate::driver::Stage;
+use crate::driver::stream::{BATCH, flush, tell_batch};
 
 /// What failed if it does.
 const ATTEMPT: &str = "streaming the events";

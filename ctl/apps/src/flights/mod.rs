@@ -7,10 +7,11 @@ pub mod results;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cmd::demo::application::{Application, Stage};
-use crate::cmd::demo::checks::Checks;
-use crate::error::CtlResult;
-use crate::out;
+use ringfleet_commands::out;
+use ringfleet_config::error::CtlResult;
+
+use crate::driver::checks::Checks;
+use crate::driver::{Application, Stage};
 
 /// The application with its events.
 pub struct Flights {

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::path::Path;
 
 use ringfleet_actors::flights::csv::{Event, HEADER};
+use ringfleet_commands::files::count;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Input, Options, Reader};
 
-use crate::cmd::demo::input::Table;
-use crate::error::{CtlError, CtlResult};
-use crate::files::count;
+use crate::driver::input::Table;
 
 /// The rows of the built-in file.
 const BUILT_IN_EVENTS: u64 = 336_776;
@@ -108,7 +108,7 @@ mod tests {
     use ringfleet_actors::flights::csv;
 
     use super::*;
-    use crate::cmd::demo::input::with_file;
+    use crate::driver::input::with_file;
 
     const ROW: &str = "1,1,315,UA,1545,N14228,EWR,IAH,2,11,227,1400";
 

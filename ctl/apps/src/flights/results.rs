@@ -7,10 +7,10 @@ use ringfleet_actors::flights::keys;
 use ringfleet_actors::flights::names::Names;
 use ringfleet_actors::flights::tables::Tables;
 use ringfleet_client::Session;
+use ringfleet_config::error::CtlResult;
 use ringfleet_env::Env;
 
-use crate::cmd::demo::ask::ask_all;
-use crate::error::CtlResult;
+use crate::driver::ask::ask_all;
 
 /// Asks everybody and puts the answers in order.
 pub async fn ask(env: &Env, session: &Session, names: &Names) -> CtlResult<Tables> {

@@ -6,16 +6,15 @@ mod run;
 use std::path::Path;
 use std::time::Duration;
 
-use ringfleet_actors::graph::list;
-use ringfleet_actors::graph::serial;
 use ringfleet_actors::graph::tables::Results;
 use ringfleet_actors::graph::vertex::{RankAsked, Ranked, Vertex};
+use ringfleet_actors::graph::{list, serial};
+use ringfleet_commands::out;
+use ringfleet_config::error::CtlResult;
 
-use crate::cmd::demo::application::{Application, Stage};
-use crate::cmd::demo::ask::ask_all;
-use crate::cmd::demo::checks::Checks;
-use crate::error::CtlResult;
-use crate::out;
+use crate::driver::ask::ask_all;
+use crate::driver::checks::Checks;
+use crate::driver::{Application, Stage};
 
 /// Rounds of PageRank.
 const ROUNDS: u32 = 20;

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use ringfleet_actors::graph::VERTICES_MAX;
 use ringfleet_actors::graph::list::{Graph, ListProblem, NAME_BYTES_MAX};
+use ringfleet_config::error::CtlResult;
 use ringfleet_records::read::{Column, Input, Options, Place};
 
-use crate::cmd::demo::input::Table;
-use crate::error::CtlResult;
+use crate::driver::input::Table;
 
 /// The line of one vertex.
 const ROW_BYTES_MAX: usize = 1 << 30;
@@ -16,7 +16,7 @@ const ROW_BYTES_MAX: usize = 1 << 30;
 const EDGES_MAX: usize = 1 << 29;
 
 /// Reads a file, or the built-in WordNet 3.0, whose licence is at its top.
-pub fn graph(path: Option<&Path>) -> CtlResult<Graph> {
+pub(crate) fn graph(path: Option<&Path>) -> CtlResult<Graph> {
     let columns = ["vertex", "to"].map(Column::required);
     // Editors trim the tab after a vertex that has no edges.
     let options = Options { short_rows: true, verbatim: true, row_bytes_max: ROW_BYTES_MAX, ..Options::default() };
@@ -95,7 +95,7 @@ fn check_numbering(names: &[String], places: &[Place]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cmd::demo::input::with_file;
+    use crate::driver::input::with_file;
 
     fn read(text: &str) -> Result<Graph, String> {
         with_file(text, |path| graph(Some(path)))

@@ -6,11 +6,11 @@ use ringfleet_actor::ActorRef;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Rounds, Standing, StandingAsked, Start};
 use ringfleet_actors::graph::{IDLE, LABEL, RANK_COMBINED, load};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Instant;
 
-use crate::cmd::demo::application::Stage;
-use crate::cmd::demo::stream::{BATCH, STALL_PATIENCE, flush, tell_batch};
-use crate::error::{CtlError, CtlResult, chain};
+use crate::driver::Stage;
+use crate::driver::stream::{BATCH, STALL_PATIENCE, flush, tell_batch};
 
 /// Between two looks at how far it is.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ const LOOK_PATIENCE: Duration = Duration::from_secs(5);
 const ATTEMPT: &str = "computing";
 
 /// What was computed, or how far it came.
-pub struct Computed {
+pub(crate) struct Computed {
     /// The graph.
     pub graph: Graph,
     /// Where it stood still, if it did.
@@ -34,7 +34,7 @@ pub struct Computed {
 }
 
 /// Tells the edges to their vertices and computes ranks and components.
-pub async fn compute(graph: Graph, rounds: u32, stage: &Stage<'_>) -> CtlResult<Computed> {
+pub(crate) async fn compute(graph: Graph, rounds: u32, stage: &Stage<'_>) -> CtlResult<Computed> {
     let Stage { env, session, progress, half_way, span_min } = *stage;
     let started = env.now();
     let set = session.set("graph.vertex").await.map_err(|error| CtlError::failed(ATTEMPT, chain(&error)))?;

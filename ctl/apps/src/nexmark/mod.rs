@@ -12,26 +12,26 @@ use ringfleet_actors::nexmark::seller::Seller;
 use ringfleet_actors::nexmark::window::{Expected, Window};
 use ringfleet_actors::nexmark::{SETS_YAML, category, seller, serial, window};
 use ringfleet_client::{Session, TellError};
+use ringfleet_commands::out;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
 
-use crate::cmd::demo::application::{Application, Stage};
-use crate::cmd::demo::checks::Checks;
-use crate::cmd::demo::stream::{STALL_PATIENCE, flush};
-use crate::cmd::demo::subscriber::Subscriber;
-use crate::error::{CtlError, CtlResult, chain};
-use crate::out;
+use crate::driver::checks::Checks;
+use crate::driver::stream::{STALL_PATIENCE, flush};
+use crate::driver::subscriber::Subscriber;
+use crate::driver::{Application, Stage};
 
 const ATTEMPT: &str = "streaming the events";
 /// The share of the stream, in thousandths, before which the second set must have been used.
 const HOLD_AT: u64 = 950;
 
 /// The application with its events.
-pub struct Nexmark {
+pub(crate) struct Nexmark {
     events: Vec<Event>,
 }
 
 /// The events that were sent, and the rows that have come back.
-pub struct Streamed {
+pub(crate) struct Streamed {
     events: Vec<Event>,
     watermarks: u64,
     rows: Subscriber<Results>,
@@ -39,7 +39,7 @@ pub struct Streamed {
 
 impl Nexmark {
     /// Generates the events.
-    pub fn open(path: Option<&Path>) -> CtlResult<Self> {
+    pub(crate) fn open(path: Option<&Path>) -> CtlResult<Self> {
         match path {
             Some(path) => {
                 Err(CtlError::usage(format!("reading {}", path.display()), "nexmark generates its own events"))

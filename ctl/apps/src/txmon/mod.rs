@@ -9,20 +9,19 @@ use std::time::Duration;
 
 use ringfleet_actors::txmon::account::{Account, AccountAsked, AccountReport};
 use ringfleet_actors::txmon::case::{ALERTS, Alert, AlertAsked, Case, places};
-use ringfleet_actors::txmon::ledger;
 use ringfleet_actors::txmon::model::Model;
-use ringfleet_actors::txmon::serial;
 use ringfleet_actors::txmon::tables::{AlertRow, Results};
+use ringfleet_actors::txmon::{ledger, serial};
+use ringfleet_commands::out;
+use ringfleet_config::error::{CtlError, CtlResult};
 
-use crate::cmd::demo::application::{Application, Stage};
-use crate::cmd::demo::ask::{ask_all, ask_each};
-use crate::cmd::demo::checks::Checks;
-use crate::cmd::demo::subscriber::Subscriber;
-use crate::error::{CtlError, CtlResult};
-use crate::out;
+use crate::driver::ask::{ask_all, ask_each};
+use crate::driver::checks::Checks;
+use crate::driver::subscriber::Subscriber;
+use crate::driver::{Application, Stage};
 
 /// The application with its ledger.
-pub struct Txmon {
+pub(crate) struct Txmon {
     ledger: ledger::Ledger,
 }
 
@@ -31,7 +30,7 @@ impl Txmon {
     ///
     /// # Errors
     /// What is wrong with the file, and in which line.
-    pub fn open(path: Option<&Path>) -> CtlResult<Self> {
+    pub(crate) fn open(path: Option<&Path>) -> CtlResult<Self> {
         let Some(path) = path else { return Ok(Self { ledger: Model::BUILT_IN.ledger() }) };
         Ok(Self { ledger: read::ledger(path)? })
     }

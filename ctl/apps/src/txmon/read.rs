@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use ringfleet_actors::txmon::ledger::{Ledger, LedgerProblem, Transaction};
+use ringfleet_config::error::CtlResult;
 use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Options, Reader};
 
-use crate::cmd::demo::input::Table;
-use crate::error::CtlResult;
+use crate::driver::input::Table;
 
 /// The ledger is held in memory, so a longer one is refused.
 const TRANSACTIONS_MAX: usize = 1 << 26;
@@ -16,7 +16,7 @@ const TRANSACTIONS_MAX: usize = 1 << 26;
 const LIKE_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
 
 /// Reads a ledger. The first wrong row ends it.
-pub fn ledger(path: &Path) -> CtlResult<Ledger> {
+pub(crate) fn ledger(path: &Path) -> CtlResult<Ledger> {
     let mut columns = Vec::from(["time_ms", "kind", "payer", "payee", "cents"].map(Column::required));
     columns.push(Column::optional("label"));
     let mut table = Table::open(path, &columns, &Options::default())?;
@@ -72,7 +72,7 @@ fn values(reader: &Reader) -> Result<[String; 6], Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cmd::demo::input::with_file;
+    use crate::driver::input::with_file;
 
     const CLEAN: &str = "time_ms,kind,payer,payee,cents,label\n1767604153000,purchase,1,2,420,\n\
                          1767604160000,deposit,-,3,975000,structuring\n";

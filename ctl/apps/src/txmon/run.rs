@@ -7,12 +7,12 @@ use ringfleet_actors::txmon::desk::{Desk, Returned, ReturnedAsked};
 use ringfleet_actors::txmon::ledger::Ledger;
 use ringfleet_actors::txmon::plan::{Step, steps};
 use ringfleet_actors::txmon::{DESKS, WEIGHT};
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Instant;
 
-use crate::cmd::demo::application::Stage;
-use crate::cmd::demo::ask::ask_all;
-use crate::cmd::demo::stream::{BATCH, STALL_PATIENCE, flush, tell_batch};
-use crate::error::{CtlError, CtlResult, chain};
+use crate::driver::Stage;
+use crate::driver::ask::ask_all;
+use crate::driver::stream::{BATCH, STALL_PATIENCE, flush, tell_batch};
 
 /// Between two looks at what has come back.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -22,7 +22,7 @@ const HOLD_AT: u64 = 950;
 const ATTEMPT: &str = "posting the transactions";
 
 /// What was watched, or how far it came.
-pub struct Watched {
+pub(crate) struct Watched {
     /// The transactions.
     pub ledger: Ledger,
     /// How much weight did not come back, if some did not.
@@ -34,7 +34,7 @@ pub struct Watched {
 }
 
 /// Goes through the steps of the plan, each after all of the one before has been handled.
-pub async fn watch(ledger: Ledger, stage: &Stage<'_>) -> CtlResult<Watched> {
+pub(crate) async fn watch(ledger: Ledger, stage: &Stage<'_>) -> CtlResult<Watched> {
     let Stage { env, session, progress, half_way, span_min } = *stage;
     let set = session.set("txmon.account").await.map_err(|error| CtlError::failed(ATTEMPT, chain(&error)))?;
     let (started, total) = (env.now(), ledger.transactions.len() as u64);

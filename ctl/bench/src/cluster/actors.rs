@@ -7,12 +7,12 @@ use ringfleet_actors::bank::Totals;
 use ringfleet_actors::courier::{Deliveries, DeliveriesAsked, Letter, Parcel, Route, SET_A, SET_B};
 use ringfleet_actors::sums::StartSums;
 use ringfleet_client::Session;
+use ringfleet_config::error::{CtlError, CtlResult};
 
 use super::report::Measured;
 use super::run::{Run, random_key};
 use super::{ATTEMPT, check};
-use crate::cmd::bench_bank::Bank;
-use crate::error::{CtlError, CtlResult};
+use crate::bank::Bank;
 
 const POLL: Duration = Duration::from_millis(20);
 

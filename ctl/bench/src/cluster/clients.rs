@@ -9,6 +9,10 @@ use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Read};
 use ringfleet_actors::echo::{Ping, Pong};
 use ringfleet_client::{Session, Tell};
+use ringfleet_commands::app::Cluster;
+use ringfleet_commands::cmd::tell::open_session;
+use ringfleet_config::config::Context;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Role;
 use tokio::sync::{Barrier, mpsc};
@@ -16,11 +20,7 @@ use tokio::sync::{Barrier, mpsc};
 use super::report::Measured;
 use super::run::{Run, random_key};
 use super::{ClusterArgs, check, failed};
-use crate::app::Cluster;
-use crate::bench::threads::{Work, on_own_runtime};
-use crate::cmd::tell::open_session;
-use crate::config::Context;
-use crate::error::{CtlError, CtlResult};
+use crate::threads::{Work, on_own_runtime};
 
 /// Names of sets, and of their actor types.
 const COUNTER: &str = "counter";

@@ -11,22 +11,22 @@ mod run;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use ringfleet_env::Env;
-
-use crate::app::App;
-use crate::args::duration;
-use crate::bench::quic;
-use crate::bench::testbed::Testbed;
-use crate::cmd::delete::delete;
-use crate::devices::devices_of_nodes;
-use crate::error::{CtlError, CtlResult, chain};
-use crate::local::LocalConfig;
-use crate::out;
 use clients::Load;
 use pagerank::{Ranking, Shape};
 use report::{Measured, Report, Row};
+use ringfleet_commands::app::App;
+use ringfleet_commands::args::duration;
+use ringfleet_commands::cmd::delete::delete;
+use ringfleet_commands::devices::devices_of_nodes;
+use ringfleet_commands::out;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
+use ringfleet_env::Env;
+use ringfleet_local::cluster::LocalConfig;
 use rows::{Kind, Place};
 use run::Run;
+
+use crate::quic;
+use crate::testbed::Testbed;
 
 const ATTEMPT: &str = "measuring the cluster";
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_actors::echo::{Ping, Pong};
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Role;
 use tokio::sync::{Semaphore, mpsc};
@@ -13,9 +14,8 @@ use super::clients::{Client, ECHO, check_echoes, create_echoes};
 use super::report::Measured;
 use super::run::{Run, ask_all};
 use super::{ATTEMPT, check, failed};
-use crate::bench::latency::Latencies;
-use crate::bench::threads::on_own_runtime;
-use crate::error::{CtlError, CtlResult};
+use crate::latency::Latencies;
+use crate::threads::on_own_runtime;
 
 /// The pacer spins this long before a due time, because a sleep ends late by about as much.
 const SPIN: Duration = Duration::from_micros(200);

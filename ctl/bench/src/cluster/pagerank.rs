@@ -10,14 +10,14 @@ use ringfleet_actors::graph::tables::Results;
 use ringfleet_actors::graph::vertex::{RankAsked, Ranked};
 use ringfleet_actors::graph::{IDLE, RANK, RANK_COMBINED, SETS_YAML, load, serial};
 use ringfleet_client::Session;
+use ringfleet_commands::cmd::apply::apply;
+use ringfleet_commands::document;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::Env;
 
 use super::report::Measured;
 use super::run::{Run, ask_all};
 use super::{ATTEMPT, check, failed};
-use crate::cmd::apply::apply;
-use crate::document;
-use crate::error::{CtlError, CtlResult};
 
 const ROUNDS: u32 = 20;
 /// At most so many edges per vertex, on average.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use ringfleet_commands::out::{Table, thousands};
+use ringfleet_config::error::CtlResult;
 use serde::Serialize;
 
 use super::rows::Kind;
-use crate::bench::latency::Latencies;
-use crate::error::CtlResult;
-use crate::out::{Table, thousands};
+use crate::latency::Latencies;
 
 const OK: &str = "ok";
 
@@ -160,7 +160,7 @@ fn or_dash(text: Option<String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cmd::bench_cluster::check;
+    use crate::cluster::check;
 
     #[test]
     fn ratios_compare_rows_of_the_same_devices_and_a_failed_row_has_no_figures() {

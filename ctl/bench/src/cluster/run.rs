@@ -5,13 +5,13 @@ use std::time::Duration;
 use ringfleet_abi::hash::mix64;
 use ringfleet_actor::AnyMessage;
 use ringfleet_client::{Session, Tell};
+use ringfleet_commands::cmd::apply::apply;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::Env;
 use ringfleet_proto::control::{ActorSet, Keys};
 
 use super::{ATTEMPT, ClusterArgs, failed};
-use crate::bench::testbed::Testbed;
-use crate::cmd::apply::apply;
-use crate::error::{CtlError, CtlResult};
+use crate::testbed::Testbed;
 
 /// Asks in one call of [`ask_all`].
 const READ_BATCH: u64 = 16_384;

@@ -1,19 +1,14 @@
-//! The rig of `ringfleet bench`. Every figure has its counts checked, and a baseline from the same run where there is one.
-//!
-//! The public part is `bench device`: it drives one device through the same `trait Device` and the same process as an agent, and checks
-//! the workers' own counters. The other benchmarks share a temporary local cluster, the bare QUIC baselines and the latency histogram.
+//! The rig of `bench device`. It drives one device through the same `trait Device` and the same process as an agent, and checks
+//! the workers' own counters.
 
-pub(crate) mod latency;
 mod measure;
-pub(crate) mod quic;
 mod rig;
-pub(crate) mod testbed;
-pub(crate) mod threads;
-
-use serde::Serialize;
 
 pub use measure::{Plan, run};
 pub use rig::{BenchError, Rig};
+use serde::Serialize;
+
+use crate::latency::Latencies;
 
 /// One line of the result.
 #[derive(Clone, Debug, Serialize)]
@@ -49,7 +44,7 @@ impl Row {
     /// Of times in microseconds, in any order.
     #[must_use]
     pub fn times(what: &str, actors: Option<u64>, times_us: Vec<f64>, check: String) -> Self {
-        let mut latencies = latency::Latencies::new();
+        let mut latencies = Latencies::new();
         times_us.iter().for_each(|&time_us| latencies.record_us(time_us));
         let (p50_us, p99_us) = (latencies.quantile_us(0.5), latencies.quantile_us(0.99));
         Self { what: what.into(), actors, count: times_us.len() as u64, per_second: None, p50_us, p99_us, check }

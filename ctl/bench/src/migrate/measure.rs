@@ -7,18 +7,19 @@ use std::time::Duration;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::hop::{Hop, Hops, HopsAsked, Step};
 use ringfleet_client::{Session, Tell};
+use ringfleet_commands::app::Cluster;
+use ringfleet_commands::cmd::apply;
+use ringfleet_commands::cmd::migrate::drain::{cordon, drain};
+use ringfleet_commands::cmd::migrate::move_shard::move_shard;
+use ringfleet_commands::cmd::migrate::show;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_proto::control::{
     ActorSet, CordonMode, Destination, Keys, MigrationPhase, MigrationStats, PlacementPolicy, RebalanceMode,
 };
 use serde::Serialize;
 
 use super::ATTEMPT;
-use crate::app::Cluster;
-use crate::bench::testbed::{STEP_TIMEOUT, Testbed};
-use crate::cmd::apply;
-use crate::cmd::migrate::drain::{cordon, drain};
-use crate::cmd::migrate::{move_shard::move_shard, show};
-use crate::error::{CtlError, CtlResult, chain};
+use crate::testbed::{STEP_TIMEOUT, Testbed};
 
 const MOVING: &str = "moving";
 const OTHERS: &str = "others";

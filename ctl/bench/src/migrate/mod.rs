@@ -3,16 +3,16 @@
 mod measure;
 
 use clap::Args;
+use measure::{Bench, Drain, Moves};
+use ringfleet_commands::app::App;
+use ringfleet_commands::devices::devices_of_nodes;
+use ringfleet_commands::out::{self, thousands};
+use ringfleet_config::error::CtlResult;
+use ringfleet_local::cluster::LocalConfig;
 use serde::Serialize;
 
-use crate::app::App;
-use crate::bench::quic;
-use crate::bench::testbed::Testbed;
-use crate::devices::devices_of_nodes;
-use crate::error::CtlResult;
-use crate::local::LocalConfig;
-use crate::out::{self, thousands};
-use measure::{Bench, Drain, Moves};
+use crate::quic;
+use crate::testbed::Testbed;
 
 const ATTEMPT: &str = "measuring migration";
 

@@ -9,8 +9,8 @@ use ringfleet_link::{ClusterCa, IdentityError, Role, Validity, file};
 
 use crate::app::App;
 use crate::error::{CtlError, CtlResult, chain};
-use crate::local::refuse_existing;
 use crate::out;
+use crate::overwrite::refuse_existing;
 
 /// The verbs of `ca`.
 #[derive(Debug, Subcommand)]

@@ -7,6 +7,7 @@ use crate::app::{App, Cluster, unexpected};
 use crate::cmd::get;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
+use crate::query;
 
 /// How the group of coordinators changes.
 #[derive(Debug, Subcommand)]
@@ -47,7 +48,7 @@ pub async fn run(app: &App, verb: &CoordinatorsVerb) -> CtlResult {
         CoordinatorsVerb::Remove { name } => {
             let attempt = format!("removing coordinator {name}");
             // The coordinators take a repeated removal for done, so a wrong name is noticed here.
-            let known = get::coordinators(&cluster).await?;
+            let known = query::coordinators(&cluster).await?;
             if known.iter().all(|info| info.name != *name) {
                 let names: Vec<&str> = known.iter().map(|info| info.name.as_str()).collect();
                 let cause = format!("there is no coordinator `{name}`; there are {}", names.join(", "));

@@ -6,13 +6,14 @@ use ringfleet_proto::control::{AdminAnswer, AdminVerb, Keys, Load, NodeState, Re
 use serde_json::json;
 
 use crate::app::{App, unexpected};
-use crate::cmd::get::{ShardRow, directory, node_words, shards_table};
+use crate::cmd::get::{node_words, shards_table};
 use crate::cmd::get_devices;
 use crate::cmd::migrate::show;
 use crate::cmd::status::failed_shards;
 use crate::error::CtlResult;
 use crate::groups;
 use crate::out::{self, thousands};
+use crate::query::{ShardRow, directory};
 
 /// What can be described.
 #[derive(Debug, Subcommand)]

@@ -1,12 +1,10 @@
 //! `ringfleet get nodes|devices|coordinators|sets|shards|actors`
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use clap::Subcommand;
-use futures_util::future::join_all;
 use ringfleet_proto::control::{
-    AdminAnswer, AdminVerb, CoordinatorInfo, Directory, NodeInfo, NodeState, SetInfo, SetState, ShardState, ShardView,
+    AdminAnswer, AdminVerb, CoordinatorInfo, NodeInfo, NodeState, SetInfo, SetState, ShardState, ShardView,
 };
 use serde::Serialize;
 
@@ -14,9 +12,8 @@ use crate::app::{App, Cluster, unexpected};
 use crate::cmd::get_devices;
 use crate::cmd::migrate::show;
 use crate::error::{CtlError, CtlResult};
-use crate::http;
-use crate::metrics::Metrics;
 use crate::out::{self, Table, thousands};
+use crate::query::{ShardRow, coordinators, directory, live_nodes_with_metrics, nodes, sets};
 
 /// What can be listed.
 #[derive(Debug, Subcommand)]
@@ -95,45 +92,6 @@ pub(crate) async fn render(cluster: &Cluster, format: out::Format, verb: &GetVer
         GetVerb::Actors { set } => {
             out::render(format, &actor_rows(cluster, set.as_deref()).await?, |rows| actors_table(rows))
         }
-    }
-}
-
-/// The nodes.
-pub async fn nodes(cluster: &Cluster) -> CtlResult<Vec<NodeInfo>> {
-    let attempt = "listing nodes";
-    match cluster.call(attempt, AdminVerb::Nodes).await? {
-        AdminAnswer::Nodes(mut nodes) => {
-            nodes.sort_by(|a, b| a.name.cmp(&b.name));
-            Ok(nodes)
-        }
-        other => Err(unexpected(attempt, &other)),
-    }
-}
-
-/// The coordinators.
-pub async fn coordinators(cluster: &Cluster) -> CtlResult<Vec<CoordinatorInfo>> {
-    let attempt = "listing coordinators";
-    match cluster.call(attempt, AdminVerb::Coordinators).await? {
-        AdminAnswer::Coordinators(coordinators) => Ok(coordinators),
-        other => Err(unexpected(attempt, &other)),
-    }
-}
-
-/// The sets.
-pub async fn sets(cluster: &Cluster) -> CtlResult<Vec<SetInfo>> {
-    let attempt = "listing sets";
-    match cluster.call(attempt, AdminVerb::Sets).await? {
-        AdminAnswer::Sets(sets) => Ok(sets),
-        other => Err(unexpected(attempt, &other)),
-    }
-}
-
-/// Members, sets and placement.
-pub async fn directory(cluster: &Cluster) -> CtlResult<Directory> {
-    let attempt = "reading the directory";
-    match cluster.call(attempt, AdminVerb::Directory { have_index: 0, wait_ms: 0 }).await? {
-        AdminAnswer::Directory(directory) => Ok(directory),
-        other => Err(unexpected(attempt, &other)),
     }
 }
 
@@ -232,46 +190,6 @@ fn sets_table(sets: &[SetInfo]) -> String {
     table.render()
 }
 
-/// A shard with names instead of numbers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct ShardRow {
-    /// The set's name.
-    pub set: String,
-    /// Its index in the set.
-    pub index: u16,
-    /// What it is doing.
-    pub state: ShardState,
-    /// The number of this residence.
-    pub epoch: u64,
-    /// The owner's name.
-    pub node: Option<String>,
-    /// The owner's device.
-    pub device: Option<u16>,
-    /// The owner's worker.
-    pub worker: Option<u16>,
-}
-
-impl ShardRow {
-    /// A shard of a directory.
-    pub fn of(shard: &ShardView, directory: &Directory) -> Self {
-        let set = directory.sets.iter().find(|set| set.set == shard.set);
-        let owner = shard.owner();
-        let name = |node: u32| {
-            let member = directory.members.iter().find(|member| member.node == node);
-            member.map_or_else(|| format!("node {node}"), |member| member.name.clone())
-        };
-        Self {
-            set: set.map_or_else(|| shard.set.to_string(), |set| set.name.clone()),
-            index: shard.index,
-            state: shard.state,
-            epoch: shard.epoch,
-            node: owner.map(|(node, ..)| name(node.0)),
-            device: owner.map(|(_, device, _)| device.0),
-            worker: owner.map(|(.., worker)| worker.0),
-        }
-    }
-}
-
 async fn shard_rows(cluster: &Cluster, set: Option<&str>) -> CtlResult<Vec<ShardRow>> {
     let directory = directory(cluster).await?;
     let attempt = "listing shards";
@@ -298,21 +216,6 @@ pub fn shards_table(rows: &[ShardRow]) -> String {
         ]);
     }
     table.render()
-}
-
-/// How long a node may take to give its metrics.
-const PAGE_PATIENCE: Duration = Duration::from_secs(2);
-
-/// The live nodes with their metrics; without, if one does not answer in time: it has devices and shards all the same. All are asked at once.
-pub async fn live_nodes_with_metrics(cluster: &Cluster) -> CtlResult<Vec<(NodeInfo, Option<Metrics>)>> {
-    let mut members = nodes(cluster).await?;
-    members.retain(|member| member.state == NodeState::Alive);
-    let patience = cluster.time_left().min(PAGE_PATIENCE);
-    let asked = members.into_iter().map(|member| async move {
-        let page = http::get(&cluster.env, &member.http_addr, "/metrics", patience).await;
-        (member, page.ok().map(|text| Metrics::parse(&text)))
-    });
-    Ok(join_all(asked).await)
 }
 
 /// Actors in memory of one set on one node.

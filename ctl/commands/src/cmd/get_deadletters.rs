@@ -11,9 +11,9 @@ use ringfleet_records::Layout;
 use serde::Serialize;
 
 use crate::app::Cluster;
-use crate::cmd::get::{directory, nodes};
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format, Table, thousands};
+use crate::query::{directory, nodes};
 use crate::{actor_types, http};
 
 const ATTEMPT: &str = "listing dead letters";

@@ -4,10 +4,10 @@ use ringfleet_proto::control::{DeviceKind, DeviceReport, GpuReport, NodeInfo};
 use serde::Serialize;
 
 use crate::app::Cluster;
-use crate::cmd::get::live_nodes_with_metrics;
 use crate::error::CtlResult;
 use crate::metrics::Metrics;
 use crate::out::{Table, thousands};
+use crate::query::live_nodes_with_metrics;
 
 /// The names of the counters that a node keeps of its devices.
 const CHANGES: &str = "ringfleet_device_code_changes_total";

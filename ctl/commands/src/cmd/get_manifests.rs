@@ -4,13 +4,13 @@ use ringfleet_proto::control::{Manifest, SetState};
 use serde_json::json;
 
 use crate::app::Cluster;
-use crate::cmd::get;
 use crate::error::{CtlError, CtlResult};
 use crate::out::Format;
+use crate::query;
 
 /// Manifests of the named sets, or of all, that `ringfleet apply` and `kubectl apply` accept.
-pub async fn text(cluster: &Cluster, format: Format, names: &[String]) -> CtlResult<String> {
-    let sets = get::sets(cluster).await?;
+pub(crate) async fn text(cluster: &Cluster, format: Format, names: &[String]) -> CtlResult<String> {
+    let sets = query::sets(cluster).await?;
     let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.manifest());
     render(format, &select(active.collect(), names)?)
 }

@@ -14,10 +14,10 @@ use serde_json::json;
 
 use crate::actor_types::{self as types, KeyForm};
 use crate::app::{App, Cluster, call_error};
-use crate::cmd::get::ShardRow;
 use crate::cmd::tell::{ask_error, open_session};
 use crate::error::{CtlError, CtlResult};
 use crate::out;
+use crate::query::ShardRow;
 
 /// The end of the year 9999, the last time that RFC 3339 can express.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;

@@ -17,6 +17,7 @@ use crate::app::App;
 use crate::args::duration;
 use crate::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM, usable_gpus};
 use crate::error::{CtlError, CtlResult, Exit, chain};
+use crate::gpu_probe::gpu_uuids;
 use crate::settings::{self, IdentityFiles, check_dialable};
 
 /// Arguments of `node`. Each may also stand in the file, under its name with underscores; flags win.
@@ -169,12 +170,12 @@ pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
     }
     let (config, options) = config(app, args).await?;
     if let Some(finding) = crate::udp_buffers::check() {
-        tracing::warn!(granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
+        tracing::warn!(target: "ringfleet::cmd::node", granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }
     if let Some(state) = &config.state
-        && let Err(error) = ringfleet_node::gpu_identity::follow(&app.env, state, crate::gpu_probe::gpu_uuids)
+        && let Err(error) = ringfleet_node::gpu_identity::follow(&app.env, state, || gpu_uuids(OWN_PROGRAM.as_ref()))
     {
-        tracing::warn!(%error, "cannot match the suspect markers to the GPUs");
+        tracing::warn!(target: "ringfleet::cmd::node", %error, "cannot match the suspect markers to the GPUs");
     }
     let attempt = format!("running node {}", config.name);
     let types = TypeRegistry::new(app.types.iter().copied()).map_err(|error| CtlError::usage(&attempt, error))?;

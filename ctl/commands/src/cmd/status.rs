@@ -24,7 +24,7 @@ pub async fn run(app: &App) -> CtlResult {
 }
 
 /// As [`run`], and fails if the cluster is unhealthy.
-pub(crate) async fn check(app: &App) -> CtlResult {
+pub async fn check(app: &App) -> CtlResult {
     let health = print(app).await?;
     if health.healthy { Ok(()) } else { Err(CtlError::failed("checking the cluster", health)) }
 }

@@ -10,10 +10,10 @@ use serde::Serialize;
 
 use crate::actor_types::{self as types, KeyForm};
 use crate::app::{App, Cluster, call_error};
-use crate::cmd::get::directory;
 use crate::document;
 use crate::error::{CtlError, CtlResult, chain};
 use crate::out;
+use crate::query::directory;
 
 /// Which actor, which message. The same for `tell` and `ask`.
 #[derive(Debug, Args)]

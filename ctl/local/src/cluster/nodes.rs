@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use ringfleet_commands::overwrite::refuse_existing;
+use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Instant;
 use ringfleet_link::{ClusterCa, Role, Validity};
 
-use super::{Kind, LocalCluster, Ports, Process, VALID_FOR, refuse_existing};
-use crate::error::{CtlError, CtlResult, chain};
+use super::{Kind, LocalCluster, Ports, Process, VALID_FOR};
 
 impl Process {
     fn set(&mut self, flag: &str, value: impl ToString) {

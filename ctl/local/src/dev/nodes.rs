@@ -4,17 +4,16 @@ use std::fs::File;
 use std::time::Duration;
 
 use clap::Args;
+use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::cmd::migrate::drain::{cordon, drain};
+use ringfleet_commands::devices::devices_of_nodes;
+use ringfleet_commands::{out, query};
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_link::Role;
 use ringfleet_proto::control::{Cordon, Destination};
 
 use super::{UP_PATIENCE, WhereArgs, folder, lock, print_rows};
-use crate::app::{App, Cluster};
-use crate::cmd::get;
-use crate::cmd::migrate::drain::{cordon, drain};
-use crate::devices::devices_of_nodes;
-use crate::error::{CtlError, CtlResult};
-use crate::local::LocalCluster;
-use crate::out;
+use crate::cluster::LocalCluster;
 
 /// Nodes of a local cluster, as for `dev up`.
 const NODES_MAX: usize = 16;
@@ -104,7 +103,7 @@ pub(super) async fn stop(app: &App, args: &StopArgs, restart: bool) -> CtlResult
 /// SIGTERM alone would drain too, but would not refuse to lose state.
 async fn drain_and_stop(app: &App, local: &mut LocalCluster, name: &str, keep_cordons: bool) -> CtlResult {
     let mut cluster = Cluster::of(&app.env, &local.context(Role::Operator), app.global.deadline)?;
-    let node = get::nodes(&cluster).await?.into_iter().find(|node| keep_cordons && node.name == name);
+    let node = query::nodes(&cluster).await?.into_iter().find(|node| keep_cordons && node.name == name);
     let target = |device| Destination { node: name.to_owned(), device, worker: None };
     drain(&cluster, &target(None), DRAIN_TIMEOUT)
         .await

@@ -9,10 +9,10 @@ use super::create::{WaitArgs, request};
 use super::list;
 use super::source::{attach, find, store_error};
 use crate::app::App;
-use crate::cmd::get;
 use crate::error::CtlResult;
 use crate::groups;
 use crate::out::{self, thousands};
+use crate::query;
 
 /// Arguments of `checkpoint restore`.
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ pub struct RestoreArgs {
 pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     let attempt = format!("restoring {}", args.checkpoint);
     let mut cluster = app.cluster()?;
-    let nodes = get::nodes(&cluster).await?;
+    let nodes = query::nodes(&cluster).await?;
     let store = attach(&app.env, &args.store).await?;
     let (checkpoint, manifest) = find(&store, &attempt, &args.checkpoint).await?;
     let verified = store.verify(&checkpoint).await;

@@ -14,7 +14,7 @@ const BATCH_ROWS: usize = 4096;
 /// Batches that wait to be sent. At the bound the parser waits.
 const QUEUED_BATCHES_MAX: usize = 4;
 
-pub struct Batch {
+pub(super) struct Batch {
     pub rows: Rows,
     /// The share of the file up to its end, if the file's size is known.
     pub fraction: Option<f64>,
@@ -24,16 +24,16 @@ pub struct Batch {
 type Item = CtlResult<Option<Batch>>;
 
 /// The rows of a file, in order. Those before a bad row come before its error.
-pub struct Batches(mpsc::Receiver<Item>);
+pub(super) struct Batches(mpsc::Receiver<Item>);
 
 impl Batches {
-    pub async fn next(&mut self) -> Item {
+    pub(super) async fn next(&mut self) -> Item {
         self.0.recv().await.unwrap_or_else(|| Err(CtlError::new(Exit::Failed, "the parser crashed on it")))
     }
 }
 
 /// A file and how to read it.
-pub struct Source {
+pub(super) struct Source {
     path: PathBuf,
     options: Options,
     encoder: Encoder,
@@ -41,7 +41,7 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn new(args: &LoadArgs, actor_type: &str, layout: &Layout) -> CtlResult<Self> {
+    pub(super) fn new(args: &LoadArgs, actor_type: &str, layout: &Layout) -> CtlResult<Self> {
         let key = args.key.clone().unwrap_or_else(|| layout.key_column());
         let encoder = Encoder::new(layout, &key, &args.key_form.keys(actor_type));
         let mut encoder = encoder.map_err(|error| CtlError::failed("reading the message's fields", error))?;
@@ -62,7 +62,7 @@ impl Source {
     }
 
     /// The thread is never joined, because it may be blocked on a pipe. It ends when the batches are dropped.
-    pub fn start(self) -> CtlResult<Batches> {
+    pub(super) fn start(self) -> CtlResult<Batches> {
         let (queue, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
         let parser = move || {
             let end = self.parse(&mut |batch| queue.blocking_send(Ok(Some(batch))).is_ok());

@@ -13,7 +13,7 @@ use crate::files::{Meter, count};
 use crate::out::thousands;
 use crate::settings::asked_to_stop;
 
-pub struct Sender<'a> {
+pub(super) struct Sender<'a> {
     pub env: &'a Env,
     pub session: &'a Session,
     pub set: SetId,
@@ -24,7 +24,7 @@ pub struct Sender<'a> {
 
 impl Sender<'_> {
     /// Returns the number of rows, all of which were handled. `skipped` rows precede the batches in the file.
-    pub async fn send(&self, batches: Batches, skipped: u64, meter: &mut Meter) -> CtlResult<u64> {
+    pub(super) async fn send(&self, batches: Batches, skipped: u64, meter: &mut Meter) -> CtlResult<u64> {
         let interrupted = || Err(CtlError::new(Exit::Failed, "interrupted"));
         let mut first_failed = None;
         let mut ended = tokio::select! {

@@ -9,9 +9,9 @@ use serde_json::json;
 use super::destination;
 use super::wait::{WaitArgs, Waiter, shards};
 use crate::app::{App, Cluster, unexpected};
-use crate::cmd::get;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
+use crate::query;
 
 /// What can be drained.
 #[derive(Debug, Subcommand)]
@@ -110,7 +110,7 @@ pub async fn drain(cluster: &Cluster, target: &Destination, timeout: Duration) -
 
 /// A crashed node is empty too, and an uncordoned one never will be.
 async fn check_still_draining(cluster: &Cluster, attempt: &str, target: &Destination) -> CtlResult {
-    let nodes = get::nodes(cluster).await?;
+    let nodes = query::nodes(cluster).await?;
     let Some(node) = nodes.iter().find(|node| node.name == target.node && node.state != NodeState::Lost) else {
         return Err(CtlError::failed(attempt, "the node was lost; shards that had not moved start empty"));
     };

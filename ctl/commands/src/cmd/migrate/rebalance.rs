@@ -8,9 +8,9 @@ use serde_json::json;
 
 use super::wait::{WaitArgs, Waiter, shards};
 use crate::app::{App, Cluster, unexpected};
-use crate::cmd::get;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table};
+use crate::query;
 
 /// Arguments of `rebalance`.
 #[derive(Debug, Args)]
@@ -58,7 +58,7 @@ pub async fn run(app: &App, args: &RebalanceArgs) -> CtlResult {
 pub async fn wait_moved(cluster: &Cluster, attempt: &str, set: Option<&str>, timeout: Duration) -> CtlResult {
     let mut waiter = Waiter::new(cluster, timeout);
     loop {
-        let mut sets = get::sets(&waiter.cluster).await?;
+        let mut sets = query::sets(&waiter.cluster).await?;
         sets.retain(|info| set.is_none_or(|name| name == info.document.metadata.name));
         let moving = sets.iter().map(|info| info.moving).sum();
         if moving == 0 {

@@ -40,16 +40,18 @@ pub struct NewArgs {
 }
 
 /// Writes the crate. It never overwrites a file.
-pub fn run(args: &NewArgs) -> CtlResult {
+///
+/// `built_from` is the folder that the `ringfleet` crate was compiled from. It need not exist on this machine.
+pub fn run(args: &NewArgs, built_from: &Path) -> CtlResult {
     let folder = &args.name;
     let attempt = format!("creating {}", folder.display());
     let name = crate_name(folder).map_err(|cause| CtlError::usage(&attempt, cause))?;
-    let source = args.from.as_deref().map_or_else(Source::of_this_binary, Source::parse);
+    let source = args.from.as_deref().map_or_else(|| Source::of_this_binary(built_from), Source::parse);
     let source = source.map_err(|cause| CtlError::usage(&attempt, cause))?;
     if folder.symlink_metadata().is_ok() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(CtlError::usage(attempt, "it already exists and is not an empty folder"));
     }
-    write(folder, name, &source).map_err(|error| CtlError::failed(attempt, error))?;
+    write(folder, name, &source, built_from).map_err(|error| CtlError::failed(attempt, error))?;
     out::say(format_args!("created the crate {name} in {}; its README.md has the next steps", folder.display()));
     Ok(())
 }
@@ -66,7 +68,7 @@ fn crate_name(folder: &Path) -> Result<&str, String> {
     Ok(name)
 }
 
-fn write(folder: &Path, name: &str, source: &Source) -> std::io::Result<()> {
+fn write(folder: &Path, name: &str, source: &Source, built_from: &Path) -> std::io::Result<()> {
     for (path, template) in FILES {
         let text = template
             .replace("{{name}}", name)
@@ -77,7 +79,7 @@ fn write(folder: &Path, name: &str, source: &Source) -> std::io::Result<()> {
         fs::write(path, text)?;
     }
     // Cargo keeps the versions in it, which are those that Ringfleet is tested with.
-    if let Some(lock) = source.lock_file() {
+    if let Some(lock) = source.lock_file(built_from) {
         fs::write(folder.join("Cargo.lock"), fs::read(lock)?)?;
     }
     Ok(())
@@ -91,16 +93,17 @@ mod tests {
     fn a_new_crate_is_complete_and_is_never_overwritten() {
         let home = tempfile::tempdir().unwrap();
         let args = NewArgs { name: home.path().join("my-app"), from: None };
-        run(&args).unwrap();
+        let ctl = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        run(&args, ctl).unwrap();
         let read = |path: &str| fs::read_to_string(args.name.join(path)).unwrap();
         assert!(FILES.iter().all(|(path, _)| !read(path).contains("{{")));
-        assert!(read("Cargo.toml").contains(&format!("path = \"{}\"", env!("CARGO_MANIFEST_DIR"))));
+        assert!(read("Cargo.toml").contains(&format!("path = \"{}\"", ctl.display())));
         assert!(read("src/main.rs").contains("my_app::Counter"));
         assert!(read("Cargo.lock").contains("name = \"ringfleet\""));
         crate::document::parse("sets.yaml", &read("sets.yaml")).unwrap();
 
         fs::write(args.name.join("src/lib.rs"), "edited").unwrap();
-        assert!(run(&args).unwrap_err().text.contains("already exists"));
+        assert!(run(&args, ctl).unwrap_err().text.contains("already exists"));
         assert_eq!(read("src/lib.rs"), "edited");
     }
 

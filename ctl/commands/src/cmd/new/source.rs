@@ -4,9 +4,6 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-/// The folder that this crate was compiled from. It need not exist on the machine that runs the binary.
-const BUILT_FROM: &str = env!("CARGO_MANIFEST_DIR");
-
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Source {
     /// The folder of the `ringfleet` crate.
@@ -20,7 +17,7 @@ pub(super) enum Source {
 
 impl Source {
     /// The value of `--from`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.contains("://") {
             let (url, revision) = text.split_once('#').map_or((text, None), |(url, revision)| (url, Some(revision)));
             return Ok(Self::Git { url: url.to_owned(), revision: revision.map(str::to_owned) });
@@ -33,7 +30,7 @@ impl Source {
     }
 
     /// What `cargo install` recorded beside the `bin` folder, or else the checkout that this binary was built in.
-    pub fn of_this_binary() -> Result<Self, String> {
+    pub(crate) fn of_this_binary(built_from: &Path) -> Result<Self, String> {
         let installed = || {
             let executable = std::env::current_exe().ok()?;
             let record = std::fs::read(executable.parent()?.parent()?.join(".crates2.json")).ok()?;
@@ -41,7 +38,7 @@ impl Source {
             record["installs"].as_object()?.keys().find_map(|package| Self::installed(package))
         };
         installed()
-            .or_else(|| Self::folder(Path::new(BUILT_FROM)))
+            .or_else(|| Self::folder(built_from))
             .ok_or_else(|| "the source of this binary is not on this machine; name it with --from".to_owned())
     }
 
@@ -69,7 +66,7 @@ impl Source {
     }
 
     /// The keys of the dependency's inline table.
-    pub fn dependency(&self) -> String {
+    pub(crate) fn dependency(&self) -> String {
         // A JSON string is also a TOML string.
         let quoted = |text: &str| Value::from(text).to_string();
         match self {
@@ -81,8 +78,8 @@ impl Source {
     }
 
     /// Ringfleet's `Cargo.lock`, if this machine has it.
-    pub fn lock_file(&self) -> Option<PathBuf> {
-        let folder = if let Self::Path(path) = self { path } else { Path::new(BUILT_FROM) };
+    pub(crate) fn lock_file(&self, built_from: &Path) -> Option<PathBuf> {
+        let folder = if let Self::Path(path) = self { path } else { built_from };
         ["Cargo.lock", "../Cargo.lock"].into_iter().map(|name| folder.join(name)).find(|path| path.is_file())
     }
 }
@@ -94,7 +91,8 @@ mod tests {
     #[test]
     fn a_source_is_a_checkout_a_url_or_a_version() {
         let dependency = |text: &str| Source::parse(text).map(|source| source.dependency());
-        assert_eq!(dependency(&format!("{BUILT_FROM}/..")), Ok(format!("path = \"{BUILT_FROM}\"")));
+        let ctl = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().display();
+        assert_eq!(dependency(&format!("{ctl}/..")), Ok(format!("path = \"{ctl}\"")));
         assert_eq!(dependency("file:///a\"b#v1").unwrap(), r#"git = "file:///a\"b", rev = "v1""#);
         assert_eq!(dependency("0.1").unwrap(), r#"version = "0.1""#);
         assert!(dependency("/no/such/folder").unwrap_err().contains("is not a checkout"));

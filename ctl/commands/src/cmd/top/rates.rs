@@ -6,21 +6,21 @@ use super::sample::Scrape;
 use crate::metrics::Sample;
 
 /// The previous scrape of a node, if there is one, and the latest.
-pub type Window<'a> = (Option<&'a Scrape>, &'a Scrape);
+pub(crate) type Window<'a> = (Option<&'a Scrape>, &'a Scrape);
 
 /// The series of some nodes that carry all of some labels.
 #[derive(Clone)]
-pub struct Selection<'a> {
+pub(crate) struct Selection<'a> {
     windows: &'a [Window<'a>],
     labels: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> Selection<'a> {
-    pub fn new(windows: &'a [Window<'a>]) -> Self {
+    pub(crate) fn new(windows: &'a [Window<'a>]) -> Self {
         Self { windows, labels: Vec::new() }
     }
 
-    pub fn with(&self, label: &'a str, value: &'a str) -> Self {
+    pub(crate) fn with(&self, label: &'a str, value: &'a str) -> Self {
         let mut narrowed = self.clone();
         narrowed.labels.push((label, value));
         narrowed
@@ -32,16 +32,16 @@ impl<'a> Selection<'a> {
     }
 
     /// The latest value of each series.
-    pub fn values(&self, name: &'a str) -> impl Iterator<Item = f64> {
+    pub(crate) fn values(&self, name: &'a str) -> impl Iterator<Item = f64> {
         self.windows.iter().flat_map(move |(_, now)| self.series(now, name)).map(|sample| sample.value)
     }
 
-    pub fn sum(&self, name: &'a str) -> Option<u64> {
+    pub(crate) fn sum(&self, name: &'a str) -> Option<u64> {
         total(self.values(name)).map(|sum| sum as u64)
     }
 
     /// A counter's increase per second on each node.
-    pub fn rates(&self, name: &'a str) -> impl Iterator<Item = f64> {
+    pub(crate) fn rates(&self, name: &'a str) -> impl Iterator<Item = f64> {
         let sum = move |scrape| total(self.series(scrape, name).map(|sample| sample.value));
         self.windows.iter().filter_map(move |&(before, now)| {
             let before = before.filter(|before| before.at < now.at)?;
@@ -50,12 +50,12 @@ impl<'a> Selection<'a> {
         })
     }
 
-    pub fn rate(&self, name: &'a str) -> Option<f64> {
+    pub(crate) fn rate(&self, name: &'a str) -> Option<f64> {
         total(self.rates(name))
     }
 
     /// The 99th percentile of the observations between the scrapes, interpolated within its bucket as Prometheus does.
-    pub fn p99(&self, buckets: &'a str) -> Option<f64> {
+    pub(crate) fn p99(&self, buckets: &'a str) -> Option<f64> {
         // The bit patterns of positive floats sort like their values.
         let mut cumulative = BTreeMap::<u64, f64>::new();
         let scrapes = self.windows.iter().filter_map(|&(before, now)| Some([(before?, -1.0), (now, 1.0)]));

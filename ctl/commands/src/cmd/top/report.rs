@@ -13,7 +13,7 @@ const ASK_BUCKETS: &str = "ringfleet_ask_duration_seconds_bucket";
 const SET_HANDLED: &str = "ringfleet_set_handled_total";
 
 #[derive(Debug, Default, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     #[serde(flatten)]
     pub health: Health,
     pub cluster: Row,
@@ -27,7 +27,7 @@ pub struct Report {
 
 /// The figures of the cluster, a node, a device or a set. `None`: not known, or not applicable.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Row {
+pub(crate) struct Row {
     pub name: String,
     pub shards: u64,
     pub shards_migrating: u64,
@@ -45,7 +45,7 @@ pub struct Row {
 }
 
 impl Report {
-    pub fn new(before: Option<&Sample>, now: &Sample) -> Self {
+    pub(crate) fn new(before: Option<&Sample>, now: &Sample) -> Self {
         let window = |incarnation| Some((before.and_then(|old| old.scrape(incarnation)), now.scrape(incarnation)?));
         let all: Vec<Window<'_>> = now.scrapes.keys().copied().filter_map(window).collect();
         let mut report = Self {

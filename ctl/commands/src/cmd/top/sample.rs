@@ -10,23 +10,23 @@ use ringfleet_env::Instant;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MigrationInfo, NodeInfo, RefusalCode};
 
 use crate::app::{Cluster, call_error, unexpected};
-use crate::cmd::get;
 use crate::error::CtlResult;
 use crate::health::ClusterState;
 use crate::http;
 use crate::metrics::Metrics;
+use crate::query;
 
 /// A node that takes longer is shown without rates.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Concurrent scrapes, well below the usual limit on open files.
 const SCRAPES_MAX: usize = 256;
 
-pub struct Scrape {
+pub(crate) struct Scrape {
     pub at: Instant,
     pub metrics: Metrics,
 }
 
-pub struct Sample {
+pub(crate) struct Sample {
     pub state: ClusterState,
     pub directory: Arc<Directory>,
     pub migrations: Vec<MigrationInfo>,
@@ -36,12 +36,12 @@ pub struct Sample {
 
 impl Sample {
     /// The directory of `previous` is reused unless the placement has changed.
-    pub async fn take(cluster: &mut Cluster, timeout: Duration, previous: Option<&Self>) -> CtlResult<Self> {
+    pub(crate) async fn take(cluster: &mut Cluster, timeout: Duration, previous: Option<&Self>) -> CtlResult<Self> {
         cluster.deadline = cluster.env.now() + timeout;
         let state = ClusterState::read(cluster).await?;
         let directory = match previous {
             Some(previous) if previous.directory.index == state.status.index => previous.directory.clone(),
-            _ => Arc::new(get::directory(cluster).await?),
+            _ => Arc::new(query::directory(cluster).await?),
         };
         let migrations = migrations(cluster).await?;
         let scrapes = state.live_nodes().map(|node| scrape(cluster, node));
@@ -49,7 +49,7 @@ impl Sample {
         Ok(Self { state, directory, migrations, scrapes })
     }
 
-    pub fn scrape(&self, incarnation: u64) -> Option<&Scrape> {
+    pub(crate) fn scrape(&self, incarnation: u64) -> Option<&Scrape> {
         self.scrapes.get(&incarnation)?.as_ref().ok()
     }
 }

@@ -21,7 +21,7 @@ const NAME_WIDTH_MAX: u16 = 64;
 const HISTORY_MAX: usize = 512;
 
 #[derive(Default)]
-pub struct Screen {
+pub(crate) struct Screen {
     report: Report,
     /// Why the report is out of date, if it is.
     error: Option<String>,
@@ -34,7 +34,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    pub fn update(&mut self, report: CtlResult<Report>) {
+    pub(crate) fn update(&mut self, report: CtlResult<Report>) {
         self.error = report.as_ref().err().map(|error| format!("stale, retrying: {error}"));
         let Ok(report) = report else { return };
         self.history.push_front(report.cluster.messages_per_second.unwrap_or(0.0) as u64);
@@ -42,7 +42,7 @@ impl Screen {
         self.report = report;
     }
 
-    pub fn press(&mut self, key: KeyCode) {
+    pub(crate) fn press(&mut self, key: KeyCode) {
         match key {
             KeyCode::Char(digit @ '1'..='5') => self.open(digit as usize - '1' as usize),
             KeyCode::Tab | KeyCode::Right => self.open(self.tab + 1),
@@ -62,7 +62,7 @@ impl Screen {
         (self.tab, self.scroll) = (tab % TABS.len(), 0);
     }
 
-    pub fn draw(&mut self, frame: &mut Frame<'_>) {
+    pub(crate) fn draw(&mut self, frame: &mut Frame<'_>) {
         let notice = self.report.scrape_errors.first().or(self.report.health.warnings.first());
         let heights = [1, notice.is_some().into(), 1, 2].map(Constraint::Length);
         let layout = Layout::vertical(heights.into_iter().chain([Constraint::Fill(1), Constraint::Length(1)]));

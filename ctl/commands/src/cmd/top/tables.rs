@@ -28,7 +28,7 @@ const MOVING: Column = ("MOVING", |row| Some(row.shards_migrating.to_string()));
 
 /// The order of rows: by name, or by a figure with the largest first.
 #[derive(Clone, Copy, Debug, Default)]
-pub enum Order {
+pub(crate) enum Order {
     #[default]
     Name,
     Rate,
@@ -37,7 +37,7 @@ pub enum Order {
 }
 
 impl Order {
-    pub fn next(self) -> Self {
+    pub(crate) fn next(self) -> Self {
         match self {
             Self::Name => Self::Rate,
             Self::Rate => Self::Queued,
@@ -57,7 +57,7 @@ impl Order {
     }
 }
 
-pub struct Section {
+pub(crate) struct Section {
     pub headings: Vec<&'static str>,
     /// How many leading columns hold text. The rest hold figures.
     pub text_columns: usize,
@@ -65,7 +65,7 @@ pub struct Section {
 }
 
 /// Nodes, devices, sets and migrations.
-pub fn sections(report: &Report, order: Order) -> [Section; 4] {
+pub(crate) fn sections(report: &Report, order: Order) -> [Section; 4] {
     let section = |title, rows: &[Row], columns: [Column; 9]| {
         let mut rows: Vec<&Row> = rows.iter().collect();
         rows.sort_by(|a, b| order.figure(b).total_cmp(&order.figure(a)).then_with(|| a.name.cmp(&b.name)));
@@ -97,14 +97,14 @@ fn cell((_, fill): Column, row: &Row) -> String {
 }
 
 /// The whole cluster in one line.
-pub fn totals(report: &Report) -> String {
+pub(crate) fn totals(report: &Report) -> String {
     let [rate, actors, queued, ask, busy] =
         [RATE, ACTORS, QUEUED, ASK, BUSY].map(|column| cell(column, &report.cluster));
     format!("{rate} msg/s   {actors} actors   {queued} queued   ask p99 {ask}   busy {busy}")
 }
 
 /// The output of `top --once`.
-pub fn plain(report: &Report) -> String {
+pub(crate) fn plain(report: &Report) -> String {
     let mut lines = vec![format!("{}: {}", report.cluster.name, report.health), totals(report)];
     lines.extend(report.scrape_errors.iter().map(|error| error.replace(char::is_control, " ")));
     let mut text = lines.join("\n") + "\n";

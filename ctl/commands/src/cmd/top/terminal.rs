@@ -21,7 +21,7 @@ enum Input {
     Terminal(io::Result<Event>),
 }
 
-pub async fn run(cluster: Cluster, first: Sample, interval: Duration) -> CtlResult {
+pub(crate) async fn run(cluster: Cluster, first: Sample, interval: Duration) -> CtlResult {
     let mut screen = Screen::default();
     screen.update(Ok(Report::new(None, &first)));
     let (sender, inputs) = mpsc::channel(16);
