@@ -1,6 +1,7 @@
 //! The demonstrations of `graph` on a graph of twelve vertices and of `txmon` on a ledger of thirty transactions: a cluster of real processes prints
 //! these tables and nothing else. That of `nexmark`, against SQLite. And a cluster whose start is interrupted.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -33,13 +34,38 @@ fn demonstrate(arguments: &str, expected: &str, checks: &[&str]) {
     let explained = stderr.contains("devices: n1 on cpu:2")
         && (stderr.contains("no GPU is used: ") || stderr.contains("is not used: "));
     assert!(explained || stderr.contains("devices: n1 on gpu:"), "{stderr}");
-    assert!(stderr.contains("killing node ") && stderr.contains("s after the kill from checkpoint "), "{stderr}");
     let (tables, sum) = stdout.split_once("MESSAGE ACCOUNTING, all nodes\n").expect("the sum is last");
     assert_eq!(tables, expected, "{stdout}");
-    // The rollback after the kill counts what it discards as lost. The exact tables show that the replay sent all of it again.
-    assert!(sum.contains(" + in flight 0 + dead-lettered 0 + lost "), "{sum}");
+    check_accounting(sum, &stderr, !arguments.contains("--volatile"));
     for check in checks.iter().chain(&["shards migrated with their state", "every message is accounted for"]) {
         assert!(stderr.lines().any(|line| line.starts_with("  ok ") && line.contains(check)), "{check}: {stderr}");
+    }
+}
+
+/// The terms of the report add up, none is negative, nothing is lost, and the conclusion repeats the counts.
+fn check_accounting(report: &str, stderr: &str, has_crash: bool) {
+    let (mut terms, mut balance, mut side) = (BTreeMap::new(), 0, 1);
+    for line in report.lines().take_while(|line| line.starts_with([' ', '+', '='])) {
+        let (text, name) = line[2..].trim_start().split_once("  ").expect("a count and its name");
+        let count: u32 = text.replace(',', "").parse().expect("a count that is not negative");
+        side = if line.starts_with('=') { -1 } else { side };
+        balance += side * i64::from(count);
+        terms.insert(name, text);
+    }
+    assert!(balance == 0 && terms["handled"] != "0", "{report}");
+    assert_eq!([terms["in flight"], terms["dead-lettered"], terms["lost"]], ["0"; 3], "{report}");
+    let between = |text: &str, start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0.to_owned());
+    let acknowledged = between(report, "No acknowledged message was lost: ", " of ").expect(report);
+    assert!(acknowledged != "0" && report.contains(&format!(" of {acknowledged} were acknowledged")), "{report}");
+
+    assert_eq!(stderr.contains("killing node "), has_crash, "{stderr}");
+    if has_crash {
+        let replayed = between(stderr, ", and replayed ", " messages").expect(stderr);
+        assert!(report.contains(&format!("the checkpoint and {replayed} journaled messages")), "{report}");
+        let discarded = between(report, "the rollback discarded ", " messages");
+        assert_eq!(discarded.as_deref().unwrap_or("0"), terms["discarded by the rollback"], "{report}");
+    } else {
+        assert_eq!(terms["sent"], terms["handled"], "{report}");
     }
 }
 
@@ -55,6 +81,7 @@ fn full_load_a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
     let checks = ["every trace completed", "that were published", "match a serial computation"];
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1", LEDGER, &checks);
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 1 --coordinators 1", LEDGER, &checks);
+    demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1 --volatile", LEDGER, &checks);
 }
 
 /// Loads JSON rows `[table, value...]` from the first file into SQLite, and prints the rows of the queries in the second.

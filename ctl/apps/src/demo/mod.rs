@@ -11,9 +11,10 @@
 //! - in between, a node was drained and another added, and every shard kept its state (C8);
 //! - every message was acknowledged as handled, none lost (C3);
 //! - every result is equal to that of a computation written independently of the actors;
-//! - the conservation sum of all nodes is exact and nothing is in flight (C7);
+//! - the conservation sum of all nodes is exact, nothing is in flight, and only the rollback dropped messages (C7);
 //! - every process stopped by itself when asked.
 
+mod accounting;
 mod chaos;
 mod crash;
 mod leader;
@@ -36,6 +37,7 @@ use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 use ringfleet_proto::control::Durability;
 use tempfile::TempDir;
 
+use crate::demo::accounting::Accounting;
 use crate::demo::quiet::{node_pages, wait_quiet};
 use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
@@ -236,28 +238,18 @@ async fn judge<A: Application>(
     recovered: &crash::Recovered,
     checks: &mut Checks,
 ) -> CtlResult {
-    let counters = stage.session.counters();
-    let complete = counters.outstanding() == 0 && counters.lost == 0;
-    checks.check("every message was acknowledged, none lost", complete, || format!("{counters:?}"));
+    let client = stage.session.counters();
+    let complete = client.acked == client.sent && client.refused == 0;
+    checks.check("every message was acknowledged, none lost", complete, || format!("{client:?}"));
 
     // What actors told each other is handled when nothing is in flight.
     wait_quiet(stage.env, pages).await?;
     A::judge(told, stage, checks).await?;
 
     let sum = wait_quiet(stage.env, pages).await?;
-    out::write_text(&format!("MESSAGE ACCOUNTING, all nodes\n{sum}\n"))?;
-    checks.check("every message is accounted for", sum.holds() && sum.in_flight == 0, || format!("{sum:?}"));
-    let clean = sum.dead_lettered == 0 && sum.lost == recovered.discarded;
-    if recovered.discarded > 0 {
-        out::say(format_args!(
-            "the rollback discarded {} messages in flight, which count as lost",
-            recovered.discarded
-        ));
-    }
-    let what = "nothing was dead-lettered or lost between actors";
-    let what = if recovered.discarded > 0 { format!("{what}, except in the rollback") } else { what.to_owned() };
-    checks.check(&what, clean, || format!("{sum:?}"));
-    Ok(())
+    let accounting = Accounting { client, sum, rollback: recovered.rollback.as_ref() };
+    accounting.check(checks);
+    out::write_text(&format!("{accounting}{}", accounting.conclusion(checks)))
 }
 
 fn report(summary: &str, session: &Session) {

@@ -45,9 +45,13 @@ pub(crate) async fn wait_quiet(env: &Env, pages: &[String]) -> CtlResult<Conserv
 pub(crate) async fn conservation(env: &Env, pages: &[String]) -> CtlResult<Conservation> {
     let mut sum = Conservation::default();
     for page in pages {
-        let text = http::get(env, page, "/metrics", PAGE_PATIENCE).await?;
-        sum.add(&Metrics::parse(&text))
+        sum.add(&metrics(env, page).await?)
             .map_err(|cause| CtlError::failed(format!("reading the counters of {page}"), cause))?;
     }
     Ok(sum)
+}
+
+/// The metrics of one node.
+pub(crate) async fn metrics(env: &Env, page: &str) -> CtlResult<Metrics> {
+    Ok(Metrics::parse(&http::get(env, page, "/metrics", PAGE_PATIENCE).await?))
 }

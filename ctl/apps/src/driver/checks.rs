@@ -21,7 +21,12 @@ impl Checks {
         }
     }
 
-    /// Whether all of them held.
+    /// Whether none has failed so far.
+    pub(crate) fn all_held(&self) -> bool {
+        self.failed.is_empty()
+    }
+
+    /// Fails if any check did.
     pub(crate) fn conclude(self) -> CtlResult {
         match self.failed.first() {
             None => {
