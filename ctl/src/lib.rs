@@ -39,6 +39,7 @@
 pub mod args;
 pub mod cmd;
 mod completions;
+mod help;
 mod logging;
 #[cfg(any(test, doctest))]
 mod manual;

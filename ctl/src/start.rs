@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use clap::FromArgMatches;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::{status, watch};
@@ -13,8 +13,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::args::{Cli, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
-use crate::error::{CtlError, CtlResult, Exit};
-use crate::logging;
+use crate::error::{CtlError, CtlResult};
+use crate::{help, logging};
 
 /// Threads of the runtime, most.
 const THREADS_MAX: usize = 8;
@@ -25,12 +25,12 @@ const NODE_THREADS_MAX: usize = 32;
 ///
 /// Not to be called inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
-    let matches = Cli::command().try_get_matches();
+    let matches = help::command().try_get_matches();
     let done = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, Switches::of(&matches)))) {
         Ok((cli, switches)) => execute(cli, switches, types),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => crate::out::write_text(&error.to_string()),
-            _ => Err(usage(&error)),
+            _ => Err(help::usage_error(&error)),
         },
     };
     if let Err(error) = &done {
@@ -46,18 +46,6 @@ pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
 /// Inside another async runtime, or if the system refuses the runtime's threads.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     Env::run_tokio(2, |_| future).unwrap_or_else(|error| panic!("starting the Tokio runtime: {error}"))
-}
-
-/// One line of clap's several.
-fn usage(error: &clap::Error) -> CtlError {
-    let text = error.to_string();
-    let cause = match error.kind() {
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
-            "a subcommand is required"
-        }
-        _ => text.split("\n\n").next().unwrap_or("").trim_start_matches("error: "),
-    };
-    CtlError::new(Exit::Usage, format!("reading the command line: {cause} (see --help)"))
 }
 
 fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) -> CtlResult {

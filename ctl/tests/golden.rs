@@ -75,6 +75,11 @@ fn usage_errors_are_one_line_and_exit_code_2() {
 }
 
 #[test]
+fn help_lists_the_commands_in_groups() {
+    check("help.txt");
+}
+
+#[test]
 fn bad_documents_are_named_with_file_line_and_field() {
     check("documents.txt");
 }
