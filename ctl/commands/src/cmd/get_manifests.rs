@@ -1,0 +1,77 @@
+//! `ringfleet get manifests [SET...]`
+
+use ringfleet_proto::control::{Manifest, SetState};
+use serde_json::json;
+
+use crate::app::Cluster;
+use crate::error::{CtlError, CtlResult};
+use crate::out::Format;
+use crate::query;
+
+/// Manifests of the named sets, or of all, that `ringfleet apply` and `kubectl apply` accept.
+pub(crate) async fn text(cluster: &Cluster, format: Format, names: &[String]) -> CtlResult<String> {
+    let sets = query::sets(cluster).await?;
+    let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.manifest());
+    render(format, &select(active.collect(), names)?)
+}
+
+/// The named sets, or all, each after the sets that it refers to.
+fn select(mut sets: Vec<Manifest>, names: &[String]) -> CtlResult<Vec<Manifest>> {
+    let has = |sets: &[Manifest], name: &str| sets.iter().any(|set| set.metadata.name == name);
+    if let Some(name) = names.iter().find(|name| !has(&sets, name)) {
+        return Err(CtlError::refused(
+            format!("reading the manifest of {name:?}"),
+            "no such set; see `ringfleet get sets`",
+        ));
+    }
+    sets.retain(|set| names.is_empty() || names.contains(&set.metadata.name));
+    let mut ordered = Vec::new();
+    while !sets.is_empty() {
+        let next = sets.iter().position(|set| !references(set).any(|name| has(&sets, &name)));
+        ordered.push(sets.remove(next.unwrap_or(0)));
+    }
+    Ok(ordered)
+}
+
+/// The sets that must exist before `set` can be applied.
+fn references(set: &Manifest) -> impl Iterator<Item = String> {
+    let (set, placement) = set.clone().split();
+    set.spec.on_failure.and_then(|policy| policy.parent).into_iter().chain(placement.colocate_with)
+}
+
+fn render(format: Format, sets: &[Manifest]) -> CtlResult<String> {
+    if format == Format::Json {
+        return Ok(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": sets})));
+    }
+    // Through JSON, so that enums become maps and not YAML tags.
+    let documents: Result<Vec<_>, _> = sets.iter().map(|set| serde_yaml_ng::to_string(&json!(set))).collect();
+    Ok(documents.map_err(|error| CtlError::failed("writing the manifests", error))?.join("---\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Vec<Manifest> {
+        crate::document::parse("f", text)
+            .expect("valid")
+            .into_iter()
+            .map(|found| found.set.with_policy(found.policy))
+            .collect()
+    }
+
+    #[test]
+    fn an_export_reads_back_unchanged_with_parents_first() {
+        let head = "---\napiVersion: ringfleet.io/v1alpha1\nkind: ActorSet\n";
+        let sets = parse(&format!(
+            "{head}metadata: {{name: child}}\nspec: {{type: t, on_failure: {{policy: escalate, parent: '1.10'}}}}\n\
+             {head}metadata: {{name: '1.10'}}\nspec: {{type: t, workers: 3, placement: {{device: gpu}}, keys: {{dense: {{count: 8}}}}}}\n"
+        ));
+        for format in [Format::Table, Format::Json] {
+            let text = render(format, &select(sets.clone(), &[]).unwrap()).unwrap();
+            assert_eq!(parse(&text), [sets[1].clone(), sets[0].clone()]);
+        }
+        assert_eq!(select(sets.clone(), &["child".into()]).unwrap(), sets[..1]);
+        assert!(select(sets, &["other".into()]).unwrap_err().text.contains("no such set"));
+    }
+}
