@@ -54,7 +54,6 @@ impl Durable {
         group.recovery = Some(Recovery {
             id: group.view.recovery.as_ref().map_or(0, |recovery| recovery.id),
             is_foreign: checkpoint.is_some_and(|checkpoint| checkpoint.prefix != group.view.prefix),
-            start_ns: cx.now.mono_ns + HANDOVER_NS,
             ..Recovery::default()
         });
         (group.phase, group.cut, group.upload) = (Phase::Stopping(None), None, None);
@@ -97,6 +96,8 @@ impl Durable {
                 group.recovery = None;
                 return Some(Phase::Running);
             }
+            // C6: counted from here, because a slow device runs the old shards for any time after the rollback began.
+            group.recovery.as_mut()?.start_ns = cx.now.mono_ns + HANDOVER_NS;
             group.shards.iter().for_each(|&shard| self.assign_paused(shard, cx));
             return Some(Phase::Restoring);
         }

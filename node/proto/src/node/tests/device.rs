@@ -124,6 +124,8 @@ pub struct Device {
     pub snapshots: u64,
     pub images: Vec<(ShardId, ShardImage)>,
     pub no_room_percent: u64,
+    /// Its workers do nothing before this time.
+    pub hangs_until_ns: u64,
     /// Whether each actor always sends to the same one of a few, so that consecutive messages of a pair are close in time.
     pub fixed_receivers: bool,
     /// Whether actors send long messages.
@@ -161,6 +163,7 @@ impl Device {
             snapshots: 0,
             images: Vec::new(),
             no_room_percent: 0,
+            hangs_until_ns: 0,
             fixed_receivers: false,
             long: false,
             publishes: false,
@@ -347,7 +350,7 @@ impl Device {
     }
 
     pub fn step(&mut self, now_ns: u64, wall_ms: u64, rng: &mut Rng, checker: &mut Checker) {
-        if now_ns >= self.lease_ns {
+        if now_ns >= self.lease_ns || now_ns < self.hangs_until_ns {
             return;
         }
         for at in 0..self.workers.len() {

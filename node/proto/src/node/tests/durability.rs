@@ -15,6 +15,7 @@ use crate::control::migration::MigrationPhase;
 use crate::control::view::ShardState;
 use crate::durable::{Job, JournalRecord, PartUpload, StoredShard};
 use crate::node::ShardImage;
+use crate::node::residence::HANDOVER_NS;
 use crate::now::NS_PER_MS;
 
 const PREFIX: &str = "group";
@@ -368,6 +369,28 @@ fn lost_devices_and_broken_links_lose_no_acknowledged_message() {
         net.assert_exactly_once(seed);
         net.assert_conserved();
     }
+}
+
+#[test]
+fn a_restored_shard_waits_for_the_clocks_from_when_its_old_copy_last_ran() {
+    let mut net = Net::durable(1, Durability::Journal, Faults::NONE);
+    (0..200).for_each(|_| assert!(net.tell(0, HOPS, false)));
+    net.run_until(|net| net.nodes[0].devices.iter().any(|device| device.in_rings() > 0));
+    let wakes_ns = net.now_ns + 2 * HANDOVER_NS;
+    net.nodes[0].devices.iter_mut().for_each(|device| device.hangs_until_ns = wakes_ns);
+    net.kill(1);
+    // The steps in which the node's devices handle a message.
+    let count = |net: &Net| net.nodes[0].devices.iter().map(|device| device.handled).sum::<u64>();
+    let (mut handled, mut times_ns) = (count(&net), Vec::new());
+    net.run_until(|net| {
+        let before = std::mem::replace(&mut handled, count(net));
+        times_ns.extend((handled > before).then_some(net.now_ns));
+        net.groups.recoveries == 1 && net.is_quiet()
+    });
+    assert!(times_ns[0] < wakes_ns + HANDOVER_NS / 2, "the old shards run when the device wakes");
+    let pause_ns = times_ns.windows(2).map(|pair| pair[1] - pair[0]).max();
+    assert!(pause_ns >= Some(HANDOVER_NS), "C6: the restored shards ran {pause_ns:?} ns after the old ones");
+    net.assert_exactly_once(1);
 }
 
 #[test]
