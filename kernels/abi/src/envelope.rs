@@ -1,10 +1,10 @@
-//! The message: 64 bytes, the same in a client, in a frame on the wire and in every ring.
+//! The message: 64 bytes, the same in a client and in every ring. Frames carry it as it is, or packed into columns.
 //!
 //! | offset | bytes | field | |
 //! |---|---|---|---|
 //! | 0 | 8 | `to_key` | key of the target actor |
 //! | 8 | 8 | `from_key` | key of the sender; of a client: session << 32 or ask number |
-//! | 16 | 8 | `hlc` | stamp of the sending (C6); (from, hlc) names the message |
+//! | 16 | 8 | `hlc` | stamp of the sending (C6); a client's messages may share one |
 //! | 24 | 2 | `to_set` | |
 //! | 26 | 2 | `from_set` | |
 //! | 28 | 2 | `kind` | which message, unique within the actor type; 0 ([`KIND_CHILD_FAILED`]) is none of any type |

@@ -553,7 +553,7 @@ impl Driver {
                 peer.is_up = true;
                 peer.version = version;
                 peer.redial_after = REDIAL_FIRST;
-                self.outbound.peer_up(now, incarnation);
+                self.outbound.peer_up(now, incarnation, version);
                 self.streams.link(incarnation, Some(version));
             }
             Input::Down { incarnation, link, reason } => self.handle_down(now, incarnation, link, &reason),

@@ -146,7 +146,7 @@ fn client_to_agent(keys: u64) {
     let session = SessionId(1);
     let mut client = Outbound::new(Source::Client(session), OutboundConfig::default());
     client.handle_view(NOW, &view());
-    client.peer_up(NOW, Incarnation(1));
+    client.peer_up(NOW, Incarnation(1), PROTOCOL_MAX);
     agent.proto.link_up(NOW, LINK, PeerIdentity::Client { session }, PROTOCOL_MAX);
     let batch: Vec<Envelope> = (0..BATCH).map(|at| envelope(1, ActorId::client(session, 0), at % keys)).collect();
     let shards: Vec<ShardId> = batch

@@ -3,6 +3,7 @@
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 
 use crate::control::limits::{CLUSTER_SHARDS_MAX, MEMBERS_MAX};
+use crate::wire::columns::BASE_BYTES;
 use crate::wire::{DELIVER_HEADER_BYTES, RUN_HEADER_BYTES};
 
 /// Envelopes of one `Deliver` frame, not counting the rest of its last message. The rest goes into the next frame.
@@ -92,7 +93,7 @@ pub const SPARE_FRAMES_MAX: usize = 64;
 pub const GENERATION_MAX: u32 = u32::MAX - 1;
 
 const _: () = assert!(
-    DELIVER_HEADER_BYTES + FRAME_ENVELOPES_MAX * (RUN_HEADER_BYTES + ENVELOPE_BYTES) <= FRAME_BYTES_MAX,
+    DELIVER_HEADER_BYTES + FRAME_ENVELOPES_MAX * (RUN_HEADER_BYTES + BASE_BYTES + ENVELOPE_BYTES) <= FRAME_BYTES_MAX,
     "a frame in which every envelope is a run of its own fits"
 );
 const _: () = assert!(OUTBOUND_CHANNEL_MAX <= OUTBOUND_PEER_MAX && OUTBOUND_PEER_MAX <= OUTBOUND_TOTAL_MAX);

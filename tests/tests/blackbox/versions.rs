@@ -10,7 +10,7 @@ use crate::support::{BINARY, run};
 #[test]
 fn links_speak_the_newest_version_that_the_operator_lets_them() {
     run(async |env| -> Result<()> {
-        for newest in ["1", "2"] {
+        for newest in ["1", "4"] {
             let cluster = TestCluster::start(&env, BINARY, |config| {
                 config.node_args = vec!["--protocol-newest".to_owned(), newest.to_owned()];
             })

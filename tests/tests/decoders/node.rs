@@ -147,7 +147,7 @@ impl Dice<'_> {
             lease_end_ms: self.of(&[WALL_MS + 5000, WALL_MS + 5000, 0, u64::MAX]),
             placement_index: self.of(&[10, 10, 10, 10, 0, 11, u64::MAX]),
         };
-        let mut writer = DeliverWriter::new(&mut bytes, &header);
+        let mut writer = DeliverWriter::for_version(&mut bytes, PROTOCOL_MAX - self.of(&[0, 1]), &header);
         for _ in 0..1 + self.byte() % 3 {
             let shard = self.shard();
             let envelopes: Vec<Envelope> = (0..1 + self.byte() % 4).flat_map(|_| self.message(shard)).collect();

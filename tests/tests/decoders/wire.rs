@@ -8,7 +8,7 @@ use ringfleet_proto::wire::streams::{Position, Refusal, Request, Response, State
 use ringfleet_proto::wire::transfer::{FilterState, Trailer, Transfer};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, Hello, PROTOCOL_MAX, PROTOCOL_MIN, RepliesWriter,
-    RunHeader, Versions, decode, encode_goodbye, encode_hello,
+    RunHeader, Versions, decode, encode_goodbye, encode_hello, pack_replies,
 };
 use ringfleet_proto::{CloseReason, PeerIdentity, Source};
 
@@ -29,24 +29,18 @@ pub fn frames() -> Vec<Vec<u8>> {
         let mut bytes = Vec::new();
         encode_hello(&Hello::new(Versions::ALL, identity, 10).picking(1), &mut bytes);
         all.push(bytes);
-        let mut bytes = Vec::new();
-        let header = DeliverHeader { source: identity.source(), lease_end_ms: 5, placement_index: 10 };
-        let mut writer = DeliverWriter::new(&mut bytes, &header);
-        for index in 0..2 {
-            let shard = ShardId::new(SetId(1), ShardIndex(index));
-            let run = RunHeader {
-                shard,
-                count: 2,
-                generation: 1,
-                attempt: 1,
-                epoch: Epoch(1),
-                first_seq: u64::from(index) + 1,
-            };
-            writer.run(&run, (&[envelope(1)], &[envelope(2)]));
-        }
-        writer.finish();
-        all.push(bytes);
         for version in PROTOCOL_MIN..=PROTOCOL_MAX {
+            let mut bytes = Vec::new();
+            let header = DeliverHeader { source: identity.source(), lease_end_ms: 5, placement_index: 10 };
+            let mut writer = DeliverWriter::for_version(&mut bytes, version, &header);
+            for index in 0..2 {
+                let shard = ShardId::new(SetId(1), ShardIndex(index));
+                let first_seq = u64::from(index) + 1;
+                let run = RunHeader { shard, count: 2, generation: 1, attempt: 1, epoch: Epoch(1), first_seq };
+                writer.run(&run, (&[envelope(1)], &[envelope(2)]));
+            }
+            writer.finish();
+            all.push(bytes);
             let mut bytes = Vec::new();
             let mut writer = AnswersWriter::new(&mut bytes, version, identity.source());
             answers().iter().for_each(|answer| writer.answer(answer));
@@ -59,8 +53,10 @@ pub fn frames() -> Vec<Vec<u8>> {
         .encode(&mut bytes);
     all.push(bytes);
     let mut bytes = Vec::new();
-    RepliesWriter::new(&mut bytes, SessionId(9), 5).envelope(&envelope(3));
-    all.push(bytes);
+    RepliesWriter::new(&mut bytes, SessionId(9), 5).envelopes(&[envelope(3), envelope(1 << 20)]);
+    let mut packed = Vec::new();
+    pack_replies(&bytes, &mut packed);
+    all.extend([bytes, packed]);
     let mut bytes = Vec::new();
     encode_goodbye(CloseReason::Leaving, &mut bytes);
     all.push(bytes);
@@ -84,6 +80,15 @@ pub fn answers() -> [Answer; 4] {
     ]
 }
 
+/// The envelopes of a packed frame.
+fn unpacked(frame: &Frame<'_>) -> Option<Vec<Envelope>> {
+    match frame {
+        Frame::Deliver(it) if it.is_packed() => Some(it.runs().flat_map(|run| run.envelopes(0)).collect()),
+        Frame::Replies(it) if it.is_packed() => Some(it.envelopes().collect()),
+        _ => None,
+    }
+}
+
 /// The frame written again.
 fn again(frame: &Frame<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -92,7 +97,8 @@ fn again(frame: &Frame<'_>) -> Vec<u8> {
         Frame::Goodbye(reason) => encode_goodbye(*reason, &mut bytes),
         Frame::Pressure(frame) => frame.pressure().encode(&mut bytes),
         Frame::Deliver(deliver) => {
-            let mut writer = DeliverWriter::new(&mut bytes, &deliver.header);
+            let version = if deliver.is_packed() { PROTOCOL_MAX } else { PROTOCOL_MIN };
+            let mut writer = DeliverWriter::for_version(&mut bytes, version, &deliver.header);
             for run in deliver.runs() {
                 writer.run(&run.header, (&run.envelopes(0).collect::<Vec<_>>(), &[]));
             }
@@ -108,6 +114,9 @@ fn again(frame: &Frame<'_>) -> Vec<u8> {
             let mut writer = RepliesWriter::new(&mut bytes, replies.session, replies.lease_end_ms);
             for envelope in replies.envelopes() {
                 writer.envelope(&envelope);
+            }
+            if replies.is_packed() {
+                pack_replies(&std::mem::take(&mut bytes), &mut bytes);
             }
         }
     }
@@ -132,8 +141,12 @@ fn frames_of_data_connections() {
         }
         // Bytes that nobody reads may differ; what was read is written, and reads the same.
         let written = again(&frame);
-        assert_eq!(written.len(), bytes.len());
         let read = decode(&written).expect("what was written can be read");
+        match unpacked(&frame) {
+            // A sender may choose wider columns than it needs.
+            Some(envelopes) => assert_eq!(unpacked(&read), Some(envelopes)),
+            None => assert_eq!(written.len(), bytes.len()),
+        }
         assert_eq!(again(&read), written);
     });
 }

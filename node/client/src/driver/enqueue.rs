@@ -1,6 +1,6 @@
 //! Stamps the messages of a session and sorts them into their channels (C3, C6).
 
-use ringfleet_abi::{Envelope, Hlc, HlcClock, ShardId};
+use ringfleet_abi::{Envelope, ShardId};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::outbound::EnqueueError;
 
@@ -12,32 +12,30 @@ const WINDOW_BOUNDS_CHANNELS: &str = "C9: the session's window bounds what its o
 
 impl Driver {
     pub(super) fn enqueue(&mut self, mut envelopes: &[Envelope]) {
-        // C6: stamps of one session only grow. Without the wall clock: nodes refuse what is ahead of theirs.
-        let mut stamp = self.clock.last().0;
+        // C6: later than every reply so far. Sequence numbers order a session's messages, so they share the stamp until the next
+        // reply, and a run states it once. Without the wall clock: nodes refuse what is ahead of theirs.
+        let stamp = self.clock.last().plus(1).0;
         while let Some(first) = envelopes.first() {
             let route = self.routes.get(&first.to_set).copied();
             let mut taken = route.map_or(0, |route| self.append(route, envelopes, stamp));
-            stamp += taken as u64;
             if taken == 0 {
-                stamp += u64::from(!first.is_continuation());
                 self.enqueue_slot(route, &Envelope { hlc: stamp, ..*first });
                 taken = 1;
             }
             envelopes = &envelopes[taken..];
         }
-        self.clock = HlcClock::new(Hlc(stamp));
         self.asks.note(&self.sent);
         self.sent.clear();
     }
 
     /// Appends the one-slot messages that `envelopes` begins with, while they go to one set and its open channels. Returns how many.
-    fn append(&mut self, route: SetRoute, envelopes: &[Envelope], last_stamp: u64) -> usize {
+    fn append(&mut self, route: SetRoute, envelopes: &[Envelope], stamp: u64) -> usize {
         let (set, mut taken) = (envelopes[0].to().set, 0);
         let mut appender = self.outbound.appender();
         for envelope in envelopes.iter().take_while(|envelope| envelope.to_set == set.0 && envelope.check().is_ok()) {
             let Some(index) = route.keys.shard_of(route.shards, envelope.to_key) else { break };
             let shard = ShardId::new(set, index);
-            let stamped = Envelope { hlc: last_stamp + 1 + taken as u64, ..*envelope };
+            let stamped = Envelope { hlc: stamp, ..*envelope };
             let Some(at) = appender.append(shard, &stamped, || true) else { break };
             note_ask(&mut self.sent, &self.left, shard, at, envelope);
             if at == 0 {

@@ -36,7 +36,7 @@
 //! Time in which the worker did not run counts for neither.
 //!
 //! **C6.** Device now is read once per round and never goes back. A handling is stamped max(actor, message, now) + 1, its
-//! k-th send that + k, and the actor goes on after its last send, so (from, hlc) names a message. What comes through the
+//! k-th send that + k, and the actor goes on after its last send, so (from, hlc) names its messages. What comes through the
 //! ingress with a stamp too far ahead is dead-lettered; between workers stamps are this device's own. Actors that are
 //! activated begin at their shard's floor.
 //!

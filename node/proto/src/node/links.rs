@@ -166,7 +166,7 @@ impl NodeProto {
                     self.need_view(incarnation.0);
                 }
                 self.links.nodes.insert(incarnation.0, link);
-                self.outbound.peer_up(now, incarnation);
+                self.outbound.peer_up(now, incarnation, version);
                 self.flow.mark_stale();
                 if let Some(dial) = self.links.dials.get_mut(&incarnation.0) {
                     dial.at_ns = None;

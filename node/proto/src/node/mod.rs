@@ -209,7 +209,8 @@ impl NodeProto {
     pub fn new(now: Now, config: NodeConfig) -> Self {
         let source = Source::Node(config.incarnation);
         let mut outbound = Outbound::new(source, config.outbound).without_events();
-        outbound.peer_up(now, config.incarnation);
+        // Packing gains nothing on frames that never leave the process.
+        outbound.peer_up(now, config.incarnation, crate::wire::PROTOCOL_MIN);
         let inbound =
             Inbound::new(InboundConfig { session_idle_ms: config.session_idle_ms, ..InboundConfig::default() });
         Self {
@@ -469,7 +470,7 @@ impl NodeProto {
             if self.is_fenced(now) {
                 return None;
             }
-            if let Some(action) = self.replies.poll(&mut self.links) {
+            if let Some(action) = self.replies.poll(&mut self.links, &mut self.effects) {
                 // Acknowledgements ride along: one packet less to send, and one wake-up less for its receiver.
                 self.acks.flush();
                 return Some(action);

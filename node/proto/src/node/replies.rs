@@ -6,14 +6,14 @@ use ringfleet_abi::{Envelope, SessionId};
 
 use super::effects::Effects;
 use super::lease::Lease;
-use super::links::Links;
+use super::links::{Link, Links};
 use crate::action::Action;
 use crate::limits::FRAME_REPLIES_MAX;
 use crate::now::Now;
 use crate::peer::{Lane, LinkId};
 use crate::telemetry::TrafficMeter;
-use crate::wire::RepliesWriter;
 use crate::wire::failed_tells::FailedTells;
+use crate::wire::{PACKED_SINCE, RepliesWriter, pack_replies};
 
 /// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
 const FAILING_SESSIONS_MAX: usize = 65_536;
@@ -32,16 +32,28 @@ impl Replies {
     }
 
     /// The next begun frame of replies.
-    pub fn poll(&mut self, links: &mut Links) -> Option<Action> {
+    pub fn poll(&mut self, links: &mut Links, effects: &mut Effects) -> Option<Action> {
         while let Some(id) = self.replying.pop() {
             let Some(link) = links.get_mut(id) else { continue };
             if !link.replies.is_empty() {
-                let frame = std::mem::take(&mut link.replies);
+                let frame = finish(link, effects);
                 return Some(Action::Send { link: id, lane: Lane::Answers, frame });
             }
         }
         None
     }
+}
+
+/// Takes a link's begun frame, packed if its version allows that.
+fn finish(link: &mut Link, effects: &mut Effects) -> Vec<u8> {
+    let plain = std::mem::take(&mut link.replies);
+    if link.version < PACKED_SINCE {
+        return plain;
+    }
+    let mut packed = effects.spare_frame();
+    pack_replies(&plain, &mut packed);
+    effects.recycle(plain);
+    packed
 }
 
 /// The parts of a node that sending a reply needs.
@@ -96,7 +108,8 @@ impl<'a> Replier<'a> {
             let mut writer = RepliesWriter::resume(&mut link.replies);
             let (fitting, rest) = replies.split_at(replies.len().min(FRAME_REPLIES_MAX - writer.len()));
             if writer.envelopes(fitting) == FRAME_REPLIES_MAX {
-                effects.answer(id, std::mem::take(&mut link.replies));
+                let frame = finish(link, effects);
+                effects.answer(id, frame);
             }
             replies = rest;
         }

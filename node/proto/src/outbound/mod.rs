@@ -315,7 +315,7 @@ impl Outbound {
                 continue;
             }
             let header = DeliverHeader { source: self.source, lease_end_ms, placement_index: self.view_index };
-            let mut writer = DeliverWriter::new(frame, &header);
+            let mut writer = DeliverWriter::for_version(frame, self.peers.of(peer).version, &header);
             let mut sent = 0;
             while room > 0 {
                 let Some(slot) = self.peers.of_mut(peer).ready.pop_front() else { break };

@@ -11,6 +11,8 @@ pub(super) struct Peer {
     pub incarnation: Incarnation,
     /// Whether a link to it is up.
     pub up: bool,
+    /// The version of the data protocol on that link.
+    pub version: u16,
     /// Envelopes sent and not yet said to be accepted.
     pub in_transit: usize,
     /// Envelopes kept for it.

@@ -32,12 +32,13 @@ impl Outbound {
         self.peers.forget(|peer| view.fence(peer) == Fence::Fenced);
     }
 
-    /// A link to this start of a node is up: everything un-handled is sent again.
-    pub fn peer_up(&mut self, now: Now, incarnation: Incarnation) {
+    /// A link of this protocol version to this start of a node is up: everything un-handled is sent again.
+    pub fn peer_up(&mut self, now: Now, incarnation: Incarnation, version: u16) {
         self.now = now;
         self.peer_down(incarnation);
         let peer = self.peers.add(incarnation);
-        self.peers.of_mut(peer).up = true;
+        let link = self.peers.of_mut(peer);
+        (link.up, link.version) = (true, version);
         for slot in 0..self.channels.len() as u32 {
             if self.channels[slot as usize].target.is_some_and(|target| target.peer == peer) {
                 self.list(slot);

@@ -76,7 +76,7 @@ fn message(key: u64) -> Envelope {
 fn client(config: OutboundConfig) -> Outbound {
     let mut outbound = Outbound::new(Source::Client(SessionId(1)), config);
     outbound.handle_view(at_ms(0), &view(10, A, 1, &[A, B]));
-    outbound.peer_up(at_ms(0), A);
+    outbound.peer_up(at_ms(0), A, crate::wire::PROTOCOL_MAX);
     outbound
 }
 
@@ -125,7 +125,7 @@ fn a_journaled_channel_is_resent_after_a_failover_unless_its_filter_may_have_exp
         send(&mut outbound, 3);
         assert_eq!(sent(&mut outbound).len(), 1);
         outbound.handle_view(at_ms(waited_ms), &journaled(12, B, 2, &[B]));
-        outbound.peer_up(at_ms(waited_ms), B);
+        outbound.peer_up(at_ms(waited_ms), B, crate::wire::PROTOCOL_MAX);
         let is_lost = matches!(events(&mut outbound)[..], [OutboundEvent::Lost { .. }]);
         assert_eq!((sent(&mut outbound).len() == 1, is_lost), (is_resent, !is_resent), "after {waited_ms} ms");
     }
@@ -152,7 +152,7 @@ fn a_new_link_gets_everything_unhandled_again_with_its_sequences() {
     assert_eq!(events(&mut outbound), [OutboundEvent::Handled { shard: shard(0), count: 4 }]);
     outbound.peer_down(A);
     assert!(sent(&mut outbound).is_empty());
-    outbound.peer_up(at_ms(2), A);
+    outbound.peer_up(at_ms(2), A, crate::wire::PROTOCOL_MAX);
     let again = sent(&mut outbound);
     assert_eq!((again[0].1.first_seq, again[0].1.attempt, again[0].2.clone()), (5, 2, vec![4, 5, 6, 7, 8, 9]));
 }
@@ -201,7 +201,7 @@ fn a_link_that_breaks_after_busy_makes_nothing_provable_that_was_sent_since() {
     outbound.handle_timeout(at_ms(100));
     sent(&mut outbound);
     outbound.peer_down(A);
-    outbound.peer_up(at_ms(101), A);
+    outbound.peer_up(at_ms(101), A, crate::wire::PROTOCOL_MAX);
     outbound.handle_answer(at_ms(102), A, &busy(2, 4));
     assert_eq!(outbound.give_up(shard(0), 4), Err(GiveUpError::MaybeExecuted), "the refusal was of an earlier attempt");
 }
@@ -209,7 +209,7 @@ fn a_link_that_breaks_after_busy_makes_nothing_provable_that_was_sent_since() {
 #[test]
 fn moved_waits_for_a_younger_view_and_keeps_what_was_not_executed() {
     let mut outbound = client(OutboundConfig::default());
-    outbound.peer_up(at_ms(0), B);
+    outbound.peer_up(at_ms(0), B, crate::wire::PROTOCOL_MAX);
     send(&mut outbound, 10);
     sent(&mut outbound);
     outbound.handle_answer(at_ms(1), A, &ack(3, 3));
@@ -252,7 +252,7 @@ fn a_lost_node_takes_what_was_sent_and_nothing_else() {
         panic!("{lost:?}")
     };
     assert_eq!(messages.len(), 3);
-    outbound.peer_up(at_ms(6), B);
+    outbound.peer_up(at_ms(6), B, crate::wire::PROTOCOL_MAX);
     assert_eq!(sent(&mut outbound)[0].2, [0, 1, 2], "never sent before");
 }
 
@@ -359,7 +359,7 @@ fn a_channel_that_leads_nowhere_does_not_congest_a_node_twice() {
     let mut pending = view(10, A, 1, &[A, B]);
     (pending.shards[0].state, pending.shards[0].incarnation) = (ShardState::Pending, 0);
     outbound.handle_view(at_ms(0), &pending);
-    outbound.peer_up(at_ms(0), A);
+    outbound.peer_up(at_ms(0), A, crate::wire::PROTOCOL_MAX);
     let fill = |outbound: &mut Outbound| {
         (0..60).filter(|&key| outbound.enqueue_egress(shard(0), &message(key)).is_ok()).count()
     };

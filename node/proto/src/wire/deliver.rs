@@ -1,16 +1,24 @@
 //! Messages on their way: runs of consecutive sequences.
+//!
+//! A run of a packed frame has its layout in the upper half of its count, and its envelopes as [columns](super::columns).
 
 use bytemuck::cast_slice;
-use ringfleet_abi::limits::ENVELOPE_BYTES;
+use ringfleet_abi::limits::MESSAGE_SLOTS_MAX;
 use ringfleet_abi::{Envelope, Epoch, ShardId};
 
-use super::{KIND_DELIVER, WireError, begin, source_of, source_words, u16_at, u32_at, u64_at};
+use super::columns::{self, Block, Layout, PACKED_SINCE};
+use super::{
+    KIND_DELIVER, KIND_PACKED_DELIVER, PROTOCOL_MIN, WireError, begin, source_of, source_words, u16_at, u32_at, u64_at,
+};
+use crate::limits::FRAME_ENVELOPES_MAX;
 use crate::peer::Source;
 
 /// Bytes of a frame before its first run.
 pub const DELIVER_HEADER_BYTES: usize = 32;
 /// Bytes of a run before its envelopes.
 pub const RUN_HEADER_BYTES: usize = 32;
+/// Envelopes of a packed frame. Its length does not bound them, as envelopes that are all alike take no bytes (C9).
+const PACKED_ENVELOPES_MAX: usize = FRAME_ENVELOPES_MAX + MESSAGE_SLOTS_MAX;
 
 /// What all runs of a frame share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +53,7 @@ pub struct RunHeader {
 pub struct Deliver<'a> {
     /// What all runs share.
     pub header: DeliverHeader,
-    runs: u32,
-    body: &'a [u8],
+    runs: Runs<'a>,
 }
 
 /// A decoded run.
@@ -54,14 +61,14 @@ pub struct Deliver<'a> {
 pub struct Run<'a> {
     /// Where it belongs.
     pub header: RunHeader,
-    body: &'a [u8],
+    block: Block<'a>,
 }
 
 impl<'a> Run<'a> {
     /// Its envelopes from the `skip`-th on.
+    #[inline]
     pub fn envelopes(&self, skip: usize) -> impl ExactSizeIterator<Item = Envelope> + use<'a> {
-        let from = (skip * ENVELOPE_BYTES).min(self.body.len());
-        self.body[from..].chunks_exact(ENVELOPE_BYTES).map(bytemuck::pod_read_unaligned)
+        self.block.envelopes(skip)
     }
 }
 
@@ -69,7 +76,13 @@ impl<'a> Deliver<'a> {
     /// Its runs, in order.
     #[must_use]
     pub fn runs(&self) -> Runs<'a> {
-        Runs { left: self.runs, body: self.body }
+        self.runs
+    }
+
+    /// Whether its envelopes came as columns.
+    #[must_use]
+    pub fn is_packed(&self) -> bool {
+        self.runs.is_packed
     }
 }
 
@@ -77,6 +90,7 @@ impl<'a> Deliver<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Runs<'a> {
     left: u32,
+    is_packed: bool,
     body: &'a [u8],
 }
 
@@ -89,18 +103,23 @@ impl<'a> Iterator for Runs<'a> {
         }
         self.left -= 1;
         // `decode` walked over all runs before it gave the frame out.
-        let (run, rest) = split_run(self.body).ok()?;
+        let (run, rest) = split_run(self.body, self.is_packed).ok()?;
         self.body = rest;
         Some(run)
     }
 }
 
-fn split_run(body: &[u8]) -> Result<(Run<'_>, &[u8]), WireError> {
+fn split_run(body: &[u8], is_packed: bool) -> Result<(Run<'_>, &[u8]), WireError> {
     let length = WireError::Length { kind: "deliver", bytes: body.len() };
     if body.len() < RUN_HEADER_BYTES {
         return Err(length);
     }
-    let count = u32_at(body, 4);
+    let bad = |field| WireError::Field { kind: "deliver", field };
+    let (count, layout) = if is_packed {
+        (u16_at(body, 4).into(), Some(Layout::from_bits(u16_at(body, 6)).ok_or(bad("layout"))?))
+    } else {
+        (u32_at(body, 4), None)
+    };
     let header = RunHeader {
         shard: ShardId::unpack(u32_at(body, 0)),
         count,
@@ -109,10 +128,8 @@ fn split_run(body: &[u8]) -> Result<(Run<'_>, &[u8]), WireError> {
         epoch: Epoch(u64_at(body, 16)),
         first_seq: u64_at(body, 24),
     };
-    let bad = |field| WireError::Field { kind: "deliver", field };
-    if count == 0 || count as usize > (body.len() - RUN_HEADER_BYTES) / ENVELOPE_BYTES {
-        return Err(length);
-    }
+    let split = Block::split(&body[RUN_HEADER_BYTES..], count as usize, layout);
+    let (block, rest) = split.filter(|_| count > 0).ok_or(length)?;
     if header.generation == 0 {
         return Err(bad("generation"));
     }
@@ -120,8 +137,7 @@ fn split_run(body: &[u8]) -> Result<(Run<'_>, &[u8]), WireError> {
     if header.first_seq == 0 || header.first_seq > u64::MAX >> 1 {
         return Err(bad("first_seq"));
     }
-    let end = RUN_HEADER_BYTES + count as usize * ENVELOPE_BYTES;
-    Ok((Run { header, body: &body[RUN_HEADER_BYTES..end] }, &body[end..]))
+    Ok((Run { header, block }, rest))
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Deliver<'_>, WireError> {
@@ -134,11 +150,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Deliver<'_>, WireError> {
     let runs = u32_at(bytes, 4);
     let header = DeliverHeader { source, lease_end_ms: u64_at(bytes, 16), placement_index: u64_at(bytes, 24) };
     let body = &bytes[DELIVER_HEADER_BYTES..];
-    let mut rest = body;
+    let is_packed = u16_at(bytes, 0) == KIND_PACKED_DELIVER;
+    let (mut rest, mut envelopes) = (body, 0);
     for _ in 0..runs {
-        rest = split_run(rest)?.1;
+        let run;
+        (run, rest) = split_run(rest, is_packed)?;
+        envelopes += run.header.count as usize;
     }
-    if rest.is_empty() { Ok(Deliver { header, runs, body }) } else { Err(length) }
+    if is_packed && envelopes > PACKED_ENVELOPES_MAX {
+        return Err(WireError::Field { kind: "deliver", field: "count" });
+    }
+    if rest.is_empty() { Ok(Deliver { header, runs: Runs { left: runs, is_packed, body } }) } else { Err(length) }
 }
 
 /// Writes one frame.
@@ -147,18 +169,24 @@ pub struct DeliverWriter<'b> {
     buffer: &'b mut Vec<u8>,
     start: usize,
     runs: u32,
+    is_packed: bool,
 }
 
 impl<'b> DeliverWriter<'b> {
-    /// Begins a frame at the end of `buffer`.
+    /// Begins a frame of plain envelopes, which every version has, at the end of `buffer`.
     pub fn new(buffer: &'b mut Vec<u8>, header: &DeliverHeader) -> Self {
-        let start = buffer.len();
+        Self::for_version(buffer, PROTOCOL_MIN, header)
+    }
+
+    /// Begins a frame that is packed if the connection's version allows it.
+    pub fn for_version(buffer: &'b mut Vec<u8>, version: u16, header: &DeliverHeader) -> Self {
+        let (start, is_packed) = (buffer.len(), version >= PACKED_SINCE);
         let (kind, id) = source_words(header.source);
-        begin(buffer, KIND_DELIVER, kind, 0);
+        begin(buffer, if is_packed { KIND_PACKED_DELIVER } else { KIND_DELIVER }, kind, 0);
         for word in [id, header.lease_end_ms, header.placement_index] {
             buffer.extend_from_slice(&word.to_le_bytes());
         }
-        Self { buffer, start, runs: 0 }
+        Self { buffer, start, runs: 0, is_packed }
     }
 
     /// Appends a run whose envelopes lie in two pieces.
@@ -168,14 +196,21 @@ impl<'b> DeliverWriter<'b> {
             pieces.0.len() + pieces.1.len(),
             "a run's count is the number of its envelopes"
         );
+        let start = self.buffer.len();
         for word in [header.shard.pack(), header.count, header.generation, header.attempt] {
             self.buffer.extend_from_slice(&word.to_le_bytes());
         }
         for word in [header.epoch.0, header.first_seq] {
             self.buffer.extend_from_slice(&word.to_le_bytes());
         }
-        self.buffer.extend_from_slice(cast_slice(pieces.0));
-        self.buffer.extend_from_slice(cast_slice(pieces.1));
+        if self.is_packed {
+            assert!(header.count as usize <= PACKED_ENVELOPES_MAX, "C9: a run of {} envelopes", header.count);
+            let layout = columns::write(self.buffer, header.count as usize, pieces.0.iter().chain(pieces.1).copied());
+            self.buffer[start + 6..start + 8].copy_from_slice(&layout.bits().to_le_bytes());
+        } else {
+            self.buffer.extend_from_slice(cast_slice(pieces.0));
+            self.buffer.extend_from_slice(cast_slice(pieces.1));
+        }
         self.runs += 1;
     }
 

@@ -11,16 +11,19 @@
 //! | `Replies` | answers | 24 + envelopes x 64 |
 //! | `Goodbye` | answers | 8 |
 //! | `ShortAnswers`, since version 2 | answers | 16 + acknowledgements x 24 + other answers x 40 |
+//! | `Deliver`, packed, since version 5 | data | 32 + runs x 64 + the columns of each run |
+//! | `Replies`, packed, since version 5 | answers | 56 + the columns |
 //!
 //! Every frame begins with `kind: u16, detail: u16, count: u32`. A `Deliver` frame carries runs: consecutive sequences of one
 //! channel, so that under load a frame holds hundreds of envelopes however many shards they are for.
 //!
 //! Decoding never panics, reads nothing beyond the frame and allocates nothing: counts are checked against the length first.
 //!
-//! Deliberately absent: compression, optional fields, and a frame that changes its meaning with the version; a new version adds
+//! Deliberately absent: general-purpose compression, optional fields, and a frame that changes its meaning with the version; a new version adds
 //! kinds ([`Versions`]).
 
 mod answer;
+pub(crate) mod columns;
 mod deliver;
 #[doc(hidden)]
 pub mod failed_tells;
@@ -38,12 +41,13 @@ mod versions;
 pub use answer::{
     ACK_BYTES, ANSWER_BYTES, ANSWERS_HEADER_BYTES, Answer, Answers, AnswersWriter, SHORT_ANSWERS_HEADER_BYTES,
 };
+pub use columns::PACKED_SINCE;
 pub use deliver::{
     DELIVER_HEADER_BYTES, Deliver, DeliverHeader, DeliverWriter, RUN_HEADER_BYTES, Run, RunHeader, Runs,
 };
 pub use hello::{HELLO_BYTES, Hello, MAGIC, encode_goodbye, encode_hello};
 pub use pressure::{Pressure, PressureFrame};
-pub use replies::{REPLIES_HEADER_BYTES, Replies, RepliesWriter};
+pub use replies::{REPLIES_HEADER_BYTES, Replies, RepliesWriter, pack_replies};
 pub use versions::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 
 use crate::peer::{CloseReason, Source};
@@ -55,6 +59,8 @@ const KIND_ANSWERS: u16 = 3;
 const KIND_REPLIES: u16 = 4;
 const KIND_GOODBYE: u16 = 5;
 const KIND_SHORT_ANSWERS: u16 = 6;
+const KIND_PACKED_DELIVER: u16 = 7;
+const KIND_PACKED_REPLIES: u16 = 8;
 
 /// A `Busy` for this attempt refuses nothing and ends the sender's backoff. Attempts start at 1, so older senders ignore it as stale.
 pub(crate) const ATTEMPT_RETRY_NOW: u32 = 0;
@@ -148,11 +154,15 @@ impl WireError {
 /// # Errors
 /// [`WireError`] if the bytes are not exactly one frame, or if that version has none of its kind.
 pub fn decode_at(version: u16, bytes: &[u8]) -> Result<Frame<'_>, WireError> {
-    if version < pressure::PRESSURE_SINCE && bytes.len() >= 8 && u16_at(bytes, 0) == pressure::KIND_PRESSURE {
-        return Err(WireError::TooNew { kind: pressure::KIND_PRESSURE, version });
-    }
-    if version < versions::SHORT_ANSWERS_SINCE && bytes.len() >= 8 && u16_at(bytes, 0) == KIND_SHORT_ANSWERS {
-        return Err(WireError::TooNew { kind: KIND_SHORT_ANSWERS, version });
+    let kind = if bytes.len() >= 8 { u16_at(bytes, 0) } else { 0 };
+    let since = match kind {
+        KIND_SHORT_ANSWERS => versions::SHORT_ANSWERS_SINCE,
+        pressure::KIND_PRESSURE => pressure::PRESSURE_SINCE,
+        KIND_PACKED_DELIVER | KIND_PACKED_REPLIES => PACKED_SINCE,
+        _ => 0,
+    };
+    if version < since {
+        return Err(WireError::TooNew { kind, version });
     }
     decode(bytes)
 }
@@ -167,10 +177,10 @@ pub fn decode(bytes: &[u8]) -> Result<Frame<'_>, WireError> {
     }
     match u16_at(bytes, 0) {
         KIND_HELLO => hello::decode(bytes).map(Frame::Hello),
-        KIND_DELIVER => deliver::decode(bytes).map(Frame::Deliver),
+        KIND_DELIVER | KIND_PACKED_DELIVER => deliver::decode(bytes).map(Frame::Deliver),
         KIND_ANSWERS => answer::decode(bytes).map(Frame::Answers),
         pressure::KIND_PRESSURE => pressure::decode(bytes).map(Frame::Pressure),
-        KIND_REPLIES => replies::decode(bytes).map(Frame::Replies),
+        KIND_REPLIES | KIND_PACKED_REPLIES => replies::decode(bytes).map(Frame::Replies),
         KIND_GOODBYE => hello::decode_goodbye(bytes).map(Frame::Goodbye),
         KIND_SHORT_ANSWERS => answer::decode_short(bytes).map(Frame::Answers),
         kind => Err(WireError::Kind { kind }),

@@ -5,7 +5,9 @@ use ringfleet_abi::Envelope;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 
-use super::{KIND_REPLIES, WireError, begin, u32_at, u64_at};
+use super::columns::{self, Block, Layout};
+use super::{KIND_PACKED_REPLIES, KIND_REPLIES, WireError, begin, u16_at, u32_at, u64_at};
+use crate::limits::FRAME_REPLIES_MAX;
 
 /// Bytes of a frame before its first envelope.
 pub const REPLIES_HEADER_BYTES: usize = 24;
@@ -17,13 +19,20 @@ pub struct Replies<'a> {
     pub session: SessionId,
     /// Wall clock ms at which the lease of the sending node ends (C2).
     pub lease_end_ms: u64,
-    body: &'a [u8],
+    block: Block<'a>,
 }
 
 impl<'a> Replies<'a> {
     /// The envelopes, in order: replies, and verdicts ([`Envelope::as_verdict`]).
+    #[inline]
     pub fn envelopes(&self) -> impl ExactSizeIterator<Item = Envelope> + use<'a> {
-        self.body.chunks_exact(ENVELOPE_BYTES).map(bytemuck::pod_read_unaligned)
+        self.block.envelopes(0)
+    }
+
+    /// Whether its envelopes came as columns.
+    #[must_use]
+    pub fn is_packed(&self) -> bool {
+        self.block.is_packed()
     }
 }
 
@@ -32,13 +41,28 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Replies<'_>, WireError> {
     if bytes.len() < REPLIES_HEADER_BYTES {
         return Err(length);
     }
-    let body = &bytes[REPLIES_HEADER_BYTES..];
-    if !body.len().is_multiple_of(ENVELOPE_BYTES) || body.len() / ENVELOPE_BYTES != u32_at(bytes, 4) as usize {
-        return Err(length);
-    }
-    let session =
-        u32::try_from(u64_at(bytes, 8)).map_err(|_| WireError::Field { kind: "replies", field: "session" })?;
-    Ok(Replies { session: SessionId(session), lease_end_ms: u64_at(bytes, 16), body })
+    let bad = |field| WireError::Field { kind: "replies", field };
+    let count = u32_at(bytes, 4) as usize;
+    let layout = match u16_at(bytes, 0) {
+        KIND_REPLIES => None,
+        // The length does not bound the count, as envelopes that are all alike take no bytes (C9).
+        _ if !(1..=FRAME_REPLIES_MAX).contains(&count) => return Err(bad("count")),
+        _ => Some(Layout::from_bits(u16_at(bytes, 2)).ok_or(bad("layout"))?),
+    };
+    let Some((block, [])) = Block::split(&bytes[REPLIES_HEADER_BYTES..], count, layout) else { return Err(length) };
+    let session = u32::try_from(u64_at(bytes, 8)).map_err(|_| bad("session"))?;
+    Ok(Replies { session: SessionId(session), lease_end_ms: u64_at(bytes, 16), block })
+}
+
+/// Writes a frame of [`RepliesWriter`] into the empty `packed`, with its envelopes as [columns](super::columns).
+pub fn pack_replies(plain: &[u8], packed: &mut Vec<u8>) {
+    assert!(packed.is_empty(), "a frame of replies begins in an empty buffer");
+    let (header, body) = plain.split_at(REPLIES_HEADER_BYTES);
+    packed.extend_from_slice(header);
+    let envelopes = body.chunks_exact(ENVELOPE_BYTES).map(bytemuck::pod_read_unaligned);
+    let layout = columns::write(packed, envelopes.len(), envelopes);
+    packed[..2].copy_from_slice(&KIND_PACKED_REPLIES.to_le_bytes());
+    packed[2..4].copy_from_slice(&layout.bits().to_le_bytes());
 }
 
 /// Writes one frame.

@@ -15,9 +15,13 @@ fn envelope(key: u64) -> Envelope {
 }
 
 fn sample_deliver(runs: &[(u32, usize)]) -> Vec<u8> {
+    deliver_at(PROTOCOL_MIN, runs)
+}
+
+fn deliver_at(version: u16, runs: &[(u32, usize)]) -> Vec<u8> {
     let header = DeliverHeader { source: Source::Node(Incarnation(9)), lease_end_ms: 77, placement_index: 5 };
     let mut frame = Vec::new();
-    let mut writer = DeliverWriter::new(&mut frame, &header);
+    let mut writer = DeliverWriter::for_version(&mut frame, version, &header);
     for &(word, count) in runs {
         let envelopes: Vec<Envelope> = (0..count as u64).map(envelope).collect();
         let run = RunHeader {
@@ -68,7 +72,10 @@ fn every_frame() -> Vec<Vec<u8>> {
     encode_hello(&Hello::new(Versions::ALL, identity, 4).picking(1), &mut hello);
     let mut goodbye = Vec::new();
     encode_goodbye(CloseReason::Leaving, &mut goodbye);
-    frames.extend([answers, replies, hello, goodbye, short]);
+    let mut packed = Vec::new();
+    pack_replies(&replies, &mut packed);
+    frames.extend([answers, replies, hello, goodbye, short, packed]);
+    frames.push(deliver_at(PACKED_SINCE, &[(1, 3), (2, 1), (3, 40)]));
     frames
 }
 
@@ -97,6 +104,45 @@ fn a_deliver_frame_keeps_its_runs() {
     let keys: Vec<u64> = runs[1].envelopes(2).map(|envelope| envelope.to_key).collect();
     assert_eq!(keys, [2, 3, 4, 5, 6]);
     assert_eq!(frame.len(), DELIVER_HEADER_BYTES + 2 * RUN_HEADER_BYTES + 10 * 64);
+}
+
+#[test]
+fn packed_frames_carry_what_plain_ones_do_and_need_version_5() {
+    let contents = |frame: &[u8]| match decode_at(PACKED_SINCE, frame) {
+        Ok(Frame::Deliver(deliver)) => {
+            let runs = deliver.runs().map(|run| (run.header, run.envelopes(0).collect::<Vec<_>>()));
+            format!("{:?} {:?}", deliver.header, runs.collect::<Vec<_>>())
+        }
+        Ok(Frame::Replies(it)) => format!("{:?}", (it.session, it.lease_end_ms, it.envelopes().collect::<Vec<_>>())),
+        other => panic!("{other:?}"),
+    };
+    let frames = every_frame();
+    for (plain, packed, kind) in [(&frames[0], &frames[7], 7), (&frames[2], &frames[6], 8)] {
+        assert_eq!(contents(packed), contents(plain));
+        assert_eq!(decode_at(4, packed).err(), Some(WireError::TooNew { kind, version: 4 }));
+    }
+    // Two bytes of key and eight of payload each; the run of one has neither a key column nor a payload.
+    assert_eq!(frames[7].len(), DELIVER_HEADER_BYTES + 3 * 64 + 43 * 10);
+}
+
+#[test]
+fn a_packed_frame_cannot_claim_more_envelopes_or_longer_payloads_than_the_limits() {
+    let with = |frame: &[u8], at: usize, value: u16| {
+        let mut frame = frame.to_vec();
+        frame[at..at + 2].copy_from_slice(&value.to_le_bytes());
+        decode(&frame).map(|frame| walk(&frame))
+    };
+    // Envelopes that are all alike, so any count fits the length.
+    let (deliver, count_at) = (deliver_at(PACKED_SINCE, &[(1, 1), (2, 1)]), DELIVER_HEADER_BYTES + 4);
+    assert_eq!(with(&deliver, count_at, 1039), Ok(1040));
+    assert_eq!(with(&deliver, count_at, 1040), Err(WireError::Field { kind: "deliver", field: "count" }));
+    assert_eq!(with(&deliver, count_at + 2, 33 << 10), Err(WireError::Field { kind: "deliver", field: "layout" }));
+    let (mut plain, mut replies) = (Vec::new(), Vec::new());
+    RepliesWriter::new(&mut plain, SessionId(8), 99).envelope(&envelope(0));
+    pack_replies(&plain, &mut replies);
+    assert_eq!(with(&replies, 4, 1024), Ok(1024));
+    assert_eq!(with(&replies, 4, 1025), Err(WireError::Field { kind: "replies", field: "count" }));
+    assert_eq!(with(&replies, 2, 33 << 10), Err(WireError::Field { kind: "replies", field: "layout" }));
 }
 
 #[test]
@@ -144,7 +190,7 @@ fn no_common_version_is_an_error_that_names_both_ranges() {
     let error = Versions::ALL.negotiate(&newer).expect_err("nothing in common");
     assert!(error.is_of_versions());
     let text = error.to_string();
-    assert!(text.contains("the peer speaks 5 to 6") && text.contains("this process 1 to 4"), "{text}");
+    assert!(text.contains("the peer speaks 6 to 7") && text.contains("this process 1 to 5"), "{text}");
     let mut other = every_frame().swap_remove(3);
     other[8] = b'X';
     assert_eq!(decode(&other).err(), Some(WireError::Magic));

@@ -678,7 +678,7 @@ impl Net {
                 let identity = PeerIdentity::Node { node: NodeId(node as u32 + 1), incarnation };
                 self.nodes[at].proto.link_up(now, Self::link_id(wire, 0), identity, version);
             }
-            End::Client(at) => self.clients[at].outbound.peer_up(now, incarnation),
+            End::Client(at) => self.clients[at].outbound.peer_up(now, incarnation, version),
         }
     }
 
