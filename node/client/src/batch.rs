@@ -16,10 +16,12 @@ use ringfleet_env::Instant;
 use tokio::sync::Notify;
 
 use crate::error::{AskError, RefusedReason, TellError, UnknownReason};
-use crate::session::{GIVE_UP_WAIT, Session, Shared, Tell, check};
+use crate::session::{Session, Shared, Tell, check};
 
 /// Asks of batches have the numbers from here on, and single asks those below.
 pub(crate) const BATCHED_FIRST: u32 = 1 << 31;
+/// How long a batch waits beyond its deadline for the driver to say which asks were taken back. The driver answers in its next turn.
+const GIVE_UP_WAIT: Duration = Duration::from_millis(50);
 /// Asks of one part. It bounds how long the session's lock is held.
 const PART_MAX: usize = 4096;
 /// Parts whose numbers are not reused because a reply may still come. At the bound the oldest is released.
@@ -310,8 +312,7 @@ impl Drop for GiveUp<'_> {
     fn drop(&mut self) {
         if self.batch.is_open() {
             self.batch.is_given_up.store(true, Ordering::Relaxed);
-            self.shared.lock().has_given_up_batches = true;
-            self.shared.work.notify_one();
+            self.shared.give_up();
         }
     }
 }

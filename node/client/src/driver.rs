@@ -21,10 +21,13 @@
 
 mod asks;
 mod enqueue;
+mod singles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +35,7 @@ use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::limits::{LEASE_GRACE_MS, MESSAGE_SLOTS_MAX, SET_SHARDS_MAX};
 use ringfleet_abi::operation::Failure;
 use ringfleet_abi::slots::Assembler;
-use ringfleet_abi::{Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
+use ringfleet_abi::{ActorId, Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
@@ -47,6 +50,7 @@ use crate::coordinators::Coordinators;
 use crate::error::{AskError, CallError, ChannelLost, RefusedReason, TellError, UnknownReason};
 use crate::link::{self, Dialler, LinkTask};
 use crate::session::{Counters, Reply, SetRoute, Shared};
+use crate::single::Waiter;
 use crate::streams::Streams;
 
 /// How long one long poll of the directory waits. Short enough to notice a leader that died meanwhile.
@@ -166,6 +170,8 @@ struct Driver {
     left: IdMap<u32, u64>,
     /// The queue's other half: swapped with it, so that neither allocates in a steady state.
     taken: Vec<Envelope>,
+    /// The same for its single asks.
+    waiters: Vec<(usize, Waiter)>,
     /// The buffer of the next frame.
     frame: Vec<u8>,
     is_expired: bool,
@@ -236,13 +242,27 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         streams: Streams::new(directory.clone()),
         left: IdMap::default(),
         taken: Vec::new(),
+        waiters: Vec::new(),
         frame: Vec::new(),
         is_expired: false,
     };
-    // Dropped before the driver: a batch that ends with the driver finds the reason.
+    // Dropped before the driver: an ask that ends with the driver finds the reason.
     let _ending = Ending(driver.shared.clone());
     driver.adopt(driver.now(), &directory);
     driver.run().await;
+}
+
+/// Lets the tasks that are ready run first, on any executor.
+async fn yield_once() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 struct Ending(Arc<Shared>);
@@ -326,7 +346,7 @@ impl Driver {
             // asks lie is told by both together.
             self.handle_events();
             let now = self.now();
-            self.take_queue();
+            self.take_queue(Instant::from_ns(now.mono_ns));
             self.outbound.handle_timeout(now);
             let due = [self.serve_streams(now), self.expect_deferred(now)];
             self.dial_wanted(now);
@@ -334,7 +354,12 @@ impl Driver {
             self.handle_events();
             let redial = self.peers.values().filter(|peer| peer.link.is_none()).map(|peer| peer.redial_at).min();
             let timeout = self.outbound.poll_timeout().map(Instant::from_ns);
-            let wake = due.into_iter().chain([redial, timeout]).flatten().min().unwrap_or(Instant::FAR_FUTURE);
+            let wake = due
+                .into_iter()
+                .chain([redial, timeout, self.asks.singles.scan_at()])
+                .flatten()
+                .min()
+                .unwrap_or(Instant::FAR_FUTURE);
             timer.as_mut().reset(wake);
             let shared = self.shared.clone();
             let first = tokio::select! {
@@ -343,6 +368,10 @@ impl Driver {
                 () = shared.work.notified() => None,
                 () = timer.as_mut() => None,
             };
+            if first.is_none() && self.asks.singles.has_several_callers() {
+                // The first caller's wake-up would run this task ahead of the others, and each ask would leave in its own frame.
+                yield_once().await;
+            }
             let now = self.now();
             let mut input = first;
             for _ in 0..INPUTS_PER_TURN {
@@ -356,24 +385,29 @@ impl Driver {
         }
     }
 
-    /// Takes everything that the handles have queued, stamps it and hands it to the protocol. Then ends the asks that were given up.
-    fn take_queue(&mut self) {
+    /// Takes everything that the handles have queued, stamps it and hands it to the protocol. Then ends the asks that have expired
+    /// or were given up.
+    fn take_queue(&mut self, now: Instant) {
         let mut taken = std::mem::take(&mut self.taken);
         // Under one lock, so that nothing is given up before it is taken.
         let mut state = self.shared.lock();
         std::mem::swap(&mut state.queue, &mut taken);
-        let (parts, mut given_up) = (std::mem::take(&mut state.parts), std::mem::take(&mut state.given_up));
-        let has_given_up_batches = std::mem::take(&mut state.has_given_up_batches);
+        std::mem::swap(&mut state.waiters, &mut self.waiters);
+        let (parts, has_given_up) = (std::mem::take(&mut state.parts), std::mem::take(&mut state.has_given_up));
         drop(state);
         parts.into_iter().for_each(|part| self.asks.open(part));
+        for (at, waiter) in self.waiters.drain(..) {
+            let from = ActorId::client(self.shared.session, self.asks.singles.open(waiter));
+            let last = at + usize::from(taken[at].following_slots());
+            taken[at..=last].iter_mut().for_each(|slot| slot.from_key = from.key);
+        }
         self.enqueue(&taken);
         taken.clear();
         self.taken = taken;
-        if has_given_up_batches {
-            given_up.extend(self.asks.of_given_up_batches());
-        }
-        if !given_up.is_empty() {
-            self.take_back(given_up);
+        if has_given_up || self.asks.singles.scan_at().is_some_and(|at| at <= now) {
+            let mut unwanted = self.asks.singles.unwanted(now);
+            unwanted.extend(self.asks.of_given_up_batches());
+            self.take_back(unwanted);
         }
     }
 
@@ -670,7 +704,7 @@ impl Driver {
                 verdict => AskError::Refused(RefusedReason::Verdict(verdict)),
             })
         } else if envelope.flags().has(Flags::PARTIAL_REPLY) {
-            return self.shared.add_part(number, envelope.payload());
+            return self.asks.singles.add_part(number, envelope.payload());
         } else {
             let Some((first, payload)) = peer.replies.push(&envelope) else { return };
             let reply = Reply::new(first.kind, payload);

@@ -28,6 +28,7 @@ mod recovery;
 mod send;
 mod service;
 mod session;
+mod single;
 mod streams;
 mod subscription;
 

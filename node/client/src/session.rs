@@ -10,31 +10,29 @@ use std::task::Waker;
 use std::time::Duration;
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
-use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
-use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
 use ringfleet_abi::{
     ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
 };
 use ringfleet_actor::{Accepts, ActorRef, AnyActor, AnyMessage};
-use ringfleet_env::{Env, Instant};
+use ringfleet_env::Env;
 use ringfleet_proto::control::{Directory, TypeReport};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::batch::{BATCHED_FIRST, Numbers, Part};
+use crate::batch::{Numbers, Part};
 use crate::coordinators::Coordinators;
 use crate::driver;
-use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError, UnknownReason};
+use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError};
 use crate::link::Dialler;
 use crate::operations::Sites;
 use crate::recovery::{Recovered, Recoveries};
+use crate::single::Waiter;
 use crate::streams::Registered;
 
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
-/// How long an ask waits beyond its deadline for the driver to say whether it was taken back. The driver answers in its next turn.
-pub(crate) const GIVE_UP_WAIT: Duration = Duration::from_millis(50);
 /// How long a tell to a set that is not in the directory waits for a younger directory.
 const SET_WAIT: Duration = Duration::from_secs(2);
 
@@ -84,22 +82,6 @@ impl std::fmt::Debug for Reply {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Reply").field("kind", &self.kind).field("payload", &self.payload()).finish()
     }
-}
-
-/// A reply, and the partial replies before it.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) reply: Reply,
-    pub(crate) parts: Vec<u8>,
-}
-
-type Answered = oneshot::Receiver<Result<Answer, AskError>>;
-
-/// An ask that has not ended.
-#[derive(Debug)]
-struct Waiter {
-    end: oneshot::Sender<Result<Answer, AskError>>,
-    parts: Vec<u8>,
 }
 
 /// The bytes of a typed message, without an allocation.
@@ -170,16 +152,13 @@ pub(crate) struct State {
     names: HashMap<u16, (String, String)>,
     /// Sets by the tag that actor references carry.
     pub(crate) tags: IdMap<u32, SetId>,
-    /// Asks whose deadline has passed or whose caller has gone: the driver takes back what it can.
-    pub(crate) given_up: Vec<u32>,
-    /// Single asks that wait for their end, by number.
-    asks: IdMap<u32, Waiter>,
-    last_ask: u32,
+    /// The single asks in `queue`, with the positions of their first slots. The driver gives them their numbers.
+    pub(crate) waiters: Vec<(usize, Waiter)>,
     /// The parts of batches whose asks are in `queue`.
     pub(crate) parts: Vec<Part>,
     pub(crate) numbers: Numbers,
-    /// Whether the driver has to look for batches whose callers have stopped waiting.
-    pub(crate) has_given_up_batches: bool,
+    /// Whether the driver has to look for asks and batches whose callers have stopped waiting.
+    pub(crate) has_given_up: bool,
     pub(crate) counters: Counters,
     /// Slots of outstanding messages beyond their first.
     continuations: u64,
@@ -311,8 +290,8 @@ impl Session {
         self.tell(set, to.key(), M::DESCRIPTOR.kind, payload_of(message).payload()).await
     }
 
-    /// Asks an actor and waits for its answer, at most `limit` (C4). Without one it ends up to 50 ms later, because it also says whether
-    /// the ask was taken back before anybody could execute it.
+    /// Asks an actor and waits for its answer, at most `limit` (C4). Without an answer, the session's background task ends it then, and says
+    /// whether it was taken back before any node could execute it.
     ///
     /// # Errors
     /// [`AskError`], exactly once.
@@ -325,31 +304,6 @@ impl Session {
         limit: Duration,
     ) -> Result<Reply, AskError> {
         Ok(self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply)
-    }
-
-    /// An ask or an operation.
-    pub(crate) async fn request(&self, tell: Tell<'_>, flags: Flags, limit: Duration) -> Result<Answer, AskError> {
-        let limit = if is_on(Mutant::AskLate) { limit * 2 } else { limit };
-        let deadline = self.shared.env.now() + limit;
-        let (number, mut answer) = self.queue_ask(tell, flags, deadline).await?;
-        // Also when the caller stops waiting: nobody would take the answer.
-        let give_up = GiveUp { shared: &self.shared, number };
-        if let Ok(end) = self.shared.env.timeout_at(deadline, &mut answer).await {
-            // It has ended, so there is nothing to look up.
-            std::mem::forget(give_up);
-            return end.unwrap_or_else(|_| Err(self.ended()));
-        }
-        // Whether it can still be taken back, only the driver knows.
-        drop(give_up);
-        match self.shared.env.timeout(GIVE_UP_WAIT, answer).await {
-            Ok(end) => end.unwrap_or_else(|_| Err(self.ended())),
-            Err(_) => Err(AskError::Unknown(UnknownReason::Deadline)),
-        }
-    }
-
-    /// How an ask ends whose sender the driver has dropped: it does so only when it ends.
-    fn ended(&self) -> AskError {
-        AskError::Unknown(UnknownReason::Ended(self.shared.end_reason()))
     }
 
     /// Asks an actor as [`Session::ask`] does, checked at compile time; the answer is of kind `R`.
@@ -419,27 +373,6 @@ impl Session {
         let (actor, (_, body)) = (self.shared.asked(nack.from()), nack.as_verdict()?);
         let fault = if reason == DeadReason::HandlerFailed { body.fault } else { 0 };
         Some(FailedTell { actor, kind: body.kind, reason, fault, site: nack.fault_site(), old_protocol })
-    }
-
-    async fn queue_ask(&self, tell: Tell<'_>, flags: Flags, deadline: Instant) -> Result<(u32, Answered), AskError> {
-        let not_sent = |error| AskError::Refused(RefusedReason::NotSent(error));
-        loop {
-            match self.shared.take_ask(&tell, flags) {
-                Ok(Some(asked)) => return Ok(asked),
-                Ok(None) => {
-                    if self.shared.env.timeout_at(deadline, self.wait_for_room()).await.is_err() {
-                        return Err(AskError::Refused(RefusedReason::Deadline));
-                    }
-                }
-                Err(TellError::NoSuchSet { set }) => {
-                    match self.shared.env.timeout_at(deadline, self.wait_for_set(set)).await {
-                        Ok(known) => known.map_err(not_sent)?,
-                        Err(_) => return Err(not_sent(TellError::NoSuchSet { set })),
-                    }
-                }
-                Err(error) => return Err(not_sent(error)),
-            }
-        }
     }
 
     /// Waits until there is room in the window, or the session has ended.
@@ -541,56 +474,10 @@ impl Shared {
         error.map_or(Ok(taken), |error| Err((taken, error)))
     }
 
-    /// Puts an ask into the queue; `None` if there is no room.
-    fn take_ask(&self, tell: &Tell<'_>, flags: Flags) -> Result<Option<(u32, Answered)>, TellError> {
-        let mut state = self.lock();
-        state.check_open()?;
-        if state.slots() >= self.window {
-            return Ok(None);
-        }
-        check(tell, state.route(tell.set)?)?;
-        let number = loop {
-            // Numbers come round after two billion asks; 0 means tell.
-            state.last_ask = ((state.last_ask + 1) % BATCHED_FIRST).max(1);
-            if !state.asks.contains_key(&state.last_ask) {
-                break state.last_ask;
-            }
-        };
-        let (end, receiver) = oneshot::channel();
-        state.asks.insert(number, Waiter { end, parts: Vec::new() });
-        let is_first = state.queue.is_empty();
-        state.push(ActorId::client(self.session, number), tell, flags);
-        drop(state);
-        if is_first {
-            self.work.notify_one();
-        }
-        Ok(Some((number, receiver)))
-    }
-
-    /// Has the driver take an ask back, if it still waits for its end.
-    fn give_up(&self, number: u32) {
-        let mut state = self.lock();
-        if state.asks.contains_key(&number) {
-            state.given_up.push(number);
-            drop(state);
-            self.work.notify_one();
-        }
-    }
-
-    /// Ends an ask; an ask that has ended before is left alone (C4).
-    pub(crate) fn end_ask(&self, number: u32, result: Result<Reply, AskError>) {
-        let waiter = self.lock().asks.remove(&number);
-        if let Some(Waiter { end, parts }) = waiter {
-            // The caller has stopped waiting: that is an end, too.
-            let _ = end.send(result.map(|reply| Answer { reply, parts }));
-        }
-    }
-
-    /// Keeps a part of an inspected state for the reply that follows.
-    pub(crate) fn add_part(&self, number: u32, part: &[u8]) {
-        if let Some(waiter) = self.lock().asks.get_mut(&number).filter(|waiter| waiter.parts.len() < STATE_BYTES_MAX) {
-            waiter.parts.extend_from_slice(part);
-        }
+    /// Has the driver take back the asks whose callers have stopped waiting.
+    pub(crate) fn give_up(&self) {
+        self.lock().has_given_up = true;
+        self.work.notify_one();
     }
 
     /// Takes over what a directory says.
@@ -687,29 +574,15 @@ impl Shared {
     pub(crate) fn end(&self, reason: &str) {
         let mut state = self.lock();
         state.ended.get_or_insert_with(|| reason.to_owned());
-        let (asks, _streams) = (std::mem::take(&mut state.asks), std::mem::take(&mut state.opened));
-        let _batches = std::mem::take(&mut state.parts);
+        // Dropping them ends their asks and streams.
+        let _waiting =
+            (std::mem::take(&mut state.waiters), std::mem::take(&mut state.parts), std::mem::take(&mut state.opened));
         drop(state);
-        for waiter in asks.into_values() {
-            let _ = waiter.end.send(Err(AskError::Unknown(UnknownReason::Ended(reason.to_owned()))));
-        }
         self.notify_room();
     }
 
-    fn end_reason(&self) -> String {
+    pub(crate) fn end_reason(&self) -> String {
         self.lock().ended.clone().unwrap_or_else(|| "its background task has exited".to_owned())
-    }
-}
-
-/// Ends an ask however its caller stops waiting for it.
-struct GiveUp<'a> {
-    shared: &'a Shared,
-    number: u32,
-}
-
-impl Drop for GiveUp<'_> {
-    fn drop(&mut self) {
-        self.shared.give_up(self.number);
     }
 }
 

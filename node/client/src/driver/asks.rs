@@ -8,10 +8,10 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Flags, Incarnation, ShardId};
 use ringfleet_proto::Now;
-use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::Replies;
 
 use super::Driver;
+use super::singles::Singles;
 use crate::batch::{BATCHED_FIRST, Part};
 use crate::error::{AskError, RefusedReason, UnknownReason};
 use crate::session::Reply;
@@ -45,7 +45,7 @@ impl OpenPart {
 
 #[derive(Debug, Default)]
 pub(super) struct Asks {
-    singles: IdMap<u32, Sent>,
+    pub(super) singles: Singles,
     /// By first number.
     parts: BTreeMap<u32, OpenPart>,
 }
@@ -57,18 +57,18 @@ impl Asks {
 
     pub(super) fn get(&self, number: u32) -> Option<Sent> {
         if number < BATCHED_FIRST {
-            return self.singles.get(&number).copied();
+            return self.singles.get(number);
         }
         let (_, part) = self.parts.range(..=number).next_back()?;
         part.sent[part.at(number)?]
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Sent> {
-        self.singles.values().chain(self.parts.values().flat_map(|part| part.sent.iter().flatten()))
+        self.singles.all().chain(self.parts.values().flat_map(|part| part.sent.iter().flatten()))
     }
 
     fn all_mut(&mut self) -> impl Iterator<Item = &mut Sent> {
-        self.singles.values_mut().chain(self.parts.values_mut().flat_map(|part| part.sent.iter_mut().flatten()))
+        self.singles.all_mut().chain(self.parts.values_mut().flat_map(|part| part.sent.iter_mut().flatten()))
     }
 
     fn part_of(&mut self, number: u32) -> Option<&mut OpenPart> {
@@ -85,7 +85,7 @@ impl Asks {
     pub(super) fn note(&mut self, mut asks: &[(u32, Sent)]) {
         while let Some(&(number, sent)) = asks.first() {
             let Some(part) = self.part_of(number) else {
-                self.singles.insert(number, sent);
+                self.singles.note(number, sent);
                 asks = &asks[1..];
                 continue;
             };
@@ -120,8 +120,7 @@ impl Driver {
     pub(super) fn end_ask(&mut self, number: u32, end: Result<Reply, AskError>) {
         self.early.remove(&number);
         if number < BATCHED_FIRST {
-            self.asks.singles.remove(&number);
-            return self.shared.end_ask(number, end);
+            return self.asks.singles.end(number, end);
         }
         let Some(open) = self.asks.part_of(number) else { return };
         let at = (number - open.part.first) as usize;
