@@ -26,7 +26,7 @@ const CLOCK: &[&str] = &["chrono", "time", "quanta", "coarsetime", "ringfleet-en
 const RANDOM: &[&str] = &["rand", "rand_core", "rand_chacha", "getrandom", "fastrand"];
 const DISK: &[&str] = &["redb", "tempfile", "walkdir", "memmap2", "rustix", "libc"];
 const RAFT: &[&str] = &["openraft", "openraft-rt", "raft"];
-const WIRE: &[&str] = &["ringfleet-proto", "ringfleet-link", "ringfleet-client"];
+const WIRE: &[&str] = &["ringfleet-control", "ringfleet-proto", "ringfleet-link", "ringfleet-client"];
 const DEVICES: &[&str] = &["ringfleet-gpu", "ringfleet-device", "ringfleet-cpu", "ringfleet-cuda", "ringfleet-process"];
 
 /// What a crate must not import, and why.
@@ -50,6 +50,11 @@ const RULES: &[Rule] = &[
         because: "it is sans-I/O: time, seeds and ids come in as arguments",
     },
     Rule {
+        of: "ringfleet-control",
+        forbidden: &[RUNTIME, QUIC, CUDA, CLOCK, RANDOM, DISK],
+        because: "it is only a schema",
+    },
+    Rule {
         of: "ringfleet-gpu",
         forbidden: &[RUNTIME, QUIC, WIRE],
         because: "a device knows neither the wire nor a runtime",
@@ -68,20 +73,26 @@ const RULES: &[Rule] = &[
     Rule { of: "ringfleet-process", forbidden: &[RUNTIME, WIRE], because: "it only supervises devices" },
     Rule {
         of: "ringfleet-link",
-        forbidden: &[DEVICES, &["ringfleet-proto"]],
+        forbidden: &[DEVICES, &["ringfleet-control", "ringfleet-proto"]],
         because: "a link carries bytes and does not know what they mean",
     },
     Rule { of: "ringfleet-client", forbidden: &[DEVICES], because: "a client has no device" },
     Rule {
         of: "ringfleet-coordinator-core",
-        forbidden: &[RAFT, RUNTIME, QUIC, CLOCK, RANDOM, DISK],
+        forbidden: &[RAFT, RUNTIME, QUIC, CLOCK, RANDOM, DISK, &["ringfleet-proto"]],
         because: "it is pure: apply and plan read no clock and do no I/O",
     },
     Rule {
         of: "ringfleet-coordinator",
-        forbidden: &[DEVICES, &["ringfleet-node", "ringfleet-client"]],
-        because: "of node/ it imports proto, link and env only",
+        forbidden: &[DEVICES, &["ringfleet-proto", "ringfleet-node", "ringfleet-client"]],
+        because: "of node/ it imports control, link and env only",
     },
+    Rule {
+        of: "ringfleet-records",
+        forbidden: &[&["ringfleet-actors"]],
+        because: "clients do not depend on the samples",
+    },
+    Rule { of: "ringfleet-apps", forbidden: &[DEVICES], because: "an application reaches its actors as a client" },
 ];
 
 /// Dependencies that have one user (beside the tests).
@@ -90,17 +101,7 @@ const ONLY: &[(&[&str], &[&str])] = &[
     (CUDA, &["ringfleet-cuda"]),
     (RAFT, &["ringfleet-coordinator"]),
     (&["redb"], &["ringfleet-coordinator"]),
-    (
-        &["anyhow", "eyre"],
-        &[
-            "ringfleet",
-            "ringfleet-commands",
-            "ringfleet-local",
-            "ringfleet-bench",
-            "ringfleet-apps",
-            "ringfleet-operator",
-        ],
-    ),
+    (&["anyhow", "eyre"], &["ringfleet", "ringfleet-operator"]),
     (&["loom"], &["ringfleet-abi", "ringfleet-thread-tests"]),
     (&["shuttle"], &["ringfleet-thread-tests"]),
 ];
@@ -264,7 +265,7 @@ fn contrast_every_kind_of_forbidden_edge_is_flagged_by_name() {
         ("ringfleet-node", "node", "cudarc", None, "ringfleet-node imports cudarc: only ringfleet-cuda may"),
         ("ringfleet-coordinator-core", "coordinator/core", "openraft", None, "it is pure"),
         ("ringfleet-coordinator-core", "coordinator/core", "rand", None, "it is pure"),
-        ("ringfleet-coordinator", "coordinator", "ringfleet-client", Some("node/client"), "proto, link and env only"),
+        ("ringfleet-coordinator", "coordinator", "ringfleet-client", Some("node/client"), "control, link and env only"),
         ("ringfleet-proto", "node/proto", "anyhow", None, "imports anyhow: only ringfleet"),
         ("ringfleet-common", "node/common", "serde", None, "lives with its strictest user"),
         ("ringfleet-extra", "extra", "serde", None, "none of the folders"),
