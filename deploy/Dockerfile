@@ -9,6 +9,8 @@
 ARG BASE=docker.io/library/debian:bookworm-slim
 ARG RUST=docker.io/library/rust:1.95-bookworm
 ARG PYTHON=docker.io/library/python:3.13-slim-bookworm
+# The image that supplies /etc/ssl/certs/ca-certificates.crt.
+ARG ROOTS=${RUST}
 # The stage that supplies /out/bin: source, app or prebuilt.
 ARG BINARIES=source
 
@@ -45,8 +47,12 @@ RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-cuda
         /wheel/*.dist-info/licenses/* /nvrtc \
     && rm -r /wheel
 
+FROM ${ROOTS} AS roots
+
 FROM ${BASE} AS runtime
 LABEL org.opencontainers.image.title=Ringfleet org.opencontainers.image.licenses=Apache-2.0
+# A bucket needs CA roots, and slim images have none. Every file in this folder is trusted, so a bundle of BASE stays.
+COPY --from=roots /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ringfleet-roots.crt
 RUN install -d -o 65532 -g 65532 /var/lib/ringfleet
 ENV HOME=/var/lib/ringfleet
 USER 65532:65532
