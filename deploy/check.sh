@@ -17,15 +17,39 @@ to_json() { python3 -c 'import json, sys, yaml; json.dump(list(yaml.safe_load_al
 # rendered KIND NAME FILTER
 rendered() { jq -cr ".[] | select(.kind == \"$1\" and .metadata.name == \"ringfleet-$2\") | $3" "$scratch/all.json"; }
 
+container='.spec.template.spec.containers[0]'
+
+step "nodes get a memory limit, and with the ctl pod what the store needs"
+render | to_json >"$scratch/all.json"
+prints '{"memory":"1Gi"}' rendered StatefulSet node "$container.resources.limits"
+prints null rendered StatefulSet node .spec.template.spec.serviceAccountName
+for setting in node.limitMemory=false node.gpus=1; do
+    render --set "$setting" | to_json >"$scratch/all.json"
+    prints null rendered StatefulSet node "$container.resources.limits.memory"
+done
+render --set node.resources.limits.memory=3Gi | to_json >"$scratch/all.json"
+prints 3Gi rendered StatefulSet node "$container.resources.limits.memory"
+render --values tests/keyless-store.yaml | to_json >"$scratch/all.json"
+prints 8Gi rendered StatefulSet node "$container.resources.limits.memory"
+prints '["eks.amazonaws.com/role-arn"]' rendered ServiceAccount node '.metadata.annotations | keys'
+for workload in StatefulSet/node Deployment/ctl; do
+    pod() { rendered "${workload%/*}" "${workload#*/}" ".spec.template.spec | $1"; }
+    prints ringfleet-node pod .serviceAccountName
+    prints '["AWS_TIMEOUT"]' pod '[.containers[0].env[].name | select(startswith("AWS_"))]'
+    prints '["store-ca","store-ca"]' pod '[.volumes[-1].name, .containers[0].volumeMounts[-1].name]'
+    prints '[true,1000740000,[2000]]' pod '.securityContext | [.runAsNonRoot, .runAsUser, .supplementalGroups]'
+    prints 1000740000 pod '.volumes[0].csi.volumeAttributes["csi.cert-manager.io/fs-group"]'
+done
+prints '[null,["tls","tmp"]]' rendered StatefulSet coordinator '.spec.template.spec | [.serviceAccountName, [.volumes[].name]]'
+
 step "the chart renders valid objects"
-for values in helm/ringfleet/values.yaml tests/all-features.yaml; do
+for values in helm/ringfleet/values.yaml tests/keyless-store.yaml tests/all-features.yaml; do
     helm lint --quiet --strict "${chart[@]}" --values "$values"
     render --values "$values" >"$scratch/all.yaml"
     # It warns of the custom resources, for which it has no schema.
     kubernetes-validate --quiet --strict -k 1.32 "$scratch/all.yaml"
 done
 to_json <"$scratch/all.yaml" >"$scratch/all.json"
-container='.spec.template.spec.containers[0]'
 prints '{"memory":"64Gi","nvidia.com/gpu":2}' rendered StatefulSet node "$container.resources.limits"
 prints --devices=gpu:0,1 rendered StatefulSet node "$container.args[] | select(startswith(\"--devices\"))"
 prints --store=s3://backups/prod rendered StatefulSet node "$container.args[] | select(startswith(\"--store\"))"
@@ -42,11 +66,12 @@ step "the chart refuses nonsense"
 for setting in image.repository= image.repository=ringfleet:1 coordinator.replicas=2 coordinator.leaseMs=5 \
     node.replicas=0 node.replica=3 node.gpus=9 node.gpus=all node.drainSeconds=0 node.persistence.size=2GB \
     node.resources.limits.memory=lots 'node.resources.limits.nvidia\.com/gpu=1' clusterName=Prod log.format=xml \
-    store.url=/folder store.url=s3://no-secret store.endpoint=minio:9000 \
+    store.url=/folder store.url=s3://no-secret store.endpoint=minio:9000 node.serviceAccount.name=No \
     tls.provider=none tls.provider=cert-manager tls.trustedCa=ca.crt tls.days=1 monitoring.podMonitor.interval=5; do
     key=${setting%=*}
     refuses "${key##*[./]}" render --set "$setting"
 done
+refuses serviceAccount.create render --set node.serviceAccount.annotations.role=a
 
 step "the gateway has only a client certificate, and needs TLS and credentials"
 prints ringfleet-client-tls rendered Deployment gateway '.spec.template.spec.volumes[0].secret.secretName'

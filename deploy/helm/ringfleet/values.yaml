@@ -11,6 +11,9 @@ image:
 clusterName: ""
 clusterDomain: cluster.local
 
+# Fields of every pod's securityContext. They replace those of the default, which runs as user, group and fsGroup 65532.
+securityContext: {}
+
 log:
   # For example "ringfleet_node=debug,info". Default: that of the binary.
   filter: ""
@@ -63,6 +66,14 @@ node:
   # Message queues may use a quarter of the memory limit. A CPU limit would throttle the polling threads.
   resources:
     requests: {cpu: 200m, memory: 1Gi}
+  # Makes the memory request the limit too, unless resources has one or the pods have GPUs.
+  limitMemory: true
+  # For nodes and the ctl pod, to reach the bucket without static keys. Default: that of the namespace.
+  serviceAccount:
+    create: false
+    # Default with create: ringfleet-node.
+    name: ""
+    annotations: {}
   extraArgs: []
   extraEnv: []
   podAnnotations: {}
@@ -77,10 +88,14 @@ store:
   region: ""
   # For a service other than AWS, such as http://minio:9000.
   endpoint: ""
-  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it empty if node.serviceAccount gives access.
   secret: ""
   # Instead of url: a ReadWriteMany PersistentVolumeClaim, mounted at /store.
   claim: ""
+  # For nodes and the ctl pod. A private CA is trusted once its certificate is mounted in /etc/ssl/certs.
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # Reconciles the ActorSet resources of the release's namespace.
 controller:

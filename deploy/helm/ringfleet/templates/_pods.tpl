@@ -1,3 +1,11 @@
+{{/* (root). The security context of every pod, as JSON. */}}
+{{- define "ringfleet.securityContext" -}}
+{{- $context := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532
+  "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- range $key, $value := .Values.securityContext }}{{ $_ := set $context $key $value }}{{ end }}
+{{- toJson $context }}
+{{- end }}
+
 {{/* (root, component, values). A pod template that ends inside `spec`. */}}
 {{- define "ringfleet.pod" -}}
 {{- $root := first . }}{{ $values := last . -}}
@@ -8,13 +16,7 @@ metadata:
   {{- end }}
 spec:
   enableServiceLinks: false
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile: {type: RuntimeDefault}
+  securityContext: {{ include "ringfleet.securityContext" $root }}
   {{- with $root.Values.image.pullSecrets }}
   imagePullSecrets:
     {{- range . }}
@@ -78,7 +80,7 @@ spec:
       csi.cert-manager.io/uri-sans: spiffe://ringfleet/{{ include "ringfleet.cluster" $root }}/{{ $role }}/${POD_NAME}
       csi.cert-manager.io/key-usages: digital signature,client auth{{ if ne $role "operator" }},server auth{{ end }}
       csi.cert-manager.io/duration: {{ mul $tls.days 24 }}h
-      csi.cert-manager.io/fs-group: "65532"
+      csi.cert-manager.io/fs-group: {{ (include "ringfleet.securityContext" $root | fromJson).fsGroup | int64 | quote }}
 {{- end }}
 {{- end }}
 

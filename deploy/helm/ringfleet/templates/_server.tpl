@@ -7,7 +7,6 @@ Besides the role's values it reads: args, graceSeconds, readyDelaySeconds, claim
 {{- $metadata := include "ringfleet.metadata" (initial .) }}
 {{- $selector := dict "matchLabels" (include "ringfleet.selector" (initial .) | fromYaml) }}
 {{- $ownIssuer := eq $root.Values.tls.provider "chart" }}
-{{- $storeClaim := eq $role "node" | ternary $root.Values.store.claim "" }}
 {{- $persistent := dig "enabled" true $values.persistence -}}
 apiVersion: v1
 kind: Service
@@ -51,6 +50,9 @@ spec:
         {{- end }}
   {{- end }}
   template: {{- include "ringfleet.pod" . | nindent 4 }}
+      {{- with and (eq $role "node") (include "ringfleet.nodeAccount" $root) }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: {{ $values.graceSeconds }}
       affinity:
@@ -126,14 +128,14 @@ spec:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
             - {name: data, mountPath: /var/lib/ringfleet}
             - {name: tmp, mountPath: /tmp}
-            {{- if $storeClaim }}
-            - {name: store, mountPath: /store}
+            {{- if eq $role "node" }}
+            {{- include "ringfleet.storeMounts" (list $root false) | nindent 12 }}
             {{- end }}
       volumes:
         {{- include "ringfleet.tlsVolume" (initial .) | nindent 8 }}
         - {name: tmp, emptyDir: {}}
-        {{- with $storeClaim }}
-        - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- if eq $role "node" }}
+        {{- include "ringfleet.storeVolumes" $root | nindent 8 }}
         {{- end }}
         {{- if not $persistent }}
         - {name: data, emptyDir: {}}

@@ -2,7 +2,9 @@
 {{- define "ringfleet.store" -}}
 {{- with .Values.store }}
   {{- if and .url .claim }}{{ fail "set store.url or store.claim, not both" }}{{ end }}
-  {{- if and .url (not .secret) }}{{ fail "store.url needs store.secret" }}{{ end }}
+  {{- if and .url (not (or .secret .extraEnv (include "ringfleet.nodeAccount" $))) }}
+    {{- fail "store.url needs credentials: store.secret, node.serviceAccount or store.extraEnv" }}
+  {{- end }}
   {{- .url | default (empty .claim | ternary "none" "/store") }}
 {{- end }}
 {{- end }}
@@ -12,8 +14,10 @@
 {{- with .Values.store }}
 {{- $secret := .secret }}
 {{- if .url }}
+{{- if $secret }}
 {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
 - {name: {{ . }}, valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: {{ . }}}}}
+{{- end }}
 {{- end }}
 {{- with .region }}
 - {name: AWS_REGION, value: {{ quote . }}}
@@ -23,5 +27,37 @@
 - {name: AWS_ALLOW_HTTP, value: {{ hasPrefix "http://" . | quote }}}
 {{- end }}
 {{- end }}
+{{- range .extraEnv }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* (root, readOnly). Items of a container's `volumeMounts`. */}}
+{{- define "ringfleet.storeMounts" -}}
+{{- $store := (first .).Values.store }}
+{{- if $store.claim }}
+- {name: store, mountPath: /store{{ if last . }}, readOnly: true{{ end }}}
+{{- end }}
+{{- range $store.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* (root). Items of a pod's `volumes`. */}}
+{{- define "ringfleet.storeVolumes" -}}
+{{- with .Values.store.claim }}
+- {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
+{{- end }}
+{{- range .Values.store.extraVolumes }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* (root). The service account of nodes and the ctl pod; empty for that of the namespace. */}}
+{{- define "ringfleet.nodeAccount" -}}
+{{- with .Values.node.serviceAccount }}
+  {{- if and .annotations (not .create) }}{{ fail "node.serviceAccount.annotations needs node.serviceAccount.create" }}{{ end }}
+  {{- .name | default (empty .create | ternary "" "ringfleet-node") }}
 {{- end }}
 {{- end }}

@@ -18,6 +18,9 @@ data:
 {{- if .Values.ctl.enabled }}
 ---
 {{ include "ringfleet.deployment" (list . "ctl") }}
+      {{- with include "ringfleet.nodeAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       containers:
         - name: ctl
@@ -30,13 +33,9 @@ data:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
             - {name: context, mountPath: /etc/ringfleet/context, readOnly: true}
             - {name: tmp, mountPath: /tmp}
-            {{- if .Values.store.claim }}
-            - {name: store, mountPath: /store, readOnly: true}
-            {{- end }}
+            {{- include "ringfleet.storeMounts" (list . true) | nindent 12 }}
       volumes: {{- include "ringfleet.tlsVolume" (list . "operator") | nindent 8 }}
         - {name: context, configMap: {name: ringfleet-context}}
         - {name: tmp, emptyDir: {}}
-        {{- with .Values.store.claim }}
-        - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
-        {{- end }}
+        {{- include "ringfleet.storeVolumes" . | nindent 8 }}
 {{- end }}

@@ -3,6 +3,13 @@
   {{- fail "request GPUs with node.gpus, not in node.resources" }}
 {{- end }}
 
+{{- /* Without a limit, a node sizes its queues by the host's memory, and the kubelet evicts it without a drain. */}}
+{{- if and $values.limitMemory (not $values.gpus) }}
+  {{- with dig "requests" "memory" "" ($values.resources | default dict) }}
+    {{- $_ := merge $values (dict "resources" (dict "limits" (dict "memory" .))) }}
+  {{- end }}
+{{- end }}
+
 {{- $devices := print "cpu:" $values.cpuWorkers }}
 {{- with int $values.gpus }}
   {{- /* Not `auto`, which would fall back to CPU threads when a GPU is unusable. */}}
@@ -25,3 +32,12 @@
 {{- $grace := add $values.drainSeconds 15 }}
 {{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "readyDelaySeconds" 1 "claimRetention" "Delete") }}
 {{- include "ringfleet.server" (list . "node" $values) }}
+{{- if dig "serviceAccount" "create" false $values }}
+{{- $metadata := include "ringfleet.metadata" (list . "node") | fromYaml }}
+{{- $_ := set $metadata "name" (include "ringfleet.nodeAccount" .) }}
+{{- with $values.serviceAccount.annotations }}{{ $_ := set $metadata "annotations" . }}{{ end }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{- toYaml $metadata | nindent 2 }}
+{{- end }}
