@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_proto::control::Failure;
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
-use ringfleet_store::StoreError;
+use ringfleet_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Common, GroupMetrics, Outcome};
@@ -16,6 +16,8 @@ use crate::membership::Request;
 
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(2);
+/// A request that succeeds on a retry within this time is only counted. S3 fails some in normal operation.
+const PROBLEM_AFTER: Duration = Duration::from_secs(1);
 const REPORT_RETRY: Duration = Duration::from_millis(100);
 
 /// Where a problem arose. Operators are shown the first.
@@ -65,7 +67,7 @@ impl Context {
             // The first checkpoint is committed only if its manifest's writer sees every part.
             let found = match self.committed.load(Ordering::Relaxed) {
                 0 => Ok(()),
-                id => self.common.store.find(prefix, id).await.map(drop),
+                id => self.common.store.without_retries().find(prefix, id).await.map(drop),
             };
             match found {
                 Ok(()) => self.is_store_checked.store(true, Ordering::Relaxed),
@@ -75,6 +77,17 @@ impl Context {
                 Err(error) => attempts.failed(&error).await,
             }
         }
+    }
+
+    /// The store, repeating each failed request for `limit`. Keep an [`Attempts`] of the same source, which ends the problem that this shows.
+    pub(super) fn retrying_store(self: &Arc<Self>, source: Source, limit: Duration) -> Store {
+        let context = self.clone();
+        self.common.store.with_retries(limit, move |error, elapsed| {
+            context.count(|metrics| metrics.errors += 1);
+            if elapsed >= PROBLEM_AFTER {
+                context.set_problem(source, Some(error.to_string()));
+            }
+        })
     }
 
     pub(super) fn count(&self, change: impl FnOnce(&mut GroupMetrics)) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringfleet_abi::{SetId, ShardId};
@@ -9,7 +10,7 @@ use ringfleet_gpu::image::Image;
 use ringfleet_proto::control::durability::{CheckpointRef, RecoveryPlan, StreamRef};
 use ringfleet_proto::durable::{ShardCut, StoredShard};
 use ringfleet_proto::node::ShardImage;
-use ringfleet_store::{PartReader, StoreError};
+use ringfleet_store::{PartReader, Store, StoreError};
 
 use super::Outcome;
 use super::context::{Attempts, Context, Source};
@@ -17,6 +18,8 @@ use crate::agent::convert_image;
 
 /// Shards or segments that are read at once.
 const READS_MAX: usize = 16;
+/// How long a failing request is repeated before the load gives up what it has read, and starts over.
+const RETRY_FOR: Duration = Duration::from_secs(300);
 
 /// By their ids in the checkpoint.
 type Shards = BTreeMap<ShardId, StoredShard>;
@@ -45,7 +48,7 @@ impl Load {
     }
 
     async fn read(&self) -> Result<Shards, StoreError> {
-        let store = &self.context.common.store;
+        let store = &self.context.retrying_store(Source::Load, RETRY_FOR);
         // All writers are fenced first. Another cluster's streams are left open: it may still be running.
         let mut ends = Vec::new();
         for stream in &self.plan.streams {
@@ -58,16 +61,20 @@ impl Load {
         };
         let mut shards: Shards = self.shards.iter().filter_map(wanted).collect();
         if let Some(checkpoint) = &self.plan.checkpoint {
-            self.read_checkpoint(checkpoint, &mut shards).await?;
+            self.read_checkpoint(store, checkpoint, &mut shards).await?;
         }
         for (stream, end) in self.plan.streams.iter().zip(ends) {
-            self.read_journal(stream, end, &mut shards).await?;
+            Self::read_journal(store, stream, end, &mut shards).await?;
         }
         Ok(shards)
     }
 
-    async fn read_checkpoint(&self, checkpoint: &CheckpointRef, shards: &mut Shards) -> Result<(), StoreError> {
-        let store = &self.context.common.store;
+    async fn read_checkpoint(
+        &self,
+        store: &Store,
+        checkpoint: &CheckpointRef,
+        shards: &mut Shards,
+    ) -> Result<(), StoreError> {
         let manifest = store.read_manifest(checkpoint).await?;
         for part in &manifest.parts {
             let reader = store.read_part(&manifest, part).await?;
@@ -103,8 +110,7 @@ impl Load {
         })
     }
 
-    async fn read_journal(&self, stream: &StreamRef, end: u64, shards: &mut Shards) -> Result<(), StoreError> {
-        let store = &self.context.common.store;
+    async fn read_journal(store: &Store, stream: &StreamRef, end: u64, shards: &mut Shards) -> Result<(), StoreError> {
         let mut segments = stream::iter(stream.from..end).map(|at| store.read_segment(stream, at)).buffered(READS_MAX);
         while let Some(records) = segments.try_next().await? {
             for record in records {

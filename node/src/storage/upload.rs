@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_env::{Instant, TaskHandle};
+use ringfleet_env::TaskHandle;
 use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, GroupEvent, PartRef};
 use ringfleet_proto::durable::PartUpload;
 use ringfleet_store::{PartWriter, StoreError};
@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use super::context::{Attempts, Context, Source};
 use crate::report::type_report;
 
-/// How long a part waits for a failing store. Retrying spares the group another pause, but migrations wait meanwhile.
+/// How long a failing request is repeated. Retrying spares the group another pause, but migrations wait meanwhile.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// What a group keeps between checkpoints.
@@ -61,15 +61,17 @@ impl Uploader {
     }
 
     /// Takes the images, so that their memory is free as soon as they are stored.
-    async fn write_part(&self, context: &Context, upload: PartUpload) -> Result<PartRef, StoreError> {
+    async fn write_part(&self, context: &Arc<Context>, upload: PartUpload) -> Result<PartRef, StoreError> {
         let PartUpload { prefix, checkpoint, committed, part, .. } = upload;
-        let (mut writer, mut retries) = (self.writer.lock().await, Retries::new(context));
-        loop {
-            match writer.write(&context.common.store, &prefix, checkpoint, committed, &part).await {
-                Ok(part) => return Ok(part),
-                Err(error) => retries.after(error).await?,
-            }
+        let (mut writer, _problem) = (self.writer.lock().await, Attempts::new(context, Source::Upload));
+        let store = context.retrying_store(Source::Upload, RETRY_FOR);
+        let part = writer.write(&store, &prefix, checkpoint, committed, &part).await?;
+        if let Some(object) = writer.lost_pack() {
+            let group = &context.group;
+            tracing::error!(group, object, checkpoint, "an object has vanished from the store; wrote this part whole");
+            context.count(|metrics| metrics.errors += 1);
         }
+        Ok(part)
     }
 
     /// A task of its own, which the next checkpoint neither cancels nor waits for.
@@ -77,7 +79,7 @@ impl Uploader {
         let (mut running, inner) = (self.collection.lock().await, context.clone());
         let collect = async move {
             if let Err(error) = inner.common.store.collect(&retained).await {
-                tracing::warn!(group = inner.group, %error, "old checkpoints stay until the next one is complete");
+                tracing::warn!(group = inner.group, %error, "some expired objects stay until the next checkpoint");
                 inner.count(|metrics| metrics.errors += 1);
             }
         };
@@ -87,35 +89,7 @@ impl Uploader {
     }
 }
 
-async fn write_manifest(context: &Context, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
-    let mut retries = Retries::new(context);
-    loop {
-        match context.common.store.write_manifest(manifest).await {
-            Ok(digest) => return Ok(digest),
-            Err(error) => retries.after(error).await?,
-        }
-    }
-}
-
-/// Attempts for a limited time.
-struct Retries<'a> {
-    context: &'a Context,
-    attempts: Attempts<'a>,
-    deadline: Instant,
-}
-
-impl<'a> Retries<'a> {
-    fn new(context: &'a Context) -> Self {
-        let deadline = context.common.env.now() + RETRY_FOR;
-        Self { context, attempts: Attempts::new(context, Source::Upload), deadline }
-    }
-
-    /// Waits for the next attempt, or returns the error if there is to be none.
-    async fn after(&mut self, error: StoreError) -> Result<(), StoreError> {
-        if !matches!(error, StoreError::Unavailable { .. }) || self.context.common.env.now() >= self.deadline {
-            return Err(error);
-        }
-        self.attempts.failed(&error).await;
-        Ok(())
-    }
+async fn write_manifest(context: &Arc<Context>, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
+    let _problem = Attempts::new(context, Source::Upload);
+    context.retrying_store(Source::Upload, RETRY_FOR).write_manifest(manifest).await
 }

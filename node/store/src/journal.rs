@@ -111,10 +111,10 @@ fn contended(error: StoreError) -> StoreError {
 }
 
 impl Store {
-    /// The writer of a new stream.
+    /// The writer of a new stream. It repeats no request: its caller holds clients back, and must say why at once.
     #[must_use]
     pub fn journal(&self, stream: &StreamRef) -> JournalWriter {
-        JournalWriter { store: self.clone(), stream: stream.clone(), next: 0, unconfirmed: None }
+        JournalWriter { store: self.without_retries(), stream: stream.clone(), next: 0, unconfirmed: None }
     }
 
     /// Fences the stream's writer and returns the end of its segments. Every caller gets the same answer.
@@ -163,14 +163,17 @@ impl Store {
     /// The end of the segments, and whether a seal is there.
     async fn tail(&self, stream: &StreamRef) -> Result<(u64, bool), StoreError> {
         let mut end = stream.from;
-        let listed = self.keys(&keys::stream(stream)).await?;
-        for (_, number) in listed.iter().filter_map(|key| keys::parse_segment(key)) {
-            // A listing can miss a segment that is added meanwhile, so only a failed read proves a gap.
-            while end < number {
-                self.segment(stream, end).await?;
-                end += 1;
+        let mut listing = self.listing(&keys::stream(stream), &keys::before_segment(stream, stream.from));
+        while let Some(page) = listing.next().await? {
+            for key in &page {
+                let Some((_, number)) = keys::parse_segment(key) else { continue };
+                // A listing can miss a segment that is added meanwhile, so only a failed read proves a gap.
+                while end < number {
+                    self.segment(stream, end).await?;
+                    end += 1;
+                }
+                end = end.max(number.saturating_add(1));
             }
-            end = end.max(number.saturating_add(1));
         }
         let is_sealed = end > stream.from && self.segment(stream, end - 1).await?.is_none();
         Ok((end - u64::from(is_sealed), is_sealed))

@@ -27,6 +27,16 @@ pub(crate) fn segment(of: &StreamRef, number: u64) -> String {
     format!("{}/{number:020}", stream(of))
 }
 
+/// A key between the streams below `id` and the others.
+pub(crate) fn before_streams(prefix: &str, id: u64) -> String {
+    format!("{JOURNAL}/{prefix}/{id:020}")
+}
+
+/// A key between a stream's segments below `number` and the others.
+pub(crate) fn before_segment(of: &StreamRef, number: u64) -> String {
+    number.checked_sub(1).map(|previous| segment(of, previous)).unwrap_or_default()
+}
+
 fn number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| text.len() == 20)
 }

@@ -1,8 +1,7 @@
-//! Checkpoints and journals in object storage (C5): a local folder, or an S3 bucket with the feature `s3`.
+//! Checkpoints and journals in object storage (C5): a local folder, or an S3 bucket with the feature `s3`. Internal to Ringfleet.
 //!
-//! Every call has a timeout and none retries. `docs/internals/store.md` describes the layout and the formats.
-//!
-//! This crate is internal to Ringfleet: the stored formats are stable, its API is not.
+//! The stored formats are stable, the API is not. Every request has a timeout, and one that fails is repeated by itself for a limited time,
+//! so that an operation keeps its finished work. `docs/internals/store.md` describes the layout and the formats.
 
 mod backend;
 mod delta;
@@ -11,17 +10,20 @@ mod frame;
 mod index;
 mod journal;
 mod keys;
+mod listing;
 mod location;
 mod manifest;
 mod part_reader;
 mod part_writer;
 mod retention;
+mod retry;
 mod store;
 #[cfg(test)]
 mod tests;
+mod uploads;
 mod verify;
 
-pub use backend::{Backend, BackendFuture, MemoryBackend, PutMode};
+pub use backend::{Backend, BackendFuture, MemoryBackend, Page, PutMode};
 pub use bytes::Bytes;
 pub use error::StoreError;
 pub use journal::JournalWriter;

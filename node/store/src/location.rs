@@ -33,9 +33,7 @@ impl Location {
                 Folder::new(root).map(|folder| Arc::new(folder) as _).map_err(|error| error.to_string())
             }
             #[cfg(feature = "s3")]
-            Self::S3 { bucket, prefix } => {
-                crate::backend::s3::connect(object_store::aws::AmazonS3Builder::from_env(), bucket, prefix)
-            }
+            Self::S3 { bucket, prefix } => crate::backend::s3::connect(std::env::vars_os(), bucket, prefix),
             #[cfg(not(feature = "s3"))]
             Self::S3 { .. } => Err("this program was built without the feature `s3`".to_owned()),
         };

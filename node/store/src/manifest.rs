@@ -3,6 +3,7 @@
 use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, StreamRef};
 
 use crate::frame::{self, Header};
+use crate::listing::StreamHead;
 use crate::{Store, StoreError, keys};
 
 impl Header for CheckpointManifest {
@@ -63,12 +64,12 @@ impl Store {
     /// # Errors
     /// [`StoreError::Unavailable`].
     pub async fn list(&self) -> Result<Vec<(String, u64)>, StoreError> {
-        let listed = self.keys(keys::MANIFESTS).await?;
-        Ok(listed
-            .iter()
-            .filter_map(|key| keys::parse_manifest(key))
-            .map(|(prefix, id)| (prefix.to_owned(), id))
-            .collect())
+        let (mut listing, mut all) = (self.listing(keys::MANIFESTS, ""), Vec::new());
+        while let Some(page) = listing.next().await? {
+            let parsed = page.iter().filter_map(|key| keys::parse_manifest(key));
+            all.extend(parsed.map(|(prefix, id)| (prefix.to_owned(), id)));
+        }
+        Ok(all)
     }
 
     /// The journal that follows a checkpoint: the streams that were open at its cut, then all later ones.
@@ -77,23 +78,9 @@ impl Store {
     /// [`StoreError::Unavailable`].
     pub async fn streams_after(&self, manifest: &CheckpointManifest) -> Result<Vec<StreamRef>, StoreError> {
         let mut streams = manifest.streams.clone();
-        for (stream, _) in self.streams(&manifest.prefix).await? {
-            if stream.id > manifest.id && !streams.iter().any(|known| keys::stream(known) == keys::stream(&stream)) {
+        for StreamHead { stream, .. } in self.streams(&manifest.prefix, manifest.id.saturating_add(1)).await? {
+            if !streams.iter().any(|known| keys::stream(known) == keys::stream(&stream)) {
                 streams.push(stream);
-            }
-        }
-        Ok(streams)
-    }
-
-    /// A group's streams by id, each with the numbers of its segments.
-    pub(crate) async fn streams(&self, prefix: &str) -> Result<Vec<(StreamRef, Vec<u64>)>, StoreError> {
-        let listed = self.keys(&format!("{}/{prefix}", keys::JOURNAL)).await?;
-        let mut streams: Vec<(StreamRef, Vec<u64>)> = Vec::new();
-        for (stream, number) in listed.iter().filter_map(|key| keys::parse_segment(key)) {
-            match streams.last_mut() {
-                Some((last, numbers)) if *last == stream => numbers.push(number),
-                _ if stream.prefix == prefix => streams.push((stream, vec![number])),
-                _ => {}
             }
         }
         Ok(streams)

@@ -5,77 +5,146 @@
 
 use std::collections::BTreeSet;
 
-use ringfleet_proto::control::durability::{CheckpointRef, StreamRef};
+use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, StreamRef};
 
+use crate::listing::StreamHead;
 use crate::{Store, StoreError, keys};
+
+/// Objects deleted by one request.
+const DELETE_BATCH: usize = 1_000;
 
 impl Store {
     /// Applies retention to one group, given its last committed checkpoints, oldest first. Returns the number of objects deleted.
     ///
     /// # Errors
-    /// [`StoreError`]. If the oldest checkpoint cannot be read, nothing is deleted.
+    /// If the oldest checkpoint cannot be read, nothing is deleted: an expired one may be the last that is whole.
+    /// Otherwise the first [`StoreError`], after all else was deleted. The next collection tries the rest again.
     pub async fn collect(&self, retained: &[CheckpointRef]) -> Result<usize, StoreError> {
         let (Some(oldest), Some(newest)) = (retained.first(), retained.last()) else { return Ok(0) };
-        let manifest = self.read_manifest(oldest).await?;
+        let mut sweep = Sweep::new(self, &oldest.prefix);
+        let manifest = sweep.store.read_manifest(oldest).await?;
         let mut needed = BTreeSet::new();
         for part in &manifest.parts {
-            needed.extend(self.read_part(&manifest, part).await?.packs());
+            needed.extend(sweep.store.read_part(&manifest, part).await?.packs());
         }
         let is_expired = |id: u64| id < newest.id && retained.iter().all(|kept| kept.id != id);
-        let mut deleted = self.delete_checkpoints(&oldest.prefix, is_expired, &needed).await?;
-
-        for (stream, numbers) in self.streams(&oldest.prefix).await? {
-            let open = manifest.streams.iter().find(|open| keys::stream(open) == keys::stream(&stream));
-            deleted += match open {
-                Some(open) => self.delete_segments(&stream, &numbers, open.from).await?,
-                None if stream.id < oldest.id => self.delete_stream(stream, &numbers).await?,
-                None => 0,
-            };
-        }
-        Ok(deleted)
+        // Manifests first, so that no checkpoint is listed while its objects go.
+        sweep.manifests(&is_expired).await;
+        sweep.data(&is_expired, &needed).await;
+        sweep.journal(Some(&manifest)).await;
+        sweep.finish()
     }
 
     /// Deletes a group's checkpoints and journal. Returns the number of objects deleted.
     ///
     /// # Errors
-    /// [`StoreError`].
+    /// The first [`StoreError`], after all else was deleted.
     pub async fn remove_group(&self, prefix: &str) -> Result<usize, StoreError> {
-        let mut deleted = self.delete_checkpoints(prefix, |_| true, &BTreeSet::new()).await?;
-        for (stream, numbers) in self.streams(prefix).await? {
-            deleted += self.delete_stream(stream, &numbers).await?;
+        let mut sweep = Sweep::new(self, prefix);
+        sweep.manifests(&|_| true).await;
+        sweep.data(&|_| true, &BTreeSet::new()).await;
+        sweep.journal(None).await;
+        sweep.finish()
+    }
+}
+
+/// Whether a checkpoint has expired.
+type IsExpired<'a> = &'a (dyn Fn(u64) -> bool + Sync);
+
+/// One pass over a group's objects. It deletes page by page, and goes on after a failure.
+struct Sweep<'a> {
+    /// Without retries: waiting for one object would delay all others, and the next collection.
+    store: Store,
+    prefix: &'a str,
+    deleted: usize,
+    first_error: Option<StoreError>,
+}
+
+impl<'a> Sweep<'a> {
+    fn new(store: &Store, prefix: &'a str) -> Self {
+        Self { store: store.without_retries(), prefix, deleted: 0, first_error: None }
+    }
+
+    fn note<T>(&mut self, result: Result<T, StoreError>) -> Option<T> {
+        result.map_err(|error| _ = self.first_error.get_or_insert(error)).ok()
+    }
+
+    fn finish(self) -> Result<usize, StoreError> {
+        self.first_error.map_or(Ok(self.deleted), Err)
+    }
+
+    async fn delete(&mut self, keys: &[String]) {
+        for batch in keys.chunks(DELETE_BATCH) {
+            let deleted = self.store.delete(batch).await;
+            self.deleted += self.note(deleted).map_or(0, |()| batch.len());
         }
-        Ok(deleted)
     }
 
-    async fn delete_checkpoints(
-        &self,
-        prefix: &str,
-        is_expired: impl Fn(u64) -> bool,
-        needed: &BTreeSet<String>,
-    ) -> Result<usize, StoreError> {
-        let expired = |parsed: Option<(&str, u64)>| parsed.is_some_and(|(of, id)| of == prefix && is_expired(id));
-        // Manifests first, so that every listed checkpoint is whole.
-        let mut manifests = self.keys(&format!("{}/{prefix}", keys::MANIFESTS)).await?;
-        manifests.retain(|key| expired(keys::parse_manifest(key)));
-        let mut data = self.keys(&format!("{}/{prefix}", keys::DATA)).await?;
-        data.retain(|key| expired(keys::parse_data(key)) && !needed.contains(key));
-        Ok(self.delete(&manifests).await? + self.delete(&data).await?)
-    }
-
-    /// Deletes all of a stream but its seal, which fences a paused writer for good.
-    async fn delete_stream(&self, stream: StreamRef, numbers: &[u64]) -> Result<usize, StoreError> {
-        let last = numbers.last().copied().unwrap_or(0);
-        // A lone object after segment 0 is the seal of an earlier collection, or an expired segment that costs little.
-        if numbers.len() == 1 && last > 0 {
-            return Ok(0);
+    async fn delete_below(&mut self, top: &str, is_garbage: &(dyn Fn(&str) -> bool + Sync)) {
+        let mut listing = self.store.listing(&format!("{top}/{}", self.prefix), "");
+        loop {
+            let page = listing.next().await;
+            let Some(mut page) = self.note(page).flatten() else { return };
+            page.retain(|key| is_garbage(key));
+            self.delete(&page).await;
         }
-        let stream = StreamRef { from: last, ..stream };
-        let end = self.seal(&stream).await?;
-        self.delete_segments(&stream, numbers, end).await
     }
 
-    async fn delete_segments(&self, stream: &StreamRef, numbers: &[u64], end: u64) -> Result<usize, StoreError> {
-        let covered = numbers.iter().filter(|&&number| number < end);
-        self.delete(&covered.map(|&number| keys::segment(stream, number)).collect::<Vec<_>>()).await
+    async fn manifests(&mut self, is_expired: IsExpired<'_>) {
+        let prefix = self.prefix;
+        let is_garbage = |key: &str| keys::parse_manifest(key).is_some_and(|(of, id)| of == prefix && is_expired(id));
+        self.delete_below(keys::MANIFESTS, &is_garbage).await;
+    }
+
+    async fn data(&mut self, is_expired: IsExpired<'_>, needed: &BTreeSet<String>) {
+        let prefix = self.prefix;
+        let is_garbage = |key: &str| {
+            keys::parse_data(key).is_some_and(|(of, id)| of == prefix && is_expired(id)) && !needed.contains(key)
+        };
+        self.delete_below(keys::DATA, &is_garbage).await;
+    }
+
+    /// Deletes the segments before the oldest retained checkpoint, or all of them.
+    async fn journal(&mut self, oldest: Option<&CheckpointManifest>) {
+        let heads = self.store.streams(self.prefix, 0).await;
+        for head in self.note(heads).unwrap_or_default() {
+            let folder = keys::stream(&head.stream);
+            let open = oldest.and_then(|oldest| oldest.streams.iter().find(|open| keys::stream(open) == folder));
+            let needed_from = open.map(|open| open.from);
+            if needed_from.is_some() || oldest.is_none_or(|oldest| head.stream.id < oldest.id) {
+                let trimmed = self.stream(head, needed_from).await;
+                self.note(trimmed);
+            }
+        }
+    }
+
+    /// Deletes a stream's segments below `needed_from`. If none is needed, it leaves only a seal, which fences a paused writer for good.
+    async fn stream(&mut self, head: StreamHead, needed_from: Option<u64>) -> Result<(), StoreError> {
+        let StreamHead { stream, mut numbers, mut is_whole } = head;
+        while let Some(&last) = numbers.last() {
+            let is_final = is_whole || needed_from.is_some_and(|from| from <= last);
+            let end = match needed_from {
+                // The last object of a page may be the seal, so it waits for the next page.
+                _ if !is_final => last,
+                Some(from) => from,
+                // A lone object after segment 0 is the seal of an earlier collection, or an expired segment that costs little.
+                None if numbers.len() == 1 && last > 0 => break,
+                None => self.store.seal(&StreamRef { from: last, ..stream.clone() }).await?,
+            };
+            numbers.retain(|&number| number < end);
+            let expired: Vec<_> = numbers.iter().map(|&number| keys::segment(&stream, number)).collect();
+            self.delete(&expired).await;
+            if is_final {
+                break;
+            }
+            let page = self.store.page(&keys::stream(&stream), &keys::segment(&stream, last)).await?;
+            (numbers, is_whole) = (vec![last], page.is_last);
+            numbers.extend(page.keys.iter().filter_map(|key| Some(keys::parse_segment(key)?.1)));
+            // A page of foreign objects would be listed for ever.
+            if numbers.last() <= Some(&last) && !is_whole {
+                break;
+            }
+        }
+        Ok(())
     }
 }

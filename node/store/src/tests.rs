@@ -1,5 +1,10 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
+#[cfg(feature = "s3")]
+mod minio;
+mod outages;
+mod virtual_time;
+
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -168,6 +173,29 @@ fn retention_keeps_every_retained_checkpoint_whole_and_the_store_bounded() {
 }
 
 #[test]
+fn a_checkpoint_is_whole_although_packs_of_the_last_one_were_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    run(async |env, memory, _| {
+        for store in [memory, in_folder(&env, folder.path()).await] {
+            let mut group = Group { writer: PartWriter::with_pack_bytes(16 << 10), ..Group::default() };
+            let mut images = vec![noise(1, 64 << 10), noise(2, 64 << 10)];
+            group.checkpoint(&store, 10, &part(&images)).await;
+            // One pack of the first checkpoint, then one that a delta added, then none.
+            for (id, lost) in [(20, Some((10, 3))), (30, None), (40, Some((30, 0))), (50, None)] {
+                let lost = lost.map(|(checkpoint, number)| keys::pack(PREFIX, checkpoint, 7, number));
+                store.delete(lost.as_slice()).await.unwrap();
+                images[0][id as usize * 1_000] ^= 1;
+                let written = group.checkpoint(&store, id, &part(&images)).await;
+                store.collect(&group.committed[group.committed.len() - 1..]).await.unwrap();
+                assert!(read(&store, group.committed.last().unwrap()).await == Ok(part(&images)), "C5: {id}");
+                assert_eq!(group.writer.lost_pack(), lost.as_deref());
+                assert_eq!(written.written_bytes > written.bytes, lost.is_some(), "{written:?}");
+            }
+        }
+    });
+}
+
+#[test]
 fn every_damaged_or_missing_object_is_named() {
     run(async |_, store, backend| {
         let mut group = Group { streams: vec![stream(2, 0)], ..Group::default() };
@@ -289,7 +317,7 @@ fn a_folder_that_disappears_takes_no_write_until_it_returns() {
         journal.append(&records(1)).await.unwrap();
         std::fs::rename(&folder, &away).unwrap();
         assert!(journal.append(&records(2)).await.unwrap_err().to_string().contains("unmounted"));
-        assert!(matches!(store.seal(&stream(2, 0)).await, Err(StoreError::Unavailable { .. })));
+        assert!(matches!(store.without_retries().seal(&stream(2, 0)).await, Err(StoreError::Unavailable { .. })));
         assert!(!folder.exists());
         std::fs::rename(&away, &folder).unwrap();
         assert_eq!(journal.append(&records(2)).await, Ok(1));

@@ -1,8 +1,13 @@
 //! Reads a whole checkpoint and its journal, and names every object that is missing or corrupt.
 
+use futures_util::StreamExt;
+use futures_util::stream::iter;
 use ringfleet_proto::control::durability::CheckpointRef;
 
 use crate::{Store, StoreError};
+
+/// Segments that are read at once.
+const READS_MAX: usize = 16;
 
 /// What a checkpoint holds, as far as it could be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,8 +62,9 @@ impl Store {
         }
         for stream in self.streams_after(&manifest).await? {
             let Some(end) = verified.note(self.journal_end(&stream).await)? else { continue };
-            for number in stream.from..end {
-                let records = verified.note(self.read_segment(&stream, number).await)?.unwrap_or_default();
+            let mut segments = iter(stream.from..end).map(|at| self.read_segment(&stream, at)).buffered(READS_MAX);
+            while let Some(read) = segments.next().await {
+                let records = verified.note(read)?.unwrap_or_default();
                 let slots = records.iter().flat_map(|record| &record.envelopes);
                 verified.journal_messages += slots.filter(|slot| !slot.is_continuation()).count() as u64;
             }

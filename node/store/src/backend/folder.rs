@@ -10,7 +10,7 @@ use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 
 use super::objects::Objects;
-use super::{Backend, BackendFuture, PutMode};
+use super::{Backend, BackendFuture, Page, PutMode};
 use crate::keys;
 
 /// A file system creates missing folders, so after an unmount, writes would succeed in the wrong place and listings would be empty.
@@ -26,7 +26,7 @@ pub(crate) struct Folder {
 impl Folder {
     pub(crate) fn new(root: &Path) -> io::Result<Self> {
         let root = object_store::path::Path::from_absolute_path(resolve(root)?).map_err(io::Error::other)?;
-        let at_root = |files: LocalFileSystem| Objects(Box::new(PrefixStore::new(files, root.clone())));
+        let at_root = |files: LocalFileSystem| Objects::unsorted(PrefixStore::new(files, root.clone()));
         Ok(Self {
             // By default `object_store` syncs neither files nor folders.
             synced: at_root(LocalFileSystem::new().with_fsync(true)),
@@ -85,6 +85,13 @@ impl Backend for Folder {
         Box::pin(async move {
             let keys = self.synced.list(folder).await?;
             self.check_identity().await.map(|()| keys)
+        })
+    }
+
+    fn list_page<'a>(&'a self, folder: &'a str, after: &'a str) -> BackendFuture<'a, Page> {
+        Box::pin(async move {
+            let page = self.synced.list_page(folder, after).await?;
+            self.check_identity().await.map(|()| page)
         })
     }
 

@@ -1,10 +1,12 @@
-//! The four operations that Ringfleet needs from a storage system.
+//! The operations that Ringfleet needs from a storage system.
 
 mod folder;
 mod memory;
 mod objects;
 #[cfg(feature = "s3")]
 pub(crate) mod s3;
+#[cfg(feature = "s3")]
+mod s3_errors;
 
 use std::fmt::Debug;
 use std::io;
@@ -28,7 +30,26 @@ pub enum PutMode {
     Create,
 }
 
+/// A part of a listing.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Page {
+    /// In order. Only the last page can be empty.
+    pub keys: Vec<String>,
+    /// Whether the folder has no further key.
+    pub is_last: bool,
+}
+
+impl Page {
+    fn sorted(mut keys: Vec<String>, is_last: bool) -> Self {
+        keys.sort_unstable();
+        Self { keys, is_last }
+    }
+}
+
 /// A strongly consistent object store.
+///
+/// An error of the kind [`io::ErrorKind::InvalidInput`] says that a setting is wrong. A store that gets one does not open.
 pub trait Backend: Send + Sync + Debug {
     /// Writes an object atomically. On success it is durable.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()>;
@@ -39,6 +60,15 @@ pub trait Backend: Send + Sync + Debug {
     /// The keys below a folder, at any depth and in any order.
     fn list<'a>(&'a self, folder: &'a str) -> BackendFuture<'a, Vec<String>>;
 
-    /// Deletes those of the objects that exist.
+    /// The first keys below a folder that sort after `after`, which need not exist. By default, one page has them all.
+    fn list_page<'a>(&'a self, folder: &'a str, after: &'a str) -> BackendFuture<'a, Page> {
+        Box::pin(async move {
+            let mut keys = self.list(folder).await?;
+            keys.retain(|key| key.as_str() > after);
+            Ok(Page::sorted(keys, true))
+        })
+    }
+
+    /// Deletes those of the objects that exist. One that cannot be deleted does not keep the others.
     fn delete<'a>(&'a self, keys: Vec<String>) -> BackendFuture<'a, ()>;
 }
