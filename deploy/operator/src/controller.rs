@@ -16,7 +16,7 @@ use ringfleet_proto::control::{AdminAnswer, AdminVerb, Manifest, RefusalCode, Se
 use serde_json::json;
 
 use crate::reconcile::{self, Cluster};
-use crate::resource::{ActorSet, Observation, Status};
+use crate::resource::{ActorSet, Status};
 
 const FINALIZER: &str = "ringfleet.io/actor-set";
 /// How often a ready set is checked for drift.
@@ -82,9 +82,7 @@ async fn reconcile_one(resource: Arc<ActorSet>, context: Arc<Context>) -> kube::
 pub async fn remove_finalizers(env: &Env, kube: kube::Client) -> kube::Result<()> {
     let api = Api::<ActorSet>::default_namespaced(kube);
     for resource in api.list(&ListParams::default()).await?.into_iter().filter(has_finalizer) {
-        let mut status = Status { observed_generation: resource.metadata.generation, ..Status::default() };
-        status
-            .set_conditions(Observation::new(Some(false), "Uninstalled", "the cluster was uninstalled"), env.wall_ms());
+        let status = reconcile::uninstall(&resource, env.wall_ms());
         set_finalizer(&api, &write_status(&api, &resource, &status).await?, false).await?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use kube::ResourceExt;
 use ringfleet_client::CallError;
-use ringfleet_proto::control::{Manifest, SetInfo, SetState};
+use ringfleet_proto::control::{Durability, Manifest, SetInfo, SetState};
 
 use crate::resource::{ActorSet, Observation, Status};
 
@@ -14,24 +14,32 @@ pub trait Cluster {
     async fn delete(&self, name: &str) -> Result<(), CallError>;
 }
 
-/// Creates, adopts or updates the resource's set.
+/// Creates, adopts or updates the resource's set. A durable set is created only once.
 pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> Status {
     let mut status = resource.next_status();
     let applied = match resource.manifest() {
         Err(error) => Observation::new(Some(false), "InvalidSpec", error),
-        Ok(manifest) => match synchronize(cluster, manifest, &mut status).await {
-            Ok(()) => Observation::new(Some(true), "Applied", "the coordinators have accepted the spec"),
-            Err(error) => failure(&error),
-        },
+        Ok(manifest) => synchronize(cluster, manifest, &mut status).await.unwrap_or_else(|error| failure(&error)),
     };
     status.set_conditions(applied, now_ms);
     status
 }
 
-async fn synchronize(cluster: &impl Cluster, manifest: Manifest, status: &mut Status) -> Result<(), CallError> {
+async fn synchronize(
+    cluster: &impl Cluster,
+    manifest: Manifest,
+    status: &mut Status,
+) -> Result<Observation, CallError> {
     let name = manifest.metadata.name.clone();
     let current = cluster.describe(&name).await?;
     status.observe(current.as_ref());
+    // An empty set would answer clients wrongly, and its name would block the restore. A volatile set has nothing to restore.
+    let is_gone = current.as_ref().is_none_or(|set| set.state == SetState::Deleting);
+    if is_gone && status.set_id.is_some() && manifest.spec.durability != Durability::Volatile {
+        let advice = "the durable set of this resource is gone; bring it back with `ringfleet checkpoint restore`, \
+                      or delete the resource and apply it again to start empty";
+        return Ok(Observation::new(Some(false), "SetMissing", advice));
+    }
     match current {
         // Every apply is a Raft write, so a periodic check must not make one.
         Some(set) if is_current(&set, manifest.clone()) => status.set_id = Some(set.set),
@@ -41,7 +49,7 @@ async fn synchronize(cluster: &impl Cluster, manifest: Manifest, status: &mut St
             status.observe(Some(&set.ok_or_else(|| CallError::Local("the set was deleted meanwhile".into()))?));
         }
     }
-    Ok(())
+    Ok(Observation::new(Some(true), "Applied", "the coordinators have accepted the spec"))
 }
 
 fn is_current(set: &SetInfo, mut manifest: Manifest) -> bool {
@@ -66,6 +74,14 @@ pub async fn delete(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) ->
     let deleting = |()| Observation::new(Some(false), "Deleting", "nodes are releasing the shards");
     status.set_conditions(requested.map_or_else(|error| failure(&error), deleting), now_ms);
     Some(status)
+}
+
+/// The status after an uninstall. It keeps the set's id, so that a new controller knows that there was a set.
+pub fn uninstall(resource: &ActorSet, now_ms: u64) -> Status {
+    let mut status = resource.next_status();
+    status.observe(None);
+    status.set_conditions(Observation::new(Some(false), "Uninstalled", "the cluster was uninstalled"), now_ms);
+    status
 }
 
 fn failure(error: &CallError) -> Observation {
@@ -155,6 +171,31 @@ mod tests {
         assert_eq!(cluster.writes.get(), 2);
         cluster.down.set(true);
         assert_eq!(cluster.step(&mut resource, 5), "Unknown ClusterUnavailable 5");
+    }
+
+    #[test]
+    fn a_durable_set_that_has_vanished_waits_for_its_restore_and_a_volatile_one_returns() {
+        let cluster = Fake::default();
+        let mut durable = ActorSet::new("a", Spec(json!({"type": "t", "shards": 4, "durability": "journal"})));
+        cluster.step(&mut durable, 1);
+        let restored = cluster.set.borrow().clone();
+        cluster.edit(|set| set.state = SetState::Deleting);
+        assert_eq!(cluster.step(&mut durable, 2), "False SetMissing 1");
+        cluster.set.take();
+        assert_eq!(cluster.step(&mut durable, 3), "False SetMissing 1");
+        durable.status = Some(uninstall(&durable, 4_000));
+        assert_eq!(cluster.step(&mut durable, 5), "False SetMissing 1");
+        assert!(cluster.finalizes(&durable));
+
+        cluster.set.replace(restored);
+        cluster.edit(|set| (set.set, set.in_effect) = (9, 4));
+        assert_eq!(cluster.step(&mut durable, 6), "True Serving 6");
+        assert_eq!((durable.next_status().set_id, cluster.writes.get()), (Some(9), 1));
+
+        let (cluster, mut volatile) = (Fake::default(), resource(4));
+        cluster.step(&mut volatile, 1);
+        cluster.set.take();
+        assert_eq!(cluster.step(&mut volatile, 2), "False ShardsPending 1");
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub struct Spec(pub Value);
 #[serde(default, rename_all = "camelCase")]
 pub struct Status {
     pub observed_generation: Option<i64>,
-    /// The set that this resource created or adopted. The finalizer deletes no other.
+    /// The set that this resource created or adopted. The finalizer deletes no other, and a durable one is not created again.
     pub set_id: Option<u16>,
     pub shards: u16,
     pub ready_shards: u32,
