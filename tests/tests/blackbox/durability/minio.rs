@@ -47,10 +47,10 @@ impl Minio {
         Ok(kill_process(Pid::from_child(&self.server), signal)?)
     }
 
-    /// Makes it the store of a cluster. The processes get this endpoint and these keys, and no other environment.
+    /// Makes it the store of a cluster. The processes get this endpoint and these keys, and no other environment and no CA roots.
     pub fn serve(&self, config: &mut LocalConfig) {
         let settings = format!(
-            "env -i AWS_ENDPOINT=http://{} AWS_ALLOW_HTTP=true AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID={USER} AWS_SECRET_ACCESS_KEY={PASSWORD}",
+            "env -i SSL_CERT_FILE=/dev/null AWS_ENDPOINT=http://{} AWS_ALLOW_HTTP=true AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID={USER} AWS_SECRET_ACCESS_KEY={PASSWORD}",
             self.address
         );
         let host = super::host(&settings.split(' ').collect::<Vec<_>>());

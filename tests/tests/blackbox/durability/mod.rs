@@ -3,6 +3,7 @@
 mod commands;
 mod kills;
 mod minio;
+mod s3_settings;
 mod store_faults;
 
 use std::net::Ipv4Addr;

@@ -99,6 +99,36 @@ fn a_store_that_is_absent_full_or_corrupt_holds_clients_back_until_it_is_repaire
 }
 
 #[test]
+fn the_checkpoint_after_a_deletion_of_packs_restores_every_actor() {
+    run(async |env| {
+        let mut cluster = TestCluster::start(&env, BINARY, small).await?;
+        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 600_000)).await?;
+        bank.deposit(0).await?;
+        bank.audit().await?;
+        printed(&cluster, "checkpoint create", 0)?;
+        let last = bank::group(&cluster.client).await?.checkpoints.pop().context("a checkpoint")?.checkpoint;
+        let data = cluster.local.folder().join("store/data").join(&last.prefix);
+        for folder in std::fs::read_dir(data)?.flatten() {
+            // Retention may be deleting it too.
+            let files = std::fs::read_dir(folder.path()).into_iter().flatten().flatten().map(|file| file.path());
+            files
+                .filter(|path| path.extension().is_some_and(|kind| kind == "pack"))
+                .for_each(|path| _ = std::fs::remove_file(path));
+        }
+        ensure!(printed(&cluster, "checkpoint verify", 1)?.contains(".pack is missing"));
+
+        printed(&cluster, "checkpoint create", 0)?;
+        printed(&cluster, "checkpoint verify", 0)?;
+        let before = bank::last_recovery(&cluster.client).await?;
+        let victim = if cluster.node("n1").await?.shards > 0 { "n1" } else { "n2" };
+        cluster.local.kill(victim).await?;
+        bank::recovered(&cluster, before).await?;
+        bank.audit().await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
 #[ignore = "full tier: durability"]
 fn full_durability_a_stalled_s3_server_holds_clients_back_until_it_answers() {
     run(async |env| {
