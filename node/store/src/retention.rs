@@ -18,7 +18,7 @@ impl Store {
     ///
     /// # Errors
     /// If the oldest checkpoint cannot be read, nothing is deleted: an expired one may be the last that is whole.
-    /// Otherwise the first [`StoreError`], after all else was deleted. The next collection tries the rest again.
+    /// Nor are packs or segments while an expired manifest stays. Otherwise the first [`StoreError`], after all else was deleted. The next collection tries the rest again.
     pub async fn collect(&self, retained: &[CheckpointRef]) -> Result<usize, StoreError> {
         let (Some(oldest), Some(newest)) = (retained.first(), retained.last()) else { return Ok(0) };
         let mut sweep = Sweep::new(self, &oldest.prefix);
@@ -28,8 +28,7 @@ impl Store {
             needed.extend(sweep.store.read_part(&manifest, part).await?.packs());
         }
         let is_expired = |id: u64| id < newest.id && retained.iter().all(|kept| kept.id != id);
-        // Manifests first, so that no checkpoint is listed while its objects go.
-        sweep.manifests(&is_expired).await;
+        sweep.manifests(&is_expired).await?;
         sweep.data(&is_expired, &needed).await;
         sweep.journal(Some(&manifest)).await;
         sweep.finish()
@@ -38,10 +37,10 @@ impl Store {
     /// Deletes a group's checkpoints and journal. Returns the number of objects deleted.
     ///
     /// # Errors
-    /// The first [`StoreError`], after all else was deleted.
+    /// The first [`StoreError`]. Once the manifests are gone, all else is deleted in spite of it.
     pub async fn remove_group(&self, prefix: &str) -> Result<usize, StoreError> {
         let mut sweep = Sweep::new(self, prefix);
-        sweep.manifests(&|_| true).await;
+        sweep.manifests(&|_| true).await?;
         sweep.data(&|_| true, &BTreeSet::new()).await;
         sweep.journal(None).await;
         sweep.finish()
@@ -90,10 +89,12 @@ impl<'a> Sweep<'a> {
         }
     }
 
-    async fn manifests(&mut self, is_expired: IsExpired<'_>) {
+    /// Must succeed before anything else is deleted, so that no checkpoint is listed without its objects.
+    async fn manifests(&mut self, is_expired: IsExpired<'_>) -> Result<(), StoreError> {
         let prefix = self.prefix;
         let is_garbage = |key: &str| keys::parse_manifest(key).is_some_and(|(of, id)| of == prefix && is_expired(id));
         self.delete_below(keys::MANIFESTS, &is_garbage).await;
+        self.first_error.take().map_or(Ok(()), Err)
     }
 
     async fn data(&mut self, is_expired: IsExpired<'_>, needed: &BTreeSet<String>) {
@@ -121,6 +122,7 @@ impl<'a> Sweep<'a> {
     /// Deletes a stream's segments below `needed_from`. If none is needed, it leaves only a seal, which fences a paused writer for good.
     async fn stream(&mut self, head: StreamHead, needed_from: Option<u64>) -> Result<(), StoreError> {
         let StreamHead { stream, mut numbers, mut is_whole } = head;
+        let is_lone = numbers.len() == 1;
         while let Some(&last) = numbers.last() {
             let is_final = is_whole || needed_from.is_some_and(|from| from <= last);
             let end = match needed_from {
@@ -128,7 +130,7 @@ impl<'a> Sweep<'a> {
                 _ if !is_final => last,
                 Some(from) => from,
                 // A lone object after segment 0 is the seal of an earlier collection, or an expired segment that costs little.
-                None if numbers.len() == 1 && last > 0 => break,
+                None if is_lone && last > 0 => break,
                 None => self.store.seal(&StreamRef { from: last, ..stream.clone() }).await?,
             };
             numbers.retain(|&number| number < end);

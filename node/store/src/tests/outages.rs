@@ -269,6 +269,17 @@ fn a_long_journal_is_listed_only_where_it_is_needed_and_deleted_page_by_page() {
 }
 
 #[test]
+fn an_expired_stream_that_ends_with_a_full_page_is_sealed() {
+    run(async |_, store, _| {
+        let mut zombie = fill(&store, &stream(2, 0), 2 * PAGE_KEYS as u64).await;
+        let mut group = Group::default();
+        group.checkpoint(&store, 10, &part(&[])).await;
+        store.collect(&group.committed).await.unwrap();
+        assert_eq!(zombie.append(&records(1)).await, Err(StoreError::Sealed { stream: 2 }));
+    });
+}
+
+#[test]
 fn retention_goes_on_after_a_failure_and_the_next_collection_finishes_it() {
     run(async |_, store, remote| {
         for id in [2, 4, 8] {
@@ -278,13 +289,19 @@ fn retention_goes_on_after_a_failure_and_the_next_collection_finishes_it() {
         for id in [10, 20] {
             group.checkpoint(&store, id, &part(&[noise(id, 64)])).await;
         }
-        // The old manifest stays, as does the first page of stream 4, and stream 2 cannot be sealed.
-        remote.follow(|verb, key, _| {
-            let is_stuck = key.starts_with("manifests/") || key == keys::segment(&stream(4, 0), 0);
-            (verb == "delete" && is_stuck || verb == "put" && key.contains("02-7/")).then_some(Fault::Refused)
-        });
+        // A checkpoint that is still listed keeps its objects.
+        let objects = remote.names("");
+        remote.follow(|verb, key, _| (verb == "delete" && key.starts_with("manifests/")).then_some(Fault::Refused));
         let error = store.collect(&group.committed[1..]).await.unwrap_err();
         assert!(error.to_string().contains(&keys::manifest(PREFIX, 10)), "{error}");
+        assert_eq!(remote.names(""), objects);
+
+        // The first page of stream 4 stays, and stream 2 cannot be sealed.
+        remote.follow(|verb, key, _| {
+            let is_stuck = key == keys::segment(&stream(4, 0), 0);
+            (verb == "delete" && is_stuck || verb == "put" && key.contains("02-7/")).then_some(Fault::Refused)
+        });
+        store.collect(&group.committed[1..]).await.unwrap_err();
         let left = || [2, 4, 8].map(|id| remote.names(&keys::stream(&stream(id, 0))).len());
         assert_eq!((left(), remote.names("data/").len()), ([6, 10, 1], 2));
 
