@@ -19,17 +19,17 @@ rendered() { jq -cr ".[] | select(.kind == \"$1\" and .metadata.name == \"ringfl
 
 container='.spec.template.spec.containers[0]'
 
-step "nodes get a memory limit, and with the ctl pod what the store needs"
-render | to_json >"$scratch/all.json"
+step "nodes get a memory limit if asked, and with the ctl pod what the store needs"
+render --set node.limitMemory=true | to_json >"$scratch/all.json"
 prints '{"memory":"1Gi"}' rendered StatefulSet node "$container.resources.limits"
 prints null rendered StatefulSet node .spec.template.spec.serviceAccountName
-for setting in node.limitMemory=false node.gpus=1; do
+for setting in node.gpus=0 node.limitMemory=true,node.gpus=1; do
     render --set "$setting" | to_json >"$scratch/all.json"
     prints null rendered StatefulSet node "$container.resources.limits.memory"
 done
-render --set node.resources.limits.memory=3Gi | to_json >"$scratch/all.json"
+render --set node.limitMemory=true,node.resources.limits.memory=3Gi | to_json >"$scratch/all.json"
 prints 3Gi rendered StatefulSet node "$container.resources.limits.memory"
-render --values tests/keyless-store.yaml | to_json >"$scratch/all.json"
+render --values tests/keyless-store.yaml --set node.limitMemory=true | to_json >"$scratch/all.json"
 prints 8Gi rendered StatefulSet node "$container.resources.limits.memory"
 prints '["eks.amazonaws.com/role-arn"]' rendered ServiceAccount node '.metadata.annotations | keys'
 for workload in StatefulSet/node Deployment/ctl; do

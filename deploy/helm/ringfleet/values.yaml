@@ -67,7 +67,7 @@ node:
   resources:
     requests: {cpu: 200m, memory: 1Gi}
   # Makes the memory request the limit too, unless resources has one or the pods have GPUs.
-  limitMemory: true
+  limitMemory: false
   # For nodes and the ctl pod, to reach the bucket without static keys. Default: that of the namespace.
   serviceAccount:
     create: false
