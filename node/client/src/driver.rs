@@ -404,9 +404,15 @@ impl Driver {
         self.enqueue(&taken);
         taken.clear();
         self.taken = taken;
-        if has_given_up || self.asks.singles.scan_at().is_some_and(|at| at <= now) {
-            let mut unwanted = self.asks.singles.unwanted(now);
+        let mut unwanted = Vec::new();
+        if has_given_up {
+            self.asks.singles.note_given_up(now);
             unwanted.extend(self.asks.of_given_up_batches());
+        }
+        if self.asks.singles.scan_at().is_some_and(|at| at <= now) {
+            unwanted.extend(self.asks.singles.unwanted(now));
+        }
+        if !unwanted.is_empty() {
             self.take_back(unwanted);
         }
     }

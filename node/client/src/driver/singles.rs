@@ -12,8 +12,10 @@ use crate::error::AskError;
 use crate::session::Reply;
 use crate::single::{Answer, Waiter};
 
-/// The least time between two scans for expired asks, each of which reads every open one.
+/// The least time between two scans for unwanted asks, each of which reads every open one.
 const SCAN_INTERVAL: Duration = Duration::from_millis(1);
+/// So few are scanned at once whenever a caller goes.
+const SCAN_AT_ONCE_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Single {
@@ -91,7 +93,13 @@ impl Singles {
         }
     }
 
-    /// When [`Singles::unwanted`] may find an expired ask.
+    /// A caller has stopped waiting.
+    pub(super) fn note_given_up(&mut self, now: Instant) {
+        let due = if self.open.len() <= SCAN_AT_ONCE_MAX { now } else { now + SCAN_INTERVAL };
+        self.scan_at = self.scan_at.map(|at| at.min(due));
+    }
+
+    /// When [`Singles::unwanted`] may find an ask.
     pub(super) fn scan_at(&self) -> Option<Instant> {
         self.scan_at
     }
