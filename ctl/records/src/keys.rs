@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind, excerpt};
+use crate::key_syntax::{self, Syntax};
 use crate::number::{self, Punctuation};
 
 /// How the text of a key is read.
@@ -43,14 +44,14 @@ impl FromStr for KeyForm {
 #[derive(Clone, Debug)]
 pub struct Keys {
     form: KeyForm,
-    actor_type: String,
+    syntax: Syntax,
 }
 
 impl Keys {
     /// For actors of the type with this name.
     #[must_use]
     pub fn new(form: KeyForm, actor_type: &str) -> Self {
-        Self { form, actor_type: actor_type.to_owned() }
+        Self { form, syntax: Syntax::of_type(actor_type) }
     }
 
     /// The key that `text` names.
@@ -72,7 +73,11 @@ impl Keys {
     }
 
     fn own(&self, text: &str) -> Option<u64> {
-        ringfleet_actors::key_of(&self.actor_type, text)
+        match self.syntax {
+            Syntax::Plain => None,
+            Syntax::Name => Some(fnv1a64(text.as_bytes())),
+            Syntax::Code => key_syntax::code(text),
+        }
     }
 
     /// As `parse`, but a number that a spreadsheet has formatted must not be hashed into the key of another actor.

@@ -1,4 +1,4 @@
-//! Converts messages and actor state to and from CSV, JSON, Arrow and Parquet.
+//! Converts messages and actor state to and from CSV, JSON, Arrow and Parquet. Internal to Ringfleet.
 //!
 //! The conversions follow the type reports of a cluster, so the actor types need not be linked.
 //!
@@ -21,6 +21,7 @@ mod encode;
 mod error;
 mod formulas;
 pub mod json;
+mod key_syntax;
 mod keys;
 mod layout;
 mod names;

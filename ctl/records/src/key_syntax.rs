@@ -1,0 +1,53 @@
+//! How the keys of an actor type are written.
+
+/// What text means as a key, unless the user asks for one form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Syntax {
+    /// A number is the key, and other text is hashed.
+    Plain,
+    /// All text is hashed, digits too.
+    Name,
+    /// A [`code`] is packed into the key. Other text is as in `Plain`.
+    Code,
+}
+
+/// A type's report does not say how its keys are written, so the released types that differ from `Plain` are listed here.
+const RELEASED: [(&str, Syntax); 3] =
+    [("flights.aircraft", Syntax::Name), ("flights.airport", Syntax::Code), ("flights.carrier", Syntax::Code)];
+
+impl Syntax {
+    pub(crate) fn of_type(actor_type: &str) -> Self {
+        RELEASED.iter().find(|(name, _)| *name == actor_type).map_or(Self::Plain, |(_, syntax)| *syntax)
+    }
+}
+
+/// One to four capital letters or digits as a big-endian number: `UA` is 0x5541.
+pub(crate) fn code(text: &str) -> Option<u64> {
+    let is_code =
+        (1..=4).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit());
+    is_code.then(|| text.bytes().fold(0, |packed, byte| packed << 8 | u64::from(byte)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{KeyForm, Keys};
+
+    #[test]
+    fn keys_are_those_that_the_sample_types_make() {
+        let texts = ["UA", "9E", "JFK", "NA", "NAN", "ABCD", "ABCDE", "ua", "É", "7", "007", "21825", "0x7", "N14228"];
+        let mut with_syntax = 0;
+        for ty in ringfleet_actors::types() {
+            let (keys, plain) = (Keys::new(KeyForm::Auto, ty.name), Keys::new(KeyForm::Auto, "some.type"));
+            let syntax = Syntax::of_type(ty.name);
+            with_syntax += usize::from(syntax != Syntax::Plain);
+            for text in texts.into_iter().chain(["unknown"]) {
+                match ringfleet_actors::key_of(ty.name, text) {
+                    Some(key) => assert_eq!(keys.parse(text), Ok(key), "{} {text}", ty.name),
+                    None => assert_eq!(keys.parse(text), plain.parse(text), "{} {text}", ty.name),
+                }
+            }
+        }
+        assert_eq!(with_syntax, RELEASED.len());
+    }
+}
