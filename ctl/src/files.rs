@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use ringfleet_abi::SetId;
 use ringfleet_env::{Env, Instant};
-use ringfleet_proto::control::TypeReport;
+use ringfleet_proto::control::{SetView, TypeReport};
 use ringfleet_records::Format;
 
 use crate::actor_types;
@@ -40,10 +39,11 @@ impl From<FileFormat> for Format {
 }
 
 /// The set of this name and its actor type.
-pub async fn find_set(app: &App, cluster: &Cluster, name: &str) -> CtlResult<(SetId, TypeReport)> {
+pub async fn find_set(app: &App, cluster: &Cluster, name: &str) -> CtlResult<(SetView, TypeReport)> {
     let set = directory(cluster).await?.sets.into_iter().find(|set| set.name == name);
     let set = set.ok_or_else(|| CtlError::refused("finding the set", format!("no set `{name}`")))?;
-    Ok((set.set_id(), actor_types::find(app, cluster, &set.actor_type, set.code_hash).await?))
+    let ty = actor_types::find(app, cluster, &set.actor_type, set.code_hash).await?;
+    Ok((set, ty))
 }
 
 /// `1 row`, `1,024 rows`

@@ -1,25 +1,28 @@
 //! Sets and messages by name, with JSON fields, for clients that do not link the actor types.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfleet_abi::SetId;
 use ringfleet_abi::operation::Failure;
-use ringfleet_abi::{ActorKey, KeySpace, SetId};
 use ringfleet_actor::Fault;
 use ringfleet_client::{AskError, CallError, Client, Session, TellError};
-use ringfleet_proto::control::{MessageReport, SetView, TypeReport};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, SetView, TypeReport};
 use ringfleet_records::{KeyForm, Keys, Layout};
 use serde_json::{Value, json};
 
 use crate::error::chain;
 
-/// Why a name does not lead to a set or a message.
+/// Why a name does not lead to a set, a message or a topic.
 #[derive(Debug, thiserror::Error)]
 pub enum LookupError {
     #[error("there is no set `{0}`")]
     UnknownSet(String),
     #[error("set `{set}` has no message `{message}`; it handles {known}")]
     UnknownMessage { set: String, message: String, known: String },
+    #[error("no actor type publishes to `{topic}`; known topics: {known}")]
+    UnknownTopic { topic: String, known: String },
     #[error("looking up the set: {0}")]
     Unavailable(String),
 }
@@ -69,14 +72,9 @@ impl NamedSet {
         self.view.set_id()
     }
 
+    /// The set's keys, for callers whose option is `key_form`.
     pub fn keys(&self, form: KeyForm) -> Keys {
-        Keys::new(form, &self.view.actor_type)
-    }
-
-    /// Refuses a key beyond the end of a dense set.
-    pub fn check_key(&self, key: ActorKey) -> Result<ActorKey, String> {
-        let found = KeySpace::from(self.view.keys).shard_of(self.view.shards, key);
-        found.map(|_| key).ok_or_else(|| format!("set `{}` has no key {key}", self.view.name))
+        Keys::new(form, &self.view.actor_type).within(&self.view).with_option("key_form=")
     }
 
     /// The kind and layout of a message that the set handles.
@@ -118,6 +116,19 @@ impl NamedSet {
             None => fault,
         }
     }
+}
+
+/// Refuses a topic that no actor type of the cluster declares, because its subscriber would wait forever.
+///
+/// Subscribing needs no coordinator, so the topic passes if none answers in time.
+pub async fn check_topic(client: &Client, topic: &str, timeout: Duration) -> Result<(), LookupError> {
+    let Ok(AdminAnswer::Types(types)) = client.call(AdminVerb::Types, timeout).await else { return Ok(()) };
+    let known: BTreeSet<&str> = types.iter().flat_map(|ty| &ty.report.topics).map(|it| it.name.as_str()).collect();
+    if known.contains(topic) {
+        return Ok(());
+    }
+    let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
+    Err(LookupError::UnknownTopic { topic: topic.to_owned(), known })
 }
 
 /// Stands in for a message whose type is unknown, as in `ringfleet ask`.

@@ -7,7 +7,7 @@ use ringfleet_proto::control::Verb;
 use serde_json::{Value, json};
 
 use crate::error::{ApiError, ApiResult, Code, json_response};
-use crate::request::Call;
+use crate::request::{Call, text};
 use crate::routes::Shared;
 
 /// Sent as an ask, so that the caller learns whether its own message was handled.
@@ -59,8 +59,7 @@ async fn send(mut call: Call) -> ApiResult<(NamedSet, Reply)> {
     let set = call.set(&session).await?;
     let (kind, layout) = set.handled(call.parameter("message"))?;
     let key = call.key(&set)?;
-    let text = std::str::from_utf8(&body)
-        .map_err(|error| Code::BadRequest.because(format!("the body is not UTF-8: {error}")))?;
+    let text = text(&body)?;
     let payload = layout.encode_text(if text.is_empty() { "{}" } else { text });
     let payload = payload.map_err(|error| Code::BadRequest.because(error))?;
     let asking = session.ask(set.id(), key, kind, &payload, call.time_left());

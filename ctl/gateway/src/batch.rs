@@ -5,12 +5,12 @@ use std::time::Duration;
 use ringfleet_abi::SetId;
 use ringfleet_client::{Session, Tell, TryTellError};
 use ringfleet_proto::control::Verb;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use ringfleet_records::batch::Item;
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::error::{ApiResult, Code, json_response};
-use crate::request::Call;
+use crate::request::{Call, text};
 use crate::routes::Shared;
 use crate::sessions::Borrowed;
 
@@ -19,17 +19,9 @@ const FAILURES_LISTED_MAX: usize = 100;
 /// How long a batch stays queued after its request timed out.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Item {
-    key: Value,
-    #[serde(default)]
-    fields: Map<String, Value>,
-}
-
 pub async fn tell(mut call: Call) -> ApiResult {
     call.authorize(Verb::Tell)?;
-    let items: Vec<Item> = serde_json::from_slice(&call.json_body().await?).map_err(|error| {
+    let items = Item::parse_all(text(&call.json_body().await?)?).map_err(|error| {
         Code::BadRequest.because(format!(r#"a batch is an array of {{"key": ..., "fields": {{...}}}}: {error}"#))
     })?;
     let count = items.len();
@@ -58,12 +50,9 @@ async fn queue(call: &mut Call, session: &Session, items: Vec<Item>) -> ApiResul
     let set = call.set(session).await?;
     let (kind, layout) = set.handled(call.parameter("message"))?;
     let keys = set.keys(call.key_form);
-    let encode = |item: Item| -> Result<(u64, Vec<u8>), String> {
-        let key = set.check_key(keys.from_json(&item.key).map_err(|error| error.to_string())?)?;
-        Ok((key, layout.encode(&Value::Object(item.fields)).map_err(|error| error.to_string())?))
+    let located = |(index, item): (usize, Item)| {
+        item.encode(&keys, &layout).map_err(|cause| Code::BadRequest.because(format!("item {index}: {cause}")))
     };
-    let located =
-        |(index, item)| encode(item).map_err(|cause| Code::BadRequest.because(format!("item {index}: {cause}")));
     let rows: Vec<_> = items.into_iter().enumerate().map(located).collect::<ApiResult<_>>()?;
     if call.shared.sessions.is_overdue(set.id()) {
         return Err(Code::Busy.because(format!("set `{}` has not yet taken an earlier batch", set.view.name)));

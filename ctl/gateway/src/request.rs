@@ -108,9 +108,7 @@ impl Call {
 
     /// The key in the path.
     pub fn key(&self, set: &NamedSet) -> ApiResult<u64> {
-        let key =
-            set.keys(self.key_form).parse(self.parameter("key")).map_err(|error| Code::BadRequest.because(error))?;
-        set.check_key(key).map_err(|error| Code::BadRequest.because(error))
+        set.keys(self.key_form).parse(self.parameter("key")).map_err(|error| Code::BadRequest.because(error))
     }
 
     /// Reads the body. The request's timeout starts anew after it.
@@ -134,4 +132,9 @@ impl Call {
         self.deadline = self.shared.env.now() + self.timeout;
         Ok(bytes)
     }
+}
+
+/// A body as text.
+pub fn text(body: &[u8]) -> ApiResult<&str> {
+    std::str::from_utf8(body).map_err(|error| Code::BadRequest.because(format!("the body is not UTF-8: {error}")))
 }

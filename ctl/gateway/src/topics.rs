@@ -8,7 +8,7 @@ use axum::response::IntoResponse;
 use axum::response::sse::{self, KeepAlive, Sse};
 use futures_util::{StreamExt, stream};
 use ringfleet_client::{Event, Published, Session, Subscription};
-use ringfleet_config::by_name::{NamedSet, undecoded};
+use ringfleet_config::by_name::{NamedSet, check_topic, undecoded};
 use ringfleet_proto::control::{Verb, allowed};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -30,8 +30,9 @@ pub async fn subscribe(mut call: Call) -> ApiResult {
         Code::Busy.because(format!("the gateway has {} open subscriptions", shared.options.subscriptions_max))
     })?;
     let session = call.session().await?;
-    let (topic, timeout) = (call.parameter("topic").to_owned(), call.time_left());
-    let subscription = session.subscribe(&topic, call.when_slow, timeout).await;
+    let topic = call.parameter("topic").to_owned();
+    check_topic(&shared.client, &topic, call.time_left() / 2).await?;
+    let subscription = session.subscribe(&topic, call.when_slow, call.time_left()).await;
     let subscription = subscription.map_err(|error| Code::Unavailable.because(error))?;
 
     // Topics have no replay, so a reader that reconnects may have missed messages. The ID makes browsers say so.

@@ -45,15 +45,8 @@ pub async fn tell(
         for start in (0..batch.num_rows()).step_by(CHUNK_ROWS) {
             rows.clear();
             let chunk = batch.slice(start, CHUNK_ROWS.min(batch.num_rows() - start));
-            let mut failure = encoder.encode(&chunk, &mut rows).err().map(|error| error.to_string());
-            let mut tells = Vec::with_capacity(rows.len());
-            for (key, payload) in rows.iter() {
-                if let Err(cause) = set.check_key(key) {
-                    failure = Some(cause);
-                    break;
-                }
-                tells.push(Tell { set: set.id(), key, kind, payload });
-            }
+            let failure = encoder.encode(&chunk, &mut rows).err();
+            let tells: Vec<_> = rows.iter().map(|(key, payload)| Tell { set: set.id(), key, kind, payload }).collect();
             env().timeout(cluster.timeout, cluster.session.tell_many(&tells)).await.map_err(|_| {
                 let most = sent + tells.len();
                 Kind::UnknownOutcome

@@ -6,17 +6,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyCapsule, PyFloat, PyInt};
+use pyo3::types::{PyBool, PyCapsule, PyFloat, PyInt, PyString};
 use ringfleet_client::{AskError, WhenSlow};
-use ringfleet_config::by_name::{NamedSet, explain};
+use ringfleet_config::by_name::{NamedSet, check_topic, explain};
 use ringfleet_config::connect::ConnectOptions;
 use ringfleet_records::KeyForm;
+use ringfleet_records::arrow::BatchEncoder;
 use serde_json::Value;
 
 use crate::error::{Kind, Result};
 use crate::pending::{Output, Pending, env};
 use crate::subscription::Subscription;
-use crate::values::{Fields, seconds, to_json};
+use crate::values::{Fields, seconds, simplify, to_json};
 use crate::{arrow, bulk};
 
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -101,9 +102,12 @@ struct Key(Value, KeyForm);
 
 impl Key {
     fn new(key: &Bound<'_, PyAny>, form: &str) -> PyResult<Self> {
-        let value = to_json(key)?;
-        // An integer beyond 64 bits has become a string, which would be hashed.
-        let is_too_wide = value.is_string() && key.is_instance_of::<PyInt>();
+        let is_native =
+            key.is_instance_of::<PyInt>() || key.is_instance_of::<PyString>() || key.is_instance_of::<PyFloat>();
+        let simple = if is_native { key.clone() } else { simplify("key", key)? };
+        let value = to_json(&simple)?;
+        // An integer beyond 64 bits has become a string, which would be hashed. So has an infinite float.
+        let is_too_wide = value.is_string() && !simple.is_instance_of::<PyString>();
         if is_too_wide || key.is_instance_of::<PyBool>() || key.is_instance_of::<PyFloat>() {
             return Err(Kind::Invalid.because(format!("a key is a string or a 64-bit integer, not {key}")).into());
         }
@@ -111,8 +115,7 @@ impl Key {
     }
 
     fn of(&self, set: &NamedSet) -> Result<u64> {
-        let key = set.keys(self.1).from_json(&self.0).map_err(|error| Kind::Invalid.because(error))?;
-        set.check_key(key).map_err(|error| Kind::Invalid.because(error))
+        set.keys(self.1).from_json(&self.0).map_err(|error| Kind::Invalid.because(error))
     }
 }
 
@@ -202,9 +205,20 @@ impl Connection {
         };
         let cluster = self.0.clone();
         Ok(Pending::new(async move {
+            check_topic(cluster.session.client(), &topic, cluster.timeout).await?;
             let events = cluster.session.subscribe(&topic, when_slow, cluster.timeout).await?;
             Ok(Output::of(Subscription::new(cluster, events)))
         }))
+    }
+
+    /// The positions among `names` of the columns that `tell_table` may use.
+    fn used_columns(&self, set: String, message: String, names: Vec<String>, key: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move {
+            let set = cluster.set(&set, cluster.timeout).await?;
+            let used = BatchEncoder::used_columns(&set.handled(&message)?.1, &names, &key, &set.keys(KeyForm::Auto));
+            used.map(Output::of).map_err(|error| Kind::Invalid.because(error))
+        })
     }
 
     fn tell_table(

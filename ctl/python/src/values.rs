@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_proto::control::{Scalar, Shape, TypedField};
@@ -52,12 +53,17 @@ fn convert(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
             fields.insert(item.get_item(0)?.str()?.extract()?, convert(&item.get_item(1)?, depth)?);
         }
         Value::Object(fields)
-    } else if object.hasattr("tolist")? {
-        // NumPy's scalars and arrays.
-        convert(&object.call_method0("tolist")?, depth)?
     } else {
-        return Err(Kind::Invalid.because(format!("cannot send a value of type {}", object.get_type().name()?)).into());
+        convert(&simplify("field", object)?, depth)?
     })
+}
+
+/// Passes a value of another type, such as NumPy's or a time, to this function of `_convert.py`.
+pub fn simplify<'py>(function: &str, object: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    static MODULE: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+    let py = object.py();
+    let module = MODULE.get_or_try_init(py, || py.import("ringfleet._convert").map(Bound::unbind))?;
+    module.bind(py).call_method1(function, (object,))
 }
 
 /// Decoded fields. Their shapes say which JSON strings are wide integers, NaN or infinities.

@@ -1,6 +1,7 @@
 """The installed wheel against a real cluster."""
 
 import asyncio
+import gc
 import math
 import os
 import re
@@ -9,9 +10,12 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import numpy as np
 import pandas as pd
@@ -61,6 +65,12 @@ def test_values_keep_their_python_types(cluster: Connection) -> None:
         (("counter", 1, "Add", {"amount": object()}), "type object"),
         (("counter", 2**64, "Read"), "64-bit integer"),
         (("counter", 1.5, "Read"), "64-bit integer"),
+        (("counter", "007", "Read"), "key_form=u64 or key_form=text"),
+        (("counter", "7.0", "Read"), "key_form=u64 or key_form=text"),
+        (("counter", "NULL", "Read"), "missing value"),
+        (("counter", Decimal("1.5"), "Read"), "64-bit integer"),
+        (("counter", np.datetime64(1, "ns"), "Read"), "64-bit integer"),
+        (("counter", 1, "Add", {"amount": np.datetime64(1, "ns")}), "ends in _s, _ms"),
         (("notebook", 1, "Memo", note(1, text="x" * 201)), "text"),
     ],
 )
@@ -112,6 +122,77 @@ def test_tables_go_in_and_come_out(cluster: Connection, new_set: NewSet, library
     assert sum(len(batch) for batch in cluster.export_batches(name)) == 7
 
 
+def test_a_key_reaches_one_actor_in_every_form(cluster: Connection, new_set: NewSet) -> None:
+    name, card = new_set("counter"), UUID(int=2**127 + 5)
+    forms: list[Any] = [42, "42", np.int8(42), Decimal("42.00"), card, str(card)]
+    for key in forms:
+        cluster.tell(name, key, "Add", {"amount": 1})
+    cluster.tell(name, "042", "Add", {"amount": 1}, key_form="u64")
+    for keys in [pa.array([Decimal("42.0")]), pa.array([42.0]), pa.array([b"42"]), pa.array([card.bytes], pa.uuid())]:
+        cluster.tell_table(name, "Add", pa.table({"key": keys, "amount": [1]}))
+    cluster.tell_table(name, "Add", pd.DataFrame({"amount": [1]}, index=pd.RangeIndex(42, 43, name="key")))
+    assert [cluster.ask(name, key, "Read")["adds"] for key in forms[3:5]] == [9, 3]
+    assert len(cluster.export(name)) == 2
+
+
+def test_times_get_the_unit_of_their_field(cluster: Connection, new_set: NewSet) -> None:
+    name, march = new_set("nexmark.seller"), 1_772_323_200_000
+    person = {"id": 1, "name": "", "email": "", "credit_card": "", "city": "", "state": ""}
+    times = [np.datetime64("2026-03-01").astype(f"datetime64[{unit}]") for unit in ("M", "D", "h", "s", "us", "ns")]
+    others = [date(2026, 3, 1), datetime(2026, 3, 1, 1, tzinfo=timezone(timedelta(hours=1))), pd.Period("2026-03")]
+    spans = [timedelta(milliseconds=march), np.timedelta64(march * 10**6, "ns"), pd.Timedelta(march, "ms")]
+    values = [*times, *others, *spans, pd.Timestamp("2026-03-01"), Decimal(march)]
+    for key, value in enumerate(values):
+        cluster.tell(name, key, "Person", person | {"time_ms": value})
+    for key, unit in enumerate(["M", "D", "h"], len(values)):
+        cluster.tell_table(name, "Person", pd.DataFrame([person | {"key": key, "time_ms": pd.Period("2026-03", unit)}]))
+    assert cluster.export(name).to_arrow()["person.time_ms"].to_pylist() == [march] * (len(values) + 3)
+
+
+def test_unused_columns_may_have_any_type(cluster: Connection, new_set: NewSet) -> None:
+    name, used = new_set("counter"), {"key": [1, 1], "amount": [3, 4]}
+    wide = pl.Series([1, 2], dtype=pl.Int128)
+    cluster.tell_table(name, "Add", pl.DataFrame(used | {"none": [None, None], "wide": wide}))
+    cluster.tell_table(name, "Add", pl.DataFrame({"key": [1, 1], "amount": wide}))
+    cluster.tell_table(name, "Add", pd.DataFrame(used | {"a": [1, "x"]}))
+    assert cluster.ask(name, 1, "Read")["total"] == 17
+    with pytest.raises(ringfleet.InvalidError, match="column `amount`"):
+        cluster.tell_table(name, "Add", pd.DataFrame(used | {"amount": [1, object()]}))
+    with pytest.raises(ringfleet.InvalidError, match="no column `amount`; the columns are `key`, `paid`"):
+        cluster.tell_table(name, "Add", pd.DataFrame({"key": [1], "paid": [1]}))
+
+
+def test_nan_in_a_pandas_column_is_a_float(cluster: Connection) -> None:
+    with cluster.subscribe(TOPIC) as notes:
+        cluster.tell_table("notebook", "Memo", pd.DataFrame([note(1, weight=math.nan)]), key="id")
+        event = notes.get(timeout=60)
+    assert isinstance(event, Published) and math.isnan(event["weight"])
+
+
+def test_a_topic_that_nothing_publishes_is_refused(cluster: Connection) -> None:
+    with pytest.raises(ringfleet.InvalidError, match=f"`test.notebok`; known topics: .*{TOPIC}"):
+        cluster.subscribe("test.notebok")
+
+
+def test_a_dropped_connection_delivers_or_warns(cluster: Connection, new_set: NewSet) -> None:
+    name = new_set("counter")
+
+    def send(amount: int, count: int) -> None:
+        unclosed = ringfleet.connect(timeout=60)
+        for _ in range(count):
+            unclosed.tell(name, 1, "Add", {"amount": amount})
+
+    async def send_one() -> None:
+        await (await ringfleet.aio.connect(timeout=60)).tell(name, 1, "Add", {"amount": 1})
+
+    send(1, 2000)
+    asyncio.run(send_one())
+    gc.collect()
+    assert cluster.ask(name, 1, "Read")["total"] == 2001
+    with pytest.warns(RuntimeWarning, match="not closed.*1 of the tells failed"):
+        send(2**63 - 1, 1)
+
+
 def test_a_large_export_comes_in_several_batches(cluster: Connection, new_set: NewSet) -> None:
     name, rows = new_set("test.notebook"), 25_000
     frame = pl.DataFrame([note(row) for row in range(rows)])
@@ -145,7 +226,7 @@ def test_a_subscription_keeps_each_publishers_order(cluster: Connection) -> None
 def test_a_wait_lets_other_threads_and_ctrl_c_in(cluster: Connection) -> None:
     # A shell starts background jobs with SIGINT ignored, and Python then installs no handler.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    with cluster.subscribe("quiet") as quiet, pytest.raises(KeyboardInterrupt):
+    with cluster.subscribe(TOPIC) as quiet, pytest.raises(KeyboardInterrupt):
         threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT)).start()
         quiet.get(timeout=60)
 

@@ -12,7 +12,12 @@ pub(crate) enum Cell<'a> {
     Bool(bool),
     Int(i128),
     Float(f64),
+    /// The digits of a value that its format types as a number, such as `19.99`.
+    Decimal(Cow<'a, str>),
     Text(Cow<'a, str>),
+    /// Bytes that are not text. No field takes them.
+    #[cfg_attr(not(feature = "arrow"), allow(dead_code))]
+    Binary,
     /// A duration, or a timestamp as the time since 1970.
     #[cfg_attr(not(feature = "arrow"), allow(dead_code))]
     Nanos(i128),
@@ -35,11 +40,10 @@ impl<'a> Cell<'a> {
 
     /// Whether it stands for "no value" where a number is expected.
     pub fn is_missing(&self) -> bool {
-        const MARKERS: [&str; 8] = ["", "NA", "NaN", "N/A", "#N/A", "NULL", "None", "\\N"];
         match self {
             Self::Null => true,
             Self::Float(value) => value.is_nan(),
-            Self::Text(text) => MARKERS.iter().any(|marker| marker.eq_ignore_ascii_case(text.trim())),
+            Self::Text(text) | Self::Decimal(text) => is_marker(text),
             _ => false,
         }
     }
@@ -50,6 +54,8 @@ impl<'a> Cell<'a> {
             Self::Bool(value) => value.to_string(),
             Self::Int(value) => value.to_string(),
             Self::Float(value) => format!("{value:?}"),
+            Self::Decimal(text) => excerpt(text),
+            Self::Binary => "binary data".to_owned(),
             Self::Text(text) if text.is_empty() => "an empty value".to_owned(),
             Self::Text(text) => format!("`{}`", excerpt(text)),
             Self::Nanos(nanos) => format!("a time ({nanos} ns)"),
@@ -62,4 +68,12 @@ impl<'a> Cell<'a> {
         let kind = if self.is_missing() { ErrorKind::MissingValue } else { ErrorKind::Value };
         Box::new(Misfit { kind, value: self.shown(), expected: expected.to_string() })
     }
+}
+
+/// Whether `text` is what databases, spreadsheets and data frames write for a missing value.
+pub(crate) fn is_marker(text: &str) -> bool {
+    const MARKERS: [&str; 9] = ["", "NA", "NaN", "N/A", "#N/A", "NULL", "None", "\\N", "<NA>"];
+    let text = text.trim();
+    // In another case, pandas' missing time is a first name.
+    text == "NaT" || MARKERS.iter().any(|marker| marker.eq_ignore_ascii_case(text))
 }

@@ -7,7 +7,7 @@ use crate::cell::Cell;
 use crate::error::{ErrorKind, MessageError, Misfit};
 use crate::layout::{Field, Kind, LENGTH_BYTES, Layout};
 use crate::number::{self, Punctuation};
-use crate::{json, names};
+use crate::{json, names, time};
 
 type Fit = Result<(), Box<Misfit>>;
 
@@ -83,15 +83,20 @@ impl Kind {
                 variant(cell, variants).and_then(|value| put_integer(*scalar, (false, value.into()), bytes))
             }
             Self::Text { .. } => match cell {
-                Cell::Text(text) => put_text(text, bytes),
+                Cell::Text(text) | Cell::Decimal(text) => put_text(text, bytes),
                 Cell::Int(value) => put_text(&value.to_string(), bytes),
                 _ => Err(NotRead::Value),
             },
-            Self::Array { .. } | Self::Vector { .. } | Self::Struct(_) => return self.put_nested(cell, bytes),
+            Self::Array { .. } | Self::Vector { .. } | Self::Struct(_) => {
+                return self.put_nested(cell, time_unit, bytes);
+            }
         };
         put.map_err(|cause| match cause {
             NotRead::Value => cell.misfit(self),
             NotRead::Decimal => Box::new(Misfit { kind: ErrorKind::Decimal, ..*cell.misfit("an unambiguous number") }),
+            NotRead::Time => cell.misfit(format_args!(
+                "{self} or an ISO 8601 time, such as 2026-03-14, 2026-03-14 09:15 or 2026-03-14T09:15:00.5+01:00"
+            )),
             NotRead::TimeUnit => cell.misfit(format_args!(
                 "{self}: a time needs a field whose name ends in _s, _ms, _us or _ns; convert the column to an integer"
             )),
@@ -99,8 +104,8 @@ impl Kind {
     }
 
     /// A cell of a CSV file holds these as JSON.
-    fn put_nested(&self, cell: &Cell<'_>, bytes: &mut [u8]) -> Fit {
-        let parsed;
+    fn put_nested(&self, cell: &Cell<'_>, time_unit: Option<i128>, bytes: &mut [u8]) -> Fit {
+        let parsed: Value;
         let value = match cell {
             Cell::Nested(value) => &**value,
             Cell::Text(text) => {
@@ -122,8 +127,12 @@ impl Kind {
         };
         let size = element.bytes();
         for (at, item) in items.iter().enumerate() {
-            let put =
-                element.put(&Cell::of_json(item), Punctuation::Plain, None, &mut bytes[offset + at * size..][..size]);
+            let put = element.put(
+                &Cell::of_json(item),
+                Punctuation::Plain,
+                time_unit,
+                &mut bytes[offset + at * size..][..size],
+            );
             put.map_err(|misfit| Box::new(Misfit { kind: ErrorKind::Value, ..*misfit }))?;
         }
         Ok(())
@@ -134,6 +143,8 @@ impl Kind {
 pub(crate) enum NotRead {
     Value,
     Decimal,
+    /// Neither a number nor a time, in a field that takes both.
+    Time,
     TimeUnit,
 }
 
@@ -144,12 +155,16 @@ pub(crate) fn integer(cell: &Cell<'_>, punctuation: Punctuation, unit: Option<i1
         Cell::Int(value) => *value,
         Cell::Float(value) => number::whole_float(*value).ok_or(NotRead::Value)?,
         Cell::Nanos(nanos) => nanos.div_euclid(unit.ok_or(NotRead::TimeUnit)?),
+        Cell::Decimal(text) => return number::whole(text).ok_or(NotRead::Value),
         Cell::Text(text) => match text.parse::<i64>() {
             Ok(value) => value.into(),
             Err(_) => {
                 match number::whole(&number::plain(text, punctuation.for_integers()).map_err(|_| NotRead::Decimal)?) {
                     Some(value) => return Ok(value),
-                    None => number::timestamp(text).ok_or(NotRead::Value)?.div_euclid(unit.ok_or(NotRead::TimeUnit)?),
+                    None => {
+                        let unread = if unit.is_some() { NotRead::Time } else { NotRead::Value };
+                        time::nanos(text).ok_or(unread)?.div_euclid(unit.ok_or(NotRead::TimeUnit)?)
+                    }
                 }
             }
         },
@@ -188,7 +203,7 @@ fn put_float(scalar: Scalar, cell: &Cell<'_>, punctuation: Punctuation, bytes: &
     let (value, is_given_finite) = match cell {
         Cell::Int(value) => (if is_single { f64::from(*value as f32) } else { *value as f64 }, true),
         Cell::Float(value) => (*value, value.is_finite()),
-        Cell::Text(text) => {
+        Cell::Text(text) | Cell::Decimal(text) => {
             let text = number::plain(text, punctuation).map_err(|_| NotRead::Decimal)?;
             // An f32 that is parsed as f64 first would be rounded twice.
             let value = if is_single { text.parse::<f32>().map(f64::from) } else { text.parse() };

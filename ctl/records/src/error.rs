@@ -60,6 +60,8 @@ pub enum ErrorKind {
     Format,
     /// A required column does not exist.
     MissingColumn,
+    /// A column that has a default does not exist, but one with nearly its name does.
+    Misspelt,
     /// A row is malformed.
     Row,
     /// Text is not in the expected encoding.
@@ -106,7 +108,7 @@ impl Error {
     /// Whether only one row is affected, so that a reader can continue with the next.
     #[must_use]
     pub fn is_of_row(&self) -> bool {
-        !matches!(self.kind, ErrorKind::Io | ErrorKind::Format | ErrorKind::MissingColumn)
+        !matches!(self.kind, ErrorKind::Io | ErrorKind::Format | ErrorKind::MissingColumn | ErrorKind::Misspelt)
     }
 }
 

@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 
 use ringfleet_proto::control::{FieldReport, MessageReport};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use crate::error::MessageError;
@@ -36,12 +37,22 @@ pub fn type_name(field: &FieldReport) -> String {
 
 /// Parses JSON and keeps as strings the numbers that `serde_json` would round: fractions, exponents and integers beyond
 /// 64 bits. The field's own type then parses them exactly. `NaN` and `Infinity`, as Python writes them, become strings too.
-pub(crate) fn parse_exact(text: &str) -> serde_json::Result<Value> {
+pub(crate) fn parse_exact<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     // The positions in an error refer to the user's text.
-    serde_json::from_str(&quote_inexact(text)).or_else(|_| serde_json::from_str(text))
+    serde_json::from_str(&replace_inexact(text, |number| ["\"", number, "\""])).or_else(|_| serde_json::from_str(text))
 }
 
-fn quote_inexact(text: &str) -> Cow<'_, str> {
+/// Parses JSON with null for each number that [`parse_exact`] makes a string of, which tells them from the user's strings.
+pub(crate) fn parse_masked<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_str(&replace_inexact(text, |_| ["", "null", ""]))
+}
+
+/// Whether [`parse_exact`] makes a string of this token.
+pub(crate) fn is_inexact(token: &str) -> bool {
+    token.parse::<i64>().is_err() && token.parse::<u64>().is_err() && token.parse::<f64>().is_ok()
+}
+
+fn replace_inexact(text: &str, replacement: impl Fn(&str) -> [&str; 3]) -> Cow<'_, str> {
     let bytes = text.as_bytes();
     let (mut quoted, mut copied, mut at) = (String::new(), 0, 0);
     while let Some(byte) = bytes.get(at) {
@@ -61,8 +72,9 @@ fn quote_inexact(text: &str) -> Cow<'_, str> {
                     at += 1;
                 }
                 let token = &text[start..at];
-                if token.parse::<i64>().is_err() && token.parse::<u64>().is_err() && token.parse::<f64>().is_ok() {
-                    quoted.extend([&text[copied..start], "\"", token, "\""]);
+                if is_inexact(token) {
+                    quoted.push_str(&text[copied..start]);
+                    quoted.extend(replacement(token));
                     copied = at;
                 }
             }

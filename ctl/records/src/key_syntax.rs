@@ -43,6 +43,11 @@ mod tests {
             with_syntax += usize::from(syntax != Syntax::Plain);
             for text in texts.into_iter().chain(["unknown"]) {
                 match ringfleet_actors::key_of(ty.name, text) {
+                    // As a name this is the marker of a missing value.
+                    Some(key) if syntax == Syntax::Name && text.starts_with("NA") => {
+                        assert!(keys.parse(text).is_err());
+                        assert_eq!(Keys::new(KeyForm::Text, ty.name).parse(text), Ok(key));
+                    }
                     Some(key) => assert_eq!(keys.parse(text), Ok(key), "{} {text}", ty.name),
                     None => assert_eq!(keys.parse(text), plain.parse(text), "{} {text}", ty.name),
                 }

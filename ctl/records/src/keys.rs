@@ -1,11 +1,18 @@
-//! Actor keys from text and from the cells of a file.
+//! The one rule that turns text and values into actor keys, for files, the command line, HTTP and Python.
+//!
+//! A number has one decimal spelling. Its other spellings, such as `007` and `7.0`, may as well be text, and neither reading is
+//! safe to guess: one merges different texts, and the other sends one number to two actors. They need an explicit [`KeyForm`].
 
+use std::borrow::Cow;
+use std::fmt::Display;
 use std::str::FromStr;
 
+use ringfleet_abi::KeySpace;
 use ringfleet_abi::hash::fnv1a64;
+use ringfleet_proto::control::SetView;
 use serde_json::Value;
 
-use crate::cell::Cell;
+use crate::cell::{self, Cell};
 use crate::error::{Error, ErrorKind, excerpt};
 use crate::key_syntax::{self, Syntax};
 use crate::number::{self, Punctuation};
@@ -16,7 +23,7 @@ pub enum KeyForm {
     /// The actor type's own key syntax if it has one; otherwise a number as is, and other text hashed.
     #[default]
     Auto,
-    /// A decimal or 0x number.
+    /// A decimal or 0x number, also with leading zeros, a plus sign or a fraction of zeros.
     U64,
     /// Always hash the text (64-bit FNV-1a).
     Text,
@@ -40,31 +47,55 @@ impl FromStr for KeyForm {
     }
 }
 
-/// Reads the keys of one actor type.
+impl From<KeyError> for Error {
+    fn from(error: KeyError) -> Self {
+        Self::new(ErrorKind::Key, error)
+    }
+}
+
+/// Reads the keys of one actor type or set.
 #[derive(Clone, Debug)]
 pub struct Keys {
     form: KeyForm,
     syntax: Syntax,
+    /// The name of a dense set, and how many keys it has.
+    dense: Option<(String, u64)>,
+    /// What the user writes before the name of a form.
+    option: &'static str,
 }
 
 impl Keys {
     /// For actors of the type with this name.
     #[must_use]
     pub fn new(form: KeyForm, actor_type: &str) -> Self {
-        Self { form, syntax: Syntax::of_type(actor_type) }
+        Self { form, syntax: Syntax::of_type(actor_type), dense: None, option: "--key-form " }
+    }
+
+    /// The same, but refuses the keys that `set` does not have.
+    #[must_use]
+    pub fn within(self, set: &SetView) -> Self {
+        match KeySpace::from(set.keys) {
+            KeySpace::Dense { count } => self.below(&set.name, count),
+            KeySpace::Hashed => self,
+        }
+    }
+
+    pub(crate) fn below(self, set: &str, count: u64) -> Self {
+        Self { dense: Some((set.to_owned(), count)), ..self }
+    }
+
+    /// The same, but errors advise `{option}text` instead of `--key-form text`.
+    #[must_use]
+    pub fn with_option(self, option: &'static str) -> Self {
+        Self { option, ..self }
     }
 
     /// The key that `text` names.
     pub fn parse(&self, text: &str) -> Result<u64, KeyError> {
-        let hash = || fnv1a64(text.as_bytes());
-        match self.form {
-            KeyForm::Text => Ok(hash()),
-            KeyForm::U64 => literal(text).ok_or_else(|| KeyError(format!("the key `{}` is not a u64", excerpt(text)))),
-            KeyForm::Auto => Ok(self.own(text).or_else(|| literal(text)).unwrap_or_else(hash)),
-        }
+        self.check(self.of_text(text, None)?, &Cell::Text(Cow::Borrowed(text)))
     }
 
-    /// The key that a JSON string or integer names. An integer is the key itself, unless the form is `Text`.
+    /// The key that a JSON string or whole number names. A number is the key itself, unless the form is `Text`.
     pub fn from_json(&self, value: &Value) -> Result<u64, KeyError> {
         match value {
             Value::String(text) => self.parse(text),
@@ -72,53 +103,137 @@ impl Keys {
         }
     }
 
-    fn own(&self, text: &str) -> Option<u64> {
-        match self.syntax {
-            Syntax::Plain => None,
-            Syntax::Name => Some(fnv1a64(text.as_bytes())),
-            Syntax::Code => key_syntax::code(text),
+    /// The key of a row.
+    pub(crate) fn of_cell(&self, cell: &Cell<'_>, punctuation: Punctuation) -> Result<u64, Error> {
+        let not_a_key = || Error::new(ErrorKind::Value, format_args!("{} is not a key", cell.shown()));
+        let key = match cell {
+            Cell::Text(text) if !text.is_empty() => self.of_text(text, Some(punctuation))?,
+            Cell::Int(value) => self.of_integer(*value < 0, value.unsigned_abs())?,
+            Cell::Float(value) => {
+                let value = number::whole_float(*value).ok_or_else(not_a_key)?;
+                self.of_integer(value < 0, value.unsigned_abs())?
+            }
+            Cell::Decimal(text) if !cell.is_missing() => match number::whole(text).filter(|_| !is_rounded(text)) {
+                Some((is_negative, magnitude)) => self.of_integer(is_negative, magnitude)?,
+                None if self.form == KeyForm::Text => hash(text),
+                None => return Err(self.refuse(text, "is not an exact integer").into()),
+            },
+            _ => return Err(not_a_key()),
+        };
+        Ok(self.check(key, cell)?)
+    }
+
+    /// A number that is no `u64` is read as its digits.
+    fn of_integer(&self, is_negative: bool, magnitude: u128) -> Result<u64, KeyError> {
+        let sign = if is_negative && magnitude != 0 { "-" } else { "" };
+        match u64::try_from(magnitude) {
+            Ok(key) if sign.is_empty() && self.form != KeyForm::Text => Ok(key),
+            _ => self.of_text(&format!("{sign}{magnitude}"), None),
         }
     }
 
-    /// As `parse`, but a number that a spreadsheet has formatted must not be hashed into the key of another actor.
-    pub(crate) fn of_cell(&self, cell: &Cell<'_>, punctuation: Punctuation) -> Result<u64, Error> {
-        let parse = |text: &str| self.parse(text).map_err(|error| Error::new(ErrorKind::Key, error));
-        let not_a_key = || Error::new(ErrorKind::Value, format_args!("{} is not a key", cell.shown()));
-        let text = match cell {
-            Cell::Int(value) => {
-                let key = u64::try_from(*value).ok().filter(|_| self.form != KeyForm::Text);
-                return key.map_or_else(|| parse(&value.to_string()), Ok);
-            }
-            Cell::Float(value) => {
-                return self.of_cell(&Cell::Int(number::whole_float(*value).ok_or_else(not_a_key)?), punctuation);
-            }
-            Cell::Text(text) if !text.is_empty() => &**text,
-            _ => return Err(not_a_key()),
+    /// `file` is the punctuation of the table that the text is from.
+    fn of_text(&self, text: &str, file: Option<Punctuation>) -> Result<u64, KeyError> {
+        let syntax = match self.form {
+            KeyForm::Text => return Ok(hash(text)),
+            KeyForm::U64 => Syntax::Plain,
+            KeyForm::Auto => self.syntax,
         };
-        let is_own = self.form == KeyForm::Auto && self.own(text).is_some();
+        let exact = match syntax {
+            Syntax::Plain => decimal(text),
+            Syntax::Code => key_syntax::code(text).or_else(|| decimal(text)),
+            Syntax::Name => None,
+        };
+        match exact {
+            Some(key) => Ok(key),
+            None if cell::is_marker(text) => Err(self.refuse(text, "looks like a missing value")),
+            None if syntax == Syntax::Name => Ok(hash(text)),
+            None => self.of_other_text(text, file),
+        }
+    }
+
+    /// Text that is not a `u64` in its one decimal spelling.
+    fn of_other_text(&self, text: &str, file: Option<Punctuation>) -> Result<u64, KeyError> {
+        let is_u64 = self.form == KeyForm::U64;
+        if let Some(hex) = text.strip_prefix("0x").map(|hex| hex.replace('_', ""))
+            && let Ok(key) = u64::from_str_radix(&hex, 16)
+        {
+            // More digits are those of an address or a digest that happens to start with zeros.
+            let is_plain = hex.len() <= 16 && !hex.starts_with('+');
+            return if is_plain || is_u64 { Ok(key) } else { Err(self.ambiguous(text, key)) };
+        }
+        let plain = match file {
+            Some(punctuation) => self.unformatted(text, punctuation)?,
+            None => Cow::Borrowed(text.trim()),
+        };
+        // `12E3` may be a part number.
+        if let Some((is_negative, magnitude)) = number::whole(&plain).filter(|_| !plain.contains(['e', 'E'])) {
+            // Only thousands separators that the user has announced may have been removed.
+            let is_plain = text.trim() == text && plain == magnitude.to_string();
+            match u64::try_from(magnitude) {
+                Ok(key) if !is_negative && (is_u64 || is_plain) => return Ok(key),
+                _ if is_u64 || is_negative && !plain.contains('.') => {}
+                Ok(key) if !is_negative => return Err(self.ambiguous(text, key)),
+                _ if is_plain => return Ok(hash(&plain)),
+                _ => return Err(self.refuse(text, "is another spelling of an integer")),
+            }
+        }
+        if is_u64 { Err(self.refuse(text, "is not a u64")) } else { Ok(hash(text)) }
+    }
+
+    /// What a spreadsheet has added or formatted must not be hashed into the key of another actor.
+    fn unformatted<'a>(&self, text: &'a str, punctuation: Punctuation) -> Result<Cow<'a, str>, KeyError> {
         // An address such as 192.168.100.200 only looks like a number with separators.
-        let is_address = || text.parse::<std::net::Ipv4Addr>().is_ok();
-        if self.form == KeyForm::Text || is_own || literal(text).is_some() || is_address() {
-            return parse(text);
+        if text.parse::<std::net::Ipv4Addr>().is_ok() {
+            return Ok(Cow::Borrowed(text));
         }
-        let ambiguous = |what| Error::new(ErrorKind::Key, format_args!("the key {} looks like {what}", cell.shown()));
         if ["total", "totals", "subtotal", "grand total"].iter().any(|word| word.eq_ignore_ascii_case(text)) {
-            return Err(ambiguous("the label of a totals row"));
+            return Err(self.refuse(text, "looks like the label of a totals row"));
         }
-        let plain =
-            number::plain(text, punctuation.for_integers()).map_err(|_| ambiguous("a number with separators"))?;
-        match number::whole(&plain) {
-            // `12E3` may be a part number, but `1.23457E+11` has lost digits.
-            Some(_) if plain.contains(['e', 'E']) && plain.contains(['.', '+']) => Err(ambiguous("a rounded number")),
-            Some((false, magnitude)) if !plain.contains(['e', 'E']) => parse(&magnitude.to_string()),
-            _ => parse(text),
+        match number::plain(text, punctuation.for_integers()) {
+            Ok(plain) if is_rounded(&plain) => Err(self.refuse(text, "looks like a rounded number")),
+            Ok(plain) => Ok(plain),
+            Err(_) => Err(self.refuse(text, "looks like a number with separators")),
         }
+    }
+
+    #[inline]
+    fn check(&self, key: u64, typed: &Cell<'_>) -> Result<u64, KeyError> {
+        match &self.dense {
+            Some((set, count)) if key >= *count => {
+                let typed = match typed {
+                    Cell::Text(text) if decimal(text) == Some(key) => key.to_string(),
+                    other => other.shown(),
+                };
+                Err(KeyError(format!("set `{set}` has keys 0 to {}, not {typed}", count.saturating_sub(1))))
+            }
+            _ => Ok(key),
+        }
+    }
+
+    #[cold]
+    fn refuse(&self, text: &str, cause: impl Display) -> KeyError {
+        KeyError(format!("the key `{}` {cause} (if keys are text, pass {}text)", excerpt(text), self.option))
+    }
+
+    #[cold]
+    fn ambiguous(&self, text: &str, number: u64) -> KeyError {
+        let (text, option) = (excerpt(text), self.option);
+        KeyError(format!("the key `{text}` may be the number {number} or text (pass {option}u64 or {option}text)"))
     }
 }
 
-fn literal(text: &str) -> Option<u64> {
-    match text.strip_prefix("0x") {
-        Some(hex) => u64::from_str_radix(&hex.replace('_', ""), 16).ok(),
-        None => text.parse().ok(),
-    }
+fn hash(text: &str) -> u64 {
+    fnv1a64(text.as_bytes())
+}
+
+/// Digits without a sign or leading zeros.
+#[inline]
+fn decimal(text: &str) -> Option<u64> {
+    if matches!(text.as_bytes(), [b'1'..=b'9', ..] | [b'0']) { text.parse().ok() } else { None }
+}
+
+/// Such as `1.23457E+11`, which has lost digits.
+fn is_rounded(plain: &str) -> bool {
+    number::whole(plain).is_some() && plain.contains(['e', 'E']) && plain.contains(['.', '+'])
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use ringfleet_proto::control::{FieldReport, MessageReport, Scalar, Shape, TypeReport, TypedField};
 
 use crate::error::MessageError;
-use crate::number;
+use crate::time;
 
 /// Strings and vectors begin with their length, a little-endian `u16`.
 pub(crate) const LENGTH_BYTES: usize = 2;
@@ -104,7 +104,7 @@ impl Layout {
 impl Field {
     pub fn new(name: &str, offset: usize, kind: Kind) -> Self {
         let end = offset.saturating_add(kind.bytes());
-        Self { name: name.to_owned(), kind, offset, end, time_unit: number::time_unit(name) }
+        Self { name: name.to_owned(), kind, offset, end, time_unit: time::unit(name) }
     }
 
     fn of(field: &TypedField) -> Self {

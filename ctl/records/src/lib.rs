@@ -8,6 +8,8 @@
 //! | [`Keys`] | Text to actor keys |
 //! | [`read`] | Rows of CSV, JSON Lines and Parquet files, by column name |
 //! | [`Encoder`] | Those rows to keys and payloads |
+//! | [`Loader`] | Both, over several files and folders |
+//! | [`batch`] | A JSON array of messages to keys and payloads |
 //! | [`write`](mod@write) | Keys and states to files |
 //! | `arrow` | The same for Arrow record batches (feature `arrow`) |
 //!
@@ -15,6 +17,7 @@
 
 #[cfg(feature = "arrow")]
 pub mod arrow;
+pub mod batch;
 mod cell;
 mod decode;
 mod encode;
@@ -24,6 +27,7 @@ pub mod json;
 mod key_syntax;
 mod keys;
 mod layout;
+mod load;
 mod names;
 mod number;
 pub mod read;
@@ -31,11 +35,13 @@ mod rows;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod time;
 pub mod write;
 
 pub use error::{Error, ErrorKind, MessageError};
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;
+pub use load::Loader;
 pub use rows::{Encoder, Rows};
 
 /// A file format.
@@ -50,15 +56,29 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that a file name suggests. A final `.gz` is ignored.
+    /// The format that a file name suggests. A final `.gz` or `.zst` is ignored.
     #[must_use]
     pub fn of_path(path: &std::path::Path) -> Option<Self> {
-        let name = path.file_name()?.to_string_lossy().to_lowercase();
-        match name.strip_suffix(".gz").unwrap_or(&name).rsplit_once('.')?.1 {
+        Self::of_extension(&extensions(path).0?)
+    }
+
+    fn of_extension(extension: &str) -> Option<Self> {
+        match extension {
             "csv" | "tsv" | "tab" => Some(Self::Csv),
             "jsonl" | "ndjson" | "json" => Some(Self::JsonLines),
             "parquet" | "pq" => Some(Self::Parquet),
             _ => None,
         }
     }
+}
+
+/// The extension of a file's content in lower case, and the compression that a further one names.
+fn extensions(path: &std::path::Path) -> (Option<String>, write::Compression) {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let (name, compression) = match name.rsplit_once('.') {
+        Some((name, "gz" | "gzip")) => (name, write::Compression::Gzip),
+        Some((name, "zst" | "zstd")) => (name, write::Compression::Zstd),
+        _ => (name.as_str(), write::Compression::None),
+    };
+    (std::path::Path::new(name).extension().map(|extension| extension.to_string_lossy().into_owned()), compression)
 }

@@ -1,21 +1,67 @@
 //! Matching the columns of a file to the names that are wanted.
 
 use crate::error::{Error, ErrorKind, excerpt};
-use crate::read::Column;
+use crate::read::{Column, Need};
 
 /// Column names that an error lists.
 const LISTED_MAX: usize = 24;
 
+/// Shorter names, such as `x` and `y`, differ by one letter on purpose.
+const MISSPELT_LETTERS_MIN: usize = 4;
+
+fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
+}
+
 /// Whether two names are equal but for case, spaces and punctuation.
 pub(crate) fn alike(a: &str, b: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = char> {
-        name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
-    }
     letters(a).eq(letters(b))
+}
+
+/// Whether `name` is `wanted` with one letter added, dropped, replaced, or swapped with the next.
+fn is_misspelling(name: &str, wanted: &str) -> bool {
+    let (name, wanted): (Vec<char>, Vec<char>) = (letters(name).collect(), letters(wanted).collect());
+    let start = name.iter().zip(&wanted).take_while(|(a, b)| a == b).count();
+    let (a, b) = (&name[start..], &wanted[start..]);
+    let end = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
+    let (a, b) = (&a[..a.len() - end], &b[..b.len() - end]);
+    let is_one_edit = a.len().max(b.len()) == 1 || a.len() == 2 && a.iter().eq(b.iter().rev());
+    // `line1` is no misspelling of `line2`.
+    is_one_edit && wanted.len() >= MISSPELT_LETTERS_MIN && !a.iter().chain(b).all(char::is_ascii_digit)
+}
+
+/// Refuses to replace `column` by its default if a name that nothing else uses is nearly its own.
+pub(crate) fn check_spelling(names: &[impl AsRef<str>], column: &Column, wanted: &[Column]) -> Result<(), Error> {
+    let is_used = |name: &str| wanted.iter().any(|it| alike(name, &it.name));
+    match names.iter().map(AsRef::as_ref).find(|name| is_misspelling(name, &column.name) && !is_used(name)) {
+        Some(near) => {
+            let text = format!("no column `{}`, but there is `{}`", column.name, excerpt(near));
+            Err(Error::new(ErrorKind::Misspelt, text))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The warning for a column that is replaced by its default throughout.
+pub(crate) fn defaulted(column: &Column, names: &[impl AsRef<str>]) -> String {
+    format!("no column `{}`, so every row gets its default; the columns are {}", column.name, list(names))
+}
+
+/// That warning for each column that [`bind`] has not found.
+pub(crate) fn absent<T>(
+    names: &[impl AsRef<str>],
+    wanted: &[Column],
+    positions: &[Option<T>],
+) -> impl Iterator<Item = String> {
+    let absent = wanted.iter().zip(positions).filter(|(column, at)| column.need == Need::Defaulted && at.is_none());
+    absent.map(move |(column, _)| defaulted(column, names))
 }
 
 /// The positions of the names that match `column`: the exact ones if there are any.
 pub(crate) fn matches(names: &[impl AsRef<str>], column: &Column, wanted: &[Column]) -> Vec<usize> {
+    if !column.is_read() {
+        return Vec::new();
+    }
     let positions = |test: &dyn Fn(&str) -> bool| -> Vec<usize> {
         names.iter().enumerate().filter(|(_, name)| test(name.as_ref())).map(|(at, _)| at).collect()
     };
@@ -37,12 +83,15 @@ pub(crate) fn bind(names: &[impl AsRef<str>], wanted: &[Column]) -> Result<Vec<O
             let text = format!("columns {} and {} both match `{}`", first + 1, second + 1, column.name);
             return Err(Error::new(ErrorKind::Format, text));
         }
-        if found.is_empty() && !column.optional && !missing.contains(&column.name) {
+        if found.is_empty() && matches!(column.need, Need::Required | Need::Named) && !missing.contains(&column.name) {
             missing.push(column.name.clone());
         }
         positions.push(found.first().copied());
     }
     if missing.is_empty() {
+        for (column, _) in wanted.iter().zip(&positions).filter(|(it, at)| it.need == Need::Defaulted && at.is_none()) {
+            check_spelling(names, column, wanted)?;
+        }
         return Ok(positions);
     }
     let text = format!("no column {}; the columns are {}", list(&missing), list(names));
@@ -52,4 +101,16 @@ pub(crate) fn bind(names: &[impl AsRef<str>], wanted: &[Column]) -> Result<Vec<O
 pub(crate) fn list(names: &[impl AsRef<str>]) -> String {
     let listed: Vec<_> = names.iter().take(LISTED_MAX).map(|name| format!("`{}`", excerpt(name.as_ref()))).collect();
     listed.join(", ") + if names.len() > LISTED_MAX { ", ..." } else { "" }
+}
+
+/// The positions of the top-level columns that are wanted, or whose members may be.
+#[cfg(feature = "arrow")]
+pub(crate) fn roots(names: &[impl AsRef<str>], wanted: &[Column]) -> Result<Vec<usize>, Error> {
+    let leads_to = |name: &str, column: &Column| {
+        let breaks = column.name.match_indices(|c: char| !c.is_alphanumeric()).map(|(at, _)| at);
+        breaks.chain([column.name.len()]).any(|end| alike(name, &column.name[..end]))
+    };
+    let is_lacking = |column: &&Column| !names.iter().any(|name| leads_to(name.as_ref(), column));
+    bind(names, &wanted.iter().filter(is_lacking).cloned().collect::<Vec<_>>())?;
+    Ok((0..names.len()).filter(|at| wanted.iter().any(|column| leads_to(names[*at].as_ref(), column))).collect())
 }

@@ -103,32 +103,3 @@ pub(crate) fn whole(text: &str) -> Option<(bool, u128)> {
 pub(crate) fn whole_float(value: f64) -> Option<i128> {
     (value.fract() == 0.0 && value.abs() < (1_u64 << 53) as f64).then_some(value as i128)
 }
-
-/// Nanoseconds in the unit that ends a field's name, such as `time_ms`.
-pub(crate) fn time_unit(field: &str) -> Option<i128> {
-    match field.rsplit_once('_')?.1 {
-        "ns" | "nanos" => Some(1),
-        "us" | "micros" => Some(1_000),
-        "ms" | "millis" => Some(1_000_000),
-        "s" | "secs" | "seconds" => Some(1_000_000_000),
-        _ => None,
-    }
-}
-
-/// Nanoseconds since 1970 of an ISO 8601 date or timestamp. Without an offset it is in UTC.
-pub(crate) fn timestamp(text: &str) -> Option<i128> {
-    let text = text.trim();
-    if text.len() == "2000-01-01".len() {
-        return timestamp(&format!("{text}T00:00:00"));
-    }
-    let (local, offset_minutes) = match text.split_at_checked(text.len().checked_sub("+01:00".len())?)? {
-        (local, zone) if zone.starts_with(['+', '-']) => {
-            let (hours, minutes) = zone[1..].split_once(':')?;
-            let minutes = i128::from(hours.parse::<u8>().ok()?) * 60 + i128::from(minutes.parse::<u8>().ok()?);
-            (local, if zone.starts_with('-') { -minutes } else { minutes })
-        }
-        _ => (text, 0),
-    };
-    let since = humantime::parse_rfc3339_weak(local).ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-    Some(since.as_nanos() as i128 - offset_minutes * 60_000_000_000)
-}

@@ -8,7 +8,7 @@ use crate::keys::Keys;
 use crate::layout::{Kind, Layout};
 use crate::names;
 use crate::number::Punctuation;
-use crate::read::{Column, Reader};
+use crate::read::{Column, Need, Reader};
 
 /// A batch of encoded rows.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +65,11 @@ impl Rows {
 pub(crate) trait Row {
     fn cell(&self, column: usize) -> Result<Cell<'_>, Error>;
 
+    /// The cell of the key, for which it matters whether digits are a number or text.
+    fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        self.cell(column)
+    }
+
     fn punctuation(&self) -> Punctuation {
         Punctuation::Plain
     }
@@ -79,6 +84,8 @@ pub struct Encoder {
     columns: Vec<Column>,
     /// For each field, its bytes where a row has no value.
     defaults: Vec<Option<Vec<u8>>>,
+    /// For each field, whether the user has named its column.
+    renamed: Vec<bool>,
 }
 
 impl Encoder {
@@ -91,25 +98,38 @@ impl Encoder {
             keys: keys.clone(),
             columns: names.map(Column::required).collect(),
             defaults: vec![None; layout.fields.len()],
+            renamed: vec![false; layout.fields.len()],
         })
     }
 
-    /// Takes `field` from a column with another name.
+    /// Takes `field` from a column with another name, which must exist. With an empty name, a field that has a default reads no column.
     pub fn rename(&mut self, field: &str, column: &str) -> Result<(), Error> {
         let at = self.position(field)?;
         self.columns[at + 1].name = column.to_owned();
+        self.renamed[at] = true;
+        self.update_need(at);
         Ok(())
     }
 
-    /// Uses `value` for `field` if its column does not exist, and in rows where it is null, empty or a marker such as `NA`.
+    /// Uses `value` for `field` in rows where it is null, empty or a marker such as `NA`, and with a warning if its column does not exist.
     pub fn set_default(&mut self, field: &str, value: &str) -> Result<(), Error> {
         let at = self.position(field)?;
         let field = &self.layout.fields[at];
         let mut bytes = vec![0; field.kind.bytes()];
         field.put(&Cell::Text(Cow::Borrowed(value)), Punctuation::Plain, &mut bytes)?;
         self.defaults[at] = Some(bytes);
-        self.columns[at + 1].optional = true;
+        self.update_need(at);
         Ok(())
+    }
+
+    fn update_need(&mut self, field: usize) {
+        let column = &mut self.columns[field + 1];
+        column.need = match (self.defaults[field].is_some(), self.renamed[field]) {
+            (false, _) => Need::Required,
+            (true, false) => Need::Defaulted,
+            (true, true) if column.name.is_empty() => Need::Unread,
+            (true, true) => Need::Named,
+        };
     }
 
     fn position(&self, field: &str) -> Result<usize, Error> {
@@ -133,7 +153,7 @@ impl Encoder {
     /// An error comes with the number of its column.
     pub(crate) fn encode_row(&self, row: &(impl Row + ?Sized), rows: &mut Rows) -> Result<(), (usize, Error)> {
         let punctuation = row.punctuation();
-        let key = row.cell(0).and_then(|cell| self.keys.of_cell(&cell, punctuation)).map_err(|error| (0, error))?;
+        let key = row.key_cell(0).and_then(|cell| self.keys.of_cell(&cell, punctuation)).map_err(|error| (0, error))?;
         let start = rows.payloads.len();
         rows.payloads.resize(start + self.layout.bytes(), 0);
         for (at, (field, default)) in self.layout.fields.iter().zip(&self.defaults).enumerate() {

@@ -3,11 +3,12 @@
 //! The first column is the key, and each field follows in its own. [`read`](crate::read) gives back the same bytes.
 
 use std::io::{self, Write};
+use std::path::Path;
 
 use flate2::write::GzEncoder;
 
 use crate::decode::View;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, excerpt};
 use crate::layout::{Kind, Layout};
 use crate::{Format, formulas};
 
@@ -19,13 +20,46 @@ const BUFFER_BYTES: usize = 64 << 10;
 pub struct Options {
     /// Do not put an apostrophe before CSV text that a spreadsheet would evaluate.
     pub verbatim: bool,
-    /// Compress the output.
-    pub gzip: bool,
+    /// Separate the values of CSV with tabs instead of commas.
+    pub tabs: bool,
+    /// How to compress the output.
+    pub compression: Compression,
+}
+
+/// The compression of a whole file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compression {
+    /// None.
+    #[default]
+    None,
+    /// Gzip.
+    Gzip,
+    /// Zstandard.
+    Zstd,
+}
+
+/// How to write a file so that it is what its name says. `format` overrides the name, but not the compression that it names.
+pub fn plan(path: &Path, format: Option<Format>) -> Result<(Format, Options), Error> {
+    const OTHER_COMPRESSIONS: [&str; 8] = ["7z", "br", "bz2", "lz4", "snappy", "tgz", "xz", "zip"];
+    let (extension, compression) = crate::extensions(path);
+    let extension = extension.unwrap_or_default();
+    let refuse =
+        |advice| Error::new(ErrorKind::Format, format_args!("cannot write .{}; {advice}", excerpt(&extension)));
+    if OTHER_COMPRESSIONS.contains(&extension.as_str()) {
+        return Err(refuse("to compress, end the name in .gz or .zst"));
+    }
+    // A date, or the random ending of a temporary file, names no format.
+    let names_format = extension.len() <= 8 && extension.starts_with(char::is_alphabetic) && extension != "txt";
+    let format = format.or_else(|| Format::of_extension(&extension)).or((!names_format).then_some(Format::Csv));
+    let format = format.ok_or_else(|| refuse("end the name in .csv, .tsv, .jsonl or .parquet, or pass --format"))?;
+    Ok((format, Options { verbatim: false, tabs: matches!(extension.as_str(), "tsv" | "tab"), compression }))
 }
 
 enum Output {
     Plain(Box<dyn Write + Send>),
     Gzip(Box<GzEncoder<Box<dyn Write + Send>>>),
+    Zstd(Box<zstd::Encoder<'static, Box<dyn Write + Send>>>),
 }
 
 impl Output {
@@ -33,6 +67,7 @@ impl Output {
         match self {
             Self::Plain(mut output) => output.flush(),
             Self::Gzip(output) => output.finish()?.flush(),
+            Self::Zstd(output) => output.finish()?.flush(),
         }
     }
 }
@@ -42,6 +77,7 @@ impl Write for Output {
         match self {
             Self::Plain(output) => output.write(bytes),
             Self::Gzip(output) => output.write(bytes),
+            Self::Zstd(output) => output.write(bytes),
         }
     }
 
@@ -49,6 +85,7 @@ impl Write for Output {
         match self {
             Self::Plain(output) => output.flush(),
             Self::Gzip(output) => output.flush(),
+            Self::Zstd(output) => output.flush(),
         }
     }
 }
@@ -70,11 +107,15 @@ impl Writer {
         output: Box<dyn Write + Send>,
         options: Options,
     ) -> Result<Self, Error> {
-        let Options { verbatim, gzip } = options;
-        let output = if gzip {
-            Output::Gzip(Box::new(GzEncoder::new(output, flate2::Compression::fast())))
-        } else {
-            Output::Plain(output)
+        let Options { verbatim, tabs, compression } = options;
+        let output = match compression {
+            Compression::None => Output::Plain(output),
+            Compression::Gzip => Output::Gzip(Box::new(GzEncoder::new(output, flate2::Compression::fast()))),
+            Compression::Zstd => {
+                let mut encoder = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+                encoder.include_checksum(true)?;
+                Output::Zstd(Box::new(encoder))
+            }
         };
         if format == Format::Parquet {
             #[cfg(feature = "parquet")]
@@ -88,6 +129,7 @@ impl Writer {
             key_column: layout.key_column(),
             output,
             is_csv,
+            delimiter: if is_csv && tabs { b'\t' } else { b',' },
             verbatim,
             buffer: Vec::new(),
         };
@@ -130,6 +172,7 @@ struct Text {
     key_column: String,
     output: Output,
     is_csv: bool,
+    delimiter: u8,
     verbatim: bool,
     buffer: Vec<u8>,
 }
@@ -138,7 +181,7 @@ impl Text {
     fn header(&mut self) {
         self.buffer.extend_from_slice(self.key_column.as_bytes());
         for field in &self.layout.fields {
-            self.buffer.push(b',');
+            self.buffer.push(self.delimiter);
             csv_text(&field.name, self.verbatim, &mut self.buffer);
         }
         self.buffer.push(b'\n');
@@ -154,7 +197,7 @@ impl Text {
         serde_json::to_writer(&mut *out, &key).map_err(unwritable)?;
         for field in &self.layout.fields {
             let value = field.kind.view(&bytes[field.range()]);
-            out.push(b',');
+            out.push(self.delimiter);
             if !self.is_csv {
                 serde_json::to_writer(&mut *out, &field.name).map_err(unwritable)?;
                 out.push(b':');

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringfleet_client::{Export, StreamError};
-use ringfleet_records::write::{Options, Writer};
+use ringfleet_records::write::{self, Options, Writer};
 use ringfleet_records::{Format, Layout};
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -24,9 +24,9 @@ use crate::settings::asked_to_stop;
 pub struct ExportArgs {
     /// Name of the set.
     set: String,
-    /// Where to write; gzipped if the name ends in .gz. It is replaced only when the export is complete [default: stdout].
+    /// Where to write; compressed if the name ends in .gz or .zst. It is replaced only when the export is complete [default: stdout].
     file: Option<PathBuf>,
-    /// File format [default: by the file's extension, else csv].
+    /// File format [default: by the file's extension; without one, csv].
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
     /// Do not put an apostrophe before CSV text that a spreadsheet would evaluate, such as =1+1.
@@ -49,20 +49,22 @@ pub async fn run(app: &App, args: &ExportArgs) -> CtlResult {
 
 async fn export(app: &App, args: &ExportArgs) -> CtlResult {
     let path = args.file.as_deref().filter(|path| path.as_os_str() != "-");
-    let unnamed =
-        if path.is_none() && app.global.output == out::Format::Json { Format::JsonLines } else { Format::Csv };
-    let format = args.format.map(Format::from).or_else(|| path.and_then(Format::of_path)).unwrap_or(unnamed);
+    let format = args.format.map(Format::from);
+    let (format, options) = match path {
+        Some(path) => write::plan(path, format).map_err(|error| CtlError::new(Exit::Usage, error.to_string()))?,
+        None if app.global.output == out::Format::Json => (format.unwrap_or(Format::JsonLines), Options::default()),
+        None => (format.unwrap_or(Format::Csv), Options::default()),
+    };
     if path.is_none() && format == Format::Parquet && io::stdout().is_terminal() {
         return Err(CtlError::new(Exit::Usage, "Parquet is binary; name a file or redirect stdout"));
     }
     let cluster = app.cluster()?;
     let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
     let session = open_session(&cluster).await?;
-    let stream = session.export(set, app.global.deadline);
+    let stream = session.export(set.set_id(), app.global.deadline);
     let stream = stream.map_err(|error| CtlError::new(Exit::Refused, chain(&error)))?;
-    let gzip = path.and_then(Path::extension).is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
     let start = |output: Box<dyn Write + Send>| {
-        Writer::new(format, &Layout::of_state(&ty), output, Options { verbatim: args.verbatim, gzip })
+        Writer::new(format, &Layout::of_state(&ty), output, Options { verbatim: args.verbatim, ..options })
             .map_err(unwritable)
     };
     let mut exported = Exported { set: args.set.clone(), ..Exported::default() };

@@ -63,6 +63,10 @@ pub async fn prepare(app: &App, cluster: &Cluster, args: &TellArgs, fields: &str
     let ty = types::find(app, cluster, &set.actor_type, set.code_hash).await?;
     let form = if args.key_u64 { KeyForm::U64 } else { args.key_form };
     let key = types::key(form, &set.actor_type, &args.key)?;
+    form.keys(&set.actor_type)
+        .within(&set)
+        .parse(&args.key)
+        .map_err(|error| CtlError::refused("finding the actor", error))?;
     let handled = types::handled(&ty, &args.message)?;
     let payload = Layout::of_message(&ty, handled)
         .encode_text(fields)

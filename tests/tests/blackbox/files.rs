@@ -34,6 +34,19 @@ fn a_load_that_stops_says_where_to_continue_and_no_row_counts_twice() {
         ensure!(count(0).await? == Count { total: 25_005_000, adds: 5000 });
         ensure!(count(1).await? == Count { total: 25_000_000, adds: 5000 });
 
+        cluster.apply_set("dense", "counter", Keys::Dense { count: 10 }, 1, &[]).await?;
+        std::fs::write(cluster.local.folder().join("more.csv"), "user,amount\n1,1\n5000,1\n")?;
+        for (args, expected_code, expected) in [
+            ("load dense Add adds.csv more.csv --key user --skip 9999 --dry-run", 2, "more.csv: line 3, column `user`"),
+            ("load dense Add more.csv --key user", 1, "set `dense` has keys 0 to 9, not 5000; already loaded: 1 row"),
+            ("ask dense alice Read", 3, "set `dense` has keys 0 to 9, not `alice`"),
+            ("ask counter 1.0 Read", 2, "pass --key-form u64 or --key-form text"),
+            ("ask counter 1.0 Read --key-form u64", 0, "25000000"),
+        ] {
+            let (code, said) = ctl(&cluster, args).await?;
+            ensure!(code == expected_code && said.contains(expected), "{args}: {said}");
+        }
+
         // A row from a pipe is sent while the pipe is still open.
         let mut load = tokio::process::Command::from(command(&cluster, "load counter Add -")?);
         let mut load = load.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true).spawn()?;
@@ -68,14 +81,16 @@ fn an_export_in_each_format_loads_back_unchanged() {
         cluster.apply_set("first", "test.customer", Keys::Hashed, 8, &[]).await?;
         succeeds("load first Record customers.csv").await?;
         ensure!(succeeds("export first").await? == lines);
-        for (set, file) in [("a", "all.csv.gz"), ("b", "all.jsonl"), ("c", "all.parquet")] {
+        for (set, file) in [("a", "all.csv.gz"), ("b", "all.jsonl"), ("c", "all.parquet"), ("d", "all.tsv.zst")] {
             cluster.apply_set(set, "test.customer", Keys::Hashed, 2, &[]).await?;
             succeeds(&format!("export first {file}")).await?;
             succeeds(&format!("load {set} Record {file}")).await?;
             ensure!(succeeds(&format!("export {set}")).await? == lines, "{file}");
         }
 
-        let (code, said) = ctl(&cluster, "load a Record all.jsonl --column balance=debt --default balance=-1").await?;
+        let (code, said) = ctl(&cluster, "export first all.xlsx").await?;
+        ensure!(code == 2 && said.contains("cannot write .xlsx"), "{said}");
+        let (code, said) = ctl(&cluster, "load a Record all.jsonl --column balance= --default balance=-1").await?;
         ensure!(code == 1 && said.contains("sent all 901 rows, but 901 became dead letters"), "{said}");
         cluster.stop().await
     });

@@ -7,6 +7,7 @@ from os import PathLike
 from typing import final
 
 from . import _native
+from ._convert import arrow_stream, column_names
 from ._types import (
     ArrowStream,
     Fields,
@@ -18,9 +19,9 @@ from ._types import (
     State,
     Table,
     WhenSlow,
-    arrow_stream,
     take_event,
 )
+from ._unclosed import flush_when_dropped
 
 
 def connect(
@@ -39,6 +40,7 @@ class Connection:
 
     def __init__(self, native: _native.Connection) -> None:
         self._native = native
+        self._mark_closed = flush_when_dropped(self, native)
 
     def tell(
         self, set: str, key: Key, message: str, fields: Fields | None = None, *, key_form: KeyForm = "auto"
@@ -80,7 +82,9 @@ class Connection:
         self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
     ) -> int:
         """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
-        return self._native.tell_table(set, message, arrow_stream(table), key, key_form).wait()
+        names = column_names(table)
+        used = None if names is None else self._native.used_columns(set, message, names, key).wait()
+        return self._native.tell_table(set, message, arrow_stream(table, used), key, key_form).wait()
 
     def export(self, set: str) -> Table:
         """Flushes, then returns the state of every active actor."""
@@ -96,6 +100,7 @@ class Connection:
 
     def close(self) -> None:
         """Flushes and disconnects."""
+        self._mark_closed()
         self._native.close(True).wait()
 
     def __enter__(self) -> Connection:
@@ -103,6 +108,7 @@ class Connection:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         # After an ordinary exception, what was told before it is still delivered. Ctrl-C does not wait for that.
+        self._mark_closed()
         self._native.close(kind is None or issubclass(kind, Exception)).wait()
 
 

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
+from uuid import UUID
 
 from . import _native
-from ._errors import InvalidError
 
 if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
 
-Key: TypeAlias = int | str
+Key: TypeAlias = int | str | UUID | Decimal
 KeyForm: TypeAlias = Literal["auto", "u64", "text"]
 Fields: TypeAlias = Mapping[str, object]
 WhenSlow: TypeAlias = Literal["backpressure", "skip"]
@@ -103,12 +104,6 @@ class Table:
         import polars
 
         return polars.DataFrame(self)
-
-
-def arrow_stream(table: ArrowStream) -> object:
-    if not hasattr(table, "__arrow_c_stream__"):
-        raise InvalidError(f"expected a PyArrow table, or a pandas or Polars DataFrame, not {type(table).__name__}")
-    return table.__arrow_c_stream__()
 
 
 def take_event(subscription: _native.Subscription) -> Published | Gap | None:

@@ -11,6 +11,7 @@ from os import PathLike
 from typing import TypeVar, final
 
 from . import _native
+from ._convert import arrow_stream, column_names
 from ._types import (
     ArrowStream,
     Fields,
@@ -22,9 +23,9 @@ from ._types import (
     State,
     Table,
     WhenSlow,
-    arrow_stream,
     take_event,
 )
+from ._unclosed import flush_when_dropped
 
 __all__ = ["Connection", "Subscription", "connect"]
 
@@ -52,6 +53,7 @@ class Connection:
 
     def __init__(self, native: _native.Connection) -> None:
         self._native = native
+        self._mark_closed = flush_when_dropped(self, native)
 
     async def tell(
         self, set: str, key: Key, message: str, fields: Fields | None = None, *, key_form: KeyForm = "auto"
@@ -94,7 +96,9 @@ class Connection:
         self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
     ) -> int:
         """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
-        return await _run(self._native.tell_table(set, message, arrow_stream(table), key, key_form))
+        names = column_names(table)
+        used = None if names is None else await _run(self._native.used_columns(set, message, names, key))
+        return await _run(self._native.tell_table(set, message, arrow_stream(table, used), key, key_form))
 
     async def export(self, set: str) -> Table:
         """Flushes, then returns the state of every active actor."""
@@ -111,6 +115,7 @@ class Connection:
 
     async def close(self) -> None:
         """Flushes and disconnects."""
+        self._mark_closed()
         await _run(self._native.close(True))
 
     async def __aenter__(self) -> Connection:
@@ -118,6 +123,7 @@ class Connection:
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         # After an ordinary exception, what was told before it is still delivered. Cancellation does not wait for that.
+        self._mark_closed()
         await _run(self._native.close(kind is None or issubclass(kind, Exception)))
 
 

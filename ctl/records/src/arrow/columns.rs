@@ -4,16 +4,24 @@ use std::borrow::Cow;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types as t;
-use arrow_array::{Array, ArrayRef, LargeStringArray, RecordBatch, StringArray, StringViewArray};
-use arrow_buffer::{ArrowNativeType, BooleanBuffer, NullBuffer, ScalarBuffer};
-use arrow_schema::{DataType, Fields, Schema, TimeUnit};
+use arrow_array::{
+    Array, ArrayRef, BinaryArray, BinaryViewArray, FixedSizeBinaryArray, LargeBinaryArray, LargeStringArray,
+    RecordBatch, StringArray, StringViewArray,
+};
+use arrow_buffer::{ArrowNativeType, BooleanBuffer, NullBuffer, ScalarBuffer, i256};
+use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
 use serde_json::Value;
 
+use super::periods;
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::names;
 use crate::read::Column;
 use crate::rows::Row;
+
+/// The names of extension types.
+pub(crate) const UUID: &str = "arrow.uuid";
+const PERIOD: &str = "pandas.period";
 
 /// Where the wanted columns are in a schema.
 #[derive(Debug)]
@@ -38,6 +46,13 @@ impl Binding {
         self.paths.iter().flatten().map(|(_, path)| path[0]).collect()
     }
 
+    /// A warning for each column that its default replaces.
+    #[cfg(feature = "parquet")]
+    pub fn warnings(&self, wanted: &[Column]) -> Vec<String> {
+        let names: Vec<&String> = self.fields.iter().map(|field| field.name()).collect();
+        names::absent(&names, wanted, &self.paths).collect()
+    }
+
     /// A cursor before the first row of the batch.
     pub fn cursor(&self, batch: &RecordBatch) -> Result<Cursor, Error> {
         let changed = || Error::new(ErrorKind::Format, "a record batch has other columns than the schema");
@@ -45,12 +60,15 @@ impl Binding {
             return Err(changed());
         }
         let open = |(name, path): &(String, Vec<usize>)| {
-            let (mut array, mut outer_nulls) = (batch.column(path[0]), None);
+            let (mut array, mut field, mut outer_nulls) = (batch.column(path[0]), &self.fields[path[0]], None);
             for at in &path[1..] {
                 outer_nulls = NullBuffer::union(outer_nulls.as_ref(), array.nulls());
                 array = array.as_struct_opt().and_then(|array| array.columns().get(*at)).ok_or_else(changed)?;
+                if let DataType::Struct(members) = field.data_type() {
+                    field = &members[*at];
+                }
             }
-            let mut cells = Cells::of(array).map_err(|error| error.at(format_args!("column `{name}`")))?;
+            let mut cells = Cells::of(array, field).map_err(|error| error.at(format_args!("column `{name}`")))?;
             cells.nulls = NullBuffer::union(outer_nulls.as_ref(), cells.nulls.as_ref());
             Ok(cells)
         };
@@ -84,6 +102,20 @@ impl Cursor {
         self.passed += usize::from(has_more);
         has_more
     }
+
+    /// Corrects times in nanoseconds that have wrapped around, from the same rows with those times in a larger unit.
+    #[cfg(feature = "parquet")]
+    pub fn unwrap_times(&mut self, coarse: &Self) {
+        for (cells, coarse) in self.columns.iter_mut().flatten().zip(coarse.columns.iter().flatten()) {
+            if let (Values::Time(wrapped, 1), Values::Time(rough, unit @ 2..)) = (&cells.values, &coarse.values) {
+                let exact = wrapped.iter().zip(rough.iter()).map(|(wrapped, rough)| {
+                    let rough = i128::from(*rough) * unit;
+                    rough + i128::from(wrapped.wrapping_sub(rough as i64))
+                });
+                cells.values = Values::Nanos(exact.collect());
+            }
+        }
+    }
 }
 
 impl Row for Cursor {
@@ -107,11 +139,18 @@ enum Values {
     Float(ScalarBuffer<f64>),
     /// With the scale.
     Decimal(ScalarBuffer<i128>, i8),
+    WideDecimal(ScalarBuffer<i256>, i8),
+    Nanos(Vec<i128>),
     /// With the nanoseconds per unit.
     Time(ScalarBuffer<i64>, i128),
     Utf8(StringArray),
     LargeUtf8(LargeStringArray),
     Utf8View(StringViewArray),
+    Binary(BinaryArray),
+    LargeBinary(LargeBinaryArray),
+    BinaryView(BinaryViewArray),
+    FixedBinary(FixedSizeBinaryArray),
+    Uuid(FixedSizeBinaryArray),
     Dictionary(Vec<usize>, Box<Cells>),
     /// With the offset of each list, and the end of the last.
     List(Vec<usize>, Box<Cells>),
@@ -122,10 +161,50 @@ fn widen<T: t::ArrowPrimitiveType, Wide: ArrowNativeType + From<T::Native>>(arra
     array.as_primitive::<T>().values().iter().map(|value| Wide::from(*value)).collect()
 }
 
+fn nanos_per(unit: TimeUnit) -> i128 {
+    match unit {
+        TimeUnit::Second => 1_000_000_000,
+        TimeUnit::Millisecond => 1_000_000,
+        TimeUnit::Microsecond => 1_000,
+        TimeUnit::Nanosecond => 1,
+    }
+}
+
+/// `19.99` for the digits 1999 with a scale of 2.
+fn decimal(digits: impl ToString, scale: i8) -> Cell<'static> {
+    let (text, places) = (digits.to_string(), usize::from(scale.unsigned_abs()));
+    let (sign, digits) = text.split_at(usize::from(text.starts_with('-')));
+    Cell::Decimal(Cow::Owned(if scale > 0 {
+        let digits = format!("{digits:0>width$}", width = places + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - places);
+        format!("{sign}{whole}.{fraction}")
+    } else {
+        format!("{text}{}", "0".repeat(if digits == "0" { 0 } else { places }))
+    }))
+}
+
+/// Many writers store text without saying so. A NUL reveals packed numbers that happen to be valid UTF-8.
+fn binary(bytes: &[u8]) -> Cell<'_> {
+    str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')).map_or(Cell::Binary, |text| Cell::Text(text.into()))
+}
+
+/// In lower case with hyphens, as databases print it.
+fn uuid(bytes: &[u8]) -> Cell<'static> {
+    let hex = format!("{:032x}", bytes.iter().fold(0_u128, |all, byte| all << 8 | u128::from(*byte)));
+    Cell::Text([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-").into())
+}
+
 impl Cells {
-    fn of(array: &ArrayRef) -> Result<Self, Error> {
-        let inner = |array: &ArrayRef| Self::of(array).map(Box::new);
+    fn of(array: &ArrayRef, field: &Field) -> Result<Self, Error> {
+        let inner = |array: &ArrayRef, field: &Field| Self::of(array, field).map(Box::new);
+        let extension = field.extension_type_name();
         let values = match array.data_type() {
+            DataType::Int64 if extension == Some(PERIOD) => {
+                Values::Nanos(periods::starts(field, array.as_primitive::<t::Int64Type>().iter())?)
+            }
+            DataType::FixedSizeBinary(16) if extension == Some(UUID) => {
+                Values::Uuid(array.as_fixed_size_binary().clone())
+            }
             DataType::Null => Values::Null,
             DataType::Boolean => Values::Bool(array.as_boolean().values().clone()),
             DataType::Int8 => Values::Signed(widen::<t::Int8Type, _>(array)),
@@ -142,40 +221,43 @@ impl Cells {
             DataType::Decimal32(_, scale) => Values::Decimal(widen::<t::Decimal32Type, _>(array), *scale),
             DataType::Decimal64(_, scale) => Values::Decimal(widen::<t::Decimal64Type, _>(array), *scale),
             DataType::Decimal128(_, scale) => Values::Decimal(widen::<t::Decimal128Type, _>(array), *scale),
+            DataType::Decimal256(_, scale) => {
+                Values::WideDecimal(array.as_primitive::<t::Decimal256Type>().values().clone(), *scale)
+            }
+            DataType::Time32(TimeUnit::Second) => Values::Time(widen::<t::Time32SecondType, _>(array), 1_000_000_000),
+            DataType::Time32(_) => Values::Time(widen::<t::Time32MillisecondType, _>(array), 1_000_000),
             DataType::Date32 => Values::Time(widen::<t::Date32Type, _>(array), 86_400_000_000_000),
             DataType::Date64 => Values::Time(widen::<t::Date64Type, _>(array), 1_000_000),
-            DataType::Timestamp(unit, _) | DataType::Duration(unit) => {
+            DataType::Timestamp(unit, _) | DataType::Duration(unit) | DataType::Time64(unit) => {
                 let data = array.to_data();
-                let nanos = match unit {
-                    TimeUnit::Second => 1_000_000_000,
-                    TimeUnit::Millisecond => 1_000_000,
-                    TimeUnit::Microsecond => 1_000,
-                    TimeUnit::Nanosecond => 1,
-                };
-                Values::Time(ScalarBuffer::new(data.buffers()[0].clone(), data.offset(), data.len()), nanos)
+                Values::Time(ScalarBuffer::new(data.buffers()[0].clone(), data.offset(), data.len()), nanos_per(*unit))
             }
             DataType::Utf8 => Values::Utf8(array.as_string().clone()),
             DataType::LargeUtf8 => Values::LargeUtf8(array.as_string().clone()),
             DataType::Utf8View => Values::Utf8View(array.as_string_view().clone()),
+            DataType::Binary => Values::Binary(array.as_binary().clone()),
+            DataType::LargeBinary => Values::LargeBinary(array.as_binary().clone()),
+            DataType::BinaryView => Values::BinaryView(array.as_binary_view().clone()),
+            DataType::FixedSizeBinary(_) => Values::FixedBinary(array.as_fixed_size_binary().clone()),
             DataType::Dictionary(..) => match array.as_any_dictionary() {
                 dictionary if dictionary.values().is_empty() => Values::Null,
-                dictionary => Values::Dictionary(dictionary.normalized_keys(), inner(dictionary.values())?),
+                dictionary => Values::Dictionary(dictionary.normalized_keys(), inner(dictionary.values(), field)?),
             },
-            DataType::List(_) => {
+            DataType::List(item) => {
                 let list = array.as_list::<i32>();
-                Values::List(list.offsets().iter().map(|at| at.as_usize()).collect(), inner(list.values())?)
+                Values::List(list.offsets().iter().map(|at| at.as_usize()).collect(), inner(list.values(), item)?)
             }
-            DataType::LargeList(_) => {
+            DataType::LargeList(item) => {
                 let list = array.as_list::<i64>();
-                Values::List(list.offsets().iter().map(|at| at.as_usize()).collect(), inner(list.values())?)
+                Values::List(list.offsets().iter().map(|at| at.as_usize()).collect(), inner(list.values(), item)?)
             }
-            DataType::FixedSizeList(_, size) => {
+            DataType::FixedSizeList(item, size) => {
                 let offsets = (0..=array.len()).map(|at| at * size.as_usize()).collect();
-                Values::List(offsets, inner(array.as_fixed_size_list().values())?)
+                Values::List(offsets, inner(array.as_fixed_size_list().values(), item)?)
             }
             DataType::Struct(fields) => {
                 let members = fields.iter().zip(array.as_struct().columns());
-                let members = members.map(|(field, array)| Ok((field.name().clone(), Self::of(array)?)));
+                let members = members.map(|(field, array)| Ok((field.name().clone(), Self::of(array, field)?)));
                 Values::Struct(members.collect::<Result<_, Error>>()?)
             }
             other => return Err(Error::new(ErrorKind::Format, format_args!("the type {other} is not supported"))),
@@ -201,7 +283,14 @@ impl Cells {
     fn get_rare(&self, at: usize) -> Cell<'_> {
         match &self.values {
             Values::Decimal(values, 0) => Cell::Int(values[at]),
-            Values::Decimal(values, scale) => Cell::Text(format!("{}e{}", values[at], -i32::from(*scale)).into()),
+            Values::Decimal(values, scale) => decimal(values[at], *scale),
+            Values::WideDecimal(values, scale) => decimal(values[at], *scale),
+            Values::Nanos(values) => Cell::Nanos(values[at]),
+            Values::Binary(values) => binary(values.value(at)),
+            Values::LargeBinary(values) => binary(values.value(at)),
+            Values::BinaryView(values) => binary(values.value(at)),
+            Values::FixedBinary(values) => binary(values.value(at)),
+            Values::Uuid(values) => uuid(values.value(at)),
             Values::Time(values, nanos) => Cell::Nanos(i128::from(values[at]) * nanos),
             Values::LargeUtf8(values) => Cell::Text(Cow::Borrowed(values.value(at))),
             Values::Utf8View(values) => Cell::Text(Cow::Borrowed(values.value(at))),
@@ -224,9 +313,10 @@ impl Cells {
             Cell::Int(value) => i64::try_from(value).map_or_else(|_| value.to_string().into(), Value::from),
             Cell::Float(value) if value.is_finite() => value.into(),
             Cell::Float(value) => value.to_string().into(),
-            Cell::Text(text) => Value::String(text.into_owned()),
+            Cell::Text(text) | Cell::Decimal(text) => Value::String(text.into_owned()),
             Cell::Nested(value) => value.into_owned(),
-            time @ Cell::Nanos(_) => Value::String(time.shown()),
+            // No field takes an object of this shape, so the error shows what it was.
+            other @ (Cell::Nanos(_) | Cell::Binary) => serde_json::json!({ "unsupported in a list": other.shown() }),
         }
     }
 }

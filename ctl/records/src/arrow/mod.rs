@@ -2,6 +2,7 @@
 
 mod builder;
 mod columns;
+mod periods;
 
 use arrow_array::RecordBatch;
 use arrow_schema::Schema;
@@ -9,8 +10,8 @@ use arrow_schema::Schema;
 pub use self::builder::BatchBuilder;
 pub(crate) use self::columns::Binding;
 #[cfg(feature = "parquet")]
-pub(crate) use self::columns::Cursor;
-use crate::{Encoder, Error, Keys, Layout, Rows};
+pub(crate) use self::columns::{Cursor, UUID};
+use crate::{Encoder, Error, Keys, Layout, Rows, names};
 
 /// Makes one message of each row of record batches.
 ///
@@ -28,6 +29,11 @@ impl BatchEncoder {
     pub fn new(layout: &Layout, schema: &Schema, key_column: &str, keys: &Keys) -> Result<Self, Error> {
         let encoder = Encoder::new(layout, key_column, keys)?;
         Ok(Self { binding: Binding::new(schema, encoder.columns())?, encoder, rows: 0 })
+    }
+
+    /// The positions among a table's column `names` of those that may be used, so that a producer need not convert the others.
+    pub fn used_columns(layout: &Layout, names: &[String], key_column: &str, keys: &Keys) -> Result<Vec<usize>, Error> {
+        names::roots(names, Encoder::new(layout, key_column, keys)?.columns())
     }
 
     /// Appends the batch to `rows`. After an error they hold the rows before the bad one.

@@ -1,4 +1,4 @@
-//! Delimited text. The header is the first line that names the wanted columns, and it decides the delimiter.
+//! The rows of delimited text.
 //!
 //! The `csv` crate splits rows. It accepts any input and does not say which cells were quoted, so the raw bytes of each row
 //! are kept too: they give exact line numbers, reveal a quote that is never closed, and tell padding from quoted spaces.
@@ -6,8 +6,9 @@
 use std::borrow::Cow;
 use std::io::{self, BufReader, Read};
 
-use ::csv::{ByteRecord, ReaderBuilder};
+use ::csv::ByteRecord;
 
+use super::header::{Header, builder};
 use super::lines::{FENCE, LineCount, Lines};
 use super::{Column, Options, Place, Table, not_utf8};
 use crate::cell::Cell;
@@ -16,9 +17,8 @@ use crate::number::Punctuation;
 use crate::rows::Row;
 use crate::{formulas, names};
 
-const DELIMITERS: [u8; 4] = *b",;\t|";
-/// Lines that may precede the header, not counting blank lines and `#` comments.
-const TITLE_LINES_MAX: usize = 100;
+/// Warnings about quotes in one file. The last says that there may be more.
+const QUOTE_WARNINGS_MAX: usize = 10;
 
 pub(super) struct Csv {
     reader: ::csv::Reader<Tap>,
@@ -31,71 +31,14 @@ pub(super) struct Csv {
     line: u64,
     /// The number of cells of the first row, which may have empty ones that the header lacks.
     first_cells: Option<usize>,
-}
-
-struct Header {
-    delimiter: u8,
-    names: Vec<String>,
-    /// The number of columns up to the last one with a name.
-    named: usize,
-    positions: Vec<Option<usize>>,
-}
-
-fn builder(delimiter: u8) -> ReaderBuilder {
-    let mut builder = ReaderBuilder::new();
-    builder.delimiter(delimiter).has_headers(false).flexible(true);
-    builder
-}
-
-impl Header {
-    fn find(lines: &mut Lines, wanted: &[Column]) -> Result<Self, Error> {
-        // What to report if no line matches: the one with most of the columns, else the widest.
-        let mut closest: Option<((usize, usize), Error)> = None;
-        let (mut line, mut titles) = (Vec::new(), 0);
-        while titles <= TITLE_LINES_MAX {
-            if !lines.read(&mut line).map_err(|error| error.at(Place::Line(lines.number)))? {
-                break;
-            }
-            let place = Place::Line(lines.number);
-            if line.contains(&0) {
-                let text = "it has NUL bytes: this is not text, or UTF-16 without a byte-order mark";
-                return Err(Error::new(ErrorKind::Encoding, text).at(place));
-            }
-            let is_comment = line.starts_with(b"#");
-            titles += usize::from(!is_comment);
-            let candidates = DELIMITERS.into_iter().rev().filter(|it| *it == b',' || line.contains(it));
-            let score = |names: &[String]| {
-                (wanted.iter().filter(|it| !names::matches(names, it, wanted).is_empty()).count(), names.len())
-            };
-            let splits = candidates.map(|delimiter| (delimiter, split(&line, delimiter)));
-            let Some((delimiter, names)) = splits.max_by_key(|(_, names)| score(names)) else { continue };
-            match names::bind(&names, wanted) {
-                Ok(positions) => {
-                    let named = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
-                    return Ok(Self { delimiter, names, named, positions });
-                }
-                Err(error) => {
-                    let (found, width) = score(&names);
-                    let score = (found, if is_comment { 0 } else { width });
-                    if closest.as_ref().is_none_or(|(best, _)| score > *best) {
-                        closest = Some((score, error.at(place)));
-                    }
-                }
-            }
-        }
-        Err(closest.map_or_else(|| Error::new(ErrorKind::Format, "it is empty"), |(_, error)| error))
-    }
-}
-
-fn split(line: &[u8], delimiter: u8) -> Vec<String> {
-    let record = builder(delimiter).from_reader(line).into_byte_records().next().and_then(Result::ok);
-    let name = |cell| String::from_utf8_lossy(cell).trim().trim_matches('"').to_owned();
-    record.iter().flatten().map(name).collect()
+    warnings: Vec<String>,
+    quote_warnings: usize,
 }
 
 impl Csv {
     pub fn open(mut lines: Lines, wanted: &[Column], options: &Options) -> Result<Self, Error> {
-        let header = Header::find(&mut lines, wanted)?;
+        let mut warnings = Vec::new();
+        let header = Header::find(&mut lines, wanted, &mut warnings)?;
         let tap = Tap { text: lines.text, kept: Vec::new(), kept_from: 0, row_from: 0, bytes_max: lines.bytes_max };
         Ok(Self {
             reader: builder(header.delimiter).buffer_capacity(64 << 10).from_reader(tap),
@@ -106,6 +49,8 @@ impl Csv {
             count: lines.count,
             line: lines.number,
             first_cells: None,
+            warnings,
+            quote_warnings: 0,
         })
     }
 
@@ -122,6 +67,7 @@ impl Csv {
         if has_quotes {
             self.count.add(row);
         }
+        let last_line = self.count.ended + 1;
         self.count.skip_text();
         self.count.add(row_end);
         self.quoted.clear();
@@ -132,6 +78,15 @@ impl Csv {
             // Not an error of one row: an open quote may have swallowed the following ones.
             let scanned = scan_quotes(row, self.header.delimiter, &mut self.quoted);
             scanned.map_err(|cause| Error::new(ErrorKind::Format, cause))?;
+        }
+        if last_line > self.line && self.quote_warnings < QUOTE_WARNINGS_MAX && holds_rows(row, &self.header) {
+            self.quote_warnings += 1;
+            let more = if self.quote_warnings == QUOTE_WARNINGS_MAX { "; further cases are not reported" } else { "" };
+            self.warnings.push(format!(
+                "lines {} to {last_line} are read as one row, because a quoted value spans them, but each looks like a \
+                 whole row; if the quotes are text, quote those values and double the quotes in them{more}",
+                self.line
+            ));
         }
         Ok(true)
     }
@@ -160,6 +115,12 @@ impl Csv {
         let hint = if cells > *named { "; a value that contains the delimiter needs quotes" } else { "" };
         Err(Error::new(ErrorKind::Row, format_args!("expected {named} columns, found {cells}{hint}")))
     }
+}
+
+/// Whether each line of a raw row has enough delimiters for a row of its own, as happens between two stray quotes.
+fn holds_rows(row: &[u8], header: &Header) -> bool {
+    let mut lines = row.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !line.trim_ascii().is_empty());
+    lines.all(|line| memchr::memchr_iter(header.delimiter, line).count() + 1 >= header.named)
 }
 
 /// Notes which cells of a raw row are quoted, and checks that each quote is closed at the end of its cell.
@@ -219,6 +180,10 @@ impl Table for Csv {
 
     fn place(&self) -> Place {
         Place::Line(self.line)
+    }
+
+    fn warnings(&mut self) -> &mut Vec<String> {
+        &mut self.warnings
     }
 
     fn is_buffered(&self) -> bool {

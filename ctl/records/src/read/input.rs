@@ -19,12 +19,15 @@ type Stream = Box<dyn Read + Send>;
 
 const BUFFER_BYTES: usize = 64 << 10;
 const GZIP: &[u8] = b"\x1f\x8b";
+const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
+/// The skippable frame with which `pzstd` starts.
+const ZSTD_SKIPPABLE: &[u8] = b"\x50\x2a\x4d\x18";
 const PARQUET: &[u8] = b"PAR1";
 /// Signatures of files that users may expect to work, and what to do instead.
 const UNSUPPORTED: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "it is a ZIP archive or a spreadsheet; save it as CSV"),
     (b"\xd0\xcf\x11\xe0", "it is an Excel workbook; save it as CSV"),
-    (b"\x28\xb5\x2f\xfd", "it is compressed with zstd; pipe it through `zstd -dc`"),
+    (b"\x04\x22\x4d\x18", "it is compressed with LZ4; pipe it through `lz4 -dc`"),
     (b"\xfd7zX", "it is compressed with xz; pipe it through `xz -dc`"),
     (b"BZh9", "it is compressed with bzip2; pipe it through `bzip2 -dc`"),
 ];
@@ -60,6 +63,10 @@ impl Input {
             return Ok(Self::from_reader(io::stdin()));
         }
         let file = File::open(path)?;
+        // Brotli has no signature.
+        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("br")) {
+            return Err(Error::new(ErrorKind::Format, "it is compressed with Brotli; pipe it through `brotli -dc`"));
+        }
         let metadata = file.metadata()?;
         let second = metadata.is_file().then(|| file.try_clone()).transpose()?;
         let progress = Progress { total_bytes: metadata.is_file().then_some(metadata.len()), ..Progress::default() };
@@ -77,16 +84,18 @@ impl Input {
 
     pub(super) fn content(self, options: &Options) -> Result<Content, Error> {
         let (mut head, mut stream) = peek(Box::new(Counted(self.stream, self.progress.read_bytes)))?;
-        let is_gzip = head.starts_with(GZIP);
+        let (is_gzip, is_zstd) = (head.starts_with(GZIP), head == ZSTD || head == ZSTD_SKIPPABLE);
         if is_gzip {
-            (head, stream) = peek(Box::new(Gzip(MultiGzDecoder::new(stream))))?;
+            (head, stream) = peek(Box::new(Decompressed("gzip", MultiGzDecoder::new(stream))))?;
+        } else if is_zstd {
+            (head, stream) = peek(Box::new(Decompressed("zstd", zstd::Decoder::new(stream)?)))?;
         }
         if let Some((_, advice)) = UNSUPPORTED.iter().find(|(signature, _)| head == *signature) {
             return Err(Error::new(ErrorKind::Format, advice));
         }
         if options.format.map_or(head == PARQUET, |format| format == Format::Parquet) {
             #[cfg(feature = "parquet")]
-            return Ok(Content::Parquet(self.file.filter(|_| !is_gzip).map_or_else(|| spool(stream), Ok)?));
+            return Ok(Content::Parquet(self.file.filter(|_| !is_gzip && !is_zstd).map_or_else(|| spool(stream), Ok)?));
             #[cfg(not(feature = "parquet"))]
             return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
         }
@@ -149,13 +158,16 @@ impl Read for Counted {
 }
 
 /// Says in errors that they are about the compression.
-struct Gzip(MultiGzDecoder<Stream>);
+struct Decompressed<R>(&'static str, R);
 
-impl Read for Gzip {
+impl<R: Read> Read for Decompressed<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => io::Error::other("the gzip data is truncated"),
-            io::ErrorKind::InvalidInput => io::Error::other(format!("the gzip data is corrupt: {error}")),
+        let Self(codec, decoder) = self;
+        decoder.read(buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::other(format!("the {codec} data is truncated")),
+            io::ErrorKind::InvalidInput | io::ErrorKind::Other => {
+                io::Error::other(format!("the {codec} data is corrupt: {error}"))
+            }
             _ => error,
         })
     }

@@ -1,9 +1,11 @@
 //! One JSON object per line.
 
+use std::collections::VecDeque;
+
 use serde_json::{Map, Value};
 
 use super::lines::Lines;
-use super::{Column, Place, Table, not_utf8};
+use super::{Column, Need, Place, Table, not_utf8};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind, excerpt};
 use crate::rows::Row;
@@ -13,12 +15,82 @@ pub(super) struct JsonLines {
     lines: Lines,
     line: Vec<u8>,
     columns: Vec<Column>,
+    number: u64,
     object: Map<String, Value>,
+    /// Lines that were read in search of a column, with their numbers.
+    ahead: VecDeque<(u64, Vec<u8>)>,
+    /// The positions of the columns with a default that no row has had so far.
+    unseen: Vec<usize>,
+    warnings: Vec<String>,
 }
 
 impl JsonLines {
-    pub fn new(lines: Lines, columns: &[Column]) -> Self {
-        Self { lines, line: Vec::new(), columns: columns.to_vec(), object: Map::new() }
+    pub fn open(lines: Lines, columns: &[Column]) -> Result<Self, Error> {
+        let has_default = |at: &usize| matches!(columns[*at].need, Need::Named | Need::Defaulted);
+        let mut table = Self {
+            lines,
+            line: Vec::new(),
+            columns: columns.to_vec(),
+            number: 0,
+            object: Map::new(),
+            ahead: VecDeque::new(),
+            unseen: (0..columns.len()).filter(has_default).collect(),
+            warnings: Vec::new(),
+        };
+        table.look_ahead()?;
+        Ok(table)
+    }
+
+    /// There is no header, and any row may lack a column that has a default. So one that the user has named, or that seems
+    /// misspelt, is sought in the first lines, up to the size of the longest row, before any of them is used.
+    fn look_ahead(&mut self) -> Result<(), Error> {
+        let mut doubts: Vec<(usize, Error)> = Vec::new();
+        let mut bytes = 0;
+        while !self.unseen.is_empty() && bytes <= self.lines.bytes_max {
+            let mut line = Vec::new();
+            if !self.lines.read(&mut line).map_err(|error| error.at(Place::Line(self.lines.number)))? {
+                break;
+            }
+            let object = str::from_utf8(&line).ok().and_then(|text| json::parse_exact(text.trim()).ok());
+            bytes += line.len();
+            self.ahead.push_back((self.lines.number, line));
+            // A bad line is reported in its turn.
+            let Some(object): Option<Map<String, Value>> = object else { return Ok(()) };
+            if self.ahead.len() == 1 {
+                let members: Vec<&String> = object.keys().collect();
+                doubts.extend(self.unseen.iter().filter_map(|at| Some((*at, self.doubt(*at, &members)?))));
+            }
+            doubts.retain(|(at, _)| matches!(self.find(&object, &self.columns[*at].name), Ok(None)));
+            if doubts.is_empty() {
+                break;
+            }
+        }
+        doubts.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// The error if no row turns out to have this column. `members` are those of the first row.
+    fn doubt(&self, column: usize, members: &[&String]) -> Option<Error> {
+        let column = &self.columns[column];
+        if column.need == Need::Defaulted {
+            return names::check_spelling(members, column, &self.columns).err();
+        }
+        let text = format!("no column `{}`; the first row has {}", column.name, names::list(members));
+        Some(Error::new(ErrorKind::MissingColumn, text))
+    }
+
+    fn note_seen(&mut self) -> Result<(), Error> {
+        for at in (0..self.unseen.len()).rev() {
+            if self.find(&self.object, &self.columns[self.unseen[at]].name)?.is_some() {
+                self.unseen.remove(at);
+            }
+        }
+        Ok(())
+    }
+
+    fn warn_of_unseen(&mut self) {
+        let members: Vec<&String> = self.object.keys().collect();
+        let unseen = self.unseen.drain(..).filter(|_| !members.is_empty());
+        self.warnings.extend(unseen.map(|at| names::defaulted(&self.columns[at], &members)));
     }
 
     /// The member that a name such as `at.x` or `ends.0.x` leads to.
@@ -45,21 +117,44 @@ impl JsonLines {
 impl Row for JsonLines {
     fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
         let column = &self.columns[column];
+        if !column.is_read() {
+            return Ok(Cell::Null);
+        }
         match self.find(&self.object, &column.name)? {
             Some(value) => Ok(Cell::of_json(value)),
-            None if column.optional => Ok(Cell::Null),
+            None if column.need != Need::Required => Ok(Cell::Null),
             None => {
                 let keys: Vec<&String> = self.object.keys().collect();
                 Err(Error::new(ErrorKind::MissingColumn, format_args!("not among the members {}", names::list(&keys))))
             }
         }
     }
+
+    fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        match self.cell(column)? {
+            Cell::Text(text) if json::is_inexact(&text) => {
+                let line = str::from_utf8(&self.line).map_err(|_| not_utf8())?;
+                let masked: Map<String, Value> =
+                    json::parse_masked(line.trim()).map_err(|error| Error::new(ErrorKind::Row, error))?;
+                let is_number = self.find(&masked, &self.columns[column].name)?.is_some_and(Value::is_null);
+                Ok(if is_number { Cell::Decimal(text) } else { Cell::Text(text) })
+            }
+            other => Ok(other),
+        }
+    }
 }
 
 impl Table for JsonLines {
     fn advance(&mut self) -> Result<bool, Error> {
-        if !self.lines.read(&mut self.line)? {
-            return Ok(false);
+        if let Some(line) = self.ahead.pop_front() {
+            (self.number, self.line) = line;
+        } else {
+            let has_line = self.lines.read(&mut self.line);
+            self.number = self.lines.number;
+            if !has_line? {
+                self.warn_of_unseen();
+                return Ok(false);
+            }
         }
         let text = str::from_utf8(&self.line).map_err(|_| not_utf8())?.trim();
         if text.starts_with('[') || text == "{" {
@@ -70,7 +165,7 @@ impl Table for JsonLines {
         let cause = match json::parse_exact(text) {
             Ok(Value::Object(object)) => {
                 self.object = object;
-                return Ok(true);
+                return self.note_seen().map(|()| true);
             }
             Ok(_) => format!("`{}` is not a JSON object", excerpt(text)),
             Err(error) => format!("not JSON: {}", error.to_string().replace("at line 1 column", "at column")),
@@ -79,10 +174,14 @@ impl Table for JsonLines {
     }
 
     fn place(&self) -> Place {
-        Place::Line(self.lines.number)
+        Place::Line(self.number)
+    }
+
+    fn warnings(&mut self) -> &mut Vec<String> {
+        &mut self.warnings
     }
 
     fn is_buffered(&self) -> bool {
-        memchr::memchr2(b'\n', b'\r', self.lines.text.buffer().trim_ascii_start()).is_some()
+        !self.ahead.is_empty() || memchr::memchr2(b'\n', b'\r', self.lines.text.buffer().trim_ascii_start()).is_some()
     }
 }

@@ -1,6 +1,6 @@
 //! Lines of bounded length that end in LF, CRLF or CR.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Cursor, Read};
 
 use crate::error::{Error, ErrorKind};
 
@@ -8,6 +8,9 @@ use crate::error::{Error, ErrorKind};
 pub(super) const BOM: &str = "\u{feff}";
 /// The start of a Markdown code fence, which is often copied along with a table.
 pub(super) const FENCE: &[u8] = b"```";
+
+/// How far [`Lines::peek`] reads if it finds no end of a line.
+const PEEK_BYTES_MAX: usize = 64 << 10;
 
 /// Counts line ends.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,6 +44,23 @@ pub(super) struct Lines {
 impl Lines {
     pub fn new(text: BufReader<Box<dyn Read + Send>>, bytes_max: usize) -> Self {
         Self { text, count: LineCount::default(), bytes_max, number: 0 }
+    }
+
+    /// The text that has arrived after the current line, without consuming it. It waits for one line that is not blank.
+    pub fn peek(&mut self) -> Result<Vec<u8>, Error> {
+        let has_line = |text: &[u8]| memchr::memchr2(b'\n', b'\r', text.trim_ascii_start()).is_some();
+        if has_line(self.text.buffer()) {
+            return Ok(self.text.buffer().to_vec());
+        }
+        let mut ahead = Vec::new();
+        while !has_line(&ahead) && ahead.len() < PEEK_BYTES_MAX && !self.text.fill_buf()?.is_empty() {
+            ahead.extend_from_slice(self.text.buffer());
+            self.text.consume(self.text.buffer().len());
+        }
+        let capacity = self.text.capacity();
+        let rest = std::mem::replace(&mut self.text, BufReader::with_capacity(0, Box::new(std::io::empty())));
+        self.text = BufReader::with_capacity(capacity, Box::new(Cursor::new(ahead.clone()).chain(rest.into_inner())));
+        Ok(ahead)
     }
 
     /// Reads the next line that is not blank, without its end; `false` if there is none.

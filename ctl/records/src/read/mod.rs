@@ -1,9 +1,10 @@
 //! Reads the rows of a CSV, JSON Lines or Parquet file, with columns chosen by name.
 //!
-//! Input is read once, from front to back, so pipes work, and memory does not grow with the number of rows. Gzip is
+//! Input is read once, from front to back, so pipes work, and memory does not grow with the number of rows. Gzip and zstd are
 //! detected by content. Only Parquet needs random access: from a pipe it is first copied to a temporary file.
 
 mod csv;
+mod header;
 mod input;
 mod json_lines;
 mod lines;
@@ -18,27 +19,47 @@ use self::input::{Content, Progress};
 use crate::Format;
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
-use crate::number::{self, Punctuation};
+use crate::number::Punctuation;
 use crate::rows::Row;
+use crate::time;
 
 /// A column that is wanted. Its name matches exactly, or else without regard to case, spaces and punctuation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     pub(crate) name: String,
-    pub(crate) optional: bool,
+    pub(crate) need: Need,
+}
+
+/// What it means if a file lacks a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// An error.
+    Required,
+    /// An error, but single rows of JSON Lines may lack it: the user has named it, and given a default.
+    Named,
+    /// A warning, or an error if it seems to be misspelt: a default takes its place.
+    Defaulted,
+    /// Nothing.
+    Optional,
+    /// It is not looked for.
+    Unread,
 }
 
 impl Column {
     /// A column that the file must have.
     #[must_use]
     pub fn required(name: &str) -> Self {
-        Self { name: name.to_owned(), optional: false }
+        Self { name: name.to_owned(), need: Need::Required }
     }
 
     /// A column whose values are null if the file lacks it.
     #[must_use]
     pub fn optional(name: &str) -> Self {
-        Self { name: name.to_owned(), optional: true }
+        Self { name: name.to_owned(), need: Need::Optional }
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.need != Need::Unread
     }
 }
 
@@ -99,6 +120,8 @@ trait Table: Row + Send {
     /// Whether the next row has at least begun to arrive.
     fn is_buffered(&self) -> bool;
 
+    fn warnings(&mut self) -> &mut Vec<String>;
+
     /// The share of the rows that has been read, if their number is known.
     fn fraction(&self) -> Option<f64> {
         None
@@ -118,7 +141,7 @@ impl Reader {
         let progress = input.progress();
         let table: Box<dyn Table> = match input.content(options)? {
             Content::Csv(lines) => Box::new(csv::Csv::open(lines, columns, options)?),
-            Content::JsonLines(lines) => Box::new(json_lines::JsonLines::new(lines, columns)),
+            Content::JsonLines(lines) => Box::new(json_lines::JsonLines::open(lines, columns)?),
             #[cfg(feature = "parquet")]
             Content::Parquet(file) => Box::new(parquet::Parquet::open(file, columns)?),
         };
@@ -128,6 +151,11 @@ impl Reader {
     /// Moves to the next row; `false` at the end. Reading can continue after an error that [is of one row](Error::is_of_row).
     pub fn advance(&mut self) -> Result<bool, Error> {
         self.table.advance().map_err(|error| error.at(self.place()))
+    }
+
+    /// What was valid but may not be what the user meant, since the last call.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(self.table.warnings())
     }
 
     /// Where the current row is.
@@ -158,7 +186,8 @@ impl Reader {
     pub fn text(&self, column: usize) -> Result<Cow<'_, str>, Error> {
         Ok(match self.table.cell(column).map_err(|error| self.locate(column, error))? {
             Cell::Null => Cow::Borrowed(""),
-            Cell::Text(text) => text,
+            Cell::Text(text) | Cell::Decimal(text) => text,
+            Cell::Binary => return Err(self.locate(column, not_utf8())),
             Cell::Nested(value) => Cow::Owned(value.to_string()),
             other => Cow::Owned(other.shown()),
         })
@@ -173,7 +202,7 @@ impl Reader {
             _ if cell.is_missing() => return Ok(Cow::Borrowed("")),
             _ => {}
         }
-        let unit = number::time_unit(&self.columns[column].name);
+        let unit = time::unit(&self.columns[column].name);
         match crate::encode::integer(&cell, self.table.punctuation(), unit) {
             Ok((is_negative, magnitude)) => Ok(format!("{}{magnitude}", if is_negative { "-" } else { "" }).into()),
             Err(_) => self.text(column),

@@ -1,25 +1,38 @@
 //! Parquet, one record batch at a time. Only the wanted columns are decoded.
 
 use std::fs::File;
+use std::sync::Arc;
 
 use ::parquet::arrow::ProjectionMask;
-use ::parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
+use ::parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+};
+use ::parquet::basic::{LogicalType, Type as PhysicalType};
+use ::parquet::file::metadata::{FileMetaData, ParquetMetaData};
+use ::parquet::schema::types::Type;
 use arrow_array::RecordBatchReader;
+use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
+use serde_json::Value;
 
 use super::{Column, Place, Table};
-use crate::arrow::{Binding, Cursor};
+use crate::arrow::{Binding, Cursor, UUID};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
+use crate::names;
 use crate::rows::Row;
 
 const BATCH_ROWS: usize = 8192;
 
 pub(super) struct Parquet {
     batches: ParquetRecordBatchReader,
+    /// The same batches with INT96 times in milliseconds, if there are such times. In nanoseconds they wrap beyond the years
+    /// 1677 to 2262, and only both together give every time exactly.
+    coarse: Option<ParquetRecordBatchReader>,
     binding: Binding,
     cursor: Cursor,
     row: u64,
     rows: u64,
+    warnings: Vec<String>,
 }
 
 fn corrupt(error: impl std::fmt::Display) -> Error {
@@ -28,14 +41,100 @@ fn corrupt(error: impl std::fmt::Display) -> Error {
 
 impl Parquet {
     pub fn open(file: File, wanted: &[Column]) -> Result<Self, Error> {
-        let builder = ParquetRecordBatchReaderBuilder::try_new(file);
-        let builder = builder.map_err(|error| corrupt(error).at("it is truncated or not Parquet"))?;
-        let rows = u64::try_from(builder.metadata().file_metadata().num_rows()).unwrap_or(0);
-        let mask = ProjectionMask::roots(builder.parquet_schema(), Binding::new(builder.schema(), wanted)?.roots());
-        let batches = builder.with_projection(mask).with_batch_size(BATCH_ROWS).build().map_err(corrupt)?;
-        let binding = Binding::new(&batches.schema(), wanted)?;
-        Ok(Self { batches, binding, cursor: Cursor::default(), row: 0, rows })
+        let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new());
+        let metadata = with_true_count(metadata.map_err(|error| corrupt(error).at("it is truncated or not Parquet"))?)?;
+        let whole = Binding::new(metadata.schema(), wanted).map_err(|error| advise(error, &metadata, wanted))?;
+        let read = |metadata: ArrowReaderMetadata| {
+            let mask = ProjectionMask::roots(metadata.parquet_schema(), whole.roots());
+            let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.try_clone()?, metadata);
+            builder.with_projection(mask).with_batch_size(BATCH_ROWS).build().map_err(corrupt)
+        };
+        let batches = read(metadata.clone())?;
+        let (projected, root) = (batches.schema(), metadata.parquet_schema().root_schema());
+        let mut coarse = None;
+        if retype(projected.fields(), root, coarsen_int96) != *projected.fields() {
+            let schema = Schema::new(retype(metadata.schema().fields(), root, coarsen_int96));
+            let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
+            coarse = Some(read(ArrowReaderMetadata::try_new(metadata.metadata().clone(), options).map_err(corrupt)?)?);
+        }
+        Ok(Self {
+            batches,
+            coarse,
+            binding: Binding::new(&Schema::new(retype(projected.fields(), root, mark_uuid)), wanted)?,
+            cursor: Cursor::default(),
+            row: 0,
+            rows: u64::try_from(metadata.metadata().file_metadata().num_rows()).unwrap_or(0),
+            warnings: whole.warnings(wanted),
+        })
     }
+}
+
+/// Some writers leave the footer's count of rows at 0, and the reader would then stop at once.
+fn with_true_count(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, Error> {
+    let (footer, groups) = (metadata.metadata().file_metadata(), metadata.metadata().row_groups());
+    let rows = groups.iter().fold(0_i64, |rows, group| rows.saturating_add(group.num_rows()));
+    if footer.num_rows() == rows {
+        return Ok(metadata);
+    }
+    if footer.num_rows() > rows {
+        return Err(corrupt(format_args!("its footer counts {} rows, but its row groups {rows}", footer.num_rows())));
+    }
+    let footer = FileMetaData::new(
+        footer.version(),
+        rows,
+        footer.created_by().map(str::to_owned),
+        footer.key_value_metadata().cloned(),
+        footer.schema_descr_ptr(),
+        footer.column_orders().cloned(),
+    );
+    let corrected = Arc::new(ParquetMetaData::new(footer, groups.to_vec()));
+    ArrowReaderMetadata::try_new(corrected, ArrowReaderOptions::new()).map_err(corrupt)
+}
+
+/// pandas stores an index of consecutive numbers only as a note in the footer.
+fn advise(error: Error, metadata: &ArrowReaderMetadata, wanted: &[Column]) -> Error {
+    let notes = metadata.metadata().file_metadata().key_value_metadata();
+    let pandas = notes.into_iter().flatten().find(|note| note.key == "pandas").and_then(|note| note.value.as_ref());
+    let pandas: Value = pandas.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let mut indexes = pandas["index_columns"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
+    match indexes.find(|index| wanted.iter().any(|column| names::alike(index, &column.name))) {
+        Some(_) if error.kind() == ErrorKind::MissingColumn => corrupt(format_args!(
+            "{error}; pandas has not stored its index as a column, so call reset_index() before to_parquet()"
+        )),
+        _ => error,
+    }
+}
+
+/// The fields, with `change` applied to each primitive column outside lists. `group` is their type in the file.
+fn retype(fields: &Fields, group: &Type, change: fn(Field, &Type) -> Field) -> Fields {
+    let retype = |field: Field| {
+        let stored = group.get_fields().iter().find(|stored| stored.name() == field.name());
+        match (stored, field.data_type()) {
+            (Some(stored), _) if stored.is_primitive() => change(field, stored),
+            (Some(stored), DataType::Struct(members)) => {
+                let members = retype(members, stored, change);
+                field.with_data_type(DataType::Struct(members))
+            }
+            _ => field,
+        }
+    };
+    fields.iter().map(|field| retype(Field::clone(field))).collect()
+}
+
+fn coarsen_int96(field: Field, stored: &Type) -> Field {
+    let is_nanos = matches!(field.data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _));
+    if is_nanos && stored.get_physical_type() == PhysicalType::INT96 {
+        return field.with_data_type(DataType::Timestamp(TimeUnit::Millisecond, None));
+    }
+    field
+}
+
+fn mark_uuid(field: Field, stored: &Type) -> Field {
+    if stored.get_basic_info().logical_type_ref() == Some(&LogicalType::Uuid) {
+        let name = (arrow_schema::extension::EXTENSION_TYPE_NAME_KEY.to_owned(), UUID.to_owned());
+        return field.with_metadata(std::collections::HashMap::from([name]));
+    }
+    field
 }
 
 impl Row for Parquet {
@@ -48,14 +147,24 @@ impl Table for Parquet {
     fn advance(&mut self) -> Result<bool, Error> {
         self.row += 1;
         while !self.cursor.advance() {
-            let Some(batch) = self.batches.next() else { return Ok(false) };
+            let Some(batch) = self.batches.next() else {
+                let missing = || corrupt(format_args!("the data ends, but its footer counts {} rows", self.rows));
+                return if self.row > self.rows { Ok(false) } else { Err(missing()) };
+            };
             self.cursor = self.binding.cursor(&batch.map_err(corrupt)?)?;
+            if let Some(coarse) = self.coarse.as_mut().and_then(Iterator::next) {
+                self.cursor.unwrap_times(&self.binding.cursor(&coarse.map_err(corrupt)?)?);
+            }
         }
         Ok(true)
     }
 
     fn place(&self) -> Place {
         Place::Row(self.row)
+    }
+
+    fn warnings(&mut self) -> &mut Vec<String> {
+        &mut self.warnings
     }
 
     fn is_buffered(&self) -> bool {

@@ -1,5 +1,11 @@
 //! Files as people save them, and round trips through every format.
 
+mod keys;
+mod loading;
+#[cfg(feature = "parquet")]
+mod parquet_files;
+mod round_trip;
+
 use std::io::{Cursor, Write};
 
 use ringfleet_proto::control::Scalar;
@@ -99,7 +105,7 @@ fn files_as_people_save_them_give_the_clean_rows() {
         CLEAN.replace(',', ", "),
         CLEAN.replace('\n', ",\n"),
         CLEAN.replace('\n', "\n\n  \n,,,\n"),
-        CLEAN.replace("227", "227.0").replace("\n1,", "\n1.0,").replace("-3", "\u{2212}3e0"),
+        CLEAN.replace("227", "227.0").replace("-3", "\u{2212}3e0"),
         CLEAN.replace(HEADER, "ID,Name ,Unit Price,COUNT\n"),
         CLEAN.lines().map(|line| format!("\"{}\"\n", line.replace(',', "\",\""))).collect(),
         CLEAN.lines().map(|line| format!("\"{}\"\n", line.replace(',', "\", \""))).collect(),
@@ -163,7 +169,9 @@ fn errors_name_the_line_and_the_cause() {
     ];
     for (rows, expected) in cases {
         for end in ["\n", "\r\n", "\r"] {
-            assert_eq!(sales(format!("{CLEAN}{rows}\n").replace('\n', end)).unwrap_err().to_string(), expected);
+            let error = sales(format!("{CLEAN}{rows}\n").replace('\n', end)).unwrap_err();
+            let advice = if error.kind() == ErrorKind::Key { " (if keys are text, pass --key-form text)" } else { "" };
+            assert_eq!(error.to_string(), format!("{expected}{advice}"));
         }
     }
     let error = |file: &[u8]| sales(file).unwrap_err().to_string();
@@ -212,9 +220,17 @@ fn awkward_rows() -> Rows {
     rows
 }
 
+fn formats() -> impl Iterator<Item = Format> {
+    [Format::Csv, Format::JsonLines].into_iter().chain(cfg!(feature = "parquet").then_some(Format::Parquet))
+}
+
 fn written(format: Format, layout: &Layout, rows: &Rows) -> Vec<u8> {
+    written_with((format, Default::default()), layout, rows)
+}
+
+fn written_with((format, options): (Format, crate::write::Options), layout: &Layout, rows: &Rows) -> Vec<u8> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let mut writer = Writer::new(format, layout, Box::new(file.reopen().unwrap()), Default::default()).unwrap();
+    let mut writer = Writer::new(format, layout, Box::new(file.reopen().unwrap()), options).unwrap();
     rows.iter().for_each(|(key, bytes)| writer.push(key, bytes).unwrap());
     writer.finish().unwrap();
     std::fs::read(file.path()).unwrap()
@@ -223,8 +239,7 @@ fn written(format: Format, layout: &Layout, rows: &Rows) -> Vec<u8> {
 #[test]
 fn what_is_written_reads_back_bit_for_bit() {
     let encoder = Encoder::new(&everything(), "_key", &keys()).unwrap();
-    let parquet = cfg!(feature = "parquet").then_some(Format::Parquet);
-    for format in [Format::Csv, Format::JsonLines].into_iter().chain(parquet) {
+    for format in formats() {
         for rows in [awkward_rows(), Rows::new()] {
             // Without rows a JSON Lines file is empty, so its format cannot be detected.
             let options = Options { format: rows.is_empty().then_some(format), ..Options::default() };
@@ -281,7 +296,7 @@ fn arrow_columns_of_other_types_are_converted_and_checked() {
     let batch = RecordBatch::try_from_iter(columns).unwrap().slice(1, 3);
     let mut rows = Rows::new();
     let mut encoder = crate::arrow::BatchEncoder::new(&timed, &batch.schema(), "id", &keys()).unwrap();
-    assert_eq!(encoder.encode(&batch, &mut rows).unwrap_err().to_string(), "row 3, column `n`: `25600e-2` is not u8");
+    assert_eq!(encoder.encode(&batch, &mut rows).unwrap_err().to_string(), "row 3, column `n`: 256.00 is not u8");
     let expected = json!([[7, { "name": "a", "n": 1, "at_ms": 5 }], [8, { "name": "b", "n": 255, "at_ms": 6 }]]);
     assert_eq!(decoded(&timed, &rows), expected);
 }

@@ -1,4 +1,4 @@
-//! `ringfleet load SET MESSAGE FILE --key COLUMN`: one message per row of a file.
+//! `ringfleet load SET MESSAGE FILE... --key COLUMN`: one message per row.
 //!
 //! A thread parses batches of rows into a short queue, and one session sends them in the file's order. The session's window
 //! and the queue bound the memory.
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use clap::Args;
 use ringfleet_proto::control::TypeReport;
 use ringfleet_records::write::{self, Writer};
-use ringfleet_records::{Format, Layout};
+use ringfleet_records::{Format, Keys, Layout};
 use serde::Serialize;
 
 use self::parse::{Batches, Source};
@@ -29,15 +29,16 @@ pub struct LoadArgs {
     set: String,
     /// Name of the message type. Each field comes from the column of its name.
     message: String,
-    /// A CSV, JSON Lines or Parquet file, optionally gzipped, or `-` for stdin.
-    file: PathBuf,
+    /// CSV, JSON Lines or Parquet files, optionally in gzip or zstd; folders of them; or `-` for stdin.
+    #[arg(required = true)]
+    file: Vec<PathBuf>,
     /// The column with the actors' keys [default: `key`, as in an export].
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
     /// How to interpret the keys.
     #[arg(long, value_enum, default_value_t)]
     key_form: KeyForm,
-    /// Take a field from a column with another name. Repeatable.
+    /// Take a field from a column with another name, or with `FIELD=` only from its default. Repeatable.
     #[arg(long, value_name = "FIELD=COLUMN", value_parser = assignment)]
     column: Vec<(String, String)>,
     /// The value of a field whose column is absent, null, empty or NA. Repeatable.
@@ -89,25 +90,36 @@ struct Loaded<'a> {
 
 /// Sends the rows, and waits until all are handled.
 pub async fn run(app: &App, args: &LoadArgs) -> CtlResult {
-    let name = if args.file.as_os_str() == "-" { "stdin".into() } else { args.file.display().to_string() };
+    let name = match &args.file[..] {
+        [file] if file.as_os_str() == "-" => "stdin".to_owned(),
+        [file] => file.display().to_string(),
+        files => count(files.len() as u64, "file"),
+    };
     load(app, args).await.map_err(|error| error.during(format!("loading {name}")))
 }
 
 async fn load(app: &App, args: &LoadArgs) -> CtlResult {
     if args.linked {
-        return dry_run(args, &linked_type(app, &args.set)?).await;
+        let ty = linked_type(app, &args.set)?;
+        return dry_run(args, &ty, &args.key_form.keys(&ty.name)).await;
     }
     let cluster = app.cluster()?;
     let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
+    let keys = args.key_form.keys(&ty.name).within(&set);
     if args.dry_run {
-        return dry_run(args, &ty).await;
+        return dry_run(args, &ty, &keys).await;
     }
     let message = actor_types::handled(&ty, &args.message)?;
-    let source = Source::new(args, &ty.name, &Layout::of_message(&ty, message))?;
+    let source = Source::new(args, &keys, &Layout::of_message(&ty, message))?;
     let session = open_session(&cluster).await?;
     let mut meter = Meter::start(&app.env);
-    let sender =
-        send::Sender { env: &app.env, session: &session, set, kind: message.kind, timeout: app.global.deadline };
+    let sender = send::Sender {
+        env: &app.env,
+        session: &session,
+        set: set.set_id(),
+        kind: message.kind,
+        timeout: app.global.deadline,
+    };
     let rows = sender.send(source.start()?, args.skip, &mut meter).await?;
     let loaded = Loaded { set: &args.set, message: &args.message, rows, seconds: meter.seconds() };
     drop(meter);
@@ -124,9 +136,9 @@ fn linked_type(app: &App, name: &str) -> CtlResult<TypeReport> {
     Ok(ringfleet_node::report::type_report(ty))
 }
 
-async fn dry_run(args: &LoadArgs, ty: &TypeReport) -> CtlResult {
+async fn dry_run(args: &LoadArgs, ty: &TypeReport, keys: &Keys) -> CtlResult {
     let layout = Layout::of_message(ty, actor_types::handled(ty, &args.message)?);
-    let batches = Source::new(args, &ty.name, &layout)?.start()?;
+    let batches = Source::new(args, keys, &layout)?.start()?;
     let stdout = Stdout::default();
     match print_rows(batches, &layout, stdout.clone()).await {
         Ok(rows) => out::say(format_args!("checked {}; nothing was sent", count(rows, "row"))),

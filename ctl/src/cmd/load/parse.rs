@@ -1,14 +1,15 @@
-//! The thread that turns a file into batches of messages.
+//! The thread that turns files into batches of messages.
 
 use std::path::PathBuf;
 
-use ringfleet_records::read::{Input, Options, Reader};
-use ringfleet_records::{Encoder, Error, ErrorKind, Layout, Rows};
+use ringfleet_records::read::Options;
+use ringfleet_records::{Encoder, Error, ErrorKind, Keys, Layout, Loader, Rows};
 use tokio::sync::mpsc;
 
 use super::{DecimalMark, LoadArgs};
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::files::count;
+use crate::out;
 
 const BATCH_ROWS: usize = 4096;
 /// Batches that wait to be sent. At the bound the parser waits.
@@ -32,18 +33,18 @@ impl Batches {
     }
 }
 
-/// A file and how to read it.
+/// Files and how to read them.
 pub struct Source {
-    path: PathBuf,
+    paths: Vec<PathBuf>,
     options: Options,
     encoder: Encoder,
     skip: u64,
 }
 
 impl Source {
-    pub fn new(args: &LoadArgs, actor_type: &str, layout: &Layout) -> CtlResult<Self> {
+    pub fn new(args: &LoadArgs, keys: &Keys, layout: &Layout) -> CtlResult<Self> {
         let key = args.key.clone().unwrap_or_else(|| layout.key_column());
-        let encoder = Encoder::new(layout, &key, &args.key_form.keys(actor_type));
+        let encoder = Encoder::new(layout, &key, keys);
         let mut encoder = encoder.map_err(|error| CtlError::failed("reading the message's fields", error))?;
         for (field, column) in &args.column {
             encoder.rename(field, column).map_err(|error| CtlError::usage(format!("--column {field}"), error))?;
@@ -58,7 +59,7 @@ impl Source {
             verbatim: args.verbatim,
             ..Options::default()
         };
-        Ok(Self { path: args.file.clone(), options, encoder, skip: args.skip })
+        Ok(Self { paths: args.file.clone(), options, encoder, skip: args.skip })
     }
 
     /// The thread is never joined, because it may be blocked on a pipe. It ends when the batches are dropped.
@@ -74,37 +75,24 @@ impl Source {
     }
 
     /// Stops early if `pass` returns `false`.
-    fn parse(&self, pass: &mut dyn FnMut(Batch) -> bool) -> CtlResult {
-        let input = Input::open(&self.path).map_err(explain)?;
-        let mut reader = Reader::open(input, self.encoder.columns(), &self.options).map_err(explain)?;
-        for skipped in 0..self.skip {
-            match reader.advance() {
-                Ok(false) => {
-                    let cause = format!("the file has only {}", count(skipped, "row"));
-                    return Err(CtlError::usage(format!("--skip {}", self.skip), cause));
-                }
-                Err(error) if !error.is_of_row() => return Err(explain(error)),
-                _ => {}
-            }
+    fn parse(self, pass: &mut dyn FnMut(Batch) -> bool) -> CtlResult {
+        let mut loader = Loader::new(&self.paths, self.encoder, self.options).map_err(explain)?;
+        let skipped = loader.skip(self.skip).map_err(explain)?;
+        if skipped < self.skip {
+            let has = if self.paths.len() == 1 { "the file has" } else { "the files have" };
+            return Err(CtlError::usage(
+                format!("--skip {}", self.skip),
+                format!("{has} only {}", count(skipped, "row")),
+            ));
         }
         loop {
             let mut rows = Rows::new();
-            let has_more = self.fill(&mut reader, &mut rows);
-            if !rows.is_empty() && !pass(Batch { rows, fraction: reader.fraction() }) || !has_more.map_err(explain)? {
+            let has_more = loader.fill(&mut rows, BATCH_ROWS);
+            loader.take_warnings().iter().for_each(|warning| out::say(format_args!("warning: {warning}")));
+            if !rows.is_empty() && !pass(Batch { rows, fraction: loader.fraction() }) || !has_more.map_err(explain)? {
                 return Ok(());
             }
         }
-    }
-
-    /// Reads one batch; `false` at the end of the file. Rows do not wait in it for a slow pipe.
-    fn fill(&self, reader: &mut Reader, rows: &mut Rows) -> Result<bool, Error> {
-        while reader.advance()? {
-            self.encoder.encode(reader, rows)?;
-            if rows.len() == BATCH_ROWS || !reader.is_buffered() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 }
 
@@ -115,7 +103,7 @@ fn explain(error: Error) -> CtlError {
         ErrorKind::MissingValue => " (give missing values one with --default FIELD=VALUE)",
         ErrorKind::Decimal => " (pass --decimal point or --decimal comma)",
         ErrorKind::Encoding => " (pass --encoding, such as windows-1252 or utf-16le)",
-        ErrorKind::Key => " (if keys are text, pass --key-form text)",
+        ErrorKind::Misspelt => " (read it with --column FIELD=COLUMN, or use only the default with --column FIELD=)",
         _ => "",
     };
     CtlError::new(Exit::Usage, format!("{error}{hint}"))

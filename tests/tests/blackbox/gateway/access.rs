@@ -72,7 +72,7 @@ fn callers_get_the_role_of_their_token_or_certificate() {
         ensure!(gateway.get("/readyz").send().await?.status() == 200);
         let routes = |gateway: &Gateway| {
             let posts = [READ, "/v1/sets/counter/actors/1/tell/Read", "/v1/sets/counter/tell/Read"];
-            let gets = ["/v1/sets/counter/actors/1", "/v1/topics/t"].map(|path| gateway.get(path));
+            let gets = ["/v1/sets/counter/actors/1", "/v1/topics/test.notebook"].map(|path| gateway.get(path));
             posts.map(|path| gateway.post(path, "{}")).into_iter().chain(gets)
         };
         for request in routes(&gateway).chain([gateway.get("/openapi.json")]) {
@@ -86,7 +86,7 @@ fn callers_get_the_role_of_their_token_or_certificate() {
         let page = gateway.post(READ, "{}").bearer_auth(CLIENT).header("origin", origin).send().await?;
         ensure!(page.status() == 200 && page.headers()["access-control-allow-origin"] == origin);
 
-        let mut events = Events::open(gateway.get("/v1/topics/t").bearer_auth(CLIENT)).await?;
+        let mut events = Events::open(gateway.get("/v1/topics/test.notebook").bearer_auth(CLIENT)).await?;
         let renewed = renew(folder)?;
         fs::write(folder.join("tokens.yaml"), format!("tokens: [{viewer}]"))?;
         ensure!(events.next().await?.1["error"]["code"] == "unauthenticated");

@@ -89,6 +89,11 @@ impl Events {
 
     /// The type and data of the next event.
     async fn next(&mut self) -> Result<(String, Value)> {
+        let (kind, data) = self.next_text().await?;
+        Ok((kind, serde_json::from_str(&data)?))
+    }
+
+    async fn next_text(&mut self) -> Result<(String, String)> {
         loop {
             let Some(end) = self.received.windows(2).position(|pair| pair == b"\n\n") else {
                 self.received.extend(self.response.chunk().await?.context("the stream ended")?);
@@ -97,7 +102,7 @@ impl Events {
             let event = String::from_utf8(self.received.drain(..end + 2).collect())?;
             let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
             if let Some(data) = field("data: ") {
-                return Ok((field("event: ").unwrap_or("message").to_owned(), serde_json::from_str(data)?));
+                return Ok((field("event: ").unwrap_or("message").to_owned(), data.to_owned()));
             }
         }
     }
@@ -136,7 +141,11 @@ fn json_reaches_actors_and_bad_requests_reach_none() {
             (gateway.post("/v1/sets/counter/actors/%FF/tell/Add", &five), 400, "UTF-8"),
             (gateway.post(batch, json!([good, item(7.into(), "x".into())])), 400, "item 1: field `amount`"),
             (gateway.post(batch, &five), 400, "a batch is an array"),
-            (gateway.post("/v1/sets/dense/tell/Add", json!([item(0.into(), 1.into()), good])), 400, "no key 7"),
+            (gateway.post("/v1/sets/dense/tell/Add", json!([item(0.into(), 1.into()), good])), 400, "0 to 3, not 7"),
+            (gateway.post(batch, json!([item("007".into(), 1.into())])), 400, "key_form=u64 or key_form=text"),
+            (gateway.get("/v1/sets/counter/actors/7.0"), 400, "key_form=u64 or key_form=text"),
+            (gateway.get("/v1/sets/counter/actors/null"), 400, "missing value"),
+            (gateway.get("/v1/topics/test.notebok"), 404, "known topics"),
             (gateway.post("/v1/sets/nothing/tell/Add", "[]"), 404, "no set `nothing`"),
             (gateway.post(&format!("{actor}/tell/Sub"), "{}"), 404, "it handles Add, Read"),
             (gateway.get("/v2"), 404, "no such route"),
@@ -210,6 +219,14 @@ fn topics_stream_in_order_and_openapi_describes_them() {
             ensure!(kind == "message" && data["fields"] == note(id) && data["message"] == "Memo", "{kind}: {data}");
             ensure!(data["set"] == "notes" && data["key_hex"] == "0xffffffffffffffff", "{data}");
         }
+
+        // A parser that rounds twice changes the last digit of this number.
+        let exact = json!([{ "key": 1, "fields": note(0) }]).to_string().replace("0.5", "449.49106478873813");
+        ok(gateway.post("/v1/sets/notes/tell/Memo", exact)).await?;
+        let single = note(0).to_string().replace("0.5", "449.49106478873813");
+        ok(gateway.post("/v1/sets/notes/actors/1/tell/Memo", single)).await?;
+        let (batched, single) = (events.next_text().await?.1, events.next_text().await?.1);
+        ensure!([&batched, &single].iter().all(|data| data.contains("449.49106478873813")), "{batched} {single}");
 
         let pid = gateway.process.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).context("a process")?;
         kill_process(pid, Signal::TERM)?;

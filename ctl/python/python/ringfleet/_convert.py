@@ -1,0 +1,146 @@
+"""Prepares values and tables for the native code. No optional package is imported unless the caller has used it."""
+
+from __future__ import annotations
+
+import sys
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from ._errors import InvalidError
+
+_SECOND = 10**9
+_NANOS = {
+    "W": 7 * 86_400 * _SECOND,
+    "D": 86_400 * _SECOND,
+    "h": 3600 * _SECOND,
+    "m": 60 * _SECOND,
+    "s": _SECOND,
+    "ms": 10**6,
+    "us": 10**3,
+    "ns": 1,
+}
+
+
+def _is_a(value: object, module: str, name: str) -> bool:
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
+
+
+def _is_numpy_time(value: object) -> bool:
+    return getattr(getattr(value, "dtype", None), "kind", None) in ("M", "m")
+
+
+def _duration(nanos: int) -> str:
+    seconds, fraction = divmod(abs(nanos), _SECOND)
+    return f"{'-' if nanos < 0 else ''}PT{seconds}.{fraction:09}S"
+
+
+def _numpy_time(value: Any) -> object:
+    """`tolist` would give a bare count, in a unit that the field may not have."""
+    if value.ndim > 0:
+        return list(value)
+    numpy = sys.modules["numpy"]
+    if numpy.isnat(value):
+        return None
+    unit, step = numpy.datetime_data(value.dtype)
+    if value.dtype.kind == "M":
+        return str(numpy.datetime_as_string(value, unit="D" if unit in ("Y", "M", "W") else "auto"))
+    if unit not in _NANOS:
+        raise InvalidError(f"cannot send a duration in the unit `{unit}`")
+    return _duration(int(value.astype("int64")) * step * _NANOS[unit])
+
+
+def field(value: Any) -> object:
+    """A simpler form of a value that is no number, string or container. Times become ISO 8601, which has its unit."""
+    if _is_numpy_time(value):
+        return _numpy_time(value)
+    if hasattr(value, "tolist"):
+        return value.tolist()
+    if _is_a(value, "pandas", "Period"):
+        return value.start_time
+    if isinstance(value, date):
+        # pandas' missing time is the only one that differs from itself.
+        return value.isoformat() if value == value else None  # noqa: PLR0124
+    if isinstance(value, timedelta):
+        micros = (value.days * 86_400 + value.seconds) * 10**6 + value.microseconds
+        return _duration(micros * 1000 + getattr(value, "nanoseconds", 0))
+    if isinstance(value, Decimal):
+        return f"{value:f}"
+    if isinstance(value, UUID):
+        return str(value)
+    raise InvalidError(f"cannot send a value of type {type(value).__name__}")
+
+
+def key(value: Any) -> object:
+    """The same for a key. As in a table, a whole decimal is that number and a time is no key."""
+    if isinstance(value, UUID):
+        return str(value)
+    if isinstance(value, Decimal) and value.is_finite() and value == value.to_integral_value():
+        return int(value)
+    if hasattr(value, "tolist") and not _is_numpy_time(value):
+        return value.tolist()
+    raise InvalidError(f"a key is a string, a 64-bit integer or a UUID, not {value!r}")
+
+
+def column_names(table: Any) -> list[str] | None:
+    """The columns that `arrow_stream` can choose from, or None if the table comes only as a whole."""
+    if _is_a(table, "pandas", "DataFrame"):
+        return [name for name, _ in _pandas_columns(table)]
+    if _is_a(table, "polars", "DataFrame"):
+        return list(table.columns)
+    if _is_a(table, "pyarrow", "Table") or _is_a(table, "pyarrow", "RecordBatch"):
+        return list(table.schema.names)
+    if not hasattr(table, "__arrow_c_stream__"):
+        raise InvalidError(f"expected a PyArrow table, or a pandas or Polars DataFrame, not {type(table).__name__}")
+    return None
+
+
+def arrow_stream(table: Any, used: list[int] | None) -> object:
+    """The Arrow stream of the columns at these positions. The others may be of types that Arrow does not have."""
+    if used is None:
+        return table.__arrow_c_stream__()
+    if _is_a(table, "pandas", "DataFrame"):
+        return _from_pandas(table, used).__arrow_c_stream__()
+    if _is_a(table, "polars", "DataFrame"):
+        return _from_polars(table, used).__arrow_c_stream__()
+    return table.select(used).__arrow_c_stream__()
+
+
+def _pandas_columns(frame: Any) -> list[tuple[str, Any]]:
+    """The columns, then the levels of the index under the names that PyArrow gives them."""
+    columns = [(str(name), column) for name, column in frame.items()]
+    for level, name in enumerate(frame.index.names):
+        if name is not None and name not in frame.columns:
+            columns.append((str(name), frame.index.get_level_values(level)))
+        elif not _is_a(frame.index, "pandas", "RangeIndex"):
+            columns.append((f"__index_level_{level}__", frame.index.get_level_values(level)))
+    return columns
+
+
+def _from_pandas(frame: Any, used: list[int]) -> Any:
+    import pyarrow
+
+    columns = _pandas_columns(frame)
+    arrays = []
+    for name, column in (columns[at] for at in used):
+        # In a NumPy float column NaN is a value. Elsewhere it stands for a missing one.
+        is_float = _is_a(column.dtype, "numpy", "dtype") and column.dtype.kind == "f"
+        try:
+            arrays.append(pyarrow.array(column, from_pandas=not is_float))
+        except (pyarrow.ArrowException, OverflowError) as error:
+            raise InvalidError(f"column `{name}`: {error}") from error
+    return pyarrow.Table.from_arrays(arrays, names=[columns[at][0] for at in used])
+
+
+def _from_polars(frame: Any, used: list[int]) -> Any:
+    import polars
+
+    columns = []
+    for column in map(frame.to_series, used):
+        if column.dtype == polars.Object:
+            raise InvalidError(f"column `{column.name}`: Python objects are not supported")
+        # Polars exports these types in forms of its own.
+        is_private = str(column.dtype) in ("Null", "Int128", "UInt128")
+        columns.append(column.cast(polars.String) if is_private else column)
+    return polars.DataFrame(columns)

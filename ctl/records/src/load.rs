@@ -1,0 +1,159 @@
+//! The rows of several files and folders, as one sequence of messages.
+
+use std::cmp::Ordering;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, ErrorKind, escape_controls};
+use crate::read::{Input, Options, Reader};
+use crate::{Encoder, Rows};
+
+/// Deeper than any partitioning. It stops a link that leads back to its folder.
+const DEPTH_MAX: usize = 16;
+/// The logs of tables whose folders also hold files that are no longer part of them.
+const TABLE_LOGS: [(&str, &str); 2] = [("_delta_log", "Delta Lake"), (".hoodie", "Hudi")];
+
+/// Reads files one after another. Each has its own format and header.
+#[derive(Debug)]
+pub struct Loader {
+    files: Vec<PathBuf>,
+    /// Whether errors say which file they are about. The caller names a single one.
+    names_files: bool,
+    /// How many files have been opened. The last of them is `reader`'s.
+    opened: usize,
+    reader: Option<Reader>,
+    encoder: Encoder,
+    options: Options,
+    warnings: Vec<String>,
+}
+
+impl Loader {
+    /// Lists the files. A folder stands for those in and below it, except empty ones and names that start with `.` or `_`.
+    pub fn new(paths: &[PathBuf], encoder: Encoder, options: Options) -> Result<Self, Error> {
+        let mut files = Vec::new();
+        for path in paths {
+            let listed = add_files(path, 0, &mut files);
+            listed.map_err(|error| if paths.len() > 1 { error.at(shown(path)) } else { error })?;
+        }
+        let names_files = paths.len() > 1 || files != paths;
+        Ok(Self { files, names_files, opened: 0, reader: None, encoder, options, warnings: Vec::new() })
+    }
+
+    /// Passes over so many rows, valid or not, and returns how many there were.
+    pub fn skip(&mut self, rows: u64) -> Result<u64, Error> {
+        let mut skipped = 0;
+        while skipped < rows && self.open()? {
+            match self.reader.as_mut().map(Reader::advance) {
+                Some(Err(error)) if !error.is_of_row() => return Err(self.locate(error)),
+                Some(Ok(false)) | None => self.close(),
+                Some(_) => skipped += 1,
+            }
+        }
+        Ok(skipped)
+    }
+
+    /// Appends rows until there are `rows_max`, a file ends or a pipe has no more for now; `false` after the last file.
+    /// After an error, `rows` has those before the bad one.
+    pub fn fill(&mut self, rows: &mut Rows, rows_max: usize) -> Result<bool, Error> {
+        self.open()?;
+        let Some(reader) = &mut self.reader else { return Ok(false) };
+        let mut fill = || {
+            while reader.advance()? {
+                self.encoder.encode(reader, rows)?;
+                if rows.len() >= rows_max || !reader.is_buffered() {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        if fill().map_err(|error| self.locate(error))? {
+            return Ok(true);
+        }
+        self.close();
+        Ok(self.opened < self.files.len())
+    }
+
+    /// The share of the input that has been read, if it is known. Each file counts the same.
+    #[must_use]
+    pub fn fraction(&self) -> Option<f64> {
+        let unread = self.reader.as_ref().map_or(Some(0.0), |reader| Some(1.0 - reader.fraction()?))?;
+        Some((self.opened as f64 - unread) / self.files.len() as f64)
+    }
+
+    /// The [warnings](Reader::take_warnings) since the last call.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        self.collect_warnings();
+        std::mem::take(&mut self.warnings)
+    }
+
+    /// Opens the next file if none is open; `false` if none is left.
+    fn open(&mut self) -> Result<bool, Error> {
+        if self.reader.is_none() && self.opened < self.files.len() {
+            self.opened += 1;
+            let input = Input::open(&self.files[self.opened - 1]);
+            let reader = input.and_then(|input| Reader::open(input, self.encoder.columns(), &self.options));
+            self.reader = Some(reader.map_err(|error| self.locate(error))?);
+        }
+        Ok(self.reader.is_some())
+    }
+
+    fn close(&mut self) {
+        self.collect_warnings();
+        self.reader = None;
+    }
+
+    fn collect_warnings(&mut self) {
+        for warning in self.reader.as_mut().map(Reader::take_warnings).unwrap_or_default() {
+            self.warnings.push(self.locate(Error::new(ErrorKind::Row, warning)).to_string());
+        }
+    }
+
+    fn locate(&self, error: Error) -> Error {
+        if self.names_files { error.at(shown(&self.files[self.opened - 1])) } else { error }
+    }
+}
+
+fn shown(path: &Path) -> String {
+    escape_controls(&path.display().to_string())
+}
+
+fn add_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), Error> {
+    if path == Path::new("-") {
+        files.push(path.to_owned());
+        return Ok(());
+    }
+    let unreadable = |error| if depth == 0 { Error::from(error) } else { Error::from(error).at(shown(path)) };
+    let metadata = path.metadata().map_err(unreadable)?;
+    if !metadata.is_dir() {
+        // Spark writes an empty part for a partition without rows.
+        files.extend((depth == 0 || metadata.len() > 0).then(|| path.to_owned()));
+        return Ok(());
+    }
+    let refuse = |cause: String| Err(Error::new(ErrorKind::Format, cause));
+    if depth == DEPTH_MAX {
+        return refuse(format!("folders are nested more than {DEPTH_MAX} deep"));
+    }
+    if let Some((_, table)) = TABLE_LOGS.iter().find(|(log, _)| path.join(log).exists()) {
+        return refuse(format!("it holds a {table} table, whose files include deleted rows; export it first"));
+    }
+    let names = path.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let mut names: Vec<std::ffi::OsString> = names.map_err(unreadable)?;
+    names.retain(|name| !matches!(name.as_encoded_bytes(), [b'.' | b'_', ..]));
+    names.sort_by(|a, b| by_numbers(a.as_encoded_bytes(), b.as_encoded_bytes()));
+    let before = files.len();
+    names.iter().try_for_each(|name| add_files(&path.join(name), depth + 1, files))?;
+    if depth == 0 && files.len() == before { refuse("the folder has no data files".to_owned()) } else { Ok(()) }
+}
+
+/// Orders `part.2` before `part.10`.
+fn by_numbers(a: &[u8], b: &[u8]) -> Ordering {
+    fn runs(name: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+        name.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).map(|run| {
+            if !run[0].is_ascii_digit() {
+                return (usize::MAX, run);
+            }
+            let digits = &run[run.iter().take_while(|byte| **byte == b'0').count()..];
+            (digits.len(), digits)
+        })
+    }
+    runs(a).cmp(runs(b)).then_with(|| a.cmp(b))
+}
