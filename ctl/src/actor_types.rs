@@ -79,7 +79,7 @@ impl KeyForm {
 
 /// The key that `text` names for actors of the type `actor_type`.
 pub fn key(form: KeyForm, actor_type: &str, text: &str) -> CtlResult<u64> {
-    form.keys(actor_type).parse(text).map_err(|_| CtlError::usage(format!("reading the key `{text}`"), "not a number"))
+    form.keys(actor_type).parse(text).map_err(|error| CtlError::usage("reading the key", error))
 }
 
 #[cfg(test)]
