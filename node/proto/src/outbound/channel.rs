@@ -203,8 +203,14 @@ impl Channel {
     /// Nothing from `at` on was accepted in this attempt; a receiver that remembers the channel is `certain` that nothing from
     /// `at` on was accepted in earlier ones either.
     pub fn refused(&mut self, attempt: u32, at: u64, certain: bool) -> bool {
-        if attempt != self.attempt || at < self.base || at > self.maybe_through + 1 {
+        if attempt != self.attempt || (certain && at < self.base) || at > self.maybe_through + 1 {
             return false;
+        }
+        if at < self.base {
+            // A receiver without a filter refuses a run from its start, which a late acknowledgement of an earlier attempt has
+            // passed. The rest of the run was refused too, and no other answer will come for it.
+            self.rewind();
+            return true;
         }
         self.sent_through = at - 1;
         self.accepted_through = at - 1;

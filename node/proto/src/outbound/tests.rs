@@ -176,6 +176,23 @@ fn busy_pauses_the_channel_and_repeats_from_there_with_growing_pauses() {
 }
 
 #[test]
+fn a_resend_that_is_refused_from_before_a_late_acknowledgement_is_sent_again() {
+    let mut outbound = client(OutboundConfig::default());
+    send(&mut outbound, 10);
+    sent(&mut outbound);
+    outbound.peer_up(at_ms(1), A, crate::wire::PROTOCOL_MAX);
+    let attempt = sent(&mut outbound)[0].1.attempt;
+    // The node answers for the first attempt, and then rolls back and refuses the second.
+    outbound.handle_answer(at_ms(2), A, &ack(10, 7));
+    let refusal = Answer::Busy { shard: shard(0), generation: 1, attempt, at: 1, certain: false };
+    outbound.handle_answer(at_ms(2), A, &refusal);
+    assert_eq!(outbound.give_up(shard(0), 2), Err(GiveUpError::MaybeExecuted));
+    outbound.handle_timeout(at_ms(100));
+    let again: Vec<_> = sent(&mut outbound).into_iter().map(|(_, run, keys)| (run.first_seq, keys)).collect();
+    assert_eq!(again, [(8, vec![7, 8, 9])]);
+}
+
+#[test]
 fn only_what_was_provably_not_executed_is_taken_back() {
     let mut outbound = client(OutboundConfig::default());
     send(&mut outbound, 10);
