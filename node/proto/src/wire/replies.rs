@@ -54,7 +54,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Replies<'_>, WireError> {
     Ok(Replies { session: SessionId(session), lease_end_ms: u64_at(bytes, 16), block })
 }
 
-/// Writes a frame of [`RepliesWriter`] into the empty `packed`, with its envelopes as [columns](super::columns).
+/// Writes a frame of [`RepliesWriter`] into the empty `packed`, with its envelopes as columns.
 pub fn pack_replies(plain: &[u8], packed: &mut Vec<u8>) {
     assert!(packed.is_empty(), "a frame of replies begins in an empty buffer");
     let (header, body) = plain.split_at(REPLIES_HEADER_BYTES);
