@@ -7,6 +7,7 @@
 #pragma once
 #include "handle.cuh"
 #include "jobs.cuh"
+#include "pack.cuh"
 
 #if RF_PROFILE
 #define RF_PHASE(n)                                                                                                    \
@@ -25,6 +26,7 @@
 RF_FN void read_page(const Params &p, Shared &s) {
     const DevicePage *page = device_of(p);
     const u32 stop = load_relaxed(&page->stop), tables = load_relaxed(&page->tables_version);
+    const u32 sorts = load_relaxed(&page->sorts_egress);
     const u64 lease_ns = load_relaxed(&page->lease_deadline_ns), offset_ns = load_relaxed(&page->wall_offset_ns);
     if (TIMER_SENDS != 0) {
         const u32 extra = load_relaxed(&pool_of(p)->timers_extra), paused = load_relaxed(&pool_of(p)->timers_paused);
@@ -32,6 +34,7 @@ RF_FN void read_page(const Params &p, Shared &s) {
         s.timers_paused = paused;
     }
     s.stop = stop;
+    s.sorts_egress = sorts;
     s.tables_wanted = tables;
     s.lease_ns = lease_ns;
     s.wall_offset_ns = offset_ns;
@@ -174,6 +177,7 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
 // way at once: few have changed.
 RF_SLOW void publish_alone(const Params &p, Shared &s, u32 me) {
     if (!s.may_publish) return;
+    export_alone(p, s, me);
     LaneMask changed = 0;
 #pragma unroll
     for (u32 k = 0; k < LANE_RINGS; k++) {

@@ -5,7 +5,7 @@
 //
 // The host has chosen worker and position of each envelope: `dest` beside the slot is worker << 20 | slot of its ingress
 // ring, and it never has more outstanding at a worker than that ring has slots. So the router needs no credit and keeps any
-// order the host made.
+// order the host made. A slot may instead describe a packed run for so many slots from there on (expand.cuh).
 //
 // Three jobs, no barrier of the whole block between them:
 //   warp 0   reads the host's line of words. A single envelope it finds there whole (bell.cuh), and forwards it at once.
@@ -13,21 +13,26 @@
 //   others   carry what is more than one, when warp 0 tells them; it reads the line again meanwhile.
 #pragma once
 #include "bell.cuh"
-#include "rounds.cuh"
-
-struct RouterShared {
-    u32 tail[WORKERS]; // of each worker's ingress ring
-    u32 added[WORKERS];
-    u32 egress_head[WORKERS];
-    u32 from, count; // what the carriers carry
-    u32 stop;        // read behind a barrier only
-};
+#include "expand.cuh"
 
 static constexpr u32 CARRIERS = THREADS - 64;
 static constexpr u32 CARRY_LOADS = 8; // that a carrier has under way, 16 bytes each
 static constexpr u32 CARRY = CARRIERS * CARRY_LOADS / 4; // envelopes at once
 static constexpr u32 RELAY_PAUSE_NS = 200;
 static constexpr u32 BAR_CARRY = 1, BAR_CARRIERS = 2;
+static constexpr u32 RUNS_AT_ONCE = CARRY < 1152 ? CARRY : 1152; // bounds the shared memory
+
+struct RouterShared {
+    uint4 runs[RUNS_AT_ONCE * 4]; // of this carry, in the places of their slots
+    u32 run_dest[RUNS_AT_ONCE];
+    u16 run_places[RUNS_AT_ONCE]; // the first `run_count` of them
+    u32 run_count;
+    u32 tail[WORKERS]; // of each worker's ingress ring
+    u32 added[WORKERS];
+    u32 egress_head[WORKERS];
+    u32 from, count; // what the carriers carry
+    u32 stop;        // read behind a barrier only
+};
 
 RF_FN void bar_sync(u32 barrier, u32 threads) {
     __syncwarp(); // it is for whole warps
@@ -80,7 +85,7 @@ RF_FN bool follow(const Params &p, RouterShared &s, Watch &w, const uint4 &line,
         w.owed = true;
     }
     const bool changed = lane == 0 ? line.y != w.last.y || line.z != w.last.z || line.w != w.last.w
-                                   : lane == 1 && (line.x != w.last.x || line.y != w.last.y || line.z != w.last.z);
+                                   : lane == 1 && (line.x != w.last.x || line.y != w.last.y || line.z != w.last.z || line.w != w.last.w);
     if (__any_sync(~0u, changed) || ended) {
         w.last = line;
         if (__shfl_sync(~0u, line.y, 0) != 0 || ended) return false;
@@ -89,6 +94,7 @@ RF_FN bool follow(const Params &p, RouterShared &s, Watch &w, const uint4 &line,
         if (lane == 0) store_relaxed(&page->lease_deadline_ns, pack64(line.z, line.w));
         if (lane == 1) store_relaxed(&page->wall_offset_ns, pack64(line.x, line.y));
         if (lane == 1) store_relaxed(&page->tables_version, line.z);
+        if (lane == 1) store_relaxed(&page->sorts_egress, line.w);
     }
     const u32 waiting = tail - w.head;
     const bool whole = waiting == 1 && bell_is_whole(line, w.head);
@@ -123,7 +129,7 @@ RF_FN bool follow(const Params &p, RouterShared &s, Watch &w, const uint4 &line,
         fence_system();
         if (lane == 0) {
             s.from = w.head;
-            s.count = min(waiting, CARRY);
+            s.count = min(waiting, RUNS_AT_ONCE);
         }
         bar_sync(BAR_CARRY, CARRIERS + 32);
         w.carrying = true;
@@ -139,7 +145,8 @@ RF_FN bool follow(const Params &p, RouterShared &s, Watch &w, const uint4 &line,
 RF_FN void watch_host(const Params &p, RouterShared &s) {
     static_assert(offsetof(HostPage, ingress_tail) == 0 && offsetof(HostPage, stop) == 4 &&
                       offsetof(HostPage, lease_deadline_ns) == 8 && offsetof(HostPage, wall_offset_ns) == 16 &&
-                      offsetof(HostPage, tables_version) == 24 && offsetof(HostPage, bell_position) == 32 &&
+                      offsetof(HostPage, tables_version) == 24 && offsetof(HostPage, sorts_egress) == 28 &&
+                      offsetof(HostPage, bell_position) == 32 &&
                       offsetof(HostPage, bell_dest) == 36 && offsetof(HostPage, bell_check) == 40 &&
                       offsetof(HostPage, bell) == 64,
                   "the host's line: 16 bytes a lane");
@@ -178,6 +185,24 @@ RF_FN void relay_heads(const Params &p, RouterShared &s) {
     }
 }
 
+// The carriers, behind a barrier: a warp for each run.
+RF_SLOW void expand_runs(const Params &p, RouterShared &s) {
+    u64 copied = 0;
+    if (p.copied_runs != 0) {
+        copied = load_system(&device_of(p)->runs_copied);
+        // Acquire: the copy engine wrote the word after the bytes.
+        fence_system();
+    }
+#pragma unroll 1
+    for (u32 k = threadIdx.x / 32 - 2; k < s.run_count; k += CARRIERS / 32) {
+        const u32 place = s.run_places[k], dest = s.run_dest[place], worker = dest >> SLOT_BITS;
+        const RunSlot &run = *reinterpret_cast<const RunSlot *>(&s.runs[place * 4]);
+        if (worker >= WORKERS) continue;
+        expand_run(run, columns_of(p, run, copied), ingress_slot(p, worker, 0), dest);
+        if (threadIdx.x % 32 == 0) atomicAdd(&s.added[worker], (u32)run.count);
+    }
+}
+
 // The other warps: neighbouring lanes read neighbouring 16 bytes, so that a read of host memory brings whole lines.
 RF_FN void carry(const Params &p, RouterShared &s) {
     const u32 t = threadIdx.x - 64;
@@ -198,11 +223,23 @@ RF_FN void carry(const Params &p, RouterShared &s) {
 #pragma unroll
         for (u32 k = 0; k < CARRY_LOADS; k++) {
             const u32 c = k * CARRIERS + t, worker = dest[k] >> SLOT_BITS;
-            if (c >= chunks || worker >= WORKERS) continue;
+            if (c >= chunks) continue;
+            if (dest[k] & DEST_RUN) {
+                s.runs[c] = word[k];
+                if ((c & 3) != 0) continue;
+                s.run_dest[c >> 2] = dest[k] & ~DEST_RUN;
+                s.run_places[atomicAdd(&s.run_count, 1)] = (u16)(c >> 2);
+            }
+            if (worker >= WORKERS) continue;
             ingress_slot(p, worker, dest[k] & (INGRESS_SLOTS - 1))[c & 3] = word[k];
             if ((c & 3) == 0) atomicAdd(&s.added[worker], 1);
         }
         bar_sync(BAR_CARRIERS, CARRIERS);
+        if (s.run_count != 0) {
+            expand_runs(p, s);
+            bar_sync(BAR_CARRIERS, CARRIERS);
+            if (t == 0) s.run_count = 0;
+        }
         for (u32 w = t; w < WORKERS; w += CARRIERS)
             if (s.added[w] != 0) {
                 s.tail[w] += s.added[w];
@@ -221,7 +258,7 @@ RF_FN void run_router(const Params &p, RouterShared &s) {
         s.added[w] = 0;
         s.egress_head[w] = load_relaxed(&heads_of(p, w)[EGRESS]);
     }
-    if (threadIdx.x == 0) s.stop = 0;
+    if (threadIdx.x == 0) s.stop = s.run_count = 0;
     __syncthreads();
     if (threadIdx.x < 32) watch_host(p, s);
     else if (threadIdx.x < 64) relay_heads(p, s);

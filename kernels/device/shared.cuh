@@ -111,6 +111,7 @@ struct Shared {
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
     u32 markers, markers_of[DEVICES]; // route markers sent less those received, signed: in all, and by device of a group
     u32 noted_tail, flush_tail; // of the egress
+    u32 out_exported, sorts_egress; // the end of the egress that is in host memory; whether the host takes bundles (pack.cuh)
     u32 flush_due; // the version of the routes of which every marker is there, until that is told; 0: none
     u32 cost, cost_most, is_broken; // of this batch; of any one message; the batch has slots that form no message (frame.cuh)
     u32 parked[SCAN_WARPS];         // a bit for each ring that has a job at its head (jobs.cuh)

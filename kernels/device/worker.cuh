@@ -1,8 +1,8 @@
 // A worker: the only executor of its shards' actors (C2). Shared-nothing: handlers need no atomics and no fences.
 //
-//   exchange positions -> lease -> spill -> tables -> a job or timers -> choose -> stage -> frame -> resolve -> handle -> send
-//        ^                                                                                                                |
-//        +----------------------------------------------------------------------------------------------------------------+
+//   export, exchange positions -> lease -> spill -> tables -> a job or timers -> choose -> stage -> frame -> resolve -> handle -> send
+//        ^                                                                                                                        |
+//        +------------------------------------------------------------------------------------------------------------------------+
 //
 // While little comes, one warp does all of it alone (alone.cuh) and the others wait at a barrier: no barrier of the block lies in
 // the way of a single message.
@@ -52,7 +52,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.out_tail[i] = again ? save[SAVE_TAILS + i] : published;
         s.out_head[i] = load_peer(&heads_of(p, me)[i]);
         s.out_waiting[i] = s.out_linked[i] = again ? save[SAVE_WAITING + i] : 0;
-        s.out_base[i] = i == EGRESS ? p.egress + (u64)me * EGRESS_SLOTS * sizeof(Envelope) : slots_at(p, i, me);
+        s.out_base[i] = i == EGRESS ? p.staged_egress + egress_offset(me, 0) : slots_at(p, i, me);
     }
     for (u32 i = threadIdx.x; i < COUNTERS; i += THREADS) {
         s.counts[i] = 0;
@@ -80,6 +80,8 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.spill_ready = all_waiting(s) != 0;
         s.egress_used = again; // what was written before this launch is published by this one
         s.may_publish = 0;
+        s.out_exported = s.out_published[EGRESS];
+        s.sorts_egress = 0;
         s.ingress_told = load_system(&host_of(p)->ingress_done[me]);
         s.ingress_noted = 0;
         s.noted_tail = 0;
@@ -195,6 +197,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             }
             if (p.rounds_max != 0 && round >= p.rounds_max) break;
             round++;
+            if (dirty && s.out_tail[EGRESS] != s.out_exported) export_egress(p, s, me);
             // The worker's own ring comes first: what a worker sends to itself would otherwise wait for a turn that a hot worker
             // gives too rarely, fill the spill, and then nobody could empty it. The others rotate, so that none is always left
             // behind.

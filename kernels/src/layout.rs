@@ -63,6 +63,7 @@ macro_rules! device_structs {
                 ("FREEZE", TransferOp::Freeze), ("THAW", TransferOp::Thaw)] {
                 text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
             }
+            text.push_str(&format!("static constexpr u32 RUN_HASHED = {RUN_HASHED}, RUN_CLIENT = {RUN_CLIENT};\n"));
             text
         }
     };
@@ -184,6 +185,34 @@ device_structs! {
         timer_pages_max: u32,
         /// Must be 0.
         pool_spare: [u32; 3],
+        /// The columns of the runs in the host's ring, in pinned memory: as many bytes as that ring has.
+        host_runs: u64,
+        /// Where the copy engine puts the same bytes; 0 if it is not used.
+        copied_runs: u64,
+        /// Slots in device memory, where workers write what they then export to `egress` (`device/pack.cuh`).
+        staged_egress: u64,
+        /// Must be 0.
+        runs_spare: u64,
+    }
+
+    /// A packed run in the host's ring (`device/expand.cuh`).
+    struct RunSlot align(16) {
+        /// The header of an envelope, which the columns' offsets are added to.
+        base: [u64; 4],
+        /// The lowest key of its dense shard, or the index of its hashed shard.
+        first: u64,
+        /// The keys of that dense shard, or the shards of the hashed set.
+        span: u64,
+        /// Where its columns begin, in bytes since the device started.
+        position: u64,
+        /// Its messages.
+        count: u16,
+        /// The widths of its columns.
+        layout: u16,
+        /// The flags that a message may have, as in an envelope's bits; [`RUN_HASHED`] and [`RUN_CLIENT`].
+        checks: u16,
+        /// The set of its shard.
+        set: u16,
     }
 
     /// Limits and use of the page pool. The host writes the first cache line, workers the second. Event counters wrap.
@@ -362,12 +391,14 @@ device_structs! {
         wall_offset_ns: u64,
         /// Changes when sets, shards or routes have changed; its lowest bit says which route table holds.
         tables_version: u32,
-        /// Must be 0.
-        spare_word: u32,
+        /// See [`HostPage::sorts_egress`].
+        sorts_egress: u32,
         /// Workers: messages sent to each device less those taken from it, signed. True while no kernel runs, of devices that are there.
         given: [u64; DEVICES],
+        /// Host: the position up to which `Params::copied_runs` is filled.
+        runs_copied: u64,
         /// Must be 0.
-        spare: [u64; 4],
+        spare: [u64; 3],
     }
 
     /// Words between host and device in pinned memory. Each line has one writing side.
@@ -382,16 +413,18 @@ device_structs! {
         wall_offset_ns: u64,
         /// Host: see [`DevicePage::tables_version`].
         tables_version: u32,
-        /// Must be 0.
-        host_spare_word: u32,
+        /// Host: not 0: workers may write bundles to their egress rings.
+        sorts_egress: u32,
         /// Host: position of the envelope in `bell` (`device/bell.cuh`).
         bell_position: u32,
         /// Host: its worker and slot.
         bell_dest: u32,
         /// Host: [`crate::bell::check`] of these and the envelope.
         bell_check: u64,
+        /// Host: the end of the columns of all runs in its ring, in bytes since the device started.
+        runs_tail: u64,
         /// Must be 0.
-        host_spare: [u64; 2],
+        host_spare: u64,
         /// Host: the newest envelope, if it was published alone.
         bell: [u64; 8],
         /// Router: end of what it has taken.
@@ -425,6 +458,11 @@ device_structs! {
     }
 }
 
+/// In [`RunSlot::checks`]: the set is hashed.
+pub const RUN_HASHED: u16 = 1;
+/// In [`RunSlot::checks`]: the messages are a client's.
+pub const RUN_CLIENT: u16 = 2;
+
 /// What a [`Transfer`] orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferOp {
@@ -457,7 +495,7 @@ impl SetEntry {
     }
 }
 
-const _: () = assert!(size_of::<SetEntry>() == 64 && size_of::<ShardEntry>() == 32);
+const _: () = assert!(size_of::<SetEntry>() == 64 && size_of::<RunSlot>() == 64 && size_of::<ShardEntry>() == 32);
 
 #[cfg(test)]
 mod tests {

@@ -22,7 +22,8 @@ use std::{
     time::Duration,
 };
 
-use ringfleet_abi::{DeviceIndex, Envelope, LostReason, Status, WorkerCounters};
+use bytes::Bytes;
+use ringfleet_abi::{DeviceIndex, LostReason, Status, WorkerCounters};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{CodeChanges, process::ENDS_WITHIN};
@@ -30,6 +31,7 @@ use ringfleet_proto::{
     Action, DeviceAccount, Lane, Ledger, LinkId, NodeProto, Now, PeerIdentity, Turns,
     control::{Load, NodeView, Released, limits::HANDOVER_MS, migration::MigrationReport},
 };
+use ringfleet_runs::Queue;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 pub(crate) use self::redeploy::convert_image;
@@ -51,7 +53,7 @@ pub const TURN_MAX: Duration = Duration::from_millis(250);
 /// Link events taken in one turn.
 const LINK_EVENTS_PER_TURN: usize = 512;
 /// Envelopes handed to one device in one turn.
-const INGRESS_PER_TURN: usize = 16 << 10;
+const INGRESS_PER_TURN: usize = 64 << 10;
 /// How long the coordinator may take to hear that this node leaves.
 const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 /// From the stop of the devices to the word that this node leaves.
@@ -150,7 +152,7 @@ pub struct Agent {
     changes: Vec<DeviceChange>,
     /// What lost devices of this incarnation have counted.
     gone: WorkerCounters,
-    ingress: Vec<Envelope>,
+    ingress: Queue,
     events: Vec<DeviceEvent>,
     spares: Vec<Vec<u8>>,
     /// Whose data frames are read next.
@@ -218,7 +220,7 @@ impl Agent {
             migration_reports: Vec::new(),
             changes: Vec::new(),
             gone: WorkerCounters::default(),
-            ingress: Vec::new(),
+            ingress: Queue::default(),
             events: Vec::new(),
             spares: Vec::new(),
             turns: Turns::default(),
@@ -394,11 +396,11 @@ impl Agent {
         progress
     }
 
-    fn handle_frame(&mut self, now: Now, id: LinkId, lane: Lane, frame: &[u8]) {
+    fn handle_frame(&mut self, now: Now, id: LinkId, lane: Lane, frame: &Bytes) {
         if !self.links.contains_key(&id) {
             return;
         }
-        if let Err(error) = self.proto.handle_frame(now, id, lane, frame) {
+        if let Err(error) = self.proto.handle_shared_frame(now, id, lane, frame) {
             let peer = self.links.get(&id).map_or("", |link| link.peer_name.as_str());
             tracing::warn!(%peer, link = %id, %error, "link closed");
             self.close(id, &error.to_string());
@@ -433,6 +435,7 @@ impl Agent {
         for event in self.events.drain(..) {
             match event {
                 DeviceEvent::Egress(envelopes) => self.proto.handle_egress(now, device, &envelopes),
+                DeviceEvent::Bundle(bundle) => self.proto.handle_bundle(now, device, bundle),
                 DeviceEvent::IngressDone { worker, total } => {
                     self.proto.handle_ingress_done(now, device, worker, total);
                 }
@@ -564,10 +567,13 @@ impl Agent {
     }
 
     fn feed_devices(&mut self) -> bool {
-        let mut progress = false;
+        let (mut progress, is_asked) = (false, self.proto.take_asked());
         for pump in self.seats.iter().filter_map(|seat| seat.pump.as_ref()) {
             let taken = self.proto.poll_ingress(pump.index(), &mut self.ingress, INGRESS_PER_TURN);
             progress |= taken > 0;
+            if is_asked && taken > 0 {
+                pump.expect_reply();
+            }
             pump.push_ingress(&mut self.ingress);
         }
         progress
@@ -659,6 +665,7 @@ impl Agent {
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;
             snapshot.topics = self.proto.topic_stats();
+            snapshot.telemetry.collect_runs(&mut self.proto);
             snapshot.shards_failed = shards_failed;
             snapshot.shards_detoured = shards_detoured;
             snapshot.overload.update(&self.env, self.proto.take_flow_report(), self.view.as_deref());

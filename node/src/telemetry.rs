@@ -7,6 +7,7 @@ use ringfleet_env::Instant;
 use ringfleet_proto::{
     NodeProto,
     control::NodeView,
+    node::RunStats,
     telemetry::{Histogram, SetTraffic},
 };
 
@@ -22,6 +23,7 @@ pub struct Telemetry {
     pub(crate) sets: BTreeMap<SetId, SetTelemetry>,
     /// By the device's position in the configuration.
     pub(crate) devices: BTreeMap<usize, DeviceTelemetry>,
+    pub(crate) runs: RunStats,
     view_index: u64,
     window_end: Instant,
 }
@@ -86,6 +88,15 @@ impl Telemetry {
         }
     }
 
+    /// Adds what has passed by reference since the last call.
+    pub(crate) fn collect_runs(&mut self, proto: &mut NodeProto) {
+        let (new, all) = (proto.take_run_stats(), &mut self.runs);
+        for (all, new) in [(&mut all.ingress, new.ingress), (&mut all.egress, new.egress)] {
+            *all = (all.0 + new.0, all.1 + new.1);
+        }
+        (all.buffer_bytes, all.compactions) = (new.buffer_bytes, all.compactions + new.compactions);
+    }
+
     /// Recomputes each device's skew when a window has ended.
     pub(crate) fn update_skew(&mut self, now: Instant, counters: &[Vec<WorkerCounters>]) {
         if now < self.window_end {
@@ -107,6 +118,7 @@ impl Telemetry {
 
     /// The incarnation has ended: gauges fall to zero, and the next devices count from zero.
     pub(crate) fn reset_devices(&mut self) {
+        self.runs.buffer_bytes = 0;
         self.sets.values_mut().for_each(|set| set.last_handled.clear());
         for device in self.devices.values_mut() {
             *device = DeviceTelemetry { queue_delay: device.queue_delay.clone(), ..DeviceTelemetry::default() };

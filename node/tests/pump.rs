@@ -25,6 +25,7 @@ use ringfleet_gpu::{
     process::{Member, PeerAnswer},
 };
 use ringfleet_node::pump::{DeviceEvent, EGRESS_BACKLOG_MAX, Next, Pump, STOP_LIMIT};
+use ringfleet_runs::Queue;
 use tokio::sync::Notify;
 
 /// What a scripted device does when it is asked for egress.
@@ -393,7 +394,7 @@ async fn ask_by_ask(env: &Env, device: Box<dyn Device>, asks: u32) -> Duration {
     for number in 1..=asks {
         let (from, to) = (ActorId::client(SessionId(1), number), ActorId::new(set, 0));
         let ask = Envelope::new(from, to, counter::Read::KIND, Flags::ASK, &[]).expect("a payload");
-        pump.push_ingress(&mut vec![ask]);
+        pump.push_ingress(&mut vec![ask].into());
         loop {
             let next = pump.turn(&waker);
             pump.take_events(usize::MAX, &mut events);
@@ -540,7 +541,7 @@ fn what_was_for_a_lost_member_is_neither_acknowledged_nor_given_to_another() {
     }
     assert!(turns(&mut pump).is_empty());
     kept.state().full = true;
-    pump.push_ingress(&mut [1, 0, 1].map(envelope).into());
+    pump.push_ingress(&mut [1, 0, 1].into_iter().map(envelope).collect());
     let statuses = [Status::WorkerLost { worker: WorkerIndex(0) }].into();
     *lost.state() = GpuState { done: 1, behind: true, statuses, ..GpuState::default() };
     assert!(matches!(turns(&mut pump)[..], [DeviceEvent::MemberLost(1)]));
@@ -589,7 +590,7 @@ impl Device for Mirror {
     fn split(&mut self) -> Option<(Ingress<'_>, ringfleet_gpu::device::Egress<'_>)> {
         self.splits.fetch_add(1, Ordering::SeqCst);
         let (this, before) = (&*self, self.pushed.load(Ordering::SeqCst));
-        let poll = move |out: &mut [Envelope]| {
+        let poll = move |out: &mut [Envelope], _: &mut Vec<_>| {
             let env = Env::tokio();
             let deadline = env.now() + Duration::from_secs(10);
             while this.pushed.load(Ordering::SeqCst) == before {
@@ -598,7 +599,12 @@ impl Device for Mirror {
             }
             this.poll(out)
         };
-        Some((Box::new(move |envelopes| this.push(envelopes)), Box::new(poll)))
+        let push = move |queue: &mut Queue| {
+            let taken = this.push(&queue.iter().take(1000).collect::<Vec<_>>());
+            queue.drop_front(taken);
+            taken
+        };
+        Some((Box::new(push), Box::new(poll)))
     }
     fn submit(&mut self, control: Control) -> Result<(), Full> {
         self.is_stopped |= control == Control::Stop;

@@ -15,8 +15,9 @@ use ringfleet_actor::AnyMessage;
 use ringfleet_env::Instant;
 use tokio::sync::Notify;
 
+use crate::columns::alike;
 use crate::error::{AskError, RefusedReason, TellError, UnknownReason};
-use crate::session::{Session, Shared, Tell, check};
+use crate::session::{Session, Shared, State, Tell, check};
 
 /// Asks of batches have the numbers from here on, and single asks those below.
 pub(crate) const BATCHED_FIRST: u32 = 1 << 31;
@@ -275,6 +276,15 @@ impl Shared {
         let asks = &asks[index..asks.len().min(index + PART_MAX)];
         let (mut set, mut route) = (asks[0].set, state.route(asks[0].set)?);
         check(&asks[0], route)?;
+        let room = self.window.saturating_sub(state.slots()).min(asks.len() as u64) as usize;
+        let len = if room < route.sorted_min() { 0 } else { alike(&asks[..room], route) };
+        if len >= route.sorted_min() {
+            let part = state.open_part(batch, index, len);
+            state.counters.sent += len as u64;
+            drop(state);
+            self.queue_tells(&asks[..len], route, Some(part));
+            return Ok(len);
+        }
         let (mut slots, mut len) = (state.slots(), 0);
         while let Some(ask) = asks.get(len).filter(|_| slots < self.window) {
             if ask.set != set {
@@ -290,15 +300,23 @@ impl Shared {
         if len == 0 {
             return Ok(0);
         }
-        let first = state.numbers.take(len as u32);
-        batch.parts.fetch_add(1, Ordering::Relaxed);
-        state.parts.push(Part { batch: batch.clone(), first, index, len });
+        let part = state.open_part(batch, index, len);
+        let first = part.first;
+        state.parts.push(part);
         for (ask, number) in asks[..len].iter().zip(first..=u32::MAX) {
             state.push(ActorId::client(self.session, number), ask, Flags::ASK);
         }
         drop(state);
         self.work.notify_one();
         Ok(len)
+    }
+}
+
+impl State {
+    /// Numbers so many asks of a batch, from this index on.
+    fn open_part(&mut self, batch: &Arc<Batch>, index: usize, len: usize) -> Part {
+        batch.parts.fetch_add(1, Ordering::Relaxed);
+        Part { batch: batch.clone(), first: self.numbers.take(len as u32), index, len }
     }
 }
 

@@ -40,9 +40,10 @@ use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
-use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE};
+use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE, unpack};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
+use ringfleet_runs::Meter;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::asks::{Asks, Sent};
@@ -172,6 +173,8 @@ struct Driver {
     taken: Vec<Envelope>,
     /// The same for its single asks.
     waiters: Vec<(usize, Waiter)>,
+    /// Of the buffers that runs in `outbound` refer to.
+    buffers: Meter,
     /// The buffer of the next frame.
     frame: Vec<u8>,
     is_expired: bool,
@@ -243,6 +246,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         left: IdMap::default(),
         taken: Vec::new(),
         waiters: Vec::new(),
+        buffers: Meter::default(),
         frame: Vec::new(),
         is_expired: false,
     };
@@ -394,6 +398,7 @@ impl Driver {
         std::mem::swap(&mut state.queue, &mut taken);
         std::mem::swap(&mut state.waiters, &mut self.waiters);
         let (parts, has_given_up) = (std::mem::take(&mut state.parts), std::mem::take(&mut state.has_given_up));
+        let sorted = std::mem::take(&mut state.sorted);
         drop(state);
         parts.into_iter().for_each(|part| self.asks.open(part));
         for (at, waiter) in self.waiters.drain(..) {
@@ -401,7 +406,7 @@ impl Driver {
             let last = at + usize::from(taken[at].following_slots());
             taken[at..=last].iter_mut().for_each(|slot| slot.from_key = from.key);
         }
-        self.enqueue(&taken);
+        self.enqueue(&taken, sorted);
         taken.clear();
         self.taken = taken;
         let mut unwanted = Vec::new();
@@ -642,6 +647,7 @@ impl Driver {
     }
 
     fn handle_frame(&mut self, now: Now, incarnation: Incarnation, version: u16, frame: &[u8]) -> Result<(), String> {
+        let frame = &*unpack(version, frame).map_err(|error| error.to_string())?;
         if let Some(response) = Response::decode(version, frame).map_err(|error| error.to_string())? {
             self.streams.handle(Instant::from_ns(now.mono_ns), incarnation, response);
             return Ok(());

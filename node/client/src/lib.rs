@@ -18,6 +18,7 @@
 
 mod batch;
 mod client;
+mod columns;
 mod coordinators;
 mod driver;
 mod error;
@@ -34,6 +35,7 @@ mod subscription;
 
 pub use batch::{Replies, ReplyRef};
 pub use client::{Client, ClientConfig};
+pub use columns::ColumnsError;
 pub use error::{
     AskError, Asked, CallError, ChannelLost, ClientError, FailedTell, FlushError, RefusedReason, StreamError,
     TellError, TryTellError, UnknownReason,

@@ -4,6 +4,7 @@ use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{ActorId, ActorKey, Flags, SetId, ShardIndex};
 use ringfleet_actor::{Accepts, AnyMessage};
 
+use crate::columns::alike;
 use crate::error::{TellError, TryTellError};
 use crate::session::{Session, Shared, State, Tell, check};
 
@@ -21,7 +22,7 @@ impl Session {
     /// # Errors
     /// [`TryTellError`]; then none was taken.
     pub fn try_tell_many(&self, tells: &[Tell<'_>]) -> Result<(), TryTellError> {
-        let state = self.shared.lock();
+        let mut state = self.shared.lock();
         state.check_open()?;
         tells.iter().try_for_each(|tell| check(tell, state.route(tell.set)?))?;
         let slots = tells.iter().map(|tell| slots_for(tell.payload.len())).sum();
@@ -32,7 +33,15 @@ impl Session {
         if state.slots() as usize + slots > window {
             return Err(TryTellError::Busy);
         }
-        self.shared.queue_all(state, tells.iter().copied(), Flags::NONE);
+        let route = tells.first().and_then(|first| state.route(first.set).ok());
+        match route.filter(|&route| tells.len() >= route.sorted_min() && alike(tells, route) == tells.len()) {
+            Some(route) => {
+                state.counters.sent += slots as u64;
+                drop(state);
+                self.shared.queue_tells(tells, route, None);
+            }
+            None => self.shared.queue_all(state, tells.iter().copied(), Flags::NONE),
+        }
         Ok(())
     }
 

@@ -1,7 +1,8 @@
 //! A session as its users see it: cheap calls that put envelopes into one bounded queue, and waits for what the driver reports.
 //!
 //! A tell is a lock of a few nanoseconds and a copy of 64 bytes: no task, no allocation, no channel per message. The driver
-//! takes the whole queue at once. Tells and asks share the queue, so they keep their order (C3).
+//! takes the whole queue at once. Tells and asks share the queue, so they keep their order (C3). Many alike enter it as packed runs
+//! (`columns`).
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::batch::{Numbers, Part};
+use crate::columns::Sorted;
 use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError};
@@ -146,6 +148,8 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     /// Messages that the driver has not taken yet, in order.
     pub(crate) queue: Vec<Envelope>,
+    /// The same for sorted messages.
+    pub(crate) sorted: Vec<Sorted>,
     /// What is known of sets.
     pub(crate) sets: IdMap<u16, SetRoute>,
     /// Names and actor types of sets, for errors.
@@ -263,7 +267,8 @@ impl Session {
     pub async fn tell_many(&self, tells: &[Tell<'_>]) -> Result<(), TellError> {
         let mut rest = tells;
         while !rest.is_empty() {
-            match self.shared.take(rest) {
+            let sorted = self.shared.take_sorted(rest);
+            match if sorted > 0 { Ok(sorted) } else { self.shared.take(rest.iter().copied()) } {
                 Ok(0) => self.wait_for_room().await,
                 Ok(taken) => rest = &rest[taken..],
                 Err((taken, TellError::NoSuchSet { set })) => {
@@ -283,7 +288,7 @@ impl Session {
     pub async fn tell_to<A: Accepts<M>, M: AnyMessage>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
         let set = self.set_by_tag(to.set_tag()).await?;
         // Copied only if it has to wait.
-        let take = |payload: &[u8]| self.shared.take(&[Tell { set, key: to.key(), kind: M::DESCRIPTOR.kind, payload }]);
+        let take = |payload: &[u8]| self.shared.take([Tell { set, key: to.key(), kind: M::DESCRIPTOR.kind, payload }]);
         if message.with_payload(take) == Ok(1) {
             return Ok(());
         }
@@ -441,7 +446,8 @@ impl Shared {
     }
 
     /// Puts as many of `tells` into the queue as there is room for, and says how many. The last may exceed the window by its further slots.
-    fn take(&self, tells: &[Tell<'_>]) -> Result<usize, (usize, TellError)> {
+    pub(crate) fn take<'a>(&self, tells: impl IntoIterator<Item = Tell<'a>>) -> Result<usize, (usize, TellError)> {
+        let mut tells = tells.into_iter();
         let mut state = self.lock();
         state.check_open().map_err(|error| (0, error))?;
         let queued = state.queue.len();
@@ -451,7 +457,7 @@ impl Shared {
         let (mut taken, mut error) = (0, None);
         // Looked up again only where the set changes.
         let mut known: Option<(SetId, SetRoute)> = None;
-        while let Some(tell) = tells.get(taken).filter(|_| state.queue.len() < full) {
+        while let Some(tell) = &tells.next().filter(|_| state.queue.len() < full) {
             let checked = match known {
                 Some((set, route)) if set == tell.set => check(tell, route),
                 _ => state.route(tell.set).and_then(|route| {

@@ -3,26 +3,28 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::{hint, io};
 
 use ringfleet_abi::backoff::Backoff;
+use ringfleet_abi::limits::RING_SLOTS_MIN;
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::{Clock, Env, TaskHandle};
+use ringfleet_runs::{Bundle, Queue, Run};
 
 use crate::config::{ConfigError, CpuDeviceConfig};
 use crate::device::{Device, Full};
 use crate::image::Images;
 use crate::memory::HeapRing;
 use crate::parker::{Parker, publish_fence};
-use crate::port::{Port, WorkerEnds};
+use crate::port::{Bundles, Port, WorkerEnds};
 use crate::sync::thread::{Builder, JoinHandle};
 use crate::sync::{AtomicBool, AtomicU64, Ordering, thread, thread_waker};
-use crate::worker::{DevicePage, Round, Worker, WorkerPage, WorkerRings, phase};
+use crate::worker::{DevicePage, Intake, Packer, Round, Worker, WorkerPage, WorkerRings, phase};
 
 /// A device cannot be made.
 #[derive(Debug, thiserror::Error)]
@@ -107,13 +109,18 @@ impl CpuDevice {
     }
 
     #[doc(hidden)]
+    pub fn push_run_to(&mut self, worker: WorkerIndex, run: Run) -> bool {
+        self.port.push_run_to(worker, run)
+    }
+
+    #[doc(hidden)]
     pub fn publish_ingress(&mut self) {
         self.port.publish_ingress();
     }
 
     #[doc(hidden)]
     pub fn poll_egress_of(&mut self, worker: WorkerIndex, envelopes: &mut [Envelope]) -> usize {
-        self.port.poll_egress_of(worker, envelopes)
+        self.port.poll_egress_of(worker, envelopes, None)
     }
 }
 
@@ -176,7 +183,15 @@ macro_rules! through_the_port {
             }
 
             fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize {
-                self.port.poll_egress(envelopes)
+                self.port.poll_egress(envelopes, None)
+            }
+
+            fn push_queue(&mut self, queue: &mut Queue) -> usize {
+                self.port.push_queue(queue)
+            }
+
+            fn poll_sorted(&mut self, envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
+                self.port.poll_egress(envelopes, Some(bundles))
             }
 
             fn submit(&mut self, control: Control) -> Result<(), Full> {
@@ -239,6 +254,7 @@ fn build(
     let page = Arc::new(DevicePage {
         lease_ns: AtomicU64::new(0),
         stop: AtomicBool::new(false),
+        sorts_egress: AtomicBool::new(false),
         workers: (0..workers).map(|_| WorkerPage::default()).collect(),
         driver: Parker::default(),
         images: Images::default(),
@@ -259,12 +275,24 @@ fn build(
     }
     let (mut ends, mut made) = (Vec::new(), Vec::new());
     for (index, (outbound, inbound)) in outbound.into_iter().zip(inbound).enumerate() {
-        let (to_ingress, ingress) = HeapRing::ends(config.ingress_slots.max(slots_min))?;
+        let (to_ingress, slots) = HeapRing::ends(config.ingress_slots.max(slots_min))?;
+        // A batch, and the rest of its last message.
+        let (expanded, ingress) =
+            HeapRing::ends((config.batch + slots_min - 1).next_power_of_two().max(RING_SLOTS_MIN))?;
+        let ((to_runs, runs), (bundles, from_bundles)) = (mpsc::channel(), mpsc::channel());
+        let (intake, packer) = (Intake::new(slots, runs, expanded), Packer::new(bundles));
         let (egress, from_egress) = HeapRing::ends(config.egress_slots.max(slots_min))?;
         let (to_control, control) = HeapRing::ends(config.control_slots)?;
         let (status, from_status) = HeapRing::ends(config.status_slots)?;
-        ends.push(WorkerEnds { ingress: to_ingress, egress: from_egress, control: to_control, status: from_status });
-        let rings = WorkerRings { inbound, ingress, outbound, egress, control, status };
+        ends.push(WorkerEnds {
+            ingress: to_ingress,
+            runs: to_runs,
+            egress: from_egress,
+            bundles: Bundles::new(from_bundles),
+            control: to_control,
+            status: from_status,
+        });
+        let rings = WorkerRings { inbound, ingress, intake, packer, outbound, egress, control, status };
         made.push(Worker::new(index as u16, config, rings, types.clone(), page.clone(), clock.clone()));
     }
     let port = Port::new(page, ends, types.len(), config.stall_ns);

@@ -124,6 +124,14 @@ impl Lane {
         self.ring.unpublished() > 0
     }
 
+    /// The slots that are written and not yet published.
+    #[inline]
+    pub(crate) fn unpublished(&self) -> impl ExactSizeIterator<Item = &Envelope> + Clone {
+        let count = self.ring.unpublished();
+        #[allow(unsafe_code)] // PEEK
+        (0..count).map(move |at| unsafe { &*self.ring.slot_address(at.wrapping_sub(count)) })
+    }
+
     /// The slot that will be written after `ahead` more.
     #[inline]
     pub(crate) fn slot_address(&self, ahead: u32) -> *const Envelope {

@@ -15,6 +15,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 
@@ -22,6 +23,7 @@ use ringfleet_abi::{
     Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShardId, Status, StatusWord, TransferError,
     WorkerCounters, WorkerIndex,
 };
+use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 use crate::device::Full;
 use crate::memory::HeapRing;
@@ -29,7 +31,7 @@ use crate::parker::publish_fence;
 use crate::pass::Pass;
 use crate::sets::{SetCount, ShardMap};
 use crate::sync::AtomicU64;
-use crate::worker::{DevicePage, phase};
+use crate::worker::{DevicePage, phase, run_marker};
 
 /// Events made by the port itself that wait to be polled; at the bound, controls are refused.
 const EVENTS_MAX: usize = 4096;
@@ -49,9 +51,35 @@ struct Watched {
 #[derive(Debug)]
 pub(crate) struct WorkerEnds {
     pub(crate) ingress: Producer<HeapRing>,
+    /// One for each marker in `ingress`.
+    pub(crate) runs: Sender<Run>,
     pub(crate) egress: Consumer<HeapRing>,
+    pub(crate) bundles: Bundles,
     pub(crate) control: Producer<HeapRing>,
     pub(crate) status: Consumer<HeapRing>,
+}
+
+/// The bundles that a worker offers in place of slots of its egress ring.
+#[derive(Debug)]
+pub(crate) struct Bundles {
+    offered: Receiver<(u64, Bundle)>,
+    next: Option<(u64, Bundle)>,
+    /// Slots that were taken from the ring.
+    taken: u64,
+}
+
+impl Bundles {
+    pub(crate) fn new(offered: Receiver<(u64, Bundle)>) -> Self {
+        Self { offered, next: None, taken: 0 }
+    }
+
+    /// The bundle that begins at the ring's head, or how many slots come before the next.
+    fn at_head(&mut self) -> Result<Bundle, u64> {
+        match self.next.take().or_else(|| self.offered.try_recv().ok()) {
+            Some((position, bundle)) if position == self.taken => Ok(bundle),
+            next => Err(next.map_or(u64::MAX, |next| self.next.insert(next).0 - self.taken)),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +114,8 @@ pub(crate) struct Port {
     looked_ns: u64,
     stall_ns: u64,
     stopped: bool,
+    /// Whether workers were told to sort their egress.
+    is_sorted: bool,
     /// Which workers got something in the publication under way.
     told: Vec<bool>,
 }
@@ -109,23 +139,32 @@ impl Port {
             looked_ns: 0,
             stall_ns,
             stopped: false,
+            is_sorted: false,
             told: vec![false; workers],
         }
     }
 
     pub(crate) fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
-        let mut taken = 0;
-        for envelope in envelopes {
-            let worker = self.worker_of(envelope);
-            if !self.ends[worker as usize].ingress.push(envelope) {
-                break;
-            }
-            taken += 1;
-        }
-        if taken > 0 {
-            self.publish_and_wake(|ends| ends.ingress.publish());
-        }
+        let taken = self.push_part(Part::Plain(envelopes));
+        self.publish_ingress();
         taken
+    }
+
+    pub(crate) fn push_queue(&mut self, queue: &mut Queue) -> usize {
+        let taken = queue.feed(|part| self.push_part(part));
+        self.publish_ingress();
+        taken
+    }
+
+    fn push_part(&mut self, part: Part<'_>) -> usize {
+        match part {
+            Part::Plain(slots) => {
+                slots.iter().take_while(|slot| self.push_to(WorkerIndex(self.worker_of(slot)), slot)).count()
+            }
+            Part::Packed(run, rows) => {
+                rows.len() * usize::from(self.push_run_to(WorkerIndex(self.worker_of(&run.route())), run.slice(rows)))
+            }
+        }
     }
 
     pub(crate) fn worker_of(&self, envelope: &Envelope) -> u16 {
@@ -141,9 +180,15 @@ impl Port {
         }
     }
 
-    pub(crate) fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize {
+    pub(crate) fn poll_egress(&mut self, envelopes: &mut [Envelope], mut bundles: Option<&mut Vec<Bundle>>) -> usize {
+        // Relaxed: it orders nothing. Until a worker sees it, that worker's egress is plain.
+        if bundles.is_some() && !std::mem::replace(&mut self.is_sorted, true) {
+            self.page.sorts_egress.store(true, Ordering::Relaxed);
+        }
         let mut pass = std::mem::take(&mut self.pass);
-        let taken = pass.take(envelopes, |worker, places| self.poll_egress_of(WorkerIndex(worker as u16), places));
+        let taken = pass.take(envelopes, |worker, places| {
+            self.poll_egress_of(WorkerIndex(worker as u16), places, bundles.as_deref_mut())
+        });
         self.pass = pass;
         taken
     }
@@ -153,23 +198,54 @@ impl Port {
         self.ends[worker.0 as usize].ingress.push(envelope)
     }
 
+    /// The same for a run, which takes one slot of the ring.
+    pub(crate) fn push_run_to(&mut self, worker: WorkerIndex, run: Run) -> bool {
+        let ends = &mut self.ends[worker.0 as usize];
+        let has_room = ends.ingress.push(&run_marker());
+        if has_room {
+            // A worker that was lost takes nothing more.
+            let _ = ends.runs.send(run);
+        }
+        has_room
+    }
+
     /// Publishes what [`Port::push_to`] wrote.
     pub(crate) fn publish_ingress(&mut self) {
         self.publish_and_wake(|ends| ends.ingress.publish());
     }
 
     /// Takes what one worker sent. Less than there is room for ends a pass over it.
-    pub(crate) fn poll_egress_of(&mut self, worker: WorkerIndex, envelopes: &mut [Envelope]) -> usize {
+    pub(crate) fn poll_egress_of(
+        &mut self,
+        worker: WorkerIndex,
+        envelopes: &mut [Envelope],
+        mut sorted: Option<&mut Vec<Bundle>>,
+    ) -> usize {
         let w = worker.0 as usize;
-        let egress = &mut self.ends[w].egress;
-        let left = self.left[w].unwrap_or_else(|| egress.poll());
-        let count = left.min(u32::try_from(envelopes.len()).unwrap_or(u32::MAX));
-        for (at, place) in envelopes[..count as usize].iter_mut().enumerate() {
-            *place = egress.peek(at as u32);
+        let WorkerEnds { egress, bundles, .. } = &mut self.ends[w];
+        let (mut left, mut taken) = (self.left[w].unwrap_or_else(|| egress.poll()), 0);
+        while left > 0 && taken < envelopes.len() {
+            let slots = match (bundles.at_head(), &mut sorted) {
+                (Ok(bundle), Some(sorted)) => {
+                    let slots = bundle.messages as u32;
+                    envelopes[taken] = bundle.marker();
+                    taken += 1;
+                    sorted.push(bundle);
+                    slots
+                }
+                (Ok(_), None) => 0,
+                (Err(plain), _) => {
+                    let count = (plain.min(left.into()) as usize).min(envelopes.len() - taken);
+                    envelopes[taken..][..count].iter_mut().zip(0..).for_each(|(place, at)| *place = egress.peek(at));
+                    taken += count;
+                    count as u32
+                }
+            };
+            egress.release(slots);
+            (left, bundles.taken) = (left - slots, bundles.taken + u64::from(slots));
         }
-        egress.release(count);
-        self.left[w] = (count as usize == envelopes.len()).then_some(left - count);
-        count as usize
+        self.left[w] = (taken == envelopes.len()).then_some(left);
+        taken
     }
 
     pub(crate) fn submit(&mut self, control: Control) -> Result<(), Full> {

@@ -23,6 +23,8 @@ use super::memory_map::Capacity;
 use super::port::{self, EgressPort, IngressPort};
 use ringfleet_device::device::{CodeChanges, Device, Full};
 use ringfleet_device::image::Images;
+use ringfleet_device::shm::runs::RunPort;
+use ringfleet_runs::{Bundle, Part, Queue};
 
 /// How old copied counters may be before they are copied again.
 const COUNTERS_AGE_NS: u64 = 1_000_000;
@@ -36,7 +38,7 @@ struct Snapshot {
 #[derive(Debug)]
 pub struct CudaDevice {
     engine: CudaEngine,
-    ingress: IngressPort,
+    ingress: RunPort,
     egress: EgressPort,
     clock: Arc<dyn Clock>,
     lease: Lease,
@@ -79,9 +81,13 @@ impl CudaDevice {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, CudaError> {
         let workers = geometry.workers as u16;
-        let ingress = IngressPort::new(&geometry, capacity.host_ingress_slots);
+        let engine = CudaEngine::start(gpu, geometry, types, loaded, capacity, cache, clock.clone(), None)?;
+        let slots = IngressPort::new(&geometry, capacity.host_ingress_slots);
+        // SAFETY: the engine owns the memory, and lives as long as the port.
+        #[allow(unsafe_code)]
+        let ingress = unsafe { RunPort::new(slots, engine.resident.memory.host_runs.part()) };
         let mut device = Self {
-            engine: CudaEngine::start(gpu, geometry, types, loaded, capacity, cache, clock.clone(), None)?,
+            engine,
             ingress,
             egress: EgressPort::new(&geometry),
             lease: Lease::new(clock.clone()),
@@ -98,7 +104,7 @@ impl CudaDevice {
 
     /// Whether the kernel wrote what cannot be.
     fn is_broken(&self) -> bool {
-        self.ingress.is_broken() || self.egress.is_broken()
+        self.ingress.slots.is_broken() || self.egress.is_broken()
     }
 
     fn state_event(&mut self) -> Option<Status> {
@@ -116,16 +122,21 @@ impl CudaDevice {
 
 impl Device for CudaDevice {
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
-        let memory = &self.engine.resident.memory;
-        let mut taken = 0;
-        for envelope in envelopes {
-            if !self.ingress.push(memory, self.engine.tables.worker_of(envelope), envelope) {
-                break;
-            }
-            taken += 1;
-        }
+        let (memory, tables) = (&self.engine.resident.memory, &self.engine.tables);
+        let taken = self.ingress.push(memory, Part::Plain(envelopes), |envelope| tables.worker_of(envelope));
         self.ingress.publish(memory);
         taken
+    }
+
+    fn push_queue(&mut self, queue: &mut Queue) -> usize {
+        let (memory, tables) = (&self.engine.resident.memory, &self.engine.tables);
+        let taken = queue.feed(|part| self.ingress.push(memory, part, |envelope| tables.worker_of(envelope)));
+        self.ingress.publish(memory);
+        taken
+    }
+
+    fn poll_sorted(&mut self, envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
+        self.egress.poll_sorted(&self.engine.resident.memory, envelopes, bundles)
     }
 
     fn ingress_worker(&self, envelope: &Envelope) -> WorkerIndex {
@@ -159,7 +170,8 @@ impl Device for CudaDevice {
         if let Some(event) = self.events.pop_front().or_else(|| self.egress.take_event()) {
             return Some(event);
         }
-        if (!self.stopping && self.engine.poll_code().is_err()) || self.engine.advance().is_err() {
+        let has_failed = !self.stopping && (self.engine.poll_code().is_err() || self.engine.copy_runs().is_err());
+        if has_failed || self.engine.advance().is_err() {
             // The context is gone: nothing that was promised will be kept, and nothing runs any more.
             self.stopping = true;
         }
@@ -175,7 +187,7 @@ impl Device for CudaDevice {
             return WorkerCounters::default();
         }
         // Read before the other counters: whatever it acknowledges is in the egress ring already.
-        let ingress_done = self.ingress.done(&self.engine.resident.memory, worker);
+        let ingress_done = self.ingress.slots.done(&self.engine.resident.memory, worker);
         let mut snapshot = self.snapshot.borrow_mut();
         let now_ns = self.clock.monotonic_ns();
         if snapshot.words.is_empty() || now_ns.saturating_sub(snapshot.taken_ns) > COUNTERS_AGE_NS {

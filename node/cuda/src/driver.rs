@@ -414,6 +414,15 @@ impl DeviceMemory {
         stream.synchronize()
     }
 
+    /// Queues a copy of these bytes of pinned memory to the same offset here. The caller keeps that memory until the stream is idle.
+    pub(crate) fn mirror(&self, from: HostPart, offset: usize, bytes: usize, stream: &Stream) -> Result<(), CudaError> {
+        assert!(offset + bytes <= self.bytes.min(from.bytes()), "C9: a copy beyond the end of device memory");
+        self.gpu.make_current()?;
+        let (to, from) = (self.address + offset as u64, from.at::<u8>(offset).cast_const().cast());
+        // SAFETY: both ranges were checked.
+        check("cuMemcpyHtoDAsync", unsafe { sys::cuMemcpyHtoDAsync_v2(to, from, bytes, stream.stream) })
+    }
+
     /// Copies from `offset` into `data` and waits for the copy.
     ///
     /// # Errors

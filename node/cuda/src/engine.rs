@@ -42,6 +42,8 @@ pub struct CudaEngine {
     pub transfers: Transfers,
     code: Code,
     flow: Flow,
+    /// The position up to which the copy engine has copied runs.
+    pub(crate) runs_copied: u64,
     /// How often its code was changed while it ran.
     pub changes: CodeChanges,
     pub(crate) clock: Arc<dyn Clock>,
@@ -78,8 +80,8 @@ impl CudaEngine {
         tables.load(code.loaded());
         tables.set_absent(resident.memory.params.absent);
         let transfers = Transfers::new(types);
-        let mut engine =
-            Self { tables, transfers, code, flow: Flow::default(), changes: CodeChanges::default(), clock, resident };
+        let (flow, changes) = (Flow::default(), CodeChanges::default());
+        let mut engine = Self { tables, transfers, code, flow, runs_copied: 0, changes, clock, resident };
         engine.announce()?;
         engine.resident.launch()?;
         engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;

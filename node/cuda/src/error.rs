@@ -5,6 +5,16 @@ use ringfleet_kernels::GeometryError;
 /// Why a GPU cannot be used, or has stopped being usable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CudaError {
+    /// An environment variable has a value that means nothing.
+    #[error("{variable} is `{value}`; it can be {allowed}")]
+    Setting {
+        /// Its name.
+        variable: &'static str,
+        /// Its value.
+        value: String,
+        /// The values that it can have.
+        allowed: &'static str,
+    },
     /// A library that is not installed. Nothing of CUDA is linked, so this is how a machine without GPUs answers.
     #[error("the library `{library}` was not found; {hint}")]
     Missing {

@@ -11,7 +11,7 @@ use ringfleet_kernels::layout::{DevicePage, HostPage, MovedTimer, Params, SetEnt
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
 use super::error::CudaError;
 use super::pool::Pool;
-use super::staging;
+use super::{run_copies, staging};
 use ringfleet_device::host_memory::{HostMemory, HostPart};
 use ringfleet_device::shm::shared::SharedMap;
 
@@ -85,6 +85,10 @@ pub struct MemoryMap {
     pub host_ingress: PinnedMemory,
     /// Worker and slot of each of its slots.
     pub host_dest: PinnedMemory,
+    /// The columns of the runs in that ring.
+    pub host_runs: PinnedMemory,
+    /// The same in device memory, if the copy engine is used.
+    pub(crate) copied_runs: Option<DeviceMemory>,
     /// The workers' rings to the host.
     pub egress: PinnedMemory,
     pub(crate) pool: Pool,
@@ -162,19 +166,22 @@ impl MemoryMap {
         let pool = Pool::new(gpu, geometry, capacity.arena_bytes)?;
         let transfer = device(size_of::<Transfer>() + pool.worker_timers * size_of::<MovedTimer>())?;
         let device_page = device(size_of::<DevicePage>())?;
-        let [host_page, host_ingress, host_dest, egress] = match shared {
+        let [host_page, host_ingress, host_dest, host_runs, egress] = match shared {
             Some(map) => {
                 let registered = RegisteredMap::new(gpu, map)?;
-                [map.host_page(), map.host_ingress(), map.host_dest(), map.egress()]
+                [map.host_page(), map.host_ingress(), map.host_dest(), map.host_runs(), map.egress()]
                     .map(|part| PinnedMemory::part_of(&registered, &part))
             }
             None => [
                 PinnedMemory::new(gpu, size_of::<HostPage>())?,
                 PinnedMemory::new(gpu, capacity.host_ingress_slots as usize * slot)?,
                 PinnedMemory::new(gpu, capacity.host_ingress_slots as usize * 4)?,
+                PinnedMemory::new(gpu, capacity.host_ingress_slots as usize * slot)?,
                 PinnedMemory::new(gpu, workers * geometry.egress_slots as usize * slot)?,
             ],
         };
+        let copied_runs = run_copies::is_wanted()?.then(|| device(host_runs.part().bytes())).transpose()?;
+        let staged_egress = device(workers * geometry.egress_slots as usize * slot)?;
         let params = Params {
             arena: arena.address(),
             rings: fabric.address(),
@@ -184,6 +191,9 @@ impl MemoryMap {
             egress: egress.address(),
             host_ingress: host_ingress.address(),
             host_dest: host_dest.address(),
+            host_runs: host_runs.address(),
+            copied_runs: copied_runs.as_ref().map_or(0, DeviceMemory::address),
+            staged_egress: staged_egress.address(),
             sets: sets.address(),
             shards: shards.address(),
             live: live.address(),
@@ -208,7 +218,7 @@ impl MemoryMap {
             ..pool.params
         };
         let mut rest = vec![ingress, spill, spill_fresh, spill_pages, spill_table, spill_free_pages, spill_free, saves];
-        rest.extend([timer_keys, timer_messages]);
+        rest.extend([timer_keys, timer_messages, staged_egress]);
         Ok(Self {
             params,
             arena,
@@ -227,6 +237,8 @@ impl MemoryMap {
             host_page,
             host_ingress,
             host_dest,
+            host_runs,
+            copied_runs,
             egress,
             pool,
             _rest: rest,

@@ -17,6 +17,9 @@
 //! **Long messages.** Positions and counters count slots. The driver pushes the slots of a message in order, with nothing else for that
 //! worker between them. The worker waits for all of them, and sends at most one verdict, which names the first.
 //!
+//! **Runs.** A packed run ([`Device::push_queue`]) takes a position for each of its messages, and the device expands and checks them.
+//! [`Device::poll_sorted`] is the same for egress. See `docs/internals/runs.md`.
+//!
 //! **Sleeping.** A driver with nothing to do sleeps, and the device wakes it, if it can:
 //!
 //! ```text
@@ -34,6 +37,7 @@ use std::collections::BTreeMap;
 use std::task::Waker;
 
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
+use ringfleet_runs::{Bundle, Part, Queue};
 
 use crate::image::Images;
 
@@ -73,10 +77,10 @@ pub enum Transfers {
     Moving,
 }
 
-/// The way into a device, see [`Device::split`].
-pub type Ingress<'a> = Box<dyn FnMut(&[Envelope]) -> usize + Send + 'a>;
-/// The way out of a device, see [`Device::split`].
-pub type Egress<'a> = Box<dyn FnMut(&mut [Envelope]) -> usize + Send + 'a>;
+/// [`Device::push_queue`], see [`Device::split`].
+pub type Ingress<'a> = Box<dyn FnMut(&mut Queue) -> usize + Send + 'a>;
+/// [`Device::poll_sorted`], see [`Device::split`].
+pub type Egress<'a> = Box<dyn FnMut(&mut [Envelope], &mut Vec<Bundle>) -> usize + Send + 'a>;
 
 /// A device, as its driver sees it. One thread drives it; no method waits.
 pub trait Device: Send {
@@ -84,6 +88,15 @@ pub trait Device: Send {
     /// as an envelope. It stops at the first whose worker has a full ingress ring; a driver that keeps fewer envelopes
     /// outstanding per worker than the ring has slots is never stopped.
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize;
+
+    /// [`Device::push_ingress`] for a queue, which loses what was taken. Each run goes whole to the worker of its
+    /// [route](ringfleet_runs::Run::route). The default is for test doubles: it expands runs here, and routes each message.
+    fn push_queue(&mut self, queue: &mut Queue) -> usize {
+        queue.feed(|part| match part {
+            Part::Plain(envelopes) => self.push_ingress(envelopes),
+            Part::Packed(run, rows) => self.push_ingress(&run.envelopes(rows).collect::<Vec<_>>()),
+        })
+    }
 
     /// The worker whose ingress [`Device::push_ingress`] would put this envelope into now. An envelope of a shard that
     /// is not assigned here goes to worker 0, which answers or dead-letters it.
@@ -95,6 +108,15 @@ pub trait Device: Send {
     ///
     /// The slots of a message are adjacent. Only a call that fills the buffer can end inside one, and the next call begins with the rest.
     fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize;
+
+    /// [`Device::poll_egress`] that lets workers sort and pack what they send. Each bundle is appended to `bundles`, and its
+    /// [marker](Bundle::marker) stands in its place among the envelopes. Order holds per worker and destination.
+    ///
+    /// A driver that has called this must not call [`Device::poll_egress`] any more.
+    fn poll_sorted(&mut self, envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
+        let _ = bundles;
+        self.poll_egress(envelopes)
+    }
 
     /// Whether the last [`Device::poll_egress`] left something where it was although there was room: too many events wait for
     /// [`Device::poll_status`], or the device is not believed any more. What was read of `ingress_done` before must not be acknowledged
@@ -137,7 +159,7 @@ pub trait Device: Send {
         Transfers::Idle
     }
 
-    /// [`Device::push_ingress`] and [`Device::poll_egress`] apart, for a thread each; `None` if they cannot be.
+    /// [`Device::push_queue`] and [`Device::poll_sorted`] apart, for a thread each; `None` if they cannot be.
     fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {
         None
     }

@@ -39,6 +39,41 @@ impl HostPart {
         assert!(index < self.bytes / size_of::<T>(), "C9: beyond the end of shared memory");
         self.base.cast::<T>().wrapping_add(index)
     }
+
+    /// A copy of `bytes` bytes from `offset` on.
+    ///
+    /// # Safety
+    /// The memory is alive, and the other side has published these bytes.
+    ///
+    /// # Panics
+    /// If that is beyond the end.
+    #[allow(unsafe_code)]
+    #[must_use]
+    pub unsafe fn copy_out(&self, offset: usize, bytes: usize) -> Vec<u8> {
+        assert!(offset <= self.bytes && bytes <= self.bytes - offset, "C9: beyond the end of shared memory");
+        let mut copy = Vec::with_capacity(bytes);
+        // SAFETY: both ranges have this length, and any bytes are valid.
+        unsafe {
+            self.base.add(offset).copy_to_nonoverlapping(copy.as_mut_ptr(), bytes);
+            copy.set_len(bytes);
+        }
+        copy
+    }
+
+    /// Writes `bytes` from `offset` on.
+    ///
+    /// # Safety
+    /// The memory is alive, and the other side does not read there now.
+    ///
+    /// # Panics
+    /// If that is beyond the end.
+    #[allow(unsafe_code)]
+    #[inline]
+    pub unsafe fn copy_in(&self, offset: usize, bytes: &[u8]) {
+        assert!(offset <= self.bytes && bytes.len() <= self.bytes - offset, "C9: beyond the end of shared memory");
+        // SAFETY: the range was checked, and the caller's slice is not in shared memory.
+        unsafe { self.base.add(offset).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+    }
 }
 
 /// What a host shares with a device.

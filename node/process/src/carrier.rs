@@ -7,7 +7,7 @@ use std::mem::offset_of;
 use ringfleet_abi::{Envelope, WorkerIndex};
 use ringfleet_kernels::layout::HostPage;
 
-use super::port::{DEST_SLOT_BITS, word32, word64};
+use super::port::{DEST_RUN, DEST_SLOT_BITS, word32, word64};
 use super::rings::Broken;
 use super::shape::Shape;
 use super::sync::{Ordering, fence};
@@ -47,11 +47,12 @@ impl Carrier {
     }
 
     /// Offers what the agent had published by `words` until `take` refuses one. Says whether any was taken.
+    /// `take` is also told whether the slot describes a run.
     pub(crate) fn take_ingress(
         &mut self,
         memory: &impl HostMemory,
         words: Words,
-        mut take: impl FnMut(WorkerIndex, &Envelope) -> bool,
+        mut take: impl FnMut(WorkerIndex, &Envelope, bool) -> bool,
     ) -> Result<bool, Broken> {
         let (slots, before) = (self.shape.host_ingress_slots, self.head);
         if words.ingress_tail.wrapping_sub(self.head) > slots {
@@ -62,11 +63,11 @@ impl Carrier {
             // SAFETY: a slot below the published tail that has not been given back: the agent does not write it.
             let (envelope, dest) =
                 unsafe { (memory.host_ingress().at::<Envelope>(at).read(), memory.host_dest().at::<u32>(at).read()) };
-            let worker = dest >> DEST_SLOT_BITS;
+            let worker = (dest & !DEST_RUN) >> DEST_SLOT_BITS;
             if worker >= u32::from(self.shape.workers) {
                 return Err(Broken);
             }
-            if !take(WorkerIndex(worker as u16), &envelope) {
+            if !take(WorkerIndex(worker as u16), &envelope, dest & DEST_RUN != 0) {
                 break;
             }
             self.head = self.head.wrapping_add(1);

@@ -10,6 +10,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,8 @@ use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Trans
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::lease::Lease;
 use ringfleet_device::shm::port::{self, EgressPort, IngressPort};
+use ringfleet_device::shm::runs::RunPort;
+use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 /// How long a device of threads may take until it is ready.
 pub const CPU_LIMIT: Duration = Duration::from_secs(10);
@@ -185,7 +188,7 @@ pub struct ProcessDevice {
     held: Held,
     map: Arc<SharedMap>,
     hello: Hello,
-    ingress: IngressPort,
+    ingress: RunPort,
     egress: EgressPort,
     control: Sender,
     status: Receiver,
@@ -234,10 +237,13 @@ impl ProcessDevice {
         let Shaken { hello, plan, map, fabric } = ready.shaken;
         let shape = *map.shape();
         let geometry = shape.geometry();
+        // SAFETY: this value keeps the map, and only the agent writes that part.
+        #[allow(unsafe_code)]
+        let ingress = unsafe { RunPort::new(IngressPort::new(&geometry, shape.host_ingress_slots), map.host_runs()) };
         Self {
             held: ready.held,
             hello,
-            ingress: IngressPort::new(&geometry, shape.host_ingress_slots),
+            ingress,
             egress: EgressPort::new(&geometry),
             control: Sender::new(map.control()),
             status: Receiver::new(map.status()),
@@ -320,7 +326,7 @@ impl ProcessDevice {
     /// Whether the device wrote what cannot be, or has hung: nothing of the shared memory is believed any more. What a process wrote before
     /// it ended is.
     fn is_distrusted(&self) -> bool {
-        self.condemned || self.ingress.is_broken() || self.egress.is_broken()
+        self.condemned || self.ingress.slots.is_broken() || self.egress.is_broken()
     }
 
     fn is_lost(&self) -> bool {
@@ -376,7 +382,7 @@ impl ProcessDevice {
     }
 
     fn state_event(&mut self) -> Option<Status> {
-        if self.ingress.is_broken() || self.egress.is_broken() {
+        if self.ingress.slots.is_broken() || self.egress.is_broken() {
             self.condemn("a position in a ring of envelopes");
         }
         if self.is_lost() {
@@ -391,13 +397,17 @@ impl ProcessDevice {
 }
 
 struct Inlet<'a> {
-    port: &'a mut IngressPort,
+    port: &'a mut RunPort,
     map: &'a SharedMap,
 }
 
 impl MemberIngress for Inlet<'_> {
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
-        self.port.push(self.map, worker, envelope)
+        self.port.slots.push(self.map, worker, envelope)
+    }
+
+    fn push_run_to(&mut self, worker: WorkerIndex, run: &Run, rows: Range<usize>) -> usize {
+        self.port.push_run(self.map, worker, run, rows)
     }
 
     fn publish(&mut self) {
@@ -407,7 +417,11 @@ impl MemberIngress for Inlet<'_> {
 
 impl Member for ProcessDevice {
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool {
-        !self.is_lost() && self.ingress.push(&*self.map, worker, envelope)
+        !self.is_lost() && self.ingress.slots.push(&*self.map, worker, envelope)
+    }
+
+    fn push_run_to(&mut self, worker: WorkerIndex, run: &Run, rows: Range<usize>) -> usize {
+        if self.is_lost() { 0 } else { self.ingress.push_run(&*self.map, worker, run, rows) }
     }
 
     fn publish(&mut self) {
@@ -419,7 +433,10 @@ impl Member for ProcessDevice {
             return None;
         }
         let (ingress, egress, map) = (&mut self.ingress, &mut self.egress, &*self.map);
-        Some((Box::new(Inlet { port: ingress, map }), Box::new(move |out| egress.poll(map, out))))
+        Some((
+            Box::new(Inlet { port: ingress, map }),
+            Box::new(move |out, bundles| egress.poll_sorted(map, out, bundles)),
+        ))
     }
 
     fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {
@@ -452,16 +469,28 @@ impl Member for ProcessDevice {
 }
 
 #[inline]
-fn push(ingress: &mut IngressPort, map: &SharedMap, routing: &Routing, envelopes: &[Envelope]) -> usize {
-    let taken =
-        envelopes.iter().take_while(|envelope| ingress.push(map, routing.worker_of(envelope), envelope)).count();
+fn push(ingress: &mut RunPort, map: &SharedMap, routing: &Routing, queue: &mut Queue) -> usize {
+    let taken = queue.feed(|part| ingress.push(map, part, |envelope| routing.worker_of(envelope)));
     ingress.publish(map);
     taken
 }
 
 impl Device for ProcessDevice {
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
-        if self.is_lost() { 0 } else { push(&mut self.ingress, &self.map, &self.routing, envelopes) }
+        if self.is_lost() {
+            return 0;
+        }
+        let taken = self.ingress.push(&*self.map, Part::Plain(envelopes), |envelope| self.routing.worker_of(envelope));
+        self.ingress.publish(&*self.map);
+        taken
+    }
+
+    fn push_queue(&mut self, queue: &mut Queue) -> usize {
+        if self.is_lost() { 0 } else { push(&mut self.ingress, &self.map, &self.routing, queue) }
+    }
+
+    fn poll_sorted(&mut self, envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
+        if self.is_distrusted() { 0 } else { self.egress.poll_sorted(&*self.map, envelopes, bundles) }
     }
 
     fn ingress_worker(&self, envelope: &Envelope) -> WorkerIndex {
@@ -545,7 +574,11 @@ impl Device for ProcessDevice {
         if worker.0 >= self.workers() {
             return 0;
         }
-        if self.is_distrusted() { self.ingress.last_done(worker) } else { self.ingress.done(&*self.map, worker) }
+        if self.is_distrusted() {
+            self.ingress.slots.last_done(worker)
+        } else {
+            self.ingress.slots.done(&*self.map, worker)
+        }
     }
 
     fn workers(&self) -> u16 {
@@ -584,7 +617,9 @@ impl Device for ProcessDevice {
             return None;
         }
         let Self { ingress, egress, map, routing, .. } = self;
-        Some((Box::new(|envelopes| push(ingress, map, routing, envelopes)), Box::new(|out| egress.poll(&**map, out))))
+        let map = &**map;
+        let poll: Egress<'_> = Box::new(|out, bundles| egress.poll_sorted(map, out, bundles));
+        Some((Box::new(|queue| push(ingress, map, routing, queue)), poll))
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

@@ -23,6 +23,7 @@ use ringfleet_cpu::CpuDevice;
 use ringfleet_device::device::{Device, Full};
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::port::word64;
+use ringfleet_device::shm::runs;
 
 /// Envelopes carried for one worker at a time.
 const BATCH: usize = 512;
@@ -109,8 +110,20 @@ impl CpuEngine {
 
     fn carry_ingress(&mut self, words: Words) -> Result<bool, Broken> {
         // Never full: the agent keeps no more outstanding at a worker than its ring holds.
-        let moved =
-            self.carrier.take_ingress(&*self.map, words, |worker, envelope| self.device.push_to(worker, envelope))?;
+        let mut is_broken = false;
+        let moved = self.carrier.take_ingress(&*self.map, words, |worker, slot, is_run| {
+            if !is_run {
+                return self.device.push_to(worker, slot);
+            }
+            // SAFETY: the map is alive, and the carrier gives the slot back after this.
+            #[allow(unsafe_code)]
+            let run = unsafe { runs::read(self.map.host_runs(), slot) };
+            is_broken |= run.is_none();
+            run.is_some_and(|run| self.device.push_run_to(worker, run))
+        })?;
+        if is_broken {
+            return Err(Broken);
+        }
         if moved {
             self.device.publish_ingress();
         }

@@ -41,6 +41,7 @@ use ringfleet_abi::{
 };
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
+use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 use self::account::{Account, Estate};
 use self::budget::Budgets;
@@ -65,6 +66,10 @@ pub const HELD_MAX: usize = 4096;
 pub trait Member: Device + std::fmt::Debug {
     /// Puts one envelope into the ring of a worker, unpublished; `false` if there is no room.
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool;
+    /// The same for these messages of a run. Returns how many had room.
+    fn push_run_to(&mut self, worker: WorkerIndex, run: &Run, rows: Range<usize>) -> usize {
+        run.envelopes(rows).take_while(|envelope| self.push_to(worker, envelope)).count()
+    }
     /// Publishes what was put.
     fn publish(&mut self);
     /// [`Device::split`] of a member.
@@ -87,6 +92,10 @@ pub trait Member: Device + std::fmt::Debug {
 pub trait MemberIngress: Send {
     /// As [`Member::push_to`].
     fn push_to(&mut self, worker: WorkerIndex, envelope: &Envelope) -> bool;
+    /// As [`Member::push_run_to`].
+    fn push_run_to(&mut self, worker: WorkerIndex, run: &Run, rows: Range<usize>) -> usize {
+        run.envelopes(rows).take_while(|envelope| self.push_to(worker, envelope)).count()
+    }
     /// As [`Member::publish`].
     fn publish(&mut self);
 }
@@ -490,11 +499,11 @@ fn number(each: u16, member: usize, worker: WorkerIndex) -> WorkerIndex {
     if worker.0 < each { WorkerIndex(member as u16 * each + worker.0) } else { WorkerIndex(u16::MAX) }
 }
 
-/// Gives the verdicts in a member's egress the group's worker numbers. Returns how many of the envelopes are messages.
+/// Gives the verdicts in a member's egress the group's worker numbers. Returns how many messages the envelopes are or stand for.
 fn translate(each: u16, member: usize, envelopes: &mut [Envelope]) -> u64 {
     let mut messages = envelopes.len() as u64;
     for envelope in envelopes.iter_mut().filter(|envelope| envelope.is_control()) {
-        messages -= 1;
+        messages = messages - 1 + Bundle::messages_of(envelope).unwrap_or(0) as u64;
         let Some((_, body)) = envelope.as_verdict() else { continue };
         let body = VerdictBody { worker: number(each, member, WorkerIndex(body.worker)).0, ..body };
         envelope.payload[..size_of::<VerdictBody>()].copy_from_slice(bytemuck::bytes_of(&body));
@@ -502,18 +511,54 @@ fn translate(each: u16, member: usize, envelopes: &mut [Envelope]) -> u64 {
     messages
 }
 
+impl<M: Member + ?Sized> GroupDevice<M> {
+    /// Puts what has room of a part, unpublished. What is for a member that was removed is taken, and never done with: it holds up
+    /// nothing behind it.
+    fn push_part(&mut self, part: Part<'_>) -> usize {
+        match part {
+            Part::Plain(envelopes) => {
+                let push = |envelope: &&Envelope| {
+                    let (member, own) = self.place(self.routing.worker_of(envelope));
+                    let is_taken = self.members[member].as_mut().is_none_or(|member| member.push_to(own, envelope));
+                    self.accounts[member].pushed += u64::from(is_taken);
+                    is_taken
+                };
+                envelopes.iter().take_while(push).count()
+            }
+            Part::Packed(run, rows) => {
+                let (member, own) = self.place(self.routing.worker_of(&run.route()));
+                let taken =
+                    self.members[member].as_mut().map_or(rows.len(), |member| member.push_run_to(own, run, rows));
+                self.accounts[member].pushed += taken as u64;
+                taken
+            }
+        }
+    }
+
+    /// A pass over the members' egress, each of which is read by `poll`.
+    fn poll_members(
+        &mut self,
+        envelopes: &mut [Envelope],
+        mut poll: impl FnMut(&mut M, &mut [Envelope]) -> usize,
+    ) -> usize {
+        let Self { pass, members, accounts, each, .. } = self;
+        pass.take(envelopes, |member, places| {
+            let taken = members[member].as_deref_mut().map_or(0, |member| poll(member, places));
+            accounts[member].taken += translate(*each, member, &mut places[..taken]);
+            taken
+        })
+    }
+}
+
 impl<M: Member + ?Sized> Device for GroupDevice<M> {
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
-        let mut taken = 0;
-        for envelope in envelopes {
-            let (member, own) = self.place(self.routing.worker_of(envelope));
-            // What is for a member that was removed is taken, and never done with: it holds up nothing behind it.
-            if self.members[member].as_mut().is_some_and(|member| !member.push_to(own, envelope)) {
-                break;
-            }
-            self.accounts[member].pushed += 1;
-            taken += 1;
-        }
+        let taken = self.push_part(Part::Plain(envelopes));
+        self.members_mut().for_each(Member::publish);
+        taken
+    }
+
+    fn push_queue(&mut self, queue: &mut Queue) -> usize {
+        let taken = queue.feed(|part| self.push_part(part));
         self.members_mut().for_each(Member::publish);
         taken
     }
@@ -523,14 +568,11 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
     }
 
     fn poll_egress(&mut self, envelopes: &mut [Envelope]) -> usize {
-        let mut pass = std::mem::take(&mut self.pass);
-        let taken = pass.take(envelopes, |member, places| {
-            let taken = self.members[member].as_mut().map_or(0, |member| member.poll_egress(places));
-            self.accounts[member].taken += translate(self.each, member, &mut places[..taken]);
-            taken
-        });
-        self.pass = pass;
-        taken
+        self.poll_members(envelopes, |member, places| member.poll_egress(places))
+    }
+
+    fn poll_sorted(&mut self, envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
+        self.poll_members(envelopes, |member, places| member.poll_sorted(places, bundles))
     }
 
     fn split(&mut self) -> Option<(Ingress<'_>, Egress<'_>)> {
@@ -542,27 +584,33 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
             inlets.push((inlet, 0, pushed));
             outlets.push((outlet, taken));
         }
-        let push = move |envelopes: &[Envelope]| {
-            let mut taken = 0;
-            for envelope in envelopes {
-                let worker = routing.worker_of(envelope);
+        let push = move |queue: &mut Queue| {
+            let mut push_to = |route: &Envelope, push: &dyn Fn(&mut dyn MemberIngress, WorkerIndex) -> usize| {
+                let worker = routing.worker_of(route);
                 let (inlet, count, _) = &mut inlets[usize::from(worker.0 / each)];
-                if !inlet.push_to(WorkerIndex(worker.0 % each), envelope) {
-                    break;
+                let taken = push(&mut **inlet, WorkerIndex(worker.0 % each));
+                *count += taken as u64;
+                taken
+            };
+            let taken = queue.feed(|part| match part {
+                Part::Plain(slots) => slots
+                    .iter()
+                    .take_while(|slot| push_to(slot, &|inlet, own| inlet.push_to(own, slot).into()) > 0)
+                    .count(),
+                Part::Packed(run, rows) => {
+                    push_to(&run.route(), &|inlet, own| inlet.push_run_to(own, run, rows.clone()))
                 }
-                *count += 1;
-                taken += 1;
-            }
+            });
             for (inlet, count, pushed) in &mut inlets {
                 inlet.publish();
                 **pushed += std::mem::take::<u64>(count);
             }
             taken
         };
-        let poll = move |envelopes: &mut [Envelope]| {
+        let poll = move |envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>| {
             pass.take(envelopes, |member, places| {
                 let (outlet, messages) = &mut outlets[member];
-                let taken = outlet(places);
+                let taken = outlet(places, bundles);
                 **messages += translate(each, member, &mut places[..taken]);
                 taken
             })

@@ -146,7 +146,9 @@ impl Engine for GpuEngine {
     fn carry(&mut self, words: Words) -> Result<bool, crate::engine::Unbelievable> {
         self.stopping |= words.stop;
         self.bring_in();
-        Ok(!self.stopping && self.engine.transfers.is_copying())
+        let copied = if self.stopping { Ok(false) } else { self.engine.copy_runs() };
+        let has_copied = copied.map_err(|error| self.note(Err(error))) == Ok(true);
+        Ok(has_copied || !self.stopping && self.engine.transfers.is_copying())
     }
 
     fn images(&self) -> Images {

@@ -18,6 +18,7 @@ use ringfleet_proto::wire::{Frame, PROTOCOL_MAX, decode};
 use ringfleet_proto::{
     Action, DeviceConfig, Lane, LinkId, NodeConfig, NodeProto, Now, Outbound, OutboundConfig, PeerIdentity, Source,
 };
+use ringfleet_runs::Queue;
 
 const SHARDS: u16 = 256;
 const WORKERS: u16 = 2;
@@ -79,7 +80,7 @@ fn view() -> NodeView {
 struct Agent {
     proto: NodeProto,
     pushed: [u64; WORKERS as usize],
-    ingress: Vec<Envelope>,
+    ingress: Queue,
     handled: u64,
 }
 
@@ -87,7 +88,8 @@ impl Agent {
     fn new(node: u32) -> Self {
         let device = DeviceConfig { workers: WORKERS, members: 1, ingress_capacity: 8192, sets_max: usize::MAX };
         let config = NodeConfig::new(NodeId(node), Incarnation(node.into()), vec![device], vec!["t".into()]);
-        let mut agent = Self { proto: NodeProto::new(NOW, config), pushed: [0; 2], ingress: Vec::new(), handled: 0 };
+        let mut agent =
+            Self { proto: NodeProto::new(NOW, config), pushed: [0; 2], ingress: Queue::default(), handled: 0 };
         agent.proto.handle_lease(NOW, u64::MAX, u64::MAX / 2);
         agent.proto.handle_view(NOW, &view());
         while agent.turn(|_, _, _| {}) {}
@@ -118,14 +120,13 @@ impl Agent {
 
     /// The device takes everything and is done with it at once.
     fn run_device(&mut self) {
-        self.ingress.clear();
         while self.proto.poll_ingress(DEVICE, &mut self.ingress, 4096) > 0 {
-            for envelope in &self.ingress {
+            for envelope in self.ingress.iter() {
                 let index = KeySpace::Hashed.shard_of(SHARDS, envelope.to_key).expect("hashed");
                 self.pushed[usize::from(index.0 % WORKERS)] += 1;
             }
             self.handled += self.ingress.len() as u64;
-            self.ingress.clear();
+            self.ingress.truncate(0);
             for worker in 0..WORKERS {
                 let total = self.pushed[usize::from(worker)];
                 self.proto.handle_ingress_done(NOW, DEVICE, WorkerIndex(worker), total);

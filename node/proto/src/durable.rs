@@ -5,6 +5,7 @@ mod replay;
 use std::sync::Arc;
 
 use ringfleet_abi::{Envelope, ShardId};
+use ringfleet_runs::Queue;
 
 pub(crate) use self::replay::Replay;
 use crate::control::TypeReport;
@@ -64,8 +65,8 @@ pub struct JournalRecord {
     pub generation: u32,
     /// The last sequence number that the record covers.
     pub last_seq: u64,
-    /// The messages. Malformed ones are left out, so there may be none.
-    pub envelopes: Vec<Envelope>,
+    /// The messages. Malformed ones are left out, so there may be none. Those that the guard of a run rejects are still here.
+    pub envelopes: Queue,
 }
 
 /// What the protocol wants done with the store or told to the coordinator. A group is named by its prefix.

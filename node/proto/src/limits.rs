@@ -1,13 +1,15 @@
 //! Every bound of the data protocol (C9): what is bounded, and what happens at the bound.
 
 use ringfleet_abi::limits::ENVELOPE_BYTES;
+use ringfleet_runs::BASE_BYTES;
 
 use crate::control::limits::{CLUSTER_SHARDS_MAX, MEMBERS_MAX};
-use crate::wire::columns::BASE_BYTES;
 use crate::wire::{DELIVER_HEADER_BYTES, RUN_HEADER_BYTES};
 
 /// Envelopes of one `Deliver` frame, not counting the rest of its last message. The rest goes into the next frame.
 pub const FRAME_ENVELOPES_MAX: usize = 1024;
+/// The same for a packed frame, as far as they fit into its bytes.
+pub const PACKED_FRAME_ENVELOPES_MAX: usize = 4096;
 /// Bytes of one frame of either lane. The link layer refuses a longer one by its length prefix and ends the link.
 pub const FRAME_BYTES_MAX: usize = 256 << 10;
 /// Answers of one frame. The rest goes into the next frame.
@@ -103,7 +105,7 @@ const _: () = assert!(
     "channels that were given up keep an envelope each without filling half of any bound"
 );
 const _: () = assert!(MEMBERS_MAX * 2 <= SOURCES_MAX / 2, "nodes, and their last incarnations, always find room");
-const _: () = assert!(PENDING_WORKER_MAX >= FRAME_ENVELOPES_MAX && PEER_WINDOW >= FRAME_ENVELOPES_MAX);
+const _: () = assert!(PENDING_WORKER_MAX >= PACKED_FRAME_ENVELOPES_MAX && PEER_WINDOW >= PACKED_FRAME_ENVELOPES_MAX);
 const _: () = assert!(BACKOFF_MS_FIRST < HOLD_STILL_MS, "a hold outlasts a worker that is busy for once");
 const _: () = assert!(HOLD_STILL_MS < ringfleet_abi::limits::HOLD_MS_MAX && HOLD_PAUSE_MS_FIRST <= HOLD_PAUSE_MS_MAX);
 const _: () = assert!(BACKOFF_MS_FIRST <= BACKOFF_MS_MAX && CONNECT_MS_FIRST <= CONNECT_MS_MAX);

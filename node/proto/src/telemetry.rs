@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+use ringfleet_abi::{Flags, SessionId};
+use ringfleet_runs::{Column, Run};
+
 use crate::map::IdMap;
 
 /// Upper bounds of the histogram buckets, in microseconds.
@@ -16,6 +19,8 @@ const SAMPLE_STRIDE: u64 = 61;
 const SAMPLES_MAX: usize = 16 << 10;
 /// A timed ask is forgotten if no reply passes through this node for one to two such periods.
 const SAMPLE_TIMEOUT_NS: u64 = 60_000_000_000;
+/// How long a session's runs of replies are searched for one timed ask.
+const SEARCH_NS: u64 = 1_000_000_000;
 
 /// A histogram of durations that takes a batch of equal observations at the cost of one.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -72,6 +77,9 @@ pub(crate) struct TrafficMeter {
     sets: IdMap<u16, SetMeter>,
     /// By session and ask number.
     samples: IdMap<u64, AskSample>,
+    /// By session: the one timed ask that is looked for in runs of replies, and since when.
+    searched: IdMap<u32, (u64, u64)>,
+    has_asked: bool,
     next_sweep_ns: u64,
 }
 
@@ -82,6 +90,7 @@ impl TrafficMeter {
     }
 
     pub fn asked(&mut self, now_ns: u64, set: u16, asks: impl IntoIterator<Item = u64>) {
+        self.has_asked = true;
         let meter = self.sets.entry(set).or_default();
         for ask in asks {
             meter.unsampled_asks += 1;
@@ -95,10 +104,43 @@ impl TrafficMeter {
         }
     }
 
+    /// Counts a run of asks, and times its first unless its session has a timed one. A run of mixed kinds is judged by its first.
+    pub fn asked_run(&mut self, now_ns: u64, set: u16, run: &Run) {
+        self.has_asked = true;
+        if run.layout().width(Column::Kind) > 0 && !run.get(0).flags().has(Flags::ASK) {
+            return;
+        }
+        let (meter, session) = (self.sets.entry(set).or_default(), (run.base.from_key >> 32) as u32);
+        meter.unsampled_asks += run.len() as u64;
+        let is_open = |(_, since_ns): &(u64, u64)| now_ns < since_ns + SEARCH_NS;
+        if !self.searched.get(&session).is_some_and(is_open) && self.samples.len() < SAMPLES_MAX {
+            let (ask, weight) = (run.get(0).from_key, std::mem::take(&mut meter.unsampled_asks));
+            self.samples.entry(ask).or_insert(AskSample { set, accepted_ns: now_ns, weight });
+            self.searched.insert(session, (ask, now_ns));
+        }
+    }
+
+    /// Whether there was an ask since the last call.
+    pub fn take_asked(&mut self) -> bool {
+        std::mem::take(&mut self.has_asked)
+    }
+
+    /// A run of replies leaves. Only while asks are timed one by one too is each reply looked up.
+    pub fn replied_run(&mut self, now_ns: u64, session: SessionId, run: &Run) {
+        if self.samples.len() > self.searched.len() {
+            run.iter().for_each(|reply| self.replied(now_ns, reply.to_key));
+        } else if let Some(&(ask, _)) = self.searched.get(&session.0).filter(|(ask, _)| run.has_target(*ask)) {
+            self.replied(now_ns, ask);
+        }
+    }
+
     pub fn replied(&mut self, now_ns: u64, ask: u64) {
-        if let Some(sample) = self.samples.remove(&ask)
-            && let Some(meter) = self.sets.get_mut(&sample.set)
-        {
+        let Some(sample) = self.samples.remove(&ask) else { return };
+        let session = (ask >> 32) as u32;
+        if self.searched.get(&session).is_some_and(|(searched, _)| *searched == ask) {
+            self.searched.remove(&session);
+        }
+        if let Some(meter) = self.sets.get_mut(&sample.set) {
             meter.traffic.ask_duration.observe(now_ns.saturating_sub(sample.accepted_ns), sample.weight);
         }
     }
@@ -108,6 +150,7 @@ impl TrafficMeter {
         if now_ns >= self.next_sweep_ns {
             self.next_sweep_ns = now_ns + SAMPLE_TIMEOUT_NS;
             self.samples.retain(|_, sample| now_ns < sample.accepted_ns + SAMPLE_TIMEOUT_NS);
+            self.searched.retain(|_, (ask, _)| self.samples.contains_key(ask));
         }
         self.sets.retain(|set, _| exists(*set));
         self.sets.iter_mut().map(|(set, meter)| (*set, std::mem::take(&mut meter.traffic))).collect()

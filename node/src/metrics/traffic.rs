@@ -1,6 +1,7 @@
 //! Rates, queues and latency histograms, per set and per device.
 
 use prometheus::proto::{self, Bucket, LabelPair, Metric, MetricFamily, MetricType};
+use ringfleet_proto::node::RunStats;
 use ringfleet_proto::telemetry::{BUCKET_BOUNDS_US, Histogram};
 
 use super::{Page, Result, gauge};
@@ -30,6 +31,22 @@ pub(super) fn render(page: &Page, snapshot: &Snapshot) -> Result<()> {
         running.with_label_values(&[&label]).set(gauge(workers.len() as u64));
         skew.with_label_values(&[&label]).set(device.worker_skew);
     }
+    render_runs(page, &snapshot.telemetry.runs)
+}
+
+fn render_runs(page: &Page, stats: &RunStats) -> Result<()> {
+    let runs = page.counter("ringfleet_agent_runs_total", "Packed runs that the agent took by reference", &["from"])?;
+    let messages = page.counter("ringfleet_agent_run_messages_total", "Messages in those runs", &["from"])?;
+    for (from, counts) in [("link", stats.ingress), ("device", stats.egress)] {
+        runs.with_label_values(&[from]).inc_by(counts.0);
+        messages.with_label_values(&[from]).inc_by(counts.1);
+    }
+    let none: &[&str] = &[];
+    let bytes =
+        page.gauge("ringfleet_agent_run_buffer_bytes", "Memory of the buffers that waiting runs refer to", &[])?;
+    bytes.with_label_values(none).set(gauge(stats.buffer_bytes));
+    let help = "Times that waiting runs were copied, to free the buffers that they held";
+    page.counter("ringfleet_agent_run_compactions_total", help, &[])?.with_label_values(none).inc_by(stats.compactions);
     Ok(())
 }
 

@@ -22,7 +22,7 @@
 //! never waits. For a device that [wakes](Device::can_wake) whoever waits for it, the agent calls it in its own turns
 //! ([`Pump::turn`]): nothing lies between the two, an idle pump costs nothing, and a simulation drives both in virtual time. A device
 //! that cannot wake anybody has a thread, which spins for a bounded number of rounds and then sleeps in growing steps; the agent wakes
-//! it when it has something for the device.
+//! it when it has something for the device. It does not sleep while the device holds a recent ask ([`Pump::expect_reply`]).
 //!
 //! **Ingress beside egress.** While both directions carry batches, a second thread pushes ingress as the pump takes egress
 //! ([`Device::split`]). The two meet before the pump touches controls, statuses or `ingress_done`, so every order above still holds.
@@ -51,6 +51,7 @@ use ringfleet_gpu::{
     image::Images,
     process::{Closed, GroupDevice, Member},
 };
+use ringfleet_runs::{Bundle, Queue};
 use tokio::sync::{Notify, oneshot};
 
 pub use self::work::Next;
@@ -69,6 +70,8 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(2);
 pub enum DeviceEvent {
     /// Envelopes for elsewhere: other nodes, clients, verdicts.
     Egress(Vec<Envelope>),
+    /// Messages for elsewhere that a worker has sorted and packed.
+    Bundle(Bundle),
     /// A worker is done with so many ingress envelopes since it began.
     IngressDone {
         /// The worker.
@@ -82,6 +85,17 @@ pub enum DeviceEvent {
     MemberLost(u16),
     /// Its peers take nothing more from it.
     MemberClosed(Closed<dyn Member>),
+}
+
+impl DeviceEvent {
+    /// The egress that it brings.
+    fn envelopes(&self) -> usize {
+        match self {
+            Self::Egress(envelopes) => envelopes.len(),
+            Self::Bundle(bundle) => bundle.messages,
+            _ => 0,
+        }
+    }
 }
 
 /// What the agent wants of a device, in order.
@@ -100,7 +114,7 @@ enum Order {
 
 #[derive(Debug, Default)]
 struct ToDevice {
-    ingress: Vec<Envelope>,
+    ingress: Queue,
     /// Envelopes that were put into `ingress` so far.
     handed: u64,
     orders: VecDeque<Order>,
@@ -131,6 +145,8 @@ struct Shared {
     changes: Mutex<Vec<CodeChanges>>,
     /// Set by the agent with every hand-over, so that a pump about to sleep looks again.
     work_waits: AtomicBool,
+    /// Set by the agent before it hands an ask over.
+    asked: AtomicBool,
     /// Wakes the pump.
     pump: Mutex<Option<Waker>>,
     agent: Arc<Notify>,
@@ -207,6 +223,7 @@ impl Pump {
             handled: Mutex::default(),
             changes: Mutex::default(),
             work_waits: AtomicBool::new(false),
+            asked: AtomicBool::new(false),
             pump: Mutex::default(),
             agent,
         });
@@ -251,16 +268,18 @@ impl Pump {
         &self.images
     }
 
-    /// Hands envelopes to the device, in order, behind those handed over before. Empties `envelopes`.
-    pub fn push_ingress(&self, envelopes: &mut Vec<Envelope>) {
+    /// The next hand-over has an ask. A pump with a thread then polls without sleeping, for a bounded time.
+    pub fn expect_reply(&self) {
+        // Relaxed: the hand-over that follows releases it.
+        self.shared.asked.store(true, Ordering::Relaxed);
+    }
+
+    /// Hands envelopes and runs to the device, in order, behind those handed over before. Empties `envelopes`.
+    pub fn push_ingress(&self, envelopes: &mut Queue) {
         if !envelopes.is_empty() {
             let mut to = lock(&self.shared.to_device);
             to.handed += envelopes.len() as u64;
-            if to.ingress.is_empty() {
-                std::mem::swap(&mut to.ingress, envelopes);
-            } else {
-                to.ingress.append(envelopes);
-            }
+            to.ingress.append(envelopes);
             drop(to);
             self.shared.wake_pump();
         }
@@ -294,13 +313,12 @@ impl Pump {
         into.extend(from.urgent.drain(..).map(DeviceEvent::Status));
         let mut room = egress_room;
         while let Some(event) = from.events.front() {
-            if let DeviceEvent::Egress(batch) = event {
-                if room == 0 {
-                    break;
-                }
-                room = room.saturating_sub(batch.len());
-                from.egress_waiting -= batch.len();
+            let envelopes = event.envelopes();
+            if envelopes > 0 && room == 0 {
+                break;
             }
+            room = room.saturating_sub(envelopes);
+            from.egress_waiting -= envelopes;
             into.extend(from.events.pop_front());
         }
         if was_full && from.egress_waiting < EGRESS_BACKLOG_MAX {

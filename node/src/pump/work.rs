@@ -17,6 +17,7 @@ use ringfleet_gpu::{
     helper::Helper,
     process::{GroupDevice, Member},
 };
+use ringfleet_runs::{Bundle, Queue};
 use tokio::sync::oneshot;
 
 use super::sync::{thread, thread_waker};
@@ -39,6 +40,8 @@ const SLEEP_FIRST: Duration = Duration::from_micros(30);
 const SLEEP_BUSY_MAX: Duration = Duration::from_micros(200);
 /// A polled device: the longest sleep of a pump whose device has nothing to do.
 const SLEEP_IDLE_MAX: Duration = Duration::from_millis(2);
+/// A polled device: how long after an ask the pump does not sleep while messages are outstanding.
+const POLL_FOR_ASK: Duration = Duration::from_millis(1);
 /// A pump that never sleeps refreshes the counters once in so many rounds.
 const COUNTERS_EVERY_ROUNDS: u32 = 256;
 
@@ -87,8 +90,7 @@ pub(super) struct Pumping {
     index: DeviceIndex,
     device: Driven,
     shared: Arc<Shared>,
-    ingress: Vec<Envelope>,
-    ingress_at: usize,
+    ingress: Queue,
     orders: VecDeque<Order>,
     pushed: u64,
     /// Of these, for members that were lost.
@@ -114,6 +116,8 @@ pub(super) struct Pumping {
     rounds: u32,
     idle_rounds: u32,
     sleep: Duration,
+    /// Until when a reply is polled for.
+    poll_until: Instant,
     /// When workers are looked after again.
     check_at: Instant,
 }
@@ -126,8 +130,7 @@ impl Pumping {
             index,
             device,
             shared,
-            ingress: Vec::new(),
-            ingress_at: 0,
+            ingress: Queue::default(),
             orders: VecDeque::new(),
             pushed: 0,
             pushed_for_lost: 0,
@@ -145,6 +148,7 @@ impl Pumping {
             rounds: 0,
             idle_rounds: 0,
             sleep: SLEEP_FIRST,
+            poll_until: Instant::ZERO,
             check_at: Instant::ZERO,
         }
     }
@@ -239,8 +243,11 @@ impl Pumping {
         if self.idle_rounds <= SPIN_ROUNDS {
             return Next::Now;
         }
-        self.refresh_counters();
         let outstanding = self.pushed - self.pushed_for_lost != self.done_told.iter().sum::<u64>();
+        if outstanding && now < self.poll_until {
+            return Next::Now;
+        }
+        self.refresh_counters();
         let longest = if outstanding || transfers == Transfers::Waiting { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
         let sleep = self.sleep;
         self.sleep = Backoff::new(SLEEP_FIRST, longest).after(sleep);
@@ -249,19 +256,21 @@ impl Pumping {
 
     /// Whether the device has not taken everything that is for it, or is being stopped.
     fn has_leftovers(&self) -> bool {
-        !self.orders.is_empty() || self.ingress_at < self.ingress.len() || self.behind || self.stop_by.is_some()
+        !self.orders.is_empty() || !self.ingress.is_empty() || self.behind || self.stop_by.is_some()
     }
 
     /// Takes over what the agent has left, and gives the device the controls that it has room for. They go first: the agent never
     /// relies on a control being overtaken by an envelope that it handed over later.
     fn take_orders(&mut self, now: Instant) -> bool {
-        let may_take = self.ingress_at == self.ingress.len();
+        let may_take = self.ingress.is_empty();
         if self.shared.work_waits.swap(false, Ordering::AcqRel) || (self.behind && may_take) {
             let mut to = lock(&self.shared.to_device);
             self.orders.extend(to.orders.drain(..));
+            // Without threads, time stands still while a task spins.
+            if self.shared.asked.swap(false, Ordering::Relaxed) && self.env.has_threads() {
+                self.poll_until = now + POLL_FOR_ASK;
+            }
             if may_take {
-                self.ingress.clear();
-                self.ingress_at = 0;
                 std::mem::swap(&mut self.ingress, &mut to.ingress);
             }
             // Where the device has not taken all of the last hand-over, the next one waits until it has.
@@ -320,10 +329,11 @@ impl Pumping {
     fn exchange(&mut self) -> bool {
         let room = EGRESS_BACKLOG_MAX.saturating_sub(lock(&self.shared.from_device).egress_waiting);
         let (pushed, taken) = self.exchange_in_parallel(room).unwrap_or_else(|| {
-            let waiting = &self.ingress[self.ingress_at..];
-            (if waiting.is_empty() { 0 } else { self.device.push_ingress(waiting) }, self.take_egress(room))
+            (
+                if self.ingress.is_empty() { 0 } else { self.device.push_queue(&mut self.ingress) },
+                self.take_egress(room),
+            )
         });
-        self.ingress_at += pushed;
         self.pushed += pushed as u64;
         if taken.envelopes > 0 {
             self.egress_last = taken.envelopes;
@@ -333,7 +343,7 @@ impl Pumping {
 
     /// `None` if there is too little to do, or the device cannot be split.
     fn exchange_in_parallel(&mut self, room: usize) -> Option<(usize, Taken)> {
-        if self.egress_last.min(self.ingress.len() - self.ingress_at) < PARALLEL_MIN {
+        if self.egress_last.min(self.ingress.len()) < PARALLEL_MIN {
             return None;
         }
         self.begin_pass();
@@ -346,7 +356,7 @@ impl Pumping {
                 .ok()
         };
         let helper = self.helper.get_or_insert_with(start).as_mut()?;
-        let (waiting, mut pushed) = (&self.ingress[self.ingress_at..], 0);
+        let (waiting, mut pushed) = (&mut self.ingress, 0);
         let taken =
             helper.join(&mut || pushed = push(waiting), || poll_egress(&mut poll, &mut self.batch, &self.shared, room));
         // Until there is egress again.
@@ -374,7 +384,7 @@ impl Pumping {
 
     fn take_egress(&mut self, room: usize) -> Taken {
         self.begin_pass();
-        poll_egress(|batch| self.device.poll_egress(batch), &mut self.batch, &self.shared, room)
+        poll_egress(|batch, bundles| self.device.poll_sorted(batch, bundles), &mut self.batch, &self.shared, room)
     }
 
     /// Tells the agent what follows the egress that was just taken. Says whether there was anything.
@@ -472,20 +482,28 @@ struct Taken {
 
 /// Moves about `room` envelopes at most from the device to the agent's queue.
 fn poll_egress(
-    mut poll: impl FnMut(&mut [Envelope]) -> usize,
+    mut poll: impl FnMut(&mut [Envelope], &mut Vec<Bundle>) -> usize,
     batch: &mut [Envelope],
     shared: &Shared,
     room: usize,
 ) -> Taken {
-    let mut taken = Taken::default();
+    let (mut taken, mut bundles) = (Taken::default(), Vec::new());
     while taken.envelopes < room && !taken.is_all {
-        let count = poll(batch);
-        taken = Taken { envelopes: taken.envelopes + count, is_all: count < batch.len() };
-        if count > 0 {
-            let event = DeviceEvent::Egress(batch[..count].to_vec());
+        let count = poll(batch, &mut bundles);
+        taken.is_all = count < batch.len();
+        let mut tell = |event: DeviceEvent| {
             let mut from = lock(&shared.from_device);
-            from.egress_waiting += count;
+            taken.envelopes += event.envelopes();
+            from.egress_waiting += event.envelopes();
             from.events.push_back(event);
+        };
+        // A marker stands between each two stretches of plain envelopes.
+        let (stretches, mut bundles) = (bundles.len() + 1, bundles.drain(..));
+        for plain in batch[..count].splitn(stretches, |envelope| Bundle::messages_of(envelope).is_some()) {
+            if !plain.is_empty() {
+                tell(DeviceEvent::Egress(plain.to_vec()));
+            }
+            bundles.next().map(DeviceEvent::Bundle).into_iter().for_each(&mut tell);
         }
     }
     taken

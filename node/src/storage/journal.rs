@@ -29,8 +29,7 @@ pub(super) async fn write(
         if is_sealed {
             tracing::warn!(group = context.group, stream = stream.id, "the journal stream was sealed by a recovery");
         } else {
-            let slots = records.iter().flat_map(|record| &record.envelopes);
-            let messages = slots.filter(|slot| !slot.is_continuation()).count() as u64;
+            let messages: u64 = records.iter().map(|record| record.envelopes.messages() as u64).sum();
             let write_ns = context.common.env.now().saturating_since(began).as_nanos() as u64;
             context.count(|metrics| {
                 metrics.journal_messages += messages;
@@ -38,7 +37,9 @@ pub(super) async fn write(
                 metrics.journal_write_ns += write_ns;
             });
         }
-        context.finish(Outcome::Appended { stream: stream.clone(), is_sealed });
+        // The frames that they refer to are freed here, not by the agent's loop.
+        drop(records);
+        context.finish(Outcome::Appended { stream: stream.clone(), bytes: (!is_sealed).then(|| writer.last_bytes()) });
     }
 }
 

@@ -65,7 +65,7 @@ pub struct GroupMetrics {
 
 /// The result of a job.
 enum Outcome {
-    Appended { stream: StreamRef, is_sealed: bool },
+    Appended { stream: StreamRef, bytes: Option<u64> },
     Loaded { prefix: String, recovery: u64, shards: Vec<StoredShard> },
 }
 
@@ -182,7 +182,7 @@ impl Storage {
         while let Ok(outcome) = self.outcomes.try_recv() {
             progress = true;
             match outcome {
-                Outcome::Appended { stream, is_sealed } => proto.handle_appended(&stream, is_sealed),
+                Outcome::Appended { stream, bytes } => proto.handle_appended(&stream, bytes),
                 Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
             }
         }

@@ -1,7 +1,7 @@
 //! The framing of manifests, indexes and journal segments.
 //!
 //! ```text
-//!   kind (4) | version (4) | header length (8) | CBOR header | envelopes | XXH64 of all before      little-endian
+//!   kind (4) | version (4) | header length (8) | CBOR header | body | XXH64 of all before      little-endian
 //! ```
 
 use bytemuck::{cast_slice, pod_read_unaligned};
@@ -15,12 +15,14 @@ use twox_hash::XxHash64;
 
 use crate::StoreError;
 
-/// The format version of a store and of every object in it.
+/// The format version of a store, and of every object in it but a packed journal segment.
 pub(crate) const VERSION: u32 = 1;
 
 /// The header of one kind of object.
 pub(crate) trait Header: Serialize + DeserializeOwned {
     const KIND: [u8; 4];
+    /// The newest version that this build reads.
+    const NEWEST: u32 = VERSION;
 }
 
 pub(crate) fn checksum(bytes: &[u8]) -> u64 {
@@ -33,19 +35,35 @@ pub(crate) fn digest(object: &[u8]) -> u64 {
 }
 
 pub(crate) fn encode<H: Header>(header: &H, runs: &[&[Envelope]]) -> Bytes {
-    let cbor = to_cbor(header).expect("plain data encodes into memory");
     let envelopes: usize = runs.iter().map(|run| run.len()).sum();
-    let mut bytes = Vec::with_capacity(24 + cbor.len() + envelopes * ENVELOPE_BYTES);
+    let write = |body: &mut Vec<u8>| runs.iter().for_each(|run| body.extend_from_slice(cast_slice(run)));
+    encode_with(header, VERSION, envelopes * ENVELOPE_BYTES, write)
+}
+
+/// `write` appends the body, of about `body_bytes`.
+pub(crate) fn encode_with<H: Header>(
+    header: &H,
+    version: u32,
+    body_bytes: usize,
+    write: impl FnOnce(&mut Vec<u8>),
+) -> Bytes {
+    let cbor = to_cbor(header).expect("plain data encodes into memory");
+    let mut bytes = Vec::with_capacity(24 + cbor.len() + body_bytes);
     bytes.extend(H::KIND);
-    bytes.extend(VERSION.to_le_bytes());
+    bytes.extend(version.to_le_bytes());
     bytes.extend((cbor.len() as u64).to_le_bytes());
     bytes.extend(cbor);
-    runs.iter().for_each(|run| bytes.extend_from_slice(cast_slice(run)));
+    write(&mut bytes);
     bytes.extend(checksum(&bytes).to_le_bytes());
     bytes.into()
 }
 
-/// The header of an object, and the bytes of its envelopes.
+/// The version of an object that [`decode`] has accepted.
+pub(crate) fn version(object: &[u8]) -> u32 {
+    pod_read_unaligned(&object[4..8])
+}
+
+/// The header of an object, and its body.
 pub(crate) fn decode<'a, H: Header>(key: &str, object: &'a [u8]) -> Result<(H, &'a [u8]), StoreError> {
     let corrupt = |reason| StoreError::corrupt(key, reason);
     let (body, _) = object.split_last_chunk::<8>().ok_or_else(|| corrupt("it is truncated"))?;
@@ -56,8 +74,8 @@ pub(crate) fn decode<'a, H: Header>(key: &str, object: &'a [u8]) -> Result<(H, &
     if head[..4] != H::KIND {
         return Err(corrupt("it is another kind of object"));
     }
-    let version = pod_read_unaligned(&head[4..8]);
-    if version != VERSION {
+    let version = version(head);
+    if !(VERSION..=H::NEWEST).contains(&version) {
         return Err(StoreError::TooNew { key: key.to_owned(), version });
     }
     let length = usize::try_from(pod_read_unaligned::<u64>(&head[8..])).unwrap_or(usize::MAX);

@@ -10,7 +10,7 @@ use ringfleet_proto::durable::JournalRecord;
 use serde::{Deserialize, Serialize};
 
 use crate::frame::{self, Header};
-use crate::{Store, StoreError, keys};
+use crate::{Store, StoreError, keys, segment};
 
 /// Segments that a writer may add while it is being sealed. Beyond them, sealing fails and is retried.
 const SEAL_ATTEMPTS_MAX: u32 = 1_000;
@@ -25,18 +25,21 @@ struct Segment {
 
 impl Header for Segment {
     const KIND: [u8; 4] = *b"RFJS";
+    const NEWEST: u32 = segment::PACKED;
 }
 
 /// Set, shard, epoch, session, generation, last sequence number, envelopes. A tuple, because field names would outweigh short records.
 type Record = (u16, u16, u64, u32, u32, u64, u32);
 
-fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord]) -> Bytes {
-    let heads = records.iter().map(|record| {
-        let JournalRecord { shard, epoch, session, generation, last_seq, ref envelopes } = *record;
-        (shard.set.0, shard.index.0, epoch, session, generation, last_seq, envelopes.len() as u32)
+fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], version: u32) -> Bytes {
+    let bodies: Vec<_> = records.iter().map(|record| segment::executed(&record.envelopes)).collect();
+    let heads = records.iter().zip(&bodies).map(|(record, messages)| {
+        let JournalRecord { shard, epoch, session, generation, last_seq, .. } = *record;
+        (shard.set.0, shard.index.0, epoch, session, generation, last_seq, messages.len() as u32)
     });
-    let runs: Vec<_> = records.iter().map(|record| &record.envelopes[..]).collect();
-    frame::encode(&Segment { stream: stream.id, number, records: Some(heads.collect()) }, &runs)
+    let header = Segment { stream: stream.id, number, records: Some(heads.collect()) };
+    let bytes = bodies.iter().map(|messages| segment::bytes(messages, version)).sum();
+    frame::encode_with(&header, version, bytes, |body| bodies.iter().for_each(|it| segment::write(it, version, body)))
 }
 
 /// The records of a segment; `None` for a seal.
@@ -48,7 +51,12 @@ fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<J
     }
     let mut record = |(set, index, epoch, session, generation, last_seq, count): Record| {
         let shard = ShardId { set: SetId(set), index: ShardIndex(index) };
-        let envelopes = frame::take_envelopes(&key, &mut rest, count)?;
+        let envelopes = if frame::version(object) < segment::PACKED {
+            frame::take_envelopes(&key, &mut rest, count)?.into()
+        } else {
+            let malformed = || StoreError::corrupt(&key, "its packed messages are not those that its header lists");
+            segment::read(&mut rest, count as usize).ok_or_else(malformed)?
+        };
         Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes })
     };
     segment.records.map(|heads| heads.into_iter().map(&mut record).collect()).transpose()
@@ -60,6 +68,9 @@ pub struct JournalWriter {
     store: Store,
     stream: StreamRef,
     next: u64,
+    version: u32,
+    /// The size of the last segment.
+    bytes: u64,
     /// A segment whose write failed or was cancelled, and may be in the store anyway.
     unconfirmed: Option<Bytes>,
 }
@@ -70,12 +81,23 @@ impl JournalWriter {
     /// # Errors
     /// After [`StoreError::Unavailable`], call again with the same records. [`StoreError::Sealed`] is final.
     pub async fn append(&mut self, records: &[JournalRecord]) -> Result<u64, StoreError> {
-        let mut segment = encode(&self.stream, self.next, records);
+        let mut segment = encode(&self.stream, self.next, records, self.version);
         if let Some(earlier) = self.unconfirmed.clone().filter(|earlier| *earlier != segment) {
             self.write(earlier).await?;
-            segment = encode(&self.stream, self.next, records);
+            segment = encode(&self.stream, self.next, records, self.version);
         }
         self.write(segment).await
+    }
+
+    /// Writes packed segments from now on. Call it between two successful appends, once every node that may read them can.
+    pub fn pack(&mut self) {
+        self.version = segment::PACKED;
+    }
+
+    /// The size of the last segment that was appended.
+    #[must_use]
+    pub fn last_bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// The number that the next segment gets.
@@ -86,7 +108,7 @@ impl JournalWriter {
 
     async fn write(&mut self, segment: Bytes) -> Result<u64, StoreError> {
         let key = keys::segment(&self.stream, self.next);
-        self.unconfirmed = Some(segment.clone());
+        (self.unconfirmed, self.bytes) = (Some(segment.clone()), segment.len() as u64);
         if !self.store.create(&key, segment.clone()).await? {
             if self.store.get(&key, None).await.map_err(contended)? != segment {
                 return Err(StoreError::Sealed { stream: self.stream.id });
@@ -114,7 +136,8 @@ impl Store {
     /// The writer of a new stream. It repeats no request: its caller holds clients back, and must say why at once.
     #[must_use]
     pub fn journal(&self, stream: &StreamRef) -> JournalWriter {
-        JournalWriter { store: self.without_retries(), stream: stream.clone(), next: 0, unconfirmed: None }
+        let (store, stream) = (self.without_retries(), stream.clone());
+        JournalWriter { store, stream, next: 0, version: frame::VERSION, bytes: 0, unconfirmed: None }
     }
 
     /// Fences the stream's writer and returns the end of its segments. Every caller gets the same answer.

@@ -85,7 +85,7 @@ fn records(last_seq: u64) -> Vec<JournalRecord> {
         session,
         generation: 2,
         last_seq,
-        envelopes: vec![message(last_seq)],
+        envelopes: vec![message(last_seq)].into(),
     };
     vec![record(5), record(6)]
 }

@@ -65,7 +65,7 @@ impl Store {
             let mut segments = iter(stream.from..end).map(|at| self.read_segment(&stream, at)).buffered(READS_MAX);
             while let Some(read) = segments.next().await {
                 let records = verified.note(read)?.unwrap_or_default();
-                let slots = records.iter().flat_map(|record| &record.envelopes);
+                let slots = records.iter().flat_map(|record| record.envelopes.iter());
                 verified.journal_messages += slots.filter(|slot| !slot.is_continuation()).count() as u64;
             }
         }

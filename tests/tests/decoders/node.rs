@@ -20,6 +20,7 @@ use ringfleet_proto::wire::{
 use ringfleet_proto::{
     Action, DeviceConfig, Lane, LinkId, NodeConfig, NodeProto, Now, OutboundConfig, PeerIdentity, Source,
 };
+use ringfleet_runs::Queue;
 
 use crate::{feed, fuzz, wire};
 
@@ -85,7 +86,7 @@ struct Rig {
     /// Envelopes in the rings of each worker, and how many it is done with.
     pushed: [u64; 2],
     done: [u64; 2],
-    ingress: Vec<Envelope>,
+    ingress: Queue,
 }
 
 /// Takes numbers from the plan; zeros when it is used up.
@@ -192,7 +193,7 @@ impl Rig {
         config.pending_worker_max = 8;
         config.outbound = OutboundConfig { channel_max: 8, peer_max: 16, total_max: 32, peer_window: 8 };
         let mut rig =
-            Self { proto: NodeProto::new(now, config), now, pushed: [0; 2], done: [0; 2], ingress: Vec::new() };
+            Self { proto: NodeProto::new(now, config), now, pushed: [0; 2], done: [0; 2], ingress: Queue::default() };
         rig.proto.handle_lease(now, 1_000_000 * NS_PER_MS, WALL_MS + 1_000_000);
         rig.proto.handle_view(now, &view());
         rig.settle();
@@ -244,9 +245,10 @@ impl Rig {
 
     /// The device takes what it is given and is done with part of it.
     fn work(&mut self, dice: &mut Dice<'_>) {
-        self.ingress.clear();
+        self.ingress.truncate(0);
         self.proto.poll_ingress(DEVICE, &mut self.ingress, 64);
-        for envelope in &self.ingress {
+        let routes = self.ingress.runs().flat_map(|run| std::iter::repeat_n(run.route(), run.len()));
+        for envelope in self.ingress.plain().copied().chain(routes) {
             // Only what a worker owns comes in; shards of even index are the first worker's.
             let keys = Keys::Dense { count: KEYS };
             let key = envelope.as_gate_marker().map_or_else(

@@ -9,6 +9,7 @@ use ringfleet_actors::echo::{Ping, Pong};
 use ringfleet_actors::hop::Step;
 use ringfleet_actors::hotspot::Leap;
 use ringfleet_actors::roam::Trip;
+use ringfleet_runs::{Bundle, Queue};
 
 use super::Row;
 use super::rig::{BenchError, Rig};
@@ -289,16 +290,21 @@ fn each_way(rig: &mut Rig, plan: &Plan, asks: &[Envelope]) -> Option<u64> {
     let answered = AtomicU64::new(0);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let (mut out, mut count) = (vec![Envelope::default(); 4 * BATCH], 0);
+            let (mut out, mut bundles, mut count) = (vec![Envelope::default(); 4 * BATCH], Vec::new(), 0);
             while count < plan.through && clock.monotonic_ns() < end_ns {
-                count += poll(&mut out) as u64;
+                let taken = poll(&mut out, &mut bundles);
+                count += out[..taken].iter().map(|it| Bundle::messages_of(it).unwrap_or(1) as u64).sum::<u64>();
+                bundles.clear();
                 answered.store(count, Ordering::Relaxed);
             }
         });
-        let mut pushed = 0;
+        let (mut queue, mut pushed) = (Queue::default(), 0);
         while pushed < plan.through && clock.monotonic_ns() < end_ns {
             let allowed = plan.through.min(answered.load(Ordering::Relaxed) + plan.in_flight);
-            pushed += push(next_batch(asks, pushed, allowed)) as u64;
+            if queue.is_empty() {
+                queue.extend(next_batch(asks, pushed, allowed).iter().copied());
+            }
+            pushed += push(&mut queue) as u64;
         }
     });
     Some(answered.into_inner())

@@ -1,20 +1,65 @@
 //! Stamps the messages of a session and sorts them into their channels (C3, C6).
 
-use ringfleet_abi::{Envelope, ShardId};
+use ringfleet_abi::{Envelope, Flags, ShardId};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::outbound::EnqueueError;
+use ringfleet_runs::{Bundle, Column, Destination};
 
 use super::Driver;
 use super::asks::Sent;
+use crate::columns::Sorted;
 use crate::session::SetRoute;
 
 const WINDOW_BOUNDS_CHANNELS: &str = "C9: the session's window bounds what its outbound holds";
 
 impl Driver {
-    pub(super) fn enqueue(&mut self, mut envelopes: &[Envelope]) {
+    /// Takes plain envelopes, and the bundles between them, in order.
+    pub(super) fn enqueue(&mut self, envelopes: &[Envelope], sorted: Vec<Sorted>) {
         // C6: later than every reply so far. Sequence numbers order a session's messages, so they share the stamp until the next
         // reply, and a run states it once. Without the wall clock: nodes refuse what is ahead of theirs.
-        let stamp = self.clock.last().plus(1).0;
+        let (stamp, mut done) = (self.clock.last().plus(1).0, 0);
+        for Sorted { after, bundle } in sorted {
+            self.enqueue_plain(&envelopes[done..after], stamp);
+            self.enqueue_bundle(bundle, stamp);
+            done = after;
+        }
+        self.enqueue_plain(&envelopes[done..], stamp);
+        self.asks.note(&self.sent);
+        self.sent.clear();
+        if self.buffers.is_wasteful(|| self.outbound.stats().queued_now as usize) {
+            self.outbound.release_buffers();
+            self.buffers.compacted();
+        }
+    }
+
+    fn enqueue_bundle(&mut self, bundle: Bundle, stamp: u64) {
+        self.buffers.watch(&bundle.buffer);
+        for (destination, mut run) in bundle.runs {
+            let Destination::Shard(shard) = destination else { unreachable!("a client sends to shards only") };
+            run.base.hlc = stamp;
+            let (asks, position) = (self.sent.len(), self.outbound.waiting(shard) as u64);
+            if run.base.envelope().flags().has(Flags::ASK) {
+                let position = position + self.left.get(&shard.pack()).copied().unwrap_or_default();
+                let numbers =
+                    run.column(Column::Sender, 0..run.len()).as_chunks().0.iter().map(|it| u32::from_le_bytes(*it));
+                self.sent.extend(numbers.zip((position..).map(|position| Sent {
+                    shard,
+                    position,
+                    is_extended: false,
+                })));
+            }
+            match self.outbound.enqueue_run(shard, run) {
+                Ok(0) => self.want_owner(shard),
+                Ok(_) => {}
+                Err(run) => {
+                    self.sent.truncate(asks);
+                    self.enqueue_plain(&run.iter().collect::<Vec<_>>(), stamp);
+                }
+            }
+        }
+    }
+
+    fn enqueue_plain(&mut self, mut envelopes: &[Envelope], stamp: u64) {
         while let Some(first) = envelopes.first() {
             let route = self.routes.get(&first.to_set).copied();
             let mut taken = route.map_or(0, |route| self.append(route, envelopes, stamp));
@@ -24,8 +69,6 @@ impl Driver {
             }
             envelopes = &envelopes[taken..];
         }
-        self.asks.note(&self.sent);
-        self.sent.clear();
     }
 
     /// Appends the one-slot messages that `envelopes` begins with, while they go to one set and its open channels. Returns how many.

@@ -56,6 +56,7 @@ mod control;
 mod execute;
 mod operation;
 mod round;
+mod runs;
 mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -67,6 +68,7 @@ use ringfleet_env::Clock;
 
 use self::budget::{Budget, Grant};
 use self::combine::CombineBuffer;
+pub(crate) use self::runs::{Intake, Packer, run_marker};
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
 use crate::image::Images;
@@ -113,6 +115,8 @@ pub(crate) struct DevicePage {
     pub(crate) lease_ns: AtomicU64,
     /// The device is being dropped.
     pub(crate) stop: AtomicBool,
+    /// The driver takes bundles.
+    pub(crate) sorts_egress: AtomicBool,
     pub(crate) workers: Box<[WorkerPage]>,
     /// Where the device's driver sleeps.
     pub(crate) driver: Parker,
@@ -141,7 +145,10 @@ pub(crate) enum Round {
 pub(crate) struct WorkerRings {
     /// From every worker, in order.
     pub(crate) inbound: Vec<Consumer<HeapRing>>,
+    /// The ring that `intake` fills.
     pub(crate) ingress: Consumer<HeapRing>,
+    pub(crate) intake: Intake,
+    pub(crate) packer: Packer,
     /// To every worker, in order.
     pub(crate) outbound: Vec<Producer<HeapRing>>,
     pub(crate) egress: Producer<HeapRing>,
@@ -155,6 +162,8 @@ pub(crate) struct Worker {
     core: Core,
     /// From every worker, then the ingress.
     inputs: Vec<Consumer<HeapRing>>,
+    intake: Intake,
+    packer: Packer,
     control: Consumer<HeapRing>,
     page: Arc<DevicePage>,
     clock: Arc<dyn Clock>,
@@ -359,6 +368,8 @@ impl Worker {
         Self {
             core,
             inputs,
+            intake: rings.intake,
+            packer: rings.packer,
             control: rings.control,
             page,
             clock,

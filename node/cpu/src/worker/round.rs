@@ -120,6 +120,7 @@ impl Worker {
 
     /// Takes inputs and handles them: a batch at most, and only as many as have room. Says how many slots and copies of broadcasts that were.
     fn take_batch(&mut self) -> u32 {
+        self.intake.fill();
         let sources = self.inputs.len();
         let (refused, crowded) = (self.core.out.counters.refused, self.is_crowded_for_long());
         let mut taken = 0;
@@ -191,6 +192,11 @@ impl Worker {
             return false;
         }
         let workers = self.page.workers.len();
+        self.packer.pack(
+            &self.core.out.lanes[workers],
+            &self.core.sets,
+            self.page.sorts_egress.load(Ordering::Relaxed),
+        );
         let mut woken = [0u64; WORDS];
         let mut any = false;
         for (at, lane) in self.core.out.lanes.iter_mut().enumerate() {
@@ -287,6 +293,7 @@ impl Worker {
         if !self.running || self.paused || self.quota(From::Actors) == 0 {
             return false;
         }
+        self.intake.fill();
         let ingress = self.inputs.len() - 1;
         self.inputs[..ingress].iter_mut().any(|input| input.poll() > 0)
             || (self.inputs[ingress].poll() > 0 && self.admitted(1) > 0)

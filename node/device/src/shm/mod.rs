@@ -5,6 +5,7 @@ pub mod lease;
 pub mod port;
 #[doc(hidden)]
 pub mod rings;
+pub mod runs;
 pub mod shape;
 pub mod shared;
 

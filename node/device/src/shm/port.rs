@@ -21,6 +21,7 @@ use ringfleet_abi::status::StatusOp;
 use ringfleet_abi::{Envelope, Failure, Flags, Status, WorkerIndex};
 use ringfleet_kernels::layout::HostPage;
 use ringfleet_kernels::{Geometry, bell};
+use ringfleet_runs::Bundle;
 
 use super::sync::{AtomicU32, AtomicU64, Ordering, fence};
 use crate::host_memory::HostMemory;
@@ -29,6 +30,9 @@ use crate::pass::Pass;
 /// A word beside each slot of the host's ring: worker above, slot of the worker's ingress ring below this bit.
 #[doc(hidden)]
 pub const DEST_SLOT_BITS: u32 = 20;
+/// In that word: the slot describes a run (`shm::runs`).
+#[doc(hidden)]
+pub const DEST_RUN: u32 = 1 << 31;
 
 /// The host's positions in the rings to the workers. In lines of its own: another thread may poll the egress.
 #[derive(Debug)]
@@ -46,6 +50,8 @@ pub struct IngressPort {
     broken: Cell<bool>,
     /// The bell holds an envelope that adds up.
     rung: bool,
+    /// The last slot that was written is an envelope.
+    is_last_plain: bool,
 }
 
 /// The host's positions in the rings from the workers.
@@ -64,6 +70,10 @@ pub struct EgressPort {
     /// What is left in each ring of what was there when the pass began.
     left: Vec<u32>,
     events: VecDeque<Status>,
+    /// Those whose markers the last poll handed out.
+    bundles: Vec<Bundle>,
+    /// Whether workers were told to sort.
+    is_sorted: bool,
 }
 
 #[doc(hidden)]
@@ -93,6 +103,7 @@ impl IngressPort {
             done: vec![Cell::new(0); workers],
             broken: Cell::new(false),
             rung: false,
+            is_last_plain: false,
         }
     }
 
@@ -129,43 +140,78 @@ impl IngressPort {
     /// Writes one envelope for `worker`, unpublished; `false` if the host's ring or the worker's is full.
     #[inline]
     pub fn push<M: HostMemory>(&mut self, memory: &M, worker: WorkerIndex, envelope: &Envelope) -> bool {
-        if self.broken.get() {
-            return false;
+        let has_room = self.room(memory, worker, 1) > 0;
+        if has_room {
+            self.write_slot(memory, worker, envelope, 1, 0);
         }
-        let w = worker.0 as usize;
+        has_room
+    }
+
+    /// How many of `wanted` messages the next slot of the host's ring may bring to `worker`.
+    #[inline]
+    pub fn room<M: HostMemory>(&mut self, memory: &M, worker: WorkerIndex, wanted: usize) -> usize {
         if self.write.wrapping_sub(self.head_seen) >= self.host_slots {
-            // Acquire: the router's reads of the slots that it returned are over.
-            let head = word32(memory, offset_of!(HostPage, ingress_head)).load(Ordering::Acquire);
-            if head.wrapping_sub(self.head_seen) > self.published.wrapping_sub(self.head_seen) {
-                self.broken.set(true);
-                return false;
-            }
+            self.read_head(memory);
+        }
+        if self.broken.get() || self.write.wrapping_sub(self.head_seen) >= self.host_slots {
+            return 0;
+        }
+        let (w, wanted) = (worker.0 as usize, wanted as u64);
+        let free = |done: u64| u64::from(self.ingress_slots) - (self.pushed[w] - done);
+        if free(self.done[w].get()) >= wanted {
+            wanted as usize
+        } else {
+            free(self.done(memory, worker)).min(wanted) as usize
+        }
+    }
+
+    /// Reads the router's head, and returns it.
+    pub fn read_head<M: HostMemory>(&mut self, memory: &M) -> u32 {
+        // Acquire: the router's reads of the slots that it returned, and of their runs, are over.
+        let head = word32(memory, offset_of!(HostPage, ingress_head)).load(Ordering::Acquire);
+        if head.wrapping_sub(self.head_seen) > self.published.wrapping_sub(self.head_seen) {
+            self.broken.set(true);
+        } else {
             self.head_seen = head;
-            if self.write.wrapping_sub(self.head_seen) >= self.host_slots {
-                return false;
-            }
         }
-        let slots = u64::from(self.ingress_slots);
-        if self.pushed[w] - self.done[w].get() >= slots && self.pushed[w] - self.done(memory, worker) >= slots {
-            return false;
-        }
-        let at = (self.write & (self.host_slots - 1)) as usize;
-        let slot = (self.pushed[w] as u32) & (self.ingress_slots - 1);
+        self.head_seen
+    }
+
+    /// The slots that were written from this head on.
+    #[must_use]
+    pub fn unread(&self, head: u32) -> u32 {
+        self.write.wrapping_sub(head)
+    }
+
+    /// Writes a slot for so many messages, unpublished, after [`IngressPort::room`] has allowed them. Returns its position.
+    #[inline]
+    pub fn write_slot<M: HostMemory>(
+        &mut self,
+        memory: &M,
+        worker: WorkerIndex,
+        slot: &Envelope,
+        messages: usize,
+        flags: u32,
+    ) -> u32 {
+        let (w, position) = (worker.0 as usize, self.write);
+        assert!(position.wrapping_sub(self.head_seen) < self.host_slots, "C9: the host's ring is full");
+        let at = (position & (self.host_slots - 1)) as usize;
+        let first = (self.pushed[w] as u32) & (self.ingress_slots - 1);
         // SAFETY: the slot is beyond the published tail and not before the router's head, so the router does not read it now.
         unsafe {
-            memory.host_ingress().at::<Envelope>(at).write(*envelope);
-            memory.host_dest().at::<u32>(at).write(u32::from(worker.0) << DEST_SLOT_BITS | slot);
+            memory.host_ingress().at::<Envelope>(at).write(*slot);
+            memory.host_dest().at::<u32>(at).write(flags | u32::from(worker.0) << DEST_SLOT_BITS | first);
         }
-        self.pushed[w] += 1;
-        self.write = self.write.wrapping_add(1);
-        true
+        self.pushed[w] += messages as u64;
+        (self.write, self.is_last_plain) = (position.wrapping_add(1), flags == 0);
+        position
     }
 
     /// Publishes what was pushed.
     #[inline]
     pub fn publish<M: HostMemory>(&mut self, memory: &M) {
         if self.write != self.published {
-            if self.write.wrapping_sub(self.published) == 1 {
+            if self.write.wrapping_sub(self.published) == 1 && self.is_last_plain {
                 self.ring_bell(memory);
                 self.rung = true;
             } else if self.rung {
@@ -212,6 +258,8 @@ impl EgressPort {
             pass: Pass::over(workers),
             left: vec![0; workers],
             events: VecDeque::new(),
+            bundles: Vec::new(),
+            is_sorted: false,
         }
     }
 
@@ -254,6 +302,30 @@ impl EgressPort {
         let taken = pass.take(&mut out[rung..], |worker, places| self.take(memory, worker, places));
         self.pass = pass;
         rung + taken
+    }
+
+    /// [`EgressPort::poll`] that lets the workers sort, and appends the bundle of each marker to `bundles`.
+    pub fn poll_sorted<M: HostMemory>(&mut self, memory: &M, out: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
+        if !std::mem::replace(&mut self.is_sorted, true) {
+            // Relaxed: it orders nothing. Until a worker sees it, that worker's egress is plain.
+            word32(memory, offset_of!(HostPage, sorts_egress)).store(1, Ordering::Relaxed);
+        }
+        let taken = self.poll(memory, out);
+        bundles.append(&mut self.bundles);
+        taken
+    }
+
+    /// Copies the bundle whose marker lies `offset` slots behind the head of a ring, and that has at most `published` slots.
+    fn read_bundle<M: HostMemory>(&self, memory: &M, worker: usize, offset: u32, published: u32) -> Option<Bundle> {
+        let (marker, slots) = (self.peek(memory, worker, offset), self.egress_slots as usize);
+        let (messages, bytes) = (Bundle::messages_of(&marker)?, Bundle::bytes_behind(&marker)?);
+        let at = (self.head[worker].wrapping_add(offset) & (self.egress_slots - 1)) as usize;
+        if messages > (slots - at).min(published as usize) || bytes > (messages - 1) * size_of::<Envelope>() {
+            return None;
+        }
+        // SAFETY: published slots that are not yet given back: the worker does not write them.
+        let bytes = unsafe { memory.egress().copy_out((worker * slots + at + 1) * size_of::<Envelope>(), bytes) };
+        Bundle::decode(&marker, bytes)
     }
 
     /// Takes the envelope of the bell, if it is whole and the next of its ring: its tail comes behind it (`device/bell_lanes.cuh`).
@@ -344,8 +416,19 @@ impl EgressPort {
         let (mut looked, mut taken) = (0, 0);
         while looked < left && taken < out.len() {
             let envelope = self.peek(memory, worker, looked);
-            looked += 1;
-            taken += self.hand_out(envelope, &mut out[taken..]);
+            if Bundle::messages_of(&envelope).is_none() {
+                looked += 1;
+                taken += self.hand_out(envelope, &mut out[taken..]);
+                continue;
+            }
+            let Some(bundle) = self.read_bundle(memory, worker, looked, left - looked).filter(|_| self.is_sorted)
+            else {
+                self.broken = true;
+                break;
+            };
+            out[taken] = bundle.marker();
+            (looked, taken) = (looked + bundle.messages as u32, taken + 1);
+            self.bundles.push(bundle);
         }
         self.left[worker] = left - looked;
         self.head[worker] = head.wrapping_add(looked);

@@ -1,7 +1,7 @@
 //! What lies where in the memory that an agent and a device process share.
 //!
 //! ```text
-//!   header | host page | control ring | status ring | image rings | counters | actors | dest words | ingress ring | egress rings
+//!   header | host page | control ring | status ring | image rings | counters | actors | dest words | ingress ring | runs | egress rings
 //! ```
 //! Every part begins on a page of its own. The sizes are chosen by the agent and told in the handshake; the file is sealed, so a part
 //! that was there once stays there.
@@ -65,6 +65,7 @@ pub struct Parts {
     pub(crate) actors: Part,
     pub(crate) dest: Part,
     pub(crate) ingress: Part,
+    pub(crate) runs: Part,
     pub egress: Part,
     pub bytes: usize,
 }
@@ -148,6 +149,7 @@ impl Shape {
         let actors = next(2 * SETS_COUNTED * 8);
         let dest = next(self.host_ingress_slots as usize * 4);
         let ingress = next(slots(self.host_ingress_slots));
+        let runs = next(slots(self.host_ingress_slots));
         let egress = next(workers * slots(self.egress_slots));
         Parts {
             header,
@@ -160,6 +162,7 @@ impl Shape {
             actors,
             dest,
             ingress,
+            runs,
             egress,
             bytes: end,
         }
@@ -182,7 +185,7 @@ mod tests {
     #[test]
     fn parts_follow_each_other_on_pages_of_their_own() {
         let p = SHAPE.parts();
-        let all = [p.header, p.page, p.control, p.status, p.counters, p.actors, p.dest, p.ingress, p.egress];
+        let all = [p.header, p.page, p.control, p.status, p.counters, p.actors, p.dest, p.ingress, p.runs, p.egress];
         for pair in all.windows(2) {
             assert!(pair[1].at >= pair[0].at + pair[0].bytes && pair[1].at.is_multiple_of(PAGE_BYTES));
         }

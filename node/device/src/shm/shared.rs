@@ -145,6 +145,12 @@ impl SharedMap {
         Ring::new(self.part(self.parts.captured), IMAGE_SLOTS)
     }
 
+    /// The columns of the runs in the agent's ring.
+    #[must_use]
+    pub fn host_runs(&self) -> HostPart {
+        self.part(self.parts.runs)
+    }
+
     fn part(&self, part: Part) -> HostPart {
         HostPart::new(self.base.as_ptr().wrapping_add(part.at), part.bytes)
     }

@@ -95,7 +95,7 @@ impl Member for Scripted {
     }
     fn split_member(&mut self) -> Option<(Box<dyn MemberIngress + '_>, Egress<'_>)> {
         let Self { slots, pushed, published, sends, .. } = self;
-        Some((Box::new(Inlet { slots: *slots, pushed, published }), Box::new(|out| take(sends, out))))
+        Some((Box::new(Inlet { slots: *slots, pushed, published }), Box::new(|out, _| take(sends, out))))
     }
     fn fabric(&self) -> Option<(BorrowedFd<'_>, u64)> {
         static ANY: LazyLock<Stdin> = LazyLock::new(stdin);
@@ -231,7 +231,7 @@ fn a_split_group_routes_translates_and_counts_as_a_whole_one_does() {
         }
         let counts = if is_split {
             let (mut push, mut poll) = group.split().expect("all members are there");
-            (push(&envelopes), poll(&mut out))
+            (push(&mut envelopes.into_iter().collect()), poll(&mut out, &mut Vec::new()))
         } else {
             (group.push_ingress(&envelopes), group.poll_egress(&mut out))
         };

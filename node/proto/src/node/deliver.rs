@@ -23,9 +23,11 @@ use ringfleet_abi::{
     DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, Hlc, LostReason, NodeId, ShardId, Verdict, VerdictBody,
     WorkerIndex,
 };
+use ringfleet_runs::Part;
 
 use super::NodeProto;
 use super::acks::answer_busy;
+use super::buffers::FrameBytes;
 use super::gatekeeper::Gatekeeper;
 use super::residence::{Placed, Resident, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
@@ -46,7 +48,7 @@ impl NodeProto {
     }
 
     /// Takes in a frame that need not wait. Returns false if its sender is fenced.
-    pub(super) fn deliver(&mut self, now: Now, link: LinkId, deliver: &Deliver<'_>) -> bool {
+    pub(super) fn deliver(&mut self, now: Now, link: LinkId, deliver: &Deliver<'_>, mut frame: FrameBytes<'_>) -> bool {
         let header = deliver.header;
         let Some(source) = self.inbound.source(header.source, link, now.mono_ns) else {
             // No memory for another client: it must not take silence for a lost link, so it is told when it tries again. Nodes always
@@ -73,13 +75,15 @@ impl NodeProto {
             } else if late {
                 answer_busy(&mut self.inbound, source, &run.header);
             } else if !self.with_durable(|durable, cx| durable.defer(source, &header, &run, cx)) {
-                self.deliver_run(now, source, header.source, &run);
+                self.deliver_run(now, source, header.source, &run, &mut frame);
             }
         }
+        drop(frame);
+        self.bound_buffers();
         !fenced
     }
 
-    fn deliver_run(&mut self, now: Now, source: u32, of: Source, run: &Run<'_>) {
+    fn deliver_run(&mut self, now: Now, source: u32, of: Source, run: &Run<'_>, frame: &mut FrameBytes<'_>) {
         let shard = run.header.shard;
         let Some(placed) = self.residence.placed(shard) else {
             return self.lost(source, run, LostReason::SetDeleted);
@@ -120,12 +124,17 @@ impl NodeProto {
         let (mut good, mut has_asks) = (0, false);
         let pending = self.residence.queue_mut(device, worker).pending();
         let mut unchecked = skip as usize;
-        if let Some(flags) = keeper.screen(run.envelopes(unchecked)) {
+        if let Some((block, guard)) = keeper.pass(run, self.durable.is_journaled(shard.set)) {
+            let shared = ringfleet_runs::Run::new(self.buffers.share(frame, count), &block, unchecked..block.rows());
+            self.residence.queue_mut(device, worker).push_run(shared.guarded(guard));
+            (good, has_asks, unchecked) = (count, run.may_ask(), block.rows());
+        } else if let Some(flags) = keeper.screen(run.envelopes(unchecked)) {
             let signed = run.envelopes(unchecked).map(|envelope| keeper.signed(envelope));
             self.residence.queue_mut(device, worker).extend(signed);
             (good, has_asks, unchecked) = (count, flags.has(Flags::ASK), run.header.count as usize);
         }
-        for (mut envelope, at) in run.envelopes(unchecked).zip(unchecked..) {
+        let one_by_one = (unchecked < run.header.count as usize).then(|| run.envelopes(unchecked).zip(unchecked..));
+        for (mut envelope, at) in one_by_one.into_iter().flatten() {
             let verdict = keeper.admit(&mut envelope, run, at);
             let queue = self.residence.queue_mut(device, worker);
             match verdict {
@@ -153,8 +162,15 @@ impl NodeProto {
         let queue = self.residence.queue_mut(device, worker);
         queue.timer.arrived(now.mono_ns, queue.accepted_total());
         if client && has_asks {
-            let asks = queue.pending_from(pending).filter(|ask| ask.flags().has(Flags::ASK) && !ask.is_continuation());
-            self.traffic.asked(now.mono_ns, shard.set.0, asks.map(|ask| ask.from_key));
+            for part in queue.pending_from(pending) {
+                match part {
+                    Part::Plain(slots) => {
+                        let asks = slots.iter().filter(|ask| ask.flags().has(Flags::ASK) && !ask.is_continuation());
+                        self.traffic.asked(now.mono_ns, shard.set.0, asks.map(|ask| ask.from_key));
+                    }
+                    Part::Packed(asks, _) => self.traffic.asked_run(now.mono_ns, shard.set.0, asks),
+                }
+            }
         }
         self.traffic.accepted(shard.set.0, client, count);
         self.inbound.accept(filter, count);

@@ -119,10 +119,16 @@ impl NodeProto {
         self.durable.poll_job()
     }
 
-    /// The store has answered a [`Job::Append`]: the segment is durable, or the stream `is_sealed`.
+    /// The store has answered a [`Job::Append`]: the segment is durable and has so many bytes, or the stream is sealed.
     #[doc(hidden)]
-    pub fn handle_appended(&mut self, stream: &StreamRef, is_sealed: bool) {
-        self.with_durable(|durable, cx| durable.handle_appended(stream, is_sealed, cx));
+    pub fn handle_appended(&mut self, stream: &StreamRef, bytes: Option<u64>) {
+        self.with_durable(|durable, cx| durable.handle_appended(stream, bytes, cx));
+    }
+
+    /// Sets the least time between the starts of two journal writes of a group.
+    #[doc(hidden)]
+    pub fn set_journal_interval(&mut self, interval: std::time::Duration) {
+        self.durable.set_journal_interval(interval.as_nanos() as u64);
     }
 
     /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
@@ -154,7 +160,8 @@ impl NodeProto {
     pub(super) fn handle_request(&mut self, link: LinkId, session: SessionId, request: Request) {
         match request {
             Request::Subscribe { id, topic, skip, from, consumed } => {
-                if !self.topics.subscribe((session, id), link, topic, skip, from.map(|from| (from, consumed))) {
+                let to = (link, self.links.version_of(link) >= crate::wire::PACKED_SINCE);
+                if !self.topics.subscribe((session, id), to, topic, skip, from.map(|from| (from, consumed))) {
                     self.effects.refuse_request(link, id, Refusal::TooMany);
                 }
             }

@@ -1,6 +1,7 @@
 //! Routing of the devices' output: messages to other shards, replies and publishes to clients, and refusals (C3, C4, C7).
 
 use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Flags, LostReason, SetId, ShardId, Verdict, VerdictBody};
+use ringfleet_runs::{Bundle, Column, Destination, Run};
 
 use super::NodeProto;
 use super::effects::Effects;
@@ -10,7 +11,51 @@ use crate::outbound::EnqueueError;
 use crate::peer::LinkId;
 use crate::wire::streams::STREAMS_SINCE;
 
+/// Fewer replies share a frame with others.
+const REPLY_RUN_MIN: usize = 16;
+
 impl NodeProto {
+    /// Passes each run on by reference, or expands it if its messages need a decision each.
+    pub(super) fn egress_bundle(&mut self, device: DeviceIndex, bundle: Bundle) {
+        self.buffers.watch(&bundle);
+        let is_usual = self.residence.has_all_members() && self.residence.partial_mut(device).is_empty();
+        for (destination, run) in bundle.runs {
+            let count = run.len() as u64;
+            match if is_usual { self.egress_run(device, destination, run) } else { Some(run) } {
+                Some(run) => self.egress_batch(device, &run.iter().collect::<Vec<_>>()),
+                None => {
+                    self.ledger.egress_in += count;
+                    self.residence.account_mut(device).egress_in += count;
+                }
+            }
+        }
+    }
+
+    /// Gives the run back if it has to be expanded.
+    #[inline]
+    fn egress_run(&mut self, device: DeviceIndex, destination: Destination, run: Run) -> Option<Run> {
+        let count = run.len() as u64;
+        let from = (run.layout().width(Column::Sets) == 0).then(|| run.base.envelope().from().set);
+        match (destination, from) {
+            (Destination::Shard(shard), _) => {
+                let is_routed = self.residence.set(shard.set).is_some() && !self.residence.is_direct(device, shard);
+                return if is_routed { self.outbound.enqueue_run(shard, run).err() } else { Some(run) };
+            }
+            (Destination::Session(session), _) => {
+                let is_held = from.map_or_else(|| self.durable.has_journal(), |set| self.durable.is_journaled(set));
+                let (mut replier, effects) = self.replier();
+                if is_held || run.len() < REPLY_RUN_MIN || !replier.send_run(session, &run, effects) {
+                    return Some(run);
+                }
+                self.acks.flush();
+            }
+            (Destination::Topic(tag), Some(set)) => self.topics.publish_run(tag, set, run),
+            (Destination::Topic(_), None) => return Some(run),
+        }
+        self.ledger.replies_out += count;
+        None
+    }
+
     /// Splits a batch into messages. A batch may end inside one.
     pub(super) fn egress_batch(&mut self, device: DeviceIndex, mut slots: &[Envelope]) {
         let mut partial = std::mem::take(self.residence.partial_mut(device));

@@ -1,16 +1,21 @@
 //! Checks the envelopes that come in over a link, before a worker sees them (C6, C11).
+//!
+//! A simple packed run is checked by its base alone, and gets a [`Guard`] that its device applies to each message.
 
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::operation::OPERATION_RESTART;
 use ringfleet_abi::{DeadReason, Envelope, Flags, KeySpace, SessionId, SetId, ShardId};
+use ringfleet_runs::{Base, Block, Column, Guard, ShardKeys};
 
 use crate::control::{Role, Verb, allowed};
 use crate::wire::Run;
 
 /// Flags that no message from outside may carry.
 const CONTROL_FLAGS: [Flags; 2] = [Flags::MARKER, Flags::CONTROL];
+/// A shorter run is cheaper to expand than to pass on by reference.
+const SHARED_RUN_MIN: usize = 4;
 
 /// What all envelopes of a run have in common.
 #[derive(Clone, Copy)]
@@ -28,32 +33,51 @@ pub(super) struct Gatekeeper {
 }
 
 impl Gatekeeper {
-    /// Checks a whole run without a decision per envelope. If it has only one-slot messages that [`Gatekeeper::admit`] would take,
-    /// returns the union of their flags. Any other run must be checked one by one.
-    pub fn screen(&self, envelopes: impl Iterator<Item = Envelope>) -> Option<Flags> {
-        match self.keys {
-            KeySpace::Hashed => {
-                self.screen_keys(envelopes, |key| KeySpace::Hashed.shard_of(self.shards, key) == Some(self.shard.index))
-            }
-            KeySpace::Dense { count } => {
-                let each = self.keys.keys_per_shard(self.shards);
-                let first = u64::from(self.shard.index.0).saturating_mul(each).min(count);
-                let len = each.min(count - first);
-                self.screen_keys(envelopes, |key| key.wrapping_sub(first) < len)
-            }
+    /// The signed columns of a run that may be passed on unread, and what its device has to check.
+    ///
+    /// A journal logs what was executed, so a journaled run must have no message that only its timestamp would stop. Its asks are
+    /// expanded too, because the journal holds the reply to each.
+    #[inline]
+    pub fn pass<'a>(&self, run: &Run<'a>, is_journaled: bool) -> Option<(Block<'a>, Guard)> {
+        let mut block = run.simple().filter(|block| block.rows() >= SHARED_RUN_MIN)?;
+        let (base, width) = (block.base.envelope(), |column| block.layout.width(column));
+        if check_ahead(base.stamp(), self.wall_ms).is_err() {
+            return None;
         }
+        let flags = match self.session {
+            None => Flags::ASK.with(Flags::REPLY),
+            Some(_) if is_journaled && (run.may_ask() || width(Column::Stamp) > 0) => return None,
+            Some(_) if run.may_ask() => Flags::ASK,
+            Some(_) => Flags::NONE,
+        };
+        if self.session.is_some() {
+            // C11: no offset may reach the session, which is the upper half of the sender's key, or the sender's set.
+            let highest = u128::from(base.from_key as u32) + (1 << (8 * width(Column::Sender))) - 1;
+            if highest > u32::MAX.into() || width(Column::Sets) > 0 {
+                return None;
+            }
+            block.base = Base::of(&self.signed(base));
+        }
+        let (keys, is_client) = (self.shard_keys(), self.session.is_some());
+        Some((block, Guard { shard: self.shard, keys, flags: flags.with(Flags::TRACE), is_client }))
     }
 
+    fn shard_keys(&self) -> ShardKeys {
+        ShardKeys::new(self.keys, self.shards, self.shard.index)
+    }
+
+    /// Checks a whole run without a decision per envelope. If it has only one-slot messages that [`Gatekeeper::admit`] would take,
+    /// returns the union of their flags. Any other run must be checked one by one.
     #[inline]
-    fn screen_keys(&self, envelopes: impl Iterator<Item = Envelope>, owns: impl Fn(u64) -> bool) -> Option<Flags> {
-        let is_client = self.session.is_some();
+    pub fn screen(&self, envelopes: impl Iterator<Item = Envelope>) -> Option<Flags> {
+        let (keys, is_client) = (self.shard_keys(), self.session.is_some());
         let (mut union, mut is_valid) = (Envelope::default(), true);
         for envelope in envelopes {
             union.bits |= envelope.bits;
             union.hlc = union.hlc.max(envelope.hlc);
             is_valid &= (envelope.payload_len() <= PAYLOAD_BYTES_MAX)
                 & (envelope.to_set == self.shard.set.0)
-                & owns(envelope.to_key)
+                & keys.contains(envelope.to_key)
                 & (is_client | !envelope.from_client());
         }
         let allowed = Flags::ASK.with(Flags::TRACE).with(if is_client { Flags::NONE } else { Flags::REPLY });

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Incarnation, SessionId};
 
+use super::buffers::FrameBytes;
 use super::effects::Effects;
 use super::{NodeProto, ProtocolError};
 use crate::action::Action;
@@ -331,7 +332,7 @@ impl NodeProto {
                 }
                 return;
             }
-            if !self.deliver(now, id, &deliver) {
+            if !self.deliver(now, id, &deliver, FrameBytes::borrowed(&bytes)) {
                 self.links.holding -= 1;
                 if let Some(link) = self.links.all.get_mut(&id.0) {
                     link.held.clear();

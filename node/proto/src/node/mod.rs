@@ -38,6 +38,7 @@
 //! retried: a reply whose client does not connect soon (`parked`) is a dead letter, and its ask ends as Unknown at its deadline (C4).
 
 mod acks;
+mod buffers;
 mod dead_letters;
 mod deliver;
 mod dispatch;
@@ -60,9 +61,14 @@ mod tests;
 mod topics;
 mod worker;
 
+use bytes::Bytes;
 use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Incarnation, LostReason, NodeId, SetId, Status, WorkerIndex};
+use ringfleet_runs::{Bundle, Queue};
 
 use self::acks::Acks;
+#[doc(hidden)]
+pub use self::buffers::RunStats;
+use self::buffers::{Buffers, FrameBytes};
 use self::dead_letters::DeadLetterLog;
 use self::durability::Durable;
 use self::effects::Effects;
@@ -190,6 +196,7 @@ pub struct NodeProto {
     replies: Replies,
     parked: Parked,
     flow: Flow,
+    buffers: Buffers,
 
     // Protocols that borrow a context (`dispatch`).
     migrations: Migrations,
@@ -209,8 +216,7 @@ impl NodeProto {
     pub fn new(now: Now, config: NodeConfig) -> Self {
         let source = Source::Node(config.incarnation);
         let mut outbound = Outbound::new(source, config.outbound).without_events();
-        // Packing gains nothing on frames that never leave the process.
-        outbound.peer_up(now, config.incarnation, crate::wire::PROTOCOL_MIN);
+        outbound.peer_up(now, config.incarnation, crate::wire::PROTOCOL_MAX);
         let inbound =
             Inbound::new(InboundConfig { session_idle_ms: config.session_idle_ms, ..InboundConfig::default() });
         Self {
@@ -225,6 +231,7 @@ impl NodeProto {
             replies: Replies::default(),
             parked: Parked::default(),
             flow: Flow::new(&config),
+            buffers: Buffers::default(),
             migrations: Migrations::default(),
             durable: Durable::default(),
             topics: Topics::default(),
@@ -307,6 +314,15 @@ impl NodeProto {
         self.regulate();
     }
 
+    /// The same for messages that a device has sorted and packed.
+    pub fn handle_bundle(&mut self, now: Now, device: DeviceIndex, bundle: Bundle) {
+        self.now = now;
+        self.outbound.set_now(now);
+        self.egress_bundle(device, bundle);
+        self.regulate();
+        self.bound_buffers();
+    }
+
     /// How many envelopes may be taken from the egress of all devices now.
     #[must_use]
     pub fn can_take_egress(&self, now: Now) -> usize {
@@ -329,8 +345,13 @@ impl NodeProto {
 
     /// Appends up to `room` envelopes for the ingress of `device`, in order for each worker and never more than its ring takes;
     /// they count as pushed. The last message may exceed `room`: none is cut. Returns how many.
-    pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Vec<Envelope>, room: usize) -> usize {
+    pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Queue, room: usize) -> usize {
         self.residence.poll_ingress(device, into, room)
+    }
+
+    /// Whether a client's ask was accepted since the last call, so that a reply is worth polling for.
+    pub fn take_asked(&mut self) -> bool {
+        self.traffic.take_asked()
     }
 
     // ---- frames ----
@@ -340,6 +361,24 @@ impl NodeProto {
     /// # Errors
     /// [`ProtocolError`]: the link is down for the protocol now, and an [`Action::Close`] follows.
     pub fn handle_frame(&mut self, now: Now, link: LinkId, lane: Lane, frame: &[u8]) -> Result<(), ProtocolError> {
+        self.handle_bytes(now, link, lane, FrameBytes::borrowed(frame))
+    }
+
+    /// As [`NodeProto::handle_frame`], but runs refer to the frame itself and not to a copy.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn handle_shared_frame(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        lane: Lane,
+        frame: &Bytes,
+    ) -> Result<(), ProtocolError> {
+        self.handle_bytes(now, link, lane, FrameBytes::shared(frame))
+    }
+
+    fn handle_bytes(&mut self, now: Now, link: LinkId, lane: Lane, frame: FrameBytes<'_>) -> Result<(), ProtocolError> {
         if self.links.get(link).is_none() {
             return Err(ProtocolError::UnknownLink);
         }
@@ -350,7 +389,8 @@ impl NodeProto {
         result
     }
 
-    fn take_frame(&mut self, now: Now, id: LinkId, lane: Lane, bytes: &[u8]) -> Result<(), ProtocolError> {
+    fn take_frame(&mut self, now: Now, id: LinkId, lane: Lane, frame: FrameBytes<'_>) -> Result<(), ProtocolError> {
+        let bytes = frame.bytes;
         let Some(link) = self.links.get(id) else { return Err(ProtocolError::UnknownLink) };
         let peer = link.peer;
         if let Some(transfer) = Transfer::decode(link.version, bytes)? {
@@ -378,7 +418,7 @@ impl NodeProto {
                     let index = deliver.header.placement_index;
                     return self.hold(now, id, bytes, index);
                 }
-                if !self.deliver(now, id, &deliver) {
+                if !self.deliver(now, id, &deliver, frame) {
                     self.refuse_fenced(now, id);
                 }
                 Ok(())
@@ -519,7 +559,7 @@ impl NodeProto {
         };
         if peer == self.config.incarnation {
             if let Ok(Frame::Deliver(deliver)) = decode(&frame) {
-                self.deliver(now, SELF_LINK, &deliver);
+                self.deliver(now, SELF_LINK, &deliver, FrameBytes::borrowed(&frame));
             }
             self.effects.recycle(frame);
             return Polled::Looped;

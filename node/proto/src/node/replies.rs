@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringfleet_abi::{Envelope, SessionId};
+use ringfleet_runs::Run;
 
 use super::effects::Effects;
 use super::lease::Lease;
@@ -13,7 +14,7 @@ use crate::now::Now;
 use crate::peer::{Lane, LinkId};
 use crate::telemetry::TrafficMeter;
 use crate::wire::failed_tells::FailedTells;
-use crate::wire::{PACKED_SINCE, RepliesWriter, pack_replies};
+use crate::wire::{PACKED_SINCE, RepliesWriter, pack_replies, write_reply_run};
 
 /// Sessions whose failed tells are counted; the oldest session is forgotten first. A cluster has no more open at once.
 const FAILING_SESSIONS_MAX: usize = 65_536;
@@ -93,6 +94,29 @@ impl<'a> Replier<'a> {
         }
         self.traffic.replied(self.now_ns, envelope.to_key);
         self.append(session, std::slice::from_ref(envelope), effects)
+    }
+
+    /// Sends a run of replies behind the session's begun frame. False if the session has no link that takes packed frames.
+    pub fn send_run(&mut self, session: SessionId, run: &Run, effects: &mut Effects) -> bool {
+        let Some(id) = self.links.to_client(session) else { return false };
+        let Some(link) = self.links.get_mut(id).filter(|link| link.version >= PACKED_SINCE) else { return false };
+        if !link.replies.is_empty() {
+            let frame = finish(link, effects);
+            effects.answer(id, frame);
+        }
+        for first in (0..run.len()).step_by(FRAME_REPLIES_MAX) {
+            let mut frame = effects.spare_frame();
+            write_reply_run(
+                &mut frame,
+                session,
+                self.lease_end_ms,
+                run,
+                first..run.len().min(first + FRAME_REPLIES_MAX),
+            );
+            effects.answer(id, frame);
+        }
+        self.traffic.replied_run(self.now_ns, session, run);
+        true
     }
 
     /// Appends to the session's begun frame, and sends each frame that is full. False if the session has no link.

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytemuck::bytes_of;
 use ringfleet_abi::{Envelope, SessionId, SetId};
+use ringfleet_runs::{Queue, Run};
 
 use super::effects::Effects;
 use crate::control::NodeView;
 use crate::now::NS_PER_MS;
 use crate::peer::LinkId;
-use crate::wire::streams::{Position, Response};
+use crate::wire::streams::{Position, Response, pack_published};
 
 /// Subscriptions per node. One more is refused.
 const SUBSCRIPTIONS_MAX: usize = 1024;
@@ -53,6 +54,8 @@ struct Subscriber {
     /// Its link, or when it expires.
     link: Result<LinkId, u64>,
     skip: bool,
+    /// Whether its link takes packed frames.
+    is_packed: bool,
     sent: Cursor,
     consumed: u64,
     /// The view and the losses of the last frame without messages.
@@ -62,7 +65,7 @@ struct Subscriber {
 
 #[derive(Debug, Default)]
 struct Topic {
-    slots: VecDeque<Envelope>,
+    slots: Queue,
     base: Cursor,
     /// The number of the next message.
     end: u64,
@@ -73,9 +76,18 @@ struct Topic {
 }
 
 impl Topic {
-    fn after(&self, cursor: Cursor) -> Cursor {
-        let slots = u64::from(self.slots[(cursor.slot - self.base.slot) as usize].following_slots()) + 1;
-        Cursor { message: cursor.message + 1, slot: cursor.slot + slots }
+    /// Moves a cursor over whole messages, until it has reached either of these numbers.
+    fn advance(&self, mut cursor: Cursor, message: u64, slot: u64) -> Cursor {
+        if self.end - self.base.message == self.slots.len() as u64 {
+            // The log has no long message.
+            let steps = message.saturating_sub(cursor.message).min(slot.saturating_sub(cursor.slot));
+            return Cursor { message: cursor.message + steps, slot: cursor.slot + steps };
+        }
+        while cursor.message < message && cursor.slot < slot {
+            let slots = self.slots.following_slots((cursor.slot - self.base.slot) as usize) as u64 + 1;
+            cursor = Cursor { message: cursor.message + 1, slot: cursor.slot + slots };
+        }
+        cursor
     }
 
     /// The cursor before a message. One that has left the log is behind `base`, and its slot means nothing.
@@ -83,28 +95,20 @@ impl Topic {
         if message >= self.end {
             return Cursor { message: self.end, slot: self.base.slot + self.slots.len() as u64 };
         }
-        let mut cursor = Cursor { message: self.base.message.min(message), ..self.base };
-        while cursor.message < message {
-            cursor = self.after(cursor);
-        }
-        cursor
+        self.advance(Cursor { message: self.base.message.min(message), ..self.base }, message, u64::MAX)
     }
 
     /// Drops messages below `before` while more than `keep` slots are left.
     fn trim(&mut self, before: u64, keep: usize) {
         let end_slot = self.base.slot + self.slots.len() as u64;
-        let mut base = if keep == 0 && before >= self.end { self.seek(self.end) } else { self.base };
-        while base.message < before && end_slot - base.slot > keep as u64 {
-            base = self.after(base);
-        }
-        self.slots.drain(..(base.slot - self.base.slot) as usize);
+        let base = if keep == 0 && before >= self.end { self.seek(self.end) } else { self.base };
+        let base = self.advance(base, before, end_slot.saturating_sub(keep as u64));
+        self.slots.drop_front((base.slot - self.base.slot) as usize);
         self.base = base;
         while self.positions.get(1).is_some_and(|next| next.first <= base.message) {
             self.positions.pop_front();
         }
-        if self.slots.capacity() > 16 * FRAME_SLOTS as usize && self.slots.len() < self.slots.capacity() / 4 {
-            self.slots.shrink_to(self.slots.len() * 2);
-        }
+        self.slots.shrink();
     }
 
     /// Writes the subscriber's next frame, if it has one. `now` is the position of the log's end.
@@ -125,13 +129,16 @@ impl Topic {
         }
         let (from, next) = (to.sent, self.positions.partition_point(|at| at.first <= to.sent.message));
         let until = self.positions.get(next).map_or(self.end, |at| at.first);
-        while to.sent.message < until && to.sent.slot - from.slot < FRAME_SLOTS {
-            to.sent = self.after(to.sent);
-        }
+        to.sent = self.advance(from, until, from.slot + FRAME_SLOTS);
         let at = Position { first: from.message, ..self.positions[next - 1] };
         Response::Published { id, at, slots: &[] }.encode(frame);
         let range = (from.slot - self.base.slot) as usize..(to.sent.slot - self.base.slot) as usize;
-        self.slots.range(range).for_each(|slot| frame.extend_from_slice(bytes_of(slot)));
+        if to.is_packed {
+            let taken = pack_published(frame, &self.slots, range) as u64;
+            to.sent = self.advance(from, until, from.slot + taken);
+        } else {
+            self.slots.range(range).for_each(|slot| frame.extend_from_slice(bytes_of(&slot)));
+        }
         stats.sent += to.sent.message - from.message;
     }
 }
@@ -164,8 +171,23 @@ impl Topics {
 
     /// Appends a whole message.
     pub fn publish(&mut self, tag: u32, message: &[Envelope]) {
-        self.stats.published += 1;
-        let (view, losses, set) = (self.view, self.losses, SetId(message[0].from_set));
+        self.append(tag, SetId(message[0].from_set), 1).extend(message.iter().copied());
+    }
+
+    /// Appends a run of one set's messages by reference.
+    pub fn publish_run(&mut self, tag: u32, set: SetId, run: Run) {
+        self.append(tag, set, run.len() as u64).push_run(run);
+    }
+
+    /// Expands all runs, so that no log keeps a shared buffer.
+    pub fn release_buffers(&mut self) {
+        self.topics.values_mut().for_each(|topic| _ = topic.slots.flatten());
+    }
+
+    /// Books so many messages, and returns the log that the caller must add them to.
+    fn append(&mut self, tag: u32, set: SetId, messages: u64) -> &mut Queue {
+        self.stats.published += messages;
+        let (view, losses) = (self.view, self.losses);
         let topic = self.topic(tag);
         if topic.positions.back().is_none_or(|last| (last.view, last.losses) != (view, losses)) {
             topic.positions.push_back(Position { first: topic.end, view, losses, idle: false });
@@ -173,8 +195,8 @@ impl Topics {
         if !topic.publishers.contains(&set) {
             topic.publishers.push(set);
         }
-        topic.slots.extend(message);
-        topic.end += 1;
+        topic.end += messages;
+        &mut topic.slots
     }
 
     /// All that was published by shards which this view takes away has been handed over: the coordinator waited for that.
@@ -198,7 +220,7 @@ impl Topics {
     pub fn subscribe(
         &mut self,
         key: (SessionId, u64),
-        link: LinkId,
+        (link, is_packed): (LinkId, bool),
         tag: u32,
         skip: bool,
         from: Option<(u64, u64)>,
@@ -214,7 +236,7 @@ impl Topics {
         let consumed = consumed.min(sent.message);
         topic
             .subscribers
-            .insert(key, Subscriber { link: Ok(link), skip, sent, consumed, announced: None, idle_view: 0 });
+            .insert(key, Subscriber { link: Ok(link), skip, is_packed, sent, consumed, announced: None, idle_view: 0 });
         true
     }
 
@@ -270,7 +292,7 @@ impl Topics {
         self.due_ns = subscribers.filter_map(|subscriber| subscriber.link.err()).chain(release).min();
     }
 
-    fn slots(&self) -> usize {
+    pub fn slots(&self) -> usize {
         self.topics.values().map(|topic| topic.slots.len()).sum()
     }
 

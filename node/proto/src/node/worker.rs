@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 
 use ringfleet_abi::{DeadReason, Envelope};
+use ringfleet_runs::{Part, Queue, Run};
 
 use crate::inbound::FilterId;
 use crate::telemetry::QueueTimer;
@@ -75,7 +76,7 @@ pub(super) struct WorkerQueue {
     pub messages_done: u64,
     pub timer: QueueTimer,
     capacity: u64,
-    pending: VecDeque<Envelope>,
+    pending: Queue,
     runs: VecDeque<QueuedRun>,
     pushed_total: u64,
     done_total: u64,
@@ -90,7 +91,7 @@ impl WorkerQueue {
             messages_done: 0,
             timer: QueueTimer::default(),
             capacity: u64::from(capacity),
-            pending: VecDeque::new(),
+            pending: Queue::default(),
             runs: VecDeque::new(),
             pushed_total: 0,
             done_total: 0,
@@ -104,8 +105,13 @@ impl WorkerQueue {
     }
 
     /// Those that wait here behind the first `skip`.
-    pub fn pending_from(&self, skip: usize) -> impl Iterator<Item = &Envelope> {
-        self.pending.range(skip..)
+    pub fn pending_from(&self, skip: usize) -> impl Iterator<Item = Part<'_>> {
+        self.pending.parts(skip..self.pending.len())
+    }
+
+    /// Copies the runs that wait here out of their frames.
+    pub fn release_buffers(&mut self) {
+        self.pending.detach();
     }
 
     /// Envelopes that wait here or in the device.
@@ -140,7 +146,12 @@ impl WorkerQueue {
 
     #[inline]
     pub fn push(&mut self, envelope: Envelope) {
-        self.pending.push_back(envelope);
+        self.pending.push(&envelope);
+    }
+
+    #[inline]
+    pub fn push_run(&mut self, run: Run) {
+        self.pending.push_run(run);
     }
 
     #[inline]
@@ -192,19 +203,16 @@ impl WorkerQueue {
 
     /// Hands out up to `room` envelopes for the device, no more than its ring takes. It ends between two messages: beyond `room` if the ring
     /// has space for that.
-    pub fn take(&mut self, into: &mut Vec<Envelope>, room: usize) -> usize {
+    pub fn take(&mut self, into: &mut Queue, room: usize) -> usize {
         let free = self.capacity.saturating_sub(self.pushed_total - self.done_total) as usize;
         let mut count = free.min(room).min(self.pending.len());
         if let Some(last) = count.checked_sub(1) {
-            count += usize::from(self.pending[last].following_slots());
+            count += self.pending.following_slots(last);
             if count > free {
-                count = self.pending.range(..=last).rposition(|slot| !slot.is_continuation()).unwrap_or(0);
+                count = (0..last).rfind(|&at| self.pending.following_slots(at) == 0).map_or(0, |at| at + 1);
             }
         }
-        let (front, back) = self.pending.as_slices();
-        into.extend_from_slice(&front[..count.min(front.len())]);
-        into.extend_from_slice(&back[..count.saturating_sub(front.len())]);
-        self.pending.drain(..count);
+        self.pending.move_front(count, into);
         self.pushed_total += count as u64;
         count
     }
@@ -245,7 +253,7 @@ impl WorkerQueue {
 
     /// Takes out everything: no worker will be done with it any more.
     pub fn give_up(&mut self) -> VecDeque<QueuedRun> {
-        self.pending.clear();
+        self.pending = Queue::default();
         self.timer.truncate(self.done_total);
         std::mem::take(&mut self.runs)
     }
@@ -254,7 +262,7 @@ impl WorkerQueue {
     pub fn withdraw(&mut self, wanted: impl Fn(&QueuedRun) -> bool) -> Vec<QueuedRun> {
         let mut out = Vec::new();
         let mut kept_runs = VecDeque::with_capacity(self.runs.len());
-        let mut kept = VecDeque::with_capacity(self.pending.len());
+        let mut kept = Queue::default();
         let mut next = self.pushed_total;
         for run in std::mem::take(&mut self.runs) {
             let pushed = self.pushed_total.saturating_sub(run.start).min(run.positions());
@@ -268,12 +276,11 @@ impl WorkerQueue {
                 kept_runs.push_back(run.head(pushed));
                 rest = run.tail(pushed);
             }
-            let envelopes = self.pending.drain(..rest.positions() as usize);
             if wanted(&rest) {
-                drop(envelopes);
+                self.pending.drop_front(rest.positions() as usize);
                 out.push(rest);
             } else {
-                kept.extend(envelopes);
+                self.pending.move_front(rest.positions() as usize, &mut kept);
                 rest.start = next;
                 next += rest.positions();
                 kept_runs.push_back(rest);

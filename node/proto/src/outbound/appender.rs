@@ -32,7 +32,7 @@ impl Appender<'_> {
             channel.is_unbooked = true;
             unbooked.push((slot, position));
         }
-        channel.push(envelope);
+        channel.unacked.push(envelope);
         Some(position)
     }
 }

@@ -69,7 +69,10 @@ impl Outbound {
         for slot in 0..self.channels.len() as u32 {
             let channel = &mut self.channels[slot as usize];
             let (before, sent) = (channel.len(), channel.unexecuted());
-            let queue = &mut channel.unacked;
+            if before == sent {
+                continue;
+            }
+            let queue = channel.unacked.flatten();
             let doomed = (sent..before).rev().filter(|&at| queue[at].from_set == set.0);
             let Some(first) = doomed.take((before - sent).div_ceil(4)).last() else { continue };
             let Some(first) = (sent..=first).rfind(|&at| !queue[at].is_continuation()) else { continue };
@@ -82,7 +85,7 @@ impl Outbound {
                 }
             }
             queue.truncate(kept);
-            channel.shrink();
+            channel.unacked.shrink();
             count += (before - kept) as u64;
             self.removed(slot, (before - kept) as u64);
         }

@@ -19,19 +19,13 @@
 //! earlier attempts carried there may have been executed before the memory went. When a channel breaks, messages up to `maybe_through` are reported lost; those behind it were provably not executed, so they are
 //! kept and numbered anew. The same line decides which message a client may take back.
 
-use std::collections::VecDeque;
-
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Envelope, Epoch, ShardId};
+use ringfleet_runs::{Part, Queue};
 
 use crate::limits::{BACKOFF_MS_FIRST, BACKOFF_MS_MAX};
 use crate::now::NS_PER_MS;
-use crate::wire::RunHeader;
-
-/// Envelopes of memory that an emptied channel may keep.
-const IDLE_CAPACITY: usize = 1024;
-/// A longer queue keeps its capacity close to its length, because the memory budget counts lengths.
-const LONG: usize = 8192;
+use crate::wire::{DeliverWriter, RunHeader};
 
 /// Where a channel's messages go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +62,7 @@ pub(super) struct Channel {
     pub attempt: u32,
     /// Sequence of the first kept message; everything before is handled.
     pub base: u64,
-    pub unacked: VecDeque<Envelope>,
+    pub unacked: Queue,
     /// Highest sequence sent in this attempt, or base - 1.
     pub sent_through: u64,
     /// Highest sequence that the peer has said to have accepted, or base - 1.
@@ -103,7 +97,7 @@ impl Channel {
             generation,
             attempt: 1,
             base: 1,
-            unacked: VecDeque::new(),
+            unacked: Queue::default(),
             sent_through: 0,
             accepted_through: 0,
             maybe_through: 0,
@@ -123,33 +117,22 @@ impl Channel {
 
     /// The slots, other than the first, of the messages that end at or before sequence `through`.
     pub fn continuations(&self, through: u64) -> u64 {
-        let slots = self.unacked.iter().take(through.saturating_sub(self.base - 1) as usize);
-        let ends = |(at, slot): (usize, &Envelope)| {
-            let following = u64::from(slot.following_slots());
-            (!slot.is_continuation() && self.base + at as u64 + following <= through).then_some(following)
-        };
-        slots.enumerate().filter_map(ends).sum()
+        let count = (through.saturating_sub(self.base - 1) as usize).min(self.len());
+        let (mut at, mut sum) = (0, 0);
+        for part in self.unacked.parts(0..count) {
+            if let Part::Plain(slots) = part {
+                let firsts = slots.iter().zip(at..).filter(|(slot, _)| !slot.is_continuation());
+                let following = firsts.map(|(slot, at)| (usize::from(slot.following_slots()), at));
+                sum += following.filter(|(following, at)| at + following < count).map(|(it, _)| it as u64).sum::<u64>();
+            }
+            at += part.slots();
+        }
+        sum
     }
 
     #[inline]
     pub fn len(&self) -> usize {
         self.unacked.len()
-    }
-
-    #[inline]
-    pub fn push(&mut self, envelope: &Envelope) {
-        if self.len() == self.unacked.capacity() && self.len() >= LONG {
-            self.unacked.reserve_exact(self.len() / 2);
-        }
-        self.unacked.push_back(*envelope);
-    }
-
-    /// Gives back the memory of a burst.
-    pub fn shrink(&mut self) {
-        let (len, capacity) = (self.len(), self.unacked.capacity());
-        if (len == 0 && capacity > IDLE_CAPACITY) || (capacity > LONG && len < capacity / 3) {
-            self.unacked.shrink_to(len + len / 2);
-        }
     }
 
     /// Sequence of the last kept message, or base - 1.
@@ -189,13 +172,13 @@ impl Channel {
         }
         let mut count = (handled + 1).saturating_sub(self.base);
         // A message leaves whole, so that a loss report names all that was not handled whole.
-        while count > 0 && self.unacked[count as usize - 1].following_slots() > 0 {
+        while count > 0 && self.unacked.following_slots(count as usize - 1) > 0 {
             count -= 1;
         }
-        self.unacked.drain(..count as usize);
+        self.unacked.drop_front(count as usize);
         self.base += count;
         self.carried_through = self.carried_through.max(self.base - 1);
-        self.shrink();
+        self.unacked.shrink();
         self.check();
         Some(count)
     }
@@ -247,8 +230,9 @@ impl Channel {
     /// Ends this generation; messages through `lost_through` are given out, the others numbered from 1 in `generation`.
     pub fn break_at(&mut self, lost_through: u64, generation: u32) -> Vec<Envelope> {
         let count = (lost_through.min(self.end()) + 1).saturating_sub(self.base);
-        let lost = self.unacked.drain(..count as usize).collect();
-        self.shrink();
+        let lost = self.unacked.range(0..count as usize).collect();
+        self.unacked.drop_front(count as usize);
+        self.unacked.shrink();
         self.generation = generation;
         self.base = 1;
         self.sent_through = 0;
@@ -260,29 +244,18 @@ impl Channel {
         lost
     }
 
-    /// The next run: `room` envelopes at most, and the rest of the last message. They count as sent.
-    pub fn take_run(&mut self, room: usize, epoch: Epoch) -> (RunHeader, (&[Envelope], &[Envelope])) {
+    /// Writes the next run: `room` envelopes at most, and the rest of the last message. Returns how many; they count as sent.
+    pub fn send(&mut self, writer: &mut DeliverWriter<'_>, room: usize, epoch: Epoch) -> usize {
         let first_seq = self.sent_through + 1;
         let from = (first_seq - self.base) as usize;
-        let left = self.unacked.len() - from;
-        let last = left.min(room) - 1;
-        let count = left.min(last + 1 + usize::from(self.unacked[from + last].following_slots()));
+        let last = self.len().min(from + room) - 1;
+        let end = self.len().min(last + 1 + self.unacked.following_slots(last));
+        let Self { shard, generation, attempt, .. } = *self;
+        let header = RunHeader { shard, count: (end - from) as u32, generation, attempt, epoch, first_seq };
+        let count = writer.run_from(&header, &self.unacked, from..end);
         self.sent_through += count as u64;
         self.maybe_through = self.maybe_through.max(self.sent_through);
-        let header = RunHeader {
-            shard: self.shard,
-            count: count as u32,
-            generation: self.generation,
-            attempt: self.attempt,
-            epoch,
-            first_seq,
-        };
-        let (head, tail) = self.unacked.as_slices();
-        let to = from + count;
-        let split = head.len();
-        let pieces =
-            (&head[from.min(split)..to.min(split)], &tail[from.saturating_sub(split)..to.saturating_sub(split)]);
-        (header, pieces)
+        count
     }
 
     /// C3, C4: the order of the marks on which re-sending and taking back rely.

@@ -41,7 +41,7 @@ impl Outbound {
                 shard: channel.shard,
                 generation: channel.generation,
                 first_seq: channel.base,
-                envelopes: channel.unacked.iter().copied().collect(),
+                envelopes: channel.unacked.iter().collect(),
             })
             .collect()
     }
@@ -63,8 +63,8 @@ impl Outbound {
                 continue;
             }
             let (before, mut sent) = (channel.len(), 0..channel.unexecuted());
-            channel.unacked.retain(|envelope| sent.next().is_some() || !sets.contains(&envelope.from_set));
-            channel.shrink();
+            channel.unacked.flatten().retain(|envelope| sent.next().is_some() || !sets.contains(&envelope.from_set));
+            channel.unacked.shrink();
             let lost = (before - channel.len()) as u64;
             self.stats.lost[LostReason::ShardRestarted as usize] += lost;
             self.removed(slot, lost);

@@ -28,16 +28,15 @@ impl Outbound {
         sender: impl Fn(&Envelope) -> Option<usize>,
         mut found: impl FnMut(usize, Mark),
     ) {
-        // In which channel each was seen last.
-        let mut seen = vec![usize::MAX; senders];
-        for (slot, channel) in self.channels.iter().enumerate().filter(|(_, channel)| !channel.free) {
-            for (at, envelope) in channel.unacked.iter().enumerate().rev() {
-                if let Some(sender) = sender(envelope)
-                    && std::mem::replace(&mut seen[sender], slot) != slot
-                {
-                    let seq = channel.base + at as u64;
-                    found(sender, Mark { shard: channel.shard, generation: channel.generation, seq });
-                }
+        // The last position of each sender in the current channel, and the senders that have one.
+        let (mut last, mut seen) = (vec![None; senders], Vec::new());
+        for channel in self.channels.iter().filter(|channel| !channel.free) {
+            for (envelope, seq) in channel.unacked.iter().zip(channel.base..) {
+                seen.extend(sender(&envelope).filter(|&sender| last[sender].replace(seq).is_none()));
+            }
+            for sender in seen.drain(..) {
+                let seq = last[sender].take().unwrap_or_default();
+                found(sender, Mark { shard: channel.shard, generation: channel.generation, seq });
             }
         }
     }
@@ -95,7 +94,7 @@ impl Outbound {
         self.transit_changed(slot, before);
         let channel = &mut self.channels[slot as usize];
         let kept = channel.len();
-        channel.unacked.retain(|envelope| !of_it(envelope));
+        channel.unacked.flatten().retain(|envelope| !of_it(envelope));
         let lost = (kept - channel.len()) as u64;
         self.stats.lost[reason as usize] += lost;
         self.removed(slot, lost);

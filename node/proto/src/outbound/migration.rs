@@ -21,13 +21,15 @@ impl Outbound {
         if channel.generation == mark.generation && mark.seq <= channel.maybe_through {
             return (channel.base <= mark.seq).then_some(mark);
         }
-        let mut unexecuted = channel.unacked.split_off(channel.unexecuted());
-        let last = channel.unacked.iter().rposition(&select);
+        let sent = channel.unexecuted();
+        let queue = channel.unacked.flatten();
+        let mut unexecuted = queue.split_off(sent);
+        let last = queue.iter().rposition(&select);
         let last = last.map(|at| Mark { generation: channel.generation, seq: channel.base + at as u64, ..mark });
         let before = into.len();
         unexecuted.iter().rev().filter(|envelope| select(envelope)).for_each(|envelope| into.push_front(*envelope));
         unexecuted.retain(|envelope| !select(envelope));
-        channel.unacked.append(&mut unexecuted);
+        queue.append(&mut unexecuted);
         self.removed(slot, (into.len() - before) as u64);
         last
     }

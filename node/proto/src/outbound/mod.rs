@@ -46,10 +46,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, SetId, ShardId};
+use ringfleet_runs::Run;
 
 use self::channel::{Channel, Gate};
 use self::peers::Peers;
-use crate::limits::{FRAME_ENVELOPES_MAX, GENERATION_MAX};
+use crate::limits::GENERATION_MAX;
 use crate::now::Now;
 use crate::peer::Source;
 use crate::table::ShardTable;
@@ -215,6 +216,26 @@ impl Outbound {
         Ok(())
     }
 
+    /// Appends a run by reference, and returns its position in the channel's queue. Like an [`Appender`], it checks no bound.
+    ///
+    /// # Errors
+    /// Gives the run back if the view has no such shard, or its channel was given up as undeliverable.
+    #[inline]
+    pub fn enqueue_run(&mut self, shard: ShardId, run: Run) -> Result<usize, Run> {
+        let slot = self.channel_of(shard).ok().filter(|&slot| !self.channels[slot as usize].given_up);
+        let Some(slot) = slot else { return Err(run) };
+        let queue = &mut self.channels[slot as usize].unacked;
+        let index = queue.len();
+        queue.push_run(run);
+        self.appended(slot, index);
+        Ok(index)
+    }
+
+    /// Expands all runs, so that no channel keeps a shared buffer.
+    pub fn release_buffers(&mut self) {
+        self.channels.iter_mut().for_each(|channel| _ = channel.unacked.flatten());
+    }
+
     /// Takes back the message that begins at a channel's `index`-th waiting slot, if it was provably not executed; later ones move up.
     /// Returns its first slot.
     ///
@@ -224,16 +245,13 @@ impl Outbound {
         let slot =
             self.routes.of(shard).and_then(|route| route.channel.checked_sub(1)).ok_or(GiveUpError::NotWaiting)?;
         let channel = &mut self.channels[slot as usize];
-        if channel.unacked.get(index).is_none_or(Envelope::is_continuation) {
-            return Err(GiveUpError::NotWaiting);
-        }
+        let envelope = channel.unacked.get(index).filter(|it| !it.is_continuation()).ok_or(GiveUpError::NotWaiting)?;
         // Nothing behind `maybe_through` bears its number outside of this channel: it was never sent, or refused since.
         if channel.base + index as u64 <= channel.maybe_through {
             return Err(GiveUpError::MaybeExecuted);
         }
-        let envelope = channel.unacked[index];
         let end = channel.len().min(index + 1 + usize::from(envelope.following_slots()));
-        channel.unacked.drain(index..end);
+        channel.unacked.flatten().drain(index..end);
         self.removed(slot, (end - index) as u64);
         Ok(envelope)
     }
@@ -310,14 +328,13 @@ impl Outbound {
         assert!(frame.is_empty(), "a frame begins in an empty buffer");
         while let Some(peer) = self.peers.next_ready() {
             let window = self.config.peer_window.saturating_sub(self.peers.of(peer).in_transit);
-            let mut room = window.min(FRAME_ENVELOPES_MAX);
-            if room == 0 || !self.peers.of(peer).up {
+            if window == 0 || !self.peers.of(peer).up {
                 continue;
             }
             let header = DeliverHeader { source: self.source, lease_end_ms, placement_index: self.view_index };
             let mut writer = DeliverWriter::for_version(frame, self.peers.of(peer).version, &header);
             let mut sent = 0;
-            while room > 0 {
+            while let room @ 1.. = window.saturating_sub(sent).min(writer.room()) {
                 let Some(slot) = self.peers.of_mut(peer).ready.pop_front() else { break };
                 let channel = &mut self.channels[slot as usize];
                 channel.listed = false;
@@ -329,16 +346,13 @@ impl Outbound {
                     continue;
                 }
                 let before = channel.in_transit();
-                let (run, pieces) = channel.take_run(room, target.epoch);
-                writer.run(&run, pieces);
-                room = room.saturating_sub(run.count as usize);
-                sent += u64::from(run.count);
+                sent += channel.send(&mut writer, room, target.epoch);
                 self.transit_changed(slot, before);
                 self.list(slot);
             }
             writer.finish();
             if sent > 0 {
-                self.stats.sent += sent;
+                self.stats.sent += sent as u64;
                 self.wake(peer);
                 return Some(self.peers.of(peer).incarnation);
             }
@@ -419,7 +433,7 @@ impl Outbound {
     fn push(&mut self, slot: u32, envelope: &Envelope) -> usize {
         let channel = &mut self.channels[slot as usize];
         let index = channel.len();
-        channel.push(envelope);
+        channel.unacked.push(envelope);
         self.appended(slot, index);
         index
     }

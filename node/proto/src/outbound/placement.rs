@@ -58,7 +58,7 @@ impl Outbound {
             if channel.target.is_some_and(|target| target.peer == peer) {
                 channel.rewind();
                 if is_on(Mutant::ResentOutOfOrder) && channel.len() > 1 {
-                    channel.unacked.swap(0, 1);
+                    channel.unacked.flatten().swap(0, 1);
                 }
             }
         }

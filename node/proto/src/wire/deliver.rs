@@ -1,16 +1,24 @@
 //! Messages on their way: runs of consecutive sequences.
 //!
-//! A run of a packed frame has its layout in the upper half of its count, and its envelopes as [columns](super::columns).
+//! A run of a packed frame has its envelopes as columns. Its count shares a word with what its sender declares:
+//!
+//! ```text
+//!   bits 0-13 count | 14 simple: only ordinary one-slot messages | 15 it may have asks | 16-31 layout
+//! ```
+//! The receiver relies on both flags without reading the messages, and its device rejects those that contradict them.
+
+use std::ops::Range;
 
 use bytemuck::cast_slice;
-use ringfleet_abi::limits::MESSAGE_SLOTS_MAX;
+use ringfleet_abi::limits::{ENVELOPE_BYTES, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::{Envelope, Epoch, ShardId};
+use ringfleet_runs::{Block, Layout, Part, Queue};
 
-use super::columns::{self, Block, Layout, PACKED_SINCE};
+use super::columns::{Envelopes, PACKED_SINCE};
 use super::{
     KIND_DELIVER, KIND_PACKED_DELIVER, PROTOCOL_MIN, WireError, begin, source_of, source_words, u16_at, u32_at, u64_at,
 };
-use crate::limits::FRAME_ENVELOPES_MAX;
+use crate::limits::{FRAME_BYTES_MAX, FRAME_ENVELOPES_MAX, PACKED_FRAME_ENVELOPES_MAX};
 use crate::peer::Source;
 
 /// Bytes of a frame before its first run.
@@ -18,7 +26,10 @@ pub const DELIVER_HEADER_BYTES: usize = 32;
 /// Bytes of a run before its envelopes.
 pub const RUN_HEADER_BYTES: usize = 32;
 /// Envelopes of a packed frame. Its length does not bound them, as envelopes that are all alike take no bytes (C9).
-const PACKED_ENVELOPES_MAX: usize = FRAME_ENVELOPES_MAX + MESSAGE_SLOTS_MAX;
+const PACKED_ENVELOPES_MAX: usize = PACKED_FRAME_ENVELOPES_MAX + MESSAGE_SLOTS_MAX;
+const SIMPLE: u16 = 1 << 14;
+const MAY_ASK: u16 = 1 << 15;
+const _: () = assert!(PACKED_ENVELOPES_MAX < SIMPLE as usize);
 
 /// What all runs of a frame share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,14 +72,27 @@ pub struct Deliver<'a> {
 pub struct Run<'a> {
     /// Where it belongs.
     pub header: RunHeader,
-    block: Block<'a>,
+    envelopes: Envelopes<'a>,
+    /// [`SIMPLE`] and [`MAY_ASK`].
+    declared: u16,
 }
 
 impl<'a> Run<'a> {
     /// Its envelopes from the `skip`-th on.
     #[inline]
     pub fn envelopes(&self, skip: usize) -> impl ExactSizeIterator<Item = Envelope> + use<'a> {
-        self.block.envelopes(skip)
+        self.envelopes.iter(skip)
+    }
+
+    /// Its columns, if its sender declares that it has only ordinary one-slot messages.
+    #[inline]
+    pub(crate) fn simple(&self) -> Option<Block<'a>> {
+        self.envelopes.block().filter(|_| self.declared & SIMPLE != 0)
+    }
+
+    /// Whether the sender of a simple run declares that it may have asks.
+    pub(crate) fn may_ask(&self) -> bool {
+        self.declared & MAY_ASK != 0
     }
 }
 
@@ -115,10 +139,11 @@ fn split_run(body: &[u8], is_packed: bool) -> Result<(Run<'_>, &[u8]), WireError
         return Err(length);
     }
     let bad = |field| WireError::Field { kind: "deliver", field };
-    let (count, layout) = if is_packed {
-        (u16_at(body, 4).into(), Some(Layout::from_bits(u16_at(body, 6)).ok_or(bad("layout"))?))
+    let (count, declared, layout) = if is_packed {
+        let (word, layout) = (u16_at(body, 4), Layout::from_bits(u16_at(body, 6)).ok_or(bad("layout"))?);
+        ((word & (SIMPLE - 1)).into(), word & (SIMPLE | MAY_ASK), Some(layout))
     } else {
-        (u32_at(body, 4), None)
+        (u32_at(body, 4), 0, None)
     };
     let header = RunHeader {
         shard: ShardId::unpack(u32_at(body, 0)),
@@ -128,8 +153,8 @@ fn split_run(body: &[u8], is_packed: bool) -> Result<(Run<'_>, &[u8]), WireError
         epoch: Epoch(u64_at(body, 16)),
         first_seq: u64_at(body, 24),
     };
-    let split = Block::split(&body[RUN_HEADER_BYTES..], count as usize, layout);
-    let (block, rest) = split.filter(|_| count > 0).ok_or(length)?;
+    let split = Envelopes::split(&body[RUN_HEADER_BYTES..], count as usize, layout);
+    let (envelopes, rest) = split.filter(|_| count > 0).ok_or(length)?;
     if header.generation == 0 {
         return Err(bad("generation"));
     }
@@ -137,7 +162,7 @@ fn split_run(body: &[u8], is_packed: bool) -> Result<(Run<'_>, &[u8]), WireError
     if header.first_seq == 0 || header.first_seq > u64::MAX >> 1 {
         return Err(bad("first_seq"));
     }
-    Ok((Run { header, block }, rest))
+    Ok((Run { header, envelopes, declared }, rest))
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Deliver<'_>, WireError> {
@@ -169,6 +194,7 @@ pub struct DeliverWriter<'b> {
     buffer: &'b mut Vec<u8>,
     start: usize,
     runs: u32,
+    envelopes: usize,
     is_packed: bool,
 }
 
@@ -186,7 +212,7 @@ impl<'b> DeliverWriter<'b> {
         for word in [id, header.lease_end_ms, header.placement_index] {
             buffer.extend_from_slice(&word.to_le_bytes());
         }
-        Self { buffer, start, runs: 0, is_packed }
+        Self { buffer, start, runs: 0, envelopes: 0, is_packed }
     }
 
     /// Appends a run whose envelopes lie in two pieces.
@@ -196,22 +222,45 @@ impl<'b> DeliverWriter<'b> {
             pieces.0.len() + pieces.1.len(),
             "a run's count is the number of its envelopes"
         );
+        let envelopes: Queue = pieces.0.iter().chain(pieces.1).copied().collect();
+        self.run_from(header, &envelopes, 0..envelopes.len());
+    }
+
+    /// How many slots the next run may have, not counting the rest of its last message.
+    #[must_use]
+    pub fn room(&self) -> usize {
+        if !self.is_packed {
+            return FRAME_ENVELOPES_MAX.saturating_sub(self.envelopes);
+        }
+        // The header and the base of a run take as much as an envelope, and no row takes more.
+        let slots = FRAME_BYTES_MAX.saturating_sub(self.buffer.len() - self.start) / ENVELOPE_BYTES;
+        slots.saturating_sub(MESSAGE_SLOTS_MAX).min(PACKED_FRAME_ENVELOPES_MAX.saturating_sub(self.envelopes))
+    }
+
+    /// Appends a run of these slots of a queue, or of the first messages among them. Returns its count, which replaces the header's.
+    pub fn run_from(&mut self, header: &RunHeader, queue: &Queue, slots: Range<usize>) -> usize {
         let start = self.buffer.len();
-        for word in [header.shard.pack(), header.count, header.generation, header.attempt] {
-            self.buffer.extend_from_slice(&word.to_le_bytes());
-        }
-        for word in [header.epoch.0, header.first_seq] {
-            self.buffer.extend_from_slice(&word.to_le_bytes());
-        }
-        if self.is_packed {
-            assert!(header.count as usize <= PACKED_ENVELOPES_MAX, "C9: a run of {} envelopes", header.count);
-            let layout = columns::write(self.buffer, header.count as usize, pieces.0.iter().chain(pieces.1).copied());
-            self.buffer[start + 6..start + 8].copy_from_slice(&layout.bits().to_le_bytes());
+        self.buffer.extend_from_slice(cast_slice(&[header.shard.pack(), 0, header.generation, header.attempt]));
+        self.buffer.extend_from_slice(cast_slice(&[header.epoch.0, header.first_seq]));
+        let (count, word) = if self.is_packed {
+            assert!(slots.len() <= PACKED_ENVELOPES_MAX, "C9: a run of {} envelopes", slots.len());
+            let packed = queue.pack(slots, self.buffer);
+            let declared = (u16::from(packed.is_simple) * SIMPLE) | (u16::from(packed.may_ask) * MAY_ASK);
+            (packed.count, packed.count as u32 | u32::from(declared) | u32::from(packed.layout.bits()) << 16)
         } else {
-            self.buffer.extend_from_slice(cast_slice(pieces.0));
-            self.buffer.extend_from_slice(cast_slice(pieces.1));
-        }
-        self.runs += 1;
+            for part in queue.parts(slots.clone()) {
+                match part {
+                    Part::Plain(envelopes) => self.buffer.extend_from_slice(cast_slice(envelopes)),
+                    Part::Packed(run, rows) => {
+                        run.envelopes(rows).for_each(|it| self.buffer.extend_from_slice(bytemuck::bytes_of(&it)));
+                    }
+                }
+            }
+            (slots.len(), slots.len() as u32)
+        };
+        self.buffer[start + 4..start + 8].copy_from_slice(&word.to_le_bytes());
+        (self.runs, self.envelopes) = (self.runs + 1, self.envelopes + count);
+        count
     }
 
     /// Ends the frame.

@@ -23,7 +23,7 @@
 //! kinds ([`Versions`]).
 
 mod answer;
-pub(crate) mod columns;
+mod columns;
 mod deliver;
 #[doc(hidden)]
 pub mod failed_tells;
@@ -47,6 +47,7 @@ pub use deliver::{
 };
 pub use hello::{HELLO_BYTES, Hello, MAGIC, encode_goodbye, encode_hello};
 pub use pressure::{Pressure, PressureFrame};
+pub(crate) use replies::write_run as write_reply_run;
 pub use replies::{REPLIES_HEADER_BYTES, Replies, RepliesWriter, pack_replies};
 pub use versions::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 

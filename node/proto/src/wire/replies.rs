@@ -1,11 +1,14 @@
 //! Replies and verdicts to a client.
 
+use std::ops::Range;
+
 use bytemuck::cast_slice;
 use ringfleet_abi::Envelope;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
+use ringfleet_runs::{Layout, Run};
 
-use super::columns::{self, Block, Layout};
+use super::columns::Envelopes;
 use super::{KIND_PACKED_REPLIES, KIND_REPLIES, WireError, begin, u16_at, u32_at, u64_at};
 use crate::limits::FRAME_REPLIES_MAX;
 
@@ -19,20 +22,20 @@ pub struct Replies<'a> {
     pub session: SessionId,
     /// Wall clock ms at which the lease of the sending node ends (C2).
     pub lease_end_ms: u64,
-    block: Block<'a>,
+    envelopes: Envelopes<'a>,
 }
 
 impl<'a> Replies<'a> {
     /// The envelopes, in order: replies, and verdicts ([`Envelope::as_verdict`]).
     #[inline]
     pub fn envelopes(&self) -> impl ExactSizeIterator<Item = Envelope> + use<'a> {
-        self.block.envelopes(0)
+        self.envelopes.iter(0)
     }
 
     /// Whether its envelopes came as columns.
     #[must_use]
     pub fn is_packed(&self) -> bool {
-        self.block.is_packed()
+        self.envelopes.block().is_some()
     }
 }
 
@@ -49,9 +52,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Replies<'_>, WireError> {
         _ if !(1..=FRAME_REPLIES_MAX).contains(&count) => return Err(bad("count")),
         _ => Some(Layout::from_bits(u16_at(bytes, 2)).ok_or(bad("layout"))?),
     };
-    let Some((block, [])) = Block::split(&bytes[REPLIES_HEADER_BYTES..], count, layout) else { return Err(length) };
+    let Some((envelopes, [])) = Envelopes::split(&bytes[REPLIES_HEADER_BYTES..], count, layout) else {
+        return Err(length);
+    };
     let session = u32::try_from(u64_at(bytes, 8)).map_err(|_| bad("session"))?;
-    Ok(Replies { session: SessionId(session), lease_end_ms: u64_at(bytes, 16), block })
+    Ok(Replies { session: SessionId(session), lease_end_ms: u64_at(bytes, 16), envelopes })
 }
 
 /// Writes a frame of [`RepliesWriter`] into the empty `packed`, with its envelopes as columns.
@@ -60,9 +65,17 @@ pub fn pack_replies(plain: &[u8], packed: &mut Vec<u8>) {
     let (header, body) = plain.split_at(REPLIES_HEADER_BYTES);
     packed.extend_from_slice(header);
     let envelopes = body.chunks_exact(ENVELOPE_BYTES).map(bytemuck::pod_read_unaligned);
-    let layout = columns::write(packed, envelopes.len(), envelopes);
+    let layout = ringfleet_runs::pack(packed, envelopes).layout;
     packed[..2].copy_from_slice(&KIND_PACKED_REPLIES.to_le_bytes());
     packed[2..4].copy_from_slice(&layout.bits().to_le_bytes());
+}
+
+/// Writes these replies of a run as a packed frame, by copying their columns.
+pub(crate) fn write_run(frame: &mut Vec<u8>, session: SessionId, lease_end_ms: u64, run: &Run, rows: Range<usize>) {
+    begin(frame, KIND_PACKED_REPLIES, run.layout().bits(), rows.len() as u32);
+    frame.extend_from_slice(cast_slice(&[u64::from(session.0), lease_end_ms]));
+    frame.extend_from_slice(bytemuck::bytes_of(&run.base));
+    run.write_columns(rows, frame);
 }
 
 /// Writes one frame.

@@ -7,17 +7,22 @@
 //!   Cancel     kind, 0, 0               | id | 0 | 0
 //!
 //!   Published  kind, idle, losses       | id | first | view | slots of whole messages
+//!   the same, packed (version 5)        | id | first | view | count, layout (2 bytes each), base and columns
 //!   States     kind, last, state bytes  | id | 0 | 0 | rows of key, timestamp, failure, state
 //!   Refused    kind, reason, 0          | id | 0 | 0
 //! ```
 //! The client chooses the `id`. See `docs/internals/topics.md`.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use bytemuck::{cast_slice, pod_read_unaligned};
 use ringfleet_abi::limits::{ENVELOPE_BYTES, STATE_BYTES_MAX};
 use ringfleet_abi::operation::Failure;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, ShardId};
+use ringfleet_runs::{Block, Layout, Queue};
 
-use super::{WireError, begin, u16_at, u32_at, u64_at};
+use super::{PACKED_SINCE, WireError, begin, u16_at, u32_at, u64_at};
 
 /// The first version of the data protocol with these frames, and with long messages, broadcasts, operations and striped links.
 pub const STREAMS_SINCE: u16 = 4;
@@ -35,6 +40,10 @@ const KIND_CANCEL: u16 = 51;
 const KIND_PUBLISHED: u16 = 56;
 const KIND_STATES: u16 = 57;
 const KIND_REFUSED: u16 = 58;
+const KIND_PACKED_PUBLISHED: u16 = 59;
+
+/// Slots of a packed `Published` frame. Its length does not bound them, as slots that are all alike take no bytes (C9).
+const PACKED_SLOTS_MAX: usize = 2048;
 
 /// The `from` of a subscription that starts with the next message.
 const FROM_NOW: u64 = u64::MAX;
@@ -124,6 +133,39 @@ impl<'a> StateRow<'a> {
 /// The envelopes of a `Published` frame.
 pub fn slots(bytes: &[u8]) -> impl ExactSizeIterator<Item = Envelope> {
     bytes.chunks_exact(ENVELOPE_BYTES).map(pod_read_unaligned)
+}
+
+/// Packs the first messages of these slots into a `Published` frame that has none yet. Returns how many slots it took.
+pub(crate) fn pack_published(frame: &mut Vec<u8>, log: &Queue, slots: Range<usize>) -> usize {
+    frame[..2].copy_from_slice(&KIND_PACKED_PUBLISHED.to_le_bytes());
+    frame.extend_from_slice(&[0; 4]);
+    let packed = log.pack(slots, frame);
+    frame[HEADER_BYTES..][..4].copy_from_slice(cast_slice(&[packed.count as u16, packed.layout.bits()]));
+    packed.count
+}
+
+/// Turns a packed `Published` frame into the plain one, for [`Response::decode`]. Any other frame stays as it is.
+///
+/// # Errors
+/// [`WireError`] if the packed frame is malformed or too new for the connection.
+pub fn unpack(version: u16, frame: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
+    let Some(kind) = kind_in(version, frame, KIND_PACKED_PUBLISHED..=KIND_PACKED_PUBLISHED)? else {
+        return Ok(frame.into());
+    };
+    if version < PACKED_SINCE {
+        return Err(WireError::TooNew { kind, version });
+    }
+    let length = WireError::Length { kind: "stream", bytes: frame.len() };
+    let (shape, body) = frame[HEADER_BYTES..].split_at_checked(4).ok_or(length)?;
+    let count = usize::from(u16_at(shape, 0));
+    let layout = Layout::from_bits(u16_at(shape, 2)).filter(|_| count <= PACKED_SLOTS_MAX);
+    let layout = layout.ok_or(WireError::Field { kind: "stream", field: "layout" })?;
+    let Some((block, [])) = Block::split(body, layout, count) else { return Err(length) };
+    let mut plain = Vec::with_capacity(HEADER_BYTES + count * ENVELOPE_BYTES);
+    plain.extend_from_slice(&KIND_PUBLISHED.to_le_bytes());
+    plain.extend_from_slice(&frame[2..HEADER_BYTES]);
+    block.envelopes(0..count).for_each(|slot| plain.extend_from_slice(bytemuck::bytes_of(&slot)));
+    Ok(plain.into())
 }
 
 fn header(frame: &mut Vec<u8>, kind: u16, detail: u16, word: u32, words: [u64; 3]) {

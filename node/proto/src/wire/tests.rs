@@ -134,8 +134,8 @@ fn a_packed_frame_cannot_claim_more_envelopes_or_longer_payloads_than_the_limits
     };
     // Envelopes that are all alike, so any count fits the length.
     let (deliver, count_at) = (deliver_at(PACKED_SINCE, &[(1, 1), (2, 1)]), DELIVER_HEADER_BYTES + 4);
-    assert_eq!(with(&deliver, count_at, 1039), Ok(1040));
-    assert_eq!(with(&deliver, count_at, 1040), Err(WireError::Field { kind: "deliver", field: "count" }));
+    assert_eq!(with(&deliver, count_at, 4111), Ok(4112));
+    assert_eq!(with(&deliver, count_at, 4112), Err(WireError::Field { kind: "deliver", field: "count" }));
     assert_eq!(with(&deliver, count_at + 2, 33 << 10), Err(WireError::Field { kind: "deliver", field: "layout" }));
     let (mut plain, mut replies) = (Vec::new(), Vec::new());
     RepliesWriter::new(&mut plain, SessionId(8), 99).envelope(&envelope(0));

@@ -100,6 +100,13 @@ impl HostPart {
         assert!(index < self.bytes / size_of::<T>(), "C9: beyond the end of shared memory");
         Place { address: self.base.addr() + index * size_of::<T>(), _type: PhantomData }
     }
+
+    /// Reads whole slots, and keeps the first `bytes` bytes.
+    pub(crate) unsafe fn copy_out(&self, offset: usize, bytes: usize) -> Vec<u8> {
+        let slots = offset / SLOT_BYTES..(offset + bytes).div_ceil(SLOT_BYTES);
+        // SAFETY: a place is a name.
+        slots.flat_map(|slot| unsafe { self.at::<[u8; SLOT_BYTES]>(slot).read() }).take(bytes).collect()
+    }
 }
 
 /// See `node/device/src/host_memory.rs`.

@@ -575,7 +575,7 @@ pub fn ingress_to_a_carrier() {
     let process = thread::spawn(|| {
         let (mut carrier, mut taken) = (Carrier::new(SMALL), Vec::new());
         while taken.len() < 3 {
-            let take = |_, envelope: &Envelope| {
+            let take = |_, envelope: &Envelope, _| {
                 taken.push(*envelope);
                 true
             };

@@ -110,7 +110,7 @@ pub fn a_pump_with_a_thread() {
         for _ in 0..shuttle::rand::thread_rng().gen_range(0..PAUSE_MAX) {
             shuttle::thread::yield_now();
         }
-        let mut envelopes: Vec<_> = (0..3).map(|n| Envelope { to_key: part * 3 + n, ..Envelope::default() }).collect();
+        let mut envelopes = (0..3).map(|n| Envelope { to_key: part * 3 + n, ..Envelope::default() }).collect();
         pump.push_ingress(&mut envelopes);
         while done < (part + 1) * 3 {
             pump.take_events(4, &mut events);
@@ -169,7 +169,7 @@ pub fn a_pump_in_turns_over_the_cpu_device() {
         }
     };
     until(&mut pump, &mut seen, &|seen| seen.is_flushed());
-    pump.push_ingress(&mut questions());
+    pump.push_ingress(&mut Vec::into(questions()));
     until(&mut pump, &mut seen, &|seen| seen.answers.len() == 4);
     seen.assert_order();
     pump.ask_to_stop();

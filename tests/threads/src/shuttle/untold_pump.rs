@@ -24,6 +24,10 @@ mod sync {
             self.0.load(order)
         }
 
+        pub(crate) fn store(&self, value: bool, order: Ordering) {
+            self.0.store(value, order);
+        }
+
         pub(crate) fn swap(&self, value: bool, order: Ordering) -> bool {
             self.0.swap(value, order) || value
         }

@@ -2,12 +2,14 @@
 //!
 //! A device may refuse a message, and a refused one must never be replayed. So a message is logged when its worker is done with it.
 //! One segment is written at a time, and everything that finishes meanwhile shares the next one (group commit).
+//! Runs are logged by reference to the frames that they came in, which no device can write to.
 
 use std::collections::VecDeque;
 
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Flags, LostReason, SessionId, SetId, ShardId};
+use ringfleet_runs::{Part, Queue};
 
 use super::{Context, Durable, Group, Phase, SetRole};
 use crate::control::durability::{GroupEvent, StreamRef};
@@ -23,6 +25,8 @@ use crate::wire::RunHeader;
 const PENDING_BYTES_MAX: u64 = 32 << 20;
 /// A journal that has grown by this much asks for a checkpoint, which bounds the time and memory of a replay.
 const LONG_BYTES: u64 = 256 << 20;
+/// What a slot counts for that at least, however well it is packed.
+const SLOT_BYTES_MIN: u64 = 8;
 
 /// Messages of one client channel that a worker is not done with.
 #[derive(Debug)]
@@ -31,14 +35,17 @@ struct Accepted {
     generation: u32,
     /// Sequence numbers, including those of malformed messages.
     outstanding: u64,
-    envelopes: VecDeque<Envelope>,
+    envelopes: Queue,
 }
 
 /// One segment, and what waits for it.
 #[derive(Debug, Default)]
 struct Batch {
     records: Vec<JournalRecord>,
+    /// One for each record.
     acks: Vec<(ShardId, FilterId, u64)>,
+    /// By packed shard id: the index of its last record. A replay needs the order within a shard only.
+    last_records: IdMap<u32, usize>,
     replies: Vec<Envelope>,
     bytes: u64,
 }
@@ -54,6 +61,8 @@ pub(super) struct Journal {
     /// Segments that are not durable, oldest first.
     closed: VecDeque<Batch>,
     is_writing: bool,
+    /// When the last write began.
+    written_ns: u64,
     /// Segments that are durable.
     durable: u64,
     pending_bytes: u64,
@@ -98,23 +107,26 @@ impl Journal {
         let (shard, session, generation) = (resident.shard, accepted.session, accepted.generation);
         let count = if run.what == What::Messages { run.count as usize } else { 0 };
         let kept = count.min(executed as usize);
-        for ask in accepted.envelopes.range(..count).filter(|envelope| envelope.flags().has(Flags::ASK)) {
-            self.open.replies.extend(self.asks.remove(&ask.from_key).unwrap_or_default());
-        }
-        let envelopes = accepted.envelopes.drain(..count).take(kept);
-        let last_seq = run.first_seq + executed - 1;
-        match (self.open.records.last_mut(), self.open.acks.last_mut()) {
-            _ if executed == 0 => drop(envelopes),
-            (Some(record), Some((_, filter, through))) if *filter == run.filter => {
-                record.envelopes.extend(envelopes);
-                (record.last_seq, *through) = (last_seq, last_seq);
-            }
-            _ => {
-                let (epoch, envelopes) = (resident.epoch.0, envelopes.collect());
-                self.open.records.push(JournalRecord { shard, epoch, session, generation, last_seq, envelopes });
-                self.open.acks.push((shard, run.filter, last_seq));
+        for part in accepted.envelopes.parts(0..count) {
+            // A journaled run with asks is never packed.
+            let Part::Plain(slots) = part else { continue };
+            for ask in slots.iter().filter(|envelope| envelope.flags().has(Flags::ASK)) {
+                self.open.replies.extend(self.asks.remove(&ask.from_key).unwrap_or_default());
             }
         }
+        if executed > 0 {
+            let (Batch { records, acks, last_records, .. }, last_seq) = (&mut self.open, run.first_seq + executed - 1);
+            let at = last_records.entry(shard.pack()).or_insert(usize::MAX);
+            if acks.get(*at).is_none_or(|&(_, filter, _)| filter != run.filter) {
+                *at = records.len();
+                let (epoch, envelopes) = (resident.epoch.0, Queue::default());
+                records.push(JournalRecord { shard, epoch, session, generation, last_seq, envelopes });
+                acks.push((shard, run.filter, last_seq));
+            }
+            (records[*at].last_seq, acks[*at].2) = (last_seq, last_seq);
+            accepted.envelopes.move_front(kept, &mut records[*at].envelopes);
+        }
+        accepted.envelopes.drop_front(count - kept);
         self.open.bytes += executed * ENVELOPE_BYTES as u64;
         self.pending_bytes += executed * ENVELOPE_BYTES as u64;
         self.settle(run);
@@ -125,7 +137,11 @@ impl Journal {
         let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
         if run.what == What::Messages {
             let kept = accepted.envelopes.len() - run.count as usize;
-            accepted.envelopes.drain(kept..).for_each(|envelope| _ = self.asks.remove(&envelope.from_key));
+            for part in accepted.envelopes.parts(kept..accepted.envelopes.len()) {
+                let Part::Plain(slots) = part else { continue };
+                slots.iter().for_each(|envelope| _ = self.asks.remove(&envelope.from_key));
+            }
+            accepted.envelopes.truncate(kept);
         }
         self.settle(run);
     }
@@ -160,7 +176,30 @@ impl Durable {
         Some(&mut self.groups[at].journal)
     }
 
-    /// Keeps a copy of the `count` sequence numbers of a client's run that were just accepted. `queued` are the well-formed ones.
+    pub fn set_journal_interval(&mut self, interval_ns: u64) {
+        self.journal_interval_ns = interval_ns;
+    }
+
+    /// Whether any set is journaled.
+    pub fn has_journal(&self) -> bool {
+        self.sets.iter().any(|role| role.is_journaled)
+    }
+
+    /// Slots that are logged and not durable yet.
+    pub fn logged(&self) -> usize {
+        self.groups.iter().map(|group| group.journal.pending_bytes as usize / ENVELOPE_BYTES).sum()
+    }
+
+    /// Copies the runs that are not being written out of their frames.
+    pub fn release_buffers(&mut self) {
+        for Journal { accepted, open, closed, .. } in self.groups.iter_mut().map(|group| &mut group.journal) {
+            accepted.values_mut().for_each(|accepted| accepted.envelopes.detach());
+            let records = closed.iter_mut().chain([open]).flat_map(|batch| &mut batch.records);
+            records.for_each(|record| record.envelopes.detach());
+        }
+    }
+
+    /// Keeps the `count` sequence numbers of a client's run that were just accepted. `queued` are the well-formed ones.
     #[inline]
     pub fn journal_accepted<'a>(
         &mut self,
@@ -168,7 +207,7 @@ impl Durable {
         run: &RunHeader,
         filter: FilterId,
         count: u32,
-        queued: impl Iterator<Item = &'a Envelope>,
+        queued: impl Iterator<Item = Part<'a>>,
     ) {
         let SetRole { group: Some(at), is_journaled: true } = self.role(run.shard.set) else { return };
         let journal = &mut self.groups[at].journal;
@@ -176,14 +215,15 @@ impl Durable {
             session: session.0,
             generation: run.generation,
             outstanding: 0,
-            envelopes: VecDeque::new(),
+            envelopes: Queue::default(),
         });
         accepted.outstanding += u64::from(count);
-        for envelope in queued {
-            if envelope.flags().has(Flags::ASK) {
-                journal.asks.entry(envelope.from_key).or_default();
+        for part in queued {
+            if let Part::Plain(slots) = part {
+                let asks = slots.iter().filter(|slot| slot.flags().has(Flags::ASK));
+                asks.for_each(|ask| _ = journal.asks.entry(ask.from_key).or_default());
             }
-            accepted.envelopes.push_back(*envelope);
+            accepted.envelopes.push_part(part);
         }
     }
 
@@ -246,11 +286,17 @@ impl Durable {
         if journal.is_writing || journal.is_sealed {
             return false;
         }
-        if journal.closed.is_empty() {
+        if journal.closed.is_empty() && !journal.open.acks.is_empty() {
+            // The interval delays no cut, and no segment that holds clients back.
+            let is_urgent =
+                group.cut.is_some() || journal.pending_bytes >= PENDING_BYTES_MAX / 2 || journal.durable == 0;
+            if !is_urgent && !self.has_passed(cx.now, journal.written_ns + self.journal_interval_ns) {
+                return false;
+            }
             journal.close();
         }
         if let (Some(batch), Some(stream)) = (journal.closed.front_mut(), &journal.stream) {
-            journal.is_writing = true;
+            (journal.is_writing, journal.written_ns) = (true, cx.now.mono_ns);
             let records = std::mem::take(&mut batch.records);
             self.jobs.push_back(Job::Append { stream: stream.clone(), records });
             return false;
@@ -261,22 +307,22 @@ impl Durable {
         !replies.is_empty()
     }
 
-    /// The store has answered a [`Job::Append`]: the segment is durable, or the stream `is_sealed`.
-    pub fn handle_appended(&mut self, stream: &StreamRef, is_sealed: bool, cx: &mut Context<'_>) {
+    /// The store has answered a [`Job::Append`]: the segment is durable and has so many bytes, or the stream is sealed.
+    pub fn handle_appended(&mut self, stream: &StreamRef, bytes: Option<u64>, cx: &mut Context<'_>) {
         let mut groups = std::mem::take(&mut self.groups);
         let is_current = |group: &&mut Group| group.journal.is_writing && group.journal.stream.as_ref() == Some(stream);
         match groups.iter_mut().find(is_current) {
-            Some(group) if is_sealed && !is_on(Mutant::ZombieWriter) => {
+            Some(group) if bytes.is_none() && !is_on(Mutant::ZombieWriter) => {
                 group.journal.is_sealed = true;
                 self.jobs.push_back(group.report(GroupEvent::Sealed { stream: stream.id }));
             }
-            Some(group) => self.release_batch(group, cx),
+            Some(group) => self.release_batch(group, bytes.unwrap_or(0), cx),
             None => {}
         }
         self.groups = groups;
     }
 
-    fn release_batch(&mut self, group: &mut Group, cx: &mut Context<'_>) {
+    fn release_batch(&mut self, group: &mut Group, stored_bytes: u64, cx: &mut Context<'_>) {
         let journal = &mut group.journal;
         let Some(batch) = journal.closed.pop_front() else { return };
         group.may_invite |= !journal.has_room();
@@ -285,7 +331,7 @@ impl Durable {
         // Replies first: a client does not resend an ask that is acknowledged.
         self.release_replies(&mut journal.held_replies, &batch.replies, cx);
         batch.acks.iter().for_each(|&(_, filter, through)| cx.inbound.confirm(filter, through));
-        journal.bytes_since_cut += batch.bytes;
+        journal.bytes_since_cut += stored_bytes.max(batch.bytes / ENVELOPE_BYTES as u64 * SLOT_BYTES_MIN);
         if journal.bytes_since_cut >= LONG_BYTES {
             journal.bytes_since_cut = 0;
             self.jobs.push_back(group.report(GroupEvent::JournalLong));

@@ -179,6 +179,8 @@ pub(super) struct Durable {
     unclaimed: Unclaimed,
     jobs: VecDeque<Job>,
     wake_ns: Option<u64>,
+    /// The least time between the starts of two journal writes of a group.
+    journal_interval_ns: u64,
 }
 
 impl Durable {

@@ -164,7 +164,7 @@ impl Durable {
         feed.refused.take_if(|(position, _)| channel.handled > *position);
         if channel.handled == total {
             cx.inbound.end_local_channel(channel.filter);
-            (feed.is_done, feed.replay.envelopes) = (true, Vec::new());
+            (feed.is_done, feed.replay.envelopes) = (true, ringfleet_runs::Queue::default());
             return true;
         }
         if channel.accepted < feed.fed {
@@ -176,17 +176,18 @@ impl Durable {
         if must_wait || !self.has_passed(cx.now, feed.retry_ns) {
             return is_journal;
         }
-        let rest = &feed.replay.envelopes[feed.fed as usize..if is_journal { total } else { in_flight } as usize];
+        let (from, until) = (feed.fed as usize, if is_journal { total } else { in_flight } as usize);
         let queue = cx.residence.queue_mut(resident.device, resident.worker);
         // Other senders may keep the queue full, so an idle replay does not wait for room.
         let has_room = feed.fed == channel.handled || queue.pending() < cx.pending_worker_max / 8;
-        let room = if has_room { FRAME_ENVELOPES_MAX } else { 0 };
-        // A long message is never split.
-        let count = (room..rest.len()).find(|&at| !rest[at].is_continuation()).unwrap_or(rest.len());
-        if count == 0 {
+        let end = until.min(from + if has_room { FRAME_ENVELOPES_MAX } else { 0 });
+        if end <= from {
             return is_journal;
         }
-        rest[..count].iter().for_each(|envelope| queue.push(*envelope));
+        // A long message is never split.
+        let end = until.min(end + feed.replay.envelopes.following_slots(end - 1));
+        queue.extend(feed.replay.expand(from..end, shard.set));
+        let count = end - from;
         queue.book(What::Messages, slot, channel.source, is_journal, channel.filter, feed.fed + 1, count as u32);
         cx.inbound.accept(channel.filter, count as u32);
         let count = count as u64;

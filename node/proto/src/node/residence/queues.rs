@@ -1,6 +1,7 @@
 //! Access to the workers' ingress queues, each shard's count of outstanding work, and its gate for clients (C3, C9).
 
 use ringfleet_abi::{DeviceIndex, Envelope, WorkerIndex};
+use ringfleet_runs::Queue;
 
 use super::{Residence, State};
 use crate::node::DeviceAccount;
@@ -46,7 +47,7 @@ impl Residence {
     }
 
     /// Takes envelopes from the queues of a device's workers, round-robin. Returns how many.
-    pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Vec<Envelope>, room: usize) -> usize {
+    pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Queue, room: usize) -> usize {
         let port = &mut self.devices[usize::from(device.0)];
         let workers = port.workers.len();
         let mut taken = 0;
@@ -59,6 +60,11 @@ impl Residence {
         }
         port.turn = (port.turn + 1) % workers.max(1);
         taken
+    }
+
+    /// The queues of all workers.
+    pub fn all_queues(&mut self) -> impl Iterator<Item = &mut WorkerQueue> {
+        self.devices.iter_mut().flat_map(|device| &mut device.workers)
     }
 
     /// Whether some worker that owns shards is less than a quarter full. Workers at their bound, however many, must not stop the

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
+use ringfleet_abi::DeviceIndex;
 use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShardId, Status, TransferError,
     Verdict, VerdictBody, WorkerIndex,
 };
+use ringfleet_runs::{Destination, Sorter};
 
 use super::net::{Rng, fields, payload};
 use super::topics::{TOPIC, stretched, whole};
@@ -180,6 +182,18 @@ impl Device {
     fn shard_of(&self, to: ActorId) -> Option<ShardId> {
         let (keys, shards) = self.sets.get(&to.set.0)?;
         Some(ShardId::new(to.set, keys.shard_of(*shards, to.key)?))
+    }
+
+    /// Hands egress to the agent. Stretches that can be sorted go as bundles, as a worker's do.
+    pub fn hand_over(&self, proto: &mut crate::NodeProto, now: crate::Now, index: DeviceIndex, egress: &[Envelope]) {
+        let destination = |envelope: &Envelope| Destination::of(envelope, || Some((self.shard_of(envelope.to())?, 0)));
+        for stretch in egress.chunk_by(|one, next| destination(one).is_some() == destination(next).is_some()) {
+            match Sorter::default().sort(stretch.iter(), destination) {
+                Some(bundle) => proto.handle_bundle(now, index, bundle),
+                None => proto.handle_egress(now, index, stretch),
+            }
+        }
+        proto.handle_egress(now, index, &[]);
     }
 
     pub fn push(&mut self, envelopes: &[Envelope]) {

@@ -220,7 +220,7 @@ impl Net {
                 Job::Append { stream: name, records } => {
                     let stream = self.groups.streams.entry((name.id, name.incarnation)).or_default();
                     stream.segments.extend((!stream.is_sealed).then_some(records));
-                    self.nodes[at].proto.handle_appended(&name, stream.is_sealed);
+                    self.nodes[at].proto.handle_appended(&name, (!stream.is_sealed).then_some(1000));
                 }
                 Job::Upload(upload) => self.uploaded(*upload),
                 Job::Load { prefix, recovery, plan, shards } => {

@@ -4,6 +4,7 @@ use ringfleet_abi::{
     ActorId, Control, DeadReason, DeviceIndex, Envelope, Epoch, Flags, Hlc, Incarnation, LostReason, NodeId,
     RouteTarget, SessionId, SetId, ShardId, ShardIndex, Status, WorkerIndex,
 };
+use ringfleet_runs::Queue;
 
 use super::net::{Faults, Net, Shape, shard_of};
 use crate::action::Action;
@@ -172,7 +173,7 @@ fn what_was_accepted_for_a_lost_device_is_never_acknowledged() {
     let mut rig = Rig::new();
     rig.tell(1, shard(0), 1, 1, 5);
     rig.tell(1, shard(1), 1, 1, 5);
-    let mut ingress = Vec::new();
+    let mut ingress = Queue::default();
     for device in [LOST, OTHER] {
         assert_eq!(rig.proto.poll_ingress(device, &mut ingress, 100), 5);
     }
@@ -348,7 +349,7 @@ fn a_lost_member_is_reported_after_its_peers_have_closed_their_rings_and_they_ke
     let (mut rig, group) = (Rig::in_groups_of(2), DeviceIndex(0));
     rig.tell(1, shard(0), 1, 1, 5);
     rig.tell(1, shard(1), 1, 1, 5);
-    assert_eq!(rig.proto.poll_ingress(group, &mut Vec::new(), 100), 10);
+    assert_eq!(rig.proto.poll_ingress(group, &mut Queue::default(), 100), 10);
     rig.proto.handle_ingress_done(at_ms(2), group, WorkerIndex(1), 2);
     rig.controls[0].clear();
     assert_eq!(rig.proto.member_lost(at_ms(3), group, 1), 2);

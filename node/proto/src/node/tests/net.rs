@@ -800,7 +800,7 @@ impl Net {
             let room = node.proto.can_take_egress(now);
             let egress = device.take_egress(room);
             let lost = node.proto.ledger.lost;
-            node.proto.handle_egress(now, index, &egress);
+            device.hand_over(&mut node.proto, now, index, &egress);
             assert_eq!(node.proto.ledger.lost, lost, "C3: a worker sends to egress what it can send directly");
             // What was published before a flush, or before something was done, comes first.
             if device.egress_len() == 0 {
@@ -819,9 +819,9 @@ impl Net {
         self.act(at);
         let node = &mut self.nodes[at];
         for (index, device) in node.devices.iter_mut().enumerate() {
-            let mut batch = Vec::new();
+            let mut batch = ringfleet_runs::Queue::default();
             node.proto.poll_ingress(DeviceIndex(index as u16), &mut batch, 1000);
-            device.push(&batch);
+            device.push(&batch.iter().collect::<Vec<_>>());
         }
     }
 

@@ -94,7 +94,8 @@ impl Net {
 
     /// Returns false for a frame that is not a subscription's.
     pub fn read_published(&mut self, node: Incarnation, frame: &[u8]) -> bool {
-        let Ok(Some(Response::Published { at, slots, .. })) = Response::decode(PROTOCOL_MAX, frame) else {
+        let frame = crate::wire::streams::unpack(PROTOCOL_MAX, frame).expect("well formed");
+        let Ok(Some(Response::Published { at, slots, .. })) = Response::decode(PROTOCOL_MAX, &frame) else {
             return false;
         };
         self.reader().merger.handle_published(node, at, slots);

@@ -104,9 +104,9 @@ impl Rig {
     }
 
     fn ingress(&mut self) -> Vec<Envelope> {
-        let mut all = Vec::new();
+        let mut all = ringfleet_runs::Queue::default();
         self.proto.poll_ingress(DEVICE, &mut all, 1000);
-        all
+        all.iter().collect()
     }
 
     fn closed(&self) -> Vec<CloseReason> {

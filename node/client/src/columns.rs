@@ -1,0 +1,213 @@
+//! Many messages of one kind, sorted into packed runs by their caller (C3, C9).
+//!
+//! A caller reserves room in the window under the session's lock, sorts its messages by shard without the lock, and queues the
+//! bundle. So several threads sort at once, and the driver only moves descriptors. The runs are also what is sent again.
+
+use std::time::Duration;
+
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use ringfleet_abi::{ActorId, ActorKey, Envelope, Flags, KeySpace, SetId};
+use ringfleet_actor::{Accepts, AnyMessage};
+use ringfleet_runs::{Bundle, Rows, Sharding};
+
+use crate::batch::{Part, Replies};
+use crate::error::TellError;
+use crate::session::{Session, SetRoute, Shared, Tell};
+
+/// Sorting pays from so many messages for each shard of the set.
+const MEAN_RUN_MIN: usize = 4;
+/// Messages that are sorted at once. The sort's arrays stay in a core's cache.
+const SORTED_MAX: usize = 32 << 10;
+
+/// Why a call with columns did not take all its messages.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ColumnsError {
+    /// The columns differ in length. Nothing was taken.
+    #[error("the key column has {keys} rows, and the message column {messages}")]
+    #[non_exhaustive]
+    Lengths {
+        /// Rows of the key column.
+        keys: usize,
+        /// Rows of the message column.
+        messages: usize,
+    },
+    /// The message of this row was refused. Those before it were taken, and none after it.
+    #[error("row {row}: {error}")]
+    #[non_exhaustive]
+    Refused {
+        /// Its index in the columns.
+        row: usize,
+        /// Why.
+        error: TellError,
+    },
+}
+
+/// Sorted messages that the driver has not taken yet.
+#[derive(Debug)]
+pub(crate) struct Sorted {
+    /// How many plain envelopes were queued before them.
+    pub(crate) after: usize,
+    pub(crate) bundle: Bundle,
+}
+
+impl SetRoute {
+    /// The fewest messages that are worth sorting.
+    pub(crate) fn sorted_min(self) -> usize {
+        MEAN_RUN_MIN * usize::from(self.shards)
+    }
+
+    #[inline]
+    fn has(self, key: ActorKey) -> bool {
+        !matches!(self.keys, KeySpace::Dense { count } if key >= count)
+    }
+}
+
+/// How many of the first messages can be sorted together: they are valid, and alike in set, kind and length.
+pub(crate) fn alike(tells: &[Tell<'_>], route: SetRoute) -> usize {
+    let shape = |tell: &Tell<'_>| (tell.set, tell.kind, tell.payload.len());
+    let Some(first) = tells.first().filter(|first| first.payload.len() <= PAYLOAD_BYTES_MAX) else { return 0 };
+    tells.iter().take(SORTED_MAX).take_while(|tell| shape(tell) == shape(first) && route.has(tell.key)).count()
+}
+
+impl Shared {
+    /// Takes the first of these tells as packed runs, if enough of them are alike and have room. Returns how many.
+    pub(crate) fn take_sorted(&self, tells: &[Tell<'_>]) -> usize {
+        let Some(first) = tells.first().filter(|_| tells.len() >= MEAN_RUN_MIN) else { return 0 };
+        let Some((route, room)) = self.room_to_sort(first.set, tells.len()) else { return 0 };
+        let count = self.reserve(route, alike(&tells[..room], route));
+        if count > 0 {
+            self.queue_tells(&tells[..count], route, None);
+        }
+        count
+    }
+
+    /// The set's route, and how many of `count` messages have room now, if that is enough to sort them.
+    fn room_to_sort(&self, set: SetId, count: usize) -> Option<(SetRoute, usize)> {
+        let state = self.lock();
+        let (route, room) = (state.route(set).ok()?, self.window.saturating_sub(state.slots()).min(count as u64));
+        (room as usize >= route.sorted_min()).then_some((route, room as usize))
+    }
+
+    /// Counts up to `count` messages as taken, if enough have room. The caller must queue them before it waits or returns.
+    fn reserve(&self, route: SetRoute, count: usize) -> usize {
+        let mut state = self.lock();
+        let count = self.window.saturating_sub(state.slots()).min(count as u64);
+        if (count as usize) < route.sorted_min() || state.ended.is_some() {
+            return 0;
+        }
+        state.counters.sent += count;
+        count as usize
+    }
+
+    /// Sorts and queues messages that are [`alike`] and counted as taken. With a part, they are its asks.
+    pub(crate) fn queue_tells(&self, tells: &[Tell<'_>], route: SetRoute, part: Option<Part>) {
+        let (keys, payloads) = (tells.iter().map(|tell| tell.key), tells.iter().map(|tell| tell.payload));
+        self.queue_rows(&tells[0], route, keys, payloads, part);
+    }
+
+    fn queue_rows<'a>(
+        &self,
+        first: &Tell<'_>,
+        route: SetRoute,
+        keys: impl ExactSizeIterator<Item = u64> + Clone,
+        payloads: impl Iterator<Item = &'a [u8]>,
+        part: Option<Part>,
+    ) {
+        let (from, to) = (ActorId::client(self.session, 0), ActorId::new(first.set, 0));
+        let (first_ask, flags) = part.as_ref().map_or((None, Flags::NONE), |part| (Some(part.first), Flags::ASK));
+        let header = Envelope::new(from, to, first.kind, flags, first.payload).expect("the length was checked");
+        let bundle =
+            Rows { header, sharding: Sharding::new(route.keys, route.shards), keys, payloads, first_ask }.sort();
+        let mut state = self.lock();
+        if state.ended.is_none() {
+            let after = state.queue.len();
+            state.parts.extend(part);
+            state.sorted.push(Sorted { after, bundle });
+        }
+        drop(state);
+        self.work.notify_one();
+    }
+
+    /// Takes as many of the first rows as there is room for. Returns how many, also with the error of the next.
+    fn take_columns(&self, set: SetId, kind: u16, keys: &[u64], payloads: &[u8]) -> Result<usize, (usize, TellError)> {
+        let width = payloads.len() / keys.len();
+        let tell = |row: usize| Tell { set, key: keys[row], kind, payload: &payloads[row * width..][..width] };
+        if let Some((route, room)) = self.room_to_sort(set, keys.len()).filter(|_| width <= PAYLOAD_BYTES_MAX) {
+            let count = self.reserve(route, keys[..room].iter().take_while(|key| route.has(**key)).count());
+            if count > 0 {
+                let payloads = (0..count).map(|row| &payloads[row * width..][..width]);
+                self.queue_rows(&tell(0), route, keys[..count].iter().copied(), payloads, None);
+                return Ok(count);
+            }
+        }
+        self.take((0..keys.len()).map(tell))
+    }
+}
+
+fn check_lengths<M>(keys: &[ActorKey], messages: &[M]) -> Result<(), ColumnsError> {
+    let (keys, messages) = (keys.len(), messages.len());
+    if keys == messages { Ok(()) } else { Err(ColumnsError::Lengths { keys, messages }) }
+}
+
+/// Replaces `payloads` by those of the messages, one after the other.
+fn encode<M: AnyMessage>(messages: &[M], payloads: &mut Vec<u8>) {
+    const { assert!(size_of::<M>() <= MESSAGE_BYTES_MAX) };
+    payloads.clear();
+    payloads.reserve(size_of_val(messages));
+    messages.iter().for_each(|message| message.with_payload(|bytes| payloads.extend_from_slice(bytes)));
+}
+
+impl Session {
+    /// Tells `messages[i]` to the actor `keys[i]` of the set of this name, in order. Waits for room, not for their handling.
+    ///
+    /// This is the fastest way to send. Give it thousands of rows at a time, from as many threads as you like.
+    ///
+    /// # Errors
+    /// [`ColumnsError`], which says how many rows were taken.
+    pub async fn tell_columns<A: Accepts<M>, M: AnyMessage>(
+        &self,
+        set: &str,
+        keys: &[ActorKey],
+        messages: &[M],
+    ) -> Result<(), ColumnsError> {
+        check_lengths(keys, messages)?;
+        let set = self.set(set).await.map_err(|error| ColumnsError::Refused { row: 0, error })?;
+        let (mut row, mut payloads) = (0, Vec::new());
+        for (mut keys, messages) in keys.chunks(SORTED_MAX).zip(messages.chunks(SORTED_MAX)) {
+            encode(messages, &mut payloads);
+            let width = payloads.len() / keys.len();
+            while !keys.is_empty() {
+                let rest = &payloads[payloads.len() - keys.len() * width..];
+                match self.shared.take_columns(set, M::DESCRIPTOR.kind, keys, rest) {
+                    Ok(0) => self.wait_for_room().await,
+                    Ok(taken) => (keys, row) = (&keys[taken..], row + taken),
+                    Err((taken, error)) => return Err(ColumnsError::Refused { row: row + taken, error }),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the actor `keys[i]` of the set of this name with `messages[i]`, as [`Session::ask_many`] does.
+    ///
+    /// # Errors
+    /// [`ColumnsError`] if the columns differ in length or there is no such set. Nothing was asked then.
+    pub async fn ask_columns<A: Accepts<M>, M: AnyMessage>(
+        &self,
+        set: &str,
+        keys: &[ActorKey],
+        messages: &[M],
+        limit: Duration,
+    ) -> Result<Replies, ColumnsError> {
+        check_lengths(keys, messages)?;
+        let (env, kind, mut payloads) = (&self.shared.env, M::DESCRIPTOR.kind, Vec::new());
+        let deadline = env.now() + limit;
+        let set = self.set(set).await.map_err(|error| ColumnsError::Refused { row: 0, error })?;
+        encode(messages, &mut payloads);
+        let width = payloads.len() / keys.len().max(1);
+        let ask = |(row, &key)| Tell { set, key, kind, payload: &payloads[row * width..][..width] };
+        let asks: Vec<_> = keys.iter().enumerate().map(ask).collect();
+        Ok(self.ask_many(&asks, deadline - env.now()).await)
+    }
+}

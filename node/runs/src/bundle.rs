@@ -1,0 +1,155 @@
+//! A bundle: messages sorted by destination, as runs in one buffer.
+//!
+//! In a device's egress a bundle stands in the place of its messages, as one [marker](Bundle::marker). A GPU writes that marker
+//! itself (`kernels/device/pack.cuh`), and behind it:
+//!
+//! ```text
+//!   directory   16 bytes for each run: class and id of its destination, its first row, its rows
+//!   columns     of all rows, with the layout and the base that the marker states
+//! ```
+
+use ringfleet_abi::envelope::FLAGS_SHIFT;
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::{Envelope, Flags, SessionId, SetId, ShardId};
+
+use crate::columns::SIMPLE_BITS;
+use crate::{Block, Buffer, Layout, Run};
+
+/// The kind of a marker. No status has this code.
+const KIND_BUNDLE: u16 = u16::MAX;
+const MARKER_BITS: u16 = Flags::CONTROL.bits() << FLAGS_SHIFT;
+
+/// An entry of the directory.
+type Listed = [u32; 4];
+
+/// Where messages go. Those for one destination keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// Messages for actors.
+    Shard(ShardId),
+    /// Replies.
+    Session(SessionId),
+    /// Published messages, by the topic's tag.
+    Topic(u32),
+}
+
+impl Destination {
+    /// The destination of an ordinary one-slot message, and the key that its target's is stored as an offset from. `shard_of`
+    /// answers for a message to an actor.
+    #[inline(always)]
+    pub fn of(envelope: &Envelope, shard_of: impl FnOnce() -> Option<(ShardId, u64)>) -> Option<(Self, u64)> {
+        if envelope.bits & !SIMPLE_BITS != 0 || envelope.payload_len() > PAYLOAD_BYTES_MAX {
+            return None;
+        }
+        if envelope.to_set != SetId::CLIENT.0 {
+            return shard_of().map(|(shard, first)| (Self::Shard(shard), first));
+        }
+        match ((envelope.to_key >> 32) as u32, envelope.flags().has(Flags::REPLY)) {
+            (0, false) => Some((Self::Topic(envelope.to_key as u32), envelope.to_key)),
+            (session @ 1.., true) => Some((Self::Session(SessionId(session)), u64::from(session) << 32)),
+            _ => None,
+        }
+    }
+
+    /// Its class above its id. Never 0.
+    #[inline(always)]
+    pub(crate) fn word(self) -> u64 {
+        match self {
+            Self::Shard(shard) => 1 << 32 | u64::from(shard.pack()),
+            Self::Session(session) => 2 << 32 | u64::from(session.0),
+            Self::Topic(tag) => 3 << 32 | u64::from(tag),
+        }
+    }
+
+    fn listed(class: u32, id: u32) -> Option<Self> {
+        match class {
+            1 => Some(Self::Shard(ShardId::unpack(id))),
+            2 => Some(Self::Session(SessionId(id))),
+            3 => Some(Self::Topic(id)),
+            _ => None,
+        }
+    }
+}
+
+/// One run for each destination.
+#[derive(Clone, Debug)]
+pub struct Bundle {
+    /// What the runs lie in.
+    pub buffer: Buffer,
+    /// The runs, none of them empty.
+    pub runs: Vec<(Destination, Run)>,
+    /// The messages of all runs.
+    pub messages: usize,
+}
+
+impl Bundle {
+    /// The control envelope that stands for it in a device's egress.
+    #[must_use]
+    pub fn marker(&self) -> Envelope {
+        Envelope { to_key: self.messages as u64, kind: KIND_BUNDLE, bits: MARKER_BITS, ..Envelope::default() }
+    }
+
+    /// The messages that an envelope stands for, if it is a marker.
+    #[inline]
+    #[must_use]
+    pub fn messages_of(envelope: &Envelope) -> Option<usize> {
+        ((envelope.kind, envelope.bits) == (KIND_BUNDLE, MARKER_BITS)).then_some(envelope.to_key as usize)
+    }
+
+    /// The bytes behind a GPU's marker. `None` if the marker is malformed.
+    #[must_use]
+    pub fn bytes_behind(marker: &Envelope) -> Option<usize> {
+        let (messages, runs, layout) = shape(marker)?;
+        Some(runs * size_of::<Listed>() + messages * layout.row_bytes())
+    }
+
+    /// Reads what a GPU has written. `None` unless the directory gives each row to exactly one run.
+    #[must_use]
+    pub fn decode(marker: &Envelope, bytes: Vec<u8>) -> Option<Self> {
+        let ((messages, runs, layout), buffer) = (shape(marker)?, Buffer::new(bytes));
+        let (directory, columns) = buffer.bytes().split_at_checked(runs * size_of::<Listed>())?;
+        let (block, _) = Block::split_columns(columns, bytemuck::cast(marker.payload), layout, messages)?;
+        let mut directory: Vec<Listed> =
+            directory.chunks_exact(size_of::<Listed>()).map(bytemuck::pod_read_unaligned).collect();
+        directory.sort_unstable_by_key(|&[_, _, first, _]| first);
+        let mut end = 0_usize;
+        let run = |[class, id, first, rows]: Listed| {
+            let range = end..end.checked_add(rows as usize)?;
+            end = range.end;
+            let is_next = first as usize == range.start && !range.is_empty() && range.end <= messages;
+            Some((Destination::listed(class, id).filter(|_| is_next)?, Run::new(&buffer, &block, range)))
+        };
+        let runs = directory.into_iter().map(run).collect::<Option<Vec<_>>>()?;
+        (end == messages).then(|| Self { buffer: buffer.clone(), runs, messages })
+    }
+}
+
+/// The messages, the runs and the layout that a GPU's marker states.
+fn shape(marker: &Envelope) -> Option<(usize, usize, Layout)> {
+    let (messages, runs) = (u16::try_from(marker.to_key).ok()?, u16::try_from(marker.from_key).ok()?);
+    let layout = Layout::from_bits(u16::try_from(marker.hlc).ok()?)?;
+    (1..=messages).contains(&runs).then_some((messages.into(), runs.into(), layout))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_must_cover_each_row_once() {
+        // Three rows with a 4-byte target key.
+        let marker = Envelope { to_key: 3, from_key: 2, hlc: 2, ..Envelope::default() };
+        let decode = |directory: [Listed; 2], keys: &[u32]| {
+            let bytes = [bytemuck::cast_slice(&directory), bytemuck::cast_slice(keys)].concat::<u8>();
+            let runs = Bundle::decode(&marker, bytes)?.runs;
+            Some(runs.iter().map(|(to, run)| (*to, run.iter().map(|it| it.to_key).collect())).collect::<Vec<_>>())
+        };
+        let sorted = vec![(Destination::Session(SessionId(5)), vec![7, 8]), (Destination::Topic(6), vec![9])];
+        assert_eq!(decode([[3, 6, 2, 1], [2, 5, 0, 2]], &[7, 8, 9]), Some(sorted));
+        assert_eq!(Bundle::bytes_behind(&marker), Some(44));
+        assert_eq!(decode([[3, 6, 2, 1], [2, 5, 0, 2]], &[7, 8]), None);
+        for wrong in [[3, 6, 1, 2], [3, 6, 2, 2], [3, 6, 2, 0], [3, 6, 2, u32::MAX], [0, 6, 2, 1]] {
+            assert_eq!(decode([wrong, [2, 5, 0, 2]], &[7, 8, 9]), None, "{wrong:?}");
+        }
+    }
+}

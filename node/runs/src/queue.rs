@@ -1,0 +1,470 @@
+//! A FIFO queue of envelopes, in which runs stay packed. Positions and lengths count slots.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use ringfleet_abi::{Envelope, Flags};
+
+use crate::{Column, Run, Summary};
+
+/// Envelopes of memory that an emptied queue may keep.
+const IDLE_CAPACITY: usize = 1024;
+/// A longer queue keeps its capacity close to its length, because the memory budget counts lengths.
+const LONG: usize = 8192;
+/// Fewer rows that can be copied are re-encoded together with their neighbours, which saves a header.
+const COPY_MIN: usize = 64;
+
+/// Consecutive slots of a queue.
+#[derive(Clone, Debug)]
+pub enum Part<'a> {
+    /// Envelopes.
+    Plain(&'a [Envelope]),
+    /// These messages of a run.
+    Packed(&'a Run, Range<usize>),
+}
+
+impl Part<'_> {
+    /// How many slots it has, at least one.
+    #[inline]
+    #[must_use]
+    pub fn slots(&self) -> usize {
+        match self {
+            Self::Plain(envelopes) => envelopes.len(),
+            Self::Packed(_, rows) => rows.len(),
+        }
+    }
+}
+
+/// Positions count from the creation of the queue.
+#[derive(Clone, Debug)]
+struct Entry {
+    /// The position of its first message.
+    at: u64,
+    /// Plain envelopes before it.
+    plain_before: u64,
+    run: Run,
+}
+
+impl Entry {
+    #[inline]
+    fn end(&self) -> u64 {
+        self.at + self.run.len() as u64
+    }
+}
+
+/// Plain envelopes, and the runs between them.
+#[derive(Clone, Debug, Default)]
+pub struct Queue {
+    plain: VecDeque<Envelope>,
+    runs: VecDeque<Entry>,
+    /// Messages in `runs`.
+    packed: usize,
+    /// Slots that have left the front, and the plain ones among them.
+    front: u64,
+    plain_front: u64,
+}
+
+impl Queue {
+    /// How many slots it has.
+    #[inline]
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.plain.len() + self.packed
+    }
+
+    /// Whether it has none.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Appends an envelope.
+    #[inline]
+    pub fn push(&mut self, envelope: &Envelope) {
+        if self.plain.len() == self.plain.capacity() && self.plain.len() >= LONG {
+            self.plain.reserve_exact(self.plain.len() / 2);
+        }
+        self.plain.push_back(*envelope);
+    }
+
+    /// Appends a run by reference.
+    #[inline]
+    pub fn push_run(&mut self, run: Run) {
+        if !run.is_empty() {
+            let (at, plain_before) = (self.front + self.len() as u64, self.plain_front + self.plain.len() as u64);
+            self.packed += run.len();
+            self.runs.push_back(Entry { at, plain_before, run });
+        }
+    }
+
+    /// Appends a part of another queue.
+    #[inline]
+    pub fn push_part(&mut self, part: Part<'_>) {
+        match part {
+            Part::Plain(envelopes) => self.plain.extend(envelopes),
+            Part::Packed(run, rows) => self.push_run(run.slice(rows)),
+        }
+    }
+
+    /// The parts that make up these slots.
+    ///
+    /// # Panics
+    /// If the queue is shorter.
+    #[inline]
+    pub fn parts(&self, range: Range<usize>) -> impl Iterator<Item = Part<'_>> + Clone {
+        assert!(range.end <= self.len(), "slots {range:?} of {}", self.len());
+        let (mut at, end) = (self.front + range.start as u64, self.front + range.end as u64);
+        let mut next = if range.start == 0 { 0 } else { self.runs.partition_point(|entry| entry.end() <= at) };
+        std::iter::from_fn(move || {
+            if at >= end {
+                return None;
+            }
+            let part = match self.runs.get(next) {
+                Some(entry) if entry.at <= at => {
+                    next += 1;
+                    Part::Packed(&entry.run, (at - entry.at) as usize..(end.min(entry.end()) - entry.at) as usize)
+                }
+                entry => {
+                    let last = (self.front + self.len() as u64, self.plain.len());
+                    let before = |entry: &Entry| (entry.at, (entry.plain_before - self.plain_front) as usize);
+                    let (gap_end, plain_end) = entry.map_or(last, before);
+                    let (index, (head, tail)) = (plain_end - (gap_end - at) as usize, self.plain.as_slices());
+                    let rest = if index < head.len() { &head[index..] } else { &tail[index - head.len()..] };
+                    Part::Plain(&rest[..rest.len().min((end.min(gap_end) - at) as usize)])
+                }
+            };
+            at += part.slots() as u64;
+            Some(part)
+        })
+    }
+
+    /// Expands these slots.
+    pub fn range(&self, range: Range<usize>) -> impl Iterator<Item = Envelope> + Clone {
+        self.parts(range).flat_map(|part| {
+            let (plain, packed) = match part {
+                Part::Plain(envelopes) => (envelopes, None),
+                Part::Packed(run, rows) => (&[][..], Some(run.envelopes(rows))),
+            };
+            plain.iter().copied().chain(packed.into_iter().flatten())
+        })
+    }
+
+    /// Expands all slots.
+    pub fn iter(&self) -> impl Iterator<Item = Envelope> + Clone {
+        self.range(0..self.len())
+    }
+
+    /// Expands one slot.
+    #[must_use]
+    pub fn get(&self, index: usize) -> Option<Envelope> {
+        (index < self.len()).then(|| self.range(index..index + 1).next())?
+    }
+
+    /// How many slots of its message follow the one at `index`.
+    #[inline]
+    #[must_use]
+    pub fn following_slots(&self, index: usize) -> usize {
+        if self.plain.is_empty() {
+            return 0;
+        }
+        match self.parts(index..index + 1).next() {
+            Some(Part::Plain(slots)) => slots[0].following_slots().into(),
+            _ => 0,
+        }
+    }
+
+    /// Its plain envelopes, in order. Long messages are never packed.
+    pub fn plain(&self) -> impl Iterator<Item = &Envelope> {
+        self.plain.iter()
+    }
+
+    /// Its runs, in order.
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.runs.iter().map(|entry| &entry.run)
+    }
+
+    /// How many messages begin in it.
+    #[must_use]
+    pub fn messages(&self) -> usize {
+        self.packed + self.plain.iter().filter(|slot| !slot.is_continuation()).count()
+    }
+
+    /// Takes the first `count` slots out, and appends them to `into` if there is one.
+    #[inline]
+    fn remove_front(&mut self, count: usize, mut into: Option<&mut Self>) {
+        assert!(count <= self.len(), "{count} slots of {}", self.len());
+        let end = self.front + count as u64;
+        while self.front < end {
+            let gap = self.runs.front().map_or(end, |entry| entry.at.min(end)) - self.front;
+            if gap > 0 {
+                if let Some(into) = &mut into {
+                    self.parts(0..gap as usize).for_each(|part| into.push_part(part));
+                }
+                self.plain.drain(..gap as usize);
+                (self.front, self.plain_front) = (self.front + gap, self.plain_front + gap);
+            } else if let Some(entry) = self.runs.pop_front_if(|entry| entry.end() <= end) {
+                (self.front, self.packed) = (entry.end(), self.packed - entry.run.len());
+                if let Some(into) = &mut into {
+                    into.push_run(entry.run);
+                }
+            } else {
+                let (entry, rows) = (&mut self.runs[0], (end - self.front) as usize);
+                if let Some(into) = &mut into {
+                    into.push_run(entry.run.slice(0..rows));
+                }
+                entry.run.skip(rows);
+                (entry.at, self.front, self.packed) = (end, end, self.packed - rows);
+            }
+        }
+    }
+
+    /// Drops the first `count` slots.
+    ///
+    /// # Panics
+    /// If the queue is shorter.
+    pub fn drop_front(&mut self, count: usize) {
+        self.remove_front(count, None);
+    }
+
+    /// Moves the first `count` slots to the end of another queue.
+    ///
+    /// # Panics
+    /// If the queue is shorter.
+    pub fn move_front(&mut self, count: usize, into: &mut Self) {
+        self.remove_front(count, Some(into));
+    }
+
+    /// Moves all of `other` to the end of this queue.
+    pub fn append(&mut self, other: &mut Self) {
+        if self.is_empty() {
+            std::mem::swap(self, other);
+        } else {
+            other.move_front(other.len(), self);
+        }
+    }
+
+    /// Offers its parts in order, until `take` takes less than a whole one. Drops what was taken, and returns how many slots that were.
+    #[inline]
+    pub fn feed(&mut self, mut take: impl FnMut(Part<'_>) -> usize) -> usize {
+        let mut taken = 0;
+        for part in self.parts(0..self.len()) {
+            let (offered, count) = (part.slots(), take(part));
+            taken += count;
+            if count < offered {
+                break;
+            }
+        }
+        self.drop_front(taken);
+        taken
+    }
+
+    /// Keeps the first `len` slots.
+    pub fn truncate(&mut self, len: usize) {
+        let len = len.min(self.len());
+        let end = self.front + len as u64;
+        while let Some(entry) = self.runs.pop_back_if(|entry| entry.at >= end) {
+            self.packed -= entry.run.len();
+        }
+        if let Some(entry) = self.runs.back_mut().filter(|entry| entry.end() > end) {
+            self.packed -= (entry.end() - end) as usize;
+            entry.run.truncate((end - entry.at) as usize);
+        }
+        self.plain.truncate(len - self.packed);
+    }
+
+    /// Expands its runs for good, so that single envelopes can be changed or removed.
+    ///
+    /// Not for a queue that goes to a device: an envelope that a guard has rejected is not routed to the worker of its run.
+    pub fn flatten(&mut self) -> &mut VecDeque<Envelope> {
+        if !self.runs.is_empty() {
+            let mut plain = VecDeque::with_capacity(self.len());
+            plain.extend(self.iter());
+            *self = Self { plain, ..Self::default() };
+        }
+        &mut self.plain
+    }
+
+    /// Calls [`Run::detach`] for each run.
+    pub fn detach(&mut self) {
+        self.runs.iter_mut().for_each(|entry| entry.run.detach());
+    }
+
+    /// Gives back the memory of a burst.
+    pub fn shrink(&mut self) {
+        fn shrink<T>(items: &mut VecDeque<T>) {
+            let (len, capacity) = (items.len(), items.capacity());
+            if (len == 0 && capacity > IDLE_CAPACITY) || (capacity > LONG && len < capacity / 3) {
+                items.shrink_to(len + len / 2);
+            }
+        }
+        shrink(&mut self.plain);
+        shrink(&mut self.runs);
+    }
+
+    /// Appends one base and its columns, for as many of these slots as share them well: at least the first part. Runs that are
+    /// alike are joined by copying their columns, which bypasses their guards.
+    pub fn pack(&self, range: Range<usize>, buffer: &mut Vec<u8>) -> Summary {
+        let parts = self.parts(range.clone());
+        if let Some(Part::Packed(first, _)) = parts.clone().next() {
+            let alike = parts.clone().map_while(|part| match part {
+                Part::Packed(run, rows) if run.is_like(first) => Some((run, rows)),
+                _ => None,
+            });
+            let count: usize = alike.clone().map(|(_, rows)| rows.len()).sum();
+            if count >= range.len().min(COPY_MIN) {
+                let layout = first.layout();
+                buffer.extend_from_slice(bytemuck::bytes_of(&first.base));
+                for column in Column::ALL.into_iter().filter(|&column| layout.width(column) > 0) {
+                    alike.clone().for_each(|(run, rows)| buffer.extend_from_slice(run.column(column, rows)));
+                }
+                let may_ask = layout.width(Column::Kind) > 0 || first.base.envelope().flags().has(Flags::ASK);
+                return Summary { count, layout, is_simple: true, may_ask };
+            }
+        }
+        if let Some(Part::Plain(envelopes)) = parts.clone().next().filter(|part| part.slots() == range.len()) {
+            return crate::pack(buffer, envelopes.iter().copied());
+        }
+        let mut envelopes = Vec::with_capacity(range.len());
+        for part in parts {
+            match part {
+                Part::Plain(plain) => envelopes.extend_from_slice(plain),
+                Part::Packed(_, rows) if rows.len() >= COPY_MIN && !envelopes.is_empty() => break,
+                Part::Packed(run, rows) => envelopes.extend(run.envelopes(rows)),
+            }
+        }
+        crate::pack(buffer, envelopes.iter().copied())
+    }
+}
+
+impl Extend<Envelope> for Queue {
+    #[inline]
+    fn extend<I: IntoIterator<Item = Envelope>>(&mut self, envelopes: I) {
+        self.plain.extend(envelopes);
+    }
+}
+
+impl FromIterator<Envelope> for Queue {
+    fn from_iter<I: IntoIterator<Item = Envelope>>(envelopes: I) -> Self {
+        Self { plain: envelopes.into_iter().collect(), ..Self::default() }
+    }
+}
+
+impl From<Vec<Envelope>> for Queue {
+    fn from(envelopes: Vec<Envelope>) -> Self {
+        Self { plain: envelopes.into(), ..Self::default() }
+    }
+}
+
+/// Compares the envelopes, however they are stored.
+impl PartialEq for Queue {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Queue {}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::{Block, Buffer, Meter};
+
+    fn message(number: u64) -> Envelope {
+        let mut envelope = Envelope { to_key: number % 7, to_set: 1, kind: 3, bits: 8, ..Envelope::default() };
+        envelope.payload[..8].copy_from_slice(&number.to_le_bytes());
+        envelope
+    }
+
+    /// Packs a range in as many blocks as it takes, and expands them again.
+    fn repacked(queue: &Queue, mut range: Range<usize>) -> (Vec<Envelope>, usize) {
+        let (mut envelopes, mut blocks) = (Vec::new(), 0);
+        while !range.is_empty() {
+            let mut bytes = Vec::new();
+            let Summary { count, layout, .. } = queue.pack(range.clone(), &mut bytes);
+            let (block, rest) = Block::split(&bytes, layout, count).unwrap();
+            assert!(rest.is_empty());
+            envelopes.extend(block.envelopes(0..count));
+            (range.start, blocks) = (range.start + count, blocks + 1);
+        }
+        (envelopes, blocks)
+    }
+
+    #[test]
+    fn runs_that_are_alike_become_one_block() {
+        let (mut queue, all) = (Queue::default(), (0..700).map(message).collect::<Vec<_>>());
+        all.chunks(70).for_each(|chunk| queue.push_run(Run::of(chunk)));
+        assert_eq!(repacked(&queue, 5..690), (all[5..690].to_vec(), 1));
+    }
+
+    #[test]
+    fn a_few_waiting_rows_do_not_keep_their_buffers() {
+        let (mut queue, mut meter) = (Queue::default(), Meter::default());
+        let mut bytes = Vec::new();
+        let Summary { count, layout, .. } = crate::pack(&mut bytes, (0..100_000).map(message));
+        for _ in 0..100 {
+            let buffer = Buffer::new(bytes.clone());
+            meter.watch(&buffer);
+            queue.push_run(Run::new(&buffer, &Block::split(buffer.bytes(), layout, count).unwrap().0, 9..11));
+            if meter.is_wasteful(|| queue.len()) {
+                queue.detach();
+                meter.compacted();
+            }
+            assert!(meter.bytes() < 11 << 20);
+        }
+        assert!(queue.iter().eq([9, 10].repeat(100).into_iter().map(message)));
+        drop(queue);
+        assert_eq!(meter.bytes(), 0);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(7), cases: 128, ..ProptestConfig::default() })]
+
+        #[test]
+        fn it_behaves_as_a_list_of_envelopes(steps in prop::collection::vec((0..12, 0..90usize, 0..90usize), 1..40)) {
+            let (mut queue, mut model, mut numbers) = (Queue::default(), Vec::new(), 0..);
+            for (step, count, other) in steps {
+                let fresh: Vec<_> = numbers.by_ref().take(count).map(message).collect();
+                let some = count.min(model.len());
+                match step {
+                    0 | 1 => fresh.iter().for_each(|envelope| queue.push(envelope)),
+                    2..=5 => queue.push_run(Run::of(&fresh)),
+                    6 => {
+                        let mut front = Queue::from(vec![message(0)]);
+                        queue.move_front(some, &mut front);
+                        prop_assert!(front.iter().eq([message(0)].into_iter().chain(model.drain(..some))));
+                    }
+                    7 => {
+                        let mut room = count;
+                        prop_assert_eq!(some, queue.feed(|part| {
+                            let taken = part.slots().min(room);
+                            room -= taken;
+                            taken
+                        }));
+                        model.drain(..some);
+                    }
+                    8 => {
+                        queue.truncate(model.len() - some);
+                        model.truncate(model.len() - some);
+                    }
+                    9 => {
+                        queue.flatten().retain(|envelope| envelope.to_key != 3);
+                        model.retain(|envelope| envelope.to_key != 3);
+                    }
+                    _ => {
+                        let range = other.min(some)..model.len();
+                        prop_assert_eq!(&repacked(&queue, range.clone()).0, &model[range]);
+                    }
+                }
+                if step <= 5 {
+                    model.extend(fresh);
+                }
+                prop_assert_eq!((queue.len(), queue.get(other)), (model.len(), model.get(other).copied()));
+                prop_assert!(queue.iter().eq(model.iter().copied()));
+            }
+        }
+    }
+}

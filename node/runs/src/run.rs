@@ -1,0 +1,292 @@
+//! A run: the descriptor of consecutive rows in a shared buffer, and the checks that apply when they are expanded.
+
+use std::ops::Range;
+
+use ringfleet_abi::envelope::{FLAGS_SHIFT, LEN_MASK};
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::{Envelope, Flags, SetId, ShardId};
+
+use crate::{Base, Block, Buffer, Column, Layout, ShardKeys};
+
+/// What each message of a run from a link must satisfy (C2, C11). `kernels/device/expand.cuh` applies the same rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Guard {
+    /// The shard that admitted the run.
+    pub shard: ShardId,
+    /// Its keys.
+    pub keys: ShardKeys,
+    /// The flags that a message may have.
+    pub flags: Flags,
+    /// Whether the messages are a client's. If not, none may claim to be.
+    pub is_client: bool,
+}
+
+impl Guard {
+    /// Whether the envelope is an ordinary one-slot message for the shard, from the right kind of sender.
+    #[inline(always)]
+    #[must_use]
+    pub fn admits(&self, envelope: &Envelope) -> bool {
+        self.keys.contains(envelope.to_key)
+            & (envelope.to_set == self.shard.set.0)
+            & (envelope.from_client() == self.is_client)
+            & (envelope.bits & !(LEN_MASK | self.flags.bits() << FLAGS_SHIFT) == 0)
+            & (envelope.payload_len() <= PAYLOAD_BYTES_MAX)
+    }
+
+    /// Addresses a message that is not admitted to no set. It keeps its place in the worker's ingress, reaches no actor, and becomes
+    /// a dead letter.
+    #[inline(always)]
+    fn apply(&self, envelope: Envelope) -> Envelope {
+        if self.admits(&envelope) {
+            return envelope;
+        }
+        let from_set = if self.is_client { SetId::CLIENT } else { SetId::NONE };
+        let bits = envelope.bits & (self.flags.bits() & Flags::ASK.bits()) << FLAGS_SHIFT;
+        Envelope { to_set: SetId::NONE.0, from_set: from_set.0, bits, ..envelope }
+    }
+}
+
+/// Ordinary one-slot messages for one destination. Clones share the buffer.
+#[derive(Clone, Debug)]
+pub struct Run {
+    /// What the offsets are added to. Changing it changes every message.
+    pub base: Base,
+    layout: Layout,
+    guard: Option<Guard>,
+    buffer: Buffer,
+    /// Where the block's first column lies in the buffer, and how many rows the block has.
+    at: u32,
+    rows: u32,
+    /// The run's rows of the block.
+    start: u32,
+    end: u32,
+}
+
+impl Run {
+    /// These rows of a block that was split off `buffer`, or off a copy of it. They must be simple, or get a [`Guard`].
+    ///
+    /// # Panics
+    /// If the block has no such rows.
+    #[inline]
+    #[must_use]
+    pub fn new(buffer: &Buffer, block: &Block<'_>, rows: Range<usize>) -> Self {
+        assert!(rows.start <= rows.end && rows.end <= block.rows, "rows {rows:?} of {}", block.rows);
+        let narrow = |value: usize| u32::try_from(value).expect("a buffer of runs is smaller than 4 GiB");
+        Self {
+            base: block.base,
+            layout: block.layout,
+            guard: None,
+            buffer: buffer.clone(),
+            at: narrow(buffer.bytes().len() - block.bytes.len()),
+            rows: narrow(block.rows),
+            start: rows.start as u32,
+            end: rows.end as u32,
+        }
+    }
+
+    /// The same run, whose messages are checked whenever they are expanded.
+    #[inline]
+    #[must_use]
+    pub fn guarded(self, guard: Guard) -> Self {
+        Self { guard: Some(guard), ..self }
+    }
+
+    /// Its checks. Every run that goes to a device has them.
+    #[inline]
+    #[must_use]
+    pub fn guard(&self) -> Option<&Guard> {
+        self.guard.as_ref()
+    }
+
+    /// An envelope that a device routes to the worker of this run.
+    #[inline]
+    #[must_use]
+    pub fn route(&self) -> Envelope {
+        self.guard.map_or_else(|| self.get(0), |guard| Envelope::gate_marker(guard.shard))
+    }
+
+    /// The widths of its columns.
+    #[inline]
+    #[must_use]
+    pub fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    /// How many messages it has.
+    #[inline]
+    #[must_use]
+    pub fn len(&self) -> usize {
+        (self.end - self.start) as usize
+    }
+
+    /// Whether it has none.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.start == self.end
+    }
+
+    /// Drops the first `count` messages.
+    #[inline]
+    pub fn skip(&mut self, count: usize) {
+        self.start += count.min(self.len()) as u32;
+    }
+
+    /// Keeps the first `count` messages.
+    #[inline]
+    pub fn truncate(&mut self, count: usize) {
+        self.end = self.start + count.min(self.len()) as u32;
+    }
+
+    /// A run of these of its messages.
+    #[inline]
+    #[must_use]
+    pub fn slice(&self, range: Range<usize>) -> Self {
+        let rows = self.rows_of(range);
+        Self { start: rows.start as u32, end: rows.end as u32, ..self.clone() }
+    }
+
+    #[inline]
+    fn block(&self) -> Block<'_> {
+        let bytes = &self.buffer.bytes()[self.at as usize..];
+        Block { base: self.base, layout: self.layout, rows: self.rows as usize, bytes }
+    }
+
+    #[inline]
+    fn rows_of(&self, range: Range<usize>) -> Range<usize> {
+        assert!(range.start <= range.end && range.end <= self.len(), "messages {range:?} of {}", self.len());
+        self.start as usize + range.start..self.start as usize + range.end
+    }
+
+    /// The unchecked bytes of these messages in one column.
+    #[inline]
+    #[must_use]
+    pub fn column(&self, column: Column, range: Range<usize>) -> &[u8] {
+        self.block().column(column, self.rows_of(range))
+    }
+
+    /// Appends the unchecked columns of these messages, without a base.
+    pub fn write_columns(&self, range: Range<usize>, buffer: &mut Vec<u8>) {
+        Column::ALL.into_iter().for_each(|column| buffer.extend_from_slice(self.column(column, range.clone())));
+    }
+
+    /// Expands and checks these messages.
+    #[inline]
+    pub fn envelopes(&self, range: Range<usize>) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'_> {
+        let guard = self.guard;
+        self.block().envelopes(self.rows_of(range)).map(
+            #[inline(always)]
+            move |envelope| match &guard {
+                Some(guard) => guard.apply(envelope),
+                None => envelope,
+            },
+        )
+    }
+
+    /// Expands and checks all its messages.
+    #[inline]
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'_> {
+        self.envelopes(0..self.len())
+    }
+
+    /// Expands and checks one message.
+    ///
+    /// # Panics
+    /// If it has no such message.
+    #[must_use]
+    pub fn get(&self, index: usize) -> Envelope {
+        self.envelopes(index..index + 1).next().expect("the range has one row")
+    }
+
+    /// Whether its guard admits every message.
+    #[must_use]
+    pub fn is_admitted(&self) -> bool {
+        let rows = self.block().envelopes(self.rows_of(0..self.len()));
+        self.guard.is_none_or(|guard| rows.fold(true, |all, envelope| all & guard.admits(&envelope)))
+    }
+
+    /// Whether a message has this target key. Reads only that column, with vector instructions.
+    #[must_use]
+    pub fn has_target(&self, key: u64) -> bool {
+        fn has<const N: usize>(column: &[u8], offset: u64) -> bool {
+            let wanted: [u8; N] = std::array::from_fn(|at| offset.to_le_bytes()[at]);
+            column.as_chunks::<N>().0.iter().fold(false, |found, value| found | (*value == wanted))
+        }
+        let (column, offset) = (self.column(Column::Target, 0..self.len()), key.wrapping_sub(self.base.to_key));
+        let width = self.layout.width(Column::Target);
+        offset <= crate::columns::mask(width)
+            && match width {
+                0 => !self.is_empty(),
+                2 => has::<2>(column, offset),
+                4 => has::<4>(column, offset),
+                _ => has::<8>(column, offset),
+            }
+    }
+
+    /// Whether the columns of both can be joined without re-encoding.
+    #[inline]
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.layout == other.layout && self.base == other.base
+    }
+
+    /// Copies its rows out of a buffer that a [`crate::Meter`] watches.
+    pub fn detach(&mut self) {
+        if self.buffer.is_watched() {
+            *self = self.copied();
+        }
+    }
+
+    /// The same run in a buffer of its own.
+    #[must_use]
+    pub fn copied(&self) -> Self {
+        let (mut bytes, len) = (Vec::with_capacity(self.len() * self.layout.row_bytes()), self.len() as u32);
+        self.write_columns(0..self.len(), &mut bytes);
+        Self { buffer: Buffer::new(bytes), at: 0, rows: len, start: 0, end: len, ..*self }
+    }
+
+    /// Packs envelopes into a buffer of their own.
+    #[must_use]
+    pub fn of(envelopes: &[Envelope]) -> Self {
+        let mut bytes = Vec::new();
+        let summary = crate::pack(&mut bytes, envelopes.iter().copied());
+        let buffer = Buffer::new(bytes);
+        let (block, _) = Block::split(buffer.bytes(), summary.layout, summary.count).expect("it was just packed");
+        Self::new(&buffer, &block, 0..summary.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::{KeySpace, ShardIndex};
+
+    use super::*;
+
+    #[test]
+    fn a_guard_turns_every_message_that_is_not_for_its_shard_into_one_for_no_set() {
+        let shard = ShardId::new(SetId(1), ShardIndex(1));
+        let keys = ShardKeys::new(KeySpace::Dense { count: 100 }, 4, shard.index);
+        let guard = Guard { shard, keys, flags: Flags::ASK, is_client: false };
+        let good = Envelope { to_key: 25, to_set: 1, from_set: 2, kind: 9, bits: 32, ..Envelope::default() };
+        let with_bits = |bits| {
+            let mut envelope = good;
+            envelope.bits = bits;
+            envelope
+        };
+        let flagged = |flags: Flags| with_bits(flags.bits() << FLAGS_SHIFT);
+        let admitted = [good, Envelope { to_key: 49, ..good }, flagged(Flags::ASK)];
+        let run = Run::of(&admitted).guarded(guard);
+        assert!(run.is_admitted() && run.iter().eq(admitted));
+        assert!(run.has_target(49) && !run.has_target(26) && !run.has_target(49 + (1 << 16)));
+
+        let mut forged = vec![Envelope { to_key: 24, ..good }, Envelope { to_key: 50, ..good }];
+        forged.extend([Envelope { to_set: 2, ..good }, Envelope { from_set: SetId::CLIENT.0, ..good }]);
+        forged.extend([33, 63, 1 << 6].map(with_bits));
+        forged.extend([Flags::REPLY, Flags::MARKER, Flags::CONTROL, Flags::BROADCAST].map(flagged));
+        for forged in forged {
+            let run = Run::of(&[good, forged, good]).guarded(guard);
+            let dead = Envelope { to_set: 0, from_set: 0, bits: 0, ..forged };
+            assert!(!run.is_admitted() && run.iter().eq([good, dead, good]), "{forged:?}");
+            assert!(run.slice(1..3).copied().iter().eq([dead, good]), "a copy keeps its guard");
+        }
+    }
+}

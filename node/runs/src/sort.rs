@@ -1,0 +1,305 @@
+//! Stable counting sorts that write columns: of a caller's rows by shard, and of a worker's envelopes by destination.
+//!
+//! Both choose bases and widths that seldom change from one bundle to the next, so that a channel can join their runs by copying.
+
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::{Envelope, ShardId, ShardIndex};
+
+use crate::columns::{FIELDS, mask};
+use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding};
+
+/// Sorting pays from this mean length of the runs.
+const MEAN_RUN_MIN: usize = 2;
+
+/// Writes the low bytes of each value to its row of a column.
+#[inline(always)]
+fn scatter(column: &mut [u8], width: usize, places: &[u32], values: impl Iterator<Item = u64>) {
+    #[inline(always)]
+    fn at_width<const N: usize>(column: &mut [u8], places: &[u32], values: impl Iterator<Item = u64>) {
+        let rows = column.as_chunks_mut::<N>().0;
+        for (&place, value) in places.iter().zip(values) {
+            rows[place as usize].copy_from_slice(&value.to_le_bytes()[..N]);
+        }
+    }
+    match width {
+        0 => {}
+        2 => at_width::<2>(column, places, values),
+        4 => at_width::<4>(column, places, values),
+        _ => at_width::<8>(column, places, values),
+    }
+}
+
+/// Writes the first `width` bytes of each payload to its row.
+#[inline(always)]
+fn scatter_payloads<'a>(column: &mut [u8], width: usize, places: &[u32], payloads: impl Iterator<Item = &'a [u8]>) {
+    #[inline(always)]
+    fn at_width<'a>(column: &mut [u8], width: usize, places: &[u32], payloads: impl Iterator<Item = &'a [u8]>) {
+        for (&place, payload) in places.iter().zip(payloads) {
+            column[place as usize * width..][..width].copy_from_slice(&payload[..width]);
+        }
+    }
+    // A constant width is copied without a call.
+    match width {
+        0 => {}
+        4 => at_width(column, 4, places, payloads),
+        8 => at_width(column, 8, places, payloads),
+        16 => at_width(column, 16, places, payloads),
+        24 => at_width(column, 24, places, payloads),
+        32 => at_width(column, 32, places, payloads),
+        _ => at_width(column, width, places, payloads),
+    }
+}
+
+/// Turns counts into first rows, and each message's group into its row. Afterwards `ends` has the end of each group.
+fn place(ends: &mut [u32], groups: &mut [u32]) {
+    let mut sum = 0;
+    for count in ends.iter_mut() {
+        sum += std::mem::replace(count, sum);
+    }
+    for group in groups {
+        let next = &mut ends[*group as usize];
+        *group = *next;
+        *next += 1;
+    }
+}
+
+/// Zeroed columns. The padding keeps the loads of the last rows fast.
+fn columns_for(layout: Layout, rows: usize) -> Vec<u8> {
+    vec![0; rows * layout.row_bytes() + PAYLOAD_BYTES_MAX]
+}
+
+fn column_of(bytes: &mut [u8], layout: Layout, rows: usize, column: Column) -> &mut [u8] {
+    &mut bytes[rows * layout.bytes_before(column)..][..rows * layout.width(column)]
+}
+
+/// `groups` has each group's destination, its base key and the end of its rows.
+fn bundle(bytes: Vec<u8>, base: Base, layout: Layout, rows: usize, groups: impl Iterator<Item = Group>) -> Bundle {
+    let (buffer, mut start) = (Buffer::new(bytes), 0);
+    let mut runs = Vec::with_capacity(groups.size_hint().0.min(rows));
+    for (destination, to_key, end) in groups {
+        if end as usize > start {
+            let block = Block { base: Base { to_key, ..base }, layout, rows, bytes: buffer.bytes() };
+            runs.push((destination, Run::new(&buffer, &block, start..end as usize)));
+            start = end as usize;
+        }
+    }
+    Bundle { buffer, runs, messages: rows }
+}
+
+type Group = (Destination, u64, u32);
+
+/// A client's messages of one kind and length to one set.
+#[derive(Clone, Debug)]
+pub struct Rows<K, P> {
+    /// What all share. The target key is ignored, and the sender key's lower half must be 0.
+    pub header: Envelope,
+    /// Of the set.
+    pub sharding: Sharding,
+    /// The target of each.
+    pub keys: K,
+    /// The payload of each, as long as the header says.
+    pub payloads: P,
+    /// For asks: the number of the first. The others follow it.
+    pub first_ask: Option<u32>,
+}
+
+impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>> Rows<K, P> {
+    /// Sorts them by shard.
+    ///
+    /// # Panics
+    /// If the set does not have one of the keys.
+    #[must_use]
+    pub fn sort(self) -> Bundle {
+        let Self { header, sharding, keys, payloads, first_ask } = self;
+        let (rows, mut ends) = (keys.len(), vec![0; usize::from(sharding.shards())]);
+        let (mut places, mut offsets) = (vec![0; rows], vec![0; rows]);
+        for ((key, group), offset) in keys.zip(&mut places).zip(&mut offsets) {
+            let shard = sharding.shard_of(key).expect("the caller has checked the keys");
+            ends[usize::from(shard.0)] += 1;
+            (*group, *offset) = (shard.0.into(), key - sharding.first_key(shard));
+        }
+        place(&mut ends, &mut places);
+
+        let numbers = first_ask.map_or(0, |_| u32::MAX.into());
+        let layout = Layout::holding([sharding.span(), numbers, 0, 0, 0], header.payload_len());
+        let mut bytes = columns_for(layout, rows);
+        let width = |column| layout.width(column);
+        scatter(
+            column_of(&mut bytes, layout, rows, Column::Target),
+            width(Column::Target),
+            &places,
+            offsets.into_iter(),
+        );
+        let numbers = u64::from(first_ask.unwrap_or(0))..;
+        scatter(column_of(&mut bytes, layout, rows, Column::Sender), width(Column::Sender), &places, numbers);
+        scatter_payloads(
+            column_of(&mut bytes, layout, rows, Column::Payload),
+            width(Column::Payload),
+            &places,
+            payloads,
+        );
+
+        let group = |(index, end)| {
+            let shard = ShardId::new(header.to().set, ShardIndex(index));
+            (Destination::Shard(shard), sharding.first_key(shard.index), end)
+        };
+        bundle(bytes, Base::of(&header), layout, rows, (0..sharding.shards()).zip(ends).map(group))
+    }
+}
+
+/// Sorts envelopes by destination. It keeps its tables between calls.
+#[derive(Debug, Default)]
+pub struct Sorter {
+    /// Open addressing: a destination's word, or 0, and its group.
+    table: Vec<(u64, u32)>,
+    groups: Vec<(Destination, u64)>,
+    ends: Vec<u32>,
+    places: Vec<u32>,
+    offsets: Vec<u64>,
+}
+
+impl Sorter {
+    /// `destination` is [`Destination::of`]. Returns `None` if an envelope has none, or the runs would be too short to pay.
+    pub fn sort<'a>(
+        &mut self,
+        envelopes: impl ExactSizeIterator<Item = &'a Envelope> + Clone,
+        destination: impl Fn(&Envelope) -> Option<(Destination, u64)>,
+    ) -> Option<Bundle> {
+        let (rows, first) = (envelopes.len(), Base::of(envelopes.clone().next()?).fields());
+        let (groups_max, mut differs, mut longest) = (rows / MEAN_RUN_MIN, [0; FIELDS], 0);
+        self.clear(rows.next_power_of_two());
+        for envelope in envelopes.clone() {
+            let (destination, base_key) = destination(envelope)?;
+            let group = self.group_of(destination, base_key);
+            if self.groups.len() > groups_max {
+                return None;
+            }
+            self.ends[group as usize] += 1;
+            self.places.push(group);
+            self.offsets.push(envelope.to_key - base_key);
+            let fields = Base::of(envelope).fields();
+            differs[0] |= envelope.to_key - base_key;
+            (1..FIELDS).for_each(|field| differs[field] |= fields[field] ^ first[field]);
+            longest = longest.max(envelope.payload_len());
+        }
+        place(&mut self.ends, &mut self.places);
+
+        // The other fields keep their differing low bytes, over a base of the common high ones. Timestamps always keep four, so
+        // that their base lasts for a minute.
+        differs[Column::Stamp as usize] |= u64::from(u32::MAX);
+        let layout = Layout::holding(differs, longest);
+        let base =
+            Base::from_fields(std::array::from_fn(|field| first[field] & !mask(layout.width(Column::ALL[field]))));
+        let (mut bytes, places) = (columns_for(layout, rows), &self.places[..]);
+        for column in Column::ALL {
+            let (into, width) = (column_of(&mut bytes, layout, rows, column), layout.width(column));
+            let headers = envelopes.clone().map(Base::of);
+            match column {
+                Column::Target => scatter(into, width, places, self.offsets.iter().copied()),
+                Column::Sender => scatter(into, width, places, headers.map(|header| header.from_key)),
+                Column::Stamp => scatter(into, width, places, headers.map(|header| header.hlc)),
+                Column::Sets => scatter(into, width, places, headers.map(|header| header.sets.into())),
+                Column::Kind => scatter(into, width, places, headers.map(|header| header.kind.into())),
+                Column::Payload => scatter_payloads(into, width, places, envelopes.clone().map(|it| &it.payload[..])),
+            }
+        }
+        let groups = self.groups.iter().zip(&self.ends).map(|(&(destination, key), &end)| (destination, key, end));
+        Some(bundle(bytes, base, layout, rows, groups))
+    }
+
+    fn clear(&mut self, places: usize) {
+        self.table.clear();
+        self.table.resize(places.max(2), (0, 0));
+        self.groups.clear();
+        self.ends.clear();
+        self.places.clear();
+        self.offsets.clear();
+    }
+
+    /// The table is at most half full.
+    #[inline(always)]
+    fn group_of(&mut self, destination: Destination, base_key: u64) -> u32 {
+        let (word, last) = (destination.word(), self.table.len() - 1);
+        let mut at = (word.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - self.table.len().trailing_zeros())) as usize;
+        while self.table[at].0 != word {
+            if self.table[at].0 == 0 {
+                self.table[at] = (word, self.groups.len() as u32);
+                self.groups.push((destination, base_key));
+                self.ends.push(0);
+                break;
+            }
+            at = (at + 1) & last;
+        }
+        self.table[at].1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::hash::mix64;
+    use ringfleet_abi::{ActorId, Flags, KeySpace, SessionId, SetId};
+
+    use super::*;
+
+    const SET: SetId = SetId(3);
+
+    /// Each destination has one run, with its envelopes in their order.
+    fn assert_sorted(bundle: &Bundle, envelopes: &[Envelope], destination: impl Fn(&Envelope) -> Destination) {
+        assert_eq!(bundle.messages, envelopes.len());
+        assert_eq!(bundle.runs.iter().map(|(_, run)| run.len()).sum::<usize>(), envelopes.len());
+        for (to, run) in &bundle.runs {
+            assert!(run.iter().eq(envelopes.iter().copied().filter(|it| destination(it) == *to)), "{to:?}");
+        }
+    }
+
+    fn destination(sharding: Sharding, envelope: &Envelope) -> Option<(Destination, u64)> {
+        Destination::of(envelope, || {
+            let shard = sharding.shard_of(envelope.to_key)?;
+            Some((ShardId::new(envelope.to().set, shard), sharding.first_key(shard)))
+        })
+    }
+
+    #[test]
+    fn rows_become_a_run_for_each_shard_in_their_order() {
+        let dense = |count| KeySpace::Dense { count };
+        for (keys, key_bytes) in [(dense(7), 0), (dense(1000), 2), (dense(1 << 30), 4), (KeySpace::Hashed, 8)] {
+            for (length, first_ask) in [(0, None), (5, Some(u32::MAX - 299)), (8, None), (32, Some(1))] {
+                let sharding = Sharding::new(keys, 8);
+                let flags = first_ask.map_or(Flags::NONE, |_| Flags::ASK);
+                let message = |row: u32, number| {
+                    let key = mix64(row.into()) % if let KeySpace::Dense { count } = keys { count } else { u64::MAX };
+                    let (from, payload) = (ActorId::client(SessionId(9), number), [row as u8; 32]);
+                    Envelope::new(from, ActorId::new(SET, key), 77, flags, &payload[..length]).unwrap()
+                };
+                let all: Vec<_> = (0..300).map(|row| message(row, first_ask.map_or(0, |first| first + row))).collect();
+                let (keys, payloads) = (all.iter().map(|it| it.to_key), all.iter().map(Envelope::payload));
+                let bundle = Rows { header: message(0, 0), sharding, keys, payloads, first_ask }.sort();
+                assert_sorted(&bundle, &all, |envelope| destination(sharding, envelope).unwrap().0);
+                assert_eq!(bundle.runs[0].1.layout().row_bytes(), key_bytes + length + first_ask.map_or(0, |_| 4));
+            }
+        }
+    }
+
+    #[test]
+    fn messages_replies_and_publishes_are_sorted_apart_and_anything_else_is_left_alone() {
+        let (sharding, mut sorter) = (Sharding::new(KeySpace::Dense { count: 1000 }, 8), Sorter::default());
+        let message = |row: u64| {
+            let (random, from) = (mix64(row), ActorId::new(SetId(1 + row as u16 % 2), row << 20));
+            let (to, flags) = match random % 3 {
+                0 => (ActorId::new(SET, random % 1000), Flags::ASK),
+                1 => (ActorId::client(SessionId(1 + row as u32 % 2), random as u32), Flags::REPLY),
+                _ => (ActorId::topic(5 + row as u32 % 2), Flags::NONE),
+            };
+            let payload = &random.to_le_bytes()[..row as usize % 9];
+            Envelope { hlc: (7 << 32) - 50 + row, ..Envelope::new(from, to, row as u16, flags, payload).unwrap() }
+        };
+        let mut sort = |all: &[Envelope]| sorter.sort(all.iter(), |envelope| destination(sharding, envelope));
+        let mut all: Vec<_> = (0..200).map(message).collect();
+        for part in [&all[..], &all[60..], &[all[0]; 2]] {
+            assert_sorted(&sort(part).unwrap(), part, |envelope| destination(sharding, envelope).unwrap().0);
+        }
+        assert!(sort(&all[..4]).is_none(), "the runs are too short");
+        all[100].set_flags(Flags::REPLY.with(Flags::CONTROL));
+        assert!(sort(&all).is_none());
+    }
+}
