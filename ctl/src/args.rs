@@ -1,7 +1,8 @@
 //! The command line: flags as they are written, before anything is looked up.
 
-use clap::{Arg, ArgAction, ArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Parser, Subcommand};
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
+use ringfleet_commands::cmd::gateway::ServingArgs;
 
 use crate::cmd;
 
@@ -22,17 +23,20 @@ pub struct Cli {
     pub verb: Verb,
 }
 
-/// The flags of `get` and `status`, whose public variants of [`Verb`] have no room for them.
+/// The flags of `get`, `status` and `gateway`, whose public variants of [`Verb`] have no room for them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Switches {
     pub watch: bool,
     pub check: bool,
+    pub gateway: ServingArgs,
 }
 
 impl Switches {
     pub(crate) fn of(matches: &ArgMatches) -> Self {
         let is_on = |verb, flag| matches.subcommand_matches(verb).is_some_and(|matches| matches.get_flag(flag));
-        Self { watch: is_on("get", "watch"), check: is_on("status", "check") }
+        // Every flag is optional and already parsed, so this cannot fail.
+        let gateway = matches.subcommand_matches("gateway").and_then(|flags| ServingArgs::from_arg_matches(flags).ok());
+        Self { watch: is_on("get", "watch"), check: is_on("status", "check"), gateway: gateway.unwrap_or_default() }
     }
 }
 
@@ -68,6 +72,7 @@ pub enum Verb {
     /// Run a coordinator in the foreground.
     Coordinator(cmd::coordinator::CoordinatorArgs),
     /// Serve actors and topics over HTTP, in the foreground.
+    #[command(args = ServingArgs::flags())]
     Gateway(cmd::gateway::GatewayArgs),
     /// Add or remove coordinators.
     #[command(subcommand)]

@@ -121,7 +121,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Device(verb) => cmd::device::run(app, &verb),
         Verb::Ca(verb) => cmd::ca::run(app, &verb),
         Verb::Coordinator(args) => cmd::coordinator::run(app, args).await,
-        Verb::Gateway(args) => cmd::gateway::run(app, args).await,
+        Verb::Gateway(args) => ringfleet_commands::cmd::gateway::run_with(app, args, switches.gateway).await,
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,
         Verb::Apply(args) => cmd::apply::run(app, &args).await,
         Verb::Get(verb) if switches.watch => watch::run(app, &verb).await,

@@ -75,9 +75,15 @@ async fn outcome<T>(
 ) -> ApiResult<T> {
     let busy_before = session.counters().busy_retries;
     match asking.await {
-        Ok(answer) => Ok(answer),
+        Ok(answer) => {
+            shared.readiness.confirm(shared.env.now());
+            Ok(answer)
+        }
         Err(error) => {
             let code = Code::of_ask(&error, session.counters().busy_retries > busy_before);
+            if matches!(error, AskError::Failed { .. }) {
+                shared.readiness.confirm(shared.env.now());
+            }
             Err(code.because(explain(&shared.client, session, &error).await))
         }
     }

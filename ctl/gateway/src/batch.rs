@@ -79,6 +79,9 @@ impl Queued {
         // A send fails only if the caller has hung up.
         match shared.env.timeout(timeout, session.flush()).await {
             Ok(Ok(())) => {
+                if self.count > 0 {
+                    shared.readiness.confirm(shared.env.now());
+                }
                 let summary = self.summary();
                 shared.sessions.give_back(self.borrowed);
                 let _ = report.send(Ok(summary));

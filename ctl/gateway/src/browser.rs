@@ -23,6 +23,10 @@ pub async fn guard(State(shared): State<Shared>, request: Request, next: Next) -
             let headers = response.headers_mut();
             headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
             headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("retry-after"));
+            // A browser uses its certificate across origins only with this. The gateway reads no cookie.
+            if shared.options.client_ca.is_some() {
+                headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+            }
             response
         }
     };

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use ring::hmac;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_config::yaml;
-use ringfleet_env::{Disk, Env};
+use ringfleet_env::Disk;
 use ringfleet_link::PeerId;
 use ringfleet_proto::control::Role;
 use rustls::pki_types::pem::PemObject;
@@ -17,10 +19,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use serde::Deserialize;
-use tokio::sync::watch;
 
 use crate::Options;
 use crate::error::{ApiResult, Code};
+use crate::routes::Shared;
+use crate::tickets::{self, Ticket, TokenId};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const TOKEN_BYTES_MIN: usize = 24;
@@ -29,11 +32,22 @@ const TOKEN_BYTES_MIN: usize = 24;
 #[derive(Clone, Debug)]
 pub struct ClientCertificate(pub CertificateDer<'static>);
 
+/// Marks a request whose ticket is valid, with the digest of the token that signed it.
+#[derive(Clone, Debug)]
+pub struct TicketHolder(Vec<u8>);
+
+/// What a bearer token stands for.
+#[derive(Debug)]
+struct Grant {
+    role: Role,
+    ticket_key: hmac::Key,
+}
+
 #[derive(Default)]
 pub struct Credentials {
     pub tls: Option<Arc<ServerConfig>>,
     /// Keyed by SHA-256, so that the time of a lookup says nothing about a token.
-    tokens: HashMap<Vec<u8>, Role>,
+    tokens: HashMap<Vec<u8>, Grant>,
     /// The files that these were made from.
     contents: Vec<Vec<u8>>,
 }
@@ -73,20 +87,22 @@ impl Credentials {
         Ok(Self { contents, ..loaded })
     }
 
-    /// A bearer token takes precedence over a certificate. A gateway without credentials takes everybody for a client.
-    pub fn role(&self, options: &Options, headers: &HeaderMap, peer: Option<&ClientCertificate>) -> ApiResult<Role> {
+    /// A ticket takes precedence over a bearer token, and that over a certificate. A gateway without credentials takes everybody
+    /// for a client.
+    pub fn role(&self, options: &Options, request: &Parts) -> ApiResult<Role> {
         if !options.needs_credentials() {
             return Ok(Role::Client);
         }
-        if let Some(header) = headers.get(AUTHORIZATION) {
-            let words = header.to_str().ok().and_then(|header| header.split_once(' '));
-            let token =
-                words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
-            let role = token.and_then(|token| self.tokens.get(&digest(token)).copied());
+        if let Some(TicketHolder(token)) = request.extensions.get::<TicketHolder>() {
+            return self.tokens.get(token).map(|grant| grant.role).ok_or_else(tickets::invalid);
+        }
+        if request.headers.contains_key(AUTHORIZATION) {
+            let role = self.bearer(&request.headers).map(|(_, grant)| grant.role);
             return role
                 .ok_or_else(|| Code::Unauthenticated.because("the Authorization header has no valid bearer token"));
         }
         let missing = "send `Authorization: Bearer TOKEN` or a client certificate";
+        let peer = request.extensions.get::<ClientCertificate>();
         let ClientCertificate(certificate) = peer.ok_or_else(|| Code::Unauthenticated.because(missing))?;
         let peer = PeerId::of_certificate(certificate).ok().filter(|peer| peer.cluster() == options.cluster);
         let role = peer.and_then(|peer| Role::from_name(peer.role().as_str())).filter(|role| is_for_users(*role));
@@ -94,14 +110,36 @@ impl Credentials {
             Code::Forbidden.because("the certificate is not of a client, viewer or operator of this cluster")
         })
     }
+
+    /// The digest and grant of a request's bearer token.
+    fn bearer(&self, headers: &HeaderMap) -> Option<(&Vec<u8>, &Grant)> {
+        let words = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ');
+        let (_, token) = words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))?;
+        self.tokens.get_key_value(&digest(token.trim()))
+    }
+
+    /// What signs tickets for a request's bearer token.
+    pub fn signer(&self, headers: &HeaderMap) -> Option<(TokenId, hmac::Key)> {
+        let (digest, grant) = self.bearer(headers)?;
+        Some((*digest.first_chunk()?, grant.ticket_key.clone()))
+    }
+
+    pub fn redeem(&self, ticket: &str, topic: &str, now_unix_ms: u64) -> ApiResult<TicketHolder> {
+        let ticket = Ticket::decode(ticket).ok_or_else(tickets::invalid)?;
+        let signer = self.tokens.iter().find(|(digest, _)| digest.starts_with(&ticket.token));
+        let (digest, grant) = signer.ok_or_else(tickets::invalid)?;
+        ticket.verify(&grant.ticket_key, topic, now_unix_ms)?;
+        Ok(TicketHolder(digest.clone()))
+    }
 }
 
 /// Publishes new credentials whenever the files change. Invalid files leave the current ones in use.
-pub async fn reload(env: Env, options: Options, current: watch::Sender<Arc<Credentials>>) {
+pub async fn reload(shared: Shared) {
+    let (env, current) = (&shared.env, &shared.credentials);
     let mut last_error = None;
     loop {
         env.sleep(RELOAD_INTERVAL).await;
-        let (disk, options) = (env.disk(), options.clone());
+        let (disk, options) = (env.disk(), shared.options.clone());
         match env.run_blocking(move || Credentials::load(&*disk, &options)).await {
             Ok(loaded) => {
                 last_error = None;
@@ -116,6 +154,7 @@ pub async fn reload(env: Env, options: Options, current: watch::Sender<Arc<Crede
             }
             Err(_) => {}
         }
+        shared.metrics.credentials_stale.set(last_error.is_some().into());
     }
 }
 
@@ -127,18 +166,19 @@ fn digest(token: &str) -> Vec<u8> {
     ring::digest::digest(&ring::digest::SHA256, token.as_bytes()).as_ref().to_vec()
 }
 
-fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Role>> {
+fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Grant>> {
     let attempt = format!("reading {path}");
     let text = yaml::decode(bytes).map_err(|error| CtlError::usage(&attempt, error))?;
     // An empty file may be half-written. `tokens: []` revokes every token.
     let file: TokenFile = yaml::single(path, &text)?.ok_or_else(|| CtlError::usage(&attempt, "the file is empty"))?;
     let mut tokens = HashMap::new();
     for Token { name, role, token } in file.tokens {
+        let grant = Grant { role, ticket_key: hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes()) };
         let cause = if !is_for_users(role) {
             "must have the role client, viewer or operator".to_owned()
         } else if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             format!("must have at least {TOKEN_BYTES_MIN} ASCII characters and no spaces")
-        } else if tokens.insert(digest(&token), role).is_some() {
+        } else if tokens.insert(digest(&token), grant).is_some() {
             "equals an earlier one".to_owned()
         } else {
             continue;

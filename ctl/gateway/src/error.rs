@@ -7,12 +7,10 @@ use ringfleet_abi::Verdict;
 use ringfleet_client::{AskError, CallError, RefusedReason, TellError};
 use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::chain;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The `code` of an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     BadRequest,
     Unauthenticated,
@@ -33,6 +31,27 @@ pub enum Code {
 }
 
 impl Code {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::BadRequest => "bad_request",
+            Self::Unauthenticated => "unauthenticated",
+            Self::Forbidden => "forbidden",
+            Self::NotFound => "not_found",
+            Self::NotActive => "not_active",
+            Self::MethodNotAllowed => "method_not_allowed",
+            Self::RequestTimeout => "request_timeout",
+            Self::ActorFailed => "actor_failed",
+            Self::TooLarge => "too_large",
+            Self::UnsupportedMediaType => "unsupported_media_type",
+            Self::HandlerFailed => "handler_failed",
+            Self::NoReply => "no_reply",
+            Self::Busy => "busy",
+            Self::Lost => "lost",
+            Self::Unavailable => "unavailable",
+            Self::Timeout => "timeout",
+        }
+    }
+
     fn status(self) -> StatusCode {
         match self {
             Self::BadRequest => StatusCode::BAD_REQUEST,
@@ -103,7 +122,7 @@ impl ApiError {
     pub fn body(&self) -> Value {
         // Messages quote the caller's input, which may be as long as the request.
         let message = &self.message[..self.message.floor_char_boundary(1024)];
-        json!({ "error": { "code": self.code, "message": message, "executed": self.code.executed() } })
+        json!({ "error": { "code": self.code.name(), "message": message, "executed": self.code.executed() } })
     }
 }
 
@@ -116,6 +135,8 @@ impl IntoResponse for ApiError {
             _ => None,
         };
         response.headers_mut().extend(header);
+        // For the metrics.
+        response.extensions_mut().insert(self.code);
         response
     }
 }

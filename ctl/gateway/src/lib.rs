@@ -6,13 +6,18 @@
 mod actors;
 mod batch;
 mod browser;
+mod connections;
 mod credentials;
 mod error;
+mod health;
+mod metrics;
 mod openapi;
+mod readiness;
 mod request;
 mod routes;
 mod server;
 mod sessions;
+mod tickets;
 mod topics;
 
 use std::net::SocketAddr;
@@ -26,6 +31,8 @@ pub use server::Gateway;
 pub struct Options {
     /// An address other than loopback needs `tls`, and `tokens` or `client_ca`.
     pub listen: SocketAddr,
+    /// Where to serve probes and metrics, without TLS or credentials.
+    pub health: Option<SocketAddr>,
     /// The server's certificate chain and private key, as PEM files.
     pub tls: Option<(PathBuf, PathBuf)>,
     /// A YAML file of bearer tokens and their roles.
@@ -44,6 +51,10 @@ pub struct Options {
     pub requests_max: usize,
     /// Open event streams. One more gets 429.
     pub subscriptions_max: usize,
+    /// Open connections. One more closes the connection that has been idle longest.
+    pub connections_max: usize,
+    /// How long a connection may take to send the headers of its next request.
+    pub idle_timeout: Duration,
 }
 
 impl Options {

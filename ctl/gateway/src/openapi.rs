@@ -107,7 +107,11 @@ impl Document {
             let event = self.schema(format!("topics.{topic}.event"), json!({ "anyOf": events }));
             let stream = json!({ "text/event-stream": { "schema": event } });
             let text = "Subscribe. The schema is that of a message's data; `gap` and `error` are the other event types";
-            let get = operation("topics", &topic, text, &["when_slow", "timeout_ms"], stream);
+            let get = operation("topics", &topic, text, &["when_slow", "on_error", "ticket", "timeout_ms"], stream);
+            let ticket = object(json!({ "url": { "type": "string" }, "expires_unix_ms": { "type": "integer" } }));
+            let (id, text) = (format!("{topic}.ticket"), "Get a URL with which a browser can subscribe");
+            let post = operation("topics", &id, text, &["timeout_ms"], content(&ticket));
+            self.paths.insert(format!("/v1/topics/{topic}/tickets"), json!({ "post": post }));
             self.paths.insert(format!("/v1/topics/{topic}"), json!({ "get": get }));
         }
         let (text, count) = (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 0 }));
@@ -139,6 +143,8 @@ impl Document {
                     "key": { "name": "key", "in": "path", "required": true, "schema": text },
                     "key_form": query("key_form", choice(&["auto", "u64", "text"])),
                     "when_slow": query("when_slow", choice(&["skip", "backpressure"])),
+                    "on_error": query("on_error", choice(&["status", "event"])),
+                    "ticket": query("ticket", text.clone()),
                     "timeout_ms": query("timeout_ms", json!({ "type": "integer", "minimum": 1 })),
                 },
                 "responses": {

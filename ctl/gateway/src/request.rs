@@ -29,6 +29,10 @@ struct Query {
     timeout_ms: Option<String>,
     key_form: Option<String>,
     when_slow: Option<String>,
+    /// `topics::subscribe` acts on this and on `ticket`, before there is a call.
+    on_error: Option<String>,
+    #[serde(rename = "ticket")]
+    _ticket: Option<String>,
 }
 
 /// An authenticated request that holds one of the gateway's slots.
@@ -67,6 +71,9 @@ impl FromRequest<Shared> for Call {
             Some("backpressure") => WhenSlow::Backpressure,
             Some(_) => return Err(Code::BadRequest.because("when_slow must be skip or backpressure")),
         };
+        if !matches!(query.on_error.as_deref(), None | Some("status" | "event")) {
+            return Err(Code::BadRequest.because("on_error must be status or event"));
+        }
         let longest = TIMEOUT_MAX.max(shared.options.timeout);
         let timeout =
             query.timeout_ms.map_or(Some(shared.options.timeout), |ms| ms.parse().ok().map(Duration::from_millis));

@@ -49,6 +49,12 @@ impl Sessions {
         *self.shared.lock().await = Some(session);
     }
 
+    /// Drops the sessions that are not in use, so that the next requests open new ones.
+    pub async fn discard(&self) {
+        *self.shared.lock().await = None;
+        self.pool().idle.clear();
+    }
+
     pub async fn shared(&self, timeout: Duration) -> ApiResult<Session> {
         let env = self.client.env();
         let deadline = env.now() + timeout;

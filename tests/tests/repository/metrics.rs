@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfleet_abi::{DeadReason, LostReason};
 
-use crate::text::{FOLDERS, Source, file, files};
+use crate::text::{Source, file, files, root};
 
 /// Folders whose processes serve metrics.
-const SERVED_BY: &[&str] = &["node/", "coordinator/"];
+const SERVED_BY: &[&str] = &["node/", "coordinator/", "ctl/gateway/"];
 
 fn is_metric_name(text: &str) -> bool {
     let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
@@ -106,6 +106,6 @@ fn contrast_a_metric_on_one_side_only_is_found() {
 
 #[test]
 fn the_folders_that_serve_metrics_exist() {
-    assert!(SERVED_BY.iter().all(|folder| FOLDERS.contains(&folder.trim_end_matches('/'))));
+    assert!(SERVED_BY.iter().all(|folder| root().join(folder).is_dir()));
     assert!(crate_names().contains("ringfleet_abi"));
 }

@@ -3,16 +3,23 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{Arg, Args, Command, value_parser};
 use ringfleet_gateway::{Gateway, Options};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
 use crate::app::App;
+use crate::args::duration;
 use crate::error::CtlResult;
 use crate::out;
 use crate::settings::asked_to_stop;
+
+/// Connections beyond those that requests and subscriptions can keep busy, by default.
+const SPARE_CONNECTIONS: usize = 256;
+/// A load balancer answers 502 if the gateway closes a connection first. This outlasts one that keeps them for ten minutes.
+const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(620);
 
 /// Arguments of `gateway`.
 #[derive(Debug, Args)]
@@ -46,11 +53,40 @@ pub struct GatewayArgs {
     pub max_subscriptions: u16,
 }
 
+/// The flags for which the released [`GatewayArgs`] has no room.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct ServingArgs {
+    /// Serve /metrics, /livez and /readyz on this address, without TLS or credentials.
+    #[arg(long, value_name = "IP:PORT")]
+    http: Option<SocketAddr>,
+    /// Close a connection after this long without a request; 620s by default. Keep it above the load balancer's.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    idle_timeout: Option<Duration>,
+    /// Open connections; a further one closes the longest idle. By default 256 more than requests and event streams.
+    #[arg(long, value_name = "N")]
+    max_connections: Option<u32>,
+}
+
+impl ServingArgs {
+    /// The flags, to add to the subcommand.
+    pub fn flags() -> Vec<Arg> {
+        // Help lists them after the others.
+        Self::augment_args(Command::new("gateway").next_display_order(100)).get_arguments().cloned().collect()
+    }
+}
+
 /// Prints the URL, and serves until SIGTERM or SIGINT.
 pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
+    run_with(app, args, ServingArgs::default()).await
+}
+
+/// As [`run`], with the further flags.
+pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> CtlResult {
+    let busy_max = usize::from(args.max_requests) + usize::from(args.max_subscriptions);
     let cluster = app.context()?.cluster;
     let options = Options {
         listen: args.listen,
+        health: serving.http,
         tls: args.tls_cert.zip(args.tls_key),
         tokens: args.tokens,
         client_ca: args.client_certificates.then_some(cluster.ca),
@@ -60,6 +96,8 @@ pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
         body_bytes_max: args.max_body_kib as usize * 1024,
         requests_max: args.max_requests.into(),
         subscriptions_max: args.max_subscriptions.into(),
+        connections_max: serving.max_connections.map_or(busy_max + SPARE_CONNECTIONS, |limit| limit as usize),
+        idle_timeout: serving.idle_timeout.unwrap_or(IDLE_TIMEOUT_DEFAULT),
     };
     // Each connection is a file. If the limit cannot be raised, connections wait in the listen queue.
     let hard_limit = getrlimit(Resource::Nofile).maximum;
@@ -73,7 +111,12 @@ pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
         started = Gateway::start(&app.env, client, options) => started?,
     };
     let url = gateway.url();
-    out::print(app.global.output, &json!({ "url": url }), |_| format!("listening on {url}\n"))?;
+    let (mut value, mut text) = (json!({ "url": url }), format!("listening on {url}\n"));
+    if let Some(url) = gateway.health_url() {
+        text += &format!("probes and metrics on {url}\n");
+        value["http_url"] = url.into();
+    }
+    out::print(app.global.output, &value, |_| text)?;
     gateway.serve(stop).await;
     Ok(())
 }

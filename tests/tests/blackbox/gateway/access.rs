@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ringfleet_link::{ClusterCa, Role, Validity};
 use ringfleet_proto::control::Keys;
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
@@ -18,6 +18,7 @@ use crate::support::{BINARY, run};
 const CLIENT: &str = "client-0123456789abcdefghij";
 const VIEWER: &str = "viewer-0123456789abcdefghij";
 const READ: &str = "/v1/sets/counter/actors/1/ask/Read";
+const TICKETS: &str = "/v1/topics/test.notebook/tickets";
 
 /// Writes a new server certificate, and returns a store that trusts only it.
 fn renew(folder: &Path) -> Result<RootCertStore> {
@@ -62,6 +63,11 @@ fn callers_get_the_role_of_their_token_or_certificate() {
             gateway.http = with_certificate(&folder.join(holder))?;
             ensure!(answer(gateway.post(READ, "{}")).await?.0 == status, "{holder}");
         }
+        gateway.http = with_certificate(&folder.join("client"))?;
+        refused(gateway.post(TICKETS, ""), 403, "issued for a bearer token").await?;
+        let page = gateway.get("/v1/topics/test.notebook").header("origin", origin).send().await?;
+        ensure!(page.status() == 200 && page.headers()["access-control-allow-credentials"] == "true");
+        drop(page);
         let validity = Validity::from_now(env.wall_ms(), PATIENCE);
         let stranger = ClusterCa::create("test", validity)?.issue(Role::Operator, "stranger", validity)?;
         stranger.save(&*env.disk(), &folder.join("stranger"))?;
@@ -71,7 +77,7 @@ fn callers_get_the_role_of_their_token_or_certificate() {
         gateway.http = http_client(roots.clone(), None)?;
         ensure!(gateway.get("/readyz").send().await?.status() == 200);
         let routes = |gateway: &Gateway| {
-            let posts = [READ, "/v1/sets/counter/actors/1/tell/Read", "/v1/sets/counter/tell/Read"];
+            let posts = [READ, "/v1/sets/counter/actors/1/tell/Read", "/v1/sets/counter/tell/Read", TICKETS];
             let gets = ["/v1/sets/counter/actors/1", "/v1/topics/test.notebook"].map(|path| gateway.get(path));
             posts.map(|path| gateway.post(path, "{}")).into_iter().chain(gets)
         };
@@ -86,10 +92,27 @@ fn callers_get_the_role_of_their_token_or_certificate() {
         let page = gateway.post(READ, "{}").bearer_auth(CLIENT).header("origin", origin).send().await?;
         ensure!(page.status() == 200 && page.headers()["access-control-allow-origin"] == origin);
 
+        // A ticket opens its topic on any gateway that has the token, and nothing else.
+        let issued = ok(gateway.post(TICKETS, "").bearer_auth(CLIENT)).await?;
+        let url = issued["url"].as_str().context("a URL")?;
+        let (_, ticket) = url.split_once("&ticket=").context("a ticket")?;
+        let replica = Gateway::start(&cluster, &format!("{tokens} --allow-origin {origin}")).await?;
+        let mut page = Events::open(replica.get(url).header("origin", origin)).await?;
+        ensure!(!page.response.headers().contains_key("access-control-allow-credentials"));
+        refused(replica.get(url).header("origin", "https://example.com"), 403, "--allow-origin").await?;
+        refused(replica.get(&url.replace("notebook", "other")), 401, "not valid for this topic").await?;
+        refused(replica.get(&url.replace(ticket, CLIENT)), 401, "not valid for this topic").await?;
+        for path in [READ, TICKETS] {
+            refused(replica.post(&format!("{path}?ticket={ticket}"), "{}"), 401, "unauthenticated").await?;
+        }
+        refused(gateway.post("/v1/topics/test.notebok/tickets", "").bearer_auth(CLIENT), 404, "known topics").await?;
+
         let mut events = Events::open(gateway.get("/v1/topics/test.notebook").bearer_auth(CLIENT)).await?;
         let renewed = renew(folder)?;
         fs::write(folder.join("tokens.yaml"), format!("tokens: [{viewer}]"))?;
         ensure!(events.next().await?.1["error"]["code"] == "unauthenticated");
+        ensure!(page.next().await?.1["error"]["code"] == "unauthenticated");
+        refused(replica.get(url), 401, "its token was removed").await?;
         gateway.http = http_client(renewed, None)?;
         refused(gateway.post(READ, "{}").bearer_auth(CLIENT), 401, "no valid bearer token").await?;
         cluster.stop().await

@@ -1,6 +1,7 @@
 //! `ringfleet gateway` in front of real processes.
 
 mod access;
+mod operating;
 
 use std::process::Stdio;
 
@@ -19,6 +20,7 @@ use super::support::{BINARY, run};
 struct Gateway {
     process: tokio::process::Child,
     url: String,
+    health_url: Option<String>,
     http: Client,
 }
 
@@ -45,7 +47,12 @@ impl Gateway {
         let mut lines = BufReader::new(process.stdout.take().context("stdout")?).lines();
         let line = cluster.env.timeout(PATIENCE, lines.next_line()).await??.context("the gateway ended")?;
         let url = line.strip_prefix("listening on ").context("no URL")?.to_owned();
-        Ok(Self { process, url, http: http_client(rustls::RootCertStore::empty(), None)? })
+        let mut health_url = None;
+        if flags.contains("--http") {
+            let line = lines.next_line().await?.context("the gateway ended")?;
+            health_url = line.strip_prefix("probes and metrics on ").map(str::to_owned);
+        }
+        Ok(Self { process, url, health_url, http: http_client(rustls::RootCertStore::empty(), None)? })
     }
 
     fn get(&self, path: &str) -> RequestBuilder {
@@ -196,10 +203,8 @@ fn topics_stream_in_order_and_openapi_describes_them() {
         let api = ok(gateway.get("/openapi.json")).await?;
         let paths: Vec<_> =
             api["paths"].as_object().context("paths")?.keys().map(|path| path.replace("/v1/sets/notes", "")).collect();
-        ensure!(
-            paths == ["/actors/{key}", "/actors/{key}/ask/Memo", "/actors/{key}/tell/Memo", "/tell/Memo", topic],
-            "{paths:?}"
-        );
+        let of_set = ["/actors/{key}", "/actors/{key}/ask/Memo", "/actors/{key}/tell/Memo", "/tell/Memo"];
+        ensure!(paths == [&of_set[..], &[topic, "/v1/topics/test.notebook/tickets"]].concat(), "{paths:?}");
         ensure!(references(&api).iter().all(|reference| api.pointer(&reference[1..]).is_some()), "{api}");
         ensure!(api["components"]["schemas"]["notes.Memo"]["properties"]["urgent"]["type"] == "boolean", "{api}");
 

@@ -1,0 +1,139 @@
+//! Prometheus metrics. Every label has a fixed list of values, so callers can neither add series nor leak names into them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use axum::extract::{Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+use prometheus::core::Collector;
+use prometheus::{
+    HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+};
+use ringfleet_env::Instant;
+
+use crate::error::Code;
+use crate::routes::{GatewayState, Shared};
+
+const ROUTES: [&str; 8] = ["tell", "ask", "batch", "state", "subscribe", "ticket", "openapi", "other"];
+const BUCKETS_SECONDS: [f64; 14] =
+    [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
+
+pub struct Metrics {
+    registry: Registry,
+    requests: IntCounterVec,
+    durations: HistogramVec,
+    pub messages: IntCounter,
+    pub gaps: IntCounter,
+    pub evicted: IntCounter,
+    pub refused: IntCounter,
+    pub handshake_failed: IntCounter,
+    pub credentials_stale: IntGauge,
+    /// Connections that the port for probes and metrics has refused.
+    pub health_refused: Arc<AtomicU64>,
+}
+
+fn register<C: Collector + Clone + 'static>(registry: &Registry, metric: C) -> prometheus::Result<C> {
+    registry.register(Box::new(metric.clone()))?;
+    Ok(metric)
+}
+
+impl Metrics {
+    pub fn new() -> prometheus::Result<Self> {
+        let registry = Registry::new();
+        let counters = |name: &str, help: &str, labels: &[&str]| {
+            register(&registry, IntCounterVec::new(Opts::new(name, help), labels)?)
+        };
+        let requests = counters("ringfleet_gateway_requests_total", "Requests, by outcome.", &["route", "code"])?;
+        let events = counters("ringfleet_gateway_events_total", "Events sent to subscribers.", &["type"])?;
+        let dropped =
+            counters("ringfleet_gateway_connections_dropped_total", "Connections closed early.", &["reason"])?;
+        let durations = HistogramOpts::new("ringfleet_gateway_request_duration_seconds", "Time until the response.");
+        let durations = register(&registry, HistogramVec::new(durations.buckets(BUCKETS_SECONDS.into()), &["route"])?)?;
+        let stale = IntGauge::new("ringfleet_gateway_credentials_stale", "1 while a credentials file is invalid.")?;
+        // A rate misses the first increase of a series that did not start at zero.
+        for route in ROUTES {
+            for code in ["ok", Code::Busy.name(), Code::Lost.name(), Code::Unavailable.name(), Code::Timeout.name()] {
+                requests.with_label_values(&[route, code]).reset();
+            }
+        }
+        Ok(Self {
+            requests,
+            durations,
+            messages: events.with_label_values(&["message"]),
+            gaps: events.with_label_values(&["gap"]),
+            evicted: dropped.with_label_values(&["evicted"]),
+            refused: dropped.with_label_values(&["refused"]),
+            handshake_failed: dropped.with_label_values(&["handshake"]),
+            credentials_stale: register(&registry, stale)?,
+            health_refused: Arc::default(),
+            registry,
+        })
+    }
+}
+
+/// The page: the counters, and the state at this instant.
+pub fn render(state: &GatewayState) -> prometheus::Result<String> {
+    let now = Registry::new();
+    let ready = register(&now, IntGauge::new("ringfleet_gateway_ready", "1 if /readyz succeeds.")?)?;
+    ready.set(state.is_ready().into());
+    let gauges = |name: &str, help: &str| register(&now, IntGaugeVec::new(Opts::new(name, help), &["resource"])?);
+    let limits = gauges("ringfleet_gateway_slots", "The limit of a resource.")?;
+    let used = gauges("ringfleet_gateway_slots_used", "How much of a resource is in use.")?;
+    for (resource, limit, slots) in [
+        ("requests", state.options.requests_max, &state.requests),
+        ("subscriptions", state.options.subscriptions_max, &state.subscriptions),
+        ("connections", state.options.connections_max, &state.connections.slots),
+    ] {
+        limits.with_label_values(&[resource]).set(limit as i64);
+        used.with_label_values(&[resource]).set((limit - slots.available_permits()) as i64);
+    }
+    let refused = IntCounter::new("ringfleet_gateway_http_refused_total", "Connections that this port refused.")?;
+    register(&now, refused)?.inc_by(state.metrics.health_refused.load(Ordering::Relaxed));
+    let mut families = state.metrics.registry.gather();
+    families.extend(now.gather());
+    TextEncoder::new().encode_to_string(&families)
+}
+
+/// One of [`ROUTES`], or `None` for a probe.
+fn route(method: &Method, path: &str) -> Option<&'static str> {
+    let segments: Vec<&str> = path.split('/').skip(1).take(8).collect();
+    Some(match segments[..] {
+        ["livez" | "readyz"] => return None,
+        _ if method == Method::OPTIONS => "other",
+        ["v1", "sets", _, "actors", _, "tell", _] => "tell",
+        ["v1", "sets", _, "actors", _, "ask", _] => "ask",
+        ["v1", "sets", _, "tell", _] => "batch",
+        ["v1", "sets", _, "actors", _] => "state",
+        ["v1", "topics", _] => "subscribe",
+        ["v1", "topics", _, "tickets"] => "ticket",
+        ["openapi.json"] => "openapi",
+        _ => "other",
+    })
+}
+
+/// Counts and times a request.
+pub async fn observe(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+    let Some(route) = route(request.method(), request.uri().path()) else { return next.run(request).await };
+    let mut observation = Observation { started: shared.env.now(), shared, route, code: "cancelled" };
+    let response = next.run(request).await;
+    observation.code = response.extensions().get::<Code>().map_or("ok", |code| code.name());
+    response
+}
+
+/// Recorded when dropped, which also happens if the caller hangs up.
+struct Observation {
+    shared: Shared,
+    started: Instant,
+    route: &'static str,
+    code: &'static str,
+}
+
+impl Drop for Observation {
+    fn drop(&mut self) {
+        let (metrics, elapsed) = (&self.shared.metrics, self.shared.env.now() - self.started);
+        metrics.requests.with_label_values(&[self.route, self.code]).inc();
+        metrics.durations.with_label_values(&[self.route]).observe(elapsed.as_secs_f64());
+    }
+}
