@@ -60,7 +60,7 @@ prints 2 grep -c 'claimName: "shared"' "$scratch/claim.yaml"
 prints example.com/ringfleet:20260101 rendered StatefulSet coordinator "$container.image"
 prints example.com/actors:2 rendered Deployment ctl "$container.image"
 prints prometheus rendered PodMonitor monitoring .metadata.labels.release
-prints 4 rendered ConfigMap monitoring '.data | map(fromjson) | length'
+prints 5 rendered ConfigMap monitoring '.data | map(fromjson) | length'
 
 step "the chart refuses nonsense"
 for setting in image.repository= image.repository=ringfleet:1 coordinator.replicas=2 coordinator.leaseMs=5 \
@@ -76,6 +76,11 @@ refuses serviceAccount.create render --set node.serviceAccount.annotations.role=
 step "the gateway has only a client certificate, and needs TLS and credentials"
 prints ringfleet-client-tls rendered Deployment gateway '.spec.template.spec.volumes[0].secret.secretName'
 prints 7480 rendered NetworkPolicy gateway '.spec.ingress[0].ports[0].port'
+prints '["http","http",7401]' rendered Deployment gateway \
+    "$container | [.livenessProbe.httpGet.port, .readinessProbe.httpGet.port, (.ports[] | select(.name == \"http\").containerPort)]"
+prints '["--http=0.0.0.0:7401","--idle-timeout=620s"]' rendered Deployment gateway "$container.args[2:4]"
+prints '[7480]' rendered Service gateway '[.spec.ports[].port]'
+refuses idleTimeoutSeconds render --set gateway.idleTimeoutSeconds=0
 refuses gateway.tlsSecret render --set gateway.enabled=true,gateway.tokensSecret=tokens
 refuses gateway.tokensSecret render --set gateway.enabled=true,gateway.tlsSecret=tls
 refuses allowedOrigins render --set 'gateway.allowedOrigins[0]=*'

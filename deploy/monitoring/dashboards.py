@@ -213,6 +213,32 @@ COORDINATORS = Board(
     ],
 )
 
+GATEWAY_REQUESTS = rate("@gateway_requests_total")
+GATEWAY = Board(
+    "ringfleet-gateway",
+    "Gateway",
+    [
+        Panel("Ready gateways", "short", "Gateways whose /readyz succeeds.", total("@gateway_ready")),
+        Panel("Requests", "reqps", "Without probes.", total(GATEWAY_REQUESTS)),
+        Panel("Event streams", "short", "Open subscriptions.", total('@gateway_slots_used{resource="subscriptions"}')),
+        Panel("Stale credentials", "short", "Gateways with an unusable file.", total("@gateway_credentials_stale")),
+    ],
+    [
+        Panel("Requests by route", "reqps", "Without probes.", by("route", GATEWAY_REQUESTS)),
+        Panel("Errors", "reqps", "By error code.", by("code", rate('@gateway_requests_total{code!="ok"}'))),
+        Panel("Latency", "s", "Until the response starts.", percentiles("@gateway_request_duration_seconds")),
+        Panel(
+            "Slots in use",
+            "percentunit",
+            "At 100%, requests and subscriptions get 429, and idle connections are closed.",
+            by("instance, resource", "@gateway_slots_used / @gateway_slots"),
+        ),
+        Panel("Events", "mps", "Sent to subscribers.", by("type", rate("@gateway_events_total"))),
+        Panel("Dropped connections", "cps", "By reason.", by("reason", rate("@gateway_connections_dropped_total"))),
+    ],
+    ("instance", "ringfleet_gateway_ready"),
+)
+
 
 def expand(expression: str, filters: str) -> str:
     def selector(match: re.Match[str]) -> str:
@@ -265,7 +291,7 @@ def build(board: Board) -> dashboard.Dashboard:
 
 def main() -> None:
     folder = Path(sys.argv[1]) if len(sys.argv) > 1 else Path(__file__).parent / "../helm/ringfleet/files/dashboards"
-    for board in (CLUSTER, NODE, SET, COORDINATORS):
+    for board in (CLUSTER, NODE, SET, COORDINATORS, GATEWAY):
         text = json.dumps(build(board).build(), cls=JSONEncoder, indent=1, sort_keys=True)
         (folder / f"{board.uid}.json").write_text(text + "\n")
 

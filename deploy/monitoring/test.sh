@@ -3,12 +3,12 @@
 #
 #   deploy/monitoring/test.sh PATH/TO/ringfleet
 #
-# Needs prometheus, jq and python3. Uses ports 7400, 7401 and 9090 on 127.0.74.1 to 127.0.74.6.
+# Needs prometheus, curl, jq and python3. Uses ports 7400, 7401, 7480 and 9090 on 127.0.74.1 to 127.0.74.7.
 set -euo pipefail
 here=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
 # shellcheck source-path=SCRIPTDIR source=../tests/common.sh
 source "$here/../tests/common.sh"
-need prometheus jq python3
+need prometheus curl jq python3
 ringfleet=$(realpath "${1:?usage: $0 PATH/TO/ringfleet}")
 scratch=$(mktemp -d)
 cd "$scratch"
@@ -53,6 +53,9 @@ for i in 1 2 3; do
     start node "n$i" "$net.$((i + 3))" --state "n$i/state" --coordinators "$coordinators" \
         --devices process:cpu:1 --metrics-detail device --store store
 done
+"$ringfleet" --config context.yaml --context test gateway --listen "$net.7:7480" --http "$net.7:7401" 2>gateway.log &
+pids+=($!)
+echo "      - {targets: ['$net.7:7401'], labels: {instance: gateway}}" >>prometheus.yaml
 prometheus --config.file prometheus.yaml --storage.tsdb.path data --web.listen-address "$net.1:9090" 2>prometheus.log &
 pids+=($!)
 eventually prints 3 nodes_alive
@@ -67,6 +70,7 @@ pids+=($!)
 for node in n1 n2 n3; do
     for key in {1..20}; do
         ctl ask counter "$key" Read >/dev/null
+        curl --silent --show-error --noproxy '*' "$net.7:7480/v1/sets/counter/actors/$key" >/dev/null
         sleep 0.5
     done
     ctl drain node "$node"
@@ -76,4 +80,4 @@ done
 wait "${pids[-1]}"
 
 step "queries"
-python3 "$here/verify.py" "http://$net.1:9090"
+python3 "$here/verify.py" "http://$net.1:9090" --gateway

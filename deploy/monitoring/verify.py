@@ -41,9 +41,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("url", help="such as http://127.0.0.1:9090")
     parser.add_argument("--job", default="ringfleet")
+    parser.add_argument("--gateway", action="store_true", help="also check the queries about gateways")
     args = parser.parse_args()
     values = VARIABLES | {"$job": args.job}
-    queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in expressions()})
+    wanted = (text for text in expressions() if args.gateway or "ringfleet_gateway_" not in text)
+    queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in wanted})
     try:
         problems = [f"{cause}: {query}" for query in queries if (cause := problem(args.url.rstrip("/"), query))]
     except (OSError, ValueError) as error:

@@ -289,6 +289,44 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetdnsfailing
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_gateway_ready{job="ringfleet", instance="a"}', values: '1x10 0x20'}
+    alert_rule_test:
+      - {alertname: RingfleetGatewayNotReady, eval_time: 12m, exp_alerts: []}
+      - alertname: RingfleetGatewayNotReady
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a}
+            exp_annotations:
+              summary: The gateway a cannot reach the cluster
+              runbook: docs/operate/runbook.md#ringfleetgatewaynotready
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_gateway_requests_total{job="ringfleet", instance="a", code="ok"}', values: '0+600x30'}
+      - {series: 'ringfleet_gateway_requests_total{job="ringfleet", instance="a", code="not_found"}', values: '0+600x30'}
+      - {series: 'ringfleet_gateway_requests_total{job="ringfleet", instance="a", code="busy"}', values: '0x10 600+600x20'}
+    alert_rule_test:
+      - {alertname: RingfleetGatewayErrors, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetGatewayErrors
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a}
+            exp_annotations:
+              summary: More than 5% of the requests to a get 429 or 5xx
+              runbook: docs/operate/runbook.md#ringfleetgatewayerrors
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_gateway_credentials_stale{job="ringfleet", instance="a"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetGatewayCredentialsStale, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetGatewayCredentialsStale
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a}
+            exp_annotations:
+              summary: The token or certificate files of a are unusable
+              runbook: docs/operate/runbook.md#ringfleetgatewaycredentialsstale
+  - interval: 1m
+    input_series:
       - {series: 'up{job="ringfleet", instance="a"}', values: '1x10 0x20'}
     alert_rule_test:
       - {alertname: RingfleetTargetDown, eval_time: 15m, exp_alerts: []}

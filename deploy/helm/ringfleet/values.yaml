@@ -105,7 +105,7 @@ controller:
 ctl:
   enabled: true
 
-# The HTTP gateway: Service ringfleet-gateway, HTTPS on port 7480.
+# The HTTP gateway: Service ringfleet-gateway, HTTPS on port 7480. Its pods serve probes and metrics on port 7401.
 gateway:
   enabled: false
   replicas: 2
@@ -116,6 +116,8 @@ gateway:
   clientCertificates: false
   # Web origins whose pages may call the gateway.
   allowedOrigins: []
+  # How long an unused connection stays open, up to 3600. Keep it above the idle timeout of your load balancer.
+  idleTimeoutSeconds: 620
   # ClusterIP, NodePort or LoadBalancer.
   serviceType: ClusterIP
   # NetworkPolicy peers that may reach it. Add your ingress controller, or an ipBlock for a load balancer.

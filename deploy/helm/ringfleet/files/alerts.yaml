@@ -151,6 +151,27 @@ groups:
         annotations:
           summary: Name resolution keeps failing on {{ $labels.instance }}
           runbook: docs/operate/runbook.md#ringfleetdnsfailing
+      - alert: RingfleetGatewayNotReady
+        expr: ringfleet_gateway_ready{job="ringfleet"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The gateway {{ $labels.instance }} cannot reach the cluster
+          runbook: docs/operate/runbook.md#ringfleetgatewaynotready
+      - alert: RingfleetGatewayErrors
+        expr: sum by (job, instance) (rate(ringfleet_gateway_requests_total{job="ringfleet", code=~"busy|lost|unavailable|timeout"}[5m])) / sum by (job, instance) (rate(ringfleet_gateway_requests_total{job="ringfleet"}[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 5% of the requests to {{ $labels.instance }} get 429 or 5xx
+          runbook: docs/operate/runbook.md#ringfleetgatewayerrors
+      - alert: RingfleetGatewayCredentialsStale
+        expr: ringfleet_gateway_credentials_stale{job="ringfleet"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The token or certificate files of {{ $labels.instance }} are unusable
+          runbook: docs/operate/runbook.md#ringfleetgatewaycredentialsstale
       - alert: RingfleetTargetDown
         expr: up{job="ringfleet"} == 0
         for: 5m

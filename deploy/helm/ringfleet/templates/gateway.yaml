@@ -36,6 +36,10 @@ spec:
           args:
             - gateway
             - --listen=0.0.0.0:7480
+            - --http=0.0.0.0:7401
+            {{- with $gateway.idleTimeoutSeconds }}
+            - --idle-timeout={{ int . }}s
+            {{- end }}
             - --config=/etc/ringfleet/context/config.yaml
             - --tls-cert=/etc/ringfleet/server/tls.crt
             - --tls-key=/etc/ringfleet/server/tls.key
@@ -57,14 +61,15 @@ spec:
             {{- end }}
           ports:
             - {name: https, containerPort: 7480}
+            - {name: http, containerPort: 7401, protocol: TCP}
           # Keeps serving while the Service stops routing to this pod.
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
           livenessProbe:
-            httpGet: {path: /livez, port: https, scheme: HTTPS}
+            httpGet: {path: /livez, port: http}
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
           volumeMounts:
