@@ -83,7 +83,11 @@ impl Layout {
     /// The name of the key's column in an export: `key`, with underscores in front until no field has that name.
     #[must_use]
     pub fn key_column(&self) -> String {
-        let mut name = "key".to_owned();
+        self.unused_name("key".to_owned())
+    }
+
+    /// `name`, with underscores in front until no field has it.
+    pub(crate) fn unused_name(&self, mut name: String) -> String {
         while self.fields.iter().any(|field| field.name == name) {
             name.insert(0, '_');
         }

@@ -1,6 +1,7 @@
 //! Writes keys and states as CSV, JSON Lines or Parquet, in bounded memory.
 //!
 //! The first column is the key, and each field follows in its own. [`read`](crate::read) gives back the same bytes.
+//! JSON Lines repeats the key as a string, because many readers round numbers above 2^53.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -127,6 +128,7 @@ impl Writer {
         let mut text = Text {
             layout: layout.clone(),
             key_column: layout.key_column(),
+            hex_key_member: layout.unused_name(format!("{}_hex", layout.key_column())),
             output,
             is_csv,
             delimiter: if is_csv && tabs { b'\t' } else { b',' },
@@ -170,6 +172,7 @@ impl std::fmt::Debug for Writer {
 struct Text {
     layout: Layout,
     key_column: String,
+    hex_key_member: String,
     output: Output,
     is_csv: bool,
     delimiter: u8,
@@ -195,6 +198,9 @@ impl Text {
             write!(out, "{{\"{}\":", self.key_column)?;
         }
         serde_json::to_writer(&mut *out, &key).map_err(unwritable)?;
+        if !self.is_csv {
+            write!(out, ",\"{}\":\"{key:#018x}\"", self.hex_key_member)?;
+        }
         for field in &self.layout.fields {
             let value = field.kind.view(&bytes[field.range()]);
             out.push(self.delimiter);

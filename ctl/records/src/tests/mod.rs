@@ -251,6 +251,21 @@ fn what_is_written_reads_back_bit_for_bit() {
 }
 
 #[test]
+fn json_lines_repeat_the_key_as_a_string_that_loads_and_hides_no_field() {
+    for (field, key, hex) in [("n", "key", "key_hex"), ("key", "_key", "_key_hex"), ("key_hex", "key", "_key_hex")] {
+        let (record, mut rows) = (layout(&[(field, Kind::Number(Scalar::U64))]), Rows::new());
+        rows.push(u64::MAX - 1, &5_u64.to_le_bytes());
+        let file = written(Format::JsonLines, &record, &rows);
+        let expected = format!(r#"{{"{key}":18446744073709551614,"{hex}":"0xfffffffffffffffe","{field}":5}}"#);
+        assert_eq!(String::from_utf8_lossy(&file).trim_end(), expected);
+        for column in [key, hex] {
+            let back = encode_all(&Encoder::new(&record, column, &keys()).unwrap(), &file, &Options::default());
+            assert!(back.unwrap().iter().eq(rows.iter()), "{column}");
+        }
+    }
+}
+
+#[test]
 fn a_spreadsheet_finds_no_formula_in_csv() {
     let mut rows = Rows::new();
     for name in ["=A1", "+1", " @x", "a;=A1", "plain"] {
