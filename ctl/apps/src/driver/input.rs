@@ -5,12 +5,14 @@ use std::path::Path;
 
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Input, Options, Reader};
 
 /// Rows, and the name of their file for errors.
 pub(crate) struct Table {
     pub reader: Reader,
     name: String,
+    prints_warnings: bool,
 }
 
 impl Table {
@@ -24,12 +26,26 @@ impl Table {
     pub(crate) fn new(input: Input, name: &str, columns: &[Column], options: &Options) -> CtlResult<Self> {
         let reader = Reader::open(input, columns, options);
         let reader = reader.map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
-        Ok(Self { reader, name: name.to_owned() })
+        Ok(Self { reader, name: name.to_owned(), prints_warnings: true })
+    }
+
+    /// For a second pass over a file, whose warnings the first has printed.
+    pub(crate) fn without_warnings(self) -> Self {
+        Self { prints_warnings: false, ..self }
     }
 
     /// Moves to the next row; `false` at the end.
     pub(crate) fn advance(&mut self) -> CtlResult<bool> {
-        self.reader.advance().map_err(|error| self.error(error))
+        self.try_advance().map_err(|error| self.error(error))
+    }
+
+    /// As [`Table::advance`], with the reader's own error, which tells whether reading can continue.
+    pub(crate) fn try_advance(&mut self) -> Result<bool, Error> {
+        let advanced = self.reader.advance();
+        for warning in self.reader.take_warnings().iter().filter(|_| self.prints_warnings) {
+            out::say(out::escape_controls(&format!("warning: {}: {warning}", self.name)));
+        }
+        advanced
     }
 
     /// Something is wrong with the file.

@@ -46,7 +46,7 @@ impl Events {
         let path = copy.as_ref().map_or(path, |copy| copy.path());
         let open = || start(Input::open(path).map_err(|error| unreadable(&error))?, &name);
         let lines = Self { table: open()?, lines: 0 }.check()?;
-        Ok(Self { table: open()?, lines })
+        Ok(Self { table: open()?.without_warnings(), lines })
     }
 
     /// Counts the rows. A few malformed ones are skipped later, but if most are, the file is not what it should be.
@@ -75,7 +75,7 @@ impl Events {
 
     /// Passes the next event to `take`, or says where and why the row is malformed. `None` at the end.
     pub(super) fn next(&mut self, take: impl FnOnce(&Event<'_>)) -> CtlResult<Option<Result<(), String>>> {
-        match self.table.reader.advance() {
+        match self.table.try_advance() {
             Ok(true) => {}
             Ok(false) => return Ok(None),
             Err(error) if error.is_of_row() => return Ok(Some(Err(error.to_string()))),
