@@ -25,6 +25,7 @@ const NODE_THREADS_MAX: usize = 32;
 ///
 /// Not to be called inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
+    ringfleet_commands::out::terminal::enable();
     let matches = help::command().try_get_matches();
     let done = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, Switches::of(&matches)))) {
         Ok((cli, switches)) => execute(cli, switches, types),

@@ -1,5 +1,7 @@
 //! Output: data to stdout as a table, JSON or YAML; everything else to stderr.
 
+pub mod terminal;
+
 use std::fmt;
 use std::io::{self, Write};
 
@@ -41,7 +43,16 @@ impl Table {
     }
 
     /// Aligned text. Columns whose cells are all numbers are aligned to the right.
+    ///
+    /// Under `ringfleet::run`, the text fits the width of stdout if that is a terminal.
     pub fn render(&self) -> String {
+        match terminal::width() {
+            Some(width) => terminal::fit_table(self, width),
+            None => self.aligned().trim_fmt() + "\n",
+        }
+    }
+
+    fn aligned(&self) -> comfy_table::Table {
         let mut table = comfy_table::Table::new();
         table.load_preset(presets::NOTHING).set_header(&self.headings);
         table.add_rows(self.rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell))));
@@ -51,7 +62,7 @@ impl Table {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }
-        table.trim_fmt() + "\n"
+        table
     }
 
     fn is_numeric(&self, at: usize) -> bool {
@@ -70,7 +81,8 @@ pub fn escape_controls(text: &str) -> String {
 /// `name: value` lines, aligned.
 pub fn properties(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 1;
-    pairs.iter().map(|(name, value)| format!("{:width$} {value}\n", format!("{name}:"))).collect()
+    let text = pairs.iter().map(|(name, value)| format!("{:width$} {value}\n", format!("{name}:"))).collect();
+    terminal::fit_lines(text, width + 1)
 }
 
 /// Writes text to stdout. A reader that went away (`| head`) ends the verb quietly, as it should.

@@ -23,4 +23,5 @@ mod redeploy;
 mod released;
 mod roles;
 mod support;
+mod terminal;
 mod versions;

@@ -249,7 +249,7 @@ async fn judge<A: Application>(
     let sum = wait_quiet(stage.env, pages).await?;
     let accounting = Accounting { client, sum, rollback: recovered.rollback.as_ref() };
     accounting.check(checks);
-    out::write_text(&format!("{accounting}{}", accounting.conclusion(checks)))
+    out::write_text(&out::terminal::fit_lines(format!("{accounting}{}", accounting.conclusion(checks)), 4))
 }
 
 fn report(summary: &str, session: &Session) {

@@ -49,7 +49,7 @@ impl Application for Flights {
 
     async fn judge(told: Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
         let tables = results::ask(stage.env, stage.session, &told.names).await?;
-        out::write_text(&tables.to_string())?;
+        out::write_text(&out::terminal::fit_lines(tables.to_string(), 4))?;
         let difference = tables.difference(&told.serial.tables());
         let same = difference.is_none();
         checks.check("the tables match a serial computation", same, || difference.unwrap_or_default());

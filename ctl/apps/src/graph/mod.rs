@@ -75,7 +75,7 @@ impl Application for Graph {
             moved: told.moved,
             components: answers.iter().map(|answer| answer.component).collect(),
         };
-        out::write_text(&results.tables(graph).to_string())?;
+        out::write_text(&out::terminal::fit_lines(results.tables(graph).to_string(), 4))?;
         let difference = results.difference(&serial::results(graph, ROUNDS));
         let same = difference.is_none();
         let what = "ranks and components match a serial computation bit for bit";

@@ -95,7 +95,7 @@ impl Application for Nexmark {
     async fn judge(told: Streamed, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
         let expected = serial::results(&told.events);
         let (rows, difference) = told.rows.settle(stage.env, |rows| rows.difference(&expected)).await;
-        out::write_text(&rows.to_string())?;
+        out::write_text(&out::terminal::fit_lines(rows.to_string(), 4))?;
         let what = "the published rows of q3, q4, q5, q7 and q8 match a serial computation";
         checks.check(what, difference.is_none(), || difference.clone().unwrap_or_default());
         Ok(())

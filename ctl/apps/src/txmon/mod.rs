@@ -73,7 +73,7 @@ impl Application for Txmon {
             return Ok(());
         }
         let results = ask(&told.ledger, stage).await?;
-        out::write_text(&results.tables(&told.ledger).to_string())?;
+        out::write_text(&out::terminal::fit_lines(results.tables(&told.ledger).to_string(), 4))?;
         let difference = results.difference(&serial::results(&told.ledger));
         let same = difference.is_none();
         let what = "alerts and accounts match a serial computation";

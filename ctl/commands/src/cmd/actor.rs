@@ -131,7 +131,7 @@ fn page(report: &TypeReport, nodes: &[String]) -> String {
         let message = report.published(&topic.name, topic.kind).map_or("?", |message| message.name.as_str());
         text += &format!("  {}: {message}\n", topic.name);
     }
-    text
+    out::terminal::fit_lines(text, 4)
 }
 
 /// A message with its fields. Only the type's report knows which of them are strings, vectors or `bool`s.
