@@ -25,6 +25,7 @@ const NODE_THREADS_MAX: usize = 32;
 ///
 /// Not to be called inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
+    ringfleet_commands::out::terminal::enable();
     let matches = help::command().try_get_matches();
     let done = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, Switches::of(&matches)))) {
         Ok((cli, switches)) => execute(cli, switches, types),
@@ -121,7 +122,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Device(verb) => cmd::device::run(app, &verb),
         Verb::Ca(verb) => cmd::ca::run(app, &verb),
         Verb::Coordinator(args) => cmd::coordinator::run(app, args).await,
-        Verb::Gateway(args) => cmd::gateway::run(app, args).await,
+        Verb::Gateway(args) => ringfleet_commands::cmd::gateway::run_with(app, args, switches.gateway).await,
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,
         Verb::Apply(args) => cmd::apply::run(app, &args).await,
         Verb::Get(verb) if switches.watch => watch::run(app, &verb).await,
