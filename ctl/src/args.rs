@@ -3,6 +3,7 @@
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Parser, Subcommand};
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
 use ringfleet_commands::cmd::gateway::ServingArgs;
+use ringfleet_commands::cmd::node::TuningArgs;
 
 use crate::cmd;
 
@@ -23,12 +24,13 @@ pub struct Cli {
     pub verb: Verb,
 }
 
-/// The flags of `get`, `status` and `gateway`, whose public variants of [`Verb`] have no room for them.
+/// The flags of `get`, `status`, `gateway` and `node`, whose public variants of [`Verb`] have no room for them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Switches {
     pub watch: bool,
     pub check: bool,
     pub gateway: ServingArgs,
+    pub node: TuningArgs,
 }
 
 impl Switches {
@@ -36,7 +38,9 @@ impl Switches {
         let is_on = |verb, flag| matches.subcommand_matches(verb).is_some_and(|matches| matches.get_flag(flag));
         // Every flag is optional and already parsed, so this cannot fail.
         let gateway = matches.subcommand_matches("gateway").and_then(|flags| ServingArgs::from_arg_matches(flags).ok());
-        Self { watch: is_on("get", "watch"), check: is_on("status", "check"), gateway: gateway.unwrap_or_default() }
+        let node = matches.subcommand_matches("node").and_then(|flags| TuningArgs::from_arg_matches(flags).ok());
+        let (gateway, node) = (gateway.unwrap_or_default(), node.unwrap_or_default());
+        Self { watch: is_on("get", "watch"), check: is_on("status", "check"), gateway, node }
     }
 }
 
@@ -57,6 +61,7 @@ pub enum Verb {
     #[command(subcommand)]
     Dev(cmd::dev::DevVerb),
     /// Run a node in the foreground.
+    #[command(args = TuningArgs::flags())]
     Node(cmd::node::NodeArgs),
     /// Check this machine's GPU setup and suggest fixes.
     Doctor(cmd::doctor::DoctorArgs),

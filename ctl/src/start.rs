@@ -109,7 +109,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Demo(args) => cmd::demo::run(app, &args).await,
         Verb::New(args) => cmd::new::run(&args),
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
-        Verb::Node(args) => cmd::node::run(app, args).await,
+        Verb::Node(args) => ringfleet_commands::cmd::node::run_with(app, args, switches.node).await,
         Verb::Doctor(args) => cmd::doctor::run(app, &args),
         Verb::Bench(cmd::bench::BenchVerb::Bank(args)) => cmd::bench_bank::run(app, &args).await,
         Verb::Bench(cmd::bench::BenchVerb::Cluster(args)) => cmd::bench_cluster::run(app, &args).await,

@@ -62,6 +62,8 @@ pub struct NodeOptions {
     pub striping: Option<ringfleet_link::Striping>,
     /// The largest UDP payload that links probe for. `None`: a jumbo frame, or 32 KiB on a loopback address.
     pub datagram_bytes_max: Option<u16>,
+    /// The least time between the starts of two journal writes of a recovery group. Acknowledgements wait up to that much longer.
+    pub journal_interval: Duration,
 }
 
 /// The store of a node. All nodes of a recovery group must share one.

@@ -161,6 +161,7 @@ async fn run_boxed(
         devices,
         store,
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
+        journal_interval: options.journal_interval,
     };
     let outcome = node.incarnations(stop).await;
     endpoint.close(code::SHUTDOWN, "the node has stopped");
@@ -356,6 +357,7 @@ struct Node {
     devices: Devices,
     store: Option<Store>,
     drain_timeout: Duration,
+    journal_interval: Duration,
 }
 
 impl Node {
@@ -472,6 +474,7 @@ impl Node {
             self.types.iter().map(|ty| (!ty.may_set_timers()).then_some(ty.state_bytes)).collect(),
         );
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
+        proto.set_journal_interval(self.journal_interval);
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());
         self.shared.update(|snapshot| {

@@ -1,7 +1,7 @@
 //! The pump against devices that misbehave on purpose.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     io::{Stdin, stdin},
     os::fd::{AsFd, BorrowedFd},
     sync::{
@@ -49,6 +49,8 @@ struct Scripted {
     dropped: Arc<AtomicUsize>,
     egress: Egress,
     polled: Arc<AtomicUsize>,
+    /// How often the pump has read the counters of sets, as it does before it sleeps.
+    refreshed: Arc<AtomicUsize>,
     ingress: Arc<Mutex<Vec<Envelope>>>,
 }
 
@@ -107,6 +109,11 @@ impl Device for Scripted {
         WorkerCounters { ingress_done: self.script.done, ..WorkerCounters::default() }
     }
 
+    fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
+        self.refreshed.fetch_add(1, Ordering::Relaxed);
+        BTreeMap::new()
+    }
+
     fn workers(&self) -> u16 {
         1
     }
@@ -127,6 +134,7 @@ struct Running {
     pump: Pump,
     dropped: Arc<AtomicUsize>,
     polled: Arc<AtomicUsize>,
+    refreshed: Arc<AtomicUsize>,
     ingress: Arc<Mutex<Vec<Envelope>>>,
 }
 
@@ -136,16 +144,18 @@ fn start(egress: Egress) -> Running {
 
 fn start_with(env: Env, obeys: bool, egress: Egress) -> Running {
     let (polled, dropped, ingress) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default(), Arc::default());
+    let refreshed = Arc::<AtomicUsize>::default();
     let device = Scripted {
         script: Script::default(),
         obeys,
         dropped: dropped.clone(),
         egress,
         polled: polled.clone(),
+        refreshed: refreshed.clone(),
         ingress: Arc::clone(&ingress),
     };
     let pump = Pump::start(&env, DeviceIndex(0), Box::new(device), Arc::new(Notify::new())).expect("a thread");
-    Running { env, pump, dropped, polled, ingress }
+    Running { env, pump, dropped, polled, refreshed, ingress }
 }
 
 impl Running {
@@ -323,6 +333,25 @@ fn a_lease_passes_controls_that_the_device_has_no_room_for() {
         matches!(events.last(), Some(DeviceEvent::Status(Status::RouteFlushed { version: 2 })))
     });
     assert_eq!(stop(running.pump), ringfleet_env::TaskEnd::Completed);
+}
+
+#[test]
+fn the_pump_polls_for_an_unhandled_ask_and_only_for_a_while() {
+    let clock = Arc::new(ManualClock::new(1, 1));
+    let mut running = start_with(Env::tokio().with_clock(clock.clone()), true, Box::new(|_| None));
+    running.env = Env::tokio();
+    let sleeps_in_polls = |polls: usize| {
+        let (end, before) = (running.polled.load(Ordering::Relaxed) + polls, running.refreshed.load(Ordering::Relaxed));
+        running.wait("polls", || running.polled.load(Ordering::Relaxed) >= end);
+        running.refreshed.load(Ordering::Relaxed) - before
+    };
+    running.pump.expect_reply();
+    running.pump.push_ingress(&mut vec![envelope(1)].into());
+    running.wait("the ask", || !running.ingress.lock().expect("no panic").is_empty());
+    assert!(sleeps_in_polls(1_000) <= 1);
+    clock.advance(Duration::from_millis(2));
+    running.wait("a pump that sleeps again", || sleeps_in_polls(20) >= 10);
+    stop(running.pump);
 }
 
 #[test]

@@ -55,6 +55,8 @@ node:
   runtimeClassName: ""
   # Time for a terminating pod to move its actors to other nodes.
   drainSeconds: 120
+  # The least time between two journal writes: fewer requests to the store, later acknowledgements.
+  journalIntervalMs: 0
   # "device" sums the per-worker series; "worker" exports them all.
   metricsDetail: device
   # Holds compiled GPU code and the list of suspect devices.

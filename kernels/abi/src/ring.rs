@@ -211,6 +211,18 @@ impl<M: RingMemory> Producer<M> {
         self.write.wrapping_sub(self.published)
     }
 
+    /// The slot that is `at` places after the last published one.
+    ///
+    /// # Panics
+    /// If it has not been written.
+    #[inline]
+    #[must_use]
+    pub fn peek_unpublished(&self, at: u32) -> &Envelope {
+        assert!(at < self.unpublished(), "slot {at} of {} unpublished ones", self.unpublished());
+        // SAFETY: the index is masked; the consumer does not touch an unpublished slot, and only `push` writes it, with `&mut self`.
+        unsafe { &*self.slots.add((self.published.wrapping_add(at) & self.mask) as usize).cast() }
+    }
+
     /// Publishes what was written; says whether there was anything.
     #[inline]
     pub fn publish(&mut self) -> bool {

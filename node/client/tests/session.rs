@@ -2,6 +2,8 @@
 
 #[path = "session/batches.rs"]
 mod batches;
+#[path = "session/columns.rs"]
+mod columns;
 
 use std::collections::HashMap;
 use std::io;
@@ -272,8 +274,8 @@ impl FakeNode {
 fn reply(message: &Envelope) -> Option<Envelope> {
     let body = ringfleet_abi::answer::VerdictBody { fault: 9 | 77 << 16, ..Default::default() };
     match message.kind {
-        ECHO => {
-            let echo = Envelope::new(message.to(), message.from(), ECHO, Flags::REPLY, message.payload());
+        kind if kind == ECHO || columns::echoes(message) => {
+            let echo = Envelope::new(message.to(), message.from(), kind, Flags::REPLY, message.payload());
             Some(echo.expect("it was a payload before"))
         }
         AHEAD => {

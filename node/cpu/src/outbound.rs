@@ -127,9 +127,7 @@ impl Lane {
     /// The slots that are written and not yet published.
     #[inline]
     pub(crate) fn unpublished(&self) -> impl ExactSizeIterator<Item = &Envelope> + Clone {
-        let count = self.ring.unpublished();
-        #[allow(unsafe_code)] // PEEK
-        (0..count).map(move |at| unsafe { &*self.ring.slot_address(at.wrapping_sub(count)) })
+        (0..self.ring.unpublished()).map(|at| self.ring.peek_unpublished(at))
     }
 
     /// The slot that will be written after `ahead` more.

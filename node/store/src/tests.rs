@@ -3,6 +3,7 @@
 #[cfg(feature = "s3")]
 mod minio;
 mod outages;
+mod packed;
 mod virtual_time;
 
 use std::io;
@@ -340,16 +341,20 @@ fn locations_parse_and_other_schemes_are_refused() {
 fn fuzz_objects() {
     let mut stored = None;
     run(async |_, store, backend| {
-        store.journal(&stream(2, 0)).append(&records(1)).await.unwrap();
+        let mut writer = store.journal(&stream(2, 0));
+        writer.append(&records(1)).await.unwrap();
+        writer.pack();
+        writer.append(&packed::records()).await.unwrap();
         let written = Group::default().checkpoint(&store, 10, &part(&[noise(1, 64)])).await;
         stored = Some((backend.objects().clone(), written));
     });
     let (objects, written) = stored.unwrap();
-    let targets = [keys::index(PREFIX, 10, 7), keys::segment(&stream(2, 0), 0), keys::manifest(PREFIX, 10)];
+    let [plain, packed] = [0, 1].map(|number| keys::segment(&stream(2, 0), number));
+    let targets = [keys::index(PREFIX, 10, 7), plain, packed, keys::manifest(PREFIX, 10)];
     let test_time = std::time::Duration::from_millis(500);
     bolero::check!().with_test_time(test_time).with_max_len(12).for_each(|plan: &[u8]| {
         run(async |_, store, backend| {
-            let key = &targets[plan.len() % 3];
+            let key = &targets[plan.len() % 4];
             let mut bytes = objects[key][..objects[key].len() - 8].to_vec();
             for &[low, high, byte] in plan.as_chunks().0 {
                 let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
@@ -360,6 +365,9 @@ fn fuzz_objects() {
             *backend.objects() = objects.clone();
             backend.objects().insert(key.clone(), bytes.into());
             let _ = (store.find(PREFIX, 10).await, store.read_segment(&stream(2, 0), 0).await);
+            for record in store.read_segment(&stream(2, 0), 1).await.unwrap_or_default() {
+                assert_eq!(record.envelopes.iter().count(), record.envelopes.len());
+            }
             let written = PartRef { digest, ..written };
             if let Ok(reader) = store.read_part(&manifest(10, written, vec![]), &written).await {
                 let _ = reader.channels().await;

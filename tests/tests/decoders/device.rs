@@ -6,6 +6,7 @@ use ringfleet_abi::{
     ActorId, Control, DeadLetters, DeadReason, Envelope, Epoch, KeySpace, RestartMode, RouteTarget, SetId, ShardId,
     ShardIndex, Status, TransferError, WorkerIndex,
 };
+use ringfleet_runs::Bundle;
 
 use crate::{bounded, feed, fuzz};
 
@@ -87,5 +88,20 @@ fn status_words() {
         let Some(word) = word::<StatusWord>(&bytes) else { return };
         let Ok(status) = bounded(&bytes, 0, || Status::decode(&word)) else { return };
         assert_eq!(Status::decode(&status.encode()).expect("what was written can be read"), status);
+    });
+}
+
+#[test]
+fn bundles_of_a_gpu() {
+    // Three rows with a 4-byte target key, in two runs.
+    let marker = Envelope { to_key: 3, from_key: 2, hlc: 2, ..Envelope::default() };
+    let behind: [u32; 11] = [3, 6, 2, 1, 2, 5, 0, 2, 7, 8, 9];
+    let seeds = [[bytemuck::bytes_of(&marker), bytemuck::cast_slice(&behind)].concat()];
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        let Some(marker) = word::<Envelope>(&bytes) else { return };
+        let Some(bundle) = bounded(&bytes, 16, || Bundle::decode(&marker, bytes[64..].to_vec())) else { return };
+        assert!(Bundle::bytes_behind(&marker) <= Some(bytes.len() - 64));
+        assert_eq!(bundle.runs.iter().flat_map(|(_, run)| run.iter()).count(), bundle.messages);
     });
 }

@@ -13,7 +13,7 @@ use ringfleet_proto::control::view::{
 };
 use ringfleet_proto::control::{Durability, FailureView, Keys, NodeView};
 use ringfleet_proto::now::NS_PER_MS;
-use ringfleet_proto::wire::streams::Response;
+use ringfleet_proto::wire::streams::{Response, unpack};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, PROTOCOL_MAX, RunHeader, decode as decode_frame,
 };
@@ -151,7 +151,9 @@ impl Dice<'_> {
         let mut writer = DeliverWriter::for_version(&mut bytes, PROTOCOL_MAX - self.of(&[0, 1]), &header);
         for _ in 0..1 + self.byte() % 3 {
             let shard = self.shard();
+            // Copies make runs that are passed on by reference.
             let envelopes: Vec<Envelope> = (0..1 + self.byte() % 4).flat_map(|_| self.message(shard)).collect();
+            let envelopes = envelopes.repeat(self.of(&[1, 1, 4]));
             let run = RunHeader {
                 shard,
                 count: envelopes.len() as u32,
@@ -220,6 +222,7 @@ impl Rig {
                     self.proto.handle_snapshot(shard, None)
                 }
                 Action::Send { frame, .. } => {
+                    let frame = unpack(PROTOCOL_MAX, &frame).expect("a frame that can be unpacked").into_owned();
                     let is_response =
                         Response::decode(PROTOCOL_MAX, &frame).expect("a response that can be read").is_some();
                     assert!(is_response || decode_frame(&frame).is_ok(), "a node sends frames that can be read");

@@ -4,7 +4,7 @@ use ringfleet_abi::{
     ActorId, Envelope, Epoch, Flags, Incarnation, LostReason, NodeId, SessionId, SetId, ShardId, ShardIndex,
 };
 use ringfleet_proto::subscription::Merger;
-use ringfleet_proto::wire::streams::{Position, Refusal, Request, Response, StateRow};
+use ringfleet_proto::wire::streams::{Position, Refusal, Request, Response, StateRow, unpack};
 use ringfleet_proto::wire::transfer::{FilterState, Trailer, Transfer};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, Hello, PROTOCOL_MAX, PROTOCOL_MIN, RepliesWriter,
@@ -200,9 +200,20 @@ fn frames_of_subscriptions_and_exports() {
         response.encode(&mut frame);
         frame
     };
-    let seeds = [requests(), responses.iter().map(encode).collect()].concat();
+    let mut packed = encode(&responses[0]);
+    packed.truncate(packed.len() - size_of_val(&long[..]));
+    let (shape_at, mut columns) = (packed.len(), Vec::new());
+    let summary = ringfleet_runs::pack(&mut columns, long.iter().copied());
+    packed[..2].copy_from_slice(&59_u16.to_le_bytes());
+    packed.extend(
+        [summary.count as u16, summary.layout.bits()].iter().flat_map(|half| half.to_le_bytes()).chain(columns),
+    );
+    assert!(unpack(PROTOCOL_MAX, &packed).is_ok_and(|plain| plain[shape_at..] == *bytemuck::cast_slice(&long)));
+    let seeds = [requests(), responses.iter().map(encode).collect(), vec![packed]].concat();
     fuzz!(|plan| {
-        let bytes = feed(&seeds, plan);
+        let fed = feed(&seeds, plan);
+        // A packed frame has at most 2,048 slots, however short it is.
+        let Ok(bytes) = bounded(&fed, 8, || unpack(PROTOCOL_MAX, &fed)) else { return };
         if let Ok(Some(request)) = bounded(&bytes, 0, || Request::decode(PROTOCOL_MAX, &bytes)) {
             assert_eq!(Request::decode(PROTOCOL_MAX, &request.encode()), Ok(Some(request)));
             assert!(Request::decode(3, &bytes).is_err());

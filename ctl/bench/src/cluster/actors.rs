@@ -11,6 +11,7 @@ use ringfleet_config::error::{CtlError, CtlResult};
 
 use super::report::Measured;
 use super::run::{Run, random_key};
+use super::usage::Usage;
 use super::{ATTEMPT, check};
 use crate::bank::Bank;
 
@@ -32,11 +33,13 @@ fn between(started_ms: u64, ended_ms: u64) -> Duration {
 /// Counts messages, three to a transfer.
 pub(super) async fn bank(run: &Run<'_>, zipf: bool) -> CtlResult<Measured> {
     let (bank, chains) = (create_bank(run, "bank").await?, run.args.in_flight);
+    let before = Usage::now(run.bed);
     let started_ms = bank.start(chains, zipf, run.args.duration).await?;
     run.env.sleep(run.args.duration).await;
+    let used = before.elapsed(run.bed);
     let totals = bank.finish(chains).await?;
     bank.check(chains, &totals).map_err(|cause| CtlError::failed(ATTEMPT, cause))?;
-    Ok(Measured::new(3 * totals.transfers, between(started_ms, totals.last_ms)))
+    Ok(Measured::new(3 * totals.transfers, between(started_ms, totals.last_ms)).costing(used))
 }
 
 /// Counts additions, merged ones included.
@@ -45,15 +48,17 @@ pub(super) async fn sums(run: &Run<'_>, zipf: bool, combine: bool) -> CtlResult<
     let started_ms = sums.open().await?;
     let mut start = StartSums::new(run.args.actors, chains, u32::MAX, zipf, combine);
     start.chain.until_ms = started_ms + run.args.duration.as_millis() as u64;
+    let before = Usage::now(run.bed);
     sums.tell(&start).await?;
     run.env.sleep(run.args.duration).await;
+    let used = before.elapsed(run.bed);
     // Additions may be in flight after their chains have ended.
     let (deadline, mut last) = (run.env.now() + run.args.timeout, Totals::default());
     loop {
         let totals = sums.finish(chains).await?;
         match sums.check(chains, &totals) {
             Ok(()) if totals == last => {
-                return Ok(Measured::new(totals.transfers, between(started_ms, totals.last_ms)));
+                return Ok(Measured::new(totals.transfers, between(started_ms, totals.last_ms)).costing(used));
             }
             Err(cause) if run.env.now() >= deadline => return Err(CtlError::failed(ATTEMPT, cause)),
             _ => last = totals,
@@ -62,36 +67,34 @@ pub(super) async fn sums(run: &Run<'_>, zipf: bool, combine: bool) -> CtlResult<
 }
 
 pub(super) async fn short(run: &Run<'_>) -> CtlResult<Measured> {
-    let (hops, time) = couriers(run, "n1", Letter::new).await?;
-    Ok(Measured::new(hops, time).of_bytes(size_of::<Letter>()))
+    Ok(couriers(run, "n1", Letter::new).await?.1.of_bytes(size_of::<Letter>()))
 }
 
 pub(super) async fn long(run: &Run<'_>) -> CtlResult<Measured> {
-    let (hops, time) = couriers(run, "n1", Parcel::new).await?;
-    Ok(Measured::new(hops, time).of_bytes(size_of::<Parcel>()))
+    Ok(couriers(run, "n1", Parcel::new).await?.1.of_bytes(size_of::<Parcel>()))
 }
 
 /// Every hop crosses between two nodes, whose counters must agree.
 pub(super) async fn link(run: &Run<'_>) -> CtlResult<Measured> {
-    let (hops, time) = couriers(run, "n2", Letter::new).await?;
+    let (hops, measured) = couriers(run, "n2", Letter::new).await?;
     let deadline = run.env.now() + run.args.timeout;
     loop {
         // Acknowledgements, and the metrics after them, lag behind the actors.
         let crossed = run.bed.metric("ringfleet_agent_node_out_total").await? as u64;
         if crossed >= hops || run.env.now() >= deadline {
             check("messages acknowledged between the nodes", crossed, hops)?;
-            return Ok(Measured::new(hops, time));
+            return Ok(measured);
         }
         run.env.sleep(POLL).await;
     }
 }
 
-/// Passes messages between a set on `n1` and one on `other_node`. Returns the hops and their time.
+/// Passes messages between a set on `n1` and one on `other_node`. Returns the hops and their figures.
 async fn couriers<M: AnyMessage>(
     run: &Run<'_>,
     other_node: &str,
     message: fn(Route) -> M,
-) -> CtlResult<(u64, Duration)> {
+) -> CtlResult<(u64, Measured)> {
     let (actors, chains) = (run.args.actors, run.args.in_flight);
     run.create(SET_A, "courier", "n1").await?;
     run.create(SET_B, "courier", other_node).await?;
@@ -103,8 +106,10 @@ async fn couriers<M: AnyMessage>(
     let (started_ms, end) = (run.env.wall_ms(), run.env.now() + run.args.duration);
     let until_ms = started_ms + run.args.duration.as_millis() as u64;
     let first = |seed: u32| (random_key(seed.into(), actors), message(Route { until_ms, hops: 0, seed, actors }));
+    let before = Usage::now(run.bed);
     run.tell_all(&session, SET_A, (0..chains).map(first)).await?;
     run.env.sleep_until(end + POLL).await;
+    let used = before.elapsed(run.bed);
     while deliveries(run, &session).await?.finished < chains && run.env.now() < end + run.args.timeout {
         run.env.sleep(POLL).await;
     }
@@ -113,7 +118,7 @@ async fn couriers<M: AnyMessage>(
     check("chains finished", total.finished.into(), chains.into())?;
     check("messages handled", total.handled, total.hops + u64::from(chains))?;
     check("corrupt words", total.corrupt.into(), 0)?;
-    Ok((total.hops, between(started_ms, total.last_ms)))
+    Ok((total.hops, Measured::new(total.hops, between(started_ms, total.last_ms)).costing(used)))
 }
 
 /// The sum over both sets.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use ringfleet_abi::SetId;
 use ringfleet_actor::prelude::*;
-use ringfleet_actors::counter::{Add, Count, Read};
+use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_actors::echo::{Ping, Pong};
 use ringfleet_client::{Session, Tell};
 use ringfleet_commands::app::Cluster;
@@ -19,6 +19,7 @@ use tokio::sync::{Barrier, mpsc};
 
 use super::report::Measured;
 use super::run::{Run, random_key};
+use super::usage::Usage;
 use super::{ClusterArgs, check, failed};
 use crate::threads::{Work, on_own_runtime};
 
@@ -32,29 +33,30 @@ const BATCHES_IN_FLIGHT: u32 = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Load {
     Tells,
+    Columns,
     Asks,
     BatchedAsks,
 }
 
 /// Timed until the last tell is acknowledged as handled. The counters must add up to it.
-pub(super) async fn tells(run: &Run<'_>) -> CtlResult<Measured> {
+pub(super) async fn tells(run: &Run<'_>, load: Load) -> CtlResult<Measured> {
     run.create(COUNTER, COUNTER, "n1").await?;
     let session = run.bed.session().await?;
     run.read::<Count>(&session, COUNTER, &Read {}).await?;
     run.bed.wait_for_final_code().await?;
-    let (count, time) = on_clients(run, COUNTER, Load::Tells).await?;
+    let (count, measured) = on_clients(run, COUNTER, load).await?;
     let counts = run.read::<Count>(&session, COUNTER, &Read {}).await?;
     check("tells handled", counts.iter().map(|count| count.adds).sum(), count)?;
     check("added up", counts.iter().map(|count| count.total as u64).sum(), count * AMOUNT as u64)?;
-    Ok(Measured::new(count, time))
+    Ok(measured)
 }
 
 /// Every reply must carry its ask's value, and the actors must have counted every ask.
 pub(super) async fn asks(run: &Run<'_>, load: Load) -> CtlResult<Measured> {
     let session = create_echoes(run).await?;
-    let (count, time) = on_clients(run, ECHO, load).await?;
+    let (count, measured) = on_clients(run, ECHO, load).await?;
     check_echoes(run, &session, count).await?;
-    Ok(Measured::new(count, time))
+    Ok(measured)
 }
 
 /// Creates and activates the set [`ECHO`].
@@ -73,7 +75,8 @@ pub(super) async fn check_echoes(run: &Run<'_>, session: &Session, asks: u64) ->
     check("asks handled", pongs.iter().map(|pong| pong.pings).sum(), asks + 2 * u64::from(run.args.actors))
 }
 
-async fn on_clients(run: &Run<'_>, set: &'static str, load: Load) -> CtlResult<(u64, Duration)> {
+async fn on_clients(run: &Run<'_>, set: &'static str, load: Load) -> CtlResult<(u64, Measured)> {
+    let before = Usage::now(run.bed);
     let connected = Arc::new(Barrier::new(run.args.clients.into()));
     let clients = (0..run.args.clients).map(|number| {
         let (context, args, connected) = (run.bed.local.context(Role::Client), run.args.clone(), connected.clone());
@@ -83,7 +86,8 @@ async fn on_clients(run: &Run<'_>, set: &'static str, load: Load) -> CtlResult<(
             Arc::new(client?).generate(load, u64::from(number) << 56).await
         })
     });
-    Ok(Work::total(&try_join_all(clients).await?))
+    let (count, time) = Work::total(&try_join_all(clients).await?);
+    Ok((count, Measured::new(count, time).costing(before.elapsed(run.bed))))
 }
 
 /// A session, and the set that it sends to.
@@ -108,6 +112,8 @@ impl Client {
     async fn generate(self: Arc<Self>, load: Load, first: u64) -> CtlResult<Work> {
         let tasks = match load {
             Load::Tells => 1,
+            // One thread is left to the session's driver.
+            Load::Columns => u32::from(self.args.client_threads - 1).max(1),
             Load::Asks => self.args.window,
             Load::BatchedAsks => BATCHES_IN_FLIGHT,
         };
@@ -118,6 +124,7 @@ impl Client {
             let generate = async move {
                 let outcome = match load {
                     Load::Tells => client.tell_until(first, end).await,
+                    Load::Columns => client.tell_columns_until(first, end).await,
                     Load::Asks => client.ask_until(first, end).await,
                     Load::BatchedAsks => client.ask_batches_until(first, end).await,
                 };
@@ -144,6 +151,21 @@ impl Client {
                     next += 1;
                 }
                 self.session.tell_many(&tells).await.map_err(failed)?;
+            }
+            self.session.flush().await.map_err(failed)
+        };
+        self.env.timeout_at(end + self.args.timeout, telling).await.map_err(failed)??;
+        Ok(next - first)
+    }
+
+    async fn tell_columns_until(&self, first: u64, end: Instant) -> CtlResult<u64> {
+        let (rows, mut next) = (self.args.column_rows as usize, first);
+        let (mut keys, adds) = (vec![0; rows], vec![Add { amount: AMOUNT }; rows]);
+        let telling = async {
+            while next == first || self.env.now() < end {
+                keys.iter_mut().zip(next..).for_each(|(key, number)| *key = random_key(number, self.args.actors));
+                next += rows as u64;
+                self.session.tell_columns::<Counter, _>(COUNTER, &keys, &adds).await.map_err(failed)?;
             }
             self.session.flush().await.map_err(failed)
         };

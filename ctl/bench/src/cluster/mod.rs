@@ -7,6 +7,7 @@ mod pagerank;
 mod report;
 mod rows;
 mod run;
+mod usage;
 
 use std::time::Duration;
 
@@ -63,6 +64,9 @@ pub struct ClusterArgs {
     /// Messages in one call of `tell_many` or `ask_many`.
     #[arg(long, value_name = "N", default_value_t = 4096, value_parser = value_parser!(u32).range(1..=65_536))]
     batch: u32,
+    /// Rows in one call of `tell_columns`.
+    #[arg(long, value_name = "N", default_value_t = 32_768, value_parser = value_parser!(u32).range(1..=1 << 20))]
+    column_rows: u32,
     /// Outstanding asks of each client in `asks`, and the most in `latency`.
     #[arg(long, value_name = "N", default_value_t = 4096, value_parser = value_parser!(u32).range(1..=65_536))]
     window: u32,
@@ -203,7 +207,8 @@ impl Bench<'_> {
 
     async fn measure(&self, run: Run<'_>, kind: Kind, rate: Option<u32>) -> CtlResult<Measured> {
         match (kind, rate, &self.ranking) {
-            (Kind::Tells, ..) => clients::tells(&run).await,
+            (Kind::Tells, ..) => clients::tells(&run, Load::Tells).await,
+            (Kind::Columns, ..) => clients::tells(&run, Load::Columns).await,
             (Kind::Asks, ..) => clients::asks(&run, Load::Asks).await,
             (Kind::BatchedAsks, ..) => clients::asks(&run, Load::BatchedAsks).await,
             (Kind::Latency, Some(rate), _) => open_loop::latency(&run, rate).await,

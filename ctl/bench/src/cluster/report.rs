@@ -7,6 +7,7 @@ use ringfleet_config::error::CtlResult;
 use serde::Serialize;
 
 use super::rows::Kind;
+use super::usage::Usage;
 use crate::latency::Latencies;
 
 const OK: &str = "ok";
@@ -18,6 +19,9 @@ pub(super) struct Measured {
     seconds: Option<f64>,
     per_second: Option<f64>,
     bytes_per_second: Option<f64>,
+    client_cpu_seconds_per_million: Option<f64>,
+    node_cpu_seconds_per_million: Option<f64>,
+    wire_bytes_per_message: Option<f64>,
     p50_us: Option<f64>,
     p99_us: Option<f64>,
     p999_us: Option<f64>,
@@ -35,6 +39,17 @@ impl Measured {
     /// With so many bytes in each message.
     pub(super) fn of_bytes(self, bytes: usize) -> Self {
         Self { bytes_per_second: self.per_second.map(|rate| rate * bytes as f64), ..self }
+    }
+
+    /// With what all its messages have used.
+    pub(super) fn costing(self, used: Usage) -> Self {
+        let each = |total: Option<f64>| Some(total? / self.count.filter(|count| *count > 0)? as f64);
+        Self {
+            client_cpu_seconds_per_million: each(used.client_seconds).map(|seconds| seconds * 1e6),
+            node_cpu_seconds_per_million: each(used.node_seconds).map(|seconds| seconds * 1e6),
+            wire_bytes_per_message: each(used.wire_bytes),
+            ..self
+        }
     }
 
     pub(super) fn timed(latencies: Latencies, time: Duration) -> Self {
@@ -120,9 +135,18 @@ impl Report {
     /// One table of rates and one of latencies.
     pub(super) fn tables(&self) -> String {
         let whole = |figure: Option<f64>| or_dash(figure.map(|figure| thousands(figure.round() as u64)));
-        let rates = self.table(false, &["COUNT", "PER SECOND", "MB/S"], |Row { measured, .. }| {
+        let fraction = |figure: Option<f64>, digits| or_dash(figure.map(|figure| format!("{figure:.digits$}")));
+        let headings = ["COUNT", "PER SECOND", "MB/S", "CLIENT CPU S/M", "NODE CPU S/M", "WIRE B"];
+        let rates = self.table(false, &headings, |Row { measured, .. }| {
             let megabytes = measured.bytes_per_second.map(|bytes| bytes / 1e6);
-            vec![or_dash(measured.count.map(thousands)), whole(measured.per_second), whole(megabytes)]
+            vec![
+                or_dash(measured.count.map(thousands)),
+                whole(measured.per_second),
+                whole(megabytes),
+                fraction(measured.client_cpu_seconds_per_million, 3),
+                fraction(measured.node_cpu_seconds_per_million, 3),
+                fraction(measured.wire_bytes_per_message, 1),
+            ]
         });
         let headings = ["OFFERED/S", "PER SECOND", "P50 US", "P99 US", "P99.9 US", "MAX US", "LAG US"];
         let latencies = self.table(true, &headings, |row| {
@@ -164,8 +188,9 @@ mod tests {
 
     #[test]
     fn ratios_compare_rows_of_the_same_devices_and_a_failed_row_has_no_figures() {
+        let used = Usage { client_seconds: None, node_seconds: Some(4.0), wire_bytes: Some(1e6) };
         let row = |kind, devices: &str, count, bytes| {
-            let measured = Measured::new(count, Duration::from_secs(2)).of_bytes(bytes);
+            let measured = Measured::new(count, Duration::from_secs(2)).of_bytes(bytes).costing(used);
             Row::new(kind, Some(devices.to_owned()), None, Ok(measured))
         };
         let lost_one = check("tells handled", 9, 10).map(|()| Measured::new(10, Duration::from_secs(1)));
@@ -179,13 +204,13 @@ mod tests {
         let report = Report::new(16, "gpu:0".to_owned(), 1, rows, against);
         assert_eq!(report.failures(), ["tells"]);
         let expected = "cores: 16, clients: 1
-            ROW DEVICES COUNT PER SECOND MB/S RATIO BASELINE AGAINST CHECK
-            tells gpu:0 - - - - quic - checking the counts: 9 tells handled, expected 10
-            asks gpu:0 10 5 0 - tells - ok
-            short gpu:0 800,000 400,000 13 - - 4.000 ok
-            short cpu:12 200,000 100,000 3 - - - ok
-            long gpu:0 200,000 100,000 26 2.000 short 16.000 ok
-            long cpu:12 12,500 6,250 2 0.500 short - ok";
+            ROW DEVICES COUNT PER SECOND MB/S CLIENT CPU S/M NODE CPU S/M WIRE B RATIO BASELINE AGAINST CHECK
+            tells gpu:0 - - - - - - - quic - checking the counts: 9 tells handled, expected 10
+            asks gpu:0 10 5 0 - 400000.000 100000.0 - tells - ok
+            short gpu:0 800,000 400,000 13 - 5.000 1.2 - - 4.000 ok
+            short cpu:12 200,000 100,000 3 - 20.000 5.0 - - - ok
+            long gpu:0 200,000 100,000 26 - 20.000 5.0 2.000 short 16.000 ok
+            long cpu:12 12,500 6,250 2 - 320.000 80.0 0.500 short - ok";
         let tables = report.tables();
         assert!(tables.split_whitespace().eq(expected.split_whitespace()), "{tables}");
     }

@@ -15,6 +15,8 @@ pub(super) enum Kind {
     Link,
     /// Tells from clients.
     Tells,
+    /// Tells from clients, with `tell_columns`.
+    Columns,
     /// Pipelined asks from clients.
     Asks,
     /// Asks from clients, with `ask_many`.
@@ -64,7 +66,7 @@ impl Kind {
 
     pub(super) fn baseline(self) -> Option<Self> {
         match self {
-            Self::Link | Self::Tells => Some(Self::Quic),
+            Self::Link | Self::Tells | Self::Columns => Some(Self::Quic),
             Self::Asks | Self::BatchedAsks => Some(Self::Tells),
             Self::BankZipf => Some(Self::Bank),
             Self::SumsZipf | Self::SumsCombined => Some(Self::Sums),

@@ -163,12 +163,39 @@ where
     checked.map(Some).ok_or_else(refuse)
 }
 
+/// The flags for which the released [`NodeArgs`] has no room. The settings file cannot have them.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct TuningArgs {
+    /// Start a journal write at most this often, up to 1s: fewer writes, later acknowledgements. Not in the file [default: 0s].
+    #[arg(long, value_name = "TIME", value_parser = journal_interval)]
+    journal_interval: Option<Duration>,
+}
+
+impl TuningArgs {
+    /// The flags, to add to the subcommand.
+    pub fn flags() -> Vec<clap::Arg> {
+        // Help lists them after the others.
+        Self::augment_args(clap::Command::new("node").next_display_order(100)).get_arguments().cloned().collect()
+    }
+}
+
+fn journal_interval(text: &str) -> Result<Duration, String> {
+    let interval = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    Some(interval).filter(|interval| *interval <= Duration::from_secs(1)).ok_or_else(|| "the most is 1s".to_owned())
+}
+
 /// Runs until SIGTERM or SIGINT.
 pub async fn run(app: &App, args: NodeArgs) -> CtlResult {
+    run_with(app, args, TuningArgs::default()).await
+}
+
+/// As [`run`], with the further flags.
+pub async fn run_with(app: &App, args: NodeArgs, tuning: TuningArgs) -> CtlResult {
     if let Some(parent) = args.parent {
         settings::die_with_parent(parent)?;
     }
-    let (config, options) = config(app, args).await?;
+    let (config, mut options) = config(app, args).await?;
+    options.journal_interval = tuning.journal_interval.unwrap_or_default();
     if let Some(finding) = crate::udp_buffers::check() {
         tracing::warn!(target: "ringfleet::cmd::node", granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }

@@ -29,6 +29,7 @@
   "--state=/var/lib/ringfleet/state"
   "--cubin-cache=/var/lib/ringfleet/cubin"
 }}
+{{- with $values.journalIntervalMs }}{{ $args = append $args (print "--journal-interval=" . "ms") }}{{ end }}
 {{- $grace := add $values.drainSeconds 15 }}
 {{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "readyDelaySeconds" 1 "claimRetention" "Delete") }}
 {{- include "ringfleet.server" (list . "node" $values) }}

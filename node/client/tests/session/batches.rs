@@ -4,7 +4,7 @@ use ringfleet_client::{Replies, Session};
 
 use super::*;
 
-async fn start(env: &Env, window: usize) -> (Fake, Arc<FakeNode>, Client, Session) {
+pub(crate) async fn start(env: &Env, window: usize) -> (Fake, Arc<FakeNode>, Client, Session) {
     let mut fake = Fake::new(env);
     let node = fake.node();
     let addr = fake.coordinator("c1", answer(&node));

@@ -157,3 +157,21 @@ impl Scribe {
         ctx.reply_to(self.waiting, &Note { number: self.digest, words: [1, 2, 3, 4] });
     }
 }
+
+/// Sends one short message to each kind of destination.
+#[actor(name = "test.sender", width = lane, max_sends = 3)]
+#[derive(Default)]
+pub struct Sender {
+    sent: u64,
+}
+
+#[handlers]
+impl Sender {
+    fn on_stream(&mut self, m: &Stream, ctx: &mut Ctx) {
+        ctx.tell(Sender::at(m.to), &Mark { number: m.left });
+        ctx.publish(DIGESTS, &Mark { number: m.left });
+        ctx.reply(&Mark { number: m.left });
+        self.sent += 3;
+    }
+    fn on_mark(&mut self, _m: &Mark, _ctx: &mut Ctx) {}
+}

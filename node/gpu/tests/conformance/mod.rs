@@ -6,6 +6,7 @@ mod actors;
 mod combine;
 mod fleet;
 mod rig;
+mod runs;
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ const SMALL: CpuDeviceConfig = CpuDeviceConfig {
 const EIGHT: KeySpace = KeySpace::Dense { count: 8 };
 
 fn types() -> Vec<&'static TypeDescriptor> {
-    ringfleet_actor::types![Tally, Scribe, combine::Merger, ringfleet_actors::sums::Sums]
+    ringfleet_actor::types![Tally, Scribe, combine::Merger, ringfleet_actors::sums::Sums, Sender]
 }
 
 #[test]
@@ -41,7 +42,11 @@ fn as_a_started_process() {
 }
 
 fn rigs() -> impl Iterator<Item = Rig> {
-    every_device::start(module_path!(), &types(), SMALL).into_iter().map(Rig::new)
+    rigs_with(SMALL)
+}
+
+fn rigs_with(config: CpuDeviceConfig) -> impl Iterator<Item = Rig> {
+    every_device::start(module_path!(), &types(), config).into_iter().map(Rig::new)
 }
 
 fn digest(words: impl IntoIterator<Item = u64>) -> u64 {
@@ -309,7 +314,7 @@ fn a_handler_that_broadcasts_beyond_the_limit_fails_and_sends_nothing() {
 #[test]
 fn shedding_drops_whole_messages() {
     let (senders, left) = ((0..500).collect::<Vec<u64>>(), 16);
-    for mut rig in every_device::start(module_path!(), &types(), CpuDeviceConfig::DEFAULT).into_iter().map(Rig::new) {
+    for mut rig in rigs_with(CpuDeviceConfig::DEFAULT) {
         let set = rig.deploy("test.scribe", KeySpace::Dense { count: 1_000 }, 2, 500);
         rig.submit(Control::Route { shard: set.shard(1), target: RouteTarget::Egress });
         rig.commit_routes();

@@ -285,6 +285,24 @@ fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
 }
 
 #[test]
+fn a_journal_interval_makes_fewer_segments_and_loses_nothing_in_a_crash() {
+    let [eager, paced] = [0, 100].map(|interval_ms| {
+        let mut net = Net::durable(5, Durability::Journal, Faults::NONE);
+        let interval = std::time::Duration::from_millis(interval_ms);
+        net.nodes.iter_mut().for_each(|node| node.proto.set_journal_interval(interval));
+        for step in 0..3_000 {
+            net.tell(step % 2, HOPS, step % 5 == 0);
+            net.step();
+        }
+        let segments: usize = net.groups.streams.values().map(|stream| stream.segments.len()).sum();
+        net.kill(1);
+        net.assert_exactly_once(5);
+        segments
+    });
+    assert!(paced > 0 && paced < eager / 4, "{paced} segments, and {eager} without an interval");
+}
+
+#[test]
 fn shards_of_a_type_without_timers_stay_on_their_device_unless_a_migration_brought_timers() {
     for seed in seeds(3) {
         let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });

@@ -1,6 +1,7 @@
 //! One agent, one rule at a time.
 
 mod flow;
+mod runs;
 
 use ringfleet_abi::limits::HOLD_MS_MAX;
 use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, LEASE_GRACE_MS};

@@ -1,0 +1,66 @@
+//! Packed runs pass the agent by reference, and no client gains anything by forging one (C11).
+
+use ringfleet_runs::Queue;
+
+use super::*;
+
+fn packed(header: &DeliverHeader, envelopes: &[Envelope]) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let mut writer = DeliverWriter::for_version(&mut frame, PROTOCOL_MAX, header);
+    let count = envelopes.len() as u32;
+    let run = RunHeader { shard: shard(), count, generation: 1, attempt: 1, epoch: Epoch(1), first_seq: 1 };
+    writer.run(&run, (envelopes, &[]));
+    writer.finish();
+    frame
+}
+
+/// What the device gets of a frame, and how many of its messages came by reference.
+fn through(link: LinkId, frame: &[u8]) -> (Vec<Envelope>, usize) {
+    let (mut rig, mut queue) = (Rig::new(), Queue::default());
+    rig.proto.handle_frame(at_ms(1), link, Lane::Data, frame).expect("well formed");
+    rig.proto.poll_ingress(DEVICE, &mut queue, 1000);
+    let shared = queue.runs().map(ringfleet_runs::Run::len).sum();
+    assert_eq!(rig.proto.take_run_stats().ingress.1, shared as u64);
+    (queue.iter().collect(), shared)
+}
+
+fn tells(session: u32) -> Vec<Envelope> {
+    let tell = |number| {
+        let from = ActorId::client(SessionId(session), 0);
+        let mut tell = Envelope::new(from, message().to(), 3, Flags::NONE, &[number]).expect("fits");
+        tell.hlc = message().hlc;
+        tell
+    };
+    (0..6).map(tell).collect()
+}
+
+#[test]
+fn a_run_is_passed_on_unread_and_in_the_name_of_its_links_session() {
+    assert_eq!(through(LINK, &packed(&CLIENT, &tells(77))), (tells(SESSION.0), 6));
+    // Offsets that would reach another session or another sender's set make the agent sign each message.
+    for change in [|it: &mut Envelope| it.from_key = 78 << 32, |it: &mut Envelope| it.from_set = 1] {
+        let mut forged = tells(77);
+        change(&mut forged[3]);
+        assert_eq!(through(LINK, &packed(&CLIENT, &forged)), (tells(SESSION.0), 0));
+    }
+}
+
+#[test]
+fn no_offset_carries_an_asks_number_into_the_session() {
+    let mut asks = tells(SESSION.0);
+    asks.iter_mut().zip(0..).for_each(|(ask, number)| ask.from_key += number);
+    let mut frame = packed(&CLIENT, &asks);
+    let base = frame.windows(8).rposition(|word| word == asks[0].from_key.to_le_bytes()).expect("the base");
+    frame[base..][..4].copy_from_slice(&(u32::MAX - 1).to_le_bytes());
+    let (ingress, _) = through(LINK, &frame);
+    assert!(ingress.len() == 6 && ingress.iter().all(|ask| ask.from_key >> 32 == u64::from(SESSION.0)), "{ingress:?}");
+}
+
+#[test]
+fn a_key_of_another_shard_and_a_node_that_poses_as_a_client_reach_no_set() {
+    let mut stray = tells(SESSION.0);
+    stray[2].to_key = (0..).find(|key| shard_of(ActorId::new(SetId(1), *key)) != shard()).expect("another shard");
+    let sets = |(ingress, shared): (Vec<Envelope>, usize)| (ingress.iter().map(|it| it.to_set).collect(), shared);
+    assert_eq!(sets(through(LINK, &packed(&CLIENT, &stray))), (vec![1, 1, 0, 1, 1, 1], 6));
+    assert_eq!(sets(through(PEER, &packed(&NODE, &tells(SESSION.0)))), (vec![0; 6], 6));
+}
