@@ -18,9 +18,24 @@ typedef __int128 rf_i128;
 
 #if defined(__CUDACC__)
 #define RF_ON_DEVICE(device, host) device
+#define RF_UNROLL _Pragma("unroll")
 #else
 #define RF_ON_DEVICE(device, host) host
+#define RF_UNROLL
 #endif
+
+// Constants are in global memory: all types of a kernel would share the 64 KiB of constant memory, where a warp's reads of different
+// addresses take turns. The alignment allows loads of 16 bytes.
+#define RF_CONST alignas(16) static RF_ON_DEVICE(__device__, ) const
+
+// Whether a loop that checks its fuel afterwards has burnt more than there was.
+RF_FN bool rf_overdrawn(u32 fuel) { return (rf_i32)fuel < 0; }
+// The fault of such a loop: `fault`, unless the fuel had run out before it.
+RF_FN u32 rf_first_fault(u32 fault, u32 fuel, u32 loop_site, u32 &site) {
+    if (!rf_overdrawn(fuel)) return fault;
+    site = loop_site;
+    return FAULT_OUT_OF_FUEL;
+}
 
 // One without elements has no index that is good; C++ wants one all the same.
 template <class T, u32 N> struct rf_array {

@@ -4,23 +4,30 @@
 //! Functions return the code of a fault and put what they give into their last parameter; all are inlined, so that a small state
 //! stays in registers. Locals are declared first and without values, which lets `goto` leave any block: the verifier has shown that
 //! none is read before it is set. `#line` makes compilers report the user's file and line.
+//!
+//! Constants are static data. The `analysis` module says which copies, bounds checks and fuel checks can be left out.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use ringfleet_abi::Envelope;
 use ringfleet_abi::envelope::FLAGS_SHIFT;
 
+use crate::analysis::{Analysis, Facts, Payment, Position, View};
 use crate::ctx::Invocation;
 use crate::program::{
-    Arg, BlockId, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId, Value,
+    Arg, BlockId, Function, LocalId, LocalKind, Mode, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId, Value,
 };
 use crate::show::op_name;
 use crate::ty::{Float, Int};
 use crate::verify::Strictness;
 use crate::{Error, FUEL_PER_MESSAGE};
 
+mod constants;
 mod intrinsics;
 mod validation;
+
+pub(crate) use constants::compound_constants;
 
 /// Device code of a type: what the kernel's build takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +49,23 @@ pub struct DeviceCode {
 /// # Errors
 /// What the text cannot say.
 pub fn device_code(program: &Program) -> Result<DeviceCode, Error> {
-    let mut emit = Emit { program, file: "", site: 0, out: String::new(), depth: 0, user: 0, implied: 0, fresh: true };
+    let analysis = Analysis::of(program);
+    let mut emit = Emit {
+        program,
+        analysis: &analysis,
+        is_metered: analysis.is_metered(),
+        statics: BTreeSet::new(),
+        function: 0,
+        position: 0,
+        unpaid_loop: None,
+        file: "",
+        site: 0,
+        out: String::new(),
+        depth: 0,
+        user: 0,
+        implied: 0,
+        fresh: true,
+    };
     emit.all()?;
     let state_bytes = (program.initial.len() as u32).next_multiple_of(16).max(16);
     let (name, max_sends) = (program.name.clone(), program.max_sends);
@@ -52,6 +75,16 @@ pub fn device_code(program: &Program) -> Result<DeviceCode, Error> {
 
 struct Emit<'a> {
     program: &'a Program,
+    analysis: &'a Analysis<'a>,
+    /// Whether fuel has to be counted.
+    is_metered: bool,
+    /// The constants that are static data.
+    statics: BTreeSet<u32>,
+    /// The function that is being written, and the statement.
+    function: u32,
+    position: Position,
+    /// The fault site of the loop that is being written, if that pays afterwards.
+    unpaid_loop: Option<u32>,
     /// The file of the function that is being written.
     file: &'a str,
     /// The fault site of the statement that is being written.
@@ -78,7 +111,11 @@ fn clean(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { 'x' }).collect()
 }
 
-impl Emit<'_> {
+impl<'a> Emit<'a> {
+    fn facts(&self) -> &'a Facts<'a> {
+        &self.analysis.functions[self.function as usize]
+    }
+
     fn line(&mut self, text: &str) {
         if !self.fresh {
             self.out.push('\n');
@@ -167,7 +204,8 @@ impl Emit<'_> {
             self.line(&format!("    for (u32 at = 0; at < {padding}; at++) state.padding[at] = 0;"));
         }
         self.line("}");
-        for at in self.order() {
+        self.static_constants();
+        for &at in &self.analysis.order {
             self.function(at)?;
         }
         self.handle();
@@ -176,27 +214,18 @@ impl Emit<'_> {
 
     /// The statement that ends a function with a fault at the current site.
     fn fault(&self, code: &str) -> String {
-        format!("return rf_ctx.site = {}u, {code};", self.site)
+        match self.unpaid_loop {
+            None => format!("return rf_ctx.site = {}u, {code};", self.site),
+            Some(_) => self.pass_on(&format!("(rf_ctx.site = {}u, {code})", self.site)),
+        }
     }
 
-    /// Functions, each behind all that it calls.
-    fn order(&self) -> Vec<u32> {
-        fn visit(program: &Program, at: u32, seen: &mut [bool], order: &mut Vec<u32>) {
-            if std::mem::replace(&mut seen[at as usize], true) {
-                return;
-            }
-            for stmt in program.functions[at as usize].blocks.iter().flatten() {
-                if let StmtKind::Call { function, .. } = stmt.kind {
-                    visit(program, function, seen, order);
-                }
-            }
-            order.push(at);
+    /// The statement that ends a function with a fault whose site is set.
+    fn pass_on(&self, fault: &str) -> String {
+        match self.unpaid_loop {
+            None => format!("return {fault};"),
+            Some(site) => format!("return rf_first_fault({fault}, rf_fuel, {site}u, rf_ctx.site);"),
         }
-        let (mut order, mut seen) = (Vec::new(), vec![false; self.program.functions.len()]);
-        for handler in &self.program.handlers {
-            visit(self.program, handler.function, &mut seen, &mut order);
-        }
-        order
     }
 
     fn ty(&self, ty: TypeId) -> String {
@@ -396,17 +425,17 @@ impl Emit<'_> {
         let program = self.program;
         let function = &program.functions[at as usize];
         self.file = if function.file.is_empty() { &program.file } else { &function.file };
-        // Constants that are no numbers are locals that are set first.
+        self.function = at;
+        let views = &self.facts().views;
         let mut params: Vec<String> = (0..function.params)
             .map(|at| {
                 let local = &function.locals[at as usize];
-                let reference = match local.kind {
-                    LocalKind::Value => " ",
-                    LocalKind::Ref => " &",
-                    LocalKind::RefMut => " &",
-                };
-                let constant = if local.kind == LocalKind::Ref { "const " } else { "" };
-                format!("{constant}{}{reference}{}", self.ty(local.ty), local_name(function, at))
+                let (ty, name) = (self.ty(local.ty), local_name(function, at));
+                match (local.kind, views.get(at)) {
+                    (LocalKind::Value, None) => format!("{ty} {name}"),
+                    (LocalKind::Value | LocalKind::Ref, _) => format!("const {ty} &{name}"),
+                    (LocalKind::RefMut, _) => format!("{ty} &{name}"),
+                }
             })
             .collect();
         params.push("rf_context &rf_ctx".to_owned());
@@ -415,21 +444,15 @@ impl Emit<'_> {
             params.push(format!("{} &rf_out", self.ty(gives)));
         }
         self.line(&format!("RF_FN u32 {}({}) {{", function_name(program, at), params.join(", ")));
-        for (number, local) in function.locals.iter().enumerate().skip(function.params as usize) {
-            self.line(&format!("    {} {};", self.ty(local.ty), local_name(function, number as u32)));
-        }
-        let mut consts = Vec::new();
-        visit_consts(function, &mut |at| {
-            let ty = program.consts[at as usize].ty;
-            if !is_number(&program.types[ty as usize]) && !consts.contains(&at) {
-                consts.push(at);
+        for (number, local) in (0..).zip(&function.locals).skip(function.params as usize) {
+            let (ty, name) = (self.ty(local.ty), local_name(function, number));
+            match views.get(number) {
+                None => self.line(&format!("    {ty} {name};")),
+                Some(View::Pointer) => self.line(&format!("    const {ty} *{name};")),
+                Some(View::Constant(_) | View::Borrowed) => {}
             }
-        });
-        for at in consts {
-            let constant = &program.consts[at as usize];
-            self.line(&format!("    {} rf_const_{at};", self.ty(constant.ty)));
-            self.init(&format!("rf_const_{at}"), constant.ty, &constant.bytes, 1);
         }
+        self.local_constants(function);
         self.depth = 1;
         self.block(function, 0, &mut Jumps::default())?;
         self.depth = 1;
@@ -439,7 +462,10 @@ impl Emit<'_> {
     }
 
     fn block(&mut self, function: &Function, id: BlockId, jumps: &mut Jumps) -> Result<(), Error> {
-        for stmt in &function.blocks[id as usize] {
+        let outline = &self.facts().outline;
+        for &position in &outline.blocks[id as usize] {
+            let stmt = outline.nodes[position].stmt;
+            self.position = position;
             self.stmt(function, stmt.line, &stmt.kind, jumps)?;
         }
         Ok(())
@@ -463,27 +489,7 @@ impl Emit<'_> {
                 let checks = self.checks(function, place);
                 self.piece(line, &checks);
             }
-            StmtKind::Call { function: callee, args, to } => {
-                let mut all: Vec<String> = args
-                    .iter()
-                    .map(|arg| match arg {
-                        Arg::Value(value) => self.operand(function, *value),
-                        Arg::Ref(place) => self.place(function, place),
-                    })
-                    .collect();
-                let checks: String = args
-                    .iter()
-                    .map(|arg| match arg {
-                        Arg::Ref(place) => self.checks(function, place),
-                        Arg::Value(_) => String::new(),
-                    })
-                    .collect();
-                all.extend(["rf_ctx".to_owned(), "rf_fuel".to_owned()]);
-                all.extend(to.map(|to| local_name(function, to)));
-                let callee = function_name(self.program, *callee);
-                let call = format!("if (const u32 rf = {callee}({})) return rf;", all.join(", "));
-                self.piece(line, &format!("{checks}{call}"));
-            }
+            StmtKind::Call { function: callee, args, to } => self.piece(line, &self.call(function, *callee, args, *to)),
             StmtKind::If { cond, then, otherwise } => {
                 let cond = operand(self, *cond);
                 self.piece(line, &format!("if ({cond}) {{"));
@@ -494,26 +500,7 @@ impl Emit<'_> {
                 }
                 self.piece(self.user, "}");
             }
-            StmtKind::Loop { head, cond, body } => {
-                let out_of_fuel = self.fault("FAULT_OUT_OF_FUEL");
-                self.piece(line, "for (;;) {");
-                let outer = jumps.looping.replace(*body);
-                self.nested(function, *head, jumps)?;
-                self.depth += 1;
-                if let Some(cond) = cond {
-                    let cond = operand(self, *cond);
-                    self.piece(line, &format!("if (!{cond}) break;"));
-                }
-                self.piece(line, &format!("if (rf_fuel == 0) {out_of_fuel} rf_fuel--;"));
-                self.depth -= 1;
-                self.piece(line, "{");
-                self.nested(function, *body, jumps)?;
-                self.piece(self.user, "}");
-                jumps.looping = outer;
-                self.label(&format!("rf_next_{body}"), jumps);
-                self.piece(self.user, "}");
-                self.label(&format!("rf_end_{body}"), jumps);
-            }
+            StmtKind::Loop { head, cond, body } => self.looping(function, line, *head, *cond, *body, jumps)?,
             StmtKind::Break(body) if jumps.looping == Some(*body) => self.piece(line, "break;"),
             StmtKind::Continue(body) if jumps.looping == Some(*body) => self.piece(line, "continue;"),
             StmtKind::Break(body) | StmtKind::Leave(body) => self.jump(line, format!("rf_end_{body}"), jumps),
@@ -529,6 +516,68 @@ impl Emit<'_> {
                 self.piece(line, &format!("{give}return FAULT_NONE;"));
             }
             StmtKind::Unreachable => self.piece(line, &self.fault("FAULT_OUT_OF_BOUNDS")),
+        }
+        Ok(())
+    }
+
+    fn call(&self, function: &Function, callee: u32, args: &[Arg], to: Option<LocalId>) -> String {
+        let is_lent = |local| args.iter().any(|arg| matches!(arg, Arg::Ref(place) if place.root == local));
+        let (mut checks, mut all) = (String::new(), Vec::new());
+        for (param, arg) in (0..).zip(args) {
+            let is_borrowed = self.analysis.functions[callee as usize].views.get(param).is_some();
+            all.push(match arg {
+                // The callee may change the original through another parameter, so it borrows a copy.
+                Arg::Value(value @ Operand::Local(local)) if is_borrowed && is_lent(*local) => {
+                    format!("{}({})", self.ty(self.operand_type(function, *value)), self.operand(function, *value))
+                }
+                Arg::Value(value) => self.operand(function, *value),
+                Arg::Ref(place) => {
+                    checks += &self.checks(function, place);
+                    self.place(function, place)
+                }
+            });
+        }
+        all.extend(["rf_ctx".to_owned(), "rf_fuel".to_owned()]);
+        all.extend(to.map(|to| local_name(function, to)));
+        let callee = function_name(self.program, callee);
+        format!("{checks}if (const u32 rf = {callee}({})) {}", all.join(", "), self.pass_on("rf"))
+    }
+
+    fn looping(
+        &mut self,
+        function: &Function,
+        line: u32,
+        head: BlockId,
+        cond: Option<Operand>,
+        body: BlockId,
+        jumps: &mut Jumps,
+    ) -> Result<(), Error> {
+        let (payment, out_of_fuel) = (self.facts().payments[body as usize], self.fault("FAULT_OUT_OF_FUEL"));
+        // Such a loop holds no other.
+        self.unpaid_loop = (payment == Payment::Afterwards).then_some(self.site);
+        self.piece(line, if self.facts().unrolled[body as usize] { "RF_UNROLL for (;;) {" } else { "for (;;) {" });
+        let outer = jumps.looping.replace(body);
+        self.nested(function, head, jumps)?;
+        self.depth += 1;
+        if let Some(cond) = cond {
+            self.piece(line, &format!("if (!{}) break;", self.operand(function, cond)));
+        }
+        if payment == Payment::EachIteration {
+            self.piece(line, &format!("if (rf_fuel == 0) {out_of_fuel}"));
+        }
+        if self.is_metered {
+            self.piece(line, "rf_fuel--;");
+        }
+        self.depth -= 1;
+        self.piece(line, "{");
+        self.nested(function, body, jumps)?;
+        self.piece(self.user, "}");
+        jumps.looping = outer;
+        self.label(&format!("rf_next_{body}"), jumps);
+        self.piece(self.user, "}");
+        self.label(&format!("rf_end_{body}"), jumps);
+        if self.unpaid_loop.take().is_some() {
+            self.piece(self.user, &format!("if (rf_overdrawn(rf_fuel)) {out_of_fuel}"));
         }
         Ok(())
     }
@@ -552,6 +601,15 @@ impl Emit<'_> {
     }
 
     fn set(&mut self, function: &Function, line: u32, to: &Place, value: &Value) {
+        // This is the only assignment of a view.
+        if let Some(view) = self.facts().views.get(to.root) {
+            let (checks, source) = match (view, value) {
+                (View::Pointer, Value::Load(from)) => (self.checks(function, from), self.place(function, from)),
+                (View::Pointer, Value::Use(from)) => (String::new(), self.operand(function, *from)),
+                _ => return,
+            };
+            return self.piece(line, &format!("{checks}{} = &{source};", local_name(function, to.root)));
+        }
         let ty = self.program.place_type(function, to);
         let checks = self.checks(function, to);
         let place = self.place(function, to);
@@ -594,14 +652,21 @@ impl Emit<'_> {
     }
 
     fn is_below(&self, operand: Operand, len: u32) -> bool {
-        let Operand::Const(at) = operand else { return false };
-        let bytes = &self.program.consts[at as usize].bytes;
-        <[u8; 8]>::try_from(bytes.as_slice()).is_ok_and(|bytes| u64::from_le_bytes(bytes) < len.into())
+        self.facts().ranges.max(operand, self.position).is_some_and(|max| max < len.into())
+    }
+
+    /// The value of a local.
+    fn local(&self, function: &Function, local: LocalId) -> String {
+        match self.facts().views.get(local) {
+            Some(View::Constant(at)) => format!("rf_const_{at}"),
+            Some(View::Pointer) => format!("(*{})", local_name(function, local)),
+            Some(View::Borrowed) | None => local_name(function, local),
+        }
     }
 
     fn place(&self, function: &Function, place: &Place) -> String {
         let mut ty = function.locals[place.root as usize].ty;
-        let mut text = local_name(function, place.root);
+        let mut text = self.local(function, place.root);
         for step in &place.steps {
             match (step, &self.program.types[ty as usize]) {
                 (Step::Field(at), Type::Struct { fields, .. }) => {
@@ -625,7 +690,7 @@ impl Emit<'_> {
 
     fn operand(&self, function: &Function, operand: Operand) -> String {
         match operand {
-            Operand::Local(local) => local_name(function, local),
+            Operand::Local(local) => self.local(function, local),
             Operand::Const(at) => {
                 let constant = &self.program.consts[at as usize];
                 if is_number(&self.program.types[constant.ty as usize]) {
@@ -779,34 +844,4 @@ fn local_name(function: &Function, at: u32) -> String {
 
 fn function_name(program: &Program, at: u32) -> String {
     format!("f{at}_{}", clean(&program.functions[at as usize].name))
-}
-
-/// Calls `run` for every constant that a function uses.
-pub(crate) fn visit_consts(function: &Function, run: &mut dyn FnMut(u32)) {
-    let mut operand = |operand: &Operand| {
-        if let Operand::Const(at) = operand {
-            run(*at);
-        }
-    };
-    for stmt in function.blocks.iter().flatten() {
-        match &stmt.kind {
-            StmtKind::Set { value: Value::Use(value) | Value::Repeat(value), .. } => operand(value),
-            StmtKind::Set { value: Value::IsSome(value) | Value::Inner(value) | Value::Some(value), .. } => {
-                operand(value);
-            }
-            StmtKind::Set { value: Value::Op(_, values), .. } => values.iter().for_each(&mut operand),
-            StmtKind::Set { value: Value::Aggregate(values) | Value::Array(values), .. } => {
-                values.iter().for_each(&mut operand);
-            }
-            StmtKind::Call { args, .. } => args.iter().for_each(|arg| {
-                if let Arg::Value(value) = arg {
-                    operand(value);
-                }
-            }),
-            StmtKind::Return(Some(value)) => operand(value),
-            StmtKind::Send { body, .. } | StmtKind::Ctx { message: Some((_, body)), .. } => operand(body),
-            StmtKind::Bounded { args, .. } => args.iter().for_each(&mut operand),
-            _ => {}
-        }
-    }
 }

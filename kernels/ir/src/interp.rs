@@ -3,8 +3,11 @@
 //! All values lie in one list of bytes: the state, the message, then the locals of the functions that are running. A reference is
 //! the offset of what it refers to.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+
 use ringfleet_abi::{ActorId, Draws, Envelope, Failure, Flags, SetId};
 
+use crate::analysis::{Outline, View, Views};
 use crate::ctx::Invocation;
 use crate::program::{
     Arg, BlockId, BoundedOp, Function, LocalId, LocalKind, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId,
@@ -113,9 +116,17 @@ impl<'a> Machine<'a> {
     pub fn new(program: &'a Program, fuel: u32) -> Result<Self, Error> {
         verify(program)?;
         let frame = |function: &Function| {
-            let mut end = 0;
-            let at = function.locals.iter().map(|local| {
+            let views = Views::of(program, &Outline::of(program, function));
+            // Locals that only name the same constant share its bytes, as the verifier's bound assumes.
+            let (mut end, mut constants) = (0, BTreeMap::new());
+            let at = (0..).zip(&function.locals).map(|(id, local)| {
                 let at = end;
+                if let Some(View::Constant(constant)) = views.get(id) {
+                    match constants.entry(constant) {
+                        Entry::Occupied(shared) => return *shared.get(),
+                        Entry::Vacant(entry) => entry.insert(at),
+                    };
+                }
                 end += if local.kind == LocalKind::Value { program.bytes(local.ty) } else { 0 };
                 at
             });

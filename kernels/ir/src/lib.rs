@@ -16,6 +16,7 @@
 //! | [`program`], [`lower`] | the typed program, and the step to it |
 //! | [`verify`] | types, bounds, stack and calls of a program of unknown origin (C9, C11) |
 //! | [`interp`], [`scalar`] | an interpreter: the measure of what a program means |
+//! | `analysis` | what a verified program need not copy or check |
 //! | [`cuda`] | the translation; its operations are in `kernels/device/ops.cuh` |
 //! | [`show`] | a program as text |
 //!
@@ -25,6 +26,7 @@
 //!
 //! Deliberately absent: recursion, pointers, allocation, and any operation whose result depends on the machine.
 
+mod analysis;
 pub mod bounded;
 pub mod ctx;
 pub mod cuda;

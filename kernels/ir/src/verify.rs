@@ -34,7 +34,7 @@ pub const NESTED_MAX: usize = 256;
 /// Bytes of the locals of a function and of all that it calls, and of the constants that each of them takes for itself: those that are no
 /// numbers.
 pub const STACK_BYTES_MAX: usize = 64 << 10;
-/// Statements that a handler runs through, calls counted in full, and the values that constants are made of: what the translation may grow to.
+/// Statements that a handler runs through, calls counted in full: what the translation may grow to.
 pub const EXPANDED_MAX: usize = 1 << 17;
 /// Types nested in each other.
 const TYPE_DEPTH_MAX: usize = 32;

@@ -9,9 +9,11 @@ mod functions;
 mod graph;
 mod host;
 mod math;
+mod optimised;
 mod records;
 #[path = "../schedule/mod.rs"]
 mod schedule;
+mod scoring;
 mod txmon;
 mod written;
 

@@ -1,18 +1,17 @@
 //! What a function needs together with all that it calls.
 
-use std::collections::BTreeSet;
-
 use super::{EXPANDED_MAX, NESTED_MAX, Result, STACK_BYTES_MAX};
 use crate::Error;
-use crate::cuda::{is_number, visit_consts};
-use crate::program::{Function, Program, StmtKind, Type, TypeId};
+use crate::analysis::{Outline, View, Views};
+use crate::cuda::compound_constants;
+use crate::program::{Function, Program, StmtKind};
 
 /// What a function needs with all that it calls.
 #[derive(Clone, Copy, Default)]
 struct Needs {
     /// Bytes of locals and of constants that are no numbers.
     stack: usize,
-    /// Statements, and the values that such constants are set to.
+    /// Statements.
     stmts: usize,
     /// Blocks and functions that are open at a time.
     nested: usize,
@@ -28,20 +27,11 @@ enum Seen {
 struct Walk<'a> {
     program: &'a Program,
     seen: Vec<Seen>,
-    /// For every constant what each function takes for it.
-    consts: Vec<Needs>,
 }
 
 /// Calls have no cycle; what a function needs with all that it calls is bounded, in whatever order functions stand.
 pub(super) fn check(program: &Program) -> Result<()> {
-    let consts = program.consts.iter().map(|constant| match &program.types[constant.ty as usize] {
-        ty if is_number(ty) => Needs::default(),
-        _ => {
-            let stmts = assignments(program, constant.ty, &constant.bytes);
-            Needs { stack: constant.bytes.len(), stmts, nested: 0 }
-        }
-    });
-    let mut walk = Walk { program, seen: vec![Seen::No; program.functions.len()], consts: consts.collect() };
+    let mut walk = Walk { program, seen: vec![Seen::No; program.functions.len()] };
     for at in 0..program.functions.len() {
         walk.visit(at as u32, 0)?;
     }
@@ -90,45 +80,13 @@ impl Walk<'_> {
 
     /// What a function needs without those that it calls.
     fn own(&self, function: &Function) -> Needs {
-        let stack = function.locals.iter().map(|local| self.program.bytes(local.ty)).sum();
-        let mut needs = Needs { stack, stmts: function.blocks.iter().map(Vec::len).sum(), nested: 0 };
-        let mut counted = BTreeSet::new();
-        visit_consts(function, &mut |at| {
-            if counted.insert(at) {
-                needs.stack += self.consts[at as usize].stack;
-                needs.stmts += self.consts[at as usize].stmts;
-            }
-        });
-        needs
-    }
-}
-
-/// How many assignments the translation writes for a constant: many equal elements are set in a loop.
-fn assignments(program: &Program, ty: TypeId, bytes: &[u8]) -> usize {
-    match &program.types[ty as usize] {
-        Type::Array { element, len } => {
-            let size = program.bytes(*element).max(1);
-            let first = &bytes[..size.min(bytes.len())];
-            if *len > 4 && bytes.chunks(size).all(|element| element == first) {
-                return 1 + assignments(program, *element, first);
-            }
-            bytes.chunks(size).map(|one| assignments(program, *element, one)).sum()
-        }
-        Type::Bounded { element, .. } => program.bounded(ty).map_or(0, |layout| {
-            let used: usize =
-                layout.used(bytes).chunks(layout.element).map(|one| assignments(program, *element, one)).sum();
-            used + 3 + assignments(program, *element, &vec![0; layout.element])
-        }),
-        Type::Option(inner) => 1 + assignments(program, *inner, &bytes[1..]),
-        _ => {
-            let Some(parts) = program.parts(ty) else { return 1 };
-            let mut rest = bytes;
-            parts.iter().fold(0, |sum, part| {
-                let (own, behind) = rest.split_at(program.bytes(*part));
-                rest = behind;
-                sum + assignments(program, *part, own)
-            })
-        }
+        let program = self.program;
+        let views = Views::of(program, &Outline::of(program, function));
+        // A local that only names a constant takes no memory of its own.
+        let locals = (0..).zip(&function.locals).filter(|(at, _)| !matches!(views.get(*at), Some(View::Constant(_))));
+        let constants = compound_constants(program, function).into_iter().map(|at| program.consts[at as usize].ty);
+        let stack = locals.map(|(_, local)| local.ty).chain(constants).map(|ty| program.bytes(ty)).sum();
+        Needs { stack, stmts: function.blocks.iter().map(Vec::len).sum(), nested: 0 }
     }
 }
 
@@ -158,7 +116,7 @@ mod tests {
     use super::*;
     use crate::cuda::device_code;
     use crate::interp::Machine;
-    use crate::program::{BlockId, Const, Local, LocalKind, Operand, Place, Stmt, Value};
+    use crate::program::{BlockId, Const, Local, LocalKind, Operand, Place, Stmt, Type, Value};
     use crate::verify::tests::{U64, program, structure};
     use crate::verify::{DEPTH_MAX, verify};
 
@@ -233,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_that_are_no_numbers_take_stack_and_statements() {
+    fn a_constant_counts_once_and_a_variable_that_holds_several_counts_too() {
         let with = |bytes: Vec<u8>, uses: u32| {
             let len = bytes.len() as u32 / 8;
             let mut program = program(&[structure(&[U64]), Type::Array { element: U64, len }]);
@@ -252,10 +210,8 @@ mod tests {
             program
         };
         let table = |bytes: usize| (0..bytes).map(|at| at as u8).collect::<Vec<u8>>();
-        // Once as a local, once as a constant.
-        assert_eq!(verify(&with(table(24 << 10), 1)), Ok(()));
-        let error = refused(&with(table(40 << 10), 1));
-        assert!(error.starts_with("`on_m` needs 8"), "{error}");
+        assert_eq!(verify(&with(table(60 << 10), 1)), Ok(()));
+        assert_eq!(verify(&with(table(20 << 10), 2)), Ok(()));
         let error = refused(&with(table(24 << 10), 2));
         assert!(error.contains("bytes for locals and constants"), "{error}");
     }
