@@ -210,11 +210,30 @@ impl Holds<'_> for If<true> {}
     message = "a `for` in a handler cannot iterate over `{Self}`",
     label = "not a range, array or `BoundedVec`; for a reference to one, call `.iter()`"
 )]
-pub trait Elements: IntoIterator {}
+pub trait Elements: IntoIterator<Item: Copy> {
+    /// The elements, in place.
+    fn items(&self) -> &[Self::Item];
+}
 
-impl<T: Copy, const N: usize> Elements for [T; N] {}
+impl<T: Copy, const N: usize> Elements for [T; N] {
+    #[inline(always)]
+    fn items(&self) -> &[T] {
+        self
+    }
+}
 
-impl<T: Plain, const N: usize> Elements for BoundedVec<T, N> {}
+impl<T: Plain, const N: usize> Elements for BoundedVec<T, N> {
+    #[inline(always)]
+    fn items(&self) -> &[T] {
+        self.as_slice()
+    }
+}
+
+/// The elements of a constant, read in place.
+#[inline(always)]
+pub fn constant_elements<E: Elements>(list: &E) -> std::iter::Copied<std::slice::Iter<'_, E::Item>> {
+    list.items().iter().copied()
+}
 
 /// The elements of an array or vector, copied.
 #[inline(always)]

@@ -4,19 +4,23 @@
 //! become calls of `ringfleet_actor::ops` that record their line if they fail, followed by `?`. Sub-expressions keep the order in which Rust evaluates them; the
 //! value of an assignment comes before its place, as in Rust.
 
+use std::cell::Cell;
+
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 
 use ringfleet_ir::{bounded, ctx};
 
-use crate::ir::{AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Let, Over, Receiver, Role, Stmt};
-use crate::tree::line;
+use crate::ir::{AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Let, Over, Param, Receiver, Role, Stmt};
+use crate::tree::{is_constant, line};
 
 /// Emits functions of one actor.
 pub struct Native {
     krate: TokenStream,
     /// The hidden parameter.
     fuel: Ident,
+    /// Whether a parameter of the current function is named like a constant.
+    shadows_constants: Cell<bool>,
 }
 
 #[derive(Clone, Copy)]
@@ -27,7 +31,7 @@ enum Access {
 
 impl Native {
     pub fn new(krate: TokenStream) -> Self {
-        Self { krate, fuel: Ident::new("__fuel", Span::mixed_site()) }
+        Self { krate, fuel: Ident::new("__fuel", Span::mixed_site()), shadows_constants: Cell::new(false) }
     }
 
     pub fn krate(&self) -> &TokenStream {
@@ -48,8 +52,8 @@ impl Native {
     }
 
     pub fn function(&self, function: &Function) -> TokenStream {
-        let Self { krate, fuel } = self;
-        let Function { name, attrs, body, .. } = function;
+        let Self { krate, fuel, .. } = self;
+        let Function { name, attrs, .. } = function;
         let (self_token, self_mut) = (&function.self_token, &function.self_mut);
         let receiver = match function.receiver {
             Receiver::None => None,
@@ -58,7 +62,7 @@ impl Native {
             Receiver::Value => Some(quote!(#self_mut #self_token,)),
         };
         let (params, gives) = (params(function), gives(function));
-        let body = self.block(body);
+        let body = self.function_body(function);
         // A handler's signature is not the user's choice: what it does not use is no mistake.
         let allow = match function.role {
             Role::Handler(_) => Some(quote!(#[allow(unused_variables)])),
@@ -78,9 +82,9 @@ impl Native {
 
     /// The body of a free function: gives the call, with the text that `code` says.
     pub fn free(&self, function: &Function, code: &Ident) -> TokenStream {
-        let Self { krate, fuel } = self;
+        let Self { krate, fuel, .. } = self;
         let gives = gives(function);
-        let body = self.block(&function.body);
+        let body = self.function_body(function);
         quote! {
             #krate::__private::call(
                 #code,
@@ -91,6 +95,12 @@ impl Native {
                 },
             )
         }
+    }
+
+    fn function_body(&self, function: &Function) -> TokenStream {
+        let shadows = |param: &Param| matches!(&param.pat, syn::Pat::Ident(name) if is_constant(&name.ident));
+        self.shadows_constants.set(function.params.iter().any(shadows));
+        self.block(&function.body)
     }
 
     fn block(&self, block: &Block) -> TokenStream {
@@ -420,6 +430,10 @@ impl Native {
     fn array(&self, array: &Expr) -> TokenStream {
         let span = Span::mixed_site().located_at(array.span);
         let krate = self.krate_at(span);
+        if is_in_constant(array) && !self.shadows_constants.get() {
+            let place = self.place(array, Access::Shared);
+            return quote_spanned!(span=> #krate::__private::constant_elements(&#place));
+        }
         let array = self.value(array);
         quote_spanned!(span=> #krate::__private::elements(#array))
     }
@@ -495,6 +509,15 @@ pub fn actor_function(krate: &TokenStream, function: &syn::Path) -> TokenStream 
 /// Whether a place is a local itself: it is no store, and a NaN in it is not seen before it is stored.
 fn is_local(place: &Expr) -> bool {
     matches!(place.kind, ExprKind::Path(_))
+}
+
+/// Whether an expression names a constant or a part of one.
+fn is_in_constant(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Path(path) => path.segments.last().is_some_and(|last| is_constant(&last.ident)),
+        ExprKind::Field { base, .. } | ExprKind::Index { base, .. } => is_in_constant(base),
+        _ => false,
+    }
 }
 
 /// Whether an expression is a number, a `bool` or a `&str` whatever its names mean. What is compared with it is one, too, and needs no function: there are
