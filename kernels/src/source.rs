@@ -79,6 +79,9 @@ pub const PARAMS_SYMBOL: &str = "ringfleet_params";
 /// A u32 in the module: dynamic shared memory of a block.
 pub const SHARED_BYTES_SYMBOL: &str = "ringfleet_shared_bytes";
 
+/// The options and headers of a unit that nvcc has no use for.
+pub const NVRTC_ONLY: [&str; 4] = ["-default-device", "-device-int128", "stdint.h", "stddef.h"];
+
 macro_rules! device_files {
     ($($name:literal),* $(,)?) => { [$(($name, include_str!(concat!("../device/", $name)))),*] };
 }
@@ -184,6 +187,16 @@ impl Unit {
         let mut options = options(geometry, arch.virtual_option(), Variant::default(), &[]);
         options.push(IN_A_HURRY.into());
         Ok(Self { main, headers, options })
+    }
+
+    /// The unit that shows what one type's handlers need, without the rest of the kernel: optimised, with the same register limit.
+    ///
+    /// # Errors
+    /// A size that is out of its range.
+    pub fn of_handler(geometry: &Geometry, arch: Arch, ty: &DeviceType) -> Result<Self, GeometryError> {
+        let unit = Self::new(geometry, arch, Variant::default(), std::slice::from_ref(ty))?;
+        let main = format!("#include \"ops.cuh\"\n{}{}", ty.source(0), include_str!("handler_kernel.cu"));
+        Ok(Self { main, ..unit })
     }
 
     /// The same for when somebody waits: compiled in a third of the time, to code that runs slower.

@@ -13,6 +13,10 @@ use super::doctor::DRIVER_MIN;
 use super::error::CudaError;
 use super::sys;
 
+mod resources;
+
+pub use resources::Resources;
+
 fn check(call: &'static str, result: u32) -> Result<(), CudaError> {
     if result == sys::SUCCESS {
         return Ok(());
@@ -69,10 +73,21 @@ pub fn compile_to_ptx(unit: &Unit) -> Result<String, CudaError> {
     Ok(String::from_utf8_lossy(&ptx).trim_end_matches('\0').to_owned())
 }
 
-/// What takes the result out of a program that has been compiled.
-type Take = unsafe fn(sys::nvrtcProgram) -> Result<Vec<u8>, CudaError>;
+/// Compiles the unit, which has one kernel, and says what that needs.
+///
+/// # Errors
+/// Those of [`compile`].
+pub fn measure(unit: &Unit) -> Result<Resources, CudaError> {
+    let mut unit = unit.clone();
+    // A result from NVRTC's own cache would have no report.
+    unit.options.extend(["--ptxas-options=-v", "--no-cache"].map(String::from));
+    compile_to(&unit, resources_of)
+}
 
-fn compile_to(unit: &Unit, take: Take) -> Result<Vec<u8>, CudaError> {
+/// What takes the result out of a program that has been compiled.
+type Take<T> = unsafe fn(sys::nvrtcProgram) -> Result<T, CudaError>;
+
+fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
     let (major, minor) = nvrtc_version()?;
     if major < DRIVER_MIN.0 {
         let file = nvrtc_file().unwrap_or_else(|| "NVRTC".into());
@@ -102,7 +117,8 @@ fn compile_to(unit: &Unit, take: Take) -> Result<Vec<u8>, CudaError> {
             ),
         )?;
         let compiled = sys::nvrtcCompileProgram(program, options.len() as i32, options.as_ptr());
-        let result = if compiled == sys::SUCCESS { take(program) } else { Err(log_of(program)) };
+        let result =
+            if compiled == sys::SUCCESS { take(program) } else { Err(CudaError::Compile { log: log_of(program) }) };
         let _ = sys::nvrtcDestroyProgram(&raw mut program);
         result
     }
@@ -135,19 +151,28 @@ unsafe fn ptx_of(program: sys::nvrtcProgram) -> Result<Vec<u8>, CudaError> {
 }
 
 /// # Safety
+/// The program has been compiled.
+unsafe fn resources_of(program: sys::nvrtcProgram) -> Result<Resources, CudaError> {
+    // SAFETY: it has been compiled.
+    let (log, ptx) = unsafe { (log_of(program), ptx_of(program)?) };
+    Resources::read(&log, &String::from_utf8_lossy(&ptx))
+        .ok_or_else(|| CudaError::Compile { log: format!("ptxas did not report registers, stack and spills: {log}") })
+}
+
+/// # Safety
 /// The program is alive.
-unsafe fn log_of(program: sys::nvrtcProgram) -> CudaError {
+unsafe fn log_of(program: sys::nvrtcProgram) -> String {
     let mut bytes = 0;
     // SAFETY: the buffer has the size that NVRTC asks for.
     let log = unsafe {
         if sys::nvrtcGetProgramLogSize(program, &raw mut bytes) != sys::SUCCESS {
-            return CudaError::Compile { log: "no log".into() };
+            return "no log".into();
         }
         let mut log = vec![0_u8; bytes];
         let _ = sys::nvrtcGetProgramLog(program, log.as_mut_ptr().cast());
         log
     };
-    CudaError::Compile { log: String::from_utf8_lossy(&log).trim_matches(['\0', '\n']).to_owned() }
+    String::from_utf8_lossy(&log).trim_matches(['\0', '\n']).to_owned()
 }
 
 /// What a kept file ends with: a mark, and the hash of everything before it.

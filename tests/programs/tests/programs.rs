@@ -2,4 +2,5 @@
 
 mod differential;
 mod nvrtc;
+mod nvrtc_scoring;
 mod nvrtc_shipped;

@@ -4,6 +4,7 @@
 
 mod absolute;
 mod compare;
+mod constants;
 mod enums;
 mod functions;
 mod graph;

@@ -5,7 +5,8 @@ use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::{StateSlot, drive};
 use ringfleet_actor::{FUEL_PER_MESSAGE, Fault, TypeDescriptor};
 
-use super::compare::{compare, compare_streams};
+use super::compare::{Random, compare_streams, stream as random_stream};
+use super::constants::Constants;
 use super::host::Stream;
 use super::scoring::Card;
 
@@ -16,57 +17,10 @@ pub struct Case {
     pub burn: u32,
 }
 
-#[plain]
-pub struct Split {
-    pub feature: u8,
-    pub threshold: f64,
-    pub is_leaf: bool,
-    pub children: [i16; 2],
-}
-
-#[plain]
-pub struct Floats {
-    pub singles: [f32; 8],
-    pub doubles: [f64; 8],
-}
-
-const TREE: [Split; 2] = [
-    Split { feature: 3, threshold: -0.1, is_leaf: false, children: [1, i16::MIN] },
-    Split { feature: 255, threshold: f64::INFINITY, is_leaf: true, children: [-1, 7] },
-];
-const FLOATS: Floats = Floats {
-    singles: [
-        -0.0,
-        0.1,
-        f32::MIN,
-        f32::NEG_INFINITY,
-        f32::from_bits(1),
-        f32::from_bits(0x807f_ffff),
-        f32::from_bits(0xffc0_1234),
-        f32::MIN_POSITIVE,
-    ],
-    doubles: [
-        -0.0,
-        0.1,
-        f64::MAX,
-        f64::INFINITY,
-        f64::from_bits(1),
-        f64::MIN_POSITIVE,
-        f64::from_bits(0xfff8_0000_0000_1234),
-        1e-300,
-    ],
-};
-const SIGNALLING: Floats =
-    Floats { singles: [f32::from_bits(0x7f80_0001); 8], doubles: [f64::from_bits(0x7ff0_0000_0000_0001); 8] };
-const PAIRS: [(u8, i128); 3] = [(1, i128::MIN), (0, -1), (200, 1 << 70)];
 const GRID: [[u32; 4]; 3] = [[1, 2, 3, 4], [50, 60, 70, 80], [0, 0, 0, u32::MAX]];
-/// A copy for each use would exceed the memory of a handler.
-static LARGE: [u64; 3_000] = [7; 3_000];
 
 #[actor(name = "test.copies", init = zero)]
 pub struct Copies {
-    floats: Floats,
-    split: Split,
     sum: u64,
     list: [u32; 4],
     other: [u32; 4],
@@ -77,11 +31,8 @@ impl Copies {
     fn on_case(&mut self, m: &Case, _ctx: &mut Ctx) {
         let n = m.n as usize;
         self.list[n % 4] = m.burn % 1_000;
-        match m.case % 12 {
-            0 => self.floats = if n < 200 { FLOATS } else { SIGNALLING },
-            1 => self.split = TREE[n % 2],
-            2 => self.sum ^= (PAIRS[n % 3].1 >> 64) as u64 ^ PAIRS[n % 3].0 as u64,
-            3 => {
+        match m.case % 8 {
+            0 => {
                 for row in GRID {
                     for value in row {
                         self.mix(value);
@@ -92,39 +43,39 @@ impl Copies {
                 }
             }
             // In the rest, the original or the copy changes while the copy is in use.
-            4 => {
+            1 => {
                 for value in self.list {
                     self.list[3] = self.list[3].wrapping_add(value);
                 }
             }
-            5 => {
+            2 => {
                 let before = self.list;
                 self.clear();
                 self.other = before;
             }
-            6 => {
+            3 => {
                 let mut row = GRID[n % 3];
                 row[1] = 9;
                 self.mix(row[n % 2] ^ GRID[n % 3][1]);
             }
-            7 => {
+            4 => {
                 let mut list = self.list;
                 Self::reverse(list, &mut list);
                 self.other = list;
             }
-            8 => {
+            5 => {
                 let first = self.list;
                 let second = first;
                 self.list = self.other;
                 self.other = second;
             }
-            9 => {
+            6 => {
                 let mut at = n % 3;
                 let row = GRID[at];
                 at = (at + 1) % 3;
                 self.mix(row[0] + GRID[at][1]);
             }
-            10 => {
+            _ => {
                 let mut previous = self.other;
                 for _ in 0..3 {
                     let current = self.list;
@@ -133,7 +84,6 @@ impl Copies {
                     self.list[0] += 1;
                 }
             }
-            _ => self.sum ^= LARGE[n % 3_000] + LARGE[1] + FLOATS.doubles[n % 8].to_bits() % 7,
         }
     }
 
@@ -333,8 +283,15 @@ fn cuda(ty: &TypeDescriptor) -> String {
 
 #[test]
 fn constants_and_copies_have_the_same_bits_everywhere() {
-    let (handled, failed) = compare("copies", &types![Copies, Copies, Copies, Copies, Copies, Card], 24, 1);
-    assert!(handled > 300 && failed == 0, "{handled} handled, {failed} failed");
+    let types = types![Copies, Constants, Card];
+    let mut random = Random(1);
+    // The interpreter is slow with large constants.
+    let mut streams: Vec<Stream> = (0..40).map(|_| random_stream(&mut random, 0, types[0].kinds)).collect();
+    streams.extend([0_u32, 1, 2, 200].map(|at| stream(1, types[1].kinds[0].kind, &at.to_le_bytes())));
+    streams.push(random_stream(&mut random, 2, types[2].kinds));
+    streams[44].envelopes.truncate(8);
+    let (handled, failed) = compare_streams("copies", &types, &streams);
+    assert!(handled > 500 && failed == 0, "{handled} handled, {failed} failed");
 }
 
 #[test]
@@ -347,7 +304,7 @@ fn bounds_and_fuel_fault_at_the_same_line_with_the_same_state_everywhere() {
         assert!(faults.contains(&None) && faults.contains(&Some(Fault::OutOfBounds)), "case {number}: {faults:?}");
         streams.extend(cases);
     }
-    // The interpreter takes 0.1 s to burn the fuel of a message.
+    // The case, its argument, and the fuel that is left when it starts.
     let edges = [(0, 0, 7), (0, 0, 10), (1, 0, 2), (1, 0, 3), (1, 9, 0), (2, 0, 2), (3, 2, 2), (3, 2, 3), (3, 9, 5)];
     for (number, n, left) in edges.into_iter().chain([(3, 9, 6), (4, 2, 2), (5, 0, 2), (6, 2, 2)]) {
         streams.push(case(1, [number, n, FUEL_PER_MESSAGE - left]));
