@@ -16,19 +16,19 @@ struct SpillSizes {
 };
 
 // Inputs of any kind that have room, so many slots being free.
-RF_FN constexpr u32 room_for_inputs(const SpillSizes &spill, u32 free) {
+RF_FN constexpr u32 room_for_inputs(SpillSizes spill, u32 free) {
     return free > spill.markers ? (free - spill.markers) / spill.each : 0;
 }
 
 // Inputs of new work that have room: it leaves half of the spill free, and a quarter where there was none for long (`crowded`), but an empty
 // spill always has room for one. Clients and timers each have half of that, rounded up.
-RF_FN constexpr u32 room_for_new_work(const SpillSizes &spill, u32 free, bool crowded) {
+RF_FN constexpr u32 room_for_new_work(SpillSizes spill, u32 free, bool crowded) {
     const u32 part = crowded ? spill.slots / 4 : spill.slots / 2, most = spill.slots - spill.markers - spill.each;
     const u32 kept = part < most ? part : most;
     return free > kept ? (room_for_inputs(spill, free - kept) + 1) / 2 : 0;
 }
 
 // Whether the spill is so full that batches get small: less than an eighth of it is free.
-RF_FN constexpr bool needs_eviction(const SpillSizes &spill, u32 free) {
+RF_FN constexpr bool needs_eviction(SpillSizes spill, u32 free) {
     return free < spill.markers + spill.each + (spill.slots - spill.markers - spill.each) / 8;
 }
