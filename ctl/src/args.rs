@@ -1,7 +1,9 @@
 //! The command line: flags as they are written, before anything is looked up.
 
-use clap::{Arg, ArgAction, ArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser, Subcommand};
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
+use ringfleet_commands::cmd::check::CheckArgs;
+use ringfleet_commands::cmd::codegen::CodegenArgs;
 
 use crate::cmd;
 
@@ -20,6 +22,20 @@ pub struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub verb: Verb,
+}
+
+// Subcommands for which the public `Verb` has no room. They need no runtime. A doc comment here would replace the program's description.
+#[derive(Debug, Subcommand)]
+pub(crate) enum CompilerVerb {
+    /// Compile actor types for GPUs, without a GPU, and warn of what will be slow.
+    Check(CheckArgs),
+    /// Write the CUDA source of actor types to files.
+    Codegen(CodegenArgs),
+}
+
+/// The whole command line.
+pub(crate) fn command() -> Command {
+    CompilerVerb::augment_subcommands(Cli::command())
 }
 
 /// The flags of `get` and `status`, whose public variants of [`Verb`] have no room for them.
@@ -138,7 +154,6 @@ mod tests {
 
     #[test]
     fn the_command_line_is_well_formed() {
-        use clap::CommandFactory;
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 }

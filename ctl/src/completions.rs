@@ -1,8 +1,7 @@
 //! `ringfleet completions SHELL`
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 
-use crate::args::Cli;
 use crate::error::CtlResult;
 use crate::out;
 
@@ -17,6 +16,6 @@ pub struct CompletionsArgs {
 /// Writes the script.
 pub fn run(args: &CompletionsArgs) -> CtlResult {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "ringfleet", &mut script);
+    clap_complete::generate(args.shell, &mut crate::args::command(), "ringfleet", &mut script);
     out::write_text(&String::from_utf8_lossy(&script))
 }

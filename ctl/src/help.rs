@@ -1,14 +1,15 @@
 //! The commands of `--help` in groups, and usage errors in one line.
 
+use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Command, CommandFactory};
 
-use crate::args::Cli;
+use crate::args;
 use crate::error::{CtlError, Exit};
 
 /// Headings and their commands. A build without a feature lacks some of them.
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("Get started", "demo new dev doctor"),
+    ("Compile for GPUs", "check codegen"),
     ("Manage actor sets", "apply scale delete restart checkpoint"),
     ("Send and receive", "tell ask broadcast subscribe load export"),
     ("Inspect", "status top get describe actor"),
@@ -19,7 +20,7 @@ const GROUPS: [(&str, &str); 7] = [
 
 /// The command line. Clap has one heading for all subcommands, so each group is rendered as a command of its own.
 pub(crate) fn command() -> Command {
-    let command = Cli::command();
+    let command = args::command();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
         let members = names.split(' ').filter_map(|name| {
@@ -60,7 +61,7 @@ mod tests {
 
     #[test]
     fn every_command_is_in_exactly_one_group() {
-        for subcommand in Cli::command().get_subcommands() {
+        for subcommand in args::command().get_subcommands() {
             let listed = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
             assert_eq!(listed.filter(|name| *name == subcommand.get_name()).count(), 1, "{}", subcommand.get_name());
         }

@@ -11,10 +11,7 @@ struct Pages;
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use clap::Parser;
     use clap::error::ErrorKind;
-
-    use crate::args::Cli;
 
     /// Every fenced block of `language` in the pages below `path`.
     fn blocks(path: &Path, language: &str) -> Vec<(PathBuf, String)> {
@@ -57,7 +54,7 @@ mod tests {
                 }
                 checked += 1;
                 // Placeholders such as HOST:PORT are not valid values, so other errors are expected.
-                if let Err(error) = Cli::try_parse_from(words) {
+                if let Err(error) = crate::args::command().try_get_matches_from(words) {
                     let is_unknown = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
                     assert!(!is_unknown, "{}: {line}\n{error}", page.display());
                 }

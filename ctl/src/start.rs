@@ -2,15 +2,15 @@
 
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
 use clap::error::ErrorKind;
+use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_commands::app::{App, with_connection_error};
-use ringfleet_commands::cmd::{status, watch};
+use ringfleet_commands::cmd::{check, codegen, status, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Cli, Switches, Verb};
+use crate::args::{Cli, CompilerVerb, GlobalArgs, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult};
@@ -25,9 +25,8 @@ const NODE_THREADS_MAX: usize = 32;
 ///
 /// Not to be called inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
-    let matches = help::command().try_get_matches();
-    let done = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, Switches::of(&matches)))) {
-        Ok((cli, switches)) => execute(cli, switches, types),
+    let done = match help::command().try_get_matches().and_then(|matches| start(&matches, types)) {
+        Ok(done) => done,
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => crate::out::write_text(&error.to_string()),
             _ => Err(help::usage_error(&error)),
@@ -48,9 +47,30 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     Env::run_tokio(2, |_| future).unwrap_or_else(|error| panic!("starting the Tokio runtime: {error}"))
 }
 
+/// The outcome of the command, or why it cannot be read.
+fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<CtlResult, clap::Error> {
+    Ok(if matches.subcommand_name().is_some_and(CompilerVerb::has_subcommand) {
+        compile(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
+    } else {
+        execute(Cli::from_arg_matches(matches)?, Switches::of(matches), types)
+    })
+}
+
+fn compile(global: &GlobalArgs, verb: &CompilerVerb, types: &[&'static TypeDescriptor]) -> CtlResult {
+    check_registry(types)?;
+    match verb {
+        CompilerVerb::Check(args) => check::run(types, global.output, args),
+        CompilerVerb::Codegen(args) => codegen::run(types, global.output, args),
+    }
+}
+
+fn check_registry(types: &[&'static TypeDescriptor]) -> CtlResult {
+    let registry = TypeRegistry::new(types.iter().copied());
+    registry.map(drop).map_err(|error| CtlError::usage("reading the linked actor types", error))
+}
+
 fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) -> CtlResult {
-    TypeRegistry::new(types.iter().copied())
-        .map_err(|error| CtlError::usage("reading the linked actor types", error))?;
+    check_registry(&types)?;
     if runs_actors(&cli.verb) {
         check_programs(&types)?;
     }

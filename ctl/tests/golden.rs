@@ -105,6 +105,26 @@ fn rows_of_files_are_checked_without_a_cluster() {
 }
 
 #[test]
+fn cuda_source_is_written_once_and_bad_selections_are_named() {
+    check("codegen.txt");
+}
+
+#[test]
+#[ignore = "full tier: archs"]
+fn full_archs_check_reports_each_type_on_each_architecture() {
+    let check = |arguments: &str| Command::new(BINARY).args(arguments.split(' ')).output().expect("the binary starts");
+    let output = check("check counter --arch sm_80,sm_86,sm_89,sm_90,sm_100,sm_120 --deny-warnings -o json");
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let rows = report["types"].as_array().expect("a list");
+    assert_eq!((rows.len(), &rows[5]["arch"]), (6, &"sm_120".into()), "{report}");
+    assert!(rows.iter().all(|row| row["registers"].as_u64() > Some(8) && row["stack_bytes"] == 0), "{report}");
+    let output = check("check txmon.account --deny-warnings");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.code() == Some(1) && text.contains("warning[stack]: txmon.account on sm_90"), "{output:?}");
+}
+
+#[test]
 fn processes_that_cannot_start_say_why() {
     check("processes.txt");
 }
@@ -113,7 +133,7 @@ fn processes_that_cannot_start_say_why() {
 fn every_verb_has_help_and_every_shell_completions() {
     let home = tempfile::tempdir().expect("a folder");
     for verb in
-        "demo new dev node doctor bench device ca coordinator gateway coordinators apply get describe tell ask load export scale delete status actor config completions version"
+        "demo new dev node doctor check codegen bench device ca coordinator gateway coordinators apply get describe tell ask load export scale delete status actor config completions version"
             .split(' ')
     {
         let shown = run(&format!("{verb} --help"), home.path());

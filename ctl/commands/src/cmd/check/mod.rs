@@ -1,0 +1,107 @@
+//! `ringfleet check`: compiles actor types for GPUs, without one, and reports what they need.
+
+use std::sync::Mutex;
+
+use clap::Args;
+use ringfleet_actor::TypeDescriptor;
+use ringfleet_gpu::cuda::CudaError;
+use ringfleet_gpu::cuda::compile::{Resources, measure, nvrtc_version};
+use ringfleet_kernels::DeviceType;
+
+use crate::device_code::{Selection, Target};
+use crate::error::{CtlError, CtlResult};
+use crate::out::{self, Format};
+
+mod report;
+
+use report::{Report, Row};
+
+const ATTEMPT: &str = "checking actor types";
+/// Compilations at a time. Each can take a gigabyte of memory.
+const THREADS_MAX: usize = 8;
+
+/// Arguments of `check`.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Also compile the whole kernel with these types in it. This takes from 10 s to minutes.
+    #[arg(long)]
+    kernel: bool,
+    /// Exit with 1 if there is a warning.
+    #[arg(long)]
+    deny_warnings: bool,
+}
+
+/// One compilation: of a type, or of the kernel with all selected types.
+type Job<'a> = (Option<&'a DeviceType>, Target);
+
+/// Compiles the types and prints the report.
+pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CheckArgs) -> CtlResult {
+    let (types, targets) = (args.selection.types(linked)?, args.selection.targets());
+    let (major, minor) = nvrtc_version().map_err(no_compiler)?;
+    let subjects = types.iter().map(Some).chain(args.kernel.then_some(None));
+    let jobs: Vec<Job<'_>> = subjects.flat_map(|ty| targets.iter().map(move |target| (ty, *target))).collect();
+    let mut report = Report { nvrtc: format!("{major}.{minor}"), types: Vec::new(), kernels: Vec::new() };
+    for (&(ty, target), resources) in jobs.iter().zip(in_parallel(&jobs, |job| compile(*job, &types))) {
+        let rows = if ty.is_some() { &mut report.types } else { &mut report.kernels };
+        rows.push(Row::new(ty, target, &resources?));
+    }
+    out::print(format, &report, Report::text)?;
+    match report.warnings().count() {
+        count @ 1.. if args.deny_warnings => Err(CtlError::failed(ATTEMPT, format!("warnings: {count}"))),
+        _ => Ok(()),
+    }
+}
+
+fn compile((ty, target): Job<'_>, types: &[DeviceType]) -> CtlResult<Resources> {
+    let (name, unit) = match ty {
+        Some(ty) => (ty.name.as_str(), target.handler_unit(ty)?),
+        None => {
+            out::say(format!("compiling the kernel for {target}"));
+            ("the kernel", target.kernel_unit(types)?)
+        }
+    };
+    measure(&unit).map_err(|error| CtlError::failed(format!("compiling {name} for {target}"), error))
+}
+
+fn no_compiler(error: CudaError) -> CtlError {
+    let CudaError::Missing { .. } = error else { return CtlError::failed(ATTEMPT, error) };
+    let cause = "NVRTC (libnvrtc.so.13) was not found; install the CUDA 13 toolkit, or run \
+                 `pip install 'nvidia-cuda-nvrtc==13.*'` and add its nvidia/cu13/lib folder to LD_LIBRARY_PATH";
+    CtlError::failed(ATTEMPT, cause)
+}
+
+/// The results of `work`, in the order of `jobs`.
+fn in_parallel<J: Sync, R: Send>(jobs: &[J], work: impl Fn(&J) -> R + Sync) -> Vec<R> {
+    let mut results: Vec<Option<R>> = jobs.iter().map(|_| None).collect();
+    let queue = Mutex::new(jobs.iter().zip(&mut results));
+    let next = || queue.lock().ok()?.next();
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX) {
+            scope.spawn(|| {
+                while let Some((job, result)) = next() {
+                    *result = Some(work(job));
+                }
+            });
+        }
+    });
+    results.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_compiler_is_named_with_a_way_to_install_it() {
+        let error = no_compiler(CudaError::Missing { library: "libnvrtc.so", hint: "" }).to_string();
+        assert!(error.contains("libnvrtc.so.13") && error.contains("pip install"), "{error}");
+    }
+
+    #[test]
+    fn results_keep_the_order_of_their_jobs() {
+        let jobs: Vec<u32> = (0..100).collect();
+        assert_eq!(in_parallel(&jobs, |job| *job), jobs);
+    }
+}

@@ -1,0 +1,123 @@
+//! What `check` and `codegen` share: the actor types and GPU architectures to generate code for.
+
+use clap::{Args, ValueEnum};
+use ringfleet_actor::TypeDescriptor;
+use ringfleet_gpu::cuda::types::device_type;
+use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
+use serde::Serialize;
+
+use crate::error::{CtlError, CtlResult};
+
+/// A supported GPU architecture.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(into = "String")]
+pub(crate) enum Target {
+    /// A100
+    #[value(name = "sm_80")]
+    Sm80,
+    /// A10, RTX 30
+    #[value(name = "sm_86")]
+    Sm86,
+    /// L4, L40S, RTX 40
+    #[value(name = "sm_89")]
+    Sm89,
+    /// H100, H200
+    #[value(name = "sm_90")]
+    Sm90,
+    /// B200
+    #[value(name = "sm_100")]
+    Sm100,
+    /// RTX 50
+    #[value(name = "sm_120")]
+    Sm120,
+}
+
+impl Target {
+    /// The compute capability, and the multiprocessors and KiB of shared memory of its largest common GPU.
+    fn gpu(self) -> (Arch, u32, u32) {
+        let (major, minor, multiprocessors, shared_kib) = match self {
+            Self::Sm80 => (8, 0, 108, 163),
+            Self::Sm86 => (8, 6, 84, 99),
+            Self::Sm89 => (8, 9, 142, 99),
+            Self::Sm90 => (9, 0, 132, 227),
+            Self::Sm100 => (10, 0, 148, 227),
+            Self::Sm120 => (12, 0, 188, 99),
+        };
+        (Arch { major, minor }, multiprocessors, shared_kib)
+    }
+
+    pub(crate) fn geometry(self) -> Geometry {
+        let (_, multiprocessors, shared_kib) = self.gpu();
+        let geometry = Geometry::for_multiprocessors(multiprocessors).fit_shared_memory(shared_kib << 10);
+        geometry.expect("a single GPU's kernel fits 99 KiB")
+    }
+
+    /// Whether `f64` arithmetic runs at 1/64 of the rate of `f32`, and not at half of it.
+    pub(crate) fn has_slow_f64(self) -> bool {
+        matches!(self, Self::Sm86 | Self::Sm89 | Self::Sm120)
+    }
+
+    /// One type's handlers, alone.
+    pub(crate) fn handler_unit(self, ty: &DeviceType) -> CtlResult<Unit> {
+        Unit::of_handler(&self.geometry(), self.gpu().0, ty)
+            .map_err(|error| CtlError::failed(format!("generating {} for {self}", ty.name), error))
+    }
+
+    /// The persistent kernel with these types.
+    pub(crate) fn kernel_unit(self, types: &[DeviceType]) -> CtlResult<Unit> {
+        Unit::new(&self.geometry(), self.gpu().0, Variant::default(), types)
+            .map_err(|error| CtlError::failed(format!("generating the kernel for {self}"), error))
+    }
+}
+
+impl std::fmt::Display for Target {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Arch { major, minor }, ..) = self.gpu();
+        write!(f, "sm_{major}{minor}")
+    }
+}
+
+impl From<Target> for String {
+    fn from(target: Target) -> Self {
+        target.to_string()
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// Actor types of this binary [default: all].
+    #[arg(value_name = "TYPE")]
+    types: Vec<String>,
+    /// GPU architectures, separated by commas.
+    #[arg(long, value_name = "LIST", value_enum, value_delimiter = ',', default_value = "sm_90")]
+    arch: Vec<Target>,
+}
+
+impl Selection {
+    pub(crate) fn targets(&self) -> Vec<Target> {
+        let mut targets = self.arch.clone();
+        targets.sort();
+        targets.dedup();
+        targets
+    }
+
+    /// The device code of the selected types, by name. A type written without the macros has none, and is left out unless it is named.
+    pub(crate) fn types(&self, linked: &[&'static TypeDescriptor]) -> CtlResult<Vec<DeviceType>> {
+        const ATTEMPT: &str = "generating device code";
+        let mut linked = linked.to_vec();
+        linked.sort_by_key(|ty| ty.name);
+        if let Some(unknown) = self.types.iter().find(|name| linked.iter().all(|ty| ty.name != *name)) {
+            let known: Vec<&str> = linked.iter().map(|ty| ty.name).collect();
+            let cause = format!("actor type {unknown} is not in this build; it has {}", known.join(", "));
+            return Err(CtlError::usage(ATTEMPT, cause));
+        }
+        linked.retain(|ty| match self.types.is_empty() {
+            true => !ty.code.tree.is_empty(),
+            false => self.types.iter().any(|name| name == ty.name),
+        });
+        if linked.is_empty() {
+            return Err(CtlError::failed(ATTEMPT, "this build has no actor type that runs on GPUs"));
+        }
+        linked.iter().map(|ty| device_type(ty).map_err(|error| CtlError::failed(ATTEMPT, error))).collect()
+    }
+}
