@@ -293,6 +293,8 @@ template <class T> RF_FN T rf_saturating_abs(T a) { return a < 0 ? rf_saturating
 RF_FLOAT(float, __fadd_rn, __fsub_rn, __fmul_rn, __fdiv_rn, __fsqrt_rn, f)
 RF_FLOAT(double, __dadd_rn, __dsub_rn, __dmul_rn, __ddiv_rn, __dsqrt_rn, )
 #undef RF_FLOAT
+RF_FN float rf_mul_add(float a, float b, float c) { return RF_ON_DEVICE(__fmaf_rn, __builtin_fmaf)(a, b, c); }
+RF_FN double rf_mul_add(double a, double b, double c) { return RF_ON_DEVICE(__fma_rn, __builtin_fma)(a, b, c); }
 RF_FN float rf_copysign(float a, float b) { return rf_f32((rf_bits(a) & 0x7fffffffu) | (rf_bits(b) & 0x80000000u)); }
 RF_FN double rf_copysign(double a, double b) {
     return rf_f64((rf_bits(a) & 0x7fffffffffffffffull) | (rf_bits(b) & 0x8000000000000000ull));

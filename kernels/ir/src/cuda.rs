@@ -749,6 +749,7 @@ impl<'a> Emit<'a> {
             Op::Le => infix("<="),
             Op::Gt => infix(">"),
             Op::Ge => infix(">="),
+            Op::Arith(..) if x.len() == 3 => format!("{to} = rf_mul_add({});", x.join(", ")),
             Op::Arith(_, Mode::Checked) | Op::Clamp => {
                 format!("if (const u32 rf = rf_{}({}, {to})) {}", op_name(op), x.join(", "), self.fault("rf"))
             }

@@ -491,7 +491,7 @@ pub enum Mode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "Rust's own names")]
 pub enum Op {
-    /// On integers; on floats `Checked` only, where it cannot fault.
+    /// On integers; on floats `Checked` only, where it cannot fault. `Mul` of three floats is `a * b + c`, rounded once.
     Arith(Arith, Mode),
     /// Faults if the bounds are in the wrong order.
     Clamp,

@@ -210,6 +210,7 @@ macro_rules! float_op {
                 Op::Arith(arith, _) => value(match arith {
                     Arith::Add => a + b,
                     Arith::Sub => a - b,
+                    Arith::Mul if x.len() == 3 => a.mul_add(b, at(2)),
                     Arith::Mul => a * b,
                     Arith::Div => a / b,
                     Arith::Rem => a % b,

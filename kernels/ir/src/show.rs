@@ -225,6 +225,7 @@ impl Show<'_> {
         match value {
             Value::Use(value) => operand(value),
             Value::Load(place) => self.place(function, place),
+            Value::Op(Op::Arith(..), operands) if operands.len() == 3 => format!("mul_add({})", all(operands)),
             Value::Op(op, operands) => format!("{}({})", op_name(*op), all(operands)),
             Value::Aggregate(operands) => format!("{{{}}}", all(operands)),
             Value::Array(operands) => format!("[{}]", all(operands)),

@@ -586,6 +586,7 @@ fn signature_fits(op: Op, x: &[Scalar], to: Scalar) -> bool {
             let allowed = !arith.divides() || matches!(mode, Mode::Checked | Mode::Optional);
             !arith.unary() && a == b && *a == to && allowed && (int(*a) || (float(*a) && mode == Mode::Checked))
         }
+        (Op::Arith(Arith::Mul, Mode::Checked), [a, b, c]) => a == b && b == c && *a == to && float(*a),
         (Op::Clamp, [a, b, c]) => a == b && b == c && *a == to && (int(*a) || float(*a)),
         (Op::And | Op::Or | Op::Xor, [a, b]) => a == b && *a == to && !float(*a),
         (Op::Not, [a]) => *a == to && !float(*a),

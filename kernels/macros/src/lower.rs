@@ -461,11 +461,11 @@ impl Lowering<'_> {
             return Ok(ExprKind::Helper { on: None, name: (*name).clone(), args: self.arguments(&call.args, HELPER)? });
         }
         // Another function of a module of that name is one for devices, or not there.
-        if let Some(owner) = owner.last()
-            && **owner == "math"
+        let is_single = matches!(owner, [.., math, width] if **math == "math" && **width == "f32");
+        if (is_single || owner.last().is_some_and(|owner| **owner == "math"))
             && let Some((_, args)) = math::FUNCTIONS.iter().find(|(known, _)| **name == known)
         {
-            return self.math(call, path, name, *args);
+            return self.math(call, path, name, *args, is_single);
         }
         if let Some(owner) = owner.last()
             && is_type(owner)
@@ -527,14 +527,23 @@ impl Lowering<'_> {
         Ok(ExprKind::Free { path: path.clone(), args: self.arguments(&call.args, FREE)? })
     }
 
-    fn math(&mut self, call: &syn::ExprCall, path: &Path, name: &Ident, args: usize) -> Result<ExprKind> {
+    fn math(
+        &mut self,
+        call: &syn::ExprCall,
+        path: &Path,
+        name: &Ident,
+        args: usize,
+        is_single: bool,
+    ) -> Result<ExprKind> {
         if call.args.len() != args {
-            return refuse(call, format!("`math::{name}` takes {args} of `f64`"));
+            let (module, ty) = if is_single { ("math::f32", "f32") } else { ("math", "f64") };
+            return refuse(call, format!("`{module}::{name}` takes {args} of `{ty}`"));
         }
         let mut module = path.clone();
         module.segments.pop();
         module.segments.pop_punct();
-        Ok(ExprKind::Math { module, name: name.clone(), args: self.all(&call.args)? })
+        let name = if is_single { Ident::new(&format!("{name}_f32"), name.span()) } else { name.clone() };
+        Ok(ExprKind::Math { module, name, args: self.all(&call.args)? })
     }
 
     fn actor_reference(&mut self, call: &syn::ExprCall, path: &Path, name: &Ident) -> Result<ExprKind> {

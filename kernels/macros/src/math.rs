@@ -13,16 +13,19 @@ use crate::{calls, handlers, text};
 pub const FUNCTIONS: [(&str, usize); 5] = [("exp", 1), ("ln", 1), ("sin", 1), ("cos", 1), ("pow", 2)];
 
 const TEXT: &str = include_str!("math/functions.rs");
+/// The functions of `math::f32`, named `exp_f32` and so on.
+const SINGLES: &str = include_str!("math/singles.rs");
 
 /// The functions and their helpers.
 pub fn program() -> Result<Program> {
-    let item: ItemImpl = syn::parse_str(TEXT)?;
+    let mut item: ItemImpl = syn::parse_str(TEXT)?;
+    item.items.extend(syn::parse_str::<ItemImpl>(SINGLES)?.items);
     let program = handlers::read(&item, &Ident::new("Math", Span::call_site()), false)?;
     calls::check(&program.functions)?;
     Ok(program)
 }
 
-/// The hash of the text: who uses it is other code when it changes.
+/// The hash of the text: who uses it is other code when it changes. Changes to [`SINGLES`] reach a code hash through the program.
 pub fn hash() -> Result<u64> {
     Ok(text::hash(syn::parse_str::<TokenStream>(TEXT)?))
 }

@@ -44,6 +44,7 @@ pub fn lookup(name: &str) -> Method {
         "swap_bytes" | "reverse_bits" | "is_power_of_two" => plain(0),
         "sqrt" | "floor" | "ceil" | "round" | "trunc" | "fract" | "recip" | "is_nan" | "is_finite" | "is_infinite"
         | "to_bits" => plain(0),
+        "mul_add" => plain(2),
         "is_some" | "is_none" | "len" => plain(0),
         "unwrap_or" => plain(1),
         "wall_ms" | "counter" => plain(0),
@@ -92,7 +93,6 @@ pub fn lookup(name: &str) -> Method {
         "checked_add_signed" | "saturating_add_signed" | "checked_add_unsigned" | "checked_sub_unsigned" => {
             Method::Refused("cast both to a wider type, as in `(a as i64).checked_add(b as i64)`")
         }
-        "mul_add" => Method::Refused("write `a * b + c`: each operation is rounded"),
         "round_ties_even" => Method::Refused("write `round`, or `floor` and `ceil` with a condition"),
         "to_radians" | "to_degrees" => Method::Refused("multiply by a constant, as in `a * (PI / 180.0)`"),
         "is_sign_negative" | "is_sign_positive" => {

@@ -9,6 +9,8 @@ use ringfleet_kernels::{Arch, Geometry, Unit, Variant};
 mod constants;
 #[path = "../../../kernels/actors/tests/device_code/scoring.rs"]
 mod scoring;
+#[path = "../../../kernels/actors/tests/device_code/singles.rs"]
+mod singles;
 
 const HOPPER: Arch = Arch { major: 9, minor: 0 };
 
@@ -47,6 +49,13 @@ fn full_archs_the_network_adds_little_stack_to_the_kernel() {
     };
     let types = ringfleet_actor::types![scoring::Card, ringfleet_actors::counter::Counter];
     assert!(stack(types[0]) <= stack(types[1]) + 512);
+}
+
+#[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
+fn only_mul_add_is_fused() {
+    let ptx = compile_to_ptx(&unit(ringfleet_actor::types![singles::Singles][0])).expect("it compiles");
+    assert_eq!((ptx.matches("fma.rn.f32").count(), ptx.matches("fma.rn.f64").count()), (1, 1));
 }
 
 /// The host's compiler runs the other tests of constants, and this one reads what NVRTC makes of them.

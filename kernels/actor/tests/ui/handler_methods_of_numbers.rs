@@ -26,7 +26,6 @@ impl A {
         let bytes = m.n.to_le_bytes();
         let sum = m.n.wrapping_add_signed(m.x);
         let turn = (m.n as f64).to_radians();
-        let all = (m.n as f64).mul_add(2.0, 1.0);
         let power = u32::pow(m.n, 2);
         let less = i32::try_from(m.n);
     }

@@ -15,6 +15,7 @@ mod records;
 #[path = "../schedule/mod.rs"]
 mod schedule;
 mod scoring;
+mod singles;
 mod txmon;
 mod written;
 
@@ -245,6 +246,41 @@ fn transcendental_functions_do_the_same_natively_as_programs_and_as_device_code(
     let streams = math::streams(4_000);
     let (handled, failed) = compare_streams("math", &types, &streams);
     assert_eq!((handled, failed), (4_000, 0));
+}
+
+#[test]
+fn mul_add_and_functions_of_f32_do_the_same_natively_as_programs_and_as_device_code() {
+    let types = types![singles::Singles];
+    let mut streams = math::streams(600);
+    for stream in &mut streams {
+        let envelope = &mut stream.envelopes[0];
+        let [x, y]: [f64; 2] = bytemuck::pod_read_unaligned(&envelope.payload[..16]);
+        envelope.kind = types[0].kinds[0].kind;
+        envelope.payload[..8].copy_from_slice(bytemuck::bytes_of(&[x as f32, y as f32]));
+    }
+    assert_eq!(compare_streams("singles", &types, &streams), (600, 0));
+    // (1 + e)^2 = 1 + 2e + e^2, and a product drops the last term.
+    let (single, double) = (1.0 + f32::EPSILON, 1.0 + f64::EPSILON);
+    let mut envelope = streams[0].envelopes[0];
+    envelope.payload[..16].copy_from_slice(&[bytemuck::bytes_of(&[single; 2]), &double.to_le_bytes()].concat());
+    let mut state = StateSlot::new(types[0]);
+    ringfleet_actor::testing::drive(types[0], state.bytes_mut(), &[envelope]);
+    let errors = [&(f64::EPSILON * f64::EPSILON).to_le_bytes()[..], &(f32::EPSILON * f32::EPSILON).to_le_bytes()];
+    assert_eq!(state.bytes()[..12], errors.concat());
+}
+
+#[test]
+fn functions_of_f32_are_within_one_ulp() {
+    use ringfleet_actor::math::f32::{cos, exp, ln, pow, sin};
+    let special = [0.0, -0.0, 1.0, 88.722_84, -103.9, f32::MIN_POSITIVE, f32::INFINITY, f32::NEG_INFINITY, f32::NAN];
+    for x in (0..=u32::MAX).step_by(50_021).map(f32::from_bits).chain(special) {
+        let wide = f64::from(x);
+        let ours = [exp(x), ln(x), sin(x), cos(x), pow(x, 0.75)];
+        for (ours, exact) in ours.into_iter().zip([wide.exp(), wide.ln(), wide.sin(), wide.cos(), wide.powf(0.75)]) {
+            let brackets = f64::from(ours.next_down()) < exact && exact < f64::from(ours.next_up());
+            assert!(brackets || ours == exact as f32 || (ours.is_nan() && exact.is_nan()), "{x}: {ours}, not {exact}");
+        }
+    }
 }
 
 #[test]

@@ -77,6 +77,7 @@ fn op(name: &str) -> Option<Op> {
         }
     }
     Some(match name {
+        "mul_add" => Op::Arith(Arith::Mul, Mode::Checked),
         "min" => Op::Min,
         "max" => Op::Max,
         "abs_diff" => Op::AbsDiff,
