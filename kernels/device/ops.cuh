@@ -18,9 +18,24 @@ typedef __int128 rf_i128;
 
 #if defined(__CUDACC__)
 #define RF_ON_DEVICE(device, host) device
+#define RF_UNROLL _Pragma("unroll")
 #else
 #define RF_ON_DEVICE(device, host) host
+#define RF_UNROLL
 #endif
+
+// Constants are in global memory: all types of a kernel would share the 64 KiB of constant memory, where a warp's reads of different
+// addresses take turns. The alignment allows loads of 16 bytes.
+#define RF_CONST alignas(16) static RF_ON_DEVICE(__device__, ) const
+
+// Whether a loop that checks its fuel afterwards has burnt more than there was.
+RF_FN bool rf_overdrawn(u32 fuel) { return (rf_i32)fuel < 0; }
+// The fault of such a loop: `fault`, unless the fuel had run out before it.
+RF_FN u32 rf_first_fault(u32 fault, u32 fuel, u32 loop_site, u32 &site) {
+    if (!rf_overdrawn(fuel)) return fault;
+    site = loop_site;
+    return FAULT_OUT_OF_FUEL;
+}
 
 // One without elements has no index that is good; C++ wants one all the same.
 template <class T, u32 N> struct rf_array {
@@ -278,6 +293,8 @@ template <class T> RF_FN T rf_saturating_abs(T a) { return a < 0 ? rf_saturating
 RF_FLOAT(float, __fadd_rn, __fsub_rn, __fmul_rn, __fdiv_rn, __fsqrt_rn, f)
 RF_FLOAT(double, __dadd_rn, __dsub_rn, __dmul_rn, __ddiv_rn, __dsqrt_rn, )
 #undef RF_FLOAT
+RF_FN float rf_mul_add(float a, float b, float c) { return RF_ON_DEVICE(__fmaf_rn, __builtin_fmaf)(a, b, c); }
+RF_FN double rf_mul_add(double a, double b, double c) { return RF_ON_DEVICE(__fma_rn, __builtin_fma)(a, b, c); }
 RF_FN float rf_copysign(float a, float b) { return rf_f32((rf_bits(a) & 0x7fffffffu) | (rf_bits(b) & 0x80000000u)); }
 RF_FN double rf_copysign(double a, double b) {
     return rf_f64((rf_bits(a) & 0x7fffffffffffffffull) | (rf_bits(b) & 0x8000000000000000ull));

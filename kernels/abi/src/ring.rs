@@ -220,7 +220,9 @@ impl<M: RingMemory> Producer<M> {
     pub fn peek_unpublished(&self, at: u32) -> &Envelope {
         assert!(at < self.unpublished(), "slot {at} of {} unpublished ones", self.unpublished());
         // SAFETY: the index is masked; the consumer does not touch an unpublished slot, and only `push` writes it, with `&mut self`.
-        unsafe { &*self.slots.add((self.published.wrapping_add(at) & self.mask) as usize).cast() }
+        unsafe {
+            (*self.slots.add((self.published.wrapping_add(at) & self.mask) as usize)).0.with(|envelope| &*envelope)
+        }
     }
 
     /// Publishes what was written; says whether there was anything.

@@ -34,7 +34,7 @@ pub const NESTED_MAX: usize = 256;
 /// Bytes of the locals of a function and of all that it calls, and of the constants that each of them takes for itself: those that are no
 /// numbers.
 pub const STACK_BYTES_MAX: usize = 64 << 10;
-/// Statements that a handler runs through, calls counted in full, and the values that constants are made of: what the translation may grow to.
+/// Statements that a handler runs through, calls counted in full: what the translation may grow to.
 pub const EXPANDED_MAX: usize = 1 << 17;
 /// Types nested in each other.
 const TYPE_DEPTH_MAX: usize = 32;
@@ -586,6 +586,7 @@ fn signature_fits(op: Op, x: &[Scalar], to: Scalar) -> bool {
             let allowed = !arith.divides() || matches!(mode, Mode::Checked | Mode::Optional);
             !arith.unary() && a == b && *a == to && allowed && (int(*a) || (float(*a) && mode == Mode::Checked))
         }
+        (Op::Arith(Arith::Mul, Mode::Checked), [a, b, c]) => a == b && b == c && *a == to && float(*a),
         (Op::Clamp, [a, b, c]) => a == b && b == c && *a == to && (int(*a) || float(*a)),
         (Op::And | Op::Or | Op::Xor, [a, b]) => a == b && *a == to && !float(*a),
         (Op::Not, [a]) => *a == to && !float(*a),
