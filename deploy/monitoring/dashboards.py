@@ -151,6 +151,11 @@ CLUSTER = Board(
     ],
 )
 
+RUN_LENGTH = by(
+    "instance, from",
+    f"{rate('@agent_run_messages_total')} / clamp_min({rate('@agent_runs_total')}, 1e-9)",
+)
+
 NODE = Board(
     "ringfleet-nodes",
     "Nodes and devices",
@@ -163,6 +168,8 @@ NODE = Board(
         Panel("Queue delay", "s", "From arrival at the node until handled.", percentiles("@queue_delay_seconds")),
         QUEUE_MEMORY,
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
+        Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
+        Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),
         Panel("Dead letters", "mps", "By reason.", by("reason", rate("@messages_dead_lettered_total"))),
         Panel("Lost messages", "mps", "By reason.", by("reason", rate("@messages_lost_total"))),
         Panel("Actor failures", "cps", "Handlers that faulted.", by("instance", rate("@worker_failures_total"))),

@@ -20,7 +20,8 @@ static constexpr u32 CARRY_LOADS = 8; // that a carrier has under way, 16 bytes 
 static constexpr u32 CARRY = CARRIERS * CARRY_LOADS / 4; // envelopes at once
 static constexpr u32 RELAY_PAUSE_NS = 200;
 static constexpr u32 BAR_CARRY = 1, BAR_CARRIERS = 2;
-static constexpr u32 RUNS_AT_ONCE = CARRY < 1152 ? CARRY : 1152; // bounds the shared memory
+static constexpr u32 RUNS_FITTING = (RF_SHARED_BYTES - 12 * WORKERS - 64) / 70; // in `RouterShared`
+static constexpr u32 RUNS_AT_ONCE = CARRY < RUNS_FITTING ? CARRY : RUNS_FITTING;
 
 struct RouterShared {
     uint4 runs[RUNS_AT_ONCE * 4]; // of this carry, in the places of their slots
@@ -33,6 +34,7 @@ struct RouterShared {
     u32 from, count; // what the carriers carry
     u32 stop;        // read behind a barrier only
 };
+static_assert(sizeof(RouterShared) <= RF_SHARED_BYTES, "Geometry::shared_bytes is an upper bound");
 
 RF_FN void bar_sync(u32 barrier, u32 threads) {
     __syncwarp(); // it is for whole warps

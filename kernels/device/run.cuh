@@ -12,7 +12,7 @@ RF_SLOW void send_verdict(const Params &p, Shared &s, u32 me, const Envelope &m,
     Envelope e = {};
     e.to_key = m.from_key;
     e.from_key = m.to_key;
-    e.hlc = hlc_after(0, m.hlc, s.now_hlc);
+    e.hlc = hlc_after(0, m.hlc > s.limit_hlc ? 0 : m.hlc, s.now_hlc);
     e.to_set = m.from_set;
     e.from_set = m.to_set;
     e.kind = (u16)verdict;

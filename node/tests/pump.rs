@@ -313,7 +313,7 @@ fn steady_egress_does_not_hold_up_acknowledgements() {
             DeviceEvent::IngressDone { total, .. } => {
                 assert!(*total <= seen, "C3: {total} done, egress seen to {seen}")
             }
-            DeviceEvent::Status(_) => {}
+            DeviceEvent::Bundle(_) | DeviceEvent::Status(_) => {}
         }
     }
     assert_eq!(stop(running.pump), ringfleet_env::TaskEnd::Completed);

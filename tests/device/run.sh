@@ -20,6 +20,8 @@ demo-graph       25  120  ringfleet       -
 demo-txmon       25  120  ringfleet       -
 demo-nexmark     25  120  ringfleet       -
 bench            20  120  ringfleet       -
+bench-ingest     40  150  ringfleet       -
+bench-ingest-copy 40 150  ringfleet       -
 test-recovery    20  120  gpus            -
 test-conformance 40  300  on_gpu          -
 test-transfer    30  300  on_gpu          -
@@ -50,6 +52,7 @@ nvshmem-bench    40  180  ringfleet       nvshmem
 command_of() {
     local ringfleet="$here/ringfleet" device=("$here/ringfleet" bench device --devices gpu:0)
     local on_gpu=("$here/on_gpu" --include-ignored --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
+    local ingest=("$ringfleet" bench cluster --devices gpu:0 --rows "columns,batched-asks,latency" --clients 5 --duration 2s)
     local node=(env "RINGFLEET_UNDER_TEST=$here/ringfleet-under-test" "$here/gpus" --ignored --test-threads 1)
     case "$1" in
     doctor) command=("$ringfleet" doctor --devices gpu:0) ;;
@@ -58,6 +61,8 @@ command_of() {
     # Every shard on the GPU.
     alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
     bench) command=("${device[@]}" --actors 1048576) ;;
+    bench-ingest) command=("${ingest[@]}") ;;
+    bench-ingest-copy) command=(env RINGFLEET_GPU_RUN_READS=copy "${ingest[@]}") ;;
     test-recovery) command=("${node[@]}" a_killed_device_process) ;;
     test-conformance) command=("${on_gpu[@]}" conformance:: failures::) ;;
     test-transfer) command=("${on_gpu[@]}" transfer:: --skip a_peer_copy) ;;

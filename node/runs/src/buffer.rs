@@ -79,6 +79,12 @@ impl Meter {
         bytes > self.floor + SLACK_BYTES && bytes > self.floor + SLACK_BYTES + waiting() * ENVELOPE_BYTES
     }
 
+    /// Whether much is held by runs that the owner has passed on, and cannot copy out any more.
+    #[must_use]
+    pub fn is_held_elsewhere(&self) -> bool {
+        self.floor > SLACK_BYTES
+    }
+
     /// The owner has let go of all watched buffers.
     pub fn compacted(&mut self) {
         self.floor = self.bytes();

@@ -58,7 +58,8 @@ pub use self::work::Next;
 use self::work::{Driven, Pumping};
 use super::sync::{self, AtomicBool, Mutex, MutexGuard};
 
-/// Envelopes from the device that may wait for the agent. Beyond it they stay in the device's rings.
+/// Envelopes from the device that may wait for the agent. Beyond it they stay in the device's rings. One poll can exceed it by what
+/// those rings hold, if that is all in bundles.
 pub const EGRESS_BACKLOG_MAX: usize = 64 << 10;
 /// Events that may wait for the agent. Beyond it status stays in the device; there is room for a full backlog of egress.
 const EVENTS_MAX: usize = 2 * EGRESS_BACKLOG_MAX;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{DeadReason, Envelope, Flags, KeySpace, SessionId};
-use ringfleet_actor::AnyMessage;
+use ringfleet_actor::Message;
 use ringfleet_gpu::CpuDeviceConfig;
 use ringfleet_runs::{Bundle, Destination, Guard, Queue, Run, ShardKeys};
 

@@ -1,7 +1,9 @@
 //! Frames and bundles that runs refer to: sharing them, and bounding the memory that they hold (C9).
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use ringfleet_runs::{Buffer, Bundle, Meter};
+use ringfleet_runs::{Block, Buffer, Bundle, Meter, Run};
 
 use super::NodeProto;
 
@@ -47,15 +49,17 @@ impl<'a> FrameBytes<'a> {
 }
 
 impl Buffers {
-    /// The buffer for a run of this frame with so many messages.
+    /// A run of these rows of a block of the frame. It refers to the frame, unless a slow worker already holds too many.
     #[inline]
-    pub fn share<'f>(&mut self, frame: &'f mut FrameBytes<'_>, messages: u32) -> &'f Buffer {
-        self.stats.ingress = (self.stats.ingress.0 + 1, self.stats.ingress.1 + u64::from(messages));
-        frame.buffer.get_or_insert_with(|| {
+    pub fn share(&mut self, frame: &mut FrameBytes<'_>, block: &Block<'_>, rows: Range<usize>) -> Run {
+        self.stats.ingress = (self.stats.ingress.0 + 1, self.stats.ingress.1 + rows.len() as u64);
+        let buffer = frame.buffer.get_or_insert_with(|| {
             let buffer = Buffer::new(frame.owner.map_or_else(|| Bytes::copy_from_slice(frame.bytes), Bytes::clone));
             self.meter.watch(&buffer);
             buffer
-        })
+        });
+        let run = Run::new(buffer, block, rows);
+        if self.meter.is_held_elsewhere() { run.copied() } else { run }
     }
 
     pub fn watch(&mut self, bundle: &Bundle) {

@@ -125,7 +125,7 @@ impl NodeProto {
         let pending = self.residence.queue_mut(device, worker).pending();
         let mut unchecked = skip as usize;
         if let Some((block, guard)) = keeper.pass(run, self.durable.is_journaled(shard.set)) {
-            let shared = ringfleet_runs::Run::new(self.buffers.share(frame, count), &block, unchecked..block.rows());
+            let shared = self.buffers.share(frame, &block, unchecked..block.rows());
             self.residence.queue_mut(device, worker).push_run(shared.guarded(guard));
             (good, has_asks, unchecked) = (count, run.may_ask(), block.rows());
         } else if let Some(flags) = keeper.screen(run.envelopes(unchecked)) {
@@ -253,6 +253,7 @@ impl NodeProto {
             }
             let count = u64::from(run.count);
             let counted = self.durable.acknowledge_done(&run, &self.residence, &mut self.inbound);
+            let counted = counted + self.residence.queue_mut(device, worker).take_rejected(&run, counted);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
                 _ => {

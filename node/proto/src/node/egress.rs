@@ -250,6 +250,11 @@ impl NodeProto {
 
     fn verdict(&mut self, device: DeviceIndex, envelope: &Envelope) {
         let Some((verdict, body)) = envelope.as_verdict() else { return };
+        if verdict == Verdict::BadMessage
+            && let Some(queue) = self.residence.queues_mut(device).get_mut(usize::from(body.worker))
+        {
+            queue.note_rejected(body.position);
+        }
         match verdict {
             Verdict::Busy | Verdict::ShardFull => self.refused(device, body),
             _ => {

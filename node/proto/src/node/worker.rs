@@ -8,7 +8,7 @@
 //! the runs. A run is a piece of one channel; a message that the agent itself dead-letters is a run without positions, so that it
 //! is acknowledged in its turn and not before what was sent ahead of it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::{DeadReason, Envelope};
 use ringfleet_runs::{Part, Queue, Run};
@@ -82,6 +82,8 @@ pub(super) struct WorkerQueue {
     done_total: u64,
     /// Position up to which somebody waits for the worker to be done.
     awaited: u64,
+    /// Positions of client messages that the worker has rejected as malformed, until they are booked out.
+    rejected: BTreeSet<u64>,
 }
 
 impl WorkerQueue {
@@ -96,6 +98,7 @@ impl WorkerQueue {
             pushed_total: 0,
             done_total: 0,
             awaited: 0,
+            rejected: BTreeSet::new(),
         }
     }
 
@@ -238,6 +241,24 @@ impl WorkerQueue {
         let done = front.head(count);
         *front = front.tail(count);
         Some(done)
+    }
+
+    /// The worker has dead-lettered the message at this position as malformed.
+    pub fn note_rejected(&mut self, position: u64) {
+        if (self.done_total..self.pushed_total).contains(&position) {
+            self.rejected.insert(position);
+        }
+    }
+
+    /// How many messages of a finished run were rejected behind its first `counted`. A guard rejects a message even behind a
+    /// refusal, so those have ended although their sender takes them back (C7).
+    pub fn take_rejected(&mut self, run: &QueuedRun, counted: u64) -> u64 {
+        let mut behind = 0;
+        while let Some(position) = self.rejected.first().copied().filter(|position| *position < run.end()) {
+            self.rejected.pop_first();
+            behind += u64::from(position >= run.start + counted);
+        }
+        behind
     }
 
     /// The run that holds a position that the device has been given, and the sequence there.

@@ -49,7 +49,16 @@ struct Rig {
 impl Rig {
     /// Node 1 with a lease of 10 s, its shards live, a client and node 2 linked.
     fn new() -> Self {
-        let mut rig = Self::empty();
+        Self::empty().linked()
+    }
+
+    fn with_device(device: DeviceConfig) -> Self {
+        let config = NodeConfig::new(NodeId(1), Incarnation(1), vec![device], vec!["t".into()]);
+        Self { proto: NodeProto::new(at_ms(0), config), ..Self::empty() }.linked()
+    }
+
+    fn linked(self) -> Self {
+        let mut rig = self;
         rig.proto.handle_lease(at_ms(0), 10_000 * NS_PER_MS, WALL_MS + 10_000);
         rig.proto.handle_view(at_ms(0), &view());
         rig.settle(at_ms(0));

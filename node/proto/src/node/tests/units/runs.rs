@@ -1,5 +1,6 @@
 //! Packed runs pass the agent by reference, and no client gains anything by forging one (C11).
 
+use ringfleet_abi::{Verdict, VerdictBody};
 use ringfleet_runs::Queue;
 
 use super::*;
@@ -63,4 +64,34 @@ fn a_key_of_another_shard_and_a_node_that_poses_as_a_client_reach_no_set() {
     let sets = |(ingress, shared): (Vec<Envelope>, usize)| (ingress.iter().map(|it| it.to_set).collect(), shared);
     assert_eq!(sets(through(LINK, &packed(&CLIENT, &stray))), (vec![1, 1, 0, 1, 1, 1], 6));
     assert_eq!(sets(through(PEER, &packed(&NODE, &tells(SESSION.0)))), (vec![0; 6], 6));
+}
+
+#[test]
+fn a_message_that_is_rejected_behind_a_refusal_counts_as_done() {
+    let mut rig = Rig::new();
+    rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &packed(&CLIENT, &tells(SESSION.0))).expect("well formed");
+    let (ingress, worker) = (rig.ingress(), shard().index.0 % 2);
+    let verdicts = [(Verdict::BadMessage, 0), (Verdict::BadMessage, 4), (Verdict::Busy, 2)].map(|(verdict, position)| {
+        let body = VerdictBody { position, fault: 0, worker, kind: 3 };
+        Envelope::verdict(&ingress[position as usize], verdict, body, Hlc(1))
+    });
+    rig.proto.handle_egress(at_ms(2), DEVICE, &verdicts);
+    rig.proto.handle_ingress_done(at_ms(2), DEVICE, WorkerIndex(worker), 6);
+    let ledger = rig.proto.ledger();
+    assert_eq!((ledger.client_in, ledger.ingress_done, ledger.taken_back), (6, 3, 3), "C7");
+}
+
+#[test]
+fn a_stalled_worker_does_not_hold_a_frame_for_each_short_run() {
+    let device = DeviceConfig { workers: 2, members: 1, ingress_capacity: 4096, sets_max: usize::MAX };
+    let (mut rig, mut held) = (Rig::with_device(device), Queue::default());
+    // Each frame repeats the messages before it, and adds one.
+    let mut wide = Envelope::new(message().from(), message().to(), 3, Flags::NONE, &[1; 32]).expect("fits");
+    wide.hlc = message().hlc;
+    for count in 1..=1_500 {
+        rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &packed(&CLIENT, &vec![wide; count])).expect("well formed");
+        rig.proto.poll_ingress(DEVICE, &mut held, 1000);
+    }
+    let bytes = rig.proto.take_run_stats().buffer_bytes;
+    assert!(held.len() == 1_500 && bytes < 17 << 20, "C9: {bytes} bytes for {} messages", held.len());
 }
