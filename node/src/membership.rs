@@ -25,7 +25,7 @@ use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
-    RefusalCode, Released, SessionIdentity,
+    RefusalCode, Released, SessionIdentity, ShardView,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -34,6 +34,8 @@ use crate::shared::Shared;
 
 /// Renewals within the length of one lease: five may be lost before the sixth must arrive.
 pub const RENEWALS_PER_LEASE: u32 = 6;
+/// The least time from a renewal to an early one, which reports new shards.
+const EARLY_RENEWAL_GAP: Duration = Duration::from_millis(50);
 /// How long one long poll of the view waits.
 const WATCH_WAIT: Duration = Duration::from_secs(10);
 /// Added to a long poll before it counts as lost.
@@ -246,16 +248,17 @@ impl Member {
             if let Some(agent) = &agent {
                 self.wait_while_stuck(agent).await;
             }
-            let (mut sent, mut sent_wall_ms) = (self.env.now(), 0);
+            let (mut sent, mut sent_wall_ms, mut applied_index) = (self.env.now(), 0, 0);
             let make = || {
                 sent = self.env.now();
                 sent_wall_ms = self.env.wall_ms();
                 let incarnation = self.joined.incarnation;
                 tracing::trace!(target: "fence", incarnation, sent_ns = sent.as_ns(), "renewed");
                 let report = *self.channels.report.borrow();
+                applied_index = report.applied_index;
                 NodeRequest::Renew {
                     incarnation: self.joined.incarnation,
-                    applied_index: report.applied_index,
+                    applied_index,
                     clock: measured,
                     load: report.load,
                     deadline_ms: millis(lease),
@@ -287,7 +290,8 @@ impl Member {
                         }
                         later
                     });
-                    self.env.sleep_until(sent + period).await;
+                    let news = self.new_shards_run(applied_index, sent + EARLY_RENEWAL_GAP);
+                    let _ = self.env.timeout_at(sent + period, news).await;
                 }
                 Ok(NodeAnswer::Quarantined { offset_ms, clock }) => {
                     measure(clock, Some(offset_ms));
@@ -305,6 +309,24 @@ impl Member {
                     self.env.sleep(RETRY_AFTER).await;
                 }
             }
+        }
+    }
+
+    /// Returns, no sooner than `earliest`, once shards run that the view of `reported` lacked. `apply` waits for the renewal that says so.
+    async fn new_shards_run(&self, mut reported: u64, earliest: Instant) {
+        let mut reports = self.channels.report.clone();
+        loop {
+            let applied =
+                reports.wait_for(|report| report.applied_index > reported).await.map(|it| it.applied_index).ok();
+            let Some(applied) = applied else { return std::future::pending().await };
+            let is_new = |shard: &ShardView| {
+                shard.incarnation == self.joined.incarnation && (reported + 1..=applied).contains(&shard.since_index)
+            };
+            let view = self.channels.view.borrow().clone();
+            if view.is_some_and(|view| view.shards.iter().any(is_new)) {
+                return self.env.sleep_until(earliest).await;
+            }
+            reported = applied;
         }
     }
 

@@ -13,7 +13,9 @@ use crate::error::{CtlError, CtlResult, Exit};
 use crate::out;
 
 /// Between two looks at whether a set is in effect.
-const POLL: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(20);
+/// The wait ends this long before the deadline, so that its error can say what is missing.
+const LAST_LOOK: Duration = Duration::from_millis(200);
 /// How long the shards of a changed set may take to migrate.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(1800);
 
@@ -41,27 +43,39 @@ pub struct Applied {
     pub in_effect: bool,
 }
 
-/// Applies every document, in order, up to the first that fails. All are read before the first is sent.
+/// Applies every document, in order, up to the first that fails, and then waits for their sets. All are read before the first is sent.
 pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
     let mut documents = Vec::new();
     for file in &args.file {
         documents.extend(document::read(file)?);
     }
     let mut cluster = app.cluster()?;
-    let mut done = Vec::new();
-    let mut ended = Ok(());
+    let (mut sent, mut ended) = (Vec::new(), Ok(()));
     for document in documents {
         cluster.deadline = app.env.now() + app.global.deadline;
-        match apply_with_policy(&cluster, document.set, document.policy, &document.place, !args.no_wait).await {
-            Ok(applied) => {
-                super::rollout::report(app, &cluster, &applied.name).await;
-                done.push(applied);
-            }
+        match apply_with_policy(&cluster, document.set, document.policy, &document.place, false).await {
+            Ok(applied) => sent.push((applied, document.place)),
             Err(error) => {
                 ended = Err(error);
                 break;
             }
         }
+    }
+    // The sets start side by side, so the first wait covers most of the others.
+    let (mut done, mut waits) = (Vec::new(), !args.no_wait);
+    for (mut applied, place) in sent {
+        cluster.deadline = app.env.now() + app.global.deadline;
+        if waits && let Err(error) = wait_placed(&cluster, &applied.name, applied.change).await {
+            // One error ends the command. A manifest that was refused must not go unmentioned.
+            if let Err(refused) = std::mem::replace(&mut ended, Err(error.during(applying(&applied.name, &place)))) {
+                out::say(format_args!("error: {refused}"));
+            }
+            waits = false;
+            continue;
+        }
+        applied.in_effect = waits;
+        super::rollout::report(app, &cluster, &applied.name).await;
+        done.push(applied);
     }
     if done.is_empty() {
         return ended;
@@ -91,7 +105,7 @@ pub async fn apply_with_policy(
     wait: bool,
 ) -> CtlResult<Applied> {
     let name = document.metadata.name.clone();
-    let attempt = format!("applying {name} ({place})");
+    let attempt = applying(&name, place);
     let (set, change) = match cluster.call(&attempt, AdminVerb::apply(document, policy)).await? {
         AdminAnswer::Set { set, change, .. } => (set, change),
         other => return Err(unexpected(&attempt, &other)),
@@ -100,6 +114,10 @@ pub async fn apply_with_policy(
         wait_placed(cluster, &name, change).await.map_err(|error| error.during(attempt))?;
     }
     Ok(Applied { name, set, change, in_effect: wait })
+}
+
+fn applying(name: &str, place: &str) -> String {
+    format!("applying {name} ({place})")
 }
 
 /// Waits for the migrations that a change causes, which do not count against the deadline, and then until every shard takes messages.
@@ -127,7 +145,7 @@ pub async fn wait_in_effect(cluster: &Cluster, name: &str) -> CtlResult {
         if info.in_effect == shards && info.releasing == 0 {
             return Ok(());
         }
-        if cluster.time_left() <= 4 * POLL {
+        if cluster.time_left() <= LAST_LOOK {
             let state = format!("{} of {shards} shards are ready, {} have no worker", info.in_effect, info.pending);
             let state = info.placement_problem.iter().fold(state, |state, problem| format!("{state}: {problem}"));
             return Err(CtlError::unreachable(attempt, format!("{state} (the manifest is applied)")));
