@@ -31,6 +31,7 @@ pub mod run;
 pub mod service;
 pub mod standing;
 pub mod steward;
+mod stopping;
 pub mod store;
 pub mod transport;
 

@@ -68,7 +68,8 @@ pub struct Coordinator {
     tasks: Vec<TaskHandle>,
 }
 
-/// Runs a coordinator until `stop` is ready or it has to stop. A planned stop hands leadership over first; dropping the future does not.
+/// Runs a coordinator until `stop` is ready or it has to stop. A planned stop first waits for nodes that stop too, and hands
+/// leadership over; dropping the future does neither.
 ///
 /// # Errors
 /// [`CoordinatorError`], one line; a planned stop is none.
@@ -87,6 +88,11 @@ fn run_until_boxed(
 ) -> BoxFuture<'static, Result<(), CoordinatorError>> {
     Box::pin(async move {
         let mut coordinator = Coordinator::start(env, config).await?;
+        let (env, group) = (coordinator.env.clone(), coordinator.group.clone());
+        let stop = async move {
+            stop.await;
+            crate::stopping::outlast_nodes(&env, &group).await;
+        };
         let reason = tokio::select! {
             biased;
             reason = coordinator.failed() => Some(reason),

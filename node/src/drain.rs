@@ -9,9 +9,10 @@ use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupView};
 use ringfleet_proto::control::migration::DrainStatus;
 use ringfleet_proto::control::view::{SetState, SetView};
-use ringfleet_proto::control::{Failure, NodeView};
+use ringfleet_proto::control::{Durability, Failure, NodeView};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::error::NodeError;
 use crate::membership::{Membership, Request};
 use crate::storage::report_once;
 
@@ -39,8 +40,9 @@ impl Drain {
         Self { env: env.clone(), incarnation: membership.incarnation, requests, view }
     }
 
-    /// Returns when the shards have left, cannot leave, or the timeout has passed. Logs what is lost by stopping then.
-    pub(crate) async fn run(self, timeout: Duration) {
+    /// Returns when the shards have left, cannot leave, or the timeout has passed. Logs what is lost by stopping then, and fails if
+    /// that includes durable state.
+    pub(crate) async fn run(self, timeout: Duration) -> Result<(), NodeError> {
         let (had_shards, deadline) = (!self.owned(&[]).is_empty(), self.env.now() + timeout);
         let reserve = if self.groups().is_empty() { Duration::ZERO } else { CHECKPOINT_TIMEOUT.min(timeout / 2) };
         let outcome = if timeout.is_zero() {
@@ -52,7 +54,10 @@ impl Drain {
             self.drain_within(timeout - reserve).await
         };
         let deadline = deadline.max(self.env.now() + CHECKPOINT_TIMEOUT);
-        let saved = join_all(self.groups().iter().map(|group| self.checkpoint_by(group, deadline))).await.concat();
+        let groups = self.groups();
+        let checkpoints = join_all(groups.iter().map(|group| self.checkpoint_by(group, deadline))).await;
+        // These recover from the store, with or without a final checkpoint.
+        let saved: Vec<u16> = groups.iter().flat_map(|group| group.sets.clone()).collect();
         match (outcome, self.owned(&saved)) {
             (Ok(()), _) if had_shards => {
                 tracing::info!("drained: every shard has moved to another node");
@@ -63,6 +68,7 @@ impl Drain {
             }
             _ => {}
         }
+        checkpoints.into_iter().collect()
     }
 
     /// The recovery groups that have shards on this node.
@@ -72,17 +78,17 @@ impl Drain {
         view.groups.iter().filter(|group| own().any(|shard| group.sets.contains(&shard.set))).cloned().collect()
     }
 
-    /// Takes a group's final checkpoint. Returns its sets, which recover from the store whether that succeeds or not.
-    async fn checkpoint_by(&self, group: &GroupView, deadline: Instant) -> Vec<u16> {
+    /// Takes a group's final checkpoint. Without one, `journal` sets lose nothing, so only `snapshot` sets make that an error.
+    async fn checkpoint_by(&self, group: &GroupView, deadline: Instant) -> Result<(), NodeError> {
         let mut problem = None;
         let outcome = self.env.timeout_at(deadline, self.wait_for_checkpoint(&group.name, &mut problem)).await;
-        match outcome.unwrap_or_else(|_| Err(problem.unwrap_or_else(|| "it timed out".to_owned()))) {
-            Ok(()) => tracing::info!(group = group.name, "the group's state is in the store"),
-            Err(reason) => {
-                tracing::warn!(group = group.name, reason, "no final checkpoint: the group goes back to its last one");
-            }
-        }
-        group.sets.clone()
+        let Err(reason) = outcome.unwrap_or_else(|_| Err(problem.unwrap_or_else(|| "it timed out".to_owned()))) else {
+            tracing::info!(group = group.name, "the group's state is in the store");
+            return Ok(());
+        };
+        tracing::warn!(group = group.name, reason, "no final checkpoint: the group goes back to its last one");
+        let view = self.view.borrow().clone();
+        view.and_then(|view| unsaved(&view, &group.name, reason)).map_or(Ok(()), Err)
     }
 
     async fn wait_for_checkpoint(&self, group: &str, problem: &mut Option<String>) -> Result<(), String> {
@@ -140,6 +146,19 @@ impl Drain {
         };
         view.sets.iter().filter(|set| !except.contains(&set.set)).filter_map(of_set).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// What a stop without a final checkpoint loses. A group that is recovering, or has never served, has nothing newer than the store.
+fn unsaved(view: &NodeView, name: &str, reason: String) -> Option<NodeError> {
+    let group = view.groups.iter().find(|group| group.name == name && group.plan.is_none() && group.committed > 0)?;
+    let sets = view.sets.iter().filter(|set| group.sets.contains(&set.set) && set.durability == Durability::Snapshot);
+    let sets = sets.map(|set| format!("set {}", set.name)).collect::<Vec<_>>().join(", ");
+    (!sets.is_empty()).then(|| NodeError::StateNotSaved {
+        group: name.to_owned(),
+        sets,
+        checkpoint: group.committed,
+        reason,
+    })
 }
 
 #[cfg(test)]

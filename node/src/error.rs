@@ -69,6 +69,20 @@ pub enum NodeError {
         /// Which.
         index: u16,
     },
+    /// It was asked to stop, and could not store the latest state of `snapshot` sets.
+    #[error(
+        "no final checkpoint of group {group} ({reason}): what {sets} handled since checkpoint {checkpoint} is lost"
+    )]
+    StateNotSaved {
+        /// The recovery group.
+        group: String,
+        /// The names of those sets.
+        sets: String,
+        /// The checkpoint that they go back to.
+        checkpoint: u64,
+        /// What prevented a later one.
+        reason: String,
+    },
     /// The agent's loop ended by a bug.
     #[error("agent event loop failed ({end})")]
     AgentFailed {

@@ -64,7 +64,7 @@ pub struct Started {
 /// An incarnation that the coordinator has declared lost is given up with everything it held, and the agent joins as a new one.
 ///
 /// # Errors
-/// [`NodeError`]: it could not start, was refused, or a device has failed.
+/// [`NodeError`]: it could not start, was refused, a device has failed, or it stopped without saving `snapshot` sets.
 pub fn run(
     env: Env,
     config: NodeConfig,
@@ -404,10 +404,11 @@ impl Node {
         let (ask_to_stop, asked) = oneshot::channel();
         let (tell, mut ended) = oneshot::channel();
         let (drain, drain_timeout, mut stopping) = (agent.drain(), self.drain_timeout, false);
+        let mut saved = Ok(());
         let stop = async {
             stop.await;
             stopping = true;
-            drain.run(drain_timeout).await;
+            saved = drain.run(drain_timeout).await;
         };
         let run = async move {
             // Nobody listens only if the node was dropped, which drops this task, too.
@@ -429,6 +430,9 @@ impl Node {
             }
             never = self.devices.keep(losses, &self.shared) => match never {},
         };
+        if let Err(error) = saved {
+            return Ended::Failed(error);
+        }
         match ended {
             // One that was fenced or lost a device while it stopped does not join again.
             Ok(Ended::Fenced | Ended::DeviceLost(_) | Ended::DevicesChanged) if stopping => Ended::Stopped,

@@ -15,7 +15,7 @@ mod status;
 mod sweep;
 
 pub use scheduler::Scheduler;
-pub use status::GroupCounts;
+pub use status::{GroupCounts, Shutdown};
 
 use crate::command::Outcome;
 use crate::sets::SetRecord;

@@ -24,6 +24,17 @@ record! {
     }
 }
 
+/// What a coordinator that was asked to stop needs to know of the nodes with durable shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    /// There is no such node.
+    NoDurableShards,
+    /// None of them has begun to stop.
+    NoneStopping,
+    /// This one has.
+    Stopping(String),
+}
+
 impl ClusterState {
     /// The recovery groups, by name.
     #[must_use]
@@ -42,6 +53,21 @@ impl ClusterState {
             warnings: self.group_warnings(name, group, &edges),
         };
         self.groups.iter().map(info).collect()
+    }
+
+    /// Whether a node is stopping that may need a final checkpoint.
+    #[must_use]
+    pub fn shutdown(&self) -> Shutdown {
+        let mut shutdown = Shutdown::NoDurableShards;
+        for group in self.groups.values() {
+            for member in self.owners_of(group).shards.into_keys().filter_map(|owner| self.live(Incarnation(owner))) {
+                if member.placement.stopping || group.stopping.contains(&member.incarnation) {
+                    return Shutdown::Stopping(member.name.clone());
+                }
+                shutdown = Shutdown::NoneStopping;
+            }
+        }
+        shutdown
     }
 
     /// The counts of a group; zero if there is none of this name.

@@ -4,7 +4,7 @@ mod histories;
 
 use super::fleet::{Fleet, SECOND_NS};
 use super::helpers::{TYPES, both_types, document, join_body, refusal};
-use crate::groups::{GroupCommand, Scheduler};
+use crate::groups::{GroupCommand, Scheduler, Shutdown};
 use crate::placement::PlacementCommand;
 use crate::{CommandBody, Outcome};
 use ringfleet_abi::hash::fnv1a32;
@@ -418,4 +418,22 @@ fn lost_messages_roll_the_group_back_once() {
     fleet.finish_recovery();
     fleet.tell(reporter, GroupEvent::MessagesLost { recovery: 0 });
     assert_eq!((fleet.group().recovery.unwrap().id, fleet.group().plan), (recovery.id, None));
+}
+
+#[test]
+fn a_coordinator_is_needed_until_every_stopping_owner_has_left() {
+    assert_eq!(Fleet::sharing(1).cluster.state.shutdown(), Shutdown::NoDurableShards);
+    let mut fleet = Fleet::journaling();
+    let [one, two, three] = [1, 2, 3].map(|node| fleet.incarnation(node));
+    assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoneStopping);
+    // With a drain, and without one.
+    fleet.run(PlacementCommand::Stopping { incarnation: one });
+    fleet.tell(two, GroupEvent::Stopping);
+    for (incarnation, name) in [(one, "n1"), (two, "n2")] {
+        assert_eq!(fleet.cluster.state.shutdown(), Shutdown::Stopping(name.into()));
+        fleet.cluster.plain(CommandBody::Leave { incarnation });
+    }
+    assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoneStopping);
+    fleet.cluster.plain(CommandBody::Leave { incarnation: three });
+    assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoDurableShards);
 }

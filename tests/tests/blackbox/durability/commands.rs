@@ -2,22 +2,12 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::{Kind, LocalConfig};
-use ringfleet_actors::counter::{Add, Count, Counter, Read};
-use ringfleet_proto::control::{ActorSet, Durability, Keys, Manifest};
+use ringfleet_proto::control::{ActorSet, Durability, Keys};
 use ringfleet_tests::bank::{self, Bank};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::TestCluster;
 
-use super::{printed, small, start_nodes, stop_nodes};
+use super::{HOUR_MS, add_to_counters, apply, counters, printed, small, start_nodes, stop_nodes};
 use crate::support::{BINARY, run};
-
-/// Checkpoints are taken only when the test asks for them.
-const HOUR_MS: u32 = 3_600_000;
-
-fn apply(cluster: &TestCluster, set: &Manifest) -> Result<String> {
-    let file = cluster.local.folder().join("set.json");
-    std::fs::write(&file, serde_json::to_vec(set)?)?;
-    printed(cluster, &format!("apply -f {}", file.display()), 0)
-}
 
 #[test]
 fn a_checkpoint_and_its_journal_restore_into_a_fresh_cluster_after_the_loss_of_every_process() {
@@ -82,33 +72,21 @@ fn a_snapshot_set_keeps_everything_in_an_orderly_stop_and_goes_back_to_its_check
             config.lease_ms = None;
         })
         .await?;
-        let mut set = ActorSet::new("counter", "counter").with_policy(Default::default());
-        (set.spec.shards, set.spec.durability, set.spec.recovery.interval_ms) =
-            (4, Durability::Snapshot, Some(HOUR_MS));
-        apply(&cluster, &set)?;
-        // Adds 1 to each of some counters, and returns their sum.
-        let add = async |cluster: &TestCluster| {
-            let (session, mut sum) = (cluster.session().await?, 0);
-            for key in 0..20 {
-                session.tell_to(Counter::at(key), &Add { amount: 1 }).await?;
-                sum += session.ask_of::<_, _, Count>(Counter::at(key), &Read {}, PATIENCE).await?.total;
-            }
-            anyhow::Ok(sum)
-        };
-        ensure!(add(&cluster).await? == 20);
+        apply(&cluster, &counters())?;
+        ensure!(add_to_counters(&cluster).await? == 20);
         stop_nodes(&mut cluster).await?;
         start_nodes(&mut cluster).await?;
         let before = bank::recovered(&cluster, 0).await?.recovery.context("a recovery")?.id;
-        ensure!(add(&cluster).await? == 40, "C5: an orderly stop lost state");
+        ensure!(add_to_counters(&cluster).await? == 40, "C5: an orderly stop lost state");
 
         printed(&cluster, "checkpoint create default", 0)?;
         let last = bank::group(&cluster.client).await?.checkpoints.pop().context("a checkpoint")?.checkpoint.id;
         let watching = cluster.session().await?;
-        ensure!(add(&cluster).await? == 60);
+        ensure!(add_to_counters(&cluster).await? == 60);
         let victim = if cluster.node("n1").await?.shards > 0 { "n1" } else { "n2" };
         cluster.local.kill(victim).await?;
         bank::recovered(&cluster, before).await?;
-        ensure!(add(&cluster).await? == 60, "C5: not every shard is back at the checkpoint");
+        ensure!(add_to_counters(&cluster).await? == 60, "C5: not every shard is back at the checkpoint");
         let is_told = async || Ok(watching.poll_recovered().is_some_and(|told| told.checkpoint == Some(last)));
         cluster.until("the client to be told", is_told).await?;
         for command in ["status --check", "describe set counter"] {

@@ -4,6 +4,7 @@ mod commands;
 mod kills;
 mod minio;
 mod s3_settings;
+mod shutdown;
 mod store_faults;
 
 use std::net::Ipv4Addr;
@@ -11,12 +12,16 @@ use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 use ringfleet::local::{Host, Kind, LocalConfig};
+use ringfleet_actors::counter::{Add, Count, Counter, Read};
+use ringfleet_proto::control::{ActorSet, Durability, Manifest};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
 use crate::support::BINARY;
 
 /// Short, because every kill waits for it. A node that misses it on a busy machine causes one more recovery.
 const LEASE_MS: u32 = 1500;
+/// Checkpoints are taken only when the test asks for them.
+const HOUR_MS: u32 = 3_600_000;
 
 fn small(config: &mut LocalConfig) {
     (config.coordinators, config.nodes, config.workers, config.lease_ms) = (1, 2, 1, Some(LEASE_MS));
@@ -42,6 +47,29 @@ fn printed(cluster: &TestCluster, arguments: &str, code: i32) -> Result<String> 
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     ensure!(output.status.code() == Some(code), "{arguments}: {}: {text}", output.status);
     Ok(text)
+}
+
+fn apply(cluster: &TestCluster, set: &Manifest) -> Result<String> {
+    let file = cluster.local.folder().join("set.json");
+    std::fs::write(&file, serde_json::to_vec(set)?)?;
+    printed(cluster, &format!("apply -f {}", file.display()), 0)
+}
+
+/// A `snapshot` set of counters.
+fn counters() -> Manifest {
+    let mut set = ActorSet::new("counter", "counter").with_policy(Default::default());
+    (set.spec.shards, set.spec.durability, set.spec.recovery.interval_ms) = (4, Durability::Snapshot, Some(HOUR_MS));
+    set
+}
+
+/// Adds 1 to each of 20 counters, and returns their sum.
+async fn add_to_counters(cluster: &TestCluster) -> Result<u64> {
+    let (session, mut sum) = (cluster.session().await?, 0);
+    for key in 0..20 {
+        session.tell_to(Counter::at(key), &Add { amount: 1 }).await?;
+        sum += session.ask_of::<_, _, Count>(Counter::at(key), &Read {}, PATIENCE).await?.total;
+    }
+    Ok(sum)
 }
 
 async fn start_nodes(cluster: &mut TestCluster) -> Result<()> {
