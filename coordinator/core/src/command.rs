@@ -184,6 +184,19 @@ record! {
     }
 }
 
+impl CommandBody {
+    /// Whether coordinators that implement only `rules` can decode it. For [`Rules::V1`], see [`Command::to_archive`].
+    #[must_use]
+    pub fn exists_under(&self, rules: Rules) -> bool {
+        let is_of_v3 = matches!(
+            self,
+            Self::Group(GroupCommand::Evacuate { .. })
+                | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
+        );
+        rules >= Rules::V3 || !is_of_v3
+    }
+}
+
 impl Outcome {
     /// A refusal.
     #[must_use]

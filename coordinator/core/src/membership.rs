@@ -148,6 +148,7 @@ impl ClusterState {
             _ => index,
         };
         let mut placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
+        placement.losses = known.and_then(|member| member.losses_after_restart(self.rules));
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = large_clusters;
         self.members.insert(

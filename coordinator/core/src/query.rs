@@ -151,6 +151,8 @@ impl ClusterState {
     fn node_info(&self, member: &Member, shards: u32, live: &Liveness<'_>) -> NodeInfo {
         let known = live.leases.node(member.incarnation);
         let clock = live.leases.clocks().of(member.incarnation, live.now_ns);
+        let mut load = known.map_or(Load::default(), |node| node.load);
+        load.conditions.held_after_losses = member.held_after();
         NodeInfo {
             node: member.node,
             name: member.name.clone(),
@@ -171,7 +173,7 @@ impl ClusterState {
             clock_offset_ms: clock.offset_ms,
             clock_error_ms: clock.error_ms,
             quarantined: member.is_alive() && member.quarantine_ms.is_some(),
-            load: known.map_or(Load::default(), |node| node.load),
+            load,
             cordons: member.placement.cordons.clone(),
             stopping: member.is_alive() && member.placement.stopping,
         }

@@ -18,12 +18,15 @@ record! {
         V1 = 1,
         /// Commands and snapshots are written as CBOR.
         V2 = 2,
+        /// Nodes that keep failing are held back, and a node that cannot write its journal can be drained. A lower `keep` applies at once.
+        /// Recoveries know which journal streams concern which shards.
+        V3 = 3,
     }
 }
 
 impl Rules {
     /// The newest version that this build implements.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 
     /// The most shards of one set.
     pub(crate) fn set_shards_max(self) -> u16 {

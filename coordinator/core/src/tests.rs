@@ -6,6 +6,7 @@ mod gathering;
 mod groups;
 mod helpers;
 mod histories;
+mod holds;
 mod large;
 mod leases;
 mod membership;

@@ -18,7 +18,11 @@ impl Group {
     pub(super) fn record(&self, command: &Command) -> Result<Record, ProposeError> {
         let is_switch = matches!(command.body, CommandBody::SetRules { .. });
         let too_large = |_| ProposeError::TooLarge { bytes: usize::MAX };
-        let bytes = if self.published().state().rules() == Rules::V1 && !is_switch {
+        let rules = self.published().state().rules();
+        if !command.body.exists_under(rules) {
+            return Err(ProposeError::UpgradeRequired);
+        }
+        let bytes = if rules == Rules::V1 && !is_switch {
             command.to_archive().ok_or(ProposeError::UpgradeRequired)?
         } else {
             command.to_bytes().map_err(too_large)?
@@ -35,11 +39,15 @@ impl Group {
         matches!(decode(&reply), Ok(RaftReply::Pong(who)) if who.id == id).then(|| newest_rules(&reply) >= rules as u16)
     }
 
-    /// Switches to the newest rules if every member implements them.
+    /// Switches to the newest rules that every member implements.
     ///
     /// A member that does not answer blocks the switch, except in a new cluster, which has no old release to stay compatible with.
     pub(crate) async fn upgrade_rules(&self) -> Result<(), ProposeError> {
-        let rules = Rules::NEWEST;
+        self.switch_to(Rules::NEWEST).await?;
+        self.switch_to(Rules::V2).await
+    }
+
+    async fn switch_to(&self, rules: Rules) -> Result<(), ProposeError> {
         if self.published().state().rules() >= rules {
             return Ok(());
         }
@@ -49,7 +57,7 @@ impl Group {
         let answers = join_all(others.map(|member| self.implements(member.id, &member.peer, rules))).await;
         if answers.iter().all(|answer| answer.unwrap_or(is_new)) && self.members() == members {
             self.propose(Command::plain(CommandBody::SetRules { rules }), self.env.now() + SWITCH_LIMIT).await?;
-            tracing::info!(version = rules as u16, "switched to the newest cluster rules");
+            tracing::info!(version = rules as u16, "switched to newer cluster rules");
         }
         Ok(())
     }

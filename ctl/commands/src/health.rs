@@ -68,6 +68,12 @@ const NODE_PROBLEMS: &[NodeCheck] = &[
 
 const NODE_WARNINGS: &[NodeCheck] = &[
     |_, node| {
+        let (losses, name) = (node.load.conditions.held_after_losses?, &node.name);
+        Some(format!(
+            "was lost {losses} times in a row, and gets no shards until it is stable or `ringfleet uncordon {name}`"
+        ))
+    },
+    |_, node| {
         let conditions = node.load.conditions;
         let percent = conditions.queue_bytes.saturating_mul(100).checked_div(conditions.queue_budget_bytes)?;
         (percent >= 50).then(|| format!("uses {percent}% of its queue memory"))
@@ -195,8 +201,10 @@ mod tests {
         let conditions = &mut state.nodes[0].load.conditions;
         (conditions.queue_bytes, conditions.queue_budget_bytes) = (3 << 20, 4 << 20);
         conditions.certificate_expiry_s = Some(NOW_S + 7000);
+        conditions.held_after_losses = Some(3);
         let health = state.health();
         let expected = [
+            "node n1 was lost 3 times in a row, and gets no shards until it is stable or `ringfleet uncordon n1`",
             "node n1 uses 75% of its queue memory",
             "node n1 has a certificate that expires within 2 h",
             "node n2 was lost and has not rejoined",

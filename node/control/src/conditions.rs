@@ -20,5 +20,8 @@ exported! {
         pub queue_budget_bytes: u64,
         /// A set whose messages were shed in the last five minutes.
         pub shed_set: Option<u16>,
+        /// How often the node was lost in a row, while it gets no shards for that reason. The coordinator fills this in.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub held_after_losses: Option<u32>,
     }
 }

@@ -5,9 +5,11 @@
 //! | `requests` | sets join a group; a checkpoint is restored |
 //! | `reports` | what nodes report, and the answers |
 //! | `sweep` | what follows from a record: new epochs, journal streams, the next cut |
+//! | `evacuation` | drains a node that cannot write its journal |
 //! | `status` | what operators are told, and the invariants |
 //! | `scheduler` | the leader's timers; not part of the log |
 
+mod evacuation;
 mod reports;
 mod requests;
 mod scheduler;
@@ -41,6 +43,8 @@ record! {
         Due { group: String, after: u64 },
         /// The leader abandons a checkpoint that takes too long.
         TimedOut { group: String, checkpoint: u64 },
+        /// The leader gives up migrating the shards of a node that is drained and cannot write its journal.
+        Evacuate { group: String, incarnation: u64 },
     }
 }
 
@@ -52,6 +56,7 @@ impl GroupCommand {
             Self::Restore(_) => "restore",
             Self::Due { .. } => "checkpoint_due",
             Self::TimedOut { .. } => "checkpoint_timed_out",
+            Self::Evacuate { .. } => "evacuate",
         }
     }
 }
@@ -206,6 +211,7 @@ impl ClusterState {
                 return Ok(Outcome::Requested { index });
             }
             GroupCommand::Restore(request) => return self.restore(index, request),
+            GroupCommand::Evacuate { group, incarnation } => self.evacuate(index, group, *incarnation),
             GroupCommand::Due { group, after } => {
                 if let Some(group) = self.groups.get_mut(group) {
                     group.cut_wanted |= group.last_cut == *after;

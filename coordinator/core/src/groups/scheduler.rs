@@ -1,4 +1,4 @@
-//! The leader's part of checkpointing: it says when a checkpoint is due, and abandons one that takes too long.
+//! The leader's part of checkpointing: it says when a checkpoint is due, abandons one that takes too long, and ends a drain that is stuck.
 //!
 //! Time is an argument, in nanoseconds of one monotonic clock. Nothing here is stored. A new leader asks for a checkpoint at once, so
 //! that frequent elections cannot postpone it.
@@ -13,6 +13,8 @@ const RETRY_NS: u64 = 1_000_000_000;
 const MIN_GAP_NS_MAX: u64 = 10 * RETRY_NS;
 /// How long a checkpoint may take. Nodes report their own timeouts long before.
 const CUT_TIMEOUT_NS: u64 = 600 * RETRY_NS;
+/// How long a drained node with a problem may give away no shard before it is evacuated.
+const EVACUATE_AFTER_NS: u64 = 5 * RETRY_NS;
 
 /// When the leader first saw a group's last cut, and when it last saw it in progress.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +28,8 @@ struct Seen {
 #[derive(Debug, Default)]
 pub struct Scheduler {
     groups: BTreeMap<String, Seen>,
+    /// By group: the incarnation that may be evacuated with its number of shards, and since when.
+    evacuees: BTreeMap<String, ((u64, u32), u64)>,
 }
 
 impl Scheduler {
@@ -33,7 +37,16 @@ impl Scheduler {
     pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Vec<GroupCommand> {
         self.groups.retain(|name, _| state.groups.contains_key(name));
         let mut commands = Vec::new();
+        let mut evacuees = std::mem::take(&mut self.evacuees);
         for (name, group) in &state.groups {
+            if let Some(evacuee) = state.evacuee(group) {
+                let known = evacuees.remove(name).filter(|(known, _)| *known == evacuee);
+                let since_ns = known.map_or(now_ns, |(_, since_ns)| since_ns);
+                self.evacuees.insert(name.clone(), (evacuee, since_ns));
+                if now_ns.saturating_sub(since_ns) >= EVACUATE_AFTER_NS {
+                    commands.push(GroupCommand::Evacuate { group: name.clone(), incarnation: evacuee.0 });
+                }
+            }
             let is_first_look = !self.groups.contains_key(name);
             let fresh = Seen { cut: group.last_cut, began_ns: now_ns, running_ns: now_ns };
             let seen = self.groups.entry(name.clone()).or_insert(fresh);

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Problems and warnings that are listed for one group.
 const LISTED_MAX: usize = 16;
+/// How Linux and S3 services say that a store is full. Nodes report errors as text.
+const FULL_STORE_ERRORS: [&str; 4] = ["No space left", "quota exceeded", "QuotaExceeded", "StorageFull"];
 
 record! {
     /// What has happened in the life of a group.
@@ -163,7 +165,28 @@ impl ClusterState {
                 list(outside)
             ));
         }
+        warnings.extend(self.way_out(name, group));
         warnings
+    }
+
+    /// What an operator can do about a group's problems.
+    fn way_out(&self, name: &str, group: &Group) -> Option<String> {
+        let mut reasons = group.problems.values().chain(&group.failure);
+        if reasons.any(|reason| FULL_STORE_ERRORS.iter().any(|error| reason.contains(error))) {
+            return Some(format!(
+                "the store of group `{name}` is full: enlarge it, apply a lower spec.recovery.keep, or run `ringfleet checkpoint prune`"
+            ));
+        }
+        let node = &self.lone_troubled(group).filter(|_| self.alive().count() > 1)?.name;
+        let journals = self.sets_of(group).any(|set| set.document.spec.durability == Durability::Journal);
+        let remedy = if group.is_recovering() {
+            "stop it".to_owned()
+        } else if journals && !self.is_all_journaled(group) {
+            "stop it; the group's snapshot sets then go back to the last checkpoint".to_owned()
+        } else {
+            format!("run `ringfleet drain node {node}`")
+        };
+        Some(format!("only node {node} reports a problem with group `{name}`; if the fault is its own, {remedy}"))
     }
 
     /// C5: ownership is fixed within a cut or recovery, and every open stream is part of what a recovery would replay.
@@ -189,8 +212,9 @@ impl ClusterState {
                 return broken("ownership changes during a cut");
             }
             let began = group.recovery.as_ref().map_or(0, |recovery| recovery.id);
-            let is_fresh =
-                |shard: &crate::ShardRecord| shard.owner.is_none() || (shard.since_index == began && shard.moves == 0);
+            let is_fresh = |shard: &crate::ShardRecord| {
+                shard.state != ShardState::Resident || (shard.since_index == began && shard.moves == 0)
+            };
             if group.is_recovering() && !(shards().all(is_fresh) && phases.iter().all(|phase| phase.is_decided())) {
                 return broken("a shard keeps its state or moves during a recovery");
             }

@@ -4,11 +4,12 @@
 //! has ended. So every shard has one owner throughout a cut, and neither starves the other.
 
 use super::{Cut, Group};
+use crate::rules::Rules;
 use crate::shards::Residence;
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId, ShardId};
 use ringfleet_control::durability::{StoredSet, StreamRef};
-use ringfleet_control::{Durability, MigrationPhase};
+use ringfleet_control::{Durability, MigrationPhase, ShardState};
 use std::collections::BTreeMap;
 
 /// Where a group's shards are.
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 pub(super) struct Owners {
     /// How many each incarnation owns.
     pub(super) shards: BTreeMap<u64, u32>,
+    /// Shards without an owner, or whose owner is releasing them.
     pub(super) pending: u32,
     /// The last record that gave one an owner or took it away.
     changed: u64,
@@ -26,9 +28,9 @@ impl ClusterState {
         let mut owners = Owners::default();
         for (_, shard) in group.sets.iter().flat_map(|&set| self.shards_of(SetId(set))) {
             owners.changed = owners.changed.max(shard.since_index);
-            match shard.owner {
-                Some(owner) => *owners.shards.entry(owner.incarnation).or_default() += 1,
-                None => owners.pending += 1,
+            owners.pending += u32::from(shard.state != ShardState::Resident);
+            if let Some(owner) = shard.owner {
+                *owners.shards.entry(owner.incarnation).or_default() += 1;
             }
         }
         owners
@@ -68,6 +70,7 @@ impl ClusterState {
                 continue;
             }
             let shards = group.sets.iter().flat_map(|&set| self.shards_of(SetId(set)));
+            let shards = shards.filter(|(_, record)| record.state == ShardState::Resident);
             let stale = shards.filter(|(_, record)| record.since_index < index || record.moves > 0);
             let stale: Vec<_> = stale.filter_map(|(shard, record)| Some((shard, record.owner?))).collect();
             for (shard, owner) in stale {
@@ -87,6 +90,11 @@ impl ClusterState {
             group.problems.retain(|incarnation, _| is_live(incarnation));
             group.writers.retain(|incarnation, _| is_live(incarnation));
             group.stopping.retain(|incarnation| owners.shards.contains_key(incarnation));
+            // A full store takes no checkpoint, so a lower `keep` must not wait for one.
+            if self.rules >= Rules::V3 {
+                let expired = group.checkpoints.len().saturating_sub(self.keep(group));
+                group.checkpoints.drain(..expired);
+            }
             group.end_recovery(&owners);
             if !group.is_recovering() && group.cut.is_none() {
                 self.between_cuts(index, group, &owners);

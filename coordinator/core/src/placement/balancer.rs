@@ -2,6 +2,7 @@
 //!
 //! Time is an argument, in nanoseconds of one monotonic clock. Nothing here is stored; a new leader starts its timers again.
 
+use super::holds::HoldTimers;
 use super::skew::Measurements;
 use super::{Inventory, Move, PlacementCommand};
 use crate::sets::SetRecord;
@@ -50,6 +51,7 @@ pub struct Balancer {
     phases: Timers<(u64, MigrationPhase)>,
     image_bytes: BTreeMap<u64, u64>,
     failures: Timers<u64>,
+    holds: HoldTimers,
     capacity: Timers<u64>,
     measurements: Measurements,
     /// The applied index for which planning found nothing to do, and whether new capacity had settled then.
@@ -87,6 +89,9 @@ impl Balancer {
         let failures = state.alive().flat_map(|member| &member.placement.failures).map(|failure| failure.index);
         if let Some((as_of, _)) = self.failures.ages(now_ns, failures).filter(|&(_, age)| age >= RETRY_NS).last() {
             return Some(PlacementCommand::Retry { as_of });
+        }
+        if let Some(command) = self.holds.next(state, now_ns) {
+            return Some(command);
         }
         self.measurements.expire(now_ns);
         let added = state.sets().filter_map(|set| set.placement.new_capacity);

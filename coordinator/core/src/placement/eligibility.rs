@@ -24,6 +24,7 @@ pub(crate) enum Obstacle<'a> {
     OtherStore,
     TooManySets,
     Quarantined,
+    Held { losses: u32 },
     Failed(&'a str),
     CannotMigrate,
     NoMemory { needed: u64, free: u64 },
@@ -36,16 +37,19 @@ impl Obstacle<'_> {
         matches!(self, Self::NotListed | Self::WrongKind | Self::Stopping | Self::Cordoned(CordonMode::Drain))
     }
 
-    /// Whether a migration on its way there is aborted. Another shard's failure is no reason to.
+    /// Whether a migration on its way there is aborted. Another shard's failure is no reason to, nor is a hold.
     pub(crate) const fn aborts(self) -> bool {
-        !matches!(self, Self::Failed(_))
+        !matches!(self, Self::Failed(_) | Self::Held { .. })
     }
 
     pub(crate) const fn code(self) -> RefusalCode {
         match self {
-            Self::Down | Self::Stopping | Self::Cordoned(_) | Self::Quarantined | Self::Failed(_) => {
-                RefusalCode::TargetClosed
-            }
+            Self::Down
+            | Self::Stopping
+            | Self::Cordoned(_)
+            | Self::Quarantined
+            | Self::Held { .. }
+            | Self::Failed(_) => RefusalCode::TargetClosed,
             Self::NotListed | Self::WrongKind | Self::OtherCode | Self::OtherStore | Self::CannotMigrate => {
                 RefusalCode::TargetIncompatible
             }
@@ -79,6 +83,11 @@ impl Obstacle<'_> {
                 format!("the GPUs of {node} hold only the {GPU_SETS_MAX} oldest sets (upgrade it and the coordinators)")
             }
             Self::Quarantined => format!("{node} is quarantined (correct its clock)"),
+            Self::Held { losses } => {
+                format!(
+                    "{node} was lost {losses} times in a row and must prove stable (`ringfleet uncordon {node}` skips that)"
+                )
+            }
             Self::Failed(reason) => {
                 format!("{node}/{device} failed to take a shard: {reason} (`ringfleet uncordon {node}` retries now)")
             }
@@ -130,7 +139,10 @@ impl ClusterState {
         } else {
             let failure =
                 member.placement.failures.iter().find(|failure| (failure.device, failure.set) == (device, set.set));
-            Obstacle::Failed(&failure.filter(|failure| failure.count >= FAILURES_MAX)?.reason)
+            match failure.filter(|failure| failure.count >= FAILURES_MAX) {
+                Some(failure) => Obstacle::Failed(&failure.reason),
+                None => self.hold(set, member)?,
+            }
         })
     }
 

@@ -313,14 +313,19 @@ impl ClusterState {
             self.take_over(index, set);
         }
         let mut inventory = Inventory::of(self);
-        let mut placed = Vec::new();
+        let (mut placed, mut without_room) = (Vec::new(), Vec::new());
         for set in self.sets_in_planning_order() {
             if let Some(shards) = pending.remove(&set.set) {
+                let wanted = placed.len() + shards.len();
                 placed.extend(inventory.place(set, shards, Mode::Start, false));
+                without_room.extend((placed.len() < wanted).then_some(set.set));
             }
         }
         for (shard, owner) in placed {
             self.settle(index, ShardId::unpack(shard), owner);
+        }
+        if self.end_holds_for(&without_room) {
+            self.place_by_policy(index);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `eligibility` | why a device may not take a set |
 //! | `inventory` | memory and shards of every device |
+//! | `holds` | a node that keeps failing waits for shards |
 //! | `layout` | a worker for each shard, by the set's policy |
 //! | `requests` | the commands that change placement |
 //! | `status` | drain progress, dry runs, why shards wait |
@@ -15,6 +16,7 @@
 
 mod balancer;
 mod eligibility;
+mod holds;
 mod inventory;
 mod layout;
 mod requests;
@@ -61,6 +63,8 @@ record! {
         /// This incarnation drains itself before it leaves.
         pub(crate) stopping: bool,
         failures: Vec<TargetFailure>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub(crate) losses: Option<holds::Losses>,
     }
 }
 
@@ -124,6 +128,10 @@ record! {
         Balanced { sets: Vec<u16>, as_of: u64 },
         /// The leader allows another try on devices that last failed in record `as_of` or before.
         Retry { as_of: u64 },
+        /// The leader lets a node that kept failing have shards again.
+        EndHold { incarnation: u64 },
+        /// The leader finds that such a node has run with them for long enough.
+        ForgetLosses { incarnation: u64 },
     }
 }
 
@@ -141,6 +149,8 @@ impl PlacementCommand {
             Self::TimedOut { .. } => "migrations_timed_out",
             Self::Balanced { .. } => "balanced",
             Self::Retry { .. } => "retry_targets",
+            Self::EndHold { .. } => "end_hold",
+            Self::ForgetLosses { .. } => "forget_losses",
         }
     }
 }

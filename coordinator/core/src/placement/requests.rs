@@ -82,6 +82,18 @@ impl ClusterState {
                     set.placement.new_capacity.take_if(|since| *since <= *as_of);
                 }
             }
+            PlacementCommand::EndHold { incarnation } => {
+                if let Some(node) = self.placement_of(*incarnation) {
+                    node.end_hold();
+                    self.capacity_added(index);
+                    self.place_pending(index);
+                }
+            }
+            PlacementCommand::ForgetLosses { incarnation } => {
+                if let Some(node) = self.placement_of(*incarnation) {
+                    node.losses = None;
+                }
+            }
             PlacementCommand::Retry { as_of } => {
                 for member in self.members.values_mut() {
                     member.placement.failures.retain(|failure| failure.index > *as_of);
@@ -147,7 +159,10 @@ impl ClusterState {
             None if placement.cordons.iter().any(|cordon| cordon.device.is_none()) => {
                 return bad(format!("the whole node is cordoned; run `ringfleet uncordon {name}`"));
             }
-            None => placement.failures.clear(),
+            None => {
+                placement.failures.clear();
+                placement.end_hold();
+            }
         }
         let mut swap = |state: &mut Self| {
             state.members.entry(node).and_modify(|member| std::mem::swap(&mut member.placement, &mut placement));

@@ -33,6 +33,11 @@ impl Fleet {
         fleet
     }
 
+    pub fn upgraded(mut self) -> Self {
+        self.cluster.plain(CommandBody::SetRules { rules: Rules::V3 });
+        self
+    }
+
     pub fn join(&mut self, node: u32, reports: Vec<DeviceReport>) {
         let mut body = join_body(&format!("n{node}"), self.cluster.index.into(), &[], both_types());
         if let CommandBody::Join { devices, .. } = &mut body {

@@ -1,6 +1,7 @@
 //! Recovery groups (C5).
 
 mod histories;
+mod traps;
 
 use super::fleet::{Fleet, SECOND_NS};
 use super::helpers::{TYPES, both_types, document, join_body, refusal};

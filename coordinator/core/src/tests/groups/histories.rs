@@ -4,6 +4,7 @@ use super::{Durability, Fleet, GroupEvent, Outcome, durable};
 use crate::{ClusterState, CommandBody};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
+use ringfleet_control::CordonMode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A stream's id and writer, and a segment of it.
@@ -87,6 +88,16 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
         }
         37 => drop(fleet.cluster.scale("s", node * 2, false)),
         38 => drop(fleet.lead()),
+        39 => {
+            fleet.fail_writes(node, "Read-only file system");
+            fleet.cordon(node, Some(CordonMode::Drain));
+            fleet.evacuation_after(5_000).into_iter().for_each(|command| drop(fleet.command(command)));
+        }
+        40..43 => fleet.cluster.release_all(),
+        43..45 => {
+            fleet.tell(incarnation, GroupEvent::Problem { reason: None });
+            fleet.cordon(node, None);
+        }
         _ => {}
     }
 }
@@ -96,9 +107,11 @@ proptest! {
 
     #[test]
     fn no_history_loses_or_repeats_a_segment_and_the_group_serves_again(
-        steps in prop::collection::vec((0..39u8, any::<u16>()), 50..200),
+        steps in prop::collection::vec((0..45u8, any::<u16>()), 50..200),
+        is_upgraded in prop::bool::weighted(0.75),
     ) {
-        let (mut fleet, mut store) = (Fleet::sharing(4), Store::default());
+        let (fleet, mut store) = (Fleet::sharing(4), Store::default());
+        let mut fleet = if is_upgraded { fleet.upgraded() } else { fleet };
         fleet.cluster.create(durable("s", Durability::Journal));
         for (action, choice) in steps {
             store.follow(&fleet);

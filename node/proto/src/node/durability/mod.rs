@@ -255,7 +255,8 @@ impl Durable {
         let own = cx.residence.incarnation();
         let before = std::mem::replace(&mut group.view, entry.clone());
         let shards = || view.shards.iter().filter(|shard| entry.sets.contains(&shard.set));
-        group.shards = shards().filter(|shard| shard.incarnation == own).map(|shard| shard.shard_id()).collect();
+        let here = shards().filter(|shard| shard.incarnation == own && shard.state == ShardState::Resident);
+        group.shards = here.map(|shard| shard.shard_id()).collect();
         group.may_invite = true;
         let recovery_of = |view: &GroupView| view.recovery.as_ref().map(|recovery| recovery.id);
         if recovery_of(entry) != recovery_of(&before) {

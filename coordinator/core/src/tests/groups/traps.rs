@@ -1,0 +1,76 @@
+//! A full store, and a node that cannot write to it.
+
+use super::{Durability, Fleet, GroupCommand, GroupEvent, SECOND_NS, Scheduler, durable};
+use crate::{CommandBody, Rules};
+use ringfleet_control::{CordonMode, ShardState};
+
+impl Fleet {
+    pub(super) fn fail_writes(&mut self, node: u32, reason: &str) {
+        self.tell(self.incarnation(node), GroupEvent::Problem { reason: Some(reason.into()) });
+    }
+
+    /// What a leader that has watched this state for so long does about a drain.
+    pub(super) fn evacuation_after(&self, ms: u64) -> Option<GroupCommand> {
+        let mut leader = Scheduler::default();
+        leader.next(&self.cluster.state, SECOND_NS);
+        let commands = leader.next(&self.cluster.state, SECOND_NS + ms * 1_000_000);
+        commands.into_iter().find(|command| matches!(command, GroupCommand::Evacuate { .. }))
+    }
+
+    /// Node 2 cannot write, and is drained.
+    fn stuck(mut self) -> Self {
+        self.fail_writes(2, "Read-only file system");
+        self.cordon(2, Some(CordonMode::Drain));
+        self
+    }
+}
+
+#[test]
+fn a_drained_node_that_cannot_write_releases_its_shards_in_a_rollback() {
+    let mut fleet = Fleet::journaling().upgraded().stuck();
+    let (set, before) = (fleet.set("s"), fleet.group());
+    assert!(fleet.info().warnings[0].ends_with("run `ringfleet drain node n2`"), "{:?}", fleet.info());
+    assert_eq!(fleet.evacuation_after(4_900), None);
+    let evacuate = fleet.evacuation_after(5_000).expect("the drain is stuck");
+    assert!(!CommandBody::Group(evacuate.clone()).exists_under(Rules::V2));
+    fleet.command(evacuate);
+    fleet.finish_recovery();
+    assert!(fleet.cluster.in_state(set, ShardState::Releasing) == 2 && fleet.group().plan.is_some());
+    fleet.cluster.release_all();
+    assert_eq!((fleet.spread("s"), fleet.group().plan.unwrap().streams), (vec![3, 0, 3], before.writers));
+    fleet.finish_recovery();
+    assert!(fleet.info().serving && fleet.info().problems.is_empty());
+    assert_eq!(fleet.group().recovery.unwrap().cause, "node n2 was drained and could not write to the store");
+}
+
+#[test]
+fn no_drain_rolls_back_a_snapshot_set_or_a_group_whose_store_has_failed() {
+    let mut outage = Fleet::journaling().upgraded().stuck();
+    let late = outage.evacuation_after(5_000).unwrap();
+    outage.fail_writes(1, "Read-only file system");
+    assert_eq!(outage.evacuation_after(60_000), None);
+    outage.command(late);
+    assert_eq!(outage.group().recovery, None);
+
+    let mut mixed = Fleet::journaling().upgraded();
+    mixed.cluster.create(durable("t", Durability::Snapshot));
+    let mixed = mixed.stuck();
+    assert_eq!(mixed.evacuation_after(60_000), None);
+    assert!(mixed.info().warnings[0].contains("stop it; the group's snapshot sets"), "{:?}", mixed.info());
+    assert_eq!(Fleet::journaling().stuck().evacuation_after(60_000), None, "rules 2 stay as they were");
+}
+
+#[test]
+fn a_lower_keep_expires_checkpoints_without_a_commit() {
+    for (mut fleet, kept) in [(Fleet::journaling().upgraded(), 1), (Fleet::journaling(), 3)] {
+        for _ in 0..2 {
+            fleet.ask_for_checkpoint();
+            fleet.finish_cut(0);
+        }
+        fleet.fail_writes(1, "No space left on device (os error 28)");
+        assert!(fleet.info().warnings[0].contains("lower spec.recovery.keep"), "{:?}", fleet.info());
+        fleet.apply_edited(durable("s", Durability::Journal), |set| set.spec.recovery.keep = Some(1));
+        let ids: Vec<u64> = fleet.info().checkpoints.iter().map(|info| info.checkpoint.id).collect();
+        assert_eq!((ids.len(), ids.last()), (kept, Some(&fleet.group().committed)));
+    }
+}
