@@ -222,12 +222,14 @@ wire! {
         Problem { reason: Option<String> },
         /// Its journal stream was sealed by a reader.
         Sealed { stream: u64 },
-        /// Its journal is long enough for an early checkpoint.
+        /// It wants an early checkpoint: its journal is long, or an object of the last checkpoint has vanished.
         JournalLong,
         /// It is about to stop with shards of the group: hold clients back and take a final checkpoint.
         Stopping,
         /// Messages between the group's actors were lost since `recovery`, which is 0 before the first.
         MessagesLost { recovery: u64 },
+        /// Nothing has happened; it asks for [`GroupDetails`]. Never logged. Coordinators of release 2b89472 refuse it.
+        Poll,
     }
 }
 
@@ -243,6 +245,19 @@ wire! {
         pub may_stop: bool,
         /// Why the group cannot take a checkpoint now.
         pub problem: Option<String>,
+        /// The answer to [`GroupEvent::Poll`].
+        #[serde(default)]
+        pub details: Option<Box<GroupDetails>>,
+    }
+}
+
+wire! {
+    /// What a node's tasks on the store need to know beyond the view.
+    pub struct GroupDetails {
+        /// The group's folder. A group of the same name may have replaced the one that the node asks about.
+        pub prefix: String,
+        /// Checkpoints below this id are retained, expired or abandoned: none of them can commit any more.
+        pub settled_below: u64,
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_proto::control::Failure;
-use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
+use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, GroupProgress};
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -27,13 +27,18 @@ pub(super) enum Source {
     Device,
     Journal,
     Upload,
+    Cleanup,
 }
 
 pub(super) struct Context {
     pub common: Arc<Common>,
     pub group: String,
+    /// The group's folder in the store.
+    pub prefix: String,
     /// The group's last committed checkpoint.
     pub committed: AtomicU64,
+    /// The checkpoints that were retained when this node last committed one.
+    pub retained: watch::Sender<Vec<CheckpointRef>>,
     is_store_checked: AtomicBool,
     problems: watch::Sender<BTreeMap<Source, String>>,
 }
@@ -50,10 +55,12 @@ pub(crate) async fn report_once(
 }
 
 impl Context {
-    pub(super) fn new(common: Arc<Common>, group: String) -> Self {
+    pub(super) fn new(common: Arc<Common>, group: String, prefix: String) -> Self {
         Self {
             common,
             group,
+            prefix,
+            retained: watch::Sender::default(),
             committed: AtomicU64::new(0),
             is_store_checked: AtomicBool::new(false),
             problems: watch::Sender::default(),
@@ -117,6 +124,15 @@ impl Context {
                 Err(_) => self.common.env.sleep(REPORT_RETRY).await,
             }
         }
+    }
+
+    /// Sends a report once. `None` if it gets no answer.
+    pub(super) async fn ask(&self, event: GroupEvent) -> Option<GroupProgress> {
+        report_once(&self.common.requests, &self.group, event).await?.ok()
+    }
+
+    pub(super) fn cannot_write(&self) -> bool {
+        self.problems.borrow().keys().any(|source| matches!(source, Source::Journal | Source::Upload))
     }
 
     pub(super) fn set_problem(&self, source: Source, reason: Option<String>) {

@@ -1,5 +1,6 @@
 //! The agent's tasks on the store (C5): each runs a [`Job`] of the protocol in the background, and retries until the view drops it.
 
+mod cleanup;
 mod context;
 mod journal;
 mod load;
@@ -88,15 +89,19 @@ struct Tasks {
     journal: Option<(u64, mpsc::UnboundedSender<Vec<JournalRecord>>, TaskHandle)>,
     upload: Option<(u64, TaskHandle)>,
     load: Option<(u64, TaskHandle)>,
+    /// Reports under way, and the tasks that run for as long as the group exists.
     reports: Vec<TaskHandle>,
     recovery: Option<u64>,
 }
 
 impl Tasks {
     fn new(common: &Arc<Common>, group: &GroupView) -> Self {
-        let context = Arc::new(Context::new(common.clone(), group.name.clone()));
+        let context = Arc::new(Context::new(common.clone(), group.name.clone(), group.prefix.clone()));
         context.count(|_| {});
-        let reports = vec![spawn(&context, "store-problems", context.clone().report_problems())];
+        let reports = vec![
+            spawn(&context, "store-problems", context.clone().report_problems()),
+            spawn(&context, "retention", cleanup::run(context.clone())),
+        ];
         Self { context, uploader: Arc::default(), journal: None, upload: None, load: None, reports, recovery: None }
     }
 

@@ -1,11 +1,10 @@
-//! Stores this node's part of a checkpoint. The node whose part is the last also stores the manifest and removes old checkpoints.
+//! Stores this node's part of a checkpoint. The node whose part is the last also stores the manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_env::TaskHandle;
-use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, GroupEvent, PartRef};
+use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent, PartRef};
 use ringfleet_proto::durable::PartUpload;
 use ringfleet_store::{PartWriter, StoreError};
 use tokio::sync::Mutex;
@@ -20,7 +19,6 @@ const RETRY_FOR: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Uploader {
     writer: Mutex<PartWriter>,
-    collection: Mutex<Option<TaskHandle>>,
 }
 
 impl Uploader {
@@ -55,7 +53,7 @@ impl Uploader {
         let Some(manifest) = progress.and_then(|progress| progress.manifest) else { return Ok(()) };
         let digest = write_manifest(context, &manifest).await?;
         if let Some(progress) = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest }).await {
-            self.collect(context, progress.retained).await;
+            context.retained.send_replace(progress.retained);
         }
         Ok(())
     }
@@ -72,20 +70,6 @@ impl Uploader {
             context.count(|metrics| metrics.errors += 1);
         }
         Ok(part)
-    }
-
-    /// A task of its own, which the next checkpoint neither cancels nor waits for.
-    async fn collect(&self, context: &Arc<Context>, retained: Vec<CheckpointRef>) {
-        let (mut running, inner) = (self.collection.lock().await, context.clone());
-        let collect = async move {
-            if let Err(error) = inner.common.store.collect(&retained).await {
-                tracing::warn!(group = inner.group, %error, "some expired objects stay until the next checkpoint");
-                inner.count(|metrics| metrics.errors += 1);
-            }
-        };
-        if running.as_ref().is_none_or(TaskHandle::is_finished) {
-            *running = Some(super::spawn(context, "retention", collect));
-        }
     }
 }
 

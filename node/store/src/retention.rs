@@ -12,26 +12,62 @@ use crate::{Store, StoreError, keys};
 
 /// Objects deleted by one request.
 const DELETE_BATCH: usize = 1_000;
+/// Manifests that a collection works around when it cannot delete them. With more, the store refuses deletions as such.
+const UNDELETABLE_MAX: usize = 16;
 
 impl Store {
     /// Applies retention to one group, given its last committed checkpoints, oldest first. Returns the number of objects deleted.
     ///
     /// # Errors
     /// If the oldest checkpoint cannot be read, nothing is deleted: an expired one may be the last that is whole.
-    /// Nor are packs or segments while an expired manifest stays. Otherwise the first [`StoreError`], after all else was deleted. The next collection tries the rest again.
+    /// Otherwise the first [`StoreError`], after all else was deleted. The next collection tries the rest again.
     pub async fn collect(&self, retained: &[CheckpointRef]) -> Result<usize, StoreError> {
-        let (Some(oldest), Some(newest)) = (retained.first(), retained.last()) else { return Ok(0) };
-        let mut sweep = Sweep::new(self, &oldest.prefix);
-        let manifest = sweep.store.read_manifest(oldest).await?;
-        let mut needed = BTreeSet::new();
-        for part in &manifest.parts {
-            needed.extend(sweep.store.read_part(&manifest, part).await?.packs());
+        let Some(newest) = retained.last() else { return Ok(0) };
+        self.collect_below(&newest.prefix, retained, newest.id).await
+    }
+
+    /// As [`Store::collect`], and also deletes what checkpoints have left that were abandoned after the last commit. No checkpoint
+    /// below `settled` may be able to commit any more.
+    ///
+    /// # Errors
+    /// As [`Store::collect`].
+    pub async fn collect_below(
+        &self,
+        prefix: &str,
+        retained: &[CheckpointRef],
+        settled: u64,
+    ) -> Result<usize, StoreError> {
+        let mut sweep = Sweep::new(self, prefix);
+        let (mut oldest, mut needed) = (None, BTreeSet::new());
+        if let Some(checkpoint) = retained.first() {
+            let manifest = oldest.insert(sweep.store.read_manifest(checkpoint).await?);
+            needed = sweep.store.packs_of(manifest).await?;
         }
-        let is_expired = |id: u64| id < newest.id && retained.iter().all(|kept| kept.id != id);
-        sweep.manifests(&is_expired).await?;
-        sweep.data(&is_expired, &needed).await;
-        sweep.journal(Some(&manifest)).await;
+        let is_expired = |id: u64| id < settled && retained.iter().all(|kept| kept.id != id);
+        // A checkpoint that is still listed keeps its data.
+        let listed = sweep.manifests(&is_expired).await?;
+        for &id in &listed {
+            let packs = async { sweep.store.packs_of(&sweep.store.find(prefix, id).await?.1).await };
+            match packs.await {
+                Ok(packs) => needed.extend(packs),
+                Err(error @ StoreError::Unavailable { .. }) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        sweep.data(&|id| is_expired(id) && !listed.contains(&id), &needed).await;
+        if oldest.is_some() {
+            sweep.journal(oldest.as_ref()).await;
+        }
         sweep.finish()
+    }
+
+    /// The keys of the packs that a checkpoint refers to.
+    pub(crate) async fn packs_of(&self, manifest: &CheckpointManifest) -> Result<BTreeSet<String>, StoreError> {
+        let mut packs = BTreeSet::new();
+        for part in &manifest.parts {
+            packs.extend(self.read_part(manifest, part).await?.packs());
+        }
+        Ok(packs)
     }
 
     /// Deletes a group's checkpoints and journal. Returns the number of objects deleted.
@@ -40,7 +76,9 @@ impl Store {
     /// The first [`StoreError`]. Once the manifests are gone, all else is deleted in spite of it.
     pub async fn remove_group(&self, prefix: &str) -> Result<usize, StoreError> {
         let mut sweep = Sweep::new(self, prefix);
-        sweep.manifests(&|_| true).await?;
+        if !sweep.manifests(&|_| true).await?.is_empty() {
+            return sweep.finish();
+        }
         sweep.data(&|_| true, &BTreeSet::new()).await;
         sweep.journal(None).await;
         sweep.finish()
@@ -89,12 +127,21 @@ impl<'a> Sweep<'a> {
         }
     }
 
-    /// Must succeed before anything else is deleted, so that no checkpoint is listed without its objects.
-    async fn manifests(&mut self, is_expired: IsExpired<'_>) -> Result<(), StoreError> {
+    /// Deletes expired manifests, and returns the ids of those that stay. This comes first, so that no checkpoint is listed without its data.
+    async fn manifests(&mut self, is_expired: IsExpired<'_>) -> Result<Vec<u64>, StoreError> {
         let prefix = self.prefix;
-        let is_garbage = |key: &str| keys::parse_manifest(key).is_some_and(|(of, id)| of == prefix && is_expired(id));
-        self.delete_below(keys::MANIFESTS, &is_garbage).await;
-        self.first_error.take().map_or(Ok(()), Err)
+        let expired =
+            |key: &str| keys::parse_manifest(key).filter(|&(of, id)| of == prefix && is_expired(id)).map(|it| it.1);
+        self.delete_below(keys::MANIFESTS, &|key| expired(key).is_some()).await;
+        let Some(error) = &self.first_error else { return Ok(Vec::new()) };
+        let (mut listing, mut left) = (self.store.listing(&format!("{}/{prefix}", keys::MANIFESTS), ""), Vec::new());
+        while let Some(page) = listing.next().await? {
+            left.extend(page.iter().filter_map(|key| expired(key)));
+            if left.len() > UNDELETABLE_MAX {
+                return Err(error.clone());
+            }
+        }
+        Ok(left)
     }
 
     async fn data(&mut self, is_expired: IsExpired<'_>, needed: &BTreeSet<String>) {

@@ -173,6 +173,23 @@ fn retention_keeps_every_retained_checkpoint_whole_and_the_store_bounded() {
 }
 
 #[test]
+fn abandoned_checkpoints_are_deleted_without_a_commit_and_the_one_in_progress_is_not() {
+    run(async |_, store, backend| {
+        let mut group = Group::default();
+        let parts = || Vec::from_iter(backend.objects().keys().filter_map(|key| Some(keys::parse_data(key)?.1)));
+        group.writer.write(&store, PREFIX, 5, 0, &part(&[noise(5, 64)])).await.unwrap();
+        assert_eq!((store.collect_below(PREFIX, &[], 6).await, parts()), (Ok(2), vec![]), "before the first commit");
+
+        group.checkpoint(&store, 10, &part(&[noise(10, 64)])).await;
+        for id in [20, 30, 40] {
+            group.writer.write(&store, PREFIX, id, 10, &part(&[noise(id, 64)])).await.unwrap();
+        }
+        assert_eq!((store.collect_below(PREFIX, &group.committed, 40).await, parts()), (Ok(4), vec![10, 10, 40, 40]));
+        assert!(read(&store, &group.committed[0]).await == Ok(part(&[noise(10, 64)])));
+    });
+}
+
+#[test]
 fn a_checkpoint_is_whole_although_packs_of_the_last_one_were_deleted() {
     let folder = tempfile::tempdir().unwrap();
     run(async |env, memory, _| {

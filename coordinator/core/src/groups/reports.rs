@@ -4,7 +4,8 @@ use super::{Group, Upload};
 use crate::state::ClusterState;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::{
-    CheckpointInfo, CheckpointManifest, CheckpointRef, GroupEvent, GroupProgress, PartRef, RecoveryPlan, StreamRef,
+    CheckpointInfo, CheckpointManifest, CheckpointRef, GroupDetails, GroupEvent, GroupProgress, PartRef, RecoveryPlan,
+    StreamRef,
 };
 
 /// Characters of a node's text that are kept: enough for an object's key and the store's error.
@@ -117,6 +118,7 @@ impl ClusterState {
             }
             GroupEvent::Problem { reason } => reason.as_deref().map(shown).as_ref() != group.problems.get(&incarnation),
             GroupEvent::JournalLong => !group.cut_wanted && group.cut.is_none() && group.failure.is_none(),
+            GroupEvent::Poll => false,
             _ => true,
         }
     }
@@ -134,6 +136,10 @@ impl ClusterState {
             retained: group.checkpoints.iter().map(|info| info.checkpoint.clone()).collect(),
             may_stop: !owns || (group.saved && group.stopping.contains(&incarnation)),
             problem: self.group_problems(group).into_iter().next(),
+            details: (*event == GroupEvent::Poll).then(|| {
+                let settled_below = group.last_cut + u64::from(group.cut.is_none());
+                Box::new(GroupDetails { prefix: group.prefix.clone(), settled_below })
+            }),
         }
     }
 }

@@ -289,13 +289,6 @@ fn retention_goes_on_after_a_failure_and_the_next_collection_finishes_it() {
         for id in [10, 20] {
             group.checkpoint(&store, id, &part(&[noise(id, 64)])).await;
         }
-        // A checkpoint that is still listed keeps its objects.
-        let objects = remote.names("");
-        remote.follow(|verb, key, _| (verb == "delete" && key.starts_with("manifests/")).then_some(Fault::Refused));
-        let error = store.collect(&group.committed[1..]).await.unwrap_err();
-        assert!(error.to_string().contains(&keys::manifest(PREFIX, 10)), "{error}");
-        assert_eq!(remote.names(""), objects);
-
         // The first page of stream 4 stays, and stream 2 cannot be sealed.
         remote.follow(|verb, key, _| {
             let is_stuck = key == keys::segment(&stream(4, 0), 0);
@@ -325,5 +318,26 @@ fn a_lost_pack_is_found_on_any_page_of_the_listing() {
             assert_eq!(missing().await.as_ref(), Some(&packs[at]));
             remote.inner.objects().insert(packs[at].clone(), bytes);
         }
+    });
+}
+
+#[test]
+fn a_manifest_that_cannot_be_deleted_keeps_its_own_data_and_no_other() {
+    run(async |_, store, remote| {
+        fill(&store, &stream(8, 0), 25).await;
+        let mut group = Group { streams: vec![stream(8, 24)], ..Group::default() };
+        for id in [10, 20, 30] {
+            group.checkpoint(&store, id, &part(&[noise(id, 64)])).await;
+        }
+        remote.inner.objects().remove(&keys::manifest(PREFIX, 20));
+        remote.follow(|verb, key, _| (verb == "delete" && key.starts_with("manifests/")).then_some(Fault::Refused));
+        let error = store.collect(&group.committed[2..]).await.unwrap_err();
+        assert!(error.to_string().contains(&keys::manifest(PREFIX, 10)), "{error}");
+        assert_eq!(store.verify(&group.committed[0]).await.problems, []);
+        assert_eq!([remote.names("data/").len(), remote.names("journal/").len()], [4, 1]);
+
+        let objects = remote.names("");
+        store.remove_group(PREFIX).await.unwrap_err();
+        assert_eq!(remote.names(""), objects);
     });
 }

@@ -63,7 +63,7 @@ fn counters() -> Manifest {
 }
 
 /// Adds 1 to each of 20 counters, and returns their sum.
-async fn add_to_counters(cluster: &TestCluster) -> Result<u64> {
+async fn add_to_counters(cluster: &TestCluster) -> Result<i64> {
     let (session, mut sum) = (cluster.session().await?, 0);
     for key in 0..20 {
         session.tell_to(Counter::at(key), &Add { amount: 1 }).await?;

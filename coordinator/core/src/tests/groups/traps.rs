@@ -74,3 +74,16 @@ fn a_lower_keep_expires_checkpoints_without_a_commit() {
         assert_eq!((ids.len(), ids.last()), (kept, Some(&fleet.group().committed)));
     }
 }
+
+#[test]
+fn a_checkpoint_is_settled_once_it_has_failed_and_polling_writes_no_record() {
+    let mut fleet = Fleet::journaling();
+    let node = fleet.incarnation(1);
+    fleet.ask_for_checkpoint();
+    let (checkpoint, index) = (fleet.group().cut, fleet.cluster.index);
+    let settled_below = |fleet: &mut Fleet| fleet.tell(node, GroupEvent::Poll).details.unwrap().settled_below;
+    assert_eq!(settled_below(&mut fleet), checkpoint);
+    assert_eq!(fleet.cluster.index, index);
+    fleet.tell(node, GroupEvent::Failed { checkpoint, reason: "full".into() });
+    assert_eq!(settled_below(&mut fleet), checkpoint + 1);
+}
