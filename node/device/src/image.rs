@@ -41,6 +41,7 @@ mod convert;
 mod migration;
 #[doc(hidden)]
 pub mod staged;
+mod stamps;
 
 use std::collections::BTreeMap;
 use std::fmt;
