@@ -38,12 +38,13 @@ impl Load {
     /// Retries after a corrupt or missing object too: an operator may put it back.
     pub(super) async fn run(self) {
         let mut attempts = Attempts::new(&self.context, Source::Load);
-        let shards = loop {
+        let mut shards: Vec<_> = loop {
             match self.read().await {
                 Ok(shards) => break shards.into_values().collect(),
                 Err(error) => attempts.failed(&error).await,
             }
         };
+        super::stamps::catch_up(&self.context, &mut shards).await;
         self.context.finish(Outcome::Loaded { prefix: self.prefix.clone(), recovery: self.recovery, shards });
     }
 

@@ -4,6 +4,7 @@ mod cleanup;
 mod context;
 mod journal;
 mod load;
+mod stamps;
 mod upload;
 
 use std::collections::BTreeMap;

@@ -132,7 +132,12 @@ impl Durable {
             cx.residence.restore_image(shard, image, timers, cx.effects);
             self.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
         }
-        let problem = refused.map(|(shard, why)| format!("a device cannot restore shard {shard}: {}", explain(why)));
+        let problem = refused.map(|(shard, why)| {
+            // The clock was set back under a running shard. A recovery sets the timestamps back too.
+            let remedy =
+                if why == TransferError::StampAhead { "; if that clock is right, restart the node" } else { "" };
+            format!("a device cannot restore shard {shard}: {}{remedy}", explain(why))
+        });
         self.jobs.extend(group.set_problem(problem));
         is_done
     }

@@ -1,0 +1,84 @@
+//! Recovers state that a clock has stamped too far ahead (C6). Devices refuse such an image, and dead-letter such a message.
+//!
+//! A short lead is waited for, which keeps every actor's timestamps rising. A long one would keep the group down for as long, so those
+//! timestamps are set back to the present.
+
+use std::time::Duration;
+
+use ringfleet_abi::limits::HLC_AHEAD_MS_MAX;
+use ringfleet_abi::{Envelope, Hlc};
+use ringfleet_gpu::image::Image;
+use ringfleet_proto::durable::StoredShard;
+
+use super::context::Context;
+
+/// The longest lead that is waited for.
+const WAIT_MS_MAX: u64 = 10_000;
+
+/// Returns when devices accept every timestamp of these shards.
+pub(super) async fn catch_up(context: &Context, shards: &mut [StoredShard]) {
+    let env = &context.common.env;
+    let newest_ms = shards.iter_mut().map(|shard| newest(shard).wall_ms()).max().unwrap_or(0);
+    let now_ms = env.wall_ms();
+    let ahead_ms = newest_ms.saturating_sub(now_ms);
+    if ahead_ms > WAIT_MS_MAX {
+        tracing::warn!(
+            group = context.group,
+            ahead_ms,
+            "the stored state was stamped by a clock that was ahead; setting its timestamps back"
+        );
+        shards.iter_mut().for_each(|shard| lower(shard, Hlc::from_wall_ms(now_ms)));
+    } else if ahead_ms > HLC_AHEAD_MS_MAX {
+        tracing::warn!(group = context.group, ahead_ms, "waiting for the clock to reach the stored state's timestamps");
+        env.sleep(Duration::from_millis(ahead_ms)).await;
+    }
+}
+
+/// The first slot of each message in flight or in the journal. Further slots have payload in place of a timestamp.
+fn messages(shard: &mut StoredShard) -> impl Iterator<Item = &mut Envelope> {
+    let in_flight = shard.channels.iter_mut().flat_map(|(_, channel)| &mut channel.envelopes);
+    let journal = shard.records.iter_mut().flat_map(|record| &mut record.envelopes);
+    in_flight.chain(journal).filter(|slot| !slot.is_continuation())
+}
+
+fn newest(shard: &mut StoredShard) -> Hlc {
+    let of_image = shard.image.as_ref().map_or(0, |image| Image::from_shared(image.bytes.clone()).newest_stamp().0);
+    Hlc(messages(shard).map(|message| message.hlc).fold(of_image, u64::max))
+}
+
+fn lower(shard: &mut StoredShard, limit: Hlc) {
+    if let Some(image) = &mut shard.image {
+        image.bytes = Image::from_shared(image.bytes.clone()).with_stamps_up_to(limit).into_shared();
+    }
+    messages(shard).for_each(|message| message.hlc = message.hlc.min(limit.0));
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::ShardId;
+    use ringfleet_proto::durable::{ChannelCut, JournalRecord};
+
+    use super::*;
+
+    /// A shard with a long message in flight and another in the journal.
+    fn stored(in_flight_ms: u64, journal_ms: u64) -> StoredShard {
+        let long = |ms| {
+            Envelope { kind: 1, hlc: Hlc::from_wall_ms(ms).0, ..Envelope::default() }.split(&[0xff; 100]).collect()
+        };
+        let shard = ShardId::default();
+        let channel = ChannelCut { shard, generation: 1, first_seq: 1, envelopes: long(in_flight_ms) };
+        let record =
+            JournalRecord { shard, epoch: 1, session: 1, generation: 1, last_seq: 1, envelopes: long(journal_ms) };
+        StoredShard { channels: vec![(3, channel)], records: vec![record], ..StoredShard::default() }
+    }
+
+    #[test]
+    fn late_messages_are_set_back_and_their_payload_is_not_taken_for_a_timestamp() {
+        for (mut late, expected) in [(stored(9_000, 500), stored(1_000, 500)), (stored(500, 9_000), stored(500, 1_000))]
+        {
+            assert_eq!(newest(&mut late).wall_ms(), 9_000);
+            lower(&mut late, Hlc::from_wall_ms(1_000));
+            assert_eq!((late.channels, late.records), (expected.channels, expected.records));
+        }
+    }
+}
