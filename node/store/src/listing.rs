@@ -61,6 +61,33 @@ impl Store {
         Ok(heads)
     }
 
+    /// The folder of every group that has more in the store than the seals of its journal. Skips the rest of a folder after a page.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn folders(&self) -> Result<BTreeSet<String>, StoreError> {
+        let mut folders = self.prefixes(keys::MANIFESTS, |key| Some(keys::parse_manifest(key)?.0.to_owned())).await?;
+        folders.extend(self.prefixes(keys::DATA, |key| Some(keys::parse_data(key)?.0.to_owned())).await?);
+        for prefix in self.prefixes(keys::JOURNAL, |key| Some(keys::parse_segment(key)?.0.prefix)).await? {
+            if !folders.contains(&prefix) && self.streams(&prefix, 0).await?.iter().any(|head| head.numbers.len() > 1) {
+                folders.insert(prefix);
+            }
+        }
+        Ok(folders)
+    }
+
+    async fn prefixes(&self, top: &str, of: fn(&str) -> Option<String>) -> Result<BTreeSet<String>, StoreError> {
+        let (mut listing, mut prefixes) = (self.listing(top, ""), BTreeSet::new());
+        while let Some(page) = listing.next().await? {
+            prefixes.extend(page.iter().filter_map(|key| of(key)));
+            if let (Some(after), Some(last)) = (&mut listing.after, page.last().and_then(|key| of(key))) {
+                // Every name in a group's folder begins with a digit.
+                *after = format!("{top}/{last}/a").max(after.clone());
+            }
+        }
+        Ok(prefixes)
+    }
+
     /// The first of some keys below `folder` that does not exist. A listing proves up to a page of them at once.
     pub(crate) async fn first_missing(
         &self,

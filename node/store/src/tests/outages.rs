@@ -341,3 +341,22 @@ fn a_manifest_that_cannot_be_deleted_keeps_its_own_data_and_no_other() {
         assert_eq!(remote.names(""), objects);
     });
 }
+
+#[test]
+fn folders_are_found_without_listing_them_and_a_removed_one_is_not() {
+    run(async |_, store, remote| {
+        let (mut group, part) = small_packs();
+        group.checkpoint(&store, 10, &part).await;
+        fill(&store, &stream(2, 0), 100).await;
+        fill(&store, &StreamRef { prefix: "journal-only".into(), ..stream(2, 0) }, 100).await;
+        PartWriter::default().write(&store, "never-committed", 10, 0, &super::part(&[])).await.unwrap();
+        remote.follow(|_, _, _| None);
+        assert_eq!(Vec::from_iter(store.folders().await.unwrap()), [PREFIX, "journal-only", "never-committed"]);
+        let requests = remote.traffic().count("list");
+        assert!(requests <= 8, "{requests}");
+        for folder in [PREFIX, "journal-only"] {
+            store.remove_group(folder).await.unwrap();
+        }
+        assert_eq!(Vec::from_iter(store.folders().await.unwrap()), ["never-committed"]);
+    });
+}

@@ -1,13 +1,15 @@
-//! `ringfleet checkpoint create|list|verify|restore`
+//! `ringfleet checkpoint create|list|verify|restore|prune`
 
 mod create;
 mod list;
+mod prune;
 mod restore;
 mod source;
 mod verify;
 
 use clap::Subcommand;
 
+pub use self::prune::{PruneArgs, prune};
 use crate::app::App;
 use crate::error::CtlResult;
 
