@@ -109,8 +109,8 @@ pub enum Verb {
     Uncordon(cmd::migrate::drain::CordonArgs),
     /// Even out shards over workers.
     Rebalance(cmd::migrate::rebalance::RebalanceArgs),
-    /// Take, list, verify and restore checkpoints of durable sets.
-    #[command(subcommand)]
+    /// Take, list, verify, restore and prune checkpoints of durable sets.
+    #[command(subcommand, subcommands = [ringfleet_commands::cmd::checkpoint::PruneArgs::command()])]
     Checkpoint(cmd::checkpoint::CheckpointVerb),
     /// Delete a set with all its actors.
     Delete(cmd::delete::DeleteArgs),

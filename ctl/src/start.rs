@@ -2,15 +2,16 @@
 
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
 use clap::error::ErrorKind;
+use clap::{ArgMatches, FromArgMatches};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_commands::app::{App, with_connection_error};
+use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
 use ringfleet_commands::cmd::{status, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Cli, Switches, Verb};
+use crate::args::{Cli, GlobalArgs, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult};
@@ -26,8 +27,8 @@ const NODE_THREADS_MAX: usize = 32;
 /// Not to be called inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
     let matches = help::command().try_get_matches();
-    let done = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, Switches::of(&matches)))) {
-        Ok((cli, switches)) => execute(cli, switches, types),
+    let done = match matches.and_then(|matches| start(&matches, types)) {
+        Ok(done) => done,
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => crate::out::write_text(&error.to_string()),
             _ => Err(help::usage_error(&error)),
@@ -46,6 +47,26 @@ pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
 /// Inside another async runtime, or if the system refuses the runtime's threads.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     Env::run_tokio(2, |_| future).unwrap_or_else(|error| panic!("starting the Tokio runtime: {error}"))
+}
+
+/// Runs the command. The outer error is one of the command line.
+fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<CtlResult, clap::Error> {
+    Ok(match matches.subcommand_matches("checkpoint").and_then(|verbs| verbs.subcommand_matches("prune")) {
+        Some(flags) => prune(GlobalArgs::from_arg_matches(matches)?, PruneArgs::from_arg_matches(flags)?),
+        None => execute(Cli::from_arg_matches(matches)?, Switches::of(matches), types),
+    })
+}
+
+/// `checkpoint prune`, for which the released [`Verb`] has no variant.
+fn prune(global: GlobalArgs, args: PruneArgs) -> CtlResult {
+    logging::start(&global, false)?;
+    let run = |env: Env| async move {
+        let app = App::new(Vec::new(), global, env);
+        let done = checkpoint::prune(&app, &args).await;
+        app.close().await;
+        done
+    };
+    Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
 }
 
 fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) -> CtlResult {
