@@ -168,6 +168,7 @@ NODE = Board(
         Panel("Actor failures", "cps", "Handlers that faulted.", by("instance", rate("@worker_failures_total"))),
         Panel("Lease remaining", "s", "A node stops at 0.", by("instance", "@node_lease_remaining_seconds")),
         Panel("Clock offset", "s", "Quarantine begins at 100 ms.", by("instance", "@node_clock_offset_seconds")),
+        Panel("Stalled subscribers", "short", "1 while one holds clients back.", by("instance", "@topic_stalled")),
     ],
     ("instance", "ringfleet_node_ready"),
 )
@@ -187,6 +188,7 @@ SET = Board(
         Panel("Actors by node", "short", "Resident actors.", by("instance", "@set_actors")),
         Panel("Incoming messages", "mps", "From clients and other nodes.", by("from", rate("@set_received_total"))),
         Panel("Load shed", "mps", "Dropped for lack of queue memory.", by("set", rate("@set_shed_total"))),
+        Panel("Backpressure", "short", "1 while the set's clients wait.", {"{{set}}": "max by (set) (@set_backpressure)"}),
     ],
     ("set", "ringfleet_set_shed_total"),
 )

@@ -239,6 +239,30 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetqueuememoryhigh
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_topic_stalled{job="ringfleet", instance="a"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetSubscriberStalled, eval_time: 11m, exp_alerts: []}
+      - alertname: RingfleetSubscriberStalled
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: critical, instance: a}
+            exp_annotations:
+              summary: A subscriber that reads nothing holds clients back on a
+              runbook: docs/operate/runbook.md#ringfleetsubscriberstalled
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_set_backpressure{job="ringfleet", instance="a", set="s"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetBackpressure, eval_time: 20m, exp_alerts: []}
+      - alertname: RingfleetBackpressure
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, set: s}
+            exp_annotations:
+              summary: Clients of set s keep waiting
+              runbook: docs/operate/runbook.md#ringfleetbackpressure
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_ask_duration_seconds_bucket{job="ringfleet", instance="a", set="bank", le="0.1"}', values: '0+60x10 600x20'}
       - {series: 'ringfleet_ask_duration_seconds_bucket{job="ringfleet", instance="a", set="bank", le="1"}', values: '0+60x31'}
       - {series: 'ringfleet_ask_duration_seconds_bucket{job="ringfleet", instance="a", set="bank", le="+Inf"}', values: '0+60x31'}

@@ -17,6 +17,11 @@ pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
         conditions.queue_budget_bytes = snapshot.overload.budget_bytes;
         let id = |name: &str| Some(view?.sets.iter().find(|set| set.name == name)?.set);
         conditions.shed_set = snapshot.overload.shedding().find_map(id);
+        let stall = snapshot.topics.stall;
+        conditions.stalled_topic = stall.map(|stall| stall.topic);
+        conditions.stalled_session = stall.map(|stall| stall.session.0);
+        conditions.waiting_set =
+            stall.and_then(|stall| stall.publisher).or(snapshot.overload.waiting_set).map(|set| set.0);
     });
     conditions
 }

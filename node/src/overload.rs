@@ -21,6 +21,8 @@ const NO_SET: &str = "-";
 const LOG_EVERY: Duration = Duration::from_secs(10);
 /// How long `status` reports a set after it was last shed.
 const REPORTED_FOR: Duration = Duration::from_secs(300);
+/// How long backpressure must last without a break to be reported. A busy set has short spells of it.
+const LASTING: Duration = Duration::from_secs(2);
 /// The heap is trimmed this long after a burst of at least [`TRIM_BYTES_MIN`].
 const TRIM_AFTER: Duration = Duration::from_secs(2);
 const TRIM_BYTES_MIN: u64 = 8 << 20;
@@ -78,6 +80,10 @@ pub struct Overload {
     dead: BTreeMap<(String, DeadReason), DeadLetterRow>,
     /// When each set was last shed, and when that may be logged again.
     shed: BTreeMap<String, (Instant, Instant)>,
+    /// Since when the clients of each set wait.
+    waiting_since: BTreeMap<SetId, Instant>,
+    /// Of the sets under lasting backpressure, the one with the longest backlog here.
+    pub(crate) waiting_set: Option<SetId>,
 }
 
 impl Overload {
@@ -107,6 +113,10 @@ impl Overload {
             backpressure: report.pressure.all || report.pressure.sets.contains_key(&set),
         };
         self.sets = sets.iter().map(|set| (set.name.clone(), queues(set.set_id()))).collect();
+        let waiting = sets.iter().map(|set| set.set_id()).filter(|&set| queues(set).backpressure);
+        self.waiting_since = waiting.map(|set| (set, self.waiting_since.get(&set).copied().unwrap_or(now))).collect();
+        let lasting = self.waiting_since.iter().filter(|&(_, &since)| now >= since + LASTING).map(|(&set, _)| set);
+        self.waiting_set = lasting.filter(|&set| queues(set).backlog > 0).max_by_key(|&set| queues(set).backlog);
         self.shed.retain(|_, (last, _)| now < *last + REPORTED_FOR);
         for letters in &report.dead {
             let set = sets.iter().find(|set| set.set == letters.set.0).map_or(NO_SET, |set| &set.name);

@@ -26,6 +26,7 @@
 //! | [`sessions`] | client sessions and whose they are (C11) |
 //! | [`validate`] | what a document and a report must be like |
 //! | [`query`] | views, directories and lists |
+//! | `backpressure` | why a set's clients wait |
 //! | [`leases`] | the leader's memory of leases; no part of the log |
 //! | [`clocks`] | the leader's memory of clocks; no part of the log (C6) |
 //! | `rollout` | which builds of its actor type may run a set |
@@ -44,6 +45,7 @@ macro_rules! record {
     };
 }
 
+mod backpressure;
 pub mod changes;
 pub mod clocks;
 pub mod command;

@@ -244,6 +244,8 @@ impl ClusterState {
         let record = self.set_named(name).ok_or_else(|| self.no_set(name))?;
         let mut info = self.set_info(record, live);
         self.add_placement_status(std::slice::from_mut(&mut info));
+        // Not in lists: those who wait for migrations take a problem there for a failure.
+        info.placement_problem = info.placement_problem.take().or_else(|| self.backpressure(record, live));
         Ok(SetDetail {
             info,
             builds: self.build_infos(record),

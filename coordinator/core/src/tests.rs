@@ -1,3 +1,4 @@
+mod backpressure;
 mod changes;
 mod clocks;
 mod devices;

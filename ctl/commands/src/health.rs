@@ -1,5 +1,6 @@
 //! Decides from the coordinator's answers whether a cluster is healthy.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use indicatif::HumanBytes;
@@ -15,6 +16,8 @@ use crate::groups;
 use crate::query;
 
 const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
+/// Sets under backpressure whose cause is looked up. Each takes a request.
+const WAITING_SETS_MAX: usize = 16;
 
 /// The verdict on a cluster.
 #[derive(Debug, Default, Serialize)]
@@ -42,6 +45,8 @@ pub(crate) struct ClusterState {
     coordinators: Vec<CoordinatorInfo>,
     sets: Vec<SetInfo>,
     pub groups: Vec<GroupInfo>,
+    /// Why clients wait, for the sets that nodes have named.
+    waiting: BTreeMap<u16, String>,
     now_s: u64,
 }
 
@@ -98,7 +103,23 @@ impl ClusterState {
             query::sets(cluster),
             groups::list(cluster)
         )?;
-        Ok(Self { status, nodes, coordinators, sets, groups, now_s: cluster.env.wall_ms() / 1000 })
+        let now_s = cluster.env.wall_ms() / 1000;
+        let mut state = Self { status, nodes, coordinators, sets, groups, waiting: BTreeMap::new(), now_s };
+        let mut named: Vec<_> = state.sets.iter().filter_map(|set| Some((state.is_stalled(set.set)?, set))).collect();
+        named.sort_by_key(|&(is_stalled, _)| !is_stalled);
+        let mut waiting = BTreeMap::new();
+        for (_, set) in named.into_iter().take(WAITING_SETS_MAX) {
+            let described = cluster.set(attempt, &set.document.metadata.name).await?;
+            waiting.extend(described.and_then(|info| info.placement_problem).map(|cause| (set.set, cause)));
+        }
+        state.waiting = waiting;
+        Ok(state)
+    }
+
+    /// Whether a stalled subscriber is why a node holds the set's clients back. `None` if no node does.
+    fn is_stalled(&self, set: u16) -> Option<bool> {
+        let holding = self.live_nodes().map(|node| node.load.conditions).filter(|it| it.waiting_set == Some(set));
+        holding.map(|conditions| conditions.stalled_topic.is_some()).max()
     }
 
     pub(crate) fn live_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
@@ -112,6 +133,13 @@ impl ClusterState {
         }
         problems.extend(self.sets.iter().filter(|set| set.state == SetState::Active).filter_map(set_problem));
         problems.extend(self.groups.iter().flat_map(|group| groups::problems(group, self.now_s * 1000)));
+        for set in &self.sets {
+            if let Some(cause) = self.waiting.get(&set.set) {
+                // Backpressure that ends as the queues drain is how the cluster is meant to work.
+                let list = if self.is_stalled(set.set) == Some(true) { &mut problems } else { &mut warnings };
+                list.push(format!("set {}: {}", set.document.metadata.name, cause.replace(char::is_control, " ")));
+            }
+        }
         let of_groups: std::collections::BTreeSet<_> = self.groups.iter().flat_map(|group| &group.warnings).collect();
         warnings.extend(of_groups.into_iter().cloned());
         let silent = self.coordinators.iter().filter(|coordinator| coordinator.unreachable);
@@ -167,7 +195,15 @@ mod tests {
             "releasing": 0, "in_effect": 8, "workers_used": 2, "code_hash": 1, "layout_hash": 1,
         });
         let (status, nodes, sets) = from_value(json!([status, [node("n1"), node("n2")], [set]])).unwrap();
-        ClusterState { status, nodes, sets, coordinators: Vec::new(), groups: Vec::new(), now_s: NOW_S }
+        ClusterState {
+            status,
+            nodes,
+            sets,
+            coordinators: Vec::new(),
+            groups: Vec::new(),
+            waiting: BTreeMap::new(),
+            now_s: NOW_S,
+        }
     }
 
     #[test]
@@ -192,6 +228,16 @@ mod tests {
             assert!(health.to_string().starts_with(&format!("unhealthy: {cause}")), "{health}");
             assert_eq!((health.healthy, health.problems.len()), (false, count));
         }
+    }
+
+    #[test]
+    fn backpressure_is_a_warning_unless_a_stalled_subscriber_causes_it() {
+        let mut state = healthy();
+        state.waiting.insert(4, "clients wait".to_owned());
+        state.nodes[0].load.conditions.waiting_set = Some(4);
+        assert!(state.health().healthy && state.health().warnings == ["set bank: clients wait"]);
+        state.nodes[0].load.conditions.stalled_topic = Some(7);
+        assert_eq!(state.health().to_string(), "unhealthy: set bank: clients wait");
     }
 
     #[test]

@@ -23,5 +23,14 @@ exported! {
         /// How often the node was lost in a row, while it gets no shards for that reason. The coordinator fills this in.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub held_after_losses: Option<u32>,
+        /// A set whose clients this node has held back for some seconds.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub waiting_set: Option<u16>,
+        /// The tag of a topic whose subscriber reads nothing and is the cause of that.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub stalled_topic: Option<u32>,
+        /// The session of that subscriber.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub stalled_session: Option<u32>,
     }
 }

@@ -195,6 +195,16 @@ fn slow_subscribers_get_the_backpressure_or_the_gap_that_they_chose_and_the_sum_
                 Ok(session.counters().outstanding() == 256 && cluster.metric("ringfleet_set_backpressure").await? == 1)
             };
             cluster.until("backpressure", is_stalled).await?;
+            let says = |arguments: &str, code: i32| -> Result<bool> {
+                let output = command(&cluster, arguments)?.output()?;
+                let text = String::from_utf8(output.stdout)?;
+                let is_named =
+                    text.contains("topic test.notes that reads nothing") && text.contains(" of client `client`");
+                Ok(is_named && output.status.code() == Some(code))
+            };
+            let is_named = async || Ok(says("status --check", 1)? && says(&format!("describe set {SCRIBE}"), 0)?);
+            cluster.until("the subscriber to be named", is_named).await?;
+            ensure!(cluster.metric("ringfleet_topic_stalled").await? == 1);
             let tell = Tell { set, key: 1, kind: 1, payload: &big };
             ensure!(
                 session.counters().sent < NOTES_SENT && session.try_tell_many(&[tell; 200]) == Err(TryTellError::Busy)

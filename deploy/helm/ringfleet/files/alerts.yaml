@@ -123,6 +123,20 @@ groups:
         annotations:
           summary: Queues on {{ $labels.instance }} use more than half of their budget
           runbook: docs/operate/runbook.md#ringfleetqueuememoryhigh
+      - alert: RingfleetSubscriberStalled
+        expr: ringfleet_topic_stalled{job="ringfleet"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A subscriber that reads nothing holds clients back on {{ $labels.instance }}
+          runbook: docs/operate/runbook.md#ringfleetsubscriberstalled
+      - alert: RingfleetBackpressure
+        expr: max by (job, set) (ringfleet_set_backpressure{job="ringfleet"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Clients of set {{ $labels.set }} keep waiting
+          runbook: docs/operate/runbook.md#ringfleetbackpressure
       - alert: RingfleetSlowAsks
         expr: histogram_quantile(0.99, sum by (job, set, le) (rate(ringfleet_ask_duration_seconds_bucket{job="ringfleet"}[5m]))) > 0.5
         for: 10m

@@ -24,6 +24,20 @@ const WINDOW_MESSAGES: u64 = 8 << 10;
 const FRAME_SLOTS: u64 = 1024;
 /// How long a subscription outlives its link, and how long a new node keeps messages for subscribers that have yet to find it.
 const GRACE_NS: u64 = 10_000 * NS_PER_MS;
+/// How long a subscriber may hold clients back without reading before operators are told.
+const STALL_NS: u64 = 2_000 * NS_PER_MS;
+
+/// A subscriber with backpressure that holds clients back and reads nothing.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// The tag of its topic.
+    pub topic: u32,
+    /// Its session.
+    pub session: SessionId,
+    /// A set that publishes to the topic.
+    pub publisher: Option<SetId>,
+}
 
 /// What topics show to operators. The totals count messages since this incarnation began.
 #[doc(hidden)]
@@ -39,6 +53,8 @@ pub struct TopicStats {
     pub subscriptions: u64,
     /// Slots in logs now.
     pub slots: u64,
+    /// One stalled subscriber, if there is any.
+    pub stall: Option<Stall>,
 }
 
 /// A place between two messages of a log.
@@ -70,6 +86,8 @@ struct Topic {
     positions: VecDeque<Position>,
     publishers: Vec<SetId>,
     subscribers: BTreeMap<(SessionId, u64), Subscriber>,
+    /// While it causes backpressure: what its slowest subscriber has consumed, and since when.
+    blocked: Option<(u64, u64)>,
 }
 
 impl Topic {
@@ -148,7 +166,7 @@ pub(super) struct Topics {
     losses: u32,
     /// Until when messages are kept without subscribers; set by the first view.
     new_until_ns: u64,
-    /// When a subscription or `new_until_ns` expires.
+    /// When a subscription or `new_until_ns` expires, or a subscriber counts as stalled.
     due_ns: Option<u64>,
     is_dirty: bool,
     /// Slots kept beyond the lag limit, by publishing set.
@@ -267,7 +285,34 @@ impl Topics {
         }
         let subscribers = self.topics.values().flat_map(|topic| topic.subscribers.values());
         let release = (is_new && self.slots() > 0).then_some(self.new_until_ns);
-        self.due_ns = subscribers.filter_map(|subscriber| subscriber.link.err()).chain(release).min();
+        let expiry = subscribers.filter_map(|subscriber| subscriber.link.err()).chain(release).min();
+        self.due_ns = expiry.into_iter().chain(self.find_stall(now_ns, lag)).min();
+    }
+
+    /// Notes a stalled subscriber. Returns when the next one would count as stalled.
+    fn find_stall(&mut self, now_ns: u64, lag: usize) -> Option<u64> {
+        let mut due_ns = None;
+        self.stats.stall = None;
+        for (&tag, topic) in &mut self.topics {
+            let blocking =
+                topic.subscribers.iter().filter(|(_, subscriber)| !subscriber.skip && topic.slots.len() > lag);
+            let slowest =
+                blocking.map(|(key, subscriber)| (subscriber.consumed, key.0)).min_by_key(|&(consumed, _)| consumed);
+            let before = topic.blocked.take();
+            let Some((consumed, session)) = slowest else { continue };
+            let (_, since_ns) =
+                *topic.blocked.insert(before.filter(|before| before.0 == consumed).unwrap_or((consumed, now_ns)));
+            if now_ns >= since_ns + STALL_NS {
+                self.stats.stall.get_or_insert(Stall {
+                    topic: tag,
+                    session,
+                    publisher: topic.publishers.first().copied(),
+                });
+            } else {
+                due_ns = due_ns.into_iter().chain([since_ns + STALL_NS]).min();
+            }
+        }
+        due_ns
     }
 
     fn slots(&self) -> usize {

@@ -277,6 +277,21 @@ fn a_slow_subscriber_gets_the_gap_or_the_backpressure_that_it_chose() {
 }
 
 #[test]
+fn a_subscriber_is_named_once_it_has_held_clients_back_for_two_seconds_without_reading() {
+    for skip in [false, true] {
+        let mut net = stalled(skip, 12_000);
+        let (now, proto) = (net.now(), &mut net.nodes[0].proto);
+        for (seconds, is_named) in [(0, false), (2, !skip)] {
+            let later = crate::Now::new(now.mono_ns + seconds * 1_000_000_000, now.wall_ms + seconds * 1_000);
+            proto.handle_lease(later, u64::MAX >> 1, later.wall_ms + 1_000);
+            while proto.poll_action(later).is_some() {}
+            let stall = proto.topic_stats().stall.map(|stall| (stall.topic, stall.session, stall.publisher));
+            assert_eq!(stall, is_named.then_some((TOPIC, SessionId(1), Some(SetId(1)))));
+        }
+    }
+}
+
+#[test]
 fn a_subscriber_that_has_gone_holds_nobody_back_for_long() {
     let mut net = stalled(false, 12_000);
     let link = net.nodes[0].proto.links.to_client(SessionId(1)).expect("connected");
