@@ -169,6 +169,15 @@ NODE = Board(
         Panel("Lease remaining", "s", "A node stops at 0.", by("instance", "@node_lease_remaining_seconds")),
         Panel("Clock offset", "s", "Quarantine begins at 100 ms.", by("instance", "@node_clock_offset_seconds")),
         Panel("Stalled subscribers", "short", "1 while one holds clients back.", by("instance", "@topic_stalled")),
+        Panel(
+            "Store faults",
+            "short",
+            "In the last five minutes.",
+            {
+                "{{group}} errors": "sum by (group) (increase(@node_store_errors_total[5m]))",
+                "{{group}} vanished": "sum by (group) (increase(@node_store_vanished_total[5m]))",
+            },
+        ),
     ],
     ("instance", "ringfleet_node_ready"),
 )

@@ -100,6 +100,18 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetgroupunavailable
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_node_store_vanished_total{job="ringfleet", instance="a", group="g"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetObjectsVanished, eval_time: 10m, exp_alerts: []}
+      - alertname: RingfleetObjectsVanished
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: critical, group: g}
+            exp_annotations:
+              summary: Objects of group g were deleted from the store
+              runbook: docs/operate/runbook.md#ringfleetobjectsvanished
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="a", state="pending"}', values: '0x10 1x20'}
       - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x31'}
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="b", state="pending"}', values: '9x31'}

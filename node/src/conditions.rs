@@ -1,8 +1,13 @@
 //! The conditions that a node reports with its lease renewals.
 
+use std::time::Duration;
+
 use ringfleet_proto::control::{Conditions, NodeView};
 
 use crate::shared::Shared;
+
+/// How long `status` warns of a vanished object. Whatever deleted it may do so again.
+const VANISHED_FOR: Duration = Duration::from_secs(3600);
 
 pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
     let mut conditions = Conditions::default();
@@ -17,6 +22,8 @@ pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
         conditions.queue_budget_bytes = snapshot.overload.budget_bytes;
         let id = |name: &str| Some(view?.sets.iter().find(|set| set.name == name)?.set);
         conditions.shed_set = snapshot.overload.shedding().find_map(id);
+        let mut vanished = snapshot.groups.values().filter_map(|group| group.vanished_at);
+        conditions.objects_vanished = vanished.any(|at| shared.env.now() < at + VANISHED_FOR);
         let stall = snapshot.topics.stall;
         conditions.stalled_topic = stall.map(|stall| stall.topic);
         conditions.stalled_session = stall.map(|stall| stall.session.0);

@@ -224,7 +224,7 @@ impl Snapshot {
 /// The meeting place of the loop and the health port.
 #[derive(Debug)]
 pub struct Shared {
-    env: Env,
+    pub(crate) env: Env,
     snapshot: Mutex<Snapshot>,
     turned_at_ns: AtomicU64,
     endpoints: Mutex<Vec<LinkMonitor>>,

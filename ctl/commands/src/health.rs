@@ -79,6 +79,11 @@ const NODE_WARNINGS: &[NodeCheck] = &[
         ))
     },
     |_, node| {
+        let text =
+            "found objects missing from the store within the last hour; its log names them. Find what deletes them";
+        node.load.conditions.objects_vanished.then(|| text.into())
+    },
+    |_, node| {
         let conditions = node.load.conditions;
         let percent = conditions.queue_bytes.saturating_mul(100).checked_div(conditions.queue_budget_bytes)?;
         (percent >= 50).then(|| format!("uses {percent}% of its queue memory"))

@@ -32,5 +32,8 @@ exported! {
         /// The session of that subscriber.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub stalled_session: Option<u32>,
+        /// Whether the node has found objects missing from the store in the last hour.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub objects_vanished: bool,
     }
 }

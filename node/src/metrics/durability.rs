@@ -7,12 +7,13 @@ use crate::storage::GroupMetrics;
 
 type Field = fn(&GroupMetrics) -> u64;
 
-const COUNTERS: [(&str, &str, Field); 5] = [
+const COUNTERS: [(&str, &str, Field); 6] = [
     ("ringfleet_node_checkpoint_written_bytes_total", "Bytes written for checkpoints", |it| it.checkpoint_bytes),
     ("ringfleet_node_journal_messages_total", "Client messages made durable", |it| it.journal_messages),
     ("ringfleet_node_journal_segments_total", "Journal segments written", |it| it.journal_segments),
     ("ringfleet_node_replayed_messages_total", "Client messages replayed by recoveries", |it| it.replayed),
     ("ringfleet_node_store_errors_total", "Failed operations on the store", |it| it.errors),
+    ("ringfleet_node_store_vanished_total", "Times that an object was found missing from the store", |it| it.vanished),
 ];
 
 pub(super) fn render(page: &Page, groups: &BTreeMap<String, GroupMetrics>) -> Result<()> {

@@ -11,6 +11,7 @@ use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, GroupProgr
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::scan::Duty;
 use super::{Common, GroupMetrics, Outcome};
 use crate::membership::Request;
 
@@ -27,6 +28,7 @@ pub(super) enum Source {
     Device,
     Journal,
     Upload,
+    Scan,
     Cleanup,
 }
 
@@ -39,6 +41,7 @@ pub(super) struct Context {
     pub committed: AtomicU64,
     /// The checkpoints that were retained when this node last committed one.
     pub retained: watch::Sender<Vec<CheckpointRef>>,
+    pub duty: watch::Sender<Duty>,
     is_store_checked: AtomicBool,
     problems: watch::Sender<BTreeMap<Source, String>>,
 }
@@ -61,6 +64,7 @@ impl Context {
             group,
             prefix,
             retained: watch::Sender::default(),
+            duty: watch::Sender::default(),
             committed: AtomicU64::new(0),
             is_store_checked: AtomicBool::new(false),
             problems: watch::Sender::default(),
@@ -104,6 +108,12 @@ impl Context {
     pub(super) fn note_failed(&self, checkpoint: u64, reason: &str) {
         tracing::warn!(group = self.group, checkpoint, reason, "checkpoint failed");
         self.count(|metrics| metrics.checkpoints_failed += 1);
+    }
+
+    pub(super) fn note_vanished(&self, object: &str) {
+        tracing::error!(group = self.group, object, "an object has vanished from the store; replacing it");
+        let now = self.common.env.now();
+        self.count(|metrics| (metrics.vanished, metrics.vanished_at) = (metrics.vanished + 1, Some(now)));
     }
 
     pub(super) fn finish(&self, outcome: Outcome) {

@@ -4,6 +4,7 @@ mod cleanup;
 mod context;
 mod journal;
 mod load;
+mod scan;
 mod stamps;
 mod upload;
 
@@ -14,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_actor::TypeRegistry;
-use ringfleet_env::{Env, TaskHandle};
+use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::NodeProto;
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::durability::{GroupEvent, GroupView, StreamRef};
@@ -63,6 +64,8 @@ pub struct GroupMetrics {
     pub pending_bytes: u64,
     pub replayed: u64,
     pub errors: u64,
+    pub vanished: u64,
+    pub vanished_at: Option<Instant>,
 }
 
 /// The result of a job.
@@ -102,6 +105,7 @@ impl Tasks {
         let reports = vec![
             spawn(&context, "store-problems", context.clone().report_problems()),
             spawn(&context, "retention", cleanup::run(context.clone())),
+            spawn(&context, "scan", scan::run(context.clone())),
         ];
         Self { context, uploader: Arc::default(), journal: None, upload: None, load: None, reports, recovery: None }
     }
@@ -179,6 +183,12 @@ impl Storage {
         for group in view.groups.iter().filter(|group| group.store == self.common.store.id()) {
             let tasks = self.groups.entry(group.prefix.clone()).or_insert_with(|| Tasks::new(&self.common, group));
             tasks.follow(group, self.incarnation);
+            let first_shard = view.shards.iter().find(|shard| group.sets.first() == Some(&shard.set));
+            tasks.context.duty.send_modify(|duty| {
+                duty.scans_group =
+                    group.plan.is_none() && first_shard.is_some_and(|shard| shard.incarnation == self.incarnation);
+                duty.stream = group.writers.iter().find(|stream| stream.incarnation == self.incarnation).cloned();
+            });
         }
     }
 
@@ -188,7 +198,12 @@ impl Storage {
         while let Ok(outcome) = self.outcomes.try_recv() {
             progress = true;
             match outcome {
-                Outcome::Appended { stream, is_sealed } => proto.handle_appended(&stream, is_sealed),
+                Outcome::Appended { stream, is_sealed } => {
+                    if let Some(tasks) = self.groups.get(&stream.prefix).filter(|_| !is_sealed) {
+                        tasks.context.duty.send_modify(|duty| duty.count_segment(stream.id));
+                    }
+                    proto.handle_appended(&stream, is_sealed);
+                }
                 Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
             }
         }

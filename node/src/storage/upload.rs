@@ -65,9 +65,7 @@ impl Uploader {
         let store = context.retrying_store(Source::Upload, RETRY_FOR);
         let part = writer.write(&store, &prefix, checkpoint, committed, &part).await?;
         if let Some(object) = writer.lost_pack() {
-            let group = &context.group;
-            tracing::error!(group, object, checkpoint, "an object has vanished from the store; wrote this part whole");
-            context.count(|metrics| metrics.errors += 1);
+            context.note_vanished(object);
         }
         Ok(part)
     }

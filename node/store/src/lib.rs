@@ -17,6 +17,7 @@ mod part_reader;
 mod part_writer;
 mod retention;
 mod retry;
+mod scan;
 mod store;
 #[cfg(test)]
 mod tests;

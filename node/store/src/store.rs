@@ -42,11 +42,11 @@ impl Store {
     pub async fn open(env: &Env, backend: Arc<dyn Backend>) -> Result<Self, StoreError> {
         let store = Self::unopened(env, backend);
         let id = format!("{:016x}{:016x}", env.random_u64(), env.random_u64());
-        let fresh = serde_json::to_vec(&Identity { format: VERSION, id }).expect("plain data encodes into memory");
+
         let stored = match store.get(keys::IDENTITY, None).await {
             Ok(stored) => stored,
             Err(_) => {
-                store.create(keys::IDENTITY, fresh.into()).await?;
+                store.create(keys::IDENTITY, identity(&id)).await?;
                 store.get(keys::IDENTITY, None).await?
             }
         };
@@ -150,6 +150,11 @@ impl Store {
         let Some(first) = keys.first() else { return Ok(()) };
         self.request(("delete", first), None, || self.backend.delete(keys.to_vec())).await.map(drop)
     }
+}
+
+/// The content of `store.json`.
+pub(crate) fn identity(id: &str) -> Bytes {
+    serde_json::to_vec(&Identity { format: VERSION, id: id.to_owned() }).expect("plain data encodes into memory").into()
 }
 
 fn parse_identity(bytes: &[u8]) -> Result<Arc<str>, StoreError> {

@@ -242,6 +242,43 @@ fn every_damaged_or_missing_object_is_named() {
 }
 
 #[test]
+fn a_scan_names_every_object_that_vanishes_and_puts_the_identity_back() {
+    run(async |_, store, backend| {
+        let mut group = Group { streams: vec![stream(2, 0)], ..Group::default() };
+        let mut images = vec![noise(1, 8 << 10), noise(2, 8 << 10)];
+        group.checkpoint(&store, 10, &part(&images)).await;
+        images[1] = noise(3, 8 << 10);
+        group.checkpoint(&store, 20, &part(&images)).await;
+        let streams = [stream(2, 0), stream(25, 0)];
+        for stream in &streams {
+            let mut journal = store.journal(stream);
+            for seq in 0..3 {
+                journal.append(&records(seq)).await.unwrap();
+            }
+        }
+        store.collect(&group.committed[1..]).await.unwrap();
+        let scan = async || {
+            let mut found = vec![store.restore_identity().await, store.vanished(PREFIX, 20).await];
+            for stream in &streams {
+                found.push(store.vanished_tail(stream, 3).await);
+            }
+            Vec::from_iter(found.into_iter().filter_map(Result::unwrap))
+        };
+        assert_eq!(scan().await, [""; 0]);
+        let objects = backend.objects().clone();
+        assert!(objects.contains_key(&keys::pack(PREFIX, 10, 7, 0)), "an older pack is in use");
+        for key in objects.keys() {
+            backend.objects().remove(key);
+            assert_eq!(scan().await, std::slice::from_ref(key));
+            assert_eq!(backend.objects().get(keys::IDENTITY), objects.get(keys::IDENTITY));
+            *backend.objects() = objects.clone();
+        }
+        backend.objects().remove(&keys::segment(&streams[0], 2));
+        assert_eq!(store.vanished_tail(&stream(2, 3), 3).await, Ok(None), "the checkpoint covers it");
+    });
+}
+
+#[test]
 fn a_sealed_writer_adds_nothing_even_after_retention() {
     let folder = tempfile::tempdir().unwrap();
     run(async |env, memory, _| {
@@ -335,7 +372,7 @@ fn a_folder_that_disappears_takes_no_write_until_it_returns() {
         std::fs::rename(&folder, &away).unwrap();
         assert!(journal.append(&records(2)).await.unwrap_err().to_string().contains("unmounted"));
         assert!(matches!(store.without_retries().seal(&stream(2, 0)).await, Err(StoreError::Unavailable { .. })));
-        assert!(!folder.exists());
+        assert!(store.without_retries().restore_identity().await.is_err() && !folder.exists());
         std::fs::rename(&away, &folder).unwrap();
         assert_eq!(journal.append(&records(2)).await, Ok(1));
         assert_eq!(in_folder(&env, &folder).await.id(), store.id());

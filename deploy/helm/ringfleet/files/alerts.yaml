@@ -49,6 +49,12 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} cannot recover or cannot write to its store
           runbook: docs/operate/runbook.md#ringfleetgroupunavailable
+      - alert: RingfleetObjectsVanished
+        expr: sum by (job, group) (increase(ringfleet_node_store_vanished_total{job="ringfleet"}[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Objects of group {{ $labels.group }} were deleted from the store
+          runbook: docs/operate/runbook.md#ringfleetobjectsvanished
       - alert: RingfleetShardsPending
         expr: max by (job) (ringfleet_coordinator_shards{job="ringfleet", state="pending"} and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1) > 0
         for: 5m
