@@ -110,6 +110,7 @@ impl ClusterState {
 
     /// Takes the owner away from a shard; removes the shard if its set is being deleted, and the set with its last shard.
     pub(crate) fn vacate(&mut self, index: u64, shard: ShardId) {
+        self.remember_owner(shard);
         if self.sets.get(&shard.set.0).is_some_and(|set| set.state == SetState::Active) {
             if let Some(record) = self.shards.get_mut(&shard.pack()) {
                 *record =

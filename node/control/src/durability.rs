@@ -211,7 +211,8 @@ wire! {
     #[allow(missing_docs, reason = "each variant describes its fields")]
     pub enum GroupEvent {
         /// Its part of a checkpoint is stored. It was cut at `time_ms` and covers its journal below `segment`.
-        Uploaded { checkpoint: u64, part: PartRef, time_ms: u64, segment: u64 },
+        /// It `is_quiet` if it has no messages in flight.
+        Uploaded { checkpoint: u64, part: PartRef, time_ms: u64, segment: u64, #[serde(default)] is_quiet: bool },
         /// The manifest is stored. This commits the checkpoint.
         Completed { checkpoint: u64, digest: u64 },
         /// It cannot finish the checkpoint.
@@ -258,6 +259,20 @@ wire! {
         pub prefix: String,
         /// Checkpoints below this id are retained, expired or abandoned: none of them can commit any more.
         pub settled_below: u64,
+        /// During a recovery, where the node's shards are stored. Absent if that is not known: it must read everything.
+        pub sources: Option<Sources>,
+    }
+}
+
+wire! {
+    /// Whose objects a recovering node needs. Both lists hold incarnations.
+    pub struct Sources {
+        /// The recovery that this is valid for.
+        pub recovery: u64,
+        /// The nodes that have owned one of its shards since the checkpoint's cut. It needs their parts and their streams.
+        pub owners: Vec<u64>,
+        /// The nodes whose parts have messages in flight, which may be for any shard.
+        pub senders: Vec<u64>,
     }
 }
 

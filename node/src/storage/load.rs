@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringfleet_abi::{SetId, ShardId};
 use ringfleet_gpu::image::Image;
-use ringfleet_proto::control::durability::{CheckpointRef, RecoveryPlan, StreamRef};
+use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, RecoveryPlan, Sources, StreamRef};
 use ringfleet_proto::durable::{ShardCut, StoredShard};
 use ringfleet_proto::node::ShardImage;
 use ringfleet_store::{PartReader, Store, StoreError};
@@ -50,9 +50,12 @@ impl Load {
 
     async fn read(&self) -> Result<Shards, StoreError> {
         let store = &self.context.retrying_store(Source::Load, RETRY_FOR);
-        // All writers are fenced first. Another cluster's streams are left open: it may still be running.
+        let sources = self.sources().await;
+        let is_needed = |stream: &&StreamRef| sources.as_ref().is_none_or(|it| it.owners.contains(&stream.incarnation));
+        let streams: Vec<&StreamRef> = self.plan.streams.iter().filter(is_needed).collect();
+        // Their writers are fenced first. Another cluster's streams are left open: it may still be running.
         let mut ends = Vec::new();
-        for stream in &self.plan.streams {
+        for &stream in &streams {
             let is_own = stream.prefix == self.prefix;
             ends.push(if is_own { store.seal(stream).await? } else { store.journal_end(stream).await? });
         }
@@ -62,22 +65,33 @@ impl Load {
         };
         let mut shards: Shards = self.shards.iter().filter_map(wanted).collect();
         if let Some(checkpoint) = &self.plan.checkpoint {
-            self.read_checkpoint(store, checkpoint, &mut shards).await?;
+            self.read_checkpoint(store, checkpoint, sources.as_ref(), &mut shards).await?;
         }
-        for (stream, end) in self.plan.streams.iter().zip(ends) {
+        for (stream, end) in streams.into_iter().zip(ends) {
             Self::read_journal(store, stream, end, &mut shards).await?;
         }
         Ok(shards)
+    }
+
+    /// Whose parts and streams to read. `None`: everybody's, which is always right.
+    async fn sources(&self) -> Option<Sources> {
+        let details = self.context.ask(GroupEvent::Poll).await?.details?;
+        details.sources.filter(|sources| sources.recovery == self.recovery)
     }
 
     async fn read_checkpoint(
         &self,
         store: &Store,
         checkpoint: &CheckpointRef,
+        sources: Option<&Sources>,
         shards: &mut Shards,
     ) -> Result<(), StoreError> {
         let manifest = store.read_manifest(checkpoint).await?;
         for part in &manifest.parts {
+            let node = &part.incarnation;
+            if sources.is_some_and(|sources| !sources.owners.contains(node) && !sources.senders.contains(node)) {
+                continue;
+            }
             let reader = store.read_part(&manifest, part).await?;
             for channel in reader.channels().await? {
                 if let Some(stored) = shards.get_mut(&channel.shard) {

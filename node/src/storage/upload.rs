@@ -43,13 +43,14 @@ impl Uploader {
 
     async fn store(&self, context: &Arc<Context>, upload: PartUpload) -> Result<(), StoreError> {
         let PartUpload { checkpoint, time_ms, segment, .. } = upload;
+        let is_quiet = upload.part.channels.iter().all(|channel| channel.envelopes.is_empty());
         let part = self.write_part(context, upload).await?;
         tracing::debug!(group = context.group, checkpoint, part.actors, part.written_bytes, "checkpoint part stored");
         context.count(|metrics| {
             metrics.checkpoints_stored += 1;
             metrics.checkpoint_bytes += part.written_bytes;
         });
-        let progress = context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment }).await;
+        let progress = context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet }).await;
         let Some(manifest) = progress.and_then(|progress| progress.manifest) else { return Ok(()) };
         let digest = write_manifest(context, &manifest).await?;
         if let Some(progress) = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest }).await {

@@ -6,6 +6,7 @@
 //! | `reports` | what nodes report, and the answers |
 //! | `sweep` | what follows from a record: new epochs, journal streams, the next cut |
 //! | `evacuation` | drains a node that cannot write its journal |
+//! | `sources` | whose parts and streams a recovering node needs |
 //! | `status` | what operators are told, and the invariants |
 //! | `scheduler` | the leader's timers; not part of the log |
 
@@ -13,6 +14,7 @@ mod evacuation;
 mod reports;
 mod requests;
 mod scheduler;
+mod sources;
 mod status;
 mod sweep;
 
@@ -66,9 +68,9 @@ record! {
     #[derive(Copy)]
     struct Upload {
         part: PartRef,
-        time_ms: u64,
-        segment: u64,
-    }
+        time_ms: u64, segment: u64,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_quiet: bool, }
 }
 
 record! {
@@ -113,6 +115,9 @@ record! {
         /// By incarnation.
         problems: BTreeMap<u64, String>,
         counts: GroupCounts,
+        /// Absent until a checkpoint commits under rules 3.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        history: Option<sources::History>,
     }
 }
 

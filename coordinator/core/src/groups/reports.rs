@@ -1,6 +1,8 @@
 //! What nodes report about a group, and what they are answered. A report counts only for the current cut or recovery, so repeats are harmless.
 
+use super::sources::History;
 use super::{Group, Upload};
+use crate::rules::Rules;
 use crate::state::ClusterState;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::{
@@ -67,13 +69,18 @@ impl ClusterState {
         let owned = self.owners_of(group).shards.get(&incarnation).copied();
         let Some(group) = self.groups.get_mut(name) else { return };
         match *event {
-            GroupEvent::Uploaded { checkpoint, part, time_ms, segment } if checkpoint == group.last_cut => {
+            GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet } if checkpoint == group.last_cut => {
                 if let Some(upload) = group.cut.as_mut().and_then(|cut| cut.uploads.get_mut(&incarnation)) {
-                    upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment });
+                    let is_quiet = is_quiet && self.rules >= Rules::V3;
+                    upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment, is_quiet });
                 }
             }
             GroupEvent::Completed { checkpoint, digest } if checkpoint == group.last_cut && owned.is_some() => {
                 if let Some(manifest) = group.manifest(&self.cluster, name) {
+                    let uploads = group.cut.iter().flat_map(|cut| cut.uploads.values().flatten());
+                    let senders =
+                        uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
+                    group.history = (self.rules >= Rules::V3).then_some(History::new(senders));
                     group.commit(index, manifest, digest, keep);
                 }
             }
@@ -138,7 +145,11 @@ impl ClusterState {
             problem: self.group_problems(group).into_iter().next(),
             details: (*event == GroupEvent::Poll).then(|| {
                 let settled_below = group.last_cut + u64::from(group.cut.is_none());
-                Box::new(GroupDetails { prefix: group.prefix.clone(), settled_below })
+                Box::new(GroupDetails {
+                    prefix: group.prefix.clone(),
+                    settled_below,
+                    sources: self.sources(group, incarnation),
+                })
             }),
         }
     }

@@ -96,7 +96,17 @@ impl Fleet {
 
     fn upload(&mut self, incarnation: u64, checkpoint: u64, segment: u64) -> Option<CheckpointManifest> {
         let part = PartRef { incarnation, digest: 1, actors: 10, bytes: 100, written_bytes: 7 };
-        self.tell(incarnation, GroupEvent::Uploaded { checkpoint, part, time_ms: 5000 - incarnation, segment }).manifest
+        self.tell(
+            incarnation,
+            GroupEvent::Uploaded {
+                checkpoint,
+                part,
+                time_ms: 5000 - incarnation,
+                segment,
+                is_quiet: incarnation != self.incarnation(1),
+            },
+        )
+        .manifest
     }
 
     fn finish_cut(&mut self, segment: u64) -> CheckpointManifest {
@@ -437,4 +447,28 @@ fn a_coordinator_is_needed_until_every_stopping_owner_has_left() {
     assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoneStopping);
     fleet.cluster.plain(CommandBody::Leave { incarnation: three });
     assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoDurableShards);
+}
+
+#[test]
+fn a_recovering_node_needs_only_the_objects_of_its_shards_earlier_owners_and_of_senders() {
+    let mut fleet = Fleet::sharing(6).upgraded();
+    fleet.cluster.create(durable("s", Durability::Journal));
+    fleet.finish_cut(0);
+    fleet.prepare_move(2);
+    fleet.finish_moves();
+    fleet.lose(6);
+    let [one, two, three, six] = [1, 2, 3, 6].map(|node| fleet.incarnation(node));
+    let sources = |fleet: &mut Fleet, node| fleet.tell(node, GroupEvent::Poll).details.unwrap().sources;
+    // Node 1, which was empty, has the lost shard.
+    for (node, owners) in [(one, vec![one, six]), (two, vec![one, two]), (three, vec![three])] {
+        let found = sources(&mut fleet, node).unwrap();
+        assert_eq!(
+            (found.recovery, found.owners, found.senders),
+            (fleet.group().recovery.unwrap().id, owners, vec![one])
+        );
+    }
+
+    let mut switched = Fleet::journaling().upgraded();
+    switched.lose(2);
+    assert_eq!(sources(&mut switched, one), None, "rules 2 kept no history");
 }

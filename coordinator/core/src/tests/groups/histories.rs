@@ -1,9 +1,10 @@
 //! Random histories of writes, checkpoints, migrations and losses, against a model of what the store holds.
 
-use super::{Durability, Fleet, GroupEvent, Outcome, durable};
+use super::{Durability, Fleet, GROUP, GroupEvent, Outcome, durable};
 use crate::{ClusterState, CommandBody};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
+use ringfleet_abi::ShardId;
 use ringfleet_control::CordonMode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,8 @@ struct Store {
     covered: BTreeMap<u64, BTreeSet<Segment>>,
     /// Where each stream ended at the last cut.
     ends: BTreeMap<u64, u64>,
+    /// The shards that each segment's writer owned then.
+    shards: BTreeMap<Segment, Vec<ShardId>>,
 }
 
 impl Store {
@@ -40,6 +43,14 @@ impl Store {
         for segment @ &(id, writer, number) in &self.written {
             let replayed = plan.streams.iter().any(|s| (s.id, s.incarnation) == (id, writer) && s.from <= number);
             assert_ne!(covered.contains(segment), replayed, "{segment:?} in {:?}", plan.streams);
+            let state = &fleet.cluster.state;
+            for reader in
+                self.shards[segment].iter().filter_map(|&shard| state.shard(shard)?.owner).filter(|_| replayed)
+            {
+                let sources =
+                    state.group_progress(reader.incarnation, GROUP, &GroupEvent::Poll).details.unwrap().sources;
+                assert!(sources.is_none_or(|sources| sources.owners.contains(&writer)), "{reader:?} skips {segment:?}");
+            }
         }
     }
 }
@@ -59,7 +70,11 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
     match action {
         0..6 if !group.open.is_empty() && owners.contains_key(&incarnation) => {
             let id = stream.expect("an owner of an open set has a stream");
-            store.written.insert((id, incarnation, store.end(id, incarnation)));
+            let segment = (id, incarnation, store.end(id, incarnation));
+            let own =
+                fleet.cluster.state.resident(fleet.set("s")).filter(|(_, owner)| owner.incarnation == incarnation);
+            store.shards.insert(segment, own.map(|(shard, _)| shard).collect());
+            store.written.insert(segment);
         }
         6..10 => fleet.ask_for_checkpoint(),
         10..13 => upload(fleet, store, incarnation),
