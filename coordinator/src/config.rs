@@ -20,7 +20,7 @@ pub struct Peer {
     pub addr: String,
 }
 
-/// Times of the Raft group. A dead leader is missed after `election_ms_max` and a random time between the two bounds.
+/// Times of the Raft group. A dead leader is missed after `election_ms_max` and a random part of the difference between the two bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval between heartbeats, and their timeout: it must exceed the round trip between coordinators.

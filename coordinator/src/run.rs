@@ -151,6 +151,7 @@ impl Coordinator {
             tasks.push(env.spawn("standing", standing.run()).abort_on_drop());
             let steward = Steward { env: env.clone(), group: group.clone(), leases, first: (cluster, lease_ms), fatal };
             tasks.push(env.spawn("steward", steward.run()).abort_on_drop());
+            tasks.push(env.spawn("succession", group.clone().succeed_silent_leader(timing)).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());
             tasks.push(env.spawn("checkpoints", service.clone().schedule_checkpoints()).abort_on_drop());
             tracing::info!(name, %addr, "coordinator started");

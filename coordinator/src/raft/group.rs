@@ -145,6 +145,8 @@ pub struct Group {
     pub(super) started_with: Vec<Peer>,
     /// When a leader was heard last, or a quorum confirmed that this coordinator leads.
     pub(super) heard_ns: AtomicU64,
+    /// When a candidate last asked for this coordinator's vote.
+    pub(super) asked_for_vote_ns: AtomicU64,
     /// When a quorum last confirmed that this coordinator leads.
     confirmed_ns: AtomicU64,
     /// Why it is not in the group yet; empty: it is.
@@ -234,6 +236,7 @@ impl Group {
                 own,
                 started_with: peers.to_vec(),
                 heard_ns: AtomicU64::new(0),
+                asked_for_vote_ns: AtomicU64::new(0),
                 confirmed_ns: AtomicU64::new(0),
                 waiting: Mutex::default(),
                 leadership,
@@ -359,7 +362,10 @@ impl Group {
                 }
                 Ok(RaftReply::Append(response))
             }
-            RaftRequest::Vote(request) => self.raft.vote(request).await.map(RaftReply::Vote).map_err(|e| e.to_string()),
+            RaftRequest::Vote(request) => {
+                self.asked_for_vote_ns.store(self.env.monotonic_ns(), Ordering::Relaxed);
+                self.raft.vote(request).await.map(RaftReply::Vote).map_err(|e| e.to_string())
+            }
             RaftRequest::PreVote(request) => {
                 self.raft.pre_vote(request).await.map(RaftReply::Vote).map_err(|e| e.to_string())
             }

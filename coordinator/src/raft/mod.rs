@@ -24,6 +24,7 @@ mod progress;
 mod rpc;
 mod runtime;
 mod stored;
+mod succession;
 mod types;
 mod upgrade;
 

@@ -46,7 +46,7 @@ pub struct CoordinatorArgs {
     /// Duration of node leases; used only when the cluster is first created [default: 3000].
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u32>,
-    /// Raft heartbeat timeout, 50 to 2000; must exceed the round trip between coordinators. Failover takes about 5 times as long [default: 200].
+    /// Raft heartbeat timeout, 50 to 2000; must exceed the round trip between coordinators. Failover takes about 3 times as long [default: 200].
     #[arg(long, value_name = "MS")]
     pub heartbeat_ms: Option<u64>,
     /// End when this process ends.
