@@ -18,16 +18,18 @@ impl Group {
     pub(crate) fn succeed_silent_leader(self: Arc<Self>, timing: Timing) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (lease, mut leadership) = (Duration::from_millis(timing.election_ms_max), self.watch_leadership());
+            let mut tried_after_ns = 0;
             while leadership.wait_for(|now| !now.leads && now.leader.is_some()).await.is_ok() {
                 let heard_ns = self.heard_ns.load(Ordering::Relaxed);
                 let jitter_ms = MARGIN_MS + self.env.random_below(timing.election_ms_max - timing.election_ms_min);
                 let due = Instant::from_ns(heard_ns) + lease + Duration::from_millis(jitter_ms);
-                if due <= self.env.now() {
+                if heard_ns == tried_after_ns {
                     // This silence has had its attempt, or no leader was heard yet.
                     self.env.sleep(lease / 2).await;
                     continue;
                 }
                 self.env.sleep_until(due).await;
+                tried_after_ns = heard_ns;
                 let is_silent = self.heard_ns.load(Ordering::Relaxed) == heard_ns;
                 // Standing now would disturb a candidate whose votes are still being written.
                 let has_candidate = self.asked_for_vote_ns.load(Ordering::Relaxed) > heard_ns;

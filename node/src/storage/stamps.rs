@@ -34,11 +34,11 @@ pub(super) async fn catch_up(context: &Context, shards: &mut [StoredShard]) {
     }
 }
 
-/// The first slot of each message in flight or in the journal. Further slots have payload in place of a timestamp.
+/// The messages in flight and in the journal. Every slot of a long one repeats its timestamp.
 fn messages(shard: &mut StoredShard) -> impl Iterator<Item = &mut Envelope> {
     let in_flight = shard.channels.iter_mut().flat_map(|(_, channel)| &mut channel.envelopes);
     let journal = shard.records.iter_mut().flat_map(|record| &mut record.envelopes);
-    in_flight.chain(journal).filter(|slot| !slot.is_continuation())
+    in_flight.chain(journal)
 }
 
 fn newest(shard: &mut StoredShard) -> Hlc {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn late_messages_are_set_back_and_their_payload_is_not_taken_for_a_timestamp() {
+    fn every_slot_of_a_late_message_is_set_back() {
         for (mut late, expected) in [(stored(9_000, 500), stored(1_000, 500)), (stored(500, 9_000), stored(500, 1_000))]
         {
             assert_eq!(newest(&mut late).wall_ms(), 9_000);

@@ -5,7 +5,7 @@ use crate::sets::{SetRecord, allows, list};
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::durability::GroupInfo;
-use ringfleet_control::{MigrationPhase, SetState, ShardState};
+use ringfleet_control::{Durability, MigrationPhase, SetState, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Problems and warnings that are listed for one group.
