@@ -201,3 +201,36 @@ fn undialable_addresses_are_refused_at_start() {
         cluster.stop().await
     });
 }
+
+#[test]
+fn apply_waits_for_no_lease_renewal_and_for_no_set_before_it_sends_the_next() {
+    run(async |env| -> Result<()> {
+        // Nodes renew every 10 s.
+        let cluster = TestCluster::start(&env, BINARY, |config| {
+            (config.coordinators, config.nodes, config.workers, config.lease_ms) = (1, 1, 1, Some(60_000));
+        })
+        .await?;
+        let apply = |deadline: &str, sets: &[(&str, &str)]| -> Result<std::process::Output> {
+            let manifest = |(name, placement): &(&str, &str)| {
+                let spec = format!("{{type: counter, shards: 1, placement: {{{placement}}}}}");
+                format!(
+                    "{{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {{name: {name}}}, spec: {spec}}}"
+                )
+            };
+            let file = cluster.local.folder().join("sets.yaml");
+            std::fs::write(&file, sets.iter().map(manifest).collect::<Vec<_>>().join("\n---\n"))?;
+            let config = cluster.write_contexts(cluster.local.folder())?;
+            let flags = ["--config", &config, "--context", "operator", "--deadline", deadline, "apply", "-f"];
+            Ok(std::process::Command::new(BINARY).args(flags).arg(file).output()?)
+        };
+        // With regular renewals alone, the second would wait a whole period.
+        for name in ["first", "second"] {
+            let output = apply("8s", &[(name, "")])?;
+            ensure!(output.status.success(), "{output:?}");
+        }
+        let output = apply("1s", &[("homeless", "device: gpu"), ("later", "")])?;
+        ensure!(output.status.code() == Some(4) && output.stdout == b"later created\n", "{output:?}");
+        ensure!(String::from_utf8(output.stderr)?.contains("applying homeless"));
+        cluster.stop().await
+    });
+}

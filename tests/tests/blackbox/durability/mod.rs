@@ -6,6 +6,7 @@ mod minio;
 mod s3_settings;
 mod shutdown;
 mod store_faults;
+mod traps;
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Output};

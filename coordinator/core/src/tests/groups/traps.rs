@@ -1,7 +1,7 @@
 //! A full store, and a node that cannot write to it.
 
 use super::{Durability, Fleet, GroupCommand, GroupEvent, SECOND_NS, Scheduler, durable};
-use crate::{CommandBody, Rules};
+use crate::{ClusterState, Command, CommandBody, Rules};
 use ringfleet_control::{CordonMode, ShardState};
 
 impl Fleet {
@@ -37,7 +37,8 @@ fn a_drained_node_that_cannot_write_releases_its_shards_in_a_rollback() {
     fleet.finish_recovery();
     assert!(fleet.cluster.in_state(set, ShardState::Releasing) == 2 && fleet.group().plan.is_some());
     fleet.cluster.release_all();
-    assert_eq!((fleet.spread("s"), fleet.group().plan.unwrap().streams), (vec![3, 0, 3], before.writers));
+    assert_eq!((fleet.spread("s")[1], fleet.cluster.in_state(set, ShardState::Resident)), (0, 6));
+    assert_eq!(fleet.group().plan.unwrap().streams, before.writers);
     fleet.finish_recovery();
     assert!(fleet.info().serving && fleet.info().problems.is_empty());
     assert_eq!(fleet.group().recovery.unwrap().cause, "node n2 was drained and could not write to the store");
@@ -86,4 +87,18 @@ fn a_checkpoint_is_settled_once_it_has_failed_and_polling_writes_no_record() {
     assert_eq!(fleet.cluster.index, index);
     fleet.tell(node, GroupEvent::Failed { checkpoint, reason: "full".into() });
     assert_eq!(settled_below(&mut fleet), checkpoint + 1);
+}
+
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/rules-3");
+
+#[test]
+fn the_records_of_rules_3_replay_to_the_stored_snapshot() {
+    let mut state = ClusterState::default();
+    for (index, line) in (1..).zip(std::fs::read_to_string(format!("{FIXTURE}/log.txt")).unwrap().lines()) {
+        let bytes = (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap());
+        state.apply(index, &Command::from_bytes(&bytes.collect::<Vec<_>>()).unwrap());
+    }
+    assert_eq!(state, ClusterState::from_snapshot(&std::fs::read(format!("{FIXTURE}/snapshot.bin")).unwrap()).unwrap());
+    assert_eq!(Vec::from_iter(state.members().map(crate::Member::held_after)), [None, None, None, Some(2)]);
+    assert!(state.group_views()[0].recovery.as_ref().unwrap().cause.starts_with("node n2 was drained"));
 }
