@@ -197,7 +197,7 @@ SET = Board(
         Panel("Actors by node", "short", "Resident actors.", by("instance", "@set_actors")),
         Panel("Incoming messages", "mps", "From clients and other nodes.", by("from", rate("@set_received_total"))),
         Panel("Load shed", "mps", "Dropped for lack of queue memory.", by("set", rate("@set_shed_total"))),
-        Panel("Backpressure", "short", "1 while the set's clients wait.", {"{{set}}": "max by (set) (@set_backpressure)"}),
+        Panel("Backpressure", "short", "1 while clients wait.", {"{{set}}": "max by (set) (@set_backpressure)"}),
     ],
     ("set", "ringfleet_set_shed_total"),
 )
