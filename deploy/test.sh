@@ -4,6 +4,7 @@
 #   deploy/test.sh REPOSITORY:TAG [HELM_FLAG...]
 #
 # Needs kubectl, helm, jq, a default StorageClass, and the stock image where the cluster can pull it.
+# Build that on a base without the package ca-certificates, as the default is. MINIO_IMAGE names another image of MinIO.
 # Creates the namespace ringfleet-test and deletes it again, unless KEEP=1. Helm leaves the CRD installed.
 set -euo pipefail
 deploy=$(dirname "${BASH_SOURCE[0]}")
@@ -45,7 +46,7 @@ finish() {
 
 # for_counters ARGUMENTS: runs ringfleet once for each of 48 values of $key, in one exec.
 for_counters() { k exec deploy/ringfleet-ctl -- sh -ec "for key in \$(seq 48); do ringfleet --deadline 60s $1; done"; }
-read_counters() { for_counters "-o json ask counter \$key Read" | jq -r .fields.total; }
+read_counters() { for_counters "-o json ask ${1:-counter} \$key Read" | jq -r .fields.total; }
 
 # under_load TITLE COMMAND...: audited bank runs follow each other until the command is done.
 # Each run reopens the accounts; the counters show that nothing was reset between two runs.
@@ -146,6 +147,27 @@ under_load "scale out" scale_nodes $((nodes + 2))
 under_load "scale in" scale_nodes "$nodes"
 under_load "scale the set" scale_set
 ctl status --check
+
+step "a durable set on MinIO survives a killed node, on a base without ca-certificates"
+k exec deploy/ringfleet-ctl -- test ! -e /etc/ssl/certs/ca-certificates.crt || fail "the base image has CA certificates of its own"
+sed "s|MINIO_IMAGE|${MINIO_IMAGE:-quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z}|" "$deploy/tests/minio.yaml" | k apply -f -
+k wait --for condition=Ready --timeout 5m pod/minio
+release+=(--set "store.url=s3://state/test,store.endpoint=http://minio:9000,store.secret=minio")
+update node
+rollout deploy/ringfleet-ctl
+# The first process of a container ignores a SIGKILL from within it, and deleting the pod would let the node drain.
+k patch statefulset/ringfleet-node -p '{"spec": {"template": {"spec": {"shareProcessNamespace": true}}}}'
+rollout statefulset/ringfleet-node
+# With this interval, only the journal has the counts.
+manifest durable '{"type": "counter", "shards": 12, "durability": "journal", "recovery": {"interval_ms": 3600000}}' | ctl_apply
+for_counters "tell durable \$key Add \"{\\\"amount\\\": \$key}\"" >/dev/null
+victim=$(query '.shards[0].node' describe set durable)
+# The signal also ends the container that this command runs in.
+k exec "$victim" -c node -- sh -c 'kill -KILL -1' || true
+eventually prints "node $victim was lost" query '.group | select(.serving) | .recovery.cause' describe set durable
+prints "$(seq 48)" read_counters durable
+prints true query '.[0].intact' checkpoint verify
+eventually ctl status --check
 
 step "uninstall"
 helm uninstall test --namespace "$namespace" --wait
