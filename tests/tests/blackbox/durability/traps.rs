@@ -78,6 +78,8 @@ fn full_durability_a_node_that_cannot_write_is_drained_and_no_client_sees_an_err
     run(async |env| {
         let cluster = TestCluster::start(&env, BINARY, limitable).await?;
         let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 1_000)).await?;
+        // A replay of the opening would race with the deposits, and reset their accounts.
+        printed(&cluster, "checkpoint create", 0)?;
         let fault = async {
             bank.served(4).await;
             fail_writes(&cluster, "n2", true)?;
