@@ -156,8 +156,12 @@ fn a_new_cluster_has_the_newest_rules_and_answers_old_callers_in_their_format() 
     with_cluster(1, |_, cluster| async move {
         cluster.leader().await;
         assert_eq!(state(&cluster, "c1").rules(), Rules::NEWEST);
-        let request =
-            AdminRequest { operation: 0, deadline_ms: 0, verb: AdminVerb::Directory { have_index: 0, wait_ms: 0 } };
+        let request = AdminRequest {
+            move_to: None,
+            operation: 0,
+            deadline_ms: 0,
+            verb: AdminVerb::Directory { have_index: 0, wait_ms: 0 },
+        };
         let request = to_previous(&encode(&request).unwrap()).unwrap();
         let (service, caller) = (&cluster.nodes["c1"].service, Caller { role: Role::Client, name: "old".into() });
         let (first, second) = (service.handle(&caller, &request).await, service.handle(&caller, &request).await);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringfleet_abi::SessionId;
 use ringfleet_env::Env;
 use ringfleet_link::{BindError, Endpoint, Identity, LinkConfig, Striper, Striping};
+use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory};
 use ringfleet_proto::wire::Versions;
 use tokio::sync::watch;
@@ -119,6 +120,12 @@ impl Client {
     /// [`CallError`].
     pub async fn call(&self, verb: AdminVerb, limit: Duration) -> Result<AdminAnswer, CallError> {
         self.coordinators.call(verb, limit).await
+    }
+
+    /// Asks for a checkpoint of `group` in another store, where the group then stays.
+    #[doc(hidden)]
+    pub async fn move_group(&self, group: String, to: StoreReport, limit: Duration) -> Result<AdminAnswer, CallError> {
+        self.coordinators.call_with(AdminVerb::Checkpoint { group }, Some(to), limit).await
     }
 
     /// Members, sets and placement.

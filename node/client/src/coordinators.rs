@@ -17,6 +17,7 @@ use std::time::Duration;
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role};
 use ringfleet_proto::control::codec::exchange;
+use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::{
     AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, Verb, decode, encode,
 };
@@ -125,6 +126,16 @@ impl Coordinators {
 
     /// The answer to `verb`, from whoever leads, by `limit` from now.
     pub(crate) async fn call(&self, verb: AdminVerb, limit: Duration) -> Result<AdminAnswer, CallError> {
+        self.call_with(verb, None, limit).await
+    }
+
+    /// As [`Self::call`], with [`AdminRequest::move_to`].
+    pub(crate) async fn call_with(
+        &self,
+        verb: AdminVerb,
+        move_to: Option<StoreReport>,
+        limit: Duration,
+    ) -> Result<AdminAnswer, CallError> {
         let deadline = self.env.now() + limit;
         // A long poll is silent for as long as it was asked to wait.
         let patience = match &verb {
@@ -144,7 +155,7 @@ impl Coordinators {
         );
         let mut operation = [0; 16];
         self.env.fill_random(&mut operation);
-        let mut request = AdminRequest { operation: u128::from_le_bytes(operation), deadline_ms: 0, verb };
+        let mut request = AdminRequest { operation: u128::from_le_bytes(operation), deadline_ms: 0, verb, move_to };
         let mut progress = Progress { may_be_executed: false, answered: false, tries: 0, last: "not tried".to_owned() };
         // Clients that know nothing yet begin at different coordinators.
         let addrs = self.addrs();

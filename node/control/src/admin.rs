@@ -2,7 +2,7 @@
 
 use super::change::ViewChange;
 use super::document::ActorSet;
-use super::durability::{GroupInfo, RestoreRequest};
+use super::durability::{GroupInfo, RestoreRequest, StoreReport};
 use super::evolution::BuildInfo;
 use super::failure::Failure;
 use super::manifest::Manifest;
@@ -21,6 +21,9 @@ wire! {
         pub deadline_ms: u32,
         /// What is asked.
         pub verb: AdminVerb,
+        /// With [`AdminVerb::Checkpoint`], which can take no further field: the store that the group moves to with this checkpoint.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub move_to: Option<StoreReport>,
     }
 }
 
