@@ -113,6 +113,14 @@ impl Bank {
         Ok(())
     }
 
+    /// Tells a deposit to each of so many accounts, spread over all shards. Returns when all are acknowledged.
+    pub async fn tell_deposits(&self, count: u32) -> Result<()> {
+        for at in 0..count {
+            self.session().tell_to(Account::at((at * ACCOUNTS / count).into()), &self.credit()).await?;
+        }
+        Ok(self.env.timeout(DEPOSIT_PATIENCE, self.session().flush()).await??)
+    }
+
     /// Runs `faults` while two clients deposit. No client may see an error.
     pub async fn during(&self, faults: impl Future<Output = Result<()>>) -> Result<()> {
         let is_over = Cell::new(false);

@@ -4,7 +4,7 @@ use crate::groups::GroupCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_control::durability::StoreReport;
+use ringfleet_control::durability::{GroupEvent, StoreReport};
 use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_control::node::Released;
 use ringfleet_control::{ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport};
@@ -190,8 +190,11 @@ impl CommandBody {
     pub fn exists_under(&self, rules: Rules) -> bool {
         let is_of_v3 = matches!(
             self,
-            Self::Group(GroupCommand::Evacuate { .. })
-                | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
+            Self::Group(
+                GroupCommand::Evacuate { .. }
+                    | GroupCommand::Move { .. }
+                    | GroupCommand::Reported { event: GroupEvent::Opened { .. }, .. }
+            ) | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
         );
         rules >= Rules::V3 || !is_of_v3
     }

@@ -35,7 +35,11 @@ impl Service {
             AdminVerb::Rebalance { set, dry_run: false } => self.rebalance(operation, set, deadline).await,
             AdminVerb::Delete { set } => self.write(operation, CommandBody::DeleteSet { set }, deadline).await,
             AdminVerb::Checkpoint { group } => {
-                self.group_request(operation, GroupCommand::Checkpoint { group }, deadline).await
+                let command = match request.move_to {
+                    Some(to) => GroupCommand::Move { group, to },
+                    None => GroupCommand::Checkpoint { group },
+                };
+                self.group_request(operation, command, deadline).await
             }
             AdminVerb::Restore(request) => {
                 self.group_request(operation, GroupCommand::Restore(request), deadline).await

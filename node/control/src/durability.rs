@@ -211,8 +211,17 @@ wire! {
     #[allow(missing_docs, reason = "each variant describes its fields")]
     pub enum GroupEvent {
         /// Its part of a checkpoint is stored. It was cut at `time_ms` and covers its journal below `segment`.
-        /// It `is_quiet` if it has no messages in flight.
-        Uploaded { checkpoint: u64, part: PartRef, time_ms: u64, segment: u64, #[serde(default)] is_quiet: bool },
+        /// It `is_quiet` if it has no messages in flight, and `is_moved` if it is in the store that the group moves to.
+        Uploaded {
+            checkpoint: u64,
+            part: PartRef,
+            time_ms: u64,
+            segment: u64,
+            #[serde(default)]
+            is_quiet: bool,
+            #[serde(default)]
+            is_moved: bool,
+        },
         /// The manifest is stored. This commits the checkpoint.
         Completed { checkpoint: u64, digest: u64 },
         /// It cannot finish the checkpoint.
@@ -231,6 +240,8 @@ wire! {
         MessagesLost { recovery: u64 },
         /// Nothing has happened; it asks for [`GroupDetails`]. Never logged. Coordinators of release 2b89472 refuse it.
         Poll,
+        /// It has opened the store with this identity, which [`GroupDetails`] named.
+        Opened { store: String },
     }
 }
 
@@ -261,6 +272,14 @@ wire! {
         pub settled_below: u64,
         /// During a recovery, where the node's shards are stored. Absent if that is not known: it must read everything.
         pub sources: Option<Sources>,
+        /// The group's store.
+        pub store: StoreReport,
+        /// The identities of the stores that it has moved away from. A node that was started with one of them follows it.
+        pub former_stores: Vec<String>,
+        /// The store that it is moving to.
+        pub moving_to: Option<StoreReport>,
+        /// The checkpoint in progress, if it is to be written there.
+        pub moving_cut: Option<u64>,
     }
 }
 

@@ -39,6 +39,8 @@ pub(super) struct Context {
     pub prefix: String,
     /// The group's last committed checkpoint.
     pub committed: AtomicU64,
+    /// Whether a checkpoint must ask the coordinator which store it goes to.
+    pub may_be_moving: AtomicBool,
     /// The checkpoints that were retained when this node last committed one.
     pub retained: watch::Sender<Vec<CheckpointRef>>,
     pub duty: watch::Sender<Duty>,
@@ -66,6 +68,7 @@ impl Context {
             retained: watch::Sender::default(),
             duty: watch::Sender::default(),
             committed: AtomicU64::new(0),
+            may_be_moving: AtomicBool::new(false),
             is_store_checked: AtomicBool::new(false),
             problems: watch::Sender::default(),
         }
@@ -91,9 +94,9 @@ impl Context {
     }
 
     /// The store, repeating each failed request for `limit`. Keep an [`Attempts`] of the same source, which ends the problem that this shows.
-    pub(super) fn retrying_store(self: &Arc<Self>, source: Source, limit: Duration) -> Store {
+    pub(super) fn retrying(self: &Arc<Self>, store: &Store, source: Source, limit: Duration) -> Store {
         let context = self.clone();
-        self.common.store.with_retries(limit, move |error, elapsed| {
+        store.with_retries(limit, move |error, elapsed| {
             context.count(|metrics| metrics.errors += 1);
             if elapsed >= PROBLEM_AFTER {
                 context.set_problem(source, Some(error.to_string()));
@@ -117,9 +120,7 @@ impl Context {
     }
 
     pub(super) fn finish(&self, outcome: Outcome) {
-        // The agent has ended if nobody listens.
-        let _ = self.common.outcomes.send(outcome);
-        self.common.agent.notify_one();
+        self.common.finish(outcome);
     }
 
     /// Repeats a report until a leader answers. `None` if it is refused or this incarnation has ended.

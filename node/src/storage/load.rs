@@ -49,7 +49,7 @@ impl Load {
     }
 
     async fn read(&self) -> Result<Shards, StoreError> {
-        let store = &self.context.retrying_store(Source::Load, RETRY_FOR);
+        let store = &self.context.retrying(&self.context.common.store, Source::Load, RETRY_FOR);
         let sources = self.sources().await;
         let is_needed = |stream: &&StreamRef| sources.as_ref().is_none_or(|it| it.owners.contains(&stream.incarnation));
         let streams: Vec<&StreamRef> = self.plan.streams.iter().filter(is_needed).collect();

@@ -4,6 +4,7 @@ mod cleanup;
 mod context;
 mod journal;
 mod load;
+mod moves;
 mod scan;
 mod stamps;
 mod upload;
@@ -21,7 +22,7 @@ use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::durability::{GroupEvent, GroupView, StreamRef};
 use ringfleet_proto::durable::{Job, JournalRecord, StoredShard};
 use ringfleet_store::{Store, StoreError};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::context::report_once;
 use self::context::{Context, Source};
@@ -70,20 +71,48 @@ pub struct GroupMetrics {
 
 /// The result of a job.
 enum Outcome {
-    Appended { stream: StreamRef, is_sealed: bool },
-    Loaded { prefix: String, recovery: u64, shards: Vec<StoredShard> },
+    Appended {
+        stream: StreamRef,
+        is_sealed: bool,
+    },
+    Loaded {
+        prefix: String,
+        recovery: u64,
+        shards: Vec<StoredShard>,
+    },
+    /// This checkpoint takes the group to another store.
+    Moving {
+        prefix: String,
+        checkpoint: u64,
+    },
 }
 
 /// What all tasks of an incarnation share.
+#[derive(Clone)]
 struct Common {
     env: Env,
+    /// The node's own store, or in a group's copy of this, the group's.
     store: Store,
+    /// Every store that this incarnation has opened, by identity.
+    stores: watch::Sender<BTreeMap<String, Store>>,
     types: TypeRegistry,
     requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
     /// Each task has at most one outcome waiting.
     outcomes: mpsc::UnboundedSender<Outcome>,
     agent: Arc<Notify>,
+}
+
+impl Common {
+    fn opened(&self, id: &str) -> Option<Store> {
+        self.stores.borrow().get(id).cloned()
+    }
+
+    fn finish(&self, outcome: Outcome) {
+        // The agent has ended if nobody listens.
+        let _ = self.outcomes.send(outcome);
+        self.agent.notify_one();
+    }
 }
 
 /// The tasks of one group, each with the id of what it works on. Dropping a handle cancels its task.
@@ -99,8 +128,9 @@ struct Tasks {
 }
 
 impl Tasks {
-    fn new(common: &Arc<Common>, group: &GroupView) -> Self {
-        let context = Arc::new(Context::new(common.clone(), group.name.clone(), group.prefix.clone()));
+    fn new(common: &Common, store: Store, group: &GroupView) -> Self {
+        let common = Arc::new(Common { store, ..common.clone() });
+        let context = Arc::new(Context::new(common, group.name.clone(), group.prefix.clone()));
         context.count(|_| {});
         let reports = vec![
             spawn(&context, "store-problems", context.clone().report_problems()),
@@ -114,6 +144,7 @@ impl Tasks {
         let is_writer = |id: u64| group.writers.iter().any(|it| (it.id, it.incarnation) == (id, incarnation));
         let recovery = group.recovery.as_ref().map(|recovery| recovery.id);
         self.context.committed.store(group.committed, Ordering::Relaxed);
+        self.context.may_be_moving.store(may_be_moving(group), Ordering::Relaxed);
         self.journal.take_if(|(id, ..)| !is_writer(*id));
         // The task that committed a checkpoint has yet to hear so.
         self.upload.take_if(|(id, _)| *id != group.committed && !(group.cutting && *id == group.cut));
@@ -152,6 +183,11 @@ impl Tasks {
     }
 }
 
+/// Whether the group is closed for another reason than a recovery or its first checkpoint.
+fn may_be_moving(group: &GroupView) -> bool {
+    group.open.is_empty() && group.plan.is_none() && group.committed > 0
+}
+
 fn spawn(context: &Context, name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
     context.common.env.spawn(name, task).abort_on_drop()
 }
@@ -163,6 +199,8 @@ pub(crate) struct Storage {
     outcomes: mpsc::UnboundedReceiver<Outcome>,
     /// By prefix.
     groups: BTreeMap<String, Tasks>,
+    /// By prefix, the group's store, and whether this node has that.
+    followers: BTreeMap<(String, String, bool), TaskHandle>,
 }
 
 impl Storage {
@@ -173,15 +211,31 @@ impl Storage {
         agent: Arc<Notify>,
     ) -> Self {
         let (sender, outcomes) = mpsc::unbounded_channel();
-        let common = Arc::new(Common { env, store, types, requests, shared, outcomes: sender, agent });
-        Self { common, incarnation, outcomes, groups: BTreeMap::new() }
+        let stores = watch::Sender::new([(store.id().to_owned(), store.clone())].into());
+        let common = Arc::new(Common { env, store, stores, types, requests, shared, outcomes: sender, agent });
+        Self { common, incarnation, outcomes, groups: BTreeMap::new(), followers: BTreeMap::new() }
     }
 
     /// Cancels the work that a view has made pointless. Groups in another store get no tasks, so nothing of theirs is acknowledged.
     pub(crate) fn follow(&mut self, view: &NodeView) {
-        self.groups.retain(|prefix, _| view.groups.iter().any(|group| group.prefix == *prefix));
-        for group in view.groups.iter().filter(|group| group.store == self.common.store.id()) {
-            let tasks = self.groups.entry(group.prefix.clone()).or_insert_with(|| Tasks::new(&self.common, group));
+        self.groups.retain(|prefix, tasks| {
+            view.groups.iter().any(|group| group.prefix == *prefix && group.store == tasks.context.common.store.id())
+        });
+        let mut followers = std::mem::take(&mut self.followers);
+        for group in &view.groups {
+            let store = self.common.opened(&group.store);
+            if store.is_none() || may_be_moving(group) {
+                let key = (group.prefix.clone(), group.store.clone(), store.is_some());
+                let task = followers.remove(&key).unwrap_or_else(|| {
+                    let (common, prefix, has_store) = (self.common.clone(), group.prefix.clone(), store.is_some());
+                    let follower = moves::Follower { common, group: group.name.clone(), prefix, has_store };
+                    self.common.env.spawn("store-move", follower.run()).abort_on_drop()
+                });
+                self.followers.insert(key, task);
+            }
+            let Some(store) = store else { continue };
+            let tasks =
+                self.groups.entry(group.prefix.clone()).or_insert_with(|| Tasks::new(&self.common, store, group));
             tasks.follow(group, self.incarnation);
             let first_shard = view.shards.iter().find(|shard| group.sets.first() == Some(&shard.set));
             tasks.context.duty.send_modify(|duty| {
@@ -205,6 +259,11 @@ impl Storage {
                     proto.handle_appended(&stream, is_sealed);
                 }
                 Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
+                Outcome::Moving { prefix, checkpoint } => {
+                    if self.groups.get(&prefix).is_some_and(|tasks| tasks.context.cannot_write()) {
+                        proto.skip_journal(&prefix, checkpoint);
+                    }
+                }
             }
         }
         progress

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent, PartRef};
 use ringfleet_proto::durable::PartUpload;
-use ringfleet_store::{PartWriter, StoreError};
+use ringfleet_store::{PartWriter, Store, StoreError};
 use tokio::sync::Mutex;
 
 use super::context::{Attempts, Context, Source};
@@ -41,30 +42,38 @@ impl Uploader {
         }
     }
 
-    async fn store(&self, context: &Arc<Context>, upload: PartUpload) -> Result<(), StoreError> {
+    async fn store(&self, context: &Arc<Context>, mut upload: PartUpload) -> Result<(), StoreError> {
         let PartUpload { checkpoint, time_ms, segment, .. } = upload;
         let is_quiet = upload.part.channels.iter().all(|channel| channel.envelopes.is_empty());
-        let part = self.write_part(context, upload).await?;
+        let new_store = new_store(context, checkpoint).await;
+        let is_moved = new_store.is_some();
+        if is_moved {
+            // Nothing is there that a delta could build on.
+            upload.committed = 0;
+        }
+        let store = context.retrying(new_store.as_ref().unwrap_or(&context.common.store), Source::Upload, RETRY_FOR);
+        let part = self.write_part(context, &store, upload).await?;
         tracing::debug!(group = context.group, checkpoint, part.actors, part.written_bytes, "checkpoint part stored");
         context.count(|metrics| {
             metrics.checkpoints_stored += 1;
             metrics.checkpoint_bytes += part.written_bytes;
         });
-        let progress = context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet }).await;
+        let progress =
+            context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet, is_moved }).await;
         let Some(manifest) = progress.and_then(|progress| progress.manifest) else { return Ok(()) };
-        let digest = write_manifest(context, &manifest).await?;
-        if let Some(progress) = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest }).await {
+        let digest = write_manifest(context, &store, &manifest).await?;
+        let progress = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest }).await;
+        if let Some(progress) = progress.filter(|_| !is_moved) {
             context.retained.send_replace(progress.retained);
         }
         Ok(())
     }
 
     /// Takes the images, so that their memory is free as soon as they are stored.
-    async fn write_part(&self, context: &Arc<Context>, upload: PartUpload) -> Result<PartRef, StoreError> {
+    async fn write_part(&self, context: &Context, store: &Store, upload: PartUpload) -> Result<PartRef, StoreError> {
         let PartUpload { prefix, checkpoint, committed, part, .. } = upload;
         let (mut writer, _problem) = (self.writer.lock().await, Attempts::new(context, Source::Upload));
-        let store = context.retrying_store(Source::Upload, RETRY_FOR);
-        let part = writer.write(&store, &prefix, checkpoint, committed, &part).await?;
+        let part = writer.write(store, &prefix, checkpoint, committed, &part).await?;
         if let Some(object) = writer.lost_pack() {
             context.note_vanished(object);
         }
@@ -72,7 +81,17 @@ impl Uploader {
     }
 }
 
-async fn write_manifest(context: &Arc<Context>, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
+/// The store that the group moves to with this checkpoint. If this misses a move, the coordinator fails the checkpoint.
+async fn new_store(context: &Context, checkpoint: u64) -> Option<Store> {
+    if !context.may_be_moving.load(Ordering::Relaxed) {
+        return None;
+    }
+    let details =
+        context.ask(GroupEvent::Poll).await?.details.filter(|details| details.moving_cut == Some(checkpoint))?;
+    context.common.opened(&details.moving_to?.id)
+}
+
+async fn write_manifest(context: &Context, store: &Store, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
     let _problem = Attempts::new(context, Source::Upload);
-    context.retrying_store(Source::Upload, RETRY_FOR).write_manifest(manifest).await
+    store.write_manifest(manifest).await
 }

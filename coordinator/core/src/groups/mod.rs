@@ -6,11 +6,13 @@
 //! | `reports` | what nodes report, and the answers |
 //! | `sweep` | what follows from a record: new epochs, journal streams, the next cut |
 //! | `evacuation` | drains a node that cannot write its journal |
+//! | `moves` | a group moves to another store |
 //! | `sources` | whose parts and streams a recovering node needs |
 //! | `status` | what operators are told, and the invariants |
 //! | `scheduler` | the leader's timers; not part of the log |
 
 mod evacuation;
+mod moves;
 mod reports;
 mod requests;
 mod scheduler;
@@ -47,6 +49,8 @@ record! {
         TimedOut { group: String, checkpoint: u64 },
         /// The leader gives up migrating the shards of a node that is drained and cannot write its journal.
         Evacuate { group: String, incarnation: u64 },
+        /// An operator moves a group to another store.
+        Move { group: String, to: StoreReport },
     }
 }
 
@@ -59,6 +63,7 @@ impl GroupCommand {
             Self::Due { .. } => "checkpoint_due",
             Self::TimedOut { .. } => "checkpoint_timed_out",
             Self::Evacuate { .. } => "evacuate",
+            Self::Move { .. } => "move_group",
         }
     }
 }
@@ -68,9 +73,11 @@ record! {
     #[derive(Copy)]
     struct Upload {
         part: PartRef,
-        time_ms: u64, segment: u64,
+        time_ms: u64,
+        segment: u64,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        is_quiet: bool, }
+        is_quiet: bool,
+    }
 }
 
 record! {
@@ -80,6 +87,9 @@ record! {
         sets: Vec<StoredSet>,
         /// By incarnation: an entry for each owner.
         uploads: BTreeMap<u64, Option<Upload>>,
+        /// Whether it goes to the store that the group moves to.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_moving: bool,
     }
 }
 
@@ -118,6 +128,11 @@ record! {
         /// Absent until a checkpoint commits under rules 3.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         history: Option<sources::History>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        moving_to: Option<StoreReport>,
+        /// The identities of the stores that it has left.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        former_stores: Vec<String>,
     }
 }
 
@@ -130,7 +145,7 @@ impl Group {
     /// store, and without its manifest the journal could not be restored.
     fn open(&self) -> Vec<u16> {
         let is_own = self.base.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.prefix == self.prefix);
-        let serves = is_own && !self.is_recovering() && self.stopping.is_empty();
+        let serves = is_own && !self.is_recovering() && self.stopping.is_empty() && self.moving_to.is_none();
         self.base.sets.iter().map(|&(_, set)| set).filter(|_| serves).collect()
     }
 
@@ -207,9 +222,10 @@ impl SetRecord {
 impl ClusterState {
     pub(crate) fn execute_group(&mut self, index: u64, command: &GroupCommand) -> Result<Outcome, Refusal> {
         match command {
-            GroupCommand::Reported { incarnation, group, event } => {
-                self.group_reported(index, *incarnation, group, event);
-            }
+            GroupCommand::Reported { incarnation, group, event } => match event {
+                GroupEvent::Opened { store } => self.store_opened(index, *incarnation, store),
+                _ => self.group_reported(index, *incarnation, group, event),
+            },
             GroupCommand::Checkpoint { group } => {
                 let Some(group) = self.groups.get_mut(group) else { return Err(self.no_group(group)) };
                 group.cut_wanted = true;
@@ -217,6 +233,7 @@ impl ClusterState {
             }
             GroupCommand::Restore(request) => return self.restore(index, request),
             GroupCommand::Evacuate { group, incarnation } => self.evacuate(index, group, *incarnation),
+            GroupCommand::Move { group, to } => return self.move_group(index, group, to),
             GroupCommand::Due { group, after } => {
                 if let Some(group) = self.groups.get_mut(group) {
                     group.cut_wanted |= group.last_cut == *after;

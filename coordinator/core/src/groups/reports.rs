@@ -27,7 +27,8 @@ impl Group {
             let id = *self.writers.get(&incarnation)?;
             Some(StreamRef { prefix: self.prefix.clone(), id, incarnation, from: upload.segment })
         };
-        let mut streams: Vec<_> = uploads.iter().filter_map(tail).collect();
+        // The streams stay behind in the old store. The group is closed, so the checkpoint covers them whole.
+        let mut streams: Vec<_> = uploads.iter().filter_map(tail).filter(|_| !cut.is_moving).collect();
         streams.sort_by_key(|stream| (stream.id, stream.incarnation));
         Some(CheckpointManifest {
             cluster: cluster.to_owned(),
@@ -69,7 +70,14 @@ impl ClusterState {
         let owned = self.owners_of(group).shards.get(&incarnation).copied();
         let Some(group) = self.groups.get_mut(name) else { return };
         match *event {
-            GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet } if checkpoint == group.last_cut => {
+            GroupEvent::Uploaded { checkpoint, is_moved, .. }
+                if group.cut.as_ref().is_some_and(|cut| cut.is_moving != is_moved) && owned.is_some() =>
+            {
+                group.fail_cut(index, checkpoint, format!("{node}: its part went to the wrong store"));
+            }
+            GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet, .. }
+                if checkpoint == group.last_cut =>
+            {
                 if let Some(upload) = group.cut.as_mut().and_then(|cut| cut.uploads.get_mut(&incarnation)) {
                     let is_quiet = is_quiet && self.rules >= Rules::V3;
                     upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment, is_quiet });
@@ -81,7 +89,11 @@ impl ClusterState {
                     let senders =
                         uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
                     group.history = (self.rules >= Rules::V3).then_some(History::new(senders));
+                    let is_moving = group.cut.as_ref().is_some_and(|cut| cut.is_moving);
                     group.commit(index, manifest, digest, keep);
+                    if is_moving {
+                        group.finish_move(index);
+                    }
                 }
             }
             GroupEvent::Failed { checkpoint, ref reason } if owned.is_some() => {
@@ -149,6 +161,10 @@ impl ClusterState {
                     prefix: group.prefix.clone(),
                     settled_below,
                     sources: self.sources(group, incarnation),
+                    store: group.store.clone(),
+                    former_stores: group.former_stores.clone(),
+                    moving_to: group.moving_to.clone(),
+                    moving_cut: group.cut.as_ref().filter(|cut| cut.is_moving).map(|_| group.last_cut),
                 })
             }),
         }

@@ -27,7 +27,7 @@ impl Member {
     }
 
     pub(crate) fn has_store(&self, store: &StoreReport) -> bool {
-        self.store().is_some_and(|own| own.id == store.id)
+        self.store().is_some_and(|own| own.id == store.id) || self.placement.opened_stores.contains(&store.id)
     }
 }
 
@@ -58,7 +58,8 @@ impl ClusterState {
         group.into_iter().for_each(|group| add(Some(&group.store), as_user.as_str()));
         let nodes = self.alive().filter(|node| allows(&spec.placement, node));
         for node in nodes.filter(|node| node.actor_type(&spec.actor_type).is_some()) {
-            add(node.store(), node.name.as_str());
+            let followed = group.map(|group| &group.store).filter(|store| node.has_store(store));
+            add(followed.or(node.store()), node.name.as_str());
         }
         let why = match Vec::from_iter(stores.into_values()).as_slice() {
             [(Some(store), _)] => return Ok(Some((*store).clone())),

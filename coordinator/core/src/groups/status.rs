@@ -91,6 +91,8 @@ impl ClusterState {
         let group = self.group_of(set).filter(|group| !group.open().contains(&set))?;
         let why = if group.is_recovering() {
             "its group is recovering"
+        } else if group.moving_to.is_some() {
+            "its group is moving to another store"
         } else if group.stopping.is_empty() {
             "it waits for its first checkpoint"
         } else {
@@ -101,7 +103,8 @@ impl ClusterState {
 
     pub(super) fn group_problems(&self, group: &Group) -> Vec<String> {
         let of_node = |(&incarnation, reason)| Some(format!("{}: {reason}", self.live(Incarnation(incarnation))?.name));
-        let mut problems: Vec<_> = group.problems.iter().filter_map(of_node).collect();
+        let of_nodes = group.problems.iter().filter_map(of_node);
+        let mut problems: Vec<_> = self.move_problem(group).into_iter().chain(of_nodes).collect();
         problems.extend(group.failure.iter().map(|reason| format!("the last checkpoint failed: {reason}")));
         for set in self.sets_of(group) {
             let pending = self.shards_of(SetId(set.set)).filter(|(_, shard)| shard.owner.is_none()).count();
@@ -177,7 +180,13 @@ impl ClusterState {
                 "the store of group `{name}` is full: enlarge it, apply a lower spec.recovery.keep, or run `ringfleet checkpoint prune`"
             ));
         }
-        let node = &self.lone_troubled(group).filter(|_| self.alive().count() > 1)?.name;
+        let Some(node) = self.lone_troubled(group).filter(|_| self.alive().count() > 1).map(|member| &member.name)
+        else {
+            let has_live_state = !group.is_recovering() && group.moving_to.is_none();
+            return (has_live_state && !group.problems.is_empty()).then(|| {
+                format!("if the store of group `{name}` is lost, stop no node and run `ringfleet checkpoint create {name} --move-to URL`")
+            });
+        };
         let journals = self.sets_of(group).any(|set| set.document.spec.durability == Durability::Journal);
         let remedy = if group.is_recovering() {
             "stop it".to_owned()

@@ -96,6 +96,10 @@ impl ClusterState {
                 group.checkpoints.drain(..expired);
             }
             group.end_recovery(&owners);
+            // A cut in the old store may never end. After a failure in the new one, the leader's backoff applies.
+            if self.can_move(group) && group.cut.as_ref().map_or(group.failure.is_none(), |cut| !cut.is_moving) {
+                group.cut_again(index);
+            }
             if !group.is_recovering() && group.cut.is_none() {
                 self.between_cuts(index, group, &owners);
             }
@@ -131,7 +135,11 @@ impl ClusterState {
             policy: set.placement.policy.clone(),
         };
         let sets = self.sets_of(group).map(stored).collect();
-        group.cut = Some(Cut { sets, uploads: owners.shards.keys().map(|&owner| (owner, None)).collect() });
+        group.cut = Some(Cut {
+            sets,
+            is_moving: self.can_move(group),
+            uploads: owners.shards.keys().map(|&owner| (owner, None)).collect(),
+        });
         (group.last_cut, group.cut_wanted) = (index, false);
     }
 

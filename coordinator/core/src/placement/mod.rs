@@ -65,6 +65,9 @@ record! {
         failures: Vec<TargetFailure>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub(crate) losses: Option<holds::Losses>,
+        /// The identities of the stores that it has opened besides its own, to follow a group.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub(crate) opened_stores: Vec<String>,
     }
 }
 

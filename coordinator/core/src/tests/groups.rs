@@ -1,6 +1,7 @@
 //! Recovery groups (C5).
 
 mod histories;
+mod moves;
 mod traps;
 
 use super::fleet::{Fleet, SECOND_NS};
@@ -10,7 +11,8 @@ use crate::placement::PlacementCommand;
 use crate::{CommandBody, Outcome};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::durability::{
-    CheckpointManifest, GroupEvent, GroupInfo, GroupProgress, GroupView, PartRef, RestoreRequest, StoreReport,
+    CheckpointManifest, GroupDetails, GroupEvent, GroupInfo, GroupProgress, GroupView, PartRef, RestoreRequest,
+    StoreReport,
 };
 use ringfleet_control::{ActorSet, Durability, Manifest, MigrationPhase, NodeProfile, RefusalCode, Released};
 use std::collections::BTreeMap;
@@ -85,6 +87,10 @@ impl Fleet {
         self.cluster.state.group_progress(incarnation, GROUP, &event)
     }
 
+    fn details(&self, incarnation: u64) -> GroupDetails {
+        *self.cluster.state.group_progress(incarnation, GROUP, &GroupEvent::Poll).details.unwrap()
+    }
+
     /// Shards of the group by incarnation.
     fn holders(&self) -> BTreeMap<u64, u32> {
         let (sets, mut holders) = (self.group().sets, BTreeMap::new());
@@ -96,6 +102,7 @@ impl Fleet {
 
     fn upload(&mut self, incarnation: u64, checkpoint: u64, segment: u64) -> Option<CheckpointManifest> {
         let part = PartRef { incarnation, digest: 1, actors: 10, bytes: 100, written_bytes: 7 };
+        let is_moved = self.details(incarnation).moving_cut == Some(checkpoint);
         self.tell(
             incarnation,
             GroupEvent::Uploaded {
@@ -104,6 +111,7 @@ impl Fleet {
                 time_ms: 5000 - incarnation,
                 segment,
                 is_quiet: incarnation != self.incarnation(1),
+                is_moved,
             },
         )
         .manifest

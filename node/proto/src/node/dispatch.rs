@@ -131,6 +131,12 @@ impl NodeProto {
         self.durable.handle_loaded(prefix, id, shards);
     }
 
+    /// The group moves to another store with this checkpoint, which must not wait for the journal in the old one.
+    #[doc(hidden)]
+    pub fn skip_journal(&mut self, prefix: &str, checkpoint: u64) {
+        self.durable.skip_journal(prefix, checkpoint);
+    }
+
     /// Gives the state's size for each type of [`super::NodeConfig::types`] whose handlers never set a timer. By default every type may.
     #[doc(hidden)]
     pub fn set_timerless_types(&mut self, state_bytes: Vec<Option<usize>>) {

@@ -184,3 +184,50 @@ fn full_durability_state_that_was_stamped_an_hour_ahead_comes_back() {
         cluster.stop().await
     });
 }
+
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_a_group_moves_to_another_store_under_load_and_after_the_loss_of_its_own() {
+    run(async |env| {
+        let stores = tempfile::tempdir()?;
+        let [second, third] = ["second", "third"].map(|name| stores.path().join(name));
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            config.lease_ms = None;
+        })
+        .await?;
+        let first = cluster.local.folder().join("store");
+        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 1_000)).await?;
+        let planned = async {
+            bank.served(4).await;
+            printed(&cluster, &format!("checkpoint create --move-to {} --no-wait", second.display()), 0)?;
+            ensure!(bank::recovered(&cluster, 0).await?.store.location == second.display().to_string());
+            bank.served(4).await;
+            Ok(())
+        };
+        bank.during(planned).await.with_context(|| cluster.last_logs())?;
+        bank.audit().await?;
+        printed(&cluster, &format!("checkpoint prune --store {} --yes", first.display()), 0)?;
+        ensure!(objects(&cluster, "data").is_empty());
+
+        // Both nodes have executed tells that no store has.
+        std::fs::rename(&second, stores.path().join("lost"))?;
+        let rescue = async {
+            until_status_says(&cluster, "--move-to URL").await?;
+            println!("{}", printed(&cluster, &format!("checkpoint create --move-to {}", third.display()), 0)?);
+            Ok(())
+        };
+        tokio::try_join!(bank.tell_deposits(48), rescue).with_context(|| cluster.last_logs())?;
+        bank.audit().await?;
+
+        // They restart with the first store as their setting.
+        let before = bank::last_recovery(&cluster.client).await?;
+        for name in cluster.names(Kind::Node) {
+            cluster.local.kill(&name).await?;
+        }
+        start_nodes(&mut cluster).await?;
+        ensure!(bank::recovered(&cluster, before).await?.store.location == third.display().to_string());
+        bank.audit().await?;
+        cluster.stop().await
+    });
+}

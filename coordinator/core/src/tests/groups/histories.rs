@@ -55,7 +55,9 @@ impl Store {
     }
 }
 
-fn upload(fleet: &mut Fleet, store: &Store, owner: u64) {
+fn upload(fleet: &mut Fleet, store: &mut Store, owner: u64) {
+    // The previous upload may have ended one cut and begun the next.
+    store.follow(fleet);
     let checkpoint = fleet.group().cut;
     if fleet.upload(owner, checkpoint, store.ends.get(&owner).copied().unwrap_or(0)).is_some() {
         fleet.tell(owner, GroupEvent::Completed { checkpoint, digest: 1 });
@@ -113,6 +115,8 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
             fleet.tell(incarnation, GroupEvent::Problem { reason: None });
             fleet.cordon(node, None);
         }
+        45 => drop(fleet.move_to(["a", "b"][usize::from(choice % 2)])),
+        46..49 => (1..=4).for_each(|node| fleet.open_store(node, "b")),
         _ => {}
     }
 }
@@ -122,13 +126,13 @@ proptest! {
 
     #[test]
     fn no_history_loses_or_repeats_a_segment_and_the_group_serves_again(
-        steps in prop::collection::vec((0..45u8, any::<u16>()), 50..200),
+        steps in prop::collection::vec((0..49u8, any::<u16>()), 50..200),
         is_upgraded in prop::bool::weighted(0.75),
     ) {
         let (fleet, mut store) = (Fleet::sharing(4), Store::default());
         let mut fleet = if is_upgraded { fleet.upgraded() } else { fleet };
         fleet.cluster.create(durable("s", Durability::Journal));
-        for (action, choice) in steps {
+        for (action, choice) in steps.into_iter().filter(|&(action, _)| is_upgraded || action < 45) {
             store.follow(&fleet);
             step(&mut fleet, &mut store, action, choice);
         }
@@ -137,7 +141,10 @@ proptest! {
         prop_assert_eq!(&restarted, &fleet.cluster.state);
 
         (1..=4).for_each(|node| fleet.lose(node));
-        fleet.join_with_store(5, Some("a"));
+        if is_upgraded {
+            fleet.move_to(&fleet.group().store);
+        }
+        fleet.join_with_store(5, Some(&fleet.group().store));
         store.follow(&fleet);
         fleet.finish_recovery();
         fleet.finish_cut(0);

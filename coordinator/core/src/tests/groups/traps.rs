@@ -100,5 +100,6 @@ fn the_records_of_rules_3_replay_to_the_stored_snapshot() {
     }
     assert_eq!(state, ClusterState::from_snapshot(&std::fs::read(format!("{FIXTURE}/snapshot.bin")).unwrap()).unwrap());
     assert_eq!(Vec::from_iter(state.members().map(crate::Member::held_after)), [None, None, None, Some(2)]);
+    assert_eq!(state.group_views()[0].store, "b");
     assert!(state.group_views()[0].recovery.as_ref().unwrap().cause.starts_with("node n2 was drained"));
 }

@@ -1,12 +1,15 @@
-//! `ringfleet checkpoint create [GROUP]`
+//! `ringfleet checkpoint create [GROUP] [--move-to URL]`
 
 use std::time::Duration;
 
 use clap::Args;
+use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb};
+use ringfleet_store::{Location, Store};
 
 use super::list::{self, Row};
-use crate::app::{App, Cluster, unexpected};
+use super::source::store_error;
+use crate::app::{App, Cluster, call_error, unexpected};
 use crate::cmd::migrate::wait::Waiter;
 use crate::error::{CtlError, CtlResult};
 use crate::{groups, out};
@@ -16,6 +19,9 @@ use crate::{groups, out};
 pub struct CreateArgs {
     /// The recovery group [default: all].
     group: Option<String>,
+    /// Take it in this store, and keep the group there. Clients wait meanwhile. The group's own store cancels a move.
+    #[arg(long, value_name = "URL", value_parser = crate::node_store::location)]
+    move_to: Option<Location>,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -42,6 +48,10 @@ pub(super) async fn run(app: &App, args: &CreateArgs) -> CtlResult {
     let mut rows = Vec::new();
     for group in names {
         cluster.deadline = app.env.now() + app.global.deadline;
+        if let Some(location) = &args.move_to {
+            rows.extend(move_group(&cluster, &group, location, &args.wait).await?);
+            continue;
+        }
         let (attempt, verb) = (format!("checkpointing group {group}"), AdminVerb::Checkpoint { group: group.clone() });
         rows.extend(request(&cluster, &attempt, verb, &group, &args.wait).await?);
     }
@@ -74,5 +84,44 @@ pub(super) async fn request(
         let is_recovering = info.recovery.is_some_and(|recovery| recovery.finished_ms.is_none());
         let step = if is_recovering { "loading the state" } else { "writing the checkpoint" };
         waiter.pause(attempt, info.problems.into_iter().next().unwrap_or_else(|| step.to_owned())).await?;
+    }
+}
+
+/// Moves a group to the store at `location`, which is created if it is new. Returns its checkpoint there unless told not to wait.
+async fn move_group(cluster: &Cluster, group: &str, location: &Location, wait: &WaitArgs) -> CtlResult<Option<Row>> {
+    let (attempt, url) = (format!("moving group {group} to {location}"), location.to_string());
+    let find = async |cluster: &Cluster| {
+        let found = groups::list(cluster).await?.into_iter().find(|info| info.name == group);
+        found.ok_or_else(|| CtlError::refused(&attempt, "there is no such recovery group"))
+    };
+    let own = find(cluster).await?.store;
+    // To cancel a move, the group's own store need not work.
+    let to = if own.location == url {
+        own
+    } else {
+        let opened = async { Store::open(&cluster.env, location.backend()?).await };
+        let store = opened.await.map_err(|error| store_error(&attempt, &error))?;
+        if store.id() == own.id {
+            return Err(CtlError::refused(attempt, format!("that is the store at {}, or a copy of it", own.location)));
+        }
+        StoreReport { id: store.id().to_owned(), location: url }
+    };
+    let asked = cluster.client.move_group(group.to_owned(), to.clone(), cluster.time_left()).await;
+    asked.map_err(|error| call_error(&attempt, &error))?;
+    out::say(format_args!("{attempt}: accepted; give the nodes this --store before their next start"));
+    if wait.no_wait {
+        return Ok(None);
+    }
+    let mut waiter = Waiter::new(cluster, wait.timeout).followed_by("ringfleet status");
+    loop {
+        let info = find(&waiter.cluster).await?;
+        if info.serving && info.store.id != to.id {
+            return Err(CtlError::failed(attempt, "the move was cancelled, or the coordinators need an upgrade"));
+        }
+        if info.serving {
+            return Ok(info.checkpoints.last().map(|last| Row::of_group(&info, last)));
+        }
+        let step = if info.store.id == to.id { "loading the state" } else { "writing the checkpoint" };
+        waiter.pause(&attempt, info.problems.into_iter().next().unwrap_or_else(|| step.to_owned())).await?;
     }
 }

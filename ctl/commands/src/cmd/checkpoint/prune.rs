@@ -59,8 +59,10 @@ pub async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
     let (stored, checkpoints) = (store.folders().await.map_err(failed)?, store.list().await.map_err(failed)?);
     // After the listing, so that a group that is created meanwhile does not count as deleted.
     cluster.deadline = app.env.now() + app.global.deadline;
-    let unused = unused(stored, &groups::list(&cluster).await?, &args.folders)
-        .map_err(|cause| CtlError::refused(ATTEMPT, cause))?;
+    let mut groups = groups::list(&cluster).await?;
+    // A group of another store has left its folder here, unless it is on its way to this one.
+    groups.retain(|group| group.store.id == store.id() || !group.serving);
+    let unused = unused(stored, &groups, &args.folders).map_err(|cause| CtlError::refused(ATTEMPT, cause))?;
 
     let (newest, mut rows) = (newest(&checkpoints), Vec::new());
     for folder in unused {

@@ -150,6 +150,14 @@ impl Durable {
         Some(Phase::Running)
     }
 
+    /// Uploads this checkpoint without waiting for the journal, because the group leaves a store that takes no writes. The commit
+    /// rolls the group back, so the held replies are lost, and their asks end as unknown. Their messages are not.
+    pub fn skip_journal(&mut self, prefix: &str, checkpoint: u64) {
+        let upload =
+            self.group_mut(prefix).and_then(|group| group.upload.take_if(|upload| upload.checkpoint == checkpoint));
+        self.jobs.extend(upload.map(Job::Upload));
+    }
+
     /// A checkpoint must not cover a message whose reply is still held: a rollback would drop the reply and not replay the message.
     pub(super) fn begin_upload_of(&mut self, group: &mut Group) {
         let upload = group.upload.take_if(|upload| group.journal.is_durable_below(upload.segment));
