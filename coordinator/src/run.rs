@@ -68,7 +68,8 @@ pub struct Coordinator {
     tasks: Vec<TaskHandle>,
 }
 
-/// Runs a coordinator until `stop` is ready or it has to stop. A planned stop hands leadership over first; dropping the future does not.
+/// Runs a coordinator until `stop` is ready or it has to stop. A planned stop first waits for nodes that stop too, and hands
+/// leadership over; dropping the future does neither.
 ///
 /// # Errors
 /// [`CoordinatorError`], one line; a planned stop is none.
@@ -87,6 +88,11 @@ fn run_until_boxed(
 ) -> BoxFuture<'static, Result<(), CoordinatorError>> {
     Box::pin(async move {
         let mut coordinator = Coordinator::start(env, config).await?;
+        let (env, group) = (coordinator.env.clone(), coordinator.group.clone());
+        let stop = async move {
+            stop.await;
+            crate::stopping::outlast_nodes(&env, &group).await;
+        };
         let reason = tokio::select! {
             biased;
             reason = coordinator.failed() => Some(reason),
@@ -145,6 +151,7 @@ impl Coordinator {
             tasks.push(env.spawn("standing", standing.run()).abort_on_drop());
             let steward = Steward { env: env.clone(), group: group.clone(), leases, first: (cluster, lease_ms), fatal };
             tasks.push(env.spawn("steward", steward.run()).abort_on_drop());
+            tasks.push(env.spawn("succession", group.clone().succeed_silent_leader(timing)).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());
             tasks.push(env.spawn("checkpoints", service.clone().schedule_checkpoints()).abort_on_drop());
             tracing::info!(name, %addr, "coordinator started");

@@ -6,6 +6,7 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_commands::app::{App, with_connection_error};
+use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
 use ringfleet_commands::cmd::{check, codegen, status, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
@@ -52,6 +53,8 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<CtlResult, clap::Error> {
     Ok(if matches.subcommand_name().is_some_and(CompilerVerb::has_subcommand) {
         compile(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
+    } else if let Some(flags) = matches.subcommand_matches("checkpoint").and_then(|it| it.subcommand_matches("prune")) {
+        prune(GlobalArgs::from_arg_matches(matches)?, PruneArgs::from_arg_matches(flags)?)
     } else {
         execute(Cli::from_arg_matches(matches)?, Switches::of(matches), types)
     })
@@ -68,6 +71,18 @@ fn compile(global: &GlobalArgs, verb: &CompilerVerb, types: &[&'static TypeDescr
 fn check_registry(types: &[&'static TypeDescriptor]) -> CtlResult {
     let registry = TypeRegistry::new(types.iter().copied());
     registry.map(drop).map_err(|error| CtlError::usage("reading the linked actor types", error))
+}
+
+/// `checkpoint prune`, for which the released [`Verb`] has no variant.
+fn prune(global: GlobalArgs, args: PruneArgs) -> CtlResult {
+    logging::start(&global, false)?;
+    let run = |env: Env| async move {
+        let app = App::new(Vec::new(), global, env);
+        let done = checkpoint::prune(&app, &args).await;
+        app.close().await;
+        done
+    };
+    Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
 }
 
 fn execute(cli: Cli, switches: Switches, types: Vec<&'static TypeDescriptor>) -> CtlResult {

@@ -100,6 +100,18 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetgroupunavailable
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_node_store_vanished_total{job="ringfleet", instance="a", group="g"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetObjectsVanished, eval_time: 10m, exp_alerts: []}
+      - alertname: RingfleetObjectsVanished
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: critical, group: g}
+            exp_annotations:
+              summary: Objects of group g were deleted from the store
+              runbook: docs/operate/runbook.md#ringfleetobjectsvanished
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="a", state="pending"}', values: '0x10 1x20'}
       - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x31'}
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="b", state="pending"}', values: '9x31'}
@@ -237,6 +249,30 @@ tests:
             exp_annotations:
               summary: Queues on a use more than half of their budget
               runbook: docs/operate/runbook.md#ringfleetqueuememoryhigh
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_topic_stalled{job="ringfleet", instance="a"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetSubscriberStalled, eval_time: 11m, exp_alerts: []}
+      - alertname: RingfleetSubscriberStalled
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: critical, instance: a}
+            exp_annotations:
+              summary: A subscriber that reads nothing holds clients back on a
+              runbook: docs/operate/runbook.md#ringfleetsubscriberstalled
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_set_backpressure{job="ringfleet", instance="a", set="s"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetBackpressure, eval_time: 20m, exp_alerts: []}
+      - alertname: RingfleetBackpressure
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, set: s}
+            exp_annotations:
+              summary: Clients of set s keep waiting
+              runbook: docs/operate/runbook.md#ringfleetbackpressure
   - interval: 1m
     input_series:
       - {series: 'ringfleet_ask_duration_seconds_bucket{job="ringfleet", instance="a", set="bank", le="0.1"}', values: '0+60x10 600x20'}

@@ -1,3 +1,4 @@
+mod backpressure;
 mod changes;
 mod clocks;
 mod devices;
@@ -6,6 +7,7 @@ mod gathering;
 mod groups;
 mod helpers;
 mod histories;
+mod holds;
 mod large;
 mod leases;
 mod membership;

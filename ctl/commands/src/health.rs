@@ -1,5 +1,6 @@
 //! Decides from the coordinator's answers whether a cluster is healthy.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use indicatif::HumanBytes;
@@ -15,6 +16,8 @@ use crate::groups;
 use crate::query;
 
 const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
+/// Sets under backpressure whose cause is looked up. Each takes a request.
+const WAITING_SETS_MAX: usize = 16;
 
 /// The verdict on a cluster.
 #[derive(Debug, Default, Serialize)]
@@ -42,6 +45,8 @@ pub(crate) struct ClusterState {
     coordinators: Vec<CoordinatorInfo>,
     sets: Vec<SetInfo>,
     pub groups: Vec<GroupInfo>,
+    /// Why clients wait, for the sets that nodes have named.
+    waiting: BTreeMap<u16, String>,
     now_s: u64,
 }
 
@@ -68,6 +73,17 @@ const NODE_PROBLEMS: &[NodeCheck] = &[
 
 const NODE_WARNINGS: &[NodeCheck] = &[
     |_, node| {
+        let (losses, name) = (node.load.conditions.held_after_losses?, &node.name);
+        Some(format!(
+            "was lost {losses} times in a row, and gets no shards until it is stable or `ringfleet uncordon {name}`"
+        ))
+    },
+    |_, node| {
+        let text =
+            "found objects missing from the store within the last hour; its log names them. Find what deletes them";
+        node.load.conditions.objects_vanished.then(|| text.into())
+    },
+    |_, node| {
         let conditions = node.load.conditions;
         let percent = conditions.queue_bytes.saturating_mul(100).checked_div(conditions.queue_budget_bytes)?;
         (percent >= 50).then(|| format!("uses {percent}% of its queue memory"))
@@ -92,7 +108,23 @@ impl ClusterState {
             query::sets(cluster),
             groups::list(cluster)
         )?;
-        Ok(Self { status, nodes, coordinators, sets, groups, now_s: cluster.env.wall_ms() / 1000 })
+        let now_s = cluster.env.wall_ms() / 1000;
+        let mut state = Self { status, nodes, coordinators, sets, groups, waiting: BTreeMap::new(), now_s };
+        let mut named: Vec<_> = state.sets.iter().filter_map(|set| Some((state.is_stalled(set.set)?, set))).collect();
+        named.sort_by_key(|&(is_stalled, _)| !is_stalled);
+        let mut waiting = BTreeMap::new();
+        for (_, set) in named.into_iter().take(WAITING_SETS_MAX) {
+            let described = cluster.set(attempt, &set.document.metadata.name).await?;
+            waiting.extend(described.and_then(|info| info.placement_problem).map(|cause| (set.set, cause)));
+        }
+        state.waiting = waiting;
+        Ok(state)
+    }
+
+    /// Whether a stalled subscriber is why a node holds the set's clients back. `None` if no node does.
+    fn is_stalled(&self, set: u16) -> Option<bool> {
+        let holding = self.live_nodes().map(|node| node.load.conditions).filter(|it| it.waiting_set == Some(set));
+        holding.map(|conditions| conditions.stalled_topic.is_some()).max()
     }
 
     pub(crate) fn live_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
@@ -106,6 +138,13 @@ impl ClusterState {
         }
         problems.extend(self.sets.iter().filter(|set| set.state == SetState::Active).filter_map(set_problem));
         problems.extend(self.groups.iter().flat_map(|group| groups::problems(group, self.now_s * 1000)));
+        for set in &self.sets {
+            if let Some(cause) = self.waiting.get(&set.set) {
+                // Backpressure that ends as the queues drain is how the cluster is meant to work.
+                let list = if self.is_stalled(set.set) == Some(true) { &mut problems } else { &mut warnings };
+                list.push(format!("set {}: {}", set.document.metadata.name, cause.replace(char::is_control, " ")));
+            }
+        }
         let of_groups: std::collections::BTreeSet<_> = self.groups.iter().flat_map(|group| &group.warnings).collect();
         warnings.extend(of_groups.into_iter().cloned());
         let silent = self.coordinators.iter().filter(|coordinator| coordinator.unreachable);
@@ -161,7 +200,15 @@ mod tests {
             "releasing": 0, "in_effect": 8, "workers_used": 2, "code_hash": 1, "layout_hash": 1,
         });
         let (status, nodes, sets) = from_value(json!([status, [node("n1"), node("n2")], [set]])).unwrap();
-        ClusterState { status, nodes, sets, coordinators: Vec::new(), groups: Vec::new(), now_s: NOW_S }
+        ClusterState {
+            status,
+            nodes,
+            sets,
+            coordinators: Vec::new(),
+            groups: Vec::new(),
+            waiting: BTreeMap::new(),
+            now_s: NOW_S,
+        }
     }
 
     #[test]
@@ -189,14 +236,26 @@ mod tests {
     }
 
     #[test]
+    fn backpressure_is_a_warning_unless_a_stalled_subscriber_causes_it() {
+        let mut state = healthy();
+        state.waiting.insert(4, "clients wait".to_owned());
+        state.nodes[0].load.conditions.waiting_set = Some(4);
+        assert!(state.health().healthy && state.health().warnings == ["set bank: clients wait"]);
+        state.nodes[0].load.conditions.stalled_topic = Some(7);
+        assert_eq!(state.health().to_string(), "unhealthy: set bank: clients wait");
+    }
+
+    #[test]
     fn warnings_leave_the_cluster_healthy() {
         let mut state = healthy();
         (state.nodes[1].state, state.nodes[1].lease_left_ms) = (NodeState::Lost, 0);
         let conditions = &mut state.nodes[0].load.conditions;
         (conditions.queue_bytes, conditions.queue_budget_bytes) = (3 << 20, 4 << 20);
         conditions.certificate_expiry_s = Some(NOW_S + 7000);
+        conditions.held_after_losses = Some(3);
         let health = state.health();
         let expected = [
+            "node n1 was lost 3 times in a row, and gets no shards until it is stable or `ringfleet uncordon n1`",
             "node n1 uses 75% of its queue memory",
             "node n1 has a certificate that expires within 2 h",
             "node n2 was lost and has not rejoined",

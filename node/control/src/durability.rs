@@ -211,7 +211,17 @@ wire! {
     #[allow(missing_docs, reason = "each variant describes its fields")]
     pub enum GroupEvent {
         /// Its part of a checkpoint is stored. It was cut at `time_ms` and covers its journal below `segment`.
-        Uploaded { checkpoint: u64, part: PartRef, time_ms: u64, segment: u64 },
+        /// It `is_quiet` if it has no messages in flight, and `is_moved` if it is in the store that the group moves to.
+        Uploaded {
+            checkpoint: u64,
+            part: PartRef,
+            time_ms: u64,
+            segment: u64,
+            #[serde(default)]
+            is_quiet: bool,
+            #[serde(default)]
+            is_moved: bool,
+        },
         /// The manifest is stored. This commits the checkpoint.
         Completed { checkpoint: u64, digest: u64 },
         /// It cannot finish the checkpoint.
@@ -222,12 +232,16 @@ wire! {
         Problem { reason: Option<String> },
         /// Its journal stream was sealed by a reader.
         Sealed { stream: u64 },
-        /// Its journal is long enough for an early checkpoint.
+        /// It wants an early checkpoint: its journal is long, or an object of the last checkpoint has vanished.
         JournalLong,
         /// It is about to stop with shards of the group: hold clients back and take a final checkpoint.
         Stopping,
         /// Messages between the group's actors were lost since `recovery`, which is 0 before the first.
         MessagesLost { recovery: u64 },
+        /// Nothing has happened; it asks for [`GroupDetails`]. Never logged. Coordinators of release 2b89472 refuse it.
+        Poll,
+        /// It has opened the store with this identity, which [`GroupDetails`] named.
+        Opened { store: String },
     }
 }
 
@@ -243,6 +257,41 @@ wire! {
         pub may_stop: bool,
         /// Why the group cannot take a checkpoint now.
         pub problem: Option<String>,
+        /// The answer to [`GroupEvent::Poll`].
+        #[serde(default)]
+        pub details: Option<Box<GroupDetails>>,
+    }
+}
+
+wire! {
+    /// What a node's tasks on the store need to know beyond the view.
+    pub struct GroupDetails {
+        /// The group's folder. A group of the same name may have replaced the one that the node asks about.
+        pub prefix: String,
+        /// Checkpoints below this id are retained, expired or abandoned: none of them can commit any more.
+        pub settled_below: u64,
+        /// During a recovery, where the node's shards are stored. Absent if that is not known: it must read everything.
+        pub sources: Option<Sources>,
+        /// The group's store.
+        pub store: StoreReport,
+        /// The identities of the stores that it has moved away from. A node that was started with one of them follows it.
+        pub former_stores: Vec<String>,
+        /// The store that it is moving to.
+        pub moving_to: Option<StoreReport>,
+        /// The checkpoint in progress, if it is to be written there.
+        pub moving_cut: Option<u64>,
+    }
+}
+
+wire! {
+    /// Whose objects a recovering node needs. Both lists hold incarnations.
+    pub struct Sources {
+        /// The recovery that this is valid for.
+        pub recovery: u64,
+        /// The nodes that have owned one of its shards since the checkpoint's cut. It needs their parts and their streams.
+        pub owners: Vec<u64>,
+        /// The nodes whose parts have messages in flight, which may be for any shard.
+        pub senders: Vec<u64>,
     }
 }
 

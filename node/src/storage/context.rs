@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_proto::control::Failure;
-use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
+use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, GroupProgress};
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::scan::Duty;
 use super::{Common, GroupMetrics, Outcome};
 use crate::membership::Request;
 
@@ -27,13 +28,22 @@ pub(super) enum Source {
     Device,
     Journal,
     Upload,
+    Scan,
+    Cleanup,
 }
 
 pub(super) struct Context {
     pub common: Arc<Common>,
     pub group: String,
+    /// The group's folder in the store.
+    pub prefix: String,
     /// The group's last committed checkpoint.
     pub committed: AtomicU64,
+    /// Whether a checkpoint must ask the coordinator which store it goes to.
+    pub may_be_moving: AtomicBool,
+    /// The checkpoints that were retained when this node last committed one.
+    pub retained: watch::Sender<Vec<CheckpointRef>>,
+    pub duty: watch::Sender<Duty>,
     is_store_checked: AtomicBool,
     problems: watch::Sender<BTreeMap<Source, String>>,
 }
@@ -50,11 +60,15 @@ pub(crate) async fn report_once(
 }
 
 impl Context {
-    pub(super) fn new(common: Arc<Common>, group: String) -> Self {
+    pub(super) fn new(common: Arc<Common>, group: String, prefix: String) -> Self {
         Self {
             common,
             group,
+            prefix,
+            retained: watch::Sender::default(),
+            duty: watch::Sender::default(),
             committed: AtomicU64::new(0),
+            may_be_moving: AtomicBool::new(false),
             is_store_checked: AtomicBool::new(false),
             problems: watch::Sender::default(),
         }
@@ -80,9 +94,9 @@ impl Context {
     }
 
     /// The store, repeating each failed request for `limit`. Keep an [`Attempts`] of the same source, which ends the problem that this shows.
-    pub(super) fn retrying_store(self: &Arc<Self>, source: Source, limit: Duration) -> Store {
+    pub(super) fn retrying(self: &Arc<Self>, store: &Store, source: Source, limit: Duration) -> Store {
         let context = self.clone();
-        self.common.store.with_retries(limit, move |error, elapsed| {
+        store.with_retries(limit, move |error, elapsed| {
             context.count(|metrics| metrics.errors += 1);
             if elapsed >= PROBLEM_AFTER {
                 context.set_problem(source, Some(error.to_string()));
@@ -99,10 +113,14 @@ impl Context {
         self.count(|metrics| metrics.checkpoints_failed += 1);
     }
 
+    pub(super) fn note_vanished(&self, object: &str) {
+        tracing::error!(group = self.group, object, "an object has vanished from the store; replacing it");
+        let now = self.common.env.now();
+        self.count(|metrics| (metrics.vanished, metrics.vanished_at) = (metrics.vanished + 1, Some(now)));
+    }
+
     pub(super) fn finish(&self, outcome: Outcome) {
-        // The agent has ended if nobody listens.
-        let _ = self.common.outcomes.send(outcome);
-        self.common.agent.notify_one();
+        self.common.finish(outcome);
     }
 
     /// Repeats a report until a leader answers. `None` if it is refused or this incarnation has ended.
@@ -117,6 +135,15 @@ impl Context {
                 Err(_) => self.common.env.sleep(REPORT_RETRY).await,
             }
         }
+    }
+
+    /// Sends a report once. `None` if it gets no answer.
+    pub(super) async fn ask(&self, event: GroupEvent) -> Option<GroupProgress> {
+        report_once(&self.common.requests, &self.group, event).await?.ok()
+    }
+
+    pub(super) fn cannot_write(&self) -> bool {
+        self.problems.borrow().keys().any(|source| matches!(source, Source::Journal | Source::Upload))
     }
 
     pub(super) fn set_problem(&self, source: Source, reason: Option<String>) {

@@ -1,8 +1,12 @@
 //! The agent's tasks on the store (C5): each runs a [`Job`] of the protocol in the background, and retries until the view drops it.
 
+mod cleanup;
 mod context;
 mod journal;
 mod load;
+mod moves;
+mod scan;
+mod stamps;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -12,13 +16,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_actor::TypeRegistry;
-use ringfleet_env::{Env, TaskHandle};
+use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::NodeProto;
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::durability::{GroupEvent, GroupView, StreamRef};
 use ringfleet_proto::durable::{Job, JournalRecord, StoredShard};
 use ringfleet_store::{Store, StoreError};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::context::report_once;
 use self::context::{Context, Source};
@@ -61,24 +65,54 @@ pub struct GroupMetrics {
     pub pending_bytes: u64,
     pub replayed: u64,
     pub errors: u64,
+    pub vanished: u64,
+    pub vanished_at: Option<Instant>,
 }
 
 /// The result of a job.
 enum Outcome {
-    Appended { stream: StreamRef, bytes: Option<u64> },
-    Loaded { prefix: String, recovery: u64, shards: Vec<StoredShard> },
+    Appended {
+        stream: StreamRef,
+        bytes: Option<u64>,
+    },
+    Loaded {
+        prefix: String,
+        recovery: u64,
+        shards: Vec<StoredShard>,
+    },
+    /// This checkpoint takes the group to another store.
+    Moving {
+        prefix: String,
+        checkpoint: u64,
+    },
 }
 
 /// What all tasks of an incarnation share.
+#[derive(Clone)]
 struct Common {
     env: Env,
+    /// The node's own store, or in a group's copy of this, the group's.
     store: Store,
+    /// Every store that this incarnation has opened, by identity.
+    stores: watch::Sender<BTreeMap<String, Store>>,
     types: TypeRegistry,
     requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
     /// Each task has at most one outcome waiting.
     outcomes: mpsc::UnboundedSender<Outcome>,
     agent: Arc<Notify>,
+}
+
+impl Common {
+    fn opened(&self, id: &str) -> Option<Store> {
+        self.stores.borrow().get(id).cloned()
+    }
+
+    fn finish(&self, outcome: Outcome) {
+        // The agent has ended if nobody listens.
+        let _ = self.outcomes.send(outcome);
+        self.agent.notify_one();
+    }
 }
 
 /// The tasks of one group, each with the id of what it works on. Dropping a handle cancels its task.
@@ -88,15 +122,21 @@ struct Tasks {
     journal: Option<(u64, mpsc::UnboundedSender<Vec<JournalRecord>>, TaskHandle)>,
     upload: Option<(u64, TaskHandle)>,
     load: Option<(u64, TaskHandle)>,
+    /// Reports under way, and the tasks that run for as long as the group exists.
     reports: Vec<TaskHandle>,
     recovery: Option<u64>,
 }
 
 impl Tasks {
-    fn new(common: &Arc<Common>, group: &GroupView) -> Self {
-        let context = Arc::new(Context::new(common.clone(), group.name.clone()));
+    fn new(common: &Common, store: Store, group: &GroupView) -> Self {
+        let common = Arc::new(Common { store, ..common.clone() });
+        let context = Arc::new(Context::new(common, group.name.clone(), group.prefix.clone()));
         context.count(|_| {});
-        let reports = vec![spawn(&context, "store-problems", context.clone().report_problems())];
+        let reports = vec![
+            spawn(&context, "store-problems", context.clone().report_problems()),
+            spawn(&context, "retention", cleanup::run(context.clone())),
+            spawn(&context, "scan", scan::run(context.clone())),
+        ];
         Self { context, uploader: Arc::default(), journal: None, upload: None, load: None, reports, recovery: None }
     }
 
@@ -104,6 +144,7 @@ impl Tasks {
         let is_writer = |id: u64| group.writers.iter().any(|it| (it.id, it.incarnation) == (id, incarnation));
         let recovery = group.recovery.as_ref().map(|recovery| recovery.id);
         self.context.committed.store(group.committed, Ordering::Relaxed);
+        self.context.may_be_moving.store(may_be_moving(group), Ordering::Relaxed);
         self.journal.take_if(|(id, ..)| !is_writer(*id));
         // The task that committed a checkpoint has yet to hear so.
         self.upload.take_if(|(id, _)| *id != group.committed && !(group.cutting && *id == group.cut));
@@ -142,6 +183,11 @@ impl Tasks {
     }
 }
 
+/// Whether the group is closed for another reason than a recovery or its first checkpoint.
+fn may_be_moving(group: &GroupView) -> bool {
+    group.open.is_empty() && group.plan.is_none() && group.committed > 0
+}
+
 fn spawn(context: &Context, name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
     context.common.env.spawn(name, task).abort_on_drop()
 }
@@ -153,6 +199,8 @@ pub(crate) struct Storage {
     outcomes: mpsc::UnboundedReceiver<Outcome>,
     /// By prefix.
     groups: BTreeMap<String, Tasks>,
+    /// By prefix, the group's store, and whether this node has that.
+    followers: BTreeMap<(String, String, bool), TaskHandle>,
 }
 
 impl Storage {
@@ -163,16 +211,38 @@ impl Storage {
         agent: Arc<Notify>,
     ) -> Self {
         let (sender, outcomes) = mpsc::unbounded_channel();
-        let common = Arc::new(Common { env, store, types, requests, shared, outcomes: sender, agent });
-        Self { common, incarnation, outcomes, groups: BTreeMap::new() }
+        let stores = watch::Sender::new([(store.id().to_owned(), store.clone())].into());
+        let common = Arc::new(Common { env, store, stores, types, requests, shared, outcomes: sender, agent });
+        Self { common, incarnation, outcomes, groups: BTreeMap::new(), followers: BTreeMap::new() }
     }
 
     /// Cancels the work that a view has made pointless. Groups in another store get no tasks, so nothing of theirs is acknowledged.
     pub(crate) fn follow(&mut self, view: &NodeView) {
-        self.groups.retain(|prefix, _| view.groups.iter().any(|group| group.prefix == *prefix));
-        for group in view.groups.iter().filter(|group| group.store == self.common.store.id()) {
-            let tasks = self.groups.entry(group.prefix.clone()).or_insert_with(|| Tasks::new(&self.common, group));
+        self.groups.retain(|prefix, tasks| {
+            view.groups.iter().any(|group| group.prefix == *prefix && group.store == tasks.context.common.store.id())
+        });
+        let mut followers = std::mem::take(&mut self.followers);
+        for group in &view.groups {
+            let store = self.common.opened(&group.store);
+            if store.is_none() || may_be_moving(group) {
+                let key = (group.prefix.clone(), group.store.clone(), store.is_some());
+                let task = followers.remove(&key).unwrap_or_else(|| {
+                    let (common, prefix, has_store) = (self.common.clone(), group.prefix.clone(), store.is_some());
+                    let follower = moves::Follower { common, group: group.name.clone(), prefix, has_store };
+                    self.common.env.spawn("store-move", follower.run()).abort_on_drop()
+                });
+                self.followers.insert(key, task);
+            }
+            let Some(store) = store else { continue };
+            let tasks =
+                self.groups.entry(group.prefix.clone()).or_insert_with(|| Tasks::new(&self.common, store, group));
             tasks.follow(group, self.incarnation);
+            let first_shard = view.shards.iter().find(|shard| group.sets.first() == Some(&shard.set));
+            tasks.context.duty.send_modify(|duty| {
+                duty.scans_group =
+                    group.plan.is_none() && first_shard.is_some_and(|shard| shard.incarnation == self.incarnation);
+                duty.stream = group.writers.iter().find(|stream| stream.incarnation == self.incarnation).cloned();
+            });
         }
     }
 
@@ -182,8 +252,18 @@ impl Storage {
         while let Ok(outcome) = self.outcomes.try_recv() {
             progress = true;
             match outcome {
-                Outcome::Appended { stream, bytes } => proto.handle_appended(&stream, bytes),
+                Outcome::Appended { stream, bytes } => {
+                    if let Some(tasks) = self.groups.get(&stream.prefix).filter(|_| bytes.is_some()) {
+                        tasks.context.duty.send_modify(|duty| duty.count_segment(stream.id));
+                    }
+                    proto.handle_appended(&stream, bytes);
+                }
                 Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
+                Outcome::Moving { prefix, checkpoint } => {
+                    if self.groups.get(&prefix).is_some_and(|tasks| tasks.context.cannot_write()) {
+                        proto.skip_journal(&prefix, checkpoint);
+                    }
+                }
             }
         }
         progress

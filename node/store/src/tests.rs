@@ -174,6 +174,23 @@ fn retention_keeps_every_retained_checkpoint_whole_and_the_store_bounded() {
 }
 
 #[test]
+fn abandoned_checkpoints_are_deleted_without_a_commit_and_the_one_in_progress_is_not() {
+    run(async |_, store, backend| {
+        let mut group = Group::default();
+        let parts = || Vec::from_iter(backend.objects().keys().filter_map(|key| Some(keys::parse_data(key)?.1)));
+        group.writer.write(&store, PREFIX, 5, 0, &part(&[noise(5, 64)])).await.unwrap();
+        assert_eq!((store.collect_below(PREFIX, &[], 6).await, parts()), (Ok(2), vec![]), "before the first commit");
+
+        group.checkpoint(&store, 10, &part(&[noise(10, 64)])).await;
+        for id in [20, 30, 40] {
+            group.writer.write(&store, PREFIX, id, 10, &part(&[noise(id, 64)])).await.unwrap();
+        }
+        assert_eq!((store.collect_below(PREFIX, &group.committed, 40).await, parts()), (Ok(4), vec![10, 10, 40, 40]));
+        assert!(read(&store, &group.committed[0]).await == Ok(part(&[noise(10, 64)])));
+    });
+}
+
+#[test]
 fn a_checkpoint_is_whole_although_packs_of_the_last_one_were_deleted() {
     let folder = tempfile::tempdir().unwrap();
     run(async |env, memory, _| {
@@ -222,6 +239,43 @@ fn every_damaged_or_missing_object_is_named() {
                 *backend.objects() = objects.clone();
             }
         }
+    });
+}
+
+#[test]
+fn a_scan_names_every_object_that_vanishes_and_puts_the_identity_back() {
+    run(async |_, store, backend| {
+        let mut group = Group { streams: vec![stream(2, 0)], ..Group::default() };
+        let mut images = vec![noise(1, 8 << 10), noise(2, 8 << 10)];
+        group.checkpoint(&store, 10, &part(&images)).await;
+        images[1] = noise(3, 8 << 10);
+        group.checkpoint(&store, 20, &part(&images)).await;
+        let streams = [stream(2, 0), stream(25, 0)];
+        for stream in &streams {
+            let mut journal = store.journal(stream);
+            for seq in 0..3 {
+                journal.append(&records(seq)).await.unwrap();
+            }
+        }
+        store.collect(&group.committed[1..]).await.unwrap();
+        let scan = async || {
+            let mut found = vec![store.restore_identity().await, store.vanished(PREFIX, 20).await];
+            for stream in &streams {
+                found.push(store.vanished_tail(stream, 3).await);
+            }
+            Vec::from_iter(found.into_iter().filter_map(Result::unwrap))
+        };
+        assert_eq!(scan().await, [""; 0]);
+        let objects = backend.objects().clone();
+        assert!(objects.contains_key(&keys::pack(PREFIX, 10, 7, 0)), "an older pack is in use");
+        for key in objects.keys() {
+            backend.objects().remove(key);
+            assert_eq!(scan().await, std::slice::from_ref(key));
+            assert_eq!(backend.objects().get(keys::IDENTITY), objects.get(keys::IDENTITY));
+            *backend.objects() = objects.clone();
+        }
+        backend.objects().remove(&keys::segment(&streams[0], 2));
+        assert_eq!(store.vanished_tail(&stream(2, 3), 3).await, Ok(None), "the checkpoint covers it");
     });
 }
 
@@ -319,7 +373,7 @@ fn a_folder_that_disappears_takes_no_write_until_it_returns() {
         std::fs::rename(&folder, &away).unwrap();
         assert!(journal.append(&records(2)).await.unwrap_err().to_string().contains("unmounted"));
         assert!(matches!(store.without_retries().seal(&stream(2, 0)).await, Err(StoreError::Unavailable { .. })));
-        assert!(!folder.exists());
+        assert!(store.without_retries().restore_identity().await.is_err() && !folder.exists());
         std::fs::rename(&away, &folder).unwrap();
         assert_eq!(journal.append(&records(2)).await, Ok(1));
         assert_eq!(in_folder(&env, &folder).await.id(), store.id());

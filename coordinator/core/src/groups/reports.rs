@@ -1,10 +1,13 @@
 //! What nodes report about a group, and what they are answered. A report counts only for the current cut or recovery, so repeats are harmless.
 
+use super::sources::History;
 use super::{Group, Upload};
+use crate::rules::Rules;
 use crate::state::ClusterState;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::{
-    CheckpointInfo, CheckpointManifest, CheckpointRef, GroupEvent, GroupProgress, PartRef, RecoveryPlan, StreamRef,
+    CheckpointInfo, CheckpointManifest, CheckpointRef, GroupDetails, GroupEvent, GroupProgress, PartRef, RecoveryPlan,
+    StreamRef,
 };
 
 /// Characters of a node's text that are kept: enough for an object's key and the store's error.
@@ -24,7 +27,8 @@ impl Group {
             let id = *self.writers.get(&incarnation)?;
             Some(StreamRef { prefix: self.prefix.clone(), id, incarnation, from: upload.segment })
         };
-        let mut streams: Vec<_> = uploads.iter().filter_map(tail).collect();
+        // The streams stay behind in the old store. The group is closed, so the checkpoint covers them whole.
+        let mut streams: Vec<_> = uploads.iter().filter_map(tail).filter(|_| !cut.is_moving).collect();
         streams.sort_by_key(|stream| (stream.id, stream.incarnation));
         Some(CheckpointManifest {
             cluster: cluster.to_owned(),
@@ -66,14 +70,30 @@ impl ClusterState {
         let owned = self.owners_of(group).shards.get(&incarnation).copied();
         let Some(group) = self.groups.get_mut(name) else { return };
         match *event {
-            GroupEvent::Uploaded { checkpoint, part, time_ms, segment } if checkpoint == group.last_cut => {
+            GroupEvent::Uploaded { checkpoint, is_moved, .. }
+                if group.cut.as_ref().is_some_and(|cut| cut.is_moving != is_moved) && owned.is_some() =>
+            {
+                group.fail_cut(index, checkpoint, format!("{node}: its part went to the wrong store"));
+            }
+            GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet, .. }
+                if checkpoint == group.last_cut =>
+            {
                 if let Some(upload) = group.cut.as_mut().and_then(|cut| cut.uploads.get_mut(&incarnation)) {
-                    upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment });
+                    let is_quiet = is_quiet && self.rules >= Rules::V3;
+                    upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment, is_quiet });
                 }
             }
             GroupEvent::Completed { checkpoint, digest } if checkpoint == group.last_cut && owned.is_some() => {
                 if let Some(manifest) = group.manifest(&self.cluster, name) {
+                    let uploads = group.cut.iter().flat_map(|cut| cut.uploads.values().flatten());
+                    let senders =
+                        uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
+                    group.history = (self.rules >= Rules::V3).then_some(History::new(senders));
+                    let is_moving = group.cut.as_ref().is_some_and(|cut| cut.is_moving);
                     group.commit(index, manifest, digest, keep);
+                    if is_moving {
+                        group.finish_move(index);
+                    }
                 }
             }
             GroupEvent::Failed { checkpoint, ref reason } if owned.is_some() => {
@@ -117,6 +137,7 @@ impl ClusterState {
             }
             GroupEvent::Problem { reason } => reason.as_deref().map(shown).as_ref() != group.problems.get(&incarnation),
             GroupEvent::JournalLong => !group.cut_wanted && group.cut.is_none() && group.failure.is_none(),
+            GroupEvent::Poll => false,
             _ => true,
         }
     }
@@ -134,6 +155,18 @@ impl ClusterState {
             retained: group.checkpoints.iter().map(|info| info.checkpoint.clone()).collect(),
             may_stop: !owns || (group.saved && group.stopping.contains(&incarnation)),
             problem: self.group_problems(group).into_iter().next(),
+            details: (*event == GroupEvent::Poll).then(|| {
+                let settled_below = group.last_cut + u64::from(group.cut.is_none());
+                Box::new(GroupDetails {
+                    prefix: group.prefix.clone(),
+                    settled_below,
+                    sources: self.sources(group, incarnation),
+                    store: group.store.clone(),
+                    former_stores: group.former_stores.clone(),
+                    moving_to: group.moving_to.clone(),
+                    moving_cut: group.cut.as_ref().filter(|cut| cut.is_moving).map(|_| group.last_cut),
+                })
+            }),
         }
     }
 }

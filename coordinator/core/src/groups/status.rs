@@ -5,11 +5,13 @@ use crate::sets::{SetRecord, allows, list};
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::durability::GroupInfo;
-use ringfleet_control::{MigrationPhase, SetState, ShardState};
+use ringfleet_control::{Durability, MigrationPhase, SetState, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Problems and warnings that are listed for one group.
 const LISTED_MAX: usize = 16;
+/// How Linux and S3 services say that a store is full. Nodes report errors as text.
+const FULL_STORE_ERRORS: [&str; 4] = ["No space left", "quota exceeded", "QuotaExceeded", "StorageFull"];
 
 record! {
     /// What has happened in the life of a group.
@@ -22,6 +24,17 @@ record! {
         /// Recoveries. One that begins again before it ends counts once.
         pub recoveries: u64,
     }
+}
+
+/// What a coordinator that was asked to stop needs to know of the nodes with durable shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    /// There is no such node.
+    NoDurableShards,
+    /// None of them has begun to stop.
+    NoneStopping,
+    /// This one has.
+    Stopping(String),
 }
 
 impl ClusterState {
@@ -44,6 +57,21 @@ impl ClusterState {
         self.groups.iter().map(info).collect()
     }
 
+    /// Whether a node is stopping that may need a final checkpoint.
+    #[must_use]
+    pub fn shutdown(&self) -> Shutdown {
+        let mut shutdown = Shutdown::NoDurableShards;
+        for group in self.groups.values() {
+            for member in self.owners_of(group).shards.into_keys().filter_map(|owner| self.live(Incarnation(owner))) {
+                if member.placement.stopping || group.stopping.contains(&member.incarnation) {
+                    return Shutdown::Stopping(member.name.clone());
+                }
+                shutdown = Shutdown::NoneStopping;
+            }
+        }
+        shutdown
+    }
+
     /// The counts of a group; zero if there is none of this name.
     #[must_use]
     pub fn group_counts(&self, name: &str) -> GroupCounts {
@@ -63,6 +91,8 @@ impl ClusterState {
         let group = self.group_of(set).filter(|group| !group.open().contains(&set))?;
         let why = if group.is_recovering() {
             "its group is recovering"
+        } else if group.moving_to.is_some() {
+            "its group is moving to another store"
         } else if group.stopping.is_empty() {
             "it waits for its first checkpoint"
         } else {
@@ -73,7 +103,8 @@ impl ClusterState {
 
     pub(super) fn group_problems(&self, group: &Group) -> Vec<String> {
         let of_node = |(&incarnation, reason)| Some(format!("{}: {reason}", self.live(Incarnation(incarnation))?.name));
-        let mut problems: Vec<_> = group.problems.iter().filter_map(of_node).collect();
+        let of_nodes = group.problems.iter().filter_map(of_node);
+        let mut problems: Vec<_> = self.move_problem(group).into_iter().chain(of_nodes).collect();
         problems.extend(group.failure.iter().map(|reason| format!("the last checkpoint failed: {reason}")));
         for set in self.sets_of(group) {
             let pending = self.shards_of(SetId(set.set)).filter(|(_, shard)| shard.owner.is_none()).count();
@@ -137,7 +168,34 @@ impl ClusterState {
                 list(outside)
             ));
         }
+        warnings.extend(self.way_out(name, group));
         warnings
+    }
+
+    /// What an operator can do about a group's problems.
+    fn way_out(&self, name: &str, group: &Group) -> Option<String> {
+        let mut reasons = group.problems.values().chain(&group.failure);
+        if reasons.any(|reason| FULL_STORE_ERRORS.iter().any(|error| reason.contains(error))) {
+            return Some(format!(
+                "the store of group `{name}` is full: enlarge it, apply a lower spec.recovery.keep, or run `ringfleet checkpoint prune`"
+            ));
+        }
+        let Some(node) = self.lone_troubled(group).filter(|_| self.alive().count() > 1).map(|member| &member.name)
+        else {
+            let has_live_state = !group.is_recovering() && group.moving_to.is_none();
+            return (has_live_state && !group.problems.is_empty()).then(|| {
+                format!("if the store of group `{name}` is lost, stop no node and run `ringfleet checkpoint create {name} --move-to URL`")
+            });
+        };
+        let journals = self.sets_of(group).any(|set| set.document.spec.durability == Durability::Journal);
+        let remedy = if group.is_recovering() {
+            "stop it".to_owned()
+        } else if journals && !self.is_all_journaled(group) {
+            "stop it; the group's snapshot sets then go back to the last checkpoint".to_owned()
+        } else {
+            format!("run `ringfleet drain node {node}`")
+        };
+        Some(format!("only node {node} reports a problem with group `{name}`; if the fault is its own, {remedy}"))
     }
 
     /// C5: ownership is fixed within a cut or recovery, and every open stream is part of what a recovery would replay.
@@ -163,8 +221,9 @@ impl ClusterState {
                 return broken("ownership changes during a cut");
             }
             let began = group.recovery.as_ref().map_or(0, |recovery| recovery.id);
-            let is_fresh =
-                |shard: &crate::ShardRecord| shard.owner.is_none() || (shard.since_index == began && shard.moves == 0);
+            let is_fresh = |shard: &crate::ShardRecord| {
+                shard.state != ShardState::Resident || (shard.since_index == began && shard.moves == 0)
+            };
             if group.is_recovering() && !(shards().all(is_fresh) && phases.iter().all(|phase| phase.is_decided())) {
                 return broken("a shard keeps its state or moves during a recovery");
             }

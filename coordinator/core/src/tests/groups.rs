@@ -1,15 +1,18 @@
 //! Recovery groups (C5).
 
 mod histories;
+mod moves;
+mod traps;
 
 use super::fleet::{Fleet, SECOND_NS};
 use super::helpers::{TYPES, both_types, document, join_body, refusal};
-use crate::groups::{GroupCommand, Scheduler};
+use crate::groups::{GroupCommand, Scheduler, Shutdown};
 use crate::placement::PlacementCommand;
 use crate::{CommandBody, Outcome};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::durability::{
-    CheckpointManifest, GroupEvent, GroupInfo, GroupProgress, GroupView, PartRef, RestoreRequest, StoreReport,
+    CheckpointManifest, GroupDetails, GroupEvent, GroupInfo, GroupProgress, GroupView, PartRef, RestoreRequest,
+    StoreReport,
 };
 use ringfleet_control::{ActorSet, Durability, Manifest, MigrationPhase, NodeProfile, RefusalCode, Released};
 use std::collections::BTreeMap;
@@ -84,6 +87,10 @@ impl Fleet {
         self.cluster.state.group_progress(incarnation, GROUP, &event)
     }
 
+    fn details(&self, incarnation: u64) -> GroupDetails {
+        *self.cluster.state.group_progress(incarnation, GROUP, &GroupEvent::Poll).details.unwrap()
+    }
+
     /// Shards of the group by incarnation.
     fn holders(&self) -> BTreeMap<u64, u32> {
         let (sets, mut holders) = (self.group().sets, BTreeMap::new());
@@ -95,7 +102,19 @@ impl Fleet {
 
     fn upload(&mut self, incarnation: u64, checkpoint: u64, segment: u64) -> Option<CheckpointManifest> {
         let part = PartRef { incarnation, digest: 1, actors: 10, bytes: 100, written_bytes: 7 };
-        self.tell(incarnation, GroupEvent::Uploaded { checkpoint, part, time_ms: 5000 - incarnation, segment }).manifest
+        let is_moved = self.details(incarnation).moving_cut == Some(checkpoint);
+        self.tell(
+            incarnation,
+            GroupEvent::Uploaded {
+                checkpoint,
+                part,
+                time_ms: 5000 - incarnation,
+                segment,
+                is_quiet: incarnation != self.incarnation(1),
+                is_moved,
+            },
+        )
+        .manifest
     }
 
     fn finish_cut(&mut self, segment: u64) -> CheckpointManifest {
@@ -418,4 +437,46 @@ fn lost_messages_roll_the_group_back_once() {
     fleet.finish_recovery();
     fleet.tell(reporter, GroupEvent::MessagesLost { recovery: 0 });
     assert_eq!((fleet.group().recovery.unwrap().id, fleet.group().plan), (recovery.id, None));
+}
+
+#[test]
+fn a_coordinator_is_needed_until_every_stopping_owner_has_left() {
+    assert_eq!(Fleet::sharing(1).cluster.state.shutdown(), Shutdown::NoDurableShards);
+    let mut fleet = Fleet::journaling();
+    let [one, two, three] = [1, 2, 3].map(|node| fleet.incarnation(node));
+    assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoneStopping);
+    // With a drain, and without one.
+    fleet.run(PlacementCommand::Stopping { incarnation: one });
+    fleet.tell(two, GroupEvent::Stopping);
+    for (incarnation, name) in [(one, "n1"), (two, "n2")] {
+        assert_eq!(fleet.cluster.state.shutdown(), Shutdown::Stopping(name.into()));
+        fleet.cluster.plain(CommandBody::Leave { incarnation });
+    }
+    assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoneStopping);
+    fleet.cluster.plain(CommandBody::Leave { incarnation: three });
+    assert_eq!(fleet.cluster.state.shutdown(), Shutdown::NoDurableShards);
+}
+
+#[test]
+fn a_recovering_node_needs_only_the_objects_of_its_shards_earlier_owners_and_of_senders() {
+    let mut fleet = Fleet::sharing(6).upgraded();
+    fleet.cluster.create(durable("s", Durability::Journal));
+    fleet.finish_cut(0);
+    fleet.prepare_move(2);
+    fleet.finish_moves();
+    fleet.lose(6);
+    let [one, two, three, six] = [1, 2, 3, 6].map(|node| fleet.incarnation(node));
+    let sources = |fleet: &mut Fleet, node| fleet.tell(node, GroupEvent::Poll).details.unwrap().sources;
+    // Node 1, which was empty, has the lost shard.
+    for (node, owners) in [(one, vec![one, six]), (two, vec![one, two]), (three, vec![three])] {
+        let found = sources(&mut fleet, node).unwrap();
+        assert_eq!(
+            (found.recovery, found.owners, found.senders),
+            (fleet.group().recovery.unwrap().id, owners, vec![one])
+        );
+    }
+
+    let mut switched = Fleet::journaling().upgraded();
+    switched.lose(2);
+    assert_eq!(sources(&mut switched, one), None, "rules 2 kept no history");
 }

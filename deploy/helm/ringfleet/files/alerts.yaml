@@ -49,6 +49,12 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} cannot recover or cannot write to its store
           runbook: docs/operate/runbook.md#ringfleetgroupunavailable
+      - alert: RingfleetObjectsVanished
+        expr: sum by (job, group) (increase(ringfleet_node_store_vanished_total{job="ringfleet"}[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Objects of group {{ $labels.group }} were deleted from the store
+          runbook: docs/operate/runbook.md#ringfleetobjectsvanished
       - alert: RingfleetShardsPending
         expr: max by (job) (ringfleet_coordinator_shards{job="ringfleet", state="pending"} and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1) > 0
         for: 5m
@@ -123,6 +129,20 @@ groups:
         annotations:
           summary: Queues on {{ $labels.instance }} use more than half of their budget
           runbook: docs/operate/runbook.md#ringfleetqueuememoryhigh
+      - alert: RingfleetSubscriberStalled
+        expr: ringfleet_topic_stalled{job="ringfleet"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A subscriber that reads nothing holds clients back on {{ $labels.instance }}
+          runbook: docs/operate/runbook.md#ringfleetsubscriberstalled
+      - alert: RingfleetBackpressure
+        expr: max by (job, set) (ringfleet_set_backpressure{job="ringfleet"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Clients of set {{ $labels.set }} keep waiting
+          runbook: docs/operate/runbook.md#ringfleetbackpressure
       - alert: RingfleetSlowAsks
         expr: histogram_quantile(0.99, sum by (job, set, le) (rate(ringfleet_ask_duration_seconds_bucket{job="ringfleet"}[5m]))) > 0.5
         for: 10m

@@ -1,9 +1,11 @@
 //! Random histories of writes, checkpoints, migrations and losses, against a model of what the store holds.
 
-use super::{Durability, Fleet, GroupEvent, Outcome, durable};
+use super::{Durability, Fleet, GROUP, GroupEvent, Outcome, durable};
 use crate::{ClusterState, CommandBody};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
+use ringfleet_abi::ShardId;
+use ringfleet_control::CordonMode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A stream's id and writer, and a segment of it.
@@ -17,6 +19,8 @@ struct Store {
     covered: BTreeMap<u64, BTreeSet<Segment>>,
     /// Where each stream ended at the last cut.
     ends: BTreeMap<u64, u64>,
+    /// The shards that each segment's writer owned then.
+    shards: BTreeMap<Segment, Vec<ShardId>>,
 }
 
 impl Store {
@@ -39,11 +43,21 @@ impl Store {
         for segment @ &(id, writer, number) in &self.written {
             let replayed = plan.streams.iter().any(|s| (s.id, s.incarnation) == (id, writer) && s.from <= number);
             assert_ne!(covered.contains(segment), replayed, "{segment:?} in {:?}", plan.streams);
+            let state = &fleet.cluster.state;
+            for reader in
+                self.shards[segment].iter().filter_map(|&shard| state.shard(shard)?.owner).filter(|_| replayed)
+            {
+                let sources =
+                    state.group_progress(reader.incarnation, GROUP, &GroupEvent::Poll).details.unwrap().sources;
+                assert!(sources.is_none_or(|sources| sources.owners.contains(&writer)), "{reader:?} skips {segment:?}");
+            }
         }
     }
 }
 
-fn upload(fleet: &mut Fleet, store: &Store, owner: u64) {
+fn upload(fleet: &mut Fleet, store: &mut Store, owner: u64) {
+    // The previous upload may have ended one cut and begun the next.
+    store.follow(fleet);
     let checkpoint = fleet.group().cut;
     if fleet.upload(owner, checkpoint, store.ends.get(&owner).copied().unwrap_or(0)).is_some() {
         fleet.tell(owner, GroupEvent::Completed { checkpoint, digest: 1 });
@@ -58,7 +72,11 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
     match action {
         0..6 if !group.open.is_empty() && owners.contains_key(&incarnation) => {
             let id = stream.expect("an owner of an open set has a stream");
-            store.written.insert((id, incarnation, store.end(id, incarnation)));
+            let segment = (id, incarnation, store.end(id, incarnation));
+            let own =
+                fleet.cluster.state.resident(fleet.set("s")).filter(|(_, owner)| owner.incarnation == incarnation);
+            store.shards.insert(segment, own.map(|(shard, _)| shard).collect());
+            store.written.insert(segment);
         }
         6..10 => fleet.ask_for_checkpoint(),
         10..13 => upload(fleet, store, incarnation),
@@ -87,6 +105,18 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
         }
         37 => drop(fleet.cluster.scale("s", node * 2, false)),
         38 => drop(fleet.lead()),
+        39 => {
+            fleet.fail_writes(node, "Read-only file system");
+            fleet.cordon(node, Some(CordonMode::Drain));
+            fleet.evacuation_after(5_000).into_iter().for_each(|command| drop(fleet.command(command)));
+        }
+        40..43 => fleet.cluster.release_all(),
+        43..45 => {
+            fleet.tell(incarnation, GroupEvent::Problem { reason: None });
+            fleet.cordon(node, None);
+        }
+        45 => drop(fleet.move_to(["a", "b"][usize::from(choice % 2)])),
+        46..49 => (1..=4).for_each(|node| fleet.open_store(node, "b")),
         _ => {}
     }
 }
@@ -96,11 +126,13 @@ proptest! {
 
     #[test]
     fn no_history_loses_or_repeats_a_segment_and_the_group_serves_again(
-        steps in prop::collection::vec((0..39u8, any::<u16>()), 50..200),
+        steps in prop::collection::vec((0..49u8, any::<u16>()), 50..200),
+        is_upgraded in prop::bool::weighted(0.75),
     ) {
-        let (mut fleet, mut store) = (Fleet::sharing(4), Store::default());
+        let (fleet, mut store) = (Fleet::sharing(4), Store::default());
+        let mut fleet = if is_upgraded { fleet.upgraded() } else { fleet };
         fleet.cluster.create(durable("s", Durability::Journal));
-        for (action, choice) in steps {
+        for (action, choice) in steps.into_iter().filter(|&(action, _)| is_upgraded || action < 45) {
             store.follow(&fleet);
             step(&mut fleet, &mut store, action, choice);
         }
@@ -109,7 +141,10 @@ proptest! {
         prop_assert_eq!(&restarted, &fleet.cluster.state);
 
         (1..=4).for_each(|node| fleet.lose(node));
-        fleet.join_with_store(5, Some("a"));
+        if is_upgraded {
+            fleet.move_to(&fleet.group().store);
+        }
+        fleet.join_with_store(5, Some(&fleet.group().store));
         store.follow(&fleet);
         fleet.finish_recovery();
         fleet.finish_cut(0);
