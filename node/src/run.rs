@@ -278,6 +278,7 @@ impl Control {
             http_addr: http_addr(&data_addr, self.http),
             devices: join.devices.clone(),
             store: self.profile.store.clone(),
+            packed_journal: self.config.versions.newest() >= ringfleet_proto::wire::PACKED_SINCE,
             types: join.types.clone(),
             clock: Some(clock),
             deadline_ms: u32::try_from(JOIN_TRY.as_millis()).unwrap_or(u32::MAX),

@@ -55,6 +55,9 @@ record! {
             /// Whether it supports more shards and sets than release d847c48.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             large_clusters: bool,
+            /// Whether it reads journal segments of format 2. Ignored before [`Rules::V3`].
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            packed_journal: bool,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
         MembersLost {

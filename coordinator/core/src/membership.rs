@@ -93,6 +93,13 @@ impl Member {
     }
 }
 
+/// What a joining node can do that an earlier release cannot.
+#[derive(Clone, Copy)]
+pub(crate) struct Supports {
+    pub(crate) large_clusters: bool,
+    pub(crate) packed_journal: bool,
+}
+
 impl ClusterState {
     #[allow(clippy::too_many_arguments, reason = "one argument per field of the command")]
     pub(crate) fn join(
@@ -105,7 +112,7 @@ impl ClusterState {
         devices: &[DeviceReport],
         types: &[TypeReport],
         store: Option<&StoreReport>,
-        large_clusters: bool,
+        Supports { large_clusters, packed_journal }: Supports,
     ) -> Result<Outcome, Refusal> {
         validate::node_report(name, data_addr, http_addr, devices, types)?;
         store.map_or(Ok(()), validate::store)?;
@@ -151,6 +158,7 @@ impl ClusterState {
         placement.losses = known.and_then(|member| member.losses_after_restart(self.rules));
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = large_clusters;
+        placement.packed_journal = packed_journal && self.rules >= crate::rules::Rules::V3;
         self.members.insert(
             node,
             Member {

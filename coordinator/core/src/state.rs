@@ -4,7 +4,7 @@ use crate::changes::{Changes, Part};
 use crate::command::{Command, CommandBody, Outcome};
 use crate::groups::Group;
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
-use crate::membership::Member;
+use crate::membership::{Member, Supports};
 use crate::migrations::Migrations;
 use crate::operations::Operations;
 use crate::rules::Rules;
@@ -114,8 +114,19 @@ impl ClusterState {
         let outcome = match body {
             CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
             CommandBody::SetRules { rules } => Ok(self.set_rules(*rules)),
-            CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store, large_clusters } => {
-                self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref(), *large_clusters)
+            CommandBody::Join {
+                name,
+                boot,
+                data_addr,
+                http_addr,
+                devices,
+                types,
+                store,
+                large_clusters,
+                packed_journal,
+            } => {
+                let supports = Supports { large_clusters: *large_clusters, packed_journal: *packed_journal };
+                self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref(), supports)
             }
             CommandBody::MembersLost { incarnations } => Ok(self.members_lost(index, incarnations)),
             CommandBody::PlacePending => Ok(self.end_gathering(index)),

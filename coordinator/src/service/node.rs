@@ -42,6 +42,7 @@ impl Service {
                 devices,
                 types,
                 store,
+                packed_journal,
                 clock,
                 deadline_ms,
             } => {
@@ -72,8 +73,17 @@ impl Service {
                     return Err(Failure::refused(RefusalCode::ClockOff, message));
                 }
                 let large_clusters = !previous;
-                let body =
-                    CommandBody::Join { name, boot, data_addr, http_addr, devices, types, store, large_clusters };
+                let body = CommandBody::Join {
+                    name,
+                    boot,
+                    data_addr,
+                    http_addr,
+                    devices,
+                    types,
+                    store,
+                    large_clusters,
+                    packed_journal,
+                };
                 self.join(body, deadline).await
             }
             NodeRequest::ReadClock => {

@@ -350,6 +350,7 @@ impl Cluster {
 
 pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
+        packed_journal: true,
         cluster: CLUSTER.into(),
         name: name.into(),
         boot,

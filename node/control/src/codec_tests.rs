@@ -6,6 +6,7 @@ use ringfleet_compat::control as frozen;
 
 fn join() -> NodeRequest {
     NodeRequest::Join {
+        packed_journal: false,
         cluster: "test".into(),
         name: "n1".into(),
         boot: u128::MAX - 3,

@@ -280,6 +280,8 @@ wire! {
         pub moving_to: Option<StoreReport>,
         /// The checkpoint in progress, if it is to be written there.
         pub moving_cut: Option<u64>,
+        /// Whether journal segments may have format 2. Once true, it stays so.
+        pub packed_journal: bool,
     }
 }
 

@@ -61,6 +61,9 @@ wire! {
             /// Its checkpoint store, if it has one and can reach it.
             #[serde(default)]
             store: Option<StoreReport>,
+            /// Whether it reads journal segments of format 2.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            packed_journal: bool,
             /// Its clock against the leader's. Absent, or against another coordinator's: the answer is a reading, and the join is to
             /// be repeated.
             clock: Option<ClockSample>,

@@ -60,6 +60,7 @@ fn node_requests() -> Vec<NodeRequest> {
     ];
     vec![
         NodeRequest::Join {
+            packed_journal: true,
             cluster: "test".into(),
             name: "n1".into(),
             boot: 7,

@@ -33,6 +33,7 @@ fn commands() -> Vec<Command> {
         devices,
         store: None,
         large_clusters: false,
+        packed_journal: false,
         types: vec![type_report()],
     };
     let mut document = ActorSet::new("flights.carrier", "flights.carrier");

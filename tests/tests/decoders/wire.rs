@@ -208,7 +208,9 @@ fn frames_of_subscriptions_and_exports() {
     packed.extend(
         [summary.count as u16, summary.layout.bits()].iter().flat_map(|half| half.to_le_bytes()).chain(columns),
     );
-    assert!(unpack(PROTOCOL_MAX, &packed).is_ok_and(|plain| plain[shape_at..] == *bytemuck::cast_slice::<_, u8>(&long)));
+    assert!(
+        unpack(PROTOCOL_MAX, &packed).is_ok_and(|plain| plain[shape_at..] == *bytemuck::cast_slice::<_, u8>(&long))
+    );
     let seeds = [requests(), responses.iter().map(encode).collect(), vec![packed]].concat();
     fuzz!(|plan| {
         let fed = feed(&seeds, plan);

@@ -133,6 +133,9 @@ record! {
         /// The identities of the stores that it has left.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         former_stores: Vec<String>,
+        /// Whether its journal may have segments of format 2, so that only their readers may get its shards.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub(crate) packed_journal: bool,
     }
 }
 

@@ -91,6 +91,10 @@ impl ClusterState {
                     group.history = (self.rules >= Rules::V3).then_some(History::new(senders));
                     let is_moving = group.cut.as_ref().is_some_and(|cut| cut.is_moving);
                     group.commit(index, manifest, digest, keep);
+                    // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
+                    let oldest = group.checkpoints.first().map_or(index, |info| info.checkpoint.id);
+                    let mut recent = self.members.values().filter(|it| it.is_alive() || it.since_index > oldest);
+                    group.packed_journal |= recent.all(|member| member.placement.packed_journal);
                     if is_moving {
                         group.finish_move(index);
                     }
@@ -165,6 +169,7 @@ impl ClusterState {
                     former_stores: group.former_stores.clone(),
                     moving_to: group.moving_to.clone(),
                     moving_cut: group.cut.as_ref().filter(|cut| cut.is_moving).map(|_| group.last_cut),
+                    packed_journal: group.packed_journal,
                 })
             }),
         }

@@ -22,6 +22,7 @@ pub(crate) enum Obstacle<'a> {
     Cordoned(CordonMode),
     OtherCode,
     OtherStore,
+    OldJournal,
     TooManySets,
     Quarantined,
     Held { losses: u32 },
@@ -50,9 +51,12 @@ impl Obstacle<'_> {
             | Self::Quarantined
             | Self::Held { .. }
             | Self::Failed(_) => RefusalCode::TargetClosed,
-            Self::NotListed | Self::WrongKind | Self::OtherCode | Self::OtherStore | Self::CannotMigrate => {
-                RefusalCode::TargetIncompatible
-            }
+            Self::NotListed
+            | Self::WrongKind
+            | Self::OtherCode
+            | Self::OtherStore
+            | Self::OldJournal
+            | Self::CannotMigrate => RefusalCode::TargetIncompatible,
             Self::TooManySets | Self::NoMemory { .. } | Self::WorkersFull => RefusalCode::TargetFull,
         }
     }
@@ -79,6 +83,7 @@ impl Obstacle<'_> {
                 }
                 None => format!("{node} has no store or cannot reach it (see the node's log)"),
             },
+            Self::OldJournal => format!("{node} cannot read the group's journal of format 2 (upgrade it)"),
             Self::TooManySets => {
                 format!("the GPUs of {node} hold only the {GPU_SETS_MAX} oldest sets (upgrade it and the coordinators)")
             }
@@ -132,6 +137,8 @@ impl ClusterState {
             Obstacle::OtherCode
         } else if self.group_of(set.set).is_some_and(|group| !member.has_store(&group.store)) {
             Obstacle::OtherStore
+        } else if !member.placement.packed_journal && self.group_of(set.set).is_some_and(|it| it.packed_journal) {
+            Obstacle::OldJournal
         } else if !knows_all_sets && self.sets.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {

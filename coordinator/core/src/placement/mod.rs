@@ -68,6 +68,9 @@ record! {
         /// The identities of the stores that it has opened besides its own, to follow a group.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub(crate) opened_stores: Vec<String>,
+        /// Whether it has joined under rules 3 as a reader of journal format 2.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub(crate) packed_journal: bool,
     }
 }
 

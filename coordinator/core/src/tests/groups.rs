@@ -1,5 +1,6 @@
 //! Recovery groups (C5).
 
+mod formats;
 mod histories;
 mod moves;
 mod traps;

@@ -48,6 +48,7 @@ pub fn join_body(name: &str, boot: u128, workers: &[u16], types: Vec<TypeReport>
         devices: devices(workers),
         store: None,
         large_clusters: false,
+        packed_journal: false,
         types,
     }
 }

@@ -59,12 +59,6 @@ fn a_message_that_its_guard_rejected_is_not_replayed() {
 #[test]
 fn the_segments_of_format_2_are_readable() {
     run(async |env, _, _| {
-        if !Path::new(FIXTURE).exists() {
-            // FIXTURE
-            let mut writer = in_folder(&env, Path::new(FIXTURE)).await.journal(&stream(2, 0));
-            writer.pack();
-            writer.append(&records()).await.unwrap();
-        } // FIXTURE
         let store = Store::attach(&env, Location::Folder(FIXTURE.into()).backend().unwrap()).await.unwrap();
         assert_eq!(store.read_segment(&stream(2, 0), 0).await, Ok(records()));
     });

@@ -115,6 +115,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
 /// A node without actor types, which gets no shard, joins; repeating it gives the same incarnation.
 pub fn join(name: &str, data_addr: &str, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
+        packed_journal: true,
         cluster: "test".to_owned(),
         name: name.to_owned(),
         boot: 0x5eed,

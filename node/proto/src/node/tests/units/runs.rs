@@ -71,10 +71,11 @@ fn a_message_that_is_rejected_behind_a_refusal_counts_as_done() {
     let mut rig = Rig::new();
     rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &packed(&CLIENT, &tells(SESSION.0))).expect("well formed");
     let (ingress, worker) = (rig.ingress(), shard().index.0 % 2);
-    let verdicts = [(Verdict::BadMessage, 0), (Verdict::BadMessage, 4), (Verdict::Busy, 2)].map(|(verdict, position)| {
-        let body = VerdictBody { position, fault: 0, worker, kind: 3 };
-        Envelope::verdict(&ingress[position as usize], verdict, body, Hlc(1))
-    });
+    let verdicts =
+        [(Verdict::BadMessage, 0), (Verdict::BadMessage, 4), (Verdict::Busy, 2)].map(|(verdict, position)| {
+            let body = VerdictBody { position, fault: 0, worker, kind: 3 };
+            Envelope::verdict(&ingress[position as usize], verdict, body, Hlc(1))
+        });
     rig.proto.handle_egress(at_ms(2), DEVICE, &verdicts);
     rig.proto.handle_ingress_done(at_ms(2), DEVICE, WorkerIndex(worker), 6);
     let ledger = rig.proto.ledger();
