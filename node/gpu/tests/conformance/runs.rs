@@ -105,7 +105,7 @@ fn a_message_that_is_not_for_the_shard_of_its_run_reaches_no_actor() {
 #[test]
 fn egress_leaves_sorted_by_destination_and_in_each_actors_order() {
     let (actors, rounds) = (2_000, 5);
-    for mut rig in rigs_with(CpuDeviceConfig::DEFAULT) {
+    for (at, mut rig) in rigs_with(CpuDeviceConfig::DEFAULT).enumerate() {
         let set = rig.deploy("test.sender", KeySpace::Dense { count: 4 * actors }, 4, actors as u32);
         for index in [2, 3] {
             let target = ringfleet_abi::RouteTarget::Egress;
@@ -116,7 +116,7 @@ fn egress_leaves_sorted_by_destination_and_in_each_actors_order() {
         let (mut queue, mut expected) = (Queue::default(), BTreeMap::<u64, Vec<_>>::new());
         for (round, index) in (0..rounds).flat_map(|round| [(round, 0), (round, 1)]) {
             let mut ask = |key: u64| {
-                let (to, number) = (2 * actors + mix64(key) % (2 * actors), round << 20 | key);
+                let (to, number) = (2 * actors + mix64(key) % (2 * actors), (round + 1) << 20 | key);
                 let shard = set.shard((to / actors) as u16);
                 let sent =
                     [Destination::Shard(shard), Destination::Topic(DIGESTS.tag()), Destination::Session(SessionId(7))];
@@ -151,7 +151,8 @@ fn egress_leaves_sorted_by_destination_and_in_each_actors_order() {
             }
             count >= total
         });
-        assert!(packed > total / 2, "{packed} of {total} messages were packed");
+        // The second device is a process of CPU threads, whose egress stays plain.
+        assert!(at == 1 || packed > total / 2, "{packed} of {total} messages were packed");
         for (key, mut found) in found {
             for &((destination, _), _) in &expected[&key][..3] {
                 assert!(found.iter().filter(|it| it.1.0 == destination).is_sorted_by_key(|it| it.0), "C3");
