@@ -104,11 +104,12 @@ impl TrafficMeter {
         }
     }
 
-    /// Counts a run of asks, and times its first unless its session has a timed one. A run of mixed kinds is judged by its first.
+    /// Counts a run of asks, and times its first unless its session has a timed one.
     pub fn asked_run(&mut self, now_ns: u64, set: u16, run: &Run) {
         self.has_asked = true;
-        if run.layout().width(Column::Kind) > 0 && !run.get(0).flags().has(Flags::ASK) {
-            return;
+        if run.layout().width(Column::Kind) > 0 {
+            // It may have tells too.
+            return self.asked(now_ns, set, run.iter().filter(|it| it.flags().has(Flags::ASK)).map(|ask| ask.from_key));
         }
         let (meter, session) = (self.sets.entry(set).or_default(), (run.base.from_key >> 32) as u32);
         meter.unsampled_asks += run.len() as u64;

@@ -30,6 +30,11 @@ pub fn run(gpus: u32, module: &str, tests: &[&str]) {
 
 /// The same with GPUs of this many multiprocessors, each of which takes a thread.
 pub fn run_sized(gpus: u32, multiprocessors: u32, module: &str, tests: &[&str]) {
+    run_with(gpus, multiprocessors, &[], module, tests);
+}
+
+/// The same with further environment variables.
+pub fn run_with(gpus: u32, multiprocessors: u32, variables: &[(&str, &str)], module: &str, tests: &[&str]) {
     // An emulated GPU takes all cores.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,6 +50,7 @@ pub fn run_sized(gpus: u32, multiprocessors: u32, module: &str, tests: &[&str]) 
         .env("XDG_CACHE_HOME", &folder)
         .env(GPUS, gpus.to_string())
         .env("RINGFLEET_EMULATED_MULTIPROCESSORS", multiprocessors.to_string())
+        .envs(variables.iter().copied())
         .env("RINGFLEET_REQUIRE_GPU", "1")
         .env("RINGFLEET_REQUIRE_GPUS", gpus.to_string())
         .output()

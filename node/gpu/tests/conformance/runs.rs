@@ -171,7 +171,7 @@ fn full_emulator_runs_enter_and_leave_one_and_two_gpus() {
         "a_message_that_is_not_for_the_shard_of_its_run_reaches_no_actor",
         "egress_leaves_sorted_by_destination_and_in_each_actors_order",
     ];
-    for gpus in [1, 2] {
-        emulated::run(gpus, module_path!(), &tests);
+    for (gpus, reads) in [(1, "direct"), (1, "copy"), (2, "direct")] {
+        emulated::run_with(gpus, 4, &[("RINGFLEET_GPU_RUN_READS", reads)], module_path!(), &tests);
     }
 }

@@ -27,7 +27,7 @@ impl Fleet {
 
 #[test]
 fn an_older_node_keeps_the_journal_plain_and_gets_no_shards_of_a_packed_one() {
-    let mut fleet = Fleet::of([]);
+    let mut fleet = Fleet::of([]).upgraded();
     fleet.join_reading(1, true);
     fleet.join_reading(2, false);
     fleet.cluster.create(durable("s", Durability::Journal));
@@ -43,4 +43,12 @@ fn an_older_node_keeps_the_journal_plain_and_gets_no_shards_of_a_packed_one() {
     assert_eq!(fleet.holders(), BTreeMap::new());
     fleet.join_reading(1, true);
     assert!(fleet.holders().into_keys().eq([fleet.incarnation(1)]));
+}
+
+#[test]
+fn the_journal_stays_plain_while_a_coordinator_is_older() {
+    let mut fleet = Fleet::of([]);
+    fleet.join_reading(1, true);
+    fleet.cluster.create(durable("s", Durability::Journal));
+    assert!((0..5).all(|_| !fleet.packs_after_a_checkpoint()));
 }

@@ -1,8 +1,6 @@
 //! A session against a scripted coordinator and a scripted node over real links on loopback.
 
-#[path = "session/batches.rs"]
 mod batches;
-#[path = "session/columns.rs"]
 mod columns;
 
 use std::collections::HashMap;
