@@ -50,8 +50,8 @@ use self::asks::{Asks, Sent};
 use crate::coordinators::Coordinators;
 use crate::error::{AskError, CallError, ChannelLost, RefusedReason, TellError, UnknownReason};
 use crate::link::{self, Dialler, LinkTask};
-use crate::session::{Counters, Reply, SetRoute, Shared};
-use crate::single::Waiter;
+use crate::session::{Counters, SetRoute, Shared};
+use crate::single::{Received, Waiter};
 use crate::streams::Streams;
 
 /// How long one long poll of the directory waits. Short enough to notice a leader that died meanwhile.
@@ -161,7 +161,7 @@ struct Driver {
     /// The asks of the queue that is being taken.
     sent: Vec<(u32, Sent)>,
     /// Replies that came from another shard before their ask was durable (C5).
-    early: BTreeMap<u32, Reply>,
+    early: BTreeMap<u32, Received>,
     /// Whether an ask was handled and waits for a deferred reply, which any node may send; and when to look again.
     deferred: (bool, Instant),
     /// Whether the session has sent a message that only [`STREAMS_SINCE`] carries.
@@ -719,7 +719,7 @@ impl Driver {
             return self.asks.singles.add_part(number, envelope.payload());
         } else {
             let Some((first, payload)) = peer.replies.push(&envelope) else { return };
-            let reply = Reply::new(first.kind, payload);
+            let reply = Received::new(first.kind, payload);
             if self.is_early(number, &envelope) {
                 self.early.insert(number, reply);
                 return;

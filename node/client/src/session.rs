@@ -308,7 +308,8 @@ impl Session {
         payload: &[u8],
         limit: Duration,
     ) -> Result<Reply, AskError> {
-        Ok(self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply)
+        let reply = self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply;
+        Ok(Reply::new(reply.kind, reply.payload()))
     }
 
     /// Asks an actor as [`Session::ask`] does, checked at compile time; the answer is of kind `R`.

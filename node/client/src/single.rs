@@ -5,18 +5,44 @@
 
 use std::time::Duration;
 
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{ActorId, Flags};
 use ringfleet_env::Instant;
 use tokio::sync::oneshot;
 
 use crate::error::{AskError, RefusedReason, TellError, UnknownReason};
-use crate::session::{Reply, Session, Shared, Tell, check};
+use crate::session::{Session, Shared, Tell, check};
+
+/// A reply on its way to its caller. A [`Reply`](crate::Reply) has room for the longest message, which makes each move of it slow.
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub(crate) kind: u16,
+    len: u16,
+    short: [u8; PAYLOAD_BYTES_MAX],
+    /// Empty unless the payload is too long for `short`.
+    long: Box<[u8]>,
+}
+
+impl Received {
+    pub(crate) fn new(kind: u16, payload: &[u8]) -> Self {
+        let mut reply = Self { kind, len: payload.len() as u16, short: [0; PAYLOAD_BYTES_MAX], long: Box::default() };
+        match reply.short.get_mut(..payload.len()) {
+            Some(short) => short.copy_from_slice(payload),
+            None => reply.long = payload.into(),
+        }
+        reply
+    }
+
+    pub(crate) fn payload(&self) -> &[u8] {
+        self.short.get(..self.len.into()).unwrap_or(&self.long)
+    }
+}
 
 /// A reply, and the partial replies before it.
 #[derive(Debug)]
 pub(crate) struct Answer {
-    pub(crate) reply: Reply,
+    pub(crate) reply: Received,
     pub(crate) parts: Vec<u8>,
 }
 

@@ -65,6 +65,10 @@ pub const BACKOFF_MS_MAX: u64 = 250;
 
 /// Envelopes accepted for one worker and not yet in its ingress ring. Beyond it: `Busy`.
 pub const PENDING_WORKER_MAX: usize = 8 << 10;
+/// A fast worker may have as many as it has finished in this time, so that a session's window does not meet `Busy` and its backoff.
+pub(crate) const PENDING_PERIOD_NS: u64 = 32_000_000;
+/// And at most so many times [`PENDING_WORKER_MAX`].
+pub(crate) const PENDING_STRETCH_MAX: usize = 16;
 /// Sources that one agent remembers. Beyond it a new one gets `Busy`, a new client already beyond half of it.
 pub const SOURCES_MAX: usize = 64 << 10;
 /// Filters, i.e. pairs of source and shard, that one agent remembers. Beyond it a new one gets `Busy`, one of a client already beyond half

@@ -14,7 +14,7 @@ use super::Driver;
 use super::singles::Singles;
 use crate::batch::{BATCHED_FIRST, Part};
 use crate::error::{AskError, RefusedReason, UnknownReason};
-use crate::session::Reply;
+use crate::single::Received;
 
 /// Where an ask lies that has not ended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -117,7 +117,7 @@ fn batched_reply(envelope: &Envelope) -> Option<u32> {
 
 impl Driver {
     /// Ends an ask; one that has ended before is left alone.
-    pub(super) fn end_ask(&mut self, number: u32, end: Result<Reply, AskError>) {
+    pub(super) fn end_ask(&mut self, number: u32, end: Result<Received, AskError>) {
         self.early.remove(&number);
         if number < BATCHED_FIRST {
             return self.asks.singles.end(number, end);

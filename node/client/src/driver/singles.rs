@@ -9,8 +9,7 @@ use ringfleet_proto::map::IdMap;
 use super::asks::Sent;
 use crate::batch::BATCHED_FIRST;
 use crate::error::AskError;
-use crate::session::Reply;
-use crate::single::{Answer, Waiter};
+use crate::single::{Answer, Received, Waiter};
 
 /// The least time between two scans for unwanted asks, each of which reads every open one.
 const SCAN_INTERVAL: Duration = Duration::from_millis(1);
@@ -85,7 +84,7 @@ impl Singles {
     }
 
     /// Ends an ask; one that has ended before is left alone.
-    pub(super) fn end(&mut self, number: u32, result: Result<Reply, AskError>) {
+    pub(super) fn end(&mut self, number: u32, result: Result<Received, AskError>) {
         if let Some(Single { waiter, parts, .. }) = self.open.remove(&number) {
             self.ended += 1;
             // The caller may have stopped waiting.
@@ -139,7 +138,7 @@ mod tests {
         });
         let mut expect = |now_ms, numbers: &[u32], next_ms: Option<u64>| {
             assert_eq!(singles.unwanted(at(now_ms)), numbers, "at {now_ms} ms");
-            numbers.iter().for_each(|&number| singles.end(number, Ok(Reply::new(1, &[]))));
+            numbers.iter().for_each(|&number| singles.end(number, Ok(Received::new(1, &[]))));
             assert_eq!(singles.scan_at(), next_ms.map(at), "at {now_ms} ms");
         };
         expect(49, &[], Some(50));

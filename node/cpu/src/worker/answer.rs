@@ -85,6 +85,7 @@ impl Core {
         }
     }
 
+    #[inline(always)]
     pub(super) fn is_gated(&self, envelope: &Envelope) -> bool {
         self.sets
             .get(envelope.to_set)

@@ -104,8 +104,9 @@ impl NodeProto {
         }
         let Resident { device, worker, .. } = resident;
         let client = of.is_client();
-        let full = self.residence.queue_mut(device, worker).pending()
-            >= self.flow.pending_max(shard.set, self.config.pending_worker_max);
+        let queue = self.residence.queue_mut(device, worker);
+        let most = queue.pending_max(now.mono_ns, self.config.pending_worker_max);
+        let full = queue.pending() >= self.flow.pending_max(shard.set, most);
         if full || client && (self.flow.refuses(shard.set) || resident.gate_until.is_some()) {
             return answer_busy(&mut self.inbound, source, &run.header);
         }

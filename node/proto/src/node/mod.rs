@@ -335,7 +335,7 @@ impl NodeProto {
         self.now = now;
         let queue = self.residence.queue_mut(device, worker);
         let has_moved = queue.is_awaited() && queue.done_total() < done_total;
-        queue.set_done(done_total);
+        queue.set_done(now.mono_ns, done_total);
         queue.timer.finished(now.mono_ns, done_total);
         self.finish_done(device, worker);
         if has_moved {
@@ -452,7 +452,7 @@ impl NodeProto {
     #[must_use]
     pub fn can_read_data(&self, now: Now, link: LinkId) -> bool {
         let idle = self.links.get(link).is_none_or(|link| !link.is_holding());
-        idle && !self.is_fenced(now) && self.residence.has_room(self.config.pending_worker_max)
+        idle && !self.is_fenced(now) && self.residence.has_room(now.mono_ns, self.config.pending_worker_max)
     }
 
     // ---- time and effects ----

@@ -14,6 +14,7 @@ use ringfleet_abi::{DeadReason, Envelope};
 use ringfleet_runs::{Part, Queue, Run};
 
 use crate::inbound::FilterId;
+use crate::limits::{PENDING_PERIOD_NS, PENDING_STRETCH_MAX};
 use crate::telemetry::QueueTimer;
 
 /// What a run is made of.
@@ -68,6 +69,32 @@ impl QueuedRun {
     }
 }
 
+/// What a worker has finished in the current period and in the one before it.
+#[derive(Debug, Default)]
+struct Pace {
+    period: u64,
+    current: u64,
+    previous: u64,
+}
+
+impl Pace {
+    fn add(&mut self, now_ns: u64, count: u64) {
+        let period = now_ns / PENDING_PERIOD_NS;
+        if period != self.period {
+            *self = Self { period, current: 0, previous: if period == self.period + 1 { self.current } else { 0 } };
+        }
+        self.current += count;
+    }
+
+    fn recent(&self, now_ns: u64) -> u64 {
+        match (now_ns / PENDING_PERIOD_NS).saturating_sub(self.period) {
+            0 => self.current.max(self.previous),
+            1 => self.current,
+            _ => 0,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct WorkerQueue {
     /// How many shards live on the worker.
@@ -84,6 +111,7 @@ pub(super) struct WorkerQueue {
     awaited: u64,
     /// Positions of client messages that the worker has rejected as malformed, until they are booked out.
     rejected: BTreeSet<u64>,
+    pace: Pace,
 }
 
 impl WorkerQueue {
@@ -99,6 +127,7 @@ impl WorkerQueue {
             done_total: 0,
             awaited: 0,
             rejected: BTreeSet::new(),
+            pace: Pace::default(),
         }
     }
 
@@ -221,14 +250,20 @@ impl WorkerQueue {
     }
 
     /// The worker's counter. Refused if it goes back or runs ahead of what the device was given.
-    pub fn set_done(&mut self, done_total: u64) {
+    pub fn set_done(&mut self, now_ns: u64, done_total: u64) {
         assert!(
             done_total >= self.done_total && done_total <= self.pushed_total,
             "C7: a worker is done with {done_total} envelopes, after {} of {} given",
             self.done_total,
             self.pushed_total
         );
+        self.pace.add(now_ns, done_total - self.done_total);
         self.done_total = done_total;
+    }
+
+    /// How many messages may be pending: `least`, or more if the worker is fast.
+    pub fn pending_max(&self, now_ns: u64, least: usize) -> usize {
+        (self.pace.recent(now_ns) as usize).clamp(least, least.saturating_mul(PENDING_STRETCH_MAX))
     }
 
     /// The next run, or piece of one, that is done.

@@ -69,10 +69,11 @@ impl Residence {
 
     /// Whether some worker that owns shards is less than a quarter full. Workers at their bound, however many, must not stop the
     /// reading for the others; all of them a quarter full must: then the transport holds the senders back and nobody is told Busy.
-    pub fn has_room(&self, pending_worker_max: usize) -> bool {
+    pub fn has_room(&self, now_ns: u64, pending_worker_max: usize) -> bool {
         let workers = self.devices.iter().flat_map(|device| &device.workers);
         let mut owners = workers.filter(|worker| worker.shards > 0).peekable();
-        owners.peek().is_none() || owners.any(|worker| worker.pending() * 4 < pending_worker_max)
+        owners.peek().is_none()
+            || owners.any(|worker| worker.pending() * 4 < worker.pending_max(now_ns, pending_worker_max))
     }
 
     /// Books envelopes out of a shard; a shard that leaves goes with the last one.

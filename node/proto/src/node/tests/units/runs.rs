@@ -96,3 +96,23 @@ fn a_stalled_worker_does_not_hold_a_frame_for_each_short_run() {
     let bytes = rig.proto.take_run_stats().buffer_bytes;
     assert!(held.len() == 1_500 && bytes < 17 << 20, "C9: {bytes} bytes for {} messages", held.len());
 }
+
+#[test]
+fn a_worker_may_queue_as_much_as_it_has_just_finished() {
+    // Frames of 8 tells, for a worker that is allowed 8.
+    let accepted = |pause_ms: u64| {
+        let mut rig = Rig::new();
+        let tell = |rig: &mut Rig, ms, number: u64| {
+            let frame = frame_at(&CLIENT, 1, 1 + 8 * number, &[message(); 8]);
+            rig.proto.handle_frame(at_ms(ms), LINK, Lane::Data, &frame).expect("well formed");
+        };
+        for number in 0..5 {
+            tell(&mut rig, 1, number);
+            assert_eq!(rig.ingress().len(), 8);
+            rig.proto.handle_ingress_done(at_ms(1), DEVICE, WorkerIndex(shard().index.0 % 2), 8 * (number + 1));
+        }
+        (5..15).for_each(|number| tell(&mut rig, 1 + pause_ms, number));
+        rig.proto.ledger().pending_now
+    };
+    assert_eq!([0, 40, 70].map(accepted), [40, 40, 8]);
+}
