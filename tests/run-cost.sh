@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Counts, with callgrind, the instructions that the agent's loop and its pump spend on a tell, for several lengths of runs.
 # Usage: tests/run-cost.sh BINARY [FIRST_PORT]. The binary is a release build with symbols.
+# Valgrind 3.19 crashes on Linux 6.4 and later, unless prctl(PR_GET_AUXV) is made to fail.
 set -euo pipefail
 binary=$(realpath "$1") port=${2:-21600}
 folder=$(mktemp -d)
@@ -27,11 +28,11 @@ pids+=($!)
 ready 1
 # A CPU device in the agent's process is pumped within the agent's turn.
 valgrind --tool=callgrind --fair-sched=yes --toggle-collect='*agent::Agent*::turn' --callgrind-out-file=counts \
-    "$binary" node --identity n2 --state n2/state --listen "$(addr 2)" --http "$(addr 2)" --devices cpu:1 --coordinators "$(addr 1)" 2>n2.log &
+    "$binary" node --identity n2 --state n2/state --listen "$(addr 2)" --http "$(addr 2)" --devices cpu:1 --store none --coordinators "$(addr 1)" 2>n2.log &
 pids+=($!)
 ready 2
 
-rows=1000000 dump=0
+rows=500000 dump=0
 { echo key,amount; seq "$rows" | awk '{print ($1 * 7919) % 65536 ",1"}'; } >rows.csv
 echo "shards tells_per_run instructions_per_tell instructions_per_run"
 for shards in 1024 256 64 16 4; do

@@ -14,8 +14,10 @@ use crate::sets::SetTable;
 
 /// The kind of the control envelope that stands for a run in the ingress ring.
 const KIND_RUN: u16 = u16::MAX;
-/// Fewer envelopes are not sorted.
-const SORTED_MIN: u32 = 8;
+/// Shorter runs cost the agent more than their messages would one by one.
+const MEAN_RUN_MIN: usize = 16;
+/// After sorting did not pay, so many publications stay plain.
+const UNSORTED_PAUSE: u32 = 31;
 
 /// What the port puts into the ingress ring in place of a run.
 pub(crate) fn run_marker() -> Envelope {
@@ -76,18 +78,24 @@ pub(crate) struct Packer {
     bundles: Sender<(u64, Bundle)>,
     published: u64,
     sorter: Sorter,
+    pause: u32,
 }
 
 impl Packer {
     pub(crate) fn new(bundles: Sender<(u64, Bundle)>) -> Self {
-        Self { bundles, published: 0, sorter: Sorter::default() }
+        Self { bundles, published: 0, sorter: Sorter::default(), pause: 0 }
     }
 
     /// Called before each publication of the egress lane.
     pub(super) fn pack(&mut self, egress: &Lane, sets: &SetTable, is_wanted: bool) {
         let (position, slots) = (self.published, egress.unpublished());
-        self.published += slots.len() as u64;
-        if !is_wanted || slots.len() < SORTED_MIN as usize {
+        let count = slots.len();
+        self.published += count as u64;
+        if !is_wanted || count < MEAN_RUN_MIN {
+            return;
+        }
+        if self.pause > 0 {
+            self.pause -= 1;
             return;
         }
         let shard_of = |envelope: &Envelope| {
@@ -95,9 +103,13 @@ impl Packer {
             let index = map.shard_of(envelope.to_key)?;
             Some((ShardId::new(SetId(envelope.to_set), index), map.first_key(index)))
         };
-        if let Some(bundle) = self.sorter.sort(slots, |envelope| Destination::of(envelope, || shard_of(envelope))) {
+        match self.sorter.sort(slots, |envelope| Destination::of(envelope, || shard_of(envelope))) {
             // A port that is gone reads nothing.
-            let _ = self.bundles.send((position, bundle));
+            Some(bundle) if bundle.messages >= MEAN_RUN_MIN * bundle.runs.len() => {
+                _ = self.bundles.send((position, bundle))
+            }
+            // A short publication says little about the next.
+            _ => self.pause = if count >= 16 * MEAN_RUN_MIN { UNSORTED_PAUSE } else { 0 },
         }
     }
 }

@@ -413,20 +413,20 @@ fn messages_that_a_peer_took_and_gave_back_are_sent_again() {
 fn frames_shedding_and_acknowledgements_cut_only_between_long_messages() {
     let mut outbound = client(OutboundConfig::default());
     // 7 slots each: neither a frame nor a quarter of the rest ends between two of them.
-    for key in 0..737 {
+    for key in 0..740 {
         for slot in (Envelope { from_set: 1, ..message(key) }).split(&[1; 200]) {
             outbound.enqueue(shard(0), &slot).expect("room");
         }
     }
     assert!(outbound.poll_frame(0, &mut Vec::new()).is_some());
-    assert_eq!(outbound.stats().sent, 583 * 7);
+    assert_eq!(outbound.stats().sent, 586 * 7);
     assert_eq!(outbound.shed(SetId(1)).map(|letters| letters.count), Some(39 * 7));
-    outbound.handle_answer(at_ms(1), A, &ack(583 * 7, 17));
+    outbound.handle_answer(at_ms(1), A, &ack(586 * 7, 17));
     assert_eq!(events(&mut outbound), [OutboundEvent::Handled { shard: shard(0), count: 14 }]);
     assert_eq!(outbound.take_handled_continuations(), 12);
-    assert_eq!(outbound.give_up(shard(0), 636 * 7 + 1), Err(GiveUpError::NotWaiting));
-    assert_eq!(outbound.give_up(shard(0), 636 * 7).map(|first| first.to_key), Ok(638));
-    assert_eq!(outbound.waiting(shard(0)), (737 - 39 - 2 - 1) * 7);
+    assert_eq!(outbound.give_up(shard(0), 639 * 7 + 1), Err(GiveUpError::NotWaiting));
+    assert_eq!(outbound.give_up(shard(0), 639 * 7).map(|first| first.to_key), Ok(641));
+    assert_eq!(outbound.waiting(shard(0)), (740 - 39 - 2 - 1) * 7);
 }
 
 #[test]
