@@ -16,7 +16,7 @@ KINDS: tuple[Kind, ...] = ("tells", "asks")
 # These three are the defaults of `ringfleet bench cluster`.
 ACTORS = 100_000
 BATCH = 4096
-BATCHES_IN_FLIGHT: dict[Kind, int] = {"tells": 16, "asks": 8}
+BATCHES_IN_FLIGHT: dict[Kind, int] = {"tells": 64, "asks": 8}
 
 WARM_UP_SECONDS = 1.0
 TIMEOUT_SECONDS = 60.0

@@ -1,12 +1,14 @@
 //! The hashes that names and keys go through. All are `const` and fixed for ever: they decide placement and kinds.
 
 /// FNV-1a, 64 bits.
+#[inline]
 #[must_use]
 pub const fn fnv1a64(bytes: &[u8]) -> u64 {
     fnv1a64_from(0xcbf2_9ce4_8422_2325, bytes)
 }
 
 /// FNV-1a, 64 bits, of more bytes after those that gave `hash`.
+#[inline]
 #[must_use]
 pub const fn fnv1a64_from(mut hash: u64, bytes: &[u8]) -> u64 {
     let mut at = 0;
@@ -18,6 +20,7 @@ pub const fn fnv1a64_from(mut hash: u64, bytes: &[u8]) -> u64 {
 }
 
 /// FNV-1a folded to 32 bits; never 0. The tag by which device code finds a set by its name.
+#[inline]
 #[must_use]
 pub const fn fnv1a32(bytes: &[u8]) -> u32 {
     let hash = fnv1a64(bytes);

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::slots::slots_for;
-use ringfleet_abi::{ActorId, Flags};
+use ringfleet_abi::{ActorId, Envelope, Flags};
 use ringfleet_actor::AnyMessage;
 use ringfleet_env::Instant;
 use tokio::sync::Notify;
@@ -108,6 +109,21 @@ impl Replies {
         if let Some(end) = self.ends.get_mut(index) {
             *end = End::Reply { kind, len: payload.len() as u16, at: self.payloads.len() };
             self.payloads.extend_from_slice(payload);
+        }
+    }
+
+    /// The same for a reply of one slot, without a call to copy it.
+    #[inline]
+    pub(crate) fn answer_in_slot(&mut self, index: usize, reply: &Envelope) {
+        if let Some(end) = self.ends.get_mut(index) {
+            let (at, len) = (self.payloads.len(), reply.payload_len());
+            *end = End::Reply { kind: reply.kind, len: len as u16, at };
+            if at == 0 {
+                // The others are probably as long.
+                self.payloads.reserve(self.ends.len() * len + PAYLOAD_BYTES_MAX);
+            }
+            self.payloads.extend_from_slice(&reply.payload);
+            self.payloads.truncate(at + len);
         }
     }
 

@@ -30,7 +30,7 @@ pub struct ClientConfig {
     /// Settings of links. `None`: those of the loopback interface if the first coordinator is on it, else those of a network.
     pub link: Option<LinkConfig>,
     /// Messages of one session that are taken and not yet acknowledged. At the bound `tell` waits (C9). More hides a longer
-    /// round trip, and holds 64 bytes each. A long message counts once for each 32 bytes of its payload.
+    /// round trip, and holds up to 64 bytes each. A long message counts once for each 32 bytes of its payload.
     pub window: usize,
     /// The versions of the data protocol that it speaks with nodes.
     pub versions: Versions,
@@ -38,7 +38,7 @@ pub struct ClientConfig {
 
 impl ClientConfig {
     /// Messages of one session that are taken and not yet acknowledged, if nothing else is said.
-    pub const WINDOW_DEFAULT: usize = 64 << 10;
+    pub const WINDOW_DEFAULT: usize = 256 << 10;
 
     /// Defaults.
     #[must_use]

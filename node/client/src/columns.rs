@@ -1,7 +1,8 @@
-//! Many messages of one kind, sorted into packed runs by their caller (C3, C9).
+//! Many messages of one kind, sorted into packed runs (C3, C9).
 //!
-//! A caller reserves room in the window under the session's lock, sorts its messages by shard without the lock, and queues the
-//! bundle. So several threads sort at once, and the driver only moves descriptors. The runs are also what is sent again.
+//! The caller of a long batch reserves room in the window under the session's lock, sorts its messages by shard without the lock, and
+//! queues the bundle. So several threads sort at once, and the driver only moves descriptors. Shorter batches are [`Gathered`], and the
+//! driver sorts them together. The runs are also what is sent again.
 
 use std::time::Duration;
 
@@ -12,12 +13,17 @@ use ringfleet_runs::{Bundle, Rows, Sharding};
 
 use crate::batch::{Part, Replies};
 use crate::error::TellError;
-use crate::session::{Session, SetRoute, Shared, Tell};
+use crate::gathered::Gathered;
+use crate::session::{Session, SetRoute, Shared, State, Tell};
 
 /// Sorting pays from so many messages for each shard of the set.
 const MEAN_RUN_MIN: usize = 4;
+/// With so many for each shard, the cost of a run hardly counts, and nothing waits for more.
+pub(crate) const MEAN_RUN_ENOUGH: usize = 128;
+/// Fewer messages that are alike are queued as envelopes.
+pub(crate) const GATHERED_MIN: usize = 16;
 /// Messages that are sorted at once. The sort's arrays stay in a core's cache.
-const SORTED_MAX: usize = 32 << 10;
+pub(crate) const SORTED_MAX: usize = 32 << 10;
 
 /// Why a call with columns did not take all its messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,18 +49,34 @@ pub enum ColumnsError {
     },
 }
 
-/// Sorted messages that the driver has not taken yet.
+/// Messages in columns that the driver has not taken yet.
 #[derive(Debug)]
-pub(crate) struct Sorted {
+pub(crate) struct Queued {
     /// How many plain envelopes were queued before them.
     pub(crate) after: usize,
-    pub(crate) bundle: Bundle,
+    pub(crate) columns: Columns,
+}
+
+#[derive(Debug)]
+pub(crate) enum Columns {
+    Sorted(Bundle),
+    Gathered(Gathered),
 }
 
 impl SetRoute {
     /// The fewest messages that are worth sorting.
     pub(crate) fn sorted_min(self) -> usize {
         MEAN_RUN_MIN * usize::from(self.shards)
+    }
+
+    /// The fewest tells that their caller sorts.
+    fn long_batch(self) -> usize {
+        (MEAN_RUN_ENOUGH / 2 * usize::from(self.shards)).min(SORTED_MAX / 2).max(self.sorted_min())
+    }
+
+    /// The fewest tells that are queued as columns.
+    fn gathered_min(self) -> usize {
+        GATHERED_MIN.min(self.sorted_min())
     }
 
     #[inline]
@@ -71,33 +93,56 @@ pub(crate) fn alike(tells: &[Tell<'_>], route: SetRoute) -> usize {
 }
 
 impl Shared {
-    /// Takes the first of these tells as packed runs, if enough of them are alike and have room. Returns how many.
-    pub(crate) fn take_sorted(&self, tells: &[Tell<'_>]) -> usize {
-        let Some(first) = tells.first().filter(|_| tells.len() >= MEAN_RUN_MIN) else { return 0 };
-        let Some((route, room)) = self.room_to_sort(first.set, tells.len()) else { return 0 };
-        let count = self.reserve(route, alike(&tells[..room], route));
-        if count > 0 {
-            self.queue_tells(&tells[..count], route, None);
-        }
-        count
+    /// Takes the first of these tells as columns, if enough of them are alike. Returns how many had room.
+    pub(crate) fn take_alike(&self, tells: &[Tell<'_>]) -> Option<usize> {
+        let first = tells.first().filter(|_| tells.len() >= MEAN_RUN_MIN)?;
+        let (route, wanted) = self.room_for_columns(first.set, tells.len())?;
+        let tells = &tells[..alike(&tells[..wanted], route)];
+        self.take_rows(first, route, tells.iter().map(|tell| tell.key), tells.iter().map(|tell| tell.payload))
     }
 
-    /// The set's route, and how many of `count` messages have room now, if that is enough to sort them.
-    fn room_to_sort(&self, set: SetId, count: usize) -> Option<(SetRoute, usize)> {
+    /// The set's route, and how many of `count` messages to check: those that have room now, but enough to gather them.
+    fn room_for_columns(&self, set: SetId, count: usize) -> Option<(SetRoute, usize)> {
         let state = self.lock();
-        let (route, room) = (state.route(set).ok()?, self.window.saturating_sub(state.slots()).min(count as u64));
-        (room as usize >= route.sorted_min()).then_some((route, room as usize))
+        let route = state.route(set).ok()?;
+        Some((route, self.room(&state, count).max(route.gathered_min()).min(count)))
     }
 
-    /// Counts up to `count` messages as taken, if enough have room. The caller must queue them before it waits or returns.
-    fn reserve(&self, route: SetRoute, count: usize) -> usize {
+    fn room(&self, state: &State, count: usize) -> usize {
+        self.window.saturating_sub(state.slots()).min(count as u64) as usize
+    }
+
+    /// Takes valid tells that are like `first`, and returns how many had room. `None` if they are too few, or the session has ended.
+    #[inline]
+    fn take_rows<'a>(
+        &self,
+        first: &Tell<'_>,
+        route: SetRoute,
+        keys: impl ExactSizeIterator<Item = u64> + Clone,
+        payloads: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<usize> {
         let mut state = self.lock();
-        let count = self.window.saturating_sub(state.slots()).min(count as u64);
-        if (count as usize) < route.sorted_min() || state.ended.is_some() {
-            return 0;
+        if keys.len() < route.gathered_min() || state.ended.is_some() {
+            return None;
         }
-        state.counters.sent += count;
-        count as usize
+        let count = self.room(&state, keys.len());
+        state.counters.sent += count as u64;
+        if count >= route.long_batch() {
+            drop(state);
+            self.queue_rows(first, route, keys.take(count), payloads, None);
+        } else if count > 0 {
+            state.gathered(self.header(first, Flags::NONE), route, count).extend(keys.take(count), payloads);
+            drop(state);
+            self.work.notify_one();
+        }
+        Some(count)
+    }
+
+    /// What the messages that are like `first` share.
+    fn header(&self, first: &Tell<'_>, flags: Flags) -> Envelope {
+        let (from, to) = (ActorId::client(self.session, 0), ActorId::new(first.set, 0));
+        let zeros = &[0; PAYLOAD_BYTES_MAX][..first.payload.len()];
+        Envelope::new(from, to, first.kind, flags, zeros).expect("the length was checked")
     }
 
     /// Sorts and queues messages that are [`alike`] and counted as taken. With a part, they are its asks.
@@ -114,16 +159,15 @@ impl Shared {
         payloads: impl Iterator<Item = &'a [u8]>,
         part: Option<Part>,
     ) {
-        let (from, to) = (ActorId::client(self.session, 0), ActorId::new(first.set, 0));
         let (first_ask, flags) = part.as_ref().map_or((None, Flags::NONE), |part| (Some(part.first), Flags::ASK));
-        let header = Envelope::new(from, to, first.kind, flags, first.payload).expect("the length was checked");
+        let header = self.header(first, flags);
         let bundle =
             Rows { header, sharding: Sharding::new(route.keys, route.shards), keys, payloads, first_ask }.sort();
         let mut state = self.lock();
         if state.ended.is_none() {
             let after = state.queue.len();
             state.parts.extend(part);
-            state.sorted.push(Sorted { after, bundle });
+            state.columns.push(Queued { after, columns: Columns::Sorted(bundle) });
         }
         drop(state);
         self.work.notify_one();
@@ -133,15 +177,35 @@ impl Shared {
     fn take_columns(&self, set: SetId, kind: u16, keys: &[u64], payloads: &[u8]) -> Result<usize, (usize, TellError)> {
         let width = payloads.len() / keys.len();
         let tell = |row: usize| Tell { set, key: keys[row], kind, payload: &payloads[row * width..][..width] };
-        if let Some((route, room)) = self.room_to_sort(set, keys.len()).filter(|_| width <= PAYLOAD_BYTES_MAX) {
-            let count = self.reserve(route, keys[..room].iter().take_while(|key| route.has(**key)).count());
-            if count > 0 {
-                let payloads = (0..count).map(|row| &payloads[row * width..][..width]);
-                self.queue_rows(&tell(0), route, keys[..count].iter().copied(), payloads, None);
+        if let Some((route, wanted)) = self.room_for_columns(set, keys.len()).filter(|_| width <= PAYLOAD_BYTES_MAX) {
+            let valid = &keys[..keys[..wanted].iter().take_while(|key| route.has(**key)).count()];
+            let payloads = (0..valid.len()).map(|row| &payloads[row * width..][..width]);
+            if let Some(count) = self.take_rows(&tell(0), route, valid.iter().copied(), payloads) {
                 return Ok(count);
             }
         }
         self.take((0..keys.len()).map(tell))
+    }
+}
+
+impl State {
+    /// The end of the queue, as columns that take `count` more messages with this header.
+    fn gathered(&mut self, header: Envelope, route: SetRoute, count: usize) -> &mut Gathered {
+        let after = self.queue.len();
+        let continues = |last: &Queued| match &last.columns {
+            Columns::Gathered(rows) => {
+                last.after == after && rows.is_like(&header) && rows.len() + count <= 2 * SORTED_MAX
+            }
+            Columns::Sorted(_) => false,
+        };
+        if !self.columns.last().is_some_and(continues) {
+            let columns = Columns::Gathered(Gathered::new(header, route, self.spare.take()));
+            self.columns.push(Queued { after, columns });
+        }
+        match self.columns.last_mut() {
+            Some(Queued { columns: Columns::Gathered(rows), .. }) => rows,
+            _ => unreachable!("the queue ends with gathered columns"),
+        }
     }
 }
 

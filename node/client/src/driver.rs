@@ -21,6 +21,7 @@
 
 mod asks;
 mod enqueue;
+mod linger;
 mod singles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,8 +48,10 @@ use ringfleet_runs::Meter;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::asks::{Asks, Sent};
+use self::linger::{Linger, Load};
 use crate::coordinators::Coordinators;
 use crate::error::{AskError, CallError, ChannelLost, RefusedReason, TellError, UnknownReason};
+use crate::gathered::Gathered;
 use crate::link::{self, Dialler, LinkTask};
 use crate::session::{Counters, SetRoute, Shared};
 use crate::single::{Received, Waiter};
@@ -150,6 +153,8 @@ struct Driver {
     routes: IdMap<u16, SetRoute>,
     /// Every shard of every set.
     shards: Vec<ShardId>,
+    /// Whether one of them is journaled.
+    has_journal: bool,
     members: BTreeMap<Incarnation, MemberView>,
     directory_index: u64,
     peers: BTreeMap<Incarnation, Peer>,
@@ -169,12 +174,17 @@ struct Driver {
     streams: Streams,
     /// Slots that have left the front of each channel, by packed shard.
     left: IdMap<u32, u64>,
+    linger: Linger,
+    /// The buffers of the last gathered columns, for the next.
+    spare: Option<Gathered>,
     /// The queue's other half: swapped with it, so that neither allocates in a steady state.
     taken: Vec<Envelope>,
     /// The same for its single asks.
     waiters: Vec<(usize, Waiter)>,
     /// Of the buffers that runs in `outbound` refer to.
     buffers: Meter,
+    /// The envelopes of the last frame of replies.
+    replies: Vec<Envelope>,
     /// The buffer of the next frame.
     frame: Vec<u8>,
     is_expired: bool,
@@ -230,6 +240,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         dialler,
         routes: IdMap::default(),
         shards: Vec::new(),
+        has_journal: false,
         members: BTreeMap::new(),
         directory_index: 0,
         peers: BTreeMap::new(),
@@ -244,9 +255,12 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         is_extended: false,
         streams: Streams::new(directory.clone()),
         left: IdMap::default(),
+        linger: Linger::default(),
+        spare: None,
         taken: Vec::new(),
         waiters: Vec::new(),
         buffers: Meter::default(),
+        replies: Vec::new(),
         frame: Vec::new(),
         is_expired: false,
     };
@@ -350,7 +364,8 @@ impl Driver {
             // asks lie is told by both together.
             self.handle_events();
             let now = self.now();
-            self.take_queue(Instant::from_ns(now.mono_ns));
+            let lingers = self.take_queue(Instant::from_ns(now.mono_ns));
+            self.end_unwanted(Instant::from_ns(now.mono_ns));
             self.outbound.handle_timeout(now);
             let due = [self.serve_streams(now), self.expect_deferred(now)];
             self.dial_wanted(now);
@@ -360,7 +375,7 @@ impl Driver {
             let timeout = self.outbound.poll_timeout().map(Instant::from_ns);
             let wake = due
                 .into_iter()
-                .chain([redial, timeout, self.asks.singles.scan_at()])
+                .chain([lingers, redial, timeout, self.asks.singles.scan_at()])
                 .flatten()
                 .min()
                 .unwrap_or(Instant::FAR_FUTURE);
@@ -389,16 +404,28 @@ impl Driver {
         }
     }
 
-    /// Takes everything that the handles have queued, stamps it and hands it to the protocol. Then ends the asks that have expired
-    /// or were given up.
-    fn take_queue(&mut self, now: Instant) {
-        let mut taken = std::mem::take(&mut self.taken);
+    /// Takes everything that the handles have queued, stamps it and hands it to the protocol, or returns until when it may wait.
+    fn take_queue(&mut self, now: Instant) -> Option<Instant> {
         // Under one lock, so that nothing is given up before it is taken.
         let mut state = self.shared.lock();
+        let (in_flight, has_given_up) = (self.outbound.stats().queued_now, std::mem::take(&mut state.has_given_up));
+        let load = Load {
+            window: self.shared.window,
+            in_flight,
+            queued: state.slots().saturating_sub(in_flight),
+            is_urgent: has_given_up || !state.waiters.is_empty() || !state.parts.is_empty(),
+            shards: self.shards.len(),
+        };
+        if let Some(until) = self.linger.until(now, load) {
+            return Some(until);
+        }
+        let mut taken = std::mem::take(&mut self.taken);
         std::mem::swap(&mut state.queue, &mut taken);
         std::mem::swap(&mut state.waiters, &mut self.waiters);
-        let (parts, has_given_up) = (std::mem::take(&mut state.parts), std::mem::take(&mut state.has_given_up));
-        let sorted = std::mem::take(&mut state.sorted);
+        let (parts, columns) = (std::mem::take(&mut state.parts), std::mem::take(&mut state.columns));
+        // An idle session keeps no buffers.
+        let spare = self.spare.take().or_else(|| state.spare.take());
+        state.spare = spare.filter(|_| in_flight > 0);
         drop(state);
         parts.into_iter().for_each(|part| self.asks.open(part));
         for (at, waiter) in self.waiters.drain(..) {
@@ -406,18 +433,20 @@ impl Driver {
             let last = at + usize::from(taken[at].following_slots());
             taken[at..=last].iter_mut().for_each(|slot| slot.from_key = from.key);
         }
-        self.enqueue(&taken, sorted);
+        self.enqueue(&taken, columns);
         taken.clear();
         self.taken = taken;
-        let mut unwanted = Vec::new();
         if has_given_up {
             self.asks.singles.note_given_up(now);
-            unwanted.extend(self.asks.of_given_up_batches());
+            self.take_back(self.asks.of_given_up_batches().collect());
         }
+        None
+    }
+
+    /// Ends the single asks that have expired or were given up.
+    fn end_unwanted(&mut self, now: Instant) {
         if self.asks.singles.scan_at().is_some_and(|at| at <= now) {
-            unwanted.extend(self.asks.singles.unwanted(now));
-        }
-        if !unwanted.is_empty() {
+            let unwanted = self.asks.singles.unwanted(now);
             self.take_back(unwanted);
         }
     }
@@ -456,7 +485,8 @@ impl Driver {
 
     /// Whether an ask to a journaled set is not acknowledged yet.
     fn awaits_journal(&self, number: u32) -> Option<ShardId> {
-        let sent = self.asks.get(number).filter(|sent| self.outbound.is_journaled(sent.shard))?;
+        let sent =
+            self.has_journal.then(|| self.asks.get(number))?.filter(|sent| self.outbound.is_journaled(sent.shard))?;
         (sent.position >= self.left.get(&sent.shard.pack()).copied().unwrap_or_default()).then_some(sent.shard)
     }
 
@@ -664,22 +694,22 @@ impl Driver {
                 if replies.session != self.shared.session {
                     return Err("a reply for another session".to_owned());
                 }
+                let mut envelopes = std::mem::take(&mut self.replies);
+                replies.expand(&mut envelopes);
                 // C3: a failed tell counts even after its node's lease, because its acknowledgement does.
                 if let Some(peer) = self.peers.get_mut(&incarnation) {
-                    for failed in replies
-                        .envelopes()
-                        .filter(Envelope::is_control)
-                        .filter_map(|envelope| peer.failed.hear(&envelope))
-                    {
+                    let verdicts = envelopes.iter().filter(|envelope| envelope.is_control());
+                    for failed in verdicts.filter_map(|envelope| peer.failed.hear(envelope)) {
                         self.shared
                             .report_failed(&failed, (self.is_extended && version < STREAMS_SINCE).then_some(version));
                     }
                 }
                 if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.clock.last().wall_ms() {
                     tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
-                    return Ok(());
+                } else {
+                    self.handle_replies(now, incarnation, &envelopes);
                 }
-                self.handle_replies(now, incarnation, &replies);
+                self.replies = envelopes;
                 Ok(())
             }
             Frame::Goodbye(reason) => Err(format!("the node closed the link: {}", reason.name())),
@@ -739,6 +769,7 @@ impl Driver {
         self.shards = directory.shards.iter().map(ShardView::shard_id).collect();
         self.members = directory.members.iter().map(|member| (member.incarnation(), member.clone())).collect();
         self.outbound.handle_view(now, directory);
+        self.has_journal = self.shards.iter().any(|&shard| self.outbound.is_journaled(shard));
         // Links to starts of nodes that are gone say nothing any more.
         let gone: Vec<Incarnation> =
             self.peers.keys().filter(|peer| !self.members.contains_key(peer)).copied().collect();

@@ -23,6 +23,7 @@ mod coordinators;
 mod driver;
 mod error;
 mod export;
+mod gathered;
 mod link;
 mod operations;
 mod recovery;

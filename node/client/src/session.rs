@@ -23,10 +23,11 @@ use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::batch::{Numbers, Part};
-use crate::columns::Sorted;
+use crate::columns::Queued;
 use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError};
+use crate::gathered::Gathered;
 use crate::link::Dialler;
 use crate::operations::Sites;
 use crate::recovery::{Recovered, Recoveries};
@@ -148,8 +149,10 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     /// Messages that the driver has not taken yet, in order.
     pub(crate) queue: Vec<Envelope>,
-    /// The same for sorted messages.
-    pub(crate) sorted: Vec<Sorted>,
+    /// The same for messages in columns.
+    pub(crate) columns: Vec<Queued>,
+    /// Gathered columns that were sent, for their buffers.
+    pub(crate) spare: Option<Gathered>,
     /// What is known of sets.
     pub(crate) sets: IdMap<u16, SetRoute>,
     /// Names and actor types of sets, for errors.
@@ -267,8 +270,7 @@ impl Session {
     pub async fn tell_many(&self, tells: &[Tell<'_>]) -> Result<(), TellError> {
         let mut rest = tells;
         while !rest.is_empty() {
-            let sorted = self.shared.take_sorted(rest);
-            match if sorted > 0 { Ok(sorted) } else { self.shared.take(rest.iter().copied()) } {
+            match self.shared.take_alike(rest).map_or_else(|| self.shared.take(rest.iter().copied()), Ok) {
                 Ok(0) => self.wait_for_room().await,
                 Ok(taken) => rest = &rest[taken..],
                 Err((taken, TellError::NoSuchSet { set })) => {

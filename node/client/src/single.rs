@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{ActorId, Flags};
+use ringfleet_abi::{ActorId, Flags, SetId};
 use ringfleet_env::Instant;
 use tokio::sync::oneshot;
 
@@ -86,24 +86,33 @@ impl Session {
     /// An ask or an operation.
     pub(crate) async fn request(&self, tell: Tell<'_>, flags: Flags, limit: Duration) -> Result<Answer, AskError> {
         let limit = if is_on(Mutant::AskLate) { limit * 2 } else { limit };
-        let (env, not_sent) = (&self.shared.env, |error| AskError::Refused(RefusedReason::NotSent(error)));
-        let deadline = env.now() + limit;
+        let deadline = self.shared.env.now() + limit;
         loop {
-            match self.shared.take_ask(&tell, flags, deadline) {
+            let obstacle = match self.shared.take_ask(&tell, flags, deadline) {
                 Ok(Some(waiting)) => return waiting.ended().await,
-                Ok(None) => {
-                    if env.timeout_at(deadline, self.wait_for_room()).await.is_err() {
-                        return Err(AskError::Refused(RefusedReason::Deadline));
-                    }
-                }
-                Err(TellError::NoSuchSet { set }) => match env.timeout_at(deadline, self.wait_for_set(set)).await {
-                    Ok(known) => known.map_err(not_sent)?,
-                    Err(_) => return Err(not_sent(TellError::NoSuchSet { set })),
-                },
+                Ok(None) => None,
+                Err(TellError::NoSuchSet { set }) => Some(set),
                 Err(error) => return Err(not_sent(error)),
-            }
+            };
+            // Boxed, because its timer would make the future of every ask several times larger.
+            Box::pin(self.wait_to_ask(obstacle, deadline)).await?;
         }
     }
+
+    /// Waits for a set that the directory lacks, or else for room.
+    async fn wait_to_ask(&self, missing: Option<SetId>, deadline: Instant) -> Result<(), AskError> {
+        let env = &self.shared.env;
+        let Some(set) = missing else {
+            let room = env.timeout_at(deadline, self.wait_for_room()).await;
+            return room.map_err(|_| AskError::Refused(RefusedReason::Deadline));
+        };
+        let known = env.timeout_at(deadline, self.wait_for_set(set)).await;
+        known.unwrap_or(Err(TellError::NoSuchSet { set })).map_err(not_sent)
+    }
+}
+
+fn not_sent(error: TellError) -> AskError {
+    AskError::Refused(RefusedReason::NotSent(error))
 }
 
 impl Shared {
@@ -116,11 +125,11 @@ impl Shared {
             return Ok(None);
         }
         check(tell, state.route(tell.set)?)?;
-        let at = state.queue.len();
+        let (at, is_first) = (state.queue.len(), state.waiters.is_empty());
         state.waiters.push((at, Waiter { end, deadline }));
         state.push(ActorId::client(self.session, 0), tell, flags);
         drop(state);
-        if at == 0 {
+        if is_first {
             self.work.notify_one();
         }
         Ok(Some(Waiting { shared: self, end: Some(receiver) }))

@@ -65,7 +65,7 @@ pub const BACKOFF_MS_MAX: u64 = 250;
 
 /// Envelopes accepted for one worker and not yet in its ingress ring. Beyond it: `Busy`.
 pub const PENDING_WORKER_MAX: usize = 8 << 10;
-/// A fast worker may have as many as it has finished in this time, so that a session's window does not meet `Busy` and its backoff.
+/// A fast worker may have as many as it has finished in this time, so that its senders seldom meet `Busy` and its backoff.
 pub(crate) const PENDING_PERIOD_NS: u64 = 32_000_000;
 /// And at most so many times [`PENDING_WORKER_MAX`].
 pub(crate) const PENDING_STRETCH_MAX: usize = 16;

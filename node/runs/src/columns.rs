@@ -203,6 +203,51 @@ fn load<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     rest.first_chunk().copied().unwrap_or_else(|| padded(rest))
 }
 
+/// An offset of a column.
+#[inline(always)]
+pub(crate) fn widen<const N: usize>(offset: &[u8; N]) -> u64 {
+    let mut word = [0; 8];
+    word[..N].copy_from_slice(offset);
+    u64::from_le_bytes(word)
+}
+
+/// Hands each offset of a column to the header of its envelope.
+#[inline(always)]
+fn gather(column: &[u8], width: usize, into: &mut [[Base; 2]], set: impl Fn(&mut Base, u64)) {
+    #[inline(always)]
+    fn at_width<const N: usize>(column: &[u8], into: &mut [[Base; 2]], set: impl Fn(&mut Base, u64)) {
+        for ([header, _], offset) in into.iter_mut().zip(column.as_chunks::<N>().0) {
+            set(header, widen(offset));
+        }
+    }
+    match width {
+        0 => {}
+        2 => at_width::<2>(column, into, set),
+        4 => at_width::<4>(column, into, set),
+        _ => at_width::<8>(column, into, set),
+    }
+}
+
+#[inline(always)]
+fn gather_payloads(column: &[u8], width: usize, into: &mut [[[u8; PAYLOAD_BYTES_MAX]; 2]]) {
+    #[inline(always)]
+    fn at_width(column: &[u8], width: usize, into: &mut [[[u8; PAYLOAD_BYTES_MAX]; 2]]) {
+        for ([_, payload], row) in into.iter_mut().zip(column.chunks_exact(width)) {
+            payload[..width].copy_from_slice(row);
+        }
+    }
+    // A constant width is copied without a call.
+    match width {
+        0 => {}
+        4 => at_width(column, 4, into),
+        8 => at_width(column, 8, into),
+        16 => at_width(column, 16, into),
+        24 => at_width(column, 24, into),
+        32 => at_width(column, 32, into),
+        _ => at_width(column, width, into),
+    }
+}
+
 /// Borrowed columns.
 #[derive(Clone, Copy, Debug)]
 pub struct Block<'a> {
@@ -240,6 +285,33 @@ impl<'a> Block<'a> {
     pub(crate) fn column(&self, column: Column, rows: Range<usize>) -> &'a [u8] {
         let (at, width) = (self.rows * self.layout.bytes_before(column), self.layout.width(column));
         &self.bytes[at + rows.start * width..at + rows.end * width]
+    }
+
+    /// Overwrites `into` with the envelopes from row `first` on. It works column by column, which for many rows is faster than
+    /// [`Block::envelopes`].
+    ///
+    /// # Panics
+    /// If the block has too few rows.
+    pub fn expand(&self, first: usize, into: &mut [Envelope]) {
+        let rows = first..first + into.len();
+        assert!(rows.end <= self.rows, "rows {rows:?} of {}", self.rows);
+        into.fill(self.base.envelope());
+        let (into, column) = (bytemuck::cast_slice_mut(into), |column| self.column(column, rows.clone()));
+        let (base, width) = (self.base, |column| self.layout.width(column));
+        gather(column(Column::Target), width(Column::Target), into, |it, offset| {
+            it.to_key = base.to_key.wrapping_add(offset);
+        });
+        gather(column(Column::Sender), width(Column::Sender), into, |it, offset| {
+            it.from_key = base.from_key.wrapping_add(offset);
+        });
+        gather(column(Column::Stamp), width(Column::Stamp), into, |it, offset| it.hlc = base.hlc.wrapping_add(offset));
+        gather(column(Column::Sets), width(Column::Sets), into, |it, offset| {
+            it.sets = base.sets.wrapping_add(offset as u32);
+        });
+        gather(column(Column::Kind), width(Column::Kind), into, |it, offset| {
+            it.kind = base.kind.wrapping_add(offset as u32);
+        });
+        gather_payloads(column(Column::Payload), width(Column::Payload), bytemuck::cast_slice_mut(into));
     }
 
     /// The envelopes of these rows.
@@ -293,6 +365,9 @@ mod tests {
         assert_eq!((rest, summary.count), (behind, count));
         assert_eq!(block.envelopes(0..count).collect::<Vec<_>>(), envelopes);
         assert_eq!(block.envelopes(1..count).collect::<Vec<_>>(), envelopes[1..]);
+        let mut expanded = vec![bytemuck::cast([u64::MAX; 8]); count - 1];
+        block.expand(1, &mut expanded);
+        assert_eq!(expanded, envelopes[1..]);
         summary
     }
 

@@ -62,6 +62,8 @@ pub struct Queue {
     /// Slots that have left the front, and the plain ones among them.
     front: u64,
     plain_front: u64,
+    /// False if no envelope of `plain` has following slots. It saves reading envelopes that have left the cache.
+    may_have_long: bool,
 }
 
 impl Queue {
@@ -85,6 +87,7 @@ impl Queue {
         if self.plain.len() == self.plain.capacity() && self.plain.len() >= LONG {
             self.plain.reserve_exact(self.plain.len() / 2);
         }
+        self.may_have_long |= envelope.following_slots() > 0;
         self.plain.push_back(*envelope);
     }
 
@@ -102,9 +105,15 @@ impl Queue {
     #[inline]
     pub fn push_part(&mut self, part: Part<'_>) {
         match part {
-            Part::Plain(envelopes) => self.plain.extend(envelopes),
+            Part::Plain(envelopes) => self.plain_mut().extend(envelopes),
             Part::Packed(run, rows) => self.push_run(run.slice(rows)),
         }
+    }
+
+    #[inline]
+    fn plain_mut(&mut self) -> &mut VecDeque<Envelope> {
+        self.may_have_long = true;
+        &mut self.plain
     }
 
     /// The parts that make up these slots.
@@ -165,7 +174,7 @@ impl Queue {
     #[inline]
     #[must_use]
     pub fn following_slots(&self, index: usize) -> usize {
-        if self.plain.is_empty() {
+        if !self.may_have_long {
             return 0;
         }
         match self.parts(index..index + 1).next() {
@@ -202,6 +211,7 @@ impl Queue {
                     self.parts(0..gap as usize).for_each(|part| into.push_part(part));
                 }
                 self.plain.drain(..gap as usize);
+                self.may_have_long &= !self.plain.is_empty();
                 (self.front, self.plain_front) = (self.front + gap, self.plain_front + gap);
             } else if let Some(entry) = self.runs.pop_front_if(|entry| entry.end() <= end) {
                 (self.front, self.packed) = (entry.end(), self.packed - entry.run.len());
@@ -282,7 +292,7 @@ impl Queue {
             plain.extend(self.iter());
             *self = Self { plain, ..Self::default() };
         }
-        &mut self.plain
+        self.plain_mut()
     }
 
     /// Calls [`Run::detach`] for each run.
@@ -340,19 +350,19 @@ impl Queue {
 impl Extend<Envelope> for Queue {
     #[inline]
     fn extend<I: IntoIterator<Item = Envelope>>(&mut self, envelopes: I) {
-        self.plain.extend(envelopes);
+        self.plain_mut().extend(envelopes);
     }
 }
 
 impl FromIterator<Envelope> for Queue {
     fn from_iter<I: IntoIterator<Item = Envelope>>(envelopes: I) -> Self {
-        Self { plain: envelopes.into_iter().collect(), ..Self::default() }
+        Self { plain: envelopes.into_iter().collect(), may_have_long: true, ..Self::default() }
     }
 }
 
 impl From<Vec<Envelope>> for Queue {
     fn from(envelopes: Vec<Envelope>) -> Self {
-        Self { plain: envelopes.into(), ..Self::default() }
+        Self { plain: envelopes.into(), may_have_long: true, ..Self::default() }
     }
 }
 

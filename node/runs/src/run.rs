@@ -6,6 +6,7 @@ use ringfleet_abi::envelope::{FLAGS_SHIFT, LEN_MASK};
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags, SetId, ShardId};
 
+use crate::columns::widen;
 use crate::{Base, Block, Buffer, Column, Layout, ShardKeys};
 
 /// What each message of a run from a link must satisfy (C2, C11). `kernels/device/expand.cuh` applies the same rules.
@@ -26,8 +27,13 @@ impl Guard {
     #[inline(always)]
     #[must_use]
     pub fn admits(&self, envelope: &Envelope) -> bool {
-        self.keys.contains(envelope.to_key)
-            & (envelope.to_set == self.shard.set.0)
+        self.keys.contains(envelope.to_key) & self.admits_header(envelope)
+    }
+
+    /// The same whatever its key.
+    #[inline(always)]
+    fn admits_header(&self, envelope: &Envelope) -> bool {
+        (envelope.to_set == self.shard.set.0)
             & (envelope.from_client() == self.is_client)
             & (envelope.bits & !(LEN_MASK | self.flags.bits() << FLAGS_SHIFT) == 0)
             & (envelope.payload_len() <= PAYLOAD_BYTES_MAX)
@@ -183,6 +189,17 @@ impl Run {
         )
     }
 
+    /// Overwrites `into` with its first messages, checked. For many messages this is faster than [`Run::envelopes`].
+    ///
+    /// # Panics
+    /// If it has too few.
+    pub fn expand(&self, into: &mut [Envelope]) {
+        self.block().expand(self.rows_of(0..into.len()).start, into);
+        if let Some(guard) = self.guard.filter(|guard| !self.admits_first(guard, into.len())) {
+            into.iter_mut().for_each(|envelope| *envelope = guard.apply(*envelope));
+        }
+    }
+
     /// Expands and checks all its messages.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'_> {
@@ -201,8 +218,28 @@ impl Run {
     /// Whether its guard admits every message.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
-        let rows = self.block().envelopes(self.rows_of(0..self.len()));
-        self.guard.is_none_or(|guard| rows.fold(true, |all, envelope| all & guard.admits(&envelope)))
+        self.guard.as_ref().is_none_or(|guard| self.admits_first(guard, self.len()))
+    }
+
+    /// Whether the guard admits the first `count` messages. Where sets and flags have no column, it reads only the keys of all but one.
+    #[inline]
+    fn admits_first(&self, guard: &Guard, count: usize) -> bool {
+        fn all<const N: usize>(column: &[u8], is_admitted: impl Fn(u64) -> bool) -> bool {
+            column.as_chunks::<N>().0.iter().fold(true, |all, offset| all & is_admitted(widen(offset)))
+        }
+        let (block, rows) = (self.block(), self.rows_of(0..count));
+        if self.layout.width(Column::Sets) > 0 || self.layout.width(Column::Kind) > 0 {
+            return block.envelopes(rows).all(|envelope| guard.admits(&envelope));
+        }
+        let keys = block.column(Column::Target, rows);
+        let has = |offset: u64| guard.keys.contains(self.base.to_key.wrapping_add(offset));
+        guard.admits_header(&self.base.envelope())
+            && match self.layout.width(Column::Target) {
+                0 => has(0),
+                2 => all::<2>(keys, has),
+                4 => all::<4>(keys, has),
+                _ => all::<8>(keys, has),
+            }
     }
 
     /// Whether a message has this target key. Reads only that column, with vector instructions.
@@ -287,6 +324,11 @@ mod tests {
             let dead = Envelope { to_set: 0, from_set: 0, bits: 0, ..forged };
             assert!(!run.is_admitted() && run.iter().eq([good, dead, good]), "{forged:?}");
             assert!(run.slice(1..3).copied().iter().eq([dead, good]), "a copy keeps its guard");
+            for (run, expected) in [(run, [good, dead]), (Run::of(&[forged; 2]).guarded(guard), [dead; 2])] {
+                let mut expanded = [Envelope::default(); 2];
+                run.expand(&mut expanded);
+                assert_eq!(expanded, expected);
+            }
         }
     }
 }

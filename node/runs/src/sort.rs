@@ -8,9 +8,6 @@ use ringfleet_abi::{Envelope, ShardId, ShardIndex};
 use crate::columns::{FIELDS, mask};
 use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding};
 
-/// Sorting pays from this mean length of the runs.
-const MEAN_RUN_MIN: usize = 2;
-
 /// Writes the low bytes of each value to its row of a column.
 #[inline(always)]
 fn scatter(column: &mut [u8], width: usize, places: &[u32], values: impl Iterator<Item = u64>) {
@@ -50,17 +47,19 @@ fn scatter_payloads<'a>(column: &mut [u8], width: usize, places: &[u32], payload
     }
 }
 
-/// Turns counts into first rows, and each message's group into its row. Afterwards `ends` has the end of each group.
-fn place(ends: &mut [u32], groups: &mut [u32]) {
+/// Turns the counts of groups into their first rows.
+fn begin_groups(counts: &mut [u32]) {
     let mut sum = 0;
-    for count in ends.iter_mut() {
+    for count in counts {
         sum += std::mem::replace(count, sum);
     }
-    for group in groups {
-        let next = &mut ends[*group as usize];
-        *group = *next;
-        *next += 1;
-    }
+}
+
+/// The row of a group's next message. After the last, `ends` has the end of each group.
+#[inline(always)]
+fn next_row(ends: &mut [u32], group: u32) -> u32 {
+    let next = &mut ends[group as usize];
+    std::mem::replace(next, *next + 1)
 }
 
 /// Zeroed columns. The padding keeps the loads of the last rows fast.
@@ -112,24 +111,21 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
     pub fn sort(self) -> Bundle {
         let Self { header, sharding, keys, payloads, first_ask } = self;
         let (rows, mut ends) = (keys.len(), vec![0; usize::from(sharding.shards())]);
-        let (mut places, mut offsets) = (vec![0; rows], vec![0; rows]);
-        for ((key, group), offset) in keys.zip(&mut places).zip(&mut offsets) {
+        let count = |key| {
             let shard = sharding.shard_of(key).expect("the caller has checked the keys");
             ends[usize::from(shard.0)] += 1;
-            (*group, *offset) = (shard.0.into(), key - sharding.first_key(shard));
-        }
-        place(&mut ends, &mut places);
+            shard
+        };
+        let shards: Vec<ShardIndex> = keys.clone().map(count).collect();
+        begin_groups(&mut ends);
+        let places: Vec<u32> = shards.iter().map(|shard| next_row(&mut ends, shard.0.into())).collect();
+        let offsets = keys.zip(&shards).map(|(key, &shard)| key - sharding.first_key(shard));
 
         let numbers = first_ask.map_or(0, |_| u32::MAX.into());
         let layout = Layout::holding([sharding.span(), numbers, 0, 0, 0], header.payload_len());
         let mut bytes = columns_for(layout, rows);
         let width = |column| layout.width(column);
-        scatter(
-            column_of(&mut bytes, layout, rows, Column::Target),
-            width(Column::Target),
-            &places,
-            offsets.into_iter(),
-        );
+        scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), &places, offsets);
         let numbers = u64::from(first_ask.unwrap_or(0))..;
         scatter(column_of(&mut bytes, layout, rows, Column::Sender), width(Column::Sender), &places, numbers);
         scatter_payloads(
@@ -159,15 +155,17 @@ pub struct Sorter {
 }
 
 impl Sorter {
-    /// `destination` is [`Destination::of`]. Returns `None` if an envelope has none, or the runs would be too short to pay.
+    /// `destination` is [`Destination::of`]. Returns `None` if an envelope has none, or the runs would be shorter than `mean_run_min`,
+    /// which is at least 2.
     pub fn sort<'a>(
         &mut self,
         envelopes: impl ExactSizeIterator<Item = &'a Envelope> + Clone,
+        mean_run_min: usize,
         destination: impl Fn(&Envelope) -> Option<(Destination, u64)>,
     ) -> Option<Bundle> {
         let (rows, first) = (envelopes.len(), Base::of(envelopes.clone().next()?).fields());
-        let (groups_max, mut differs, mut longest) = (rows / MEAN_RUN_MIN, [0; FIELDS], 0);
-        self.clear(rows.next_power_of_two());
+        let (groups_max, mut differs, mut longest) = (rows / mean_run_min.max(2), [0; FIELDS], 0);
+        self.clear((2 * groups_max).next_power_of_two());
         for envelope in envelopes.clone() {
             let (destination, base_key) = destination(envelope)?;
             let group = self.group_of(destination, base_key);
@@ -182,7 +180,8 @@ impl Sorter {
             (1..FIELDS).for_each(|field| differs[field] |= fields[field] ^ first[field]);
             longest = longest.max(envelope.payload_len());
         }
-        place(&mut self.ends, &mut self.places);
+        begin_groups(&mut self.ends);
+        self.places.iter_mut().for_each(|group| *group = next_row(&mut self.ends, *group));
 
         // The other fields keep their differing low bytes, over a base of the common high ones. Timestamps always keep four, so
         // that their base lasts for a minute.
@@ -293,7 +292,7 @@ mod tests {
             let payload = &random.to_le_bytes()[..row as usize % 9];
             Envelope { hlc: (7 << 32) - 50 + row, ..Envelope::new(from, to, row as u16, flags, payload).unwrap() }
         };
-        let mut sort = |all: &[Envelope]| sorter.sort(all.iter(), |envelope| destination(sharding, envelope));
+        let mut sort = |all: &[Envelope]| sorter.sort(all.iter(), 2, |envelope| destination(sharding, envelope));
         let mut all: Vec<_> = (0..200).map(message).collect();
         for part in [&all[..], &all[60..], &[all[0]; 2]] {
             assert_sorted(&sort(part).unwrap(), part, |envelope| destination(sharding, envelope).unwrap().0);

@@ -230,7 +230,7 @@ fn full_faults_links_that_are_dead_for_so_long_that_quic_gives_up_lose_repeat_an
     run(async |env| -> Result<()> {
         const STREAMS: u64 = 256;
         /// What is sent while the links are dead is more than the client's window, so that the load goes on all the time.
-        const ROUNDS: u64 = 512;
+        const ROUNDS: u64 = 2 * ringfleet_client::ClientConfig::WINDOW_DEFAULT as u64 / STREAMS;
         const DEAD_FOR: Duration = Duration::from_secs(12);
         let (mut cluster, proxies) = proxied(&env).await?;
         let mut streams = Streams::prepare(&cluster, STREAMS).await?;

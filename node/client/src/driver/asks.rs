@@ -1,14 +1,12 @@
 //! The asks of a session that have not ended: where each lies in its channel, its reply, and taking it back (C4).
 
 use std::collections::BTreeMap;
-use std::iter::Peekable;
 
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Flags, Incarnation, ShardId};
 use ringfleet_proto::Now;
-use ringfleet_proto::wire::Replies;
 
 use super::Driver;
 use super::singles::Singles;
@@ -29,8 +27,10 @@ pub(super) struct Sent {
 #[derive(Debug)]
 struct OpenPart {
     part: Part,
-    /// By ask; `None` once it has ended.
-    sent: Vec<Option<Sent>>,
+    /// By ask.
+    sent: Vec<Sent>,
+    /// Apart from `sent`, so that a reply touches little memory.
+    is_open: Vec<bool>,
     open: usize,
     /// An ask has ended as unknown, so its reply may still come.
     may_be_answered: bool,
@@ -40,6 +40,11 @@ impl OpenPart {
     #[inline]
     fn at(&self, number: u32) -> Option<usize> {
         number.checked_sub(self.part.first).map(|at| at as usize).filter(|at| *at < self.part.len)
+    }
+
+    fn open_asks(&self) -> impl Iterator<Item = (u32, &Sent)> {
+        let asks = (self.part.first..=u32::MAX).zip(&self.sent);
+        asks.zip(&self.is_open).filter_map(|(ask, is_open)| is_open.then_some(ask))
     }
 }
 
@@ -60,15 +65,16 @@ impl Asks {
             return self.singles.get(number);
         }
         let (_, part) = self.parts.range(..=number).next_back()?;
-        part.sent[part.at(number)?]
+        part.at(number).filter(|&at| part.is_open[at]).map(|at| part.sent[at])
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Sent> {
-        self.singles.all().chain(self.parts.values().flat_map(|part| part.sent.iter().flatten()))
+        self.singles.all().chain(self.parts.values().flat_map(OpenPart::open_asks).map(|(_, sent)| sent))
     }
 
     fn all_mut(&mut self) -> impl Iterator<Item = &mut Sent> {
-        self.singles.all_mut().chain(self.parts.values_mut().flat_map(|part| part.sent.iter_mut().flatten()))
+        let batched = self.parts.values_mut().flat_map(|part| part.sent.iter_mut().zip(&part.is_open));
+        self.singles.all_mut().chain(batched.filter_map(|(sent, is_open)| is_open.then_some(sent)))
     }
 
     fn part_of(&mut self, number: u32) -> Option<&mut OpenPart> {
@@ -77,8 +83,8 @@ impl Asks {
 
     /// Takes in a part. [`Asks::note`] says where its asks lie.
     pub(super) fn open(&mut self, part: Part) {
-        let (sent, open) = (vec![Some(Sent::default()); part.len], part.len);
-        self.parts.insert(part.first, OpenPart { part, sent, open, may_be_answered: false });
+        let (sent, is_open, open) = (vec![Sent::default(); part.len], vec![true; part.len], part.len);
+        self.parts.insert(part.first, OpenPart { part, sent, is_open, open, may_be_answered: false });
     }
 
     /// Remembers where asks lie, by their numbers.
@@ -92,7 +98,7 @@ impl Asks {
             while let [(number, sent), rest @ ..] = asks
                 && let Some(at) = part.at(*number)
             {
-                part.sent[at] = Some(*sent);
+                part.sent[at] = *sent;
                 asks = rest;
             }
         }
@@ -100,9 +106,8 @@ impl Asks {
 
     /// The open asks of batches whose callers have stopped waiting.
     pub(super) fn of_given_up_batches(&self) -> impl Iterator<Item = u32> {
-        self.parts.values().filter(|open| open.part.batch.is_given_up()).flat_map(|open| {
-            open.sent.iter().zip(open.part.first..=u32::MAX).filter_map(|(sent, number)| sent.map(|_| number))
-        })
+        let given_up = self.parts.values().filter(|open| open.part.batch.is_given_up());
+        given_up.flat_map(OpenPart::open_asks).map(|(number, _)| number)
     }
 }
 
@@ -124,7 +129,7 @@ impl Driver {
         }
         let Some(open) = self.asks.part_of(number) else { return };
         let at = (number - open.part.first) as usize;
-        if open.sent[at].take().is_none() {
+        if !std::mem::take(&mut open.is_open[at]) {
             return;
         }
         open.open -= 1;
@@ -147,12 +152,14 @@ impl Driver {
     }
 
     /// Takes in a frame of replies whose lease has been checked.
-    pub(super) fn handle_replies(&mut self, now: Now, node: Incarnation, replies: &Replies<'_>) {
+    pub(super) fn handle_replies(&mut self, now: Now, node: Incarnation, mut replies: &[Envelope]) {
         // C6: what the session sends after a reply is stamped later than it. A stamp too far ahead is not merged.
-        let (mut latest, mut ahead) = (None, None);
-        for stamp in replies.envelopes().map(|envelope| envelope.stamp()) {
-            let highest = if check_ahead(stamp, now.wall_ms).is_ok() { &mut latest } else { &mut ahead };
-            *highest = Some(stamp).max(*highest);
+        let (stamps, is_ahead) =
+            (replies.iter().map(Envelope::stamp), |stamp| check_ahead(stamp, now.wall_ms).is_err());
+        let mut latest = stamps.clone().max();
+        let ahead = latest.filter(|&stamp| is_ahead(stamp));
+        if ahead.is_some() {
+            latest = stamps.filter(|&stamp| !is_ahead(stamp)).max();
         }
         if let Some(stamp) = latest.filter(|_| !is_on(Mutant::ReplyNotMerged)) {
             // No stamp is ahead of its own time.
@@ -161,36 +168,36 @@ impl Driver {
         if let Some(stamp) = ahead {
             tracing::warn!(%stamp, "a reply's timestamp is too far ahead of the local clock");
         }
-        let mut envelopes = replies.envelopes().peekable();
-        loop {
-            while self.answer_part(&mut envelopes) {}
-            let Some(envelope) = envelopes.next() else { return };
-            self.handle_reply(node, envelope);
+        while let Some(first) = replies.first() {
+            let taken = self.answer_part(replies);
+            if taken == 0 {
+                self.handle_reply(node, *first);
+            }
+            replies = &replies[taken.max(1)..];
         }
     }
 
-    /// Takes the next envelopes while they are one-slot replies to one part, with one lock. Says whether there were any.
-    fn answer_part(&mut self, envelopes: &mut Peekable<impl Iterator<Item = Envelope>>) -> bool {
-        let Some(open) = envelopes.peek().and_then(batched_reply).and_then(|number| self.asks.part_of(number)) else {
-            return false;
-        };
-        let (before, mut replies) = (open.open, open.part.batch.replies());
+    /// Takes the first envelopes while they are one-slot replies to one part, with one lock. Returns how many.
+    fn answer_part(&mut self, envelopes: &[Envelope]) -> usize {
+        let Some(open) = batched_reply(&envelopes[0]).and_then(|number| self.asks.part_of(number)) else { return 0 };
+        let (mut taken, mut replies) = (0, open.part.batch.replies());
         // The reply to a journaled ask may have to wait (C5).
-        while let Some(envelope) = envelopes.peek()
+        while let Some(envelope) = envelopes.get(taken)
             && let Some(at) = batched_reply(envelope).and_then(|number| open.at(number))
-            && open.sent[at].is_some_and(|sent| !self.outbound.is_journaled(sent.shard))
+            && open.is_open[at]
+            && !(self.has_journal && self.outbound.is_journaled(open.sent[at].shard))
         {
-            replies.answer(open.part.index + at, envelope.kind, envelope.payload());
-            open.sent[at] = None;
-            open.open -= 1;
-            envelopes.next();
+            replies.answer_in_slot(open.part.index + at, envelope);
+            open.is_open[at] = false;
+            taken += 1;
         }
         drop(replies);
-        let (first, left) = (open.part.first, open.open);
-        if left == 0 {
+        open.open -= taken;
+        if open.open == 0 {
+            let first = open.part.first;
             self.close_part(first);
         }
-        left < before
+        taken
     }
 
     /// Ends asks whose callers have stopped waiting, and takes back those that were provably not executed. No event of the protocol may

@@ -7,20 +7,29 @@ use ringfleet_runs::{Bundle, Column, Destination};
 
 use super::Driver;
 use super::asks::Sent;
-use crate::columns::Sorted;
+use crate::columns::{Columns, Queued};
 use crate::session::SetRoute;
 
 const WINDOW_BOUNDS_CHANNELS: &str = "C9: the session's window bounds what its outbound holds";
 
 impl Driver {
-    /// Takes plain envelopes, and the bundles between them, in order.
-    pub(super) fn enqueue(&mut self, envelopes: &[Envelope], sorted: Vec<Sorted>) {
+    /// Takes plain envelopes, and the columns between them, in order.
+    pub(super) fn enqueue(&mut self, envelopes: &[Envelope], queued: Vec<Queued>) {
         // C6: later than every reply so far. Sequence numbers order a session's messages, so they share the stamp until the next
         // reply, and a run states it once. Without the wall clock: nodes refuse what is ahead of theirs.
         let (stamp, mut done) = (self.clock.last().plus(1).0, 0);
-        for Sorted { after, bundle } in sorted {
+        for Queued { after, columns } in queued {
             self.enqueue_plain(&envelopes[done..after], stamp);
-            self.enqueue_bundle(bundle, stamp);
+            match columns {
+                Columns::Sorted(bundle) => self.enqueue_bundle(bundle, stamp),
+                Columns::Gathered(rows) => {
+                    match rows.sort() {
+                        Some(bundle) => self.enqueue_bundle(bundle, stamp),
+                        None => self.enqueue_plain(&rows.envelopes().collect::<Vec<_>>(), stamp),
+                    }
+                    self.spare = Some(rows);
+                }
+            }
             done = after;
         }
         self.enqueue_plain(&envelopes[done..], stamp);

@@ -1,4 +1,7 @@
 //! The open single asks of a session: their numbers, callers and deadlines (C4).
+//!
+//! An ask lies in a table at the low bits of its number, and gets the next number whose place is free. So asks that are open together
+//! lie together in memory.
 
 use std::time::Duration;
 
@@ -15,18 +18,24 @@ use crate::single::{Answer, Received, Waiter};
 const SCAN_INTERVAL: Duration = Duration::from_millis(1);
 /// So few are scanned at once whenever a caller goes.
 const SCAN_AT_ONCE_MAX: usize = 256;
+/// The smallest table, and the largest that stays when it is empty.
+const PLACES_MIN: usize = 16;
+const IDLE_PLACES_MAX: usize = 8192;
 
 #[derive(Debug)]
 struct Single {
+    number: u32,
     waiter: Waiter,
     sent: Sent,
-    /// Partial replies so far.
-    parts: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Singles {
-    open: IdMap<u32, Single>,
+    /// A power of two of places, at most three quarters full.
+    places: Vec<Option<Single>>,
+    open: usize,
+    /// The partial replies so far, by number.
+    parts: IdMap<u32, Vec<u8>>,
     last_number: u32,
     /// At or before the earliest deadline, but for [`SCAN_INTERVAL`].
     scan_at: Option<Instant>,
@@ -36,65 +45,102 @@ pub(super) struct Singles {
 
 impl Singles {
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.open == 0
     }
 
     /// Whether several callers wait, or were just answered and may ask again.
     pub(super) fn has_several_callers(&self) -> bool {
-        self.open.len() + self.ended > 1
+        self.open + self.ended > 1
+    }
+
+    #[inline]
+    fn place_of(&self, number: u32) -> usize {
+        number as usize & self.places.len().wrapping_sub(1)
+    }
+
+    #[inline]
+    fn find(&self, number: u32) -> Option<&Single> {
+        self.places.get(self.place_of(number))?.as_ref().filter(|single| single.number == number)
+    }
+
+    /// Doubles the table. Numbers that differ in their low bits also differ in one more.
+    fn grow(&mut self) {
+        let larger = std::iter::repeat_with(|| None).take((2 * self.places.len()).max(PLACES_MIN)).collect();
+        for single in std::mem::replace(&mut self.places, larger).into_iter().flatten() {
+            let place = self.place_of(single.number);
+            self.places[place] = Some(single);
+        }
     }
 
     /// Takes in an ask and returns its number.
     pub(super) fn open(&mut self, waiter: Waiter) -> u32 {
-        loop {
-            // Numbers come round after two billion asks; 0 means tell.
-            self.last_number = ((self.last_number + 1) % BATCHED_FIRST).max(1);
-            if !self.open.contains_key(&self.last_number) {
-                break;
-            }
+        if 4 * self.open >= 3 * self.places.len() {
+            self.grow();
         }
+        let place = loop {
+            // Numbers come round after two billion; 0 means tell.
+            self.last_number = ((self.last_number + 1) % BATCHED_FIRST).max(1);
+            let place = self.place_of(self.last_number);
+            if self.places[place].is_none() {
+                break place;
+            }
+        };
         self.scan_at = Some(self.scan_at.map_or(waiter.deadline, |at| at.min(waiter.deadline)));
-        self.ended = 0;
-        self.open.insert(self.last_number, Single { waiter, sent: Sent::default(), parts: Vec::new() });
+        (self.open, self.ended) = (self.open + 1, 0);
+        self.places[place] = Some(Single { number: self.last_number, waiter, sent: Sent::default() });
         self.last_number
     }
 
     pub(super) fn get(&self, number: u32) -> Option<Sent> {
-        self.open.get(&number).map(|single| single.sent)
+        self.find(number).map(|single| single.sent)
     }
 
     /// Remembers where an open ask lies.
     pub(super) fn note(&mut self, number: u32, sent: Sent) {
-        self.open.entry(number).and_modify(|single| single.sent = sent);
+        let place = self.place_of(number);
+        if let Some(Some(single)) = self.places.get_mut(place)
+            && single.number == number
+        {
+            single.sent = sent;
+        }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Sent> {
-        self.open.values().map(|single| &single.sent)
+        self.places.iter().flatten().map(|single| &single.sent)
     }
 
     pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Sent> {
-        self.open.values_mut().map(|single| &mut single.sent)
+        self.places.iter_mut().flatten().map(|single| &mut single.sent)
     }
 
     /// Keeps a part of an inspected state for the reply that follows.
     pub(super) fn add_part(&mut self, number: u32, part: &[u8]) {
-        if let Some(single) = self.open.get_mut(&number).filter(|single| single.parts.len() < STATE_BYTES_MAX) {
-            single.parts.extend_from_slice(part);
+        if self.find(number).is_some()
+            && let parts = self.parts.entry(number).or_default()
+            && parts.len() < STATE_BYTES_MAX
+        {
+            parts.extend_from_slice(part);
         }
     }
 
     /// Ends an ask; one that has ended before is left alone.
     pub(super) fn end(&mut self, number: u32, result: Result<Received, AskError>) {
-        if let Some(Single { waiter, parts, .. }) = self.open.remove(&number) {
-            self.ended += 1;
-            // The caller may have stopped waiting.
-            let _ = waiter.end.send(result.map(|reply| Answer { reply, parts }));
+        let place = self.place_of(number);
+        let Some(single) = self.places.get_mut(place).and_then(|place| place.take_if(|it| it.number == number)) else {
+            return;
+        };
+        (self.open, self.ended) = (self.open - 1, self.ended + 1);
+        let parts = if self.parts.is_empty() { None } else { self.parts.remove(&number) };
+        // The caller may have stopped waiting.
+        let _ = single.waiter.end.send(result.map(|reply| Answer { reply, parts: parts.unwrap_or_default() }));
+        if self.open == 0 && self.places.len() > IDLE_PLACES_MAX {
+            self.places = Vec::new();
         }
     }
 
     /// A caller has stopped waiting.
     pub(super) fn note_given_up(&mut self, now: Instant) {
-        let due = if self.open.len() <= SCAN_AT_ONCE_MAX { now } else { now + SCAN_INTERVAL };
+        let due = if self.open <= SCAN_AT_ONCE_MAX { now } else { now + SCAN_INTERVAL };
         self.scan_at = self.scan_at.map(|at| at.min(due));
     }
 
@@ -106,14 +152,14 @@ impl Singles {
     /// The asks whose deadline has passed or whose caller has gone. The caller of this must end them.
     pub(super) fn unwanted(&mut self, now: Instant) -> Vec<u32> {
         let (mut numbers, mut earliest) = (Vec::new(), Instant::FAR_FUTURE);
-        for (&number, Single { waiter, .. }) in &self.open {
+        for Single { number, waiter, .. } in self.places.iter().flatten() {
             if waiter.deadline <= now || waiter.end.is_closed() {
-                numbers.push(number);
+                numbers.push(*number);
             } else {
                 earliest = earliest.min(waiter.deadline);
             }
         }
-        self.scan_at = (numbers.len() < self.open.len()).then(|| earliest.max(now + SCAN_INTERVAL));
+        self.scan_at = (numbers.len() < self.open).then(|| earliest.max(now + SCAN_INTERVAL));
         numbers
     }
 }
@@ -155,5 +201,26 @@ mod tests {
         assert_eq!(open(&mut singles), 1);
         singles.last_number = BATCHED_FIRST - 2;
         assert_eq!([open(&mut singles), open(&mut singles)], [BATCHED_FIRST - 1, 2]);
+    }
+
+    #[test]
+    fn a_late_reply_does_not_end_the_ask_that_has_taken_its_place() {
+        let (mut singles, mut callers) = (Singles::default(), Vec::new());
+        let mut open = |singles: &mut Singles| {
+            let (end, caller) = oneshot::channel();
+            callers.push(caller);
+            singles.open(Waiter { end, deadline: at(1) })
+        };
+        let ended = open(&mut singles);
+        singles.end(ended, Ok(Received::new(1, &[])));
+        // They fill several tables, and one of them has the low bits of `ended` in each.
+        singles.last_number = 1 << 20;
+        let numbers: Vec<u32> = (0..1000).map(|_| open(&mut singles)).collect();
+        singles.end(ended, Ok(Received::new(2, &[])));
+        numbers.iter().for_each(|&number| singles.end(number, Ok(Received::new(3, &number.to_le_bytes()))));
+        for (mut caller, number) in callers.into_iter().skip(1).zip(numbers) {
+            assert_eq!(caller.try_recv().unwrap().unwrap().reply.payload(), number.to_le_bytes());
+        }
+        assert!(singles.is_empty());
     }
 }

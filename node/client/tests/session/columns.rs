@@ -62,6 +62,31 @@ fn columns_and_single_tells_keep_their_order_through_refusals_and_a_broken_link(
 }
 
 #[test]
+fn short_batches_keep_their_order_and_their_shape_among_other_messages() {
+    run(|env| async move {
+        let (_fake, node, _client, session) = start(&env, 3_000).await;
+        let (keys, readings) = columns(0..9_000);
+        let mut row = 0;
+        // Two batches share their columns, unless a single tell or another kind comes between them.
+        for (turn, rows) in [20, 25, 1, 17, 300, 3, 16].into_iter().cycle().enumerate() {
+            let batch = row..keys.len().min(row + rows);
+            if batch.is_empty() {
+                break;
+            }
+            row = batch.end;
+            session.tell_columns::<Thing, _>("things", &keys[batch.clone()], &readings[batch]).await.expect("taken");
+            if turn % 5 == 0 {
+                let other = Tell { set: SET, key: 7, kind: Reading::KIND + 1, payload: &[9; 8] };
+                session.tell_many(&[other; 16]).await.expect("taken");
+            }
+        }
+        session.flush().await.expect("all are handled");
+        node.handled.lock().expect("lock").retain(|tell| (tell.kind, tell.payload()) != (Reading::KIND + 1, &[9; 8]));
+        assert!(handled(&node).into_iter().eq(0..9_000));
+    });
+}
+
+#[test]
 fn a_bad_row_is_named_and_exactly_those_before_it_are_sent() {
     run(|env| async move {
         let (_fake, node, _client, session) = start(&env, 3_000).await;

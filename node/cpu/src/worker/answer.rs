@@ -106,6 +106,7 @@ impl Core {
         if let Some(shard) = self.shard_mut(envelope) {
             shard.gate_closed = true;
         }
+        self.has_closed_gate = true;
         self.out.counters.refused += slots_of(envelope);
         self.verdict(envelope, origin, verdict, Failure::default());
     }

@@ -41,9 +41,10 @@ const SPECIAL_BITS: u16 = (Flags::MARKER.bits() | Flags::CONTROL.bits()) << FLAG
 pub(super) struct Staged {
     slot: Option<SlotRef>,
     ty: Option<&'static TypeDescriptor>,
+    is_gate_open: bool,
 }
 
-const NOTHING: Staged = Staged { slot: None, ty: None };
+const NOTHING: Staged = Staged { slot: None, ty: None, is_gate_open: false };
 
 /// Hints the processor to fetch a line that will be written.
 #[inline(always)]
@@ -80,6 +81,7 @@ impl Core {
         take: impl Fn(&mut Self, &Envelope, Staged),
     ) -> u32 {
         let mut taken = 0;
+        self.has_closed_gate = false;
         let mut staged = [NOTHING; AHEAD as usize];
         for at in 0..count.min(2 * AHEAD) {
             self.stage_table(input.peek_ref(at));
@@ -90,7 +92,10 @@ impl Core {
         for at in 0..count {
             if at + 2 * AHEAD < count {
                 self.stage_table(input.peek_ref(at + 2 * AHEAD));
-                prefetch(input.peek_ref((at + 3 * AHEAD).min(count - 1)));
+                // The worker has just written its ingress.
+                if !is_ingress {
+                    prefetch(input.peek_ref((at + 3 * AHEAD).min(count - 1)));
+                }
             }
             let place = (at % AHEAD) as usize;
             let found = staged[place];
@@ -170,7 +175,7 @@ impl Core {
         {
             prefetch(slot.header.as_ptr());
             prefetch(slot.state.as_ptr());
-            return Staged { slot: Some(slot), ty: entry.ty };
+            return Staged { slot: Some(slot), ty: entry.ty, is_gate_open: !shard.gate_closed };
         }
         NOTHING
     }
@@ -214,7 +219,9 @@ impl Core {
         let origin = self.next_origin(envelope);
         if envelope.is_control() {
             self.open_gate(envelope);
-        } else if self.admit(envelope, origin) {
+        } else if (staged.is_gate_open & !self.has_closed_gate & (envelope.hlc <= self.hlc_max))
+            || self.admit(envelope, origin)
+        {
             self.deliver(envelope, &[], staged, origin);
         }
     }
@@ -342,14 +349,18 @@ impl Core {
             return fault != Fault::BadMessage || envelope.is_child_failed();
         }
         let (sends, slots) = (self.sends.len(), self.sends.slots());
-        if slots * self.sets.shards_most > BROADCAST_SLOTS_MAX && self.broadcast_slots() > BROADCAST_SLOTS_MAX {
+        if sends > 0
+            && slots * self.sets.shards_most > BROADCAST_SLOTS_MAX
+            && self.broadcast_slots() > BROADCAST_SLOTS_MAX
+        {
             header.set_hlc(hlc);
             self.fail(envelope, slot, ty, origin, Fault::TooManySends, 0);
             return true;
         }
         // The stamps of the sends are the actor's too: its next handling comes after them.
         header.set_hlc(hlc + sends as u64);
-        if u64::from(self.timers.len()) + sends as u64 > self.timers_max
+        if sends > 0
+            && u64::from(self.timers.len()) + sends as u64 > self.timers_max
             && !self.has_room_for_timers(envelope.to_set, self.timers_sent().into(), 0)
         {
             self.fail(envelope, slot, ty, origin, Fault::TimerFull, 0);
@@ -357,11 +368,13 @@ impl Core {
         }
         self.credited.1 += 1;
         self.out.counters.handled += slots_of(envelope);
-        self.out.counters.sent += slots as u64;
-        if self.sends.has_combiners() || !self.out.combined.is_empty() {
-            self.send_all_combining(slot);
-        } else {
-            self.send_all::<false>(slot);
+        if sends > 0 {
+            self.out.counters.sent += slots as u64;
+            if self.sends.has_combiners() || !self.out.combined.is_empty() {
+                self.send_all_combining(slot);
+            } else {
+                self.send_all::<false>(slot);
+            }
         }
         if origin != Origin::Ring && envelope.flags().has(Flags::ASK) && envelope.from_client() && !replied {
             self.verdict(envelope, origin, Verdict::NoReply, Failure::default());

@@ -219,6 +219,8 @@ struct Core {
     now_ns: u64,
     /// The set of the last handler, and the messages that it has not been credited with yet.
     credited: (u16, u64),
+    /// A gate has closed since the messages at hand were staged.
+    has_closed_gate: bool,
     /// The input that is being read.
     source: usize,
     /// By input: how far the broadcast at its head has been delivered.
@@ -358,6 +360,7 @@ impl Worker {
             hlc_max: 0,
             now_ns,
             credited: (0, 0),
+            has_closed_gate: false,
             source: 0,
             expansions: BTreeMap::new(),
             copies_left: 0,

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use ringfleet_abi::Hlc;
 use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, OVERLOAD_AFTER_MS};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::status::BATCH_BUCKETS;
+use ringfleet_abi::{Hlc, SetId};
 
 use super::{NS_PER_MS, Round, Worker, phase};
 use crate::parker::publish_fence;
@@ -13,6 +13,10 @@ use crate::parker::publish_fence;
 /// The most that one round adds to the time for which a spill stood still: a worker that did not run for a second has
 /// not been overloaded for a second, its peers may have stood still with it.
 const STALL_STEP_NS_MAX: u64 = 10 * NS_PER_MS;
+
+/// The most batches of one round, and the time after which it begins no further one.
+const BATCHES_MAX: u32 = 8;
+const BATCHES_NS_MAX: u64 = 2 * NS_PER_MS;
 
 pub(super) const OVERLOAD_NS: u64 = OVERLOAD_AFTER_MS * NS_PER_MS;
 
@@ -67,7 +71,7 @@ impl Worker {
         self.draw_budget();
         let fired = self.core.fire_timers(self.timer_quota());
         self.note_stall(moved, since_last_ns);
-        let taken = self.take_batch();
+        let taken = self.take_batches(now_ns);
         self.note_markers();
 
         let did = controls || moved || fired || taken > 0 || self.is_unpublished();
@@ -116,6 +120,20 @@ impl Worker {
 
     fn is_crowded_for_long(&self) -> bool {
         self.crowded_ns >= OVERLOAD_NS
+    }
+
+    /// Takes a batch, and further ones while that only makes the runs to other devices longer.
+    fn take_batches(&mut self, begun_ns: u64) -> u32 {
+        let mut taken = self.take_batch();
+        for batches in 1..BATCHES_MAX {
+            let is_full = taken >= batches * self.batch;
+            if !is_full || !self.sends_only_to_other_devices() || self.clock.monotonic_ns() > begun_ns + BATCHES_NS_MAX
+            {
+                break;
+            }
+            taken += self.take_batch();
+        }
+        taken
     }
 
     /// Takes inputs and handles them: a batch at most, and only as many as have room. Says how many slots and copies of broadcasts that were.
@@ -167,6 +185,15 @@ impl Worker {
             room
         };
         (0..count).take_while(has_room).count() as u32
+    }
+
+    /// Whether all that waits for the round's end leaves this device for other actors.
+    fn sends_only_to_other_devices(&self) -> bool {
+        let Some((egress, others)) = self.core.out.lanes.split_last() else { return false };
+        self.page.sorts_egress.load(Ordering::Relaxed)
+            && !egress.is_spilling()
+            && egress.unpublished().next().is_some_and(|first| first.to_set != SetId::CLIENT.0)
+            && !others.iter().any(|lane| lane.is_unpublished())
     }
 
     fn is_unpublished(&self) -> bool {

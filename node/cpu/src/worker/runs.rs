@@ -15,9 +15,11 @@ use crate::sets::SetTable;
 /// The kind of the control envelope that stands for a run in the ingress ring.
 const KIND_RUN: u16 = u16::MAX;
 /// Shorter runs cost the agent more than their messages would one by one.
-const MEAN_RUN_MIN: usize = 16;
-/// After sorting did not pay, so many publications stay plain.
-const UNSORTED_PAUSE: u32 = 31;
+const MEAN_RUN_MIN: usize = 6;
+/// Fewer messages are not worth a buffer of their own.
+const BUNDLE_MIN: usize = 16;
+/// They stay in the first-level cache while their columns are filled in.
+const EXPANDED_AT_ONCE: usize = 128;
 
 /// What the port puts into the ingress ring in place of a run.
 pub(crate) fn run_marker() -> Envelope {
@@ -34,11 +36,12 @@ pub(crate) struct Intake {
     /// What is left of the run that is being expanded.
     run: Option<Run>,
     expanded: Producer<HeapRing>,
+    scratch: Box<[Envelope]>,
 }
 
 impl Intake {
     pub(crate) fn new(slots: Consumer<HeapRing>, runs: Receiver<Run>, expanded: Producer<HeapRing>) -> Self {
-        Self { slots, runs, run: None, expanded }
+        Self { slots, runs, run: None, expanded, scratch: vec![Envelope::default(); EXPANDED_AT_ONCE].into() }
     }
 
     /// Fills the worker's ring.
@@ -47,8 +50,9 @@ impl Intake {
         let mut room = if ready == 0 && self.run.is_none() { 0 } else { self.expanded.free() as usize };
         while room > 0 {
             if let Some(run) = &mut self.run {
-                let count = run.len().min(room);
-                run.envelopes(0..count).for_each(|envelope| _ = self.expanded.push(&envelope));
+                let count = run.len().min(room).min(EXPANDED_AT_ONCE);
+                run.expand(&mut self.scratch[..count]);
+                self.scratch[..count].iter().for_each(|envelope| _ = self.expanded.push(envelope));
                 run.skip(count);
                 room -= count;
                 self.run.take_if(|run| run.is_empty());
@@ -78,12 +82,11 @@ pub(crate) struct Packer {
     bundles: Sender<(u64, Bundle)>,
     published: u64,
     sorter: Sorter,
-    pause: u32,
 }
 
 impl Packer {
     pub(crate) fn new(bundles: Sender<(u64, Bundle)>) -> Self {
-        Self { bundles, published: 0, sorter: Sorter::default(), pause: 0 }
+        Self { bundles, published: 0, sorter: Sorter::default() }
     }
 
     /// Called before each publication of the egress lane.
@@ -91,11 +94,7 @@ impl Packer {
         let (position, slots) = (self.published, egress.unpublished());
         let count = slots.len();
         self.published += count as u64;
-        if !is_wanted || count < MEAN_RUN_MIN {
-            return;
-        }
-        if self.pause > 0 {
-            self.pause -= 1;
+        if !is_wanted || count < BUNDLE_MIN {
             return;
         }
         let shard_of = |envelope: &Envelope| {
@@ -103,13 +102,10 @@ impl Packer {
             let index = map.shard_of(envelope.to_key)?;
             Some((ShardId::new(SetId(envelope.to_set), index), map.first_key(index)))
         };
-        match self.sorter.sort(slots, |envelope| Destination::of(envelope, || shard_of(envelope))) {
+        let destination = |envelope: &Envelope| Destination::of(envelope, || shard_of(envelope));
+        if let Some(bundle) = self.sorter.sort(slots, MEAN_RUN_MIN, destination) {
             // A port that is gone reads nothing.
-            Some(bundle) if bundle.messages >= MEAN_RUN_MIN * bundle.runs.len() => {
-                _ = self.bundles.send((position, bundle))
-            }
-            // A short publication says little about the next.
-            _ => self.pause = if count >= 16 * MEAN_RUN_MIN { UNSORTED_PAUSE } else { 0 },
+            let _ = self.bundles.send((position, bundle));
         }
     }
 }

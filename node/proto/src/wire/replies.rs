@@ -32,6 +32,16 @@ impl<'a> Replies<'a> {
         self.envelopes.iter(0)
     }
 
+    /// Replaces the contents of `into` by the same envelopes.
+    pub fn expand(&self, into: &mut Vec<Envelope>) {
+        let Some(block) = self.envelopes.block() else {
+            into.clear();
+            return into.extend(self.envelopes());
+        };
+        into.resize(block.rows(), Envelope::default());
+        block.expand(0, into);
+    }
+
     /// Whether its envelopes came as columns.
     #[must_use]
     pub fn is_packed(&self) -> bool {

@@ -188,7 +188,7 @@ impl Device {
     pub fn hand_over(&self, proto: &mut crate::NodeProto, now: crate::Now, index: DeviceIndex, egress: &[Envelope]) {
         let destination = |envelope: &Envelope| Destination::of(envelope, || Some((self.shard_of(envelope.to())?, 0)));
         for stretch in egress.chunk_by(|one, next| destination(one).is_some() == destination(next).is_some()) {
-            match Sorter::default().sort(stretch.iter(), destination) {
+            match Sorter::default().sort(stretch.iter(), 2, destination) {
                 Some(bundle) => proto.handle_bundle(now, index, bundle),
                 None => proto.handle_egress(now, index, stretch),
             }
