@@ -1,9 +1,9 @@
-// A worker that has little to do (C2, C3, C7): its first warp polls, handles and publishes on its own, while the rest of the
-// block waits at a barrier. A message between idle workers meets no barrier of a block; by its bell (bell_lanes.cuh) it meets neither the
-// fence where it is sent nor the acquire where it is taken.
+// The low-latency path of a lightly loaded worker (C2, C3, C7). Its first warp polls, handles and publishes by itself, while the other warps
+// wait at a barrier. A message between idle workers thus passes no block barrier. If it arrives by doorbell (bell_lanes.cuh), it also
+// avoids the sender's fence and the receiver's acquire.
 //
-// Only what is plain is done so. Whatever is not (a change of tables, a spill, a timer that is due, the end of the lease, more
-// messages than lanes) is left to the block, which finds everything as between two rounds of its own.
+// The warp handles only ordinary messages. For a table change, a spill, a due timer, the end of the lease, or more messages than lanes,
+// it hands over to the block, in the state that the block leaves between two of its own rounds.
 #pragma once
 #include "handle.cuh"
 #include "jobs.cuh"

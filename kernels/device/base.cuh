@@ -1,4 +1,4 @@
-// Words that every file here uses. Compiles as CUDA C++ (NVRTC, nvcc) and as plain C++17 (the host tests).
+// Integer types and macros for all device code. Compiles as CUDA C++ (NVRTC, nvcc), and as C++17 for the host tests.
 #pragma once
 #include "ringfleet_abi.h"
 

@@ -1,9 +1,9 @@
-// The bell: a copy of the newest envelope beside the host's words, so that one read of host memory brings both the news and
-// what is new. See kernels/src/bell.rs.
+// The doorbell: a copy of the newest envelope in the cache line of the host's control words. One read of host memory then returns both
+// the new tail and the message. See kernels/src/bell.rs.
 //
-// A read of a line over PCIe is no snapshot: parts may be of different ages. So nothing of it is believed but what adds up: the
-// sum of all its words, each mixed with its place, and a salt must be the check that came with it. Parts of two envelopes, or of two
-// positions, add up by a chance of 1 in 2^64: no word's part is linear in the word. What does not add up is fetched from the ring.
+// A PCIe read of a line is not atomic, so the copy may be torn. The reader accepts it only if its checksum matches: the sum of a salt and
+// of each word, hashed with its index. The hash is not linear, so a mix of two envelopes or positions passes with a probability of 2^-64.
+// After a mismatch the reader fetches the message from the ring.
 #pragma once
 #include "base.cuh"
 

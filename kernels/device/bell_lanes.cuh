@@ -1,16 +1,16 @@
-// A warp's side of bells (bell.cuh): the line of a worker, behind its row of tails, and the line of the host for what comes out.
+// Warp-wide access to doorbells (bell.cuh). Each worker has one behind its row of tails, and the host has one for egress.
 //
-// A message that a worker or the router sends alone is written to the ring as any other, and once more, with its ring and position, to the
-// bell of its receiver; the tail follows behind the fence. A receiver with little to do reads its bell with its tails. What it finds there
-// whole, at the position that it is to read next of that ring, it takes at once: one read in place of three (tail, acquire, slot), and no
-// wait for the sender's fence.
+// A worker or the router that sends a single message writes it to the ring as usual. It also copies it, with its ring and position, to the
+// receiver's doorbell, and publishes the tail after the fence. A lightly loaded receiver reads its doorbell together with its tails. If the
+// checksum matches and the position is the next of that ring, it takes the copy. That is one read instead of three (tail, acquire, slot),
+// without waiting for the sender's fence.
 //
-// * Nothing is believed but what adds up, so no order of these stores and loads matters, and any number of senders may write one
-//   line. A message whose bell was torn or overwritten comes by its tail.
-// * C3: a position is taken once, by bell or by tail, and the bell only when everything before it has been taken.
-// * C2: a bell is rung only when the round may publish; its tail is published in the same round.
-// * A line keeps what was written last. The position repeats after 2^32 messages of a ring, many seconds at any rate; so a worker
-//   believes only what was stamped in the last seconds, and the host nothing that it has seen before.
+// * The checksum detects torn copies, so these loads and stores need no ordering, and any number of senders may share a doorbell. A message
+//   whose copy is torn or overwritten arrives through the ring.
+// * C3: each position is consumed once, from the doorbell or from the ring, and a doorbell only when all earlier positions are consumed.
+// * C2: a sender rings only in a round that may publish, and publishes the tail in the same round.
+// * A stale copy could match again when a ring's position wraps after 2^32 messages (the ABA problem), which takes many seconds. So a worker
+//   accepts only a timestamp from the last few seconds, and the host never accepts the same copy twice.
 #pragma once
 #include "bell.cuh"
 #include "hlc.cuh"

@@ -6,7 +6,7 @@
 //
 // C3. A merged message moves up to the entry's position, so it must not follow an unmerged one of the same sender. A sender that sends past a
 // claimed entry therefore bars itself from it for the rest of the batch, in a Bloom filter. A false positive only prevents a merge.
-// When a shard migrates, the agent finds what it sent by the sender's key, and a merged message has only one. So messages that may reach
+// When a shard migrates, the agent finds its messages by their sender's key, and a merged message has only one sender. So messages that may reach
 // the agent merge only within their sender's shard.
 //
 // A kernel has all this only if one of its types sends a message with a combiner, and only such types run it.

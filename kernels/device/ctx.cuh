@@ -1,14 +1,13 @@
-// What a handler sees: device twin of kernels/actor/src/ctx.rs. A type's device code is text that defines, in a namespace
-// of its own,
+// The context of a handler: the device's counterpart of kernels/actor/src/ctx.rs. The device code of an actor type defines, in its own
+// namespace:
 //
-//   struct State { ... };                        the state: plain data, a multiple of 16 bytes
-//   static constexpr u32 MAX_SENDS = n;          tells + replies + timers of one handling, at most
-//   RF_FN void init(State &state);               the state of an actor that is activated
-//   RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx);    0, or the code of a fault
+//   struct State { ... };                        plain data, a multiple of 16 bytes
+//   static constexpr u32 MAX_SENDS = n;          the most tells, replies and timers of one invocation
+//   RF_FN void init(State &state);               the state of a newly activated actor
+//   RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx);    returns 0 or a fault code
 //
 // A type with messages of more than 32 bytes also defines MESSAGE_SLOTS, and takes a Ctx<MAX_SENDS, MESSAGE_SLOTS>.
-// A handler sends through Ctx only, which keeps what was sent until the handler has returned 0: a
-// handling that fails sends nothing.
+// Ctx buffers all sends until the handler has returned 0, so a failed invocation sends nothing.
 #pragma once
 #include "keys.cuh"
 

@@ -1,9 +1,9 @@
-// Fits a staged batch to whole messages and to the room in the spill (C3, C9). Only in METERED builds: those with a type that has long
-// messages or broadcasts.
+// Trims a staged batch to whole messages and to the free room in the spill (C3, C9). Only METERED builds have it: those with a type that
+// has long messages or broadcasts.
 //
-// There the most that an input may send differs by orders of magnitude between sets, so each message is charged the cost of its own set,
-// and the batch ends where the spill's room does. What is cut off stays in its ring. Its places in the batch become holes: control slots
-// that mean nothing.
+// In such a build the most that one input can send differs between sets by orders of magnitude. So each message is charged the cost of its
+// own set, and the batch ends when the charges reach the free room. Trimmed messages stay in their rings, and no-op control slots fill their
+// places in the batch.
 #pragma once
 #include "send.cuh"
 

@@ -1,4 +1,4 @@
-// Handling a batch: markers, what may not run, and everything else in its order (C3). Also what a round counts (C7).
+// Executes a batch: consumes markers, rejects messages that must not run, and handles the rest in order (C3). Updates the counters (C7).
 #pragma once
 #include "hot.cuh"
 #include "rounds.cuh"

@@ -1,7 +1,7 @@
-// The packed hybrid logical clock (C6): 48 bits of milliseconds since 1970, 16 bits of counter. See kernels/abi/src/hlc.rs.
+// The packed hybrid logical clock (C6): 48 bits of milliseconds since 1970, and a 16-bit counter. See kernels/abi/src/hlc.rs.
 //
-// A device keeps one stamp per actor, in the actor's record. A clock per worker would make about 72,000 stamps a
-// millisecond at full rate, more than its counter holds; an actor makes a few.
+// Each actor has its own clock, in its record. A clock per worker would issue about 72,000 timestamps per millisecond at full rate, which
+// overflows the counter.
 #pragma once
 #include "base.cuh"
 

@@ -1,11 +1,11 @@
-// Hot actors (C3): those with many messages in one batch.
+// The warp path for hot actors: those with many messages in one batch (C3).
 //
-// Their messages have to be handled one after the other, and what a thread does alone takes long, however little it is. So a warp handles the
-// messages of such an actor together: each lane loads one and finds out what it can without the state; only what changes the state runs one
-// after the other, each in the lane of its message, and hands it on. What was sent is worked out together, and gets its places together.
+// One actor's messages must run in sequence, and a single GPU thread is slow. So a warp takes the actor. Each lane loads one message and
+// does the work that needs no state. Only the state updates run serially: each in its message's lane, which passes the state to the next.
+// The lanes then compute the sends and reserve their ring positions in parallel.
 //
-// Whatever is not plain (a failure, a timer, a stop, a control) is left as it was found, and what comes behind it: the record in memory is as
-// the message before left it, the messages lie in their places, and the ordinary way (run.cuh) begins with them.
+// The path stops at a failure, a timer, a stop or a control message. It stores the state as the previous message left it, and the
+// single-thread path (run.cuh) continues with that message and all later ones.
 #pragma once
 #include "run.cuh"
 

@@ -1,11 +1,11 @@
 // Jobs: broadcasts and operations, which the block serves between two batches (C3, C7, C9). See kernels/abi/src/operation.rs.
 //
-// A batch that finds a job is cut before it. The job is then at the head of its ring, and the ring is parked: nothing is taken from it until
-// the job is done. So nothing of the sender overtakes a job, and acknowledgements and route markers wait for it. Other rings go on, and parked
-// rings are served one at a time, in turn.
+// A batch ends before a job. The job is then at the head of its ring, and the ring is parked until the job is done. So no later message of
+// the sender overtakes the job, and acknowledgements and route markers wait for it. Other rings continue, and parked rings are served
+// round-robin.
 //
-// A broadcast is expanded over as many rounds as it takes. Each round scans on through the shard's records and stages copies for active actors
-// at the front of the batch, in place of timers. No copy is ever queued.
+// A broadcast takes as many rounds as it needs. Each round continues a scan of the shard's records, and stages a copy for each active actor
+// at the front of the batch, in place of timers. Copies are never queued.
 #pragma once
 #include "rounds.cuh"
 

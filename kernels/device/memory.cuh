@@ -1,8 +1,8 @@
-// Loads, stores and fences with scope and order spelled out. Device only.
+// Loads, stores and fences with explicit scope and memory order. Device only.
 //
-// One fence per round does double duty. The threads that publish execute it after a block barrier, so it is cumulative over
-// everything the block wrote (release: pairs with the fence of the receiver's round); and they have loaded the other side's
-// positions before it, so what those positions publish may be read after it (acquire: pairs with the sender's fence).
+// One fence per round serves as both release and acquire. The publishing threads execute it after a block barrier, so by cumulativity it
+// releases all writes of the block, and pairs with the fence in the receiver's round. They load the other side's positions before it, so it
+// also acquires the slots that those positions cover, and pairs with the sender's fence.
 #pragma once
 #include "base.cuh"
 

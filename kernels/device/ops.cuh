@@ -1,7 +1,7 @@
-// The operations of programs (kernels/ir): what generated device code calls. Results and faults are those of kernels/ir/src/scalar.rs,
-// bit for bit. Compiles as CUDA C++ and as plain C++17 with GNU extensions; a test runs both the native code and this.
+// The IR's operations (kernels/ir), which generated device code calls. Results and faults equal those of kernels/ir/src/scalar.rs bit for
+// bit. Compiles as CUDA C++, and as C++17 with GNU extensions for the test that compares it with native code.
 //
-// Floats: every operation is rounded once (no contraction), nothing is flushed to zero.
+// Each floating-point operation rounds once, without contraction, and subnormals are not flushed to zero.
 #pragma once
 #include "ctx.cuh"
 

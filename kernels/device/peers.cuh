@@ -1,18 +1,19 @@
-// Other devices of the group that go and come (C2, C3, C7, C9). Which are absent (`Params::absent`) changes only between two launches, so
-// all of this runs when a worker starts or ends, and a round asks nothing about it.
+// The loss and return of other devices of the group (C2, C3, C7, C9). The set of absent devices (`Params::absent`) changes only between
+// launches, so this code runs when a worker starts or exits, and never in a round.
 //
-// The rings with an absent device are closed. Its kernel may outlive its process and go on writing here, so nothing counts on its silence:
+// The rings to and from an absent device are closed. Its kernel may outlive its process and keep writing to this device, so closing does
+// not rely on its silence:
 //
-// * Inbound (C2): the head is put far ahead of the tail. No tail that the sender can still publish makes anything ready, and no bell
-//   has the next position. What lay there is lost with the sender.
-// * Outbound (C9): what waits in the spill is drained into the closed inbound ring, which nobody reads. The host has turned all routes
-//   away from there, and positions for it are stored to memory of this device: its own need not be mapped.
-// * Markers (C3): none is sent there, and those that it owes are not waited for.
+// * Inbound (C2): the head moves far ahead of the tail. No tail that the sender can still publish makes a slot ready, and no doorbell has
+//   the next position. Unread messages are lost with their sender.
+// * Outbound (C9): the spill drains into the closed inbound ring, which has no reader. The host has already redirected all routes.
+//   Positions are stored in local memory, because the peer's may be unmapped.
+// * Markers (C3): the worker sends none to the absent device, and waits for none from it.
 //
-// Rings with a device that is there again begin anew, on both sides. Nobody sends before both have begun them (process/group.rs).
+// When a device returns, both sides reset their rings. Neither sends before both have done so (node/process/src/group.rs).
 //
-// C7: the counters of a lost device are an old copy, so what was lost with it follows from what its peers have sent there and taken from
-// there (`DevicePage::given`). That is how far their positions have moved, without the markers.
+// C7: the last copy of a lost device's counters is stale. So its losses are computed from what its peers sent to it and received from it
+// (`DevicePage::given`): the distance that their ring positions have moved, less the markers.
 #pragma once
 #include "rounds.cuh"
 

@@ -1,4 +1,4 @@
-// Whether an actor that has failed goes on: device twin of `RestartBudget` in kernels/abi/src/control.rs.
+// Decides whether a failed actor restarts: the device's counterpart of `RestartBudget` in kernels/abi/src/control.rs.
 #pragma once
 #include "base.cuh"
 

@@ -1,10 +1,9 @@
-// Positions of a ring (C3, C9): u32, wrapping; slot = position & (slots - 1). See kernels/abi/src/ring.rs.
+// Ring positions (C3, C9): wrapping u32 values, with slot = position & (slots - 1). See kernels/abi/src/ring.rs.
 //
-// On the device a producer numbers what it sends with *virtual* positions: the tail counts every message for a ring, whether
-// the ring has room for it or not. Position p has room when p - head < slots; until then the message waits in the spill,
-// tagged with (ring, p), and its place in the order is already fixed. So threads reserve with one atomic add, never retry,
-// and the order of a ring is the order of reservation however the spill is drained. What may be published is
-// published_tail(): everything below it has been written.
+// A producer on the device reserves *virtual* positions: the tail counts every message for a ring, even if the ring is full. Position p has
+// a slot once p - head < slots. Until then the message waits in the spill, tagged with (ring, p), and its place in the order is fixed. So a
+// reservation is one atomic add without a retry, and a ring delivers in reservation order however the spill drains. All positions below
+// published_tail() are written and may be published.
 #pragma once
 #include "base.cuh"
 

@@ -1,10 +1,10 @@
-// How many inputs a worker takes in a round (C9). Also compiled for the host, and tried there by a model.
+// Admission control: how many inputs a worker takes in a round (C9). Also compiled for the host, where a model tests it.
 //
-// Nobody waits within a batch: an input is taken only while all that it may send has room in the spill. New work, which is what clients
-// send and timers that are due, has half of the spill. The other half is for what it makes actors send each other, so a short
-// burst waits in the ingress ring. A worker that has had no room for new work for CROWDED_NS is crowded, and takes new work again: the
-// ingress also carries other nodes' messages and other sets' clients. Its spill then overflows (overflow.cuh), and the agent holds
-// back the clients that cause the backlog.
+// No thread waits within a batch, because an input is taken only if the spill has room for all that it may send. New work (clients' messages
+// and due timers) may use half of the spill. The other half is reserved for messages between actors, so a short burst waits in the ingress
+// ring. After CROWDED_NS without room for new work, the worker is *crowded* and takes new work again, because the ingress also carries
+// messages from other nodes and for other sets. Its spill then overflows (overflow.cuh), and the agent applies backpressure to the clients
+// that cause the backlog.
 #pragma once
 #include "base.cuh"
 

@@ -1,4 +1,4 @@
-// The parts of a worker's round that move whole batches: what is there, taking it, sending on, publishing (C3, C9).
+// The steps of a worker's round that move whole batches: polling the rings, staging, draining the spill and publishing (C3, C9).
 #pragma once
 #include "bell_lanes.cuh"
 #include "frame.cuh"

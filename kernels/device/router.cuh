@@ -1,16 +1,15 @@
-// The router: the one block that reads host memory. A PCIe read costs 1.1 us and the whole GPU gets about 33 M of them a
-// second, so workers never do. It carries ingress from the host's ring to the workers' rings, and relays the host's words
-// (stop, lease, wall clock, version of the tables, heads of the egress rings) to device memory, where workers read them
-// every round.
+// The router: the only block that reads host memory. A small PCIe read takes 1.1 us, and the whole GPU completes about 33 M of them per
+// second, so workers make none. The router copies ingress from the host's ring to the workers' rings. It also mirrors the host's control
+// words (stop, lease, wall clock, table version, heads of the egress rings) in device memory, where workers read them every round.
 //
-// The host has chosen worker and position of each envelope: `dest` beside the slot is worker << 20 | slot of its ingress
-// ring, and it never has more outstanding at a worker than that ring has slots. So the router needs no credit and keeps any
-// order the host made. A slot may instead describe a packed run for so many slots from there on (expand.cuh).
+// The host chooses the worker and position of each envelope: `dest`, beside the slot, is worker << 20 | ingress slot. The host never has more
+// outstanding at a worker than that ring has slots, so the router needs no credits and keeps the host's order. A slot may instead describe
+// a packed run, which fills consecutive ingress slots (expand.cuh).
 //
-// Three jobs, no barrier of the whole block between them:
-//   warp 0   reads the host's line of words. A single envelope it finds there whole (bell.cuh), and forwards it at once.
-//   warp 1   relays the heads of the egress rings, and tells the host device time.
-//   others   carry what is more than one, when warp 0 tells them; it reads the line again meanwhile.
+// The warps have three roles, and share no block barrier:
+//   warp 0   polls the host's control words, and forwards a single envelope straight from the doorbell (bell.cuh).
+//   warp 1   mirrors the heads of the egress rings, and reports device time to the host.
+//   others   copy several envelopes when warp 0 signals them, while it keeps polling.
 #pragma once
 #include "bell.cuh"
 #include "expand.cuh"

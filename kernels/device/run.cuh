@@ -1,4 +1,4 @@
-// Handling one message: the actor's record is read, its handler runs, the record is written, what it sent gets its places.
+// Handles one message: loads the actor's record, runs the handler, stores the record, and reserves ring positions for the sends.
 #pragma once
 #include "combine.cuh"
 #include "restarts.cuh"

@@ -1,4 +1,4 @@
-// Sending: where a message goes, and the place that is reserved for it (C3, C9).
+// Routes a message to its ring, and reserves a position there (C3, C9).
 #pragma once
 #include "ctx.cuh"
 #include "dead_letters.cuh"

@@ -1,4 +1,4 @@
-// From a key to its shard (C1). Fixed for ever; see kernels/abi/src/{hash,keyspace}.rs. Also compiled for the host, and tested there.
+// Maps a key to its shard (C1). The mapping never changes; see kernels/abi/src/{hash,keyspace}.rs. Also compiled and tested on the host.
 #pragma once
 #include "base.cuh"
 #include "rf_layout.cuh"

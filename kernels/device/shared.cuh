@@ -1,4 +1,4 @@
-// What a worker keeps in shared memory.
+// The layout of a worker's shared memory.
 #pragma once
 #include "team.cuh"
 #include "hlc.cuh"

@@ -1,14 +1,12 @@
-// Messages that found no room in their ring (C3, C9). Each waits for the position that it reserved.
+// The spill: messages that found their ring full (C3, C9). Each waits for the position that it reserved.
 //
-// What waits for a ring has consecutive positions: the first is the first that had no room, the last is the ring's virtual tail. So a ring
-// is drained from its first on, at a cost of what moves and not of what waits: a worker that has fallen behind would otherwise fall behind
-// further. In a batch, lanes that find no room put (slot, ring, position) into a list in any order (reserve_spill); between
-// batches the list is linked, when a ring has room for more than is in its pages: each position's slot goes to its place in a page of its ring. Pages hold SPILL_PAGE positions and come
-// from a stack; a ring has as many as it needs.
+// The spilled messages of a ring have consecutive positions, up to its virtual tail. A ring drains from the lowest, at a cost proportional
+// to the messages moved. A cost proportional to the backlog would make a slow worker slower still. During a batch, lanes append
+// (slot, ring, position) to an unordered list (reserve_spill). Between batches, once a ring has room for more than its pages hold, the list
+// is indexed: each slot is entered at its position in a page of its ring. A page holds SPILL_PAGE positions, and comes from a free stack.
 //
-// What is sent to a shard whose route is not said yet (RINGFLEET_TARGET_HOLD) waits in the same way, for a ring that never has room: HELD.
-// Where routes are learned, release_held() gives all of it positions anew, in its order, by the routes of now. So to send there costs
-// nothing that other messages pay for.
+// Messages to a shard whose route is on hold (RINGFLEET_TARGET_HOLD) wait in the same way, for the pseudo-ring HELD, which is always full.
+// When the worker adopts new routes, release_held() reserves new positions for them in order. So holds add no cost to other messages.
 #pragma once
 #include "send.cuh"
 

@@ -1,5 +1,5 @@
-// Who does a round's work: the whole block, or its first warp for a handful of messages while the others wait at a barrier. Every
-// part of a round is written once, for either: a second copy of the handlers would cost registers and instruction cache.
+// The threads that execute a round: the whole block, or only its first warp if there are few messages. Each step of a round is written once
+// for both, because a second copy of the handlers would cost registers and instruction cache.
 #pragma once
 #include "config.cuh"
 #include "room.cuh"

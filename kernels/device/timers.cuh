@@ -1,12 +1,12 @@
-// Timers of a worker (C7, C9). timer_store.cuh stores and orders them.
+// A worker's timers (C7, C9). timer_store.cuh stores and orders them.
 //
-// A timer is a message to oneself that waits. When it is due it goes straight into a batch, before everything else. The timers of one actor
-// fire by due time, and those of equal times in the order they were set. A pending timer counts as in flight.
+// A timer is a delayed message from an actor to itself. When it is due, it is staged at the front of a batch. An actor's timers fire by due
+// time, and equal times in the order in which they were set. A pending timer counts as in flight.
 //
 // A worker may hold TIMER_SLOTS timers, plus one for each resident actor, plus its share of the host's budget.
 //
-// A timer belongs to one life of its actor: the generation in the record. Whoever finds the actor stopped, failed or of another
-// generation ends the timer in the dead letters as `actor_gone`.
+// A timer carries the generation of the actor that set it. If the actor has stopped, failed or restarted since, the timer becomes the dead
+// letter `actor_gone`.
 #pragma once
 #include "send.cuh"
 #include "timer_store.cuh"

@@ -1,12 +1,12 @@
-// A worker's part of capture and restore (C7, C8): it closes or opens a shard between two batches, and moves its timers. Records are copied by
-// the host while the shard is closed, beside the running kernel (node/cuda/src/transfer.rs), or by the worker if the shard
-// moves within a group (node/cuda/src/staging.rs).
+// A worker's part of capture and restore (C7, C8): between two batches it closes or opens a shard, and moves its timers. The host copies the
+// records of a closed shard while the kernel runs (node/cuda/src/transfer.rs). For a move within a group, the worker copies them
+// (node/cuda/src/staging.rs).
 //
-// There is one Transfer for a device. The host writes all of it, then its `order`, then announces a version of the tables; it reads the outcome
-// when the worker has adopted that version. A worker that adopts an earlier one may find the order already, which is as good. Nobody else looks
-// beyond the order, and that is one word: so nobody sees half of one transfer and half of the next.
+// A device has one Transfer. The host writes its fields, then `order`, and then announces a table version. It reads the outcome once the
+// worker has adopted that version. The worker may also see the order while it adopts an earlier version, with the same result. Other workers
+// read only `order`, which is a single word, so none sees a mix of two transfers.
 //
-// A shard is closed when its entry names no worker. The host leaves the entry alone until the transfer is over.
+// A shard is closed when its table entry names no worker. The host does not change that entry until the transfer ends.
 // For a snapshot the shard stays open, and its worker is frozen while the host copies the records.
 #pragma once
 #include "timers.cuh"

@@ -4,13 +4,12 @@
 //        ^                                                                                                                        |
 //        +------------------------------------------------------------------------------------------------------------------------+
 //
-// While little comes, one warp does all of it alone (alone.cuh) and the others wait at a barrier: no barrier of the block lies in
-// the way of a single message.
+// Under light load one warp runs the round (alone.cuh), so a single message passes no block barrier.
 //
-// C9: a round takes as many inputs as room.cuh allows, so that nobody ever waits for a place to send to.
+// C9: a round takes as many inputs as room.cuh allows, so no thread ever waits for room to send.
 //
-// Every barrier is executed by all threads of the block; what decides a branch around one is read from shared memory behind
-// a barrier, so it is uniform.
+// All threads of the block execute every barrier. The condition of a branch around one is read from shared memory after a barrier,
+// so it is uniform.
 #pragma once
 #include "alone.cuh"
 #include "peers.cuh"

@@ -1,4 +1,4 @@
-//! What the protocol wants done. One loop in the shell executes these in the order given.
+//! The effects that the protocol requests. The shell executes them in order.
 
 use ringfleet_abi::{Control, DeviceIndex, Epoch, Incarnation, NodeId, ShardId};
 

@@ -1,24 +1,23 @@
 //! The receiving side of channels: order and duplicate filters (C3), their bounds and their expiry (C9).
 //!
-//! A filter belongs to one (source, resident shard) and knows of one generation how far it has accepted and handled.
+//! There is one filter for each pair of source and resident shard. It holds the highest accepted and handled sequence numbers of one generation.
 //!
 //! ```text
 //!   no filter --first_seq 1--> accepted 0 --in sequence--> accepted n --worker done--> handled n
 //!   no filter --other--> ChannelLost(ShardRestarted)         a session that expired: ChannelLost(SessionExpired)
-//!   newer generation --first_seq 1--> begins anew            older generation: ignored, nobody waits for it
+//!   newer generation --first_seq 1--> begins anew            older generation: ignored
 //!   sequence <= accepted: skipped, acknowledged again        sequence > accepted + 1: Busy at accepted + 1
 //!   refused by the device at n: accepted goes back to n - 1, Busy at n
 //! ```
 //!
-//! **Why nothing overtakes.** `accepted` is the only way in: a message is taken iff it is `accepted + 1`. After a refusal at n
-//! (by this agent, by a gap, or by the device) `accepted` is n - 1, so every later message is out of sequence and gets the same
-//! answer until n is sent again. The answer is given once per attempt of the sender: answers travel on one ordered reliable
-//! stream, and if that breaks the sender begins another attempt by itself.
+//! **Order, by go-back-N.** A message is accepted only if its number is `accepted + 1`. After a refusal at n (by this agent, for a gap, or by
+//! the device), `accepted` is n - 1, so every later message is refused until n is resent. The refusal is sent once per attempt. That is
+//! enough because answers travel on a reliable ordered stream, and the sender begins a new attempt if that stream breaks.
 //!
-//! **Why nothing starts fresh unnoticed.** A filter is made only for sequence 1, which a sender uses once per generation. After
-//! an expiry the session is remembered with its highest generation (one by one up to [`TOMBSTONES_MAX`], below a floor after
-//! that), and only a higher generation is let in: the sender takes one only after it has told its owner `ChannelLost`.
-//! Filters move with a migrating shard. If a shard restarts empty they end, and its senders break their channels by the new epoch.
+//! **No silent restart.** A filter is created only for sequence number 1, which starts a generation. An expired session leaves a tombstone
+//! with its highest generation; beyond [`TOMBSTONES_MAX`], the oldest merge into a floor. Only a higher generation is admitted then, and a
+//! sender starts one only after it has reported `ChannelLost` to its caller. Filters migrate with their shard. A shard that restarts empty
+//! has none, and its senders break their channels when they see the new epoch.
 
 mod durability;
 mod migration;

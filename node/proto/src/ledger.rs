@@ -1,27 +1,27 @@
-//! What an agent counts (C7).
+//! An agent's message counters, and their conservation law (C7).
 //!
-//! Messages that pass through an agent, markers and verdicts not counted. A long message counts once for each slot. After every step, exactly:
+//! Markers and verdicts are not counted, and a long message counts once for each slot. This equation holds after every step:
 //!
 //! ```text
 //!   client_in + node_in - taken_back + egress_in + timers_captured
 //!     = ingress_done + timers_restored + node_out + replies_out + dead_total + lost_total + outbound_now + pending_now
 //! ```
 //!
-//! A message of an actor on node 1 to an actor on node 2 is counted by agent 1 as `egress_in`, then `outbound_now`, then
-//! `node_out` once agent 2 has said that it was handled; by agent 2 as `node_in` when it is accepted, `pending_now` until its
+//! Take a message from node 1 to node 2. Agent 1 counts it as `egress_in`, then `outbound_now`, then
+//! `node_out` once agent 2 has acknowledged it as handled. Agent 2 counts it as `node_in` when it is accepted, `pending_now` until its
 //! worker is done with it, `ingress_done` afterwards. Between devices of one node the agent is its own peer and counts both.
 //!
 //! Messages and timers that travel with a migrating shard are `outbound_now` at its owner; the commit makes them `node_out` and `node_in`.
 //!
-//! **The sum of a quiet cluster**, over all workers (`sent`, `handled`, `dead`) and all agents:
+//! **In a quiescent cluster**, over all workers (`sent`, `handled`, `dead`) and all agents:
 //!
 //! ```text
 //!   sent + client_in + node_in - taken_back = handled + replies_out + node_out + dead(workers) + dead(agents) + lost
 //! ```
 //!
-//! `node_in` and `node_out` cancel unless a channel was lost while the last acknowledgements were under way: the message was
-//! accepted there (`node_in`) and is reported lost here, so it counts as one more arrival and is both handled and lost. In a
-//! cluster that is not quiet the right side is increased by what is in flight: `outbound_now`, `pending_now` of the agents and
+//! `node_in` and `node_out` cancel unless a channel was lost while the last acknowledgements were in flight. The receiver then
+//! counts the message as `node_in` and handled, and its sender as lost. While messages are in flight, the right side also has
+//! those: `outbound_now`, `pending_now` of the agents and
 //! rings, spills and timers of the devices ([`ringfleet_abi::WorkerCounters::in_flight`]); a message acknowledged late is then
 //! counted on both sides, by `node_in` and by `outbound_now`.
 

@@ -1,4 +1,4 @@
-//! Every bound of the data protocol (C9): what is bounded, and what happens at the bound.
+//! The bounds of the data protocol, each with the behaviour at the bound (C9).
 
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_runs::BASE_BYTES;

@@ -1,4 +1,4 @@
-//! The time as an argument.
+//! The monotonic and wall-clock time, which the shell passes to the protocol.
 
 /// One reading of both clocks, taken once per batch of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

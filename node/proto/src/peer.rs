@@ -1,4 +1,4 @@
-//! Who is at the other end, and over what.
+//! Identifiers of peers, links and lanes.
 
 use std::fmt;
 

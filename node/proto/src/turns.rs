@@ -1,8 +1,7 @@
-//! Whose data frames a node reads next (C9).
+//! Round-robin reading of data frames from links (C9).
 //!
-//! While all workers have much to do there is room for a frame now and then ([`crate::NodeProto::can_read_data`]). So links take turns, and the
-//! next turn of the shell goes on where the last one ended: a link that always came first would take all of the room for as long as it has
-//! frames.
+//! When all workers are busy, a node has room for only an occasional frame ([`crate::NodeProto::can_read_data`]). A fixed order would give all
+//! of that room to the first link. So each turn of the shell resumes at the link where the last one stopped.
 
 use crate::limits::LINK_FRAMES_PER_TURN;
 use crate::peer::LinkId;

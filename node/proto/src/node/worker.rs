@@ -1,12 +1,11 @@
-//! The queue to one worker: what was accepted for it and what it has been given, in order (C3, C9).
+//! The ingress queue of one worker: accepted messages in order, until the worker has finished them (C3, C9).
 //!
 //! ```text
 //!   runs:     | done: popped | pushed: in the device | pending: here |
 //!   position:        done_total              pushed_total      accepted_total
 //! ```
-//! A worker finishes its ingress in order, so its one counter acknowledges every channel: what it is done with is a prefix of
-//! the runs. A run is a piece of one channel; a message that the agent itself dead-letters is a run without positions, so that it
-//! is acknowledged in its turn and not before what was sent ahead of it.
+//! A worker finishes its ingress in order, so its single counter is a cumulative acknowledgement for all channels. A run is a stretch of
+//! one channel. A message that the agent dead-letters is queued as a run without positions, so it is not acknowledged before earlier ones.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What a source may keep, and what happens at each bound (C9).
+//! The bounds on a sender's unacknowledged messages: room, congestion, shedding, and channels without an owner (C9).
 
 use std::collections::BTreeMap;
 

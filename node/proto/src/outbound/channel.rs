@@ -12,12 +12,15 @@
 //!   any --ChannelLost | node lost | other residence | set deleted--> Open, generation + 1, numbering from 1
 //! ```
 //!
-//! **What may have been executed.** `maybe_through` is the highest sequence of this generation that was sent and not refused
-//! since. A refusal at n says that the receiver has accepted exactly `..n`, so it lowers `maybe_through` to n - 1. It counts only
-//! if it echoes the current attempt, because a refusal of an earlier attempt says nothing about what was sent since; and if the
-//! receiver has no memory of the channel any more (the shard left, the session expired), it speaks of this attempt only: what
-//! earlier attempts carried there may have been executed before the memory went. When a channel breaks, messages up to `maybe_through` are reported lost; those behind it were provably not executed, so they are
-//! kept and numbered anew. The same line decides which message a client may take back.
+//! **Messages in doubt.** `maybe_through` is the highest sequence number of this generation that was sent and not refused since. A refusal at
+//! n means that the receiver has accepted exactly the numbers below n, so it lowers `maybe_through` to n - 1, with two conditions:
+//!
+//! * The refusal must name the current attempt. One of an earlier attempt does not cover messages that were sent since.
+//! * A receiver that has lost its filter (the shard left, or the session expired) can vouch for the current attempt only. It may have
+//!   executed messages of earlier attempts before it lost the filter.
+//!
+//! When a channel breaks, messages up to `maybe_through` are reported lost. Later ones were certainly not executed, so they are kept and
+//! renumbered. A client may cancel only such later messages.
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Envelope, Epoch, ShardId};

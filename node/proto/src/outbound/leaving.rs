@@ -1,4 +1,4 @@
-//! Messages of a sender that leaves this source: where they wait, and how they are given up (C3).
+//! Finds the queued messages of a shard that is being released, and reports them lost if the wait for them ends (C3).
 
 use ringfleet_abi::{Envelope, LostReason, ShardId};
 

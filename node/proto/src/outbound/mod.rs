@@ -1,7 +1,7 @@
 //! The sending side of channels (C3, C9), the same for a node's incarnation and for a client's session.
 //!
 //! A source has one channel per target shard; its state machine is drawn in `channel`. This module routes channels by the
-//! placement view, bounds what they keep, packs what may be sent into frames, and takes in the answers.
+//! placement view, bounds their queues, writes frames, and processes the answers.
 //!
 //! ```text
 //!   enqueue -> channel --(route, link up, gate open, window)--> ready list of the peer --> poll_frame
@@ -9,22 +9,19 @@
 //!   handle_view:   other residence or node lost: breaks; set gone: drops; younger view: opens Moved channels
 //! ```
 //!
-//! **Order.** Sequences of a channel are sent in order within an attempt, on one ordered stream; a rewind begins a new attempt
-//! at a lower sequence and the receiver's filter skips what it has accepted and refuses what would leave a gap. So the receiver
-//! accepts 1, 2, 3, ... of a generation, each once.
+//! **Order, by go-back-N.** Within an attempt, a channel sends in order on one ordered stream. A rewind begins a new attempt at a lower
+//! sequence number. The receiver's filter drops duplicates and refuses gaps, so it accepts each number of a generation once, in order.
 //!
 //! **Residences.** A generation follows its shard through migrations, because the filters move too. A shard that restarts
-//! empty has no filters, so the sender breaks the channel itself when the view shows that: what may have been
-//! executed at the old residence is reported lost, the rest goes to the new one as a new generation.
+//! empty has no filters, so the sender breaks the channel itself when the view shows the restart. Messages that the old
+//! residence may have executed are reported lost, and the others go to the new one as a new generation.
 //!
-//! **Bounds.** A client's `room` is the least of what channel, peer and total have left. For a node these bounds only start backpressure
+//! **Bounds.** A client's `room` is the smallest free capacity of its channel, its peer and the total. For a node these bounds only start backpressure
 //! ([`Outbound::is_congested`]): its channels grow until their share of the memory budget is used, and then [`Outbound::can_take_egress`]
 //! stops the devices.
 //!
-//! **Clients are not refused for ever.** A shard without an owner would keep the backpressure on, so after
-//! [`crate::limits::UNDELIVERABLE_AFTER_MS`] its channel is given up. It takes next to nothing until the shard has an owner.
-//!
-//! Deliberately absent: a clock (`now` is an argument), per-message timers, and re-ordering by priority.
+//! **Backpressure ends.** A shard without an owner would keep the backpressure on, so after
+//! [`crate::limits::UNDELIVERABLE_AFTER_MS`] its channel is given up. It then keeps only a few messages until the shard has an owner.
 
 mod appender;
 mod bounds;

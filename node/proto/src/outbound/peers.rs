@@ -1,4 +1,4 @@
-//! The nodes that channels lead to.
+//! A sender's state for each receiving node: its link, its window, and the channels that are ready to send.
 
 use std::collections::VecDeque;
 

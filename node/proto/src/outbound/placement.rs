@@ -1,4 +1,4 @@
-//! Where channels lead: views, links, residences (C2, C3).
+//! Binds channels to nodes as the view and the links change (C2, C3).
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Epoch, Incarnation, LostReason, NodeId, ShardId};

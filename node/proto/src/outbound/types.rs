@@ -1,4 +1,4 @@
-//! What goes in and out of [`super::Outbound`]: bounds, events, errors, counters.
+//! The configuration, events, errors and counters of [`super::Outbound`].
 
 use ringfleet_abi::{Envelope, Epoch, LostReason, ShardId};
 

@@ -1,7 +1,7 @@
-//! What a receiver says about channels: many answers in one frame, in order.
+//! `Answers` frames: a receiver's acknowledgements and refusals, in order.
 //!
-//! Nearly all answers are acknowledgements. `ShortAnswers` frames, which version 2 has, say one in 24 bytes: what is accepted, and how much
-//! of that is not handled yet. One of which more than 32 bits of sequences are not handled is written as in version 1.
+//! Nearly all answers are acknowledgements. From version 2, a `ShortAnswers` frame encodes one in 24 bytes: the accepted sequence number, and
+//! the count of unhandled messages. An acknowledgement whose count exceeds 32 bits keeps the encoding of version 1.
 
 use ringfleet_abi::{Epoch, LostReason, NodeId, ShardId};
 

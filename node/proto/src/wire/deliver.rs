@@ -1,4 +1,4 @@
-//! Messages on their way: runs of consecutive sequences.
+//! `Deliver` frames: runs of messages with consecutive sequence numbers.
 //!
 //! A run of a packed frame has its envelopes as columns. Its count shares a word with what its sender declares:
 //!

@@ -1,4 +1,4 @@
-//! The first and the last frame of a link.
+//! `Hello` and `Goodbye`: the first and the last frame of a link.
 
 use super::{KIND_GOODBYE, KIND_HELLO, Versions, WireError, begin, source_of, source_words, u16_at, u32_at, u64_at};
 use crate::peer::{CloseReason, PeerIdentity, Source};

@@ -1,4 +1,4 @@
-//! Frames of a data connection (C3, C9, C11): fixed little-endian layouts, no magic but in [`Hello`].
+//! Frames of a data connection (C3, C9, C11): fixed little-endian layouts. Only [`Hello`] has a magic number.
 //!
 //! The link layer carries whole frames behind a length prefix; [`decode`] gets exactly one.
 //!
@@ -19,7 +19,7 @@
 //!
 //! Decoding never panics, reads nothing beyond the frame and allocates nothing: counts are checked against the length first.
 //!
-//! Deliberately absent: general-purpose compression, optional fields, and a frame that changes its meaning with the version; a new version adds
+//! Frames have no optional fields and no general-purpose compression. A kind of frame never changes its meaning; a new version adds
 //! kinds ([`Versions`]).
 
 mod answer;

@@ -4,23 +4,21 @@
 //!   dialler                                   listener
 //!     Hello { min, max, picked: 0 }  ------>
 //!                                    <------  Hello { min, max, picked: the highest that both speak }
-//!     both compute the same number; from here on neither sends a kind of frame that is younger than it
+//!     both compute the same number; neither sends a kind of frame from a later version
 //! ```
 //! | version | what is new |
 //! |---|---|
-//! | 1 | everything else |
+//! | 1 | all frames that are not listed below |
 //! | 2 | `ShortAnswers`: an acknowledgement takes 24 bytes instead of 40 |
 //! | 3 | between nodes: `Pressure`, and the frames that carry a migrating shard |
 //! | 4 | messages of several slots, broadcasts, operations, and the frames of subscriptions and exports |
 //! | 5 | packed `Deliver`, `Replies` and `Published` frames |
 //!
-//! Which versions a process speaks is a value, [`Versions`], not a property of its build: an operator can hold a new build back at an
-//! old version, and two versions can meet in one run of the simulator. A version is agreed on per connection and kept for its life, so
-//! nothing changes its meaning under way. Frames carry sequences, generations and attempts in all versions, and receivers keep their
-//! filters beyond a connection, so a link that comes back in another version goes on where the last one stopped (C3).
+//! A process's range of versions is a runtime value, [`Versions`]. So an operator can pin a new build to an old version, and one run of the
+//! simulator can mix versions. Each connection negotiates once. All versions have the same sequence numbers, generations and attempts, and
+//! filters outlive connections, so a channel resumes correctly on a connection of another version (C3).
 //!
-//! Where there is no common version the link is refused with both ranges in the reason; what waits for it stays with its sender, as it
-//! does for any link that is down.
+//! Without a common version the link is refused, with both ranges in the reason. Its messages stay queued, as for any link that is down.
 
 use std::fmt;
 
