@@ -1,4 +1,4 @@
-//! The command line: flags as they are written, before anything is looked up.
+//! The parsed command line.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
@@ -18,10 +18,10 @@ use crate::cmd;
     after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 refused, 4 unreachable or timed out."
 )]
 pub struct Cli {
-    /// What holds for every verb.
+    /// The flags of every command.
     #[command(flatten)]
     pub global: GlobalArgs,
-    /// What to do.
+    /// The command.
     #[command(subcommand)]
     pub verb: Verb,
 }
@@ -64,7 +64,7 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).help(help).action(ArgAction::SetTrue)
 }
 
-/// The verbs.
+/// The commands.
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "there is one per process, and boxing a variant would change the API")]
 pub enum Verb {

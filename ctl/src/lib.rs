@@ -17,22 +17,22 @@
 //! | `s3` | Checkpoints and journals in S3 |
 //! | `top` | `ringfleet top` |
 //!
-//! | module | what it holds |
+//! | Module | Contents |
 //! |---|---|
 //! | [`args`] | the command line |
 //! | [`cmd`] | the subcommands |
-//! | [`app`] | what every verb is given; calls to the cluster |
+//! | [`app`] | the context of every command, and calls to the cluster |
 //! | [`config`] | contexts |
 //! | [`document`] | YAML to actor sets |
 //! | [`message`], [`actor_types`] | JSON to payloads, by the descriptors of actor types |
 //! | [`out`], [`error`] | tables, JSON, YAML; one line per failure and its exit code |
-//! | [`settings`] | flags over a file over defaults, for processes that stay |
+//! | [`settings`] | settings of servers: flags override a file, which overrides defaults |
 //! | [`mod@bench`] | the benchmark rig |
-//! | [`devices`] | what a node runs its actors on |
+//! | [`devices`] | the devices of a node |
 //! | [`local`], [`proxy`] | a cluster of real processes on this machine |
-//! | [`metrics`], [`http`] | pages of our processes, the conservation sum (C7) |
+//! | [`metrics`], [`http`] | reading `/metrics`, and checking that messages are conserved (C7) |
 //!
-//! Data goes to stdout, everything else to stderr. Every verb has a deadline.
+//! Commands write data to stdout and everything else to stderr. Each has a deadline.
 
 #![warn(unreachable_pub)]
 
@@ -62,7 +62,7 @@ pub mod actor_types {
     pub use ringfleet_commands::actor_types::{KeyForm, answered, find, handled, key, reported, signature};
 }
 
-/// What every command is given, and calls to the cluster.
+/// The context of every command, and calls to the cluster.
 pub mod app {
     pub use ringfleet_commands::app::{App, Cluster, call_error, unexpected};
 }

@@ -22,9 +22,9 @@ const THREADS_MAX: usize = 8;
 /// The same for a node, whose connections and sockets run on them. Its devices and its membership have threads of their own.
 const NODE_THREADS_MAX: usize = 32;
 
-/// The whole `main` of a build with these actor types: parses the command line, does what it says, reports the outcome.
+/// The whole `main` of a build with these actor types. Parses the command line, runs the command, and returns its exit code.
 ///
-/// Not to be called inside an async runtime.
+/// Do not call it inside an async runtime.
 pub fn run(types: Vec<&'static TypeDescriptor>) -> ExitCode {
     ringfleet_commands::out::terminal::enable();
     let done = match help::command().try_get_matches().and_then(|matches| start(&matches, types)) {

@@ -21,14 +21,14 @@ use crate::plain::{FieldDescriptor, FieldType, Plain};
 pub trait AnyActor: Plain + CheckedBitPattern {
     /// The type's name, and the name of the set that `Type::at(key)` addresses.
     const TYPE_NAME: &'static str;
-    /// The most messages that one handling may send.
+    /// The most messages that one handler invocation may send.
     #[doc(hidden)]
     const SENDS_MAX: u32;
-    /// Hash of the struct's text.
+    /// A hash of the struct's source text.
     #[doc(hidden)]
     const SOURCE_HASH: u64;
 
-    /// The state of an actor that has just been activated.
+    /// The state of a newly activated actor.
     fn initial_state() -> Self;
 
     /// All active actors of the set that is named like this type.
@@ -52,11 +52,11 @@ pub trait AnyActor: Plain + CheckedBitPattern {
     note = "put `#[handlers]` on an `impl` block of the actor"
 )]
 pub trait AnyBehaviour: AnyActor {
-    /// What a process knows about the type.
+    /// The type's runtime description.
     const TYPE_DESCRIPTOR: &'static TypeDescriptor;
 }
 
-/// `A: Accepts<M>`: the actor type `A` has a handler of `M`. Implemented by `#[handlers]`, checked where something is told:
+/// `A: Accepts<M>` means that the actor type `A` has a handler for `M`. `#[handlers]` implements it, and every typed send requires it:
 ///
 /// ```compile_fail,E0308
 /// use ringfleet_actor::prelude::*;
@@ -102,17 +102,17 @@ pub trait Accepts<M: AnyMessage>: AnyActor {}
 pub trait Actor: AnyActor + NoUninit {
     /// The type's name, and the name of the set that `Type::at(key)` addresses.
     const NAME: &'static str = Self::TYPE_NAME;
-    /// How much of a GPU works on one message.
+    /// How many GPU threads work on one message.
     const WIDTH: Width = Width::Lane;
-    /// The most messages that one handling may send.
+    /// The most messages that one handler invocation may send.
     const MAX_SENDS: u32 = Self::SENDS_MAX;
     /// The fields of the state, in the order of their offsets.
     const STATE: &'static [FieldDescriptor] = state_fields::<Self>();
-    /// Hash of the struct's text.
+    /// A hash of the struct's source text.
     #[doc(hidden)]
     const TEXT_HASH: u64 = Self::SOURCE_HASH;
 
-    /// The state of an actor that has just been activated.
+    /// The state of a newly activated actor.
     #[must_use]
     fn initial() -> Self {
         Self::initial_state()
@@ -128,7 +128,7 @@ impl<A: AnyActor + NoUninit> Actor for A {}
     note = "generic code that also accepts padding uses the bound `AnyBehaviour`"
 )]
 pub trait Behaviour: Actor + AnyBehaviour {
-    /// What a process knows about the type.
+    /// The type's runtime description.
     const DESCRIPTOR: &'static TypeDescriptor = Self::TYPE_DESCRIPTOR;
 }
 
@@ -152,7 +152,7 @@ pub(crate) const fn state_fields<A: AnyActor>() -> &'static [FieldDescriptor] {
     }
 }
 
-/// An actor by name: the set's name as a tag, and the key. Made by `Type::at(key)` and `Type::in_set(name, key)`.
+/// A typed reference to an actor: the hash of its set's name, and its key. Created by `Type::at(key)` and `Type::in_set(name, key)`.
 pub struct ActorRef<A> {
     set_tag: u32,
     key: ActorKey,
@@ -182,7 +182,7 @@ impl<A: AnyActor> ActorRef<A> {
         self.set_tag
     }
 
-    /// The key.
+    /// The actor's key.
     #[must_use]
     #[inline]
     pub const fn key(self) -> ActorKey {

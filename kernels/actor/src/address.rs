@@ -1,4 +1,4 @@
-//! Where a handler can send, besides to one actor: a topic, a whole set, or a sender that waits for its reply.
+//! Destinations other than one actor: a topic, a whole set, or a sender that waits for a reply.
 #![allow(unsafe_code, reason = "`#[plain]` implements the traits that describe a struct's bytes")]
 
 use std::fmt;

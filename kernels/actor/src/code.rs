@@ -1,4 +1,4 @@
-//! The handlers as data: what the macro has read of their text, and the program that `ringfleet-ir` makes of it.
+//! Handlers as data: the syntax trees that the macros record, and the programs that `ringfleet-ir` compiles from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,23 +17,23 @@ use crate::function::FunctionCode;
 use crate::message::AnyMessage;
 use crate::plain::{FieldType, Part, Plain, fnv};
 
-/// What the macro has read of the handlers of a type.
+/// The parsed handlers of an actor type.
 #[derive(Clone, Copy, Debug)]
 pub struct Code {
-    /// The user's file.
+    /// The path of the source file.
     pub file: &'static str,
-    /// The tree, as bytes.
+    /// The encoded syntax tree.
     pub tree: &'static [u8],
     /// The layout of the state.
     pub state: FieldType,
     /// Fills the list of types, constants and messages that the tree refers to.
     pub externals: fn(&mut Externals),
-    /// The free functions that they call.
+    /// The free functions that the handlers call.
     pub calls: &'static [&'static FunctionCode],
 }
 
 impl Code {
-    /// That of a type whose native functions were written without macros: it has no program.
+    /// The value for a type that was written without the macros. Such a type has no program.
     pub const NONE: Code =
         Code { file: "", tree: &[], state: FieldType::Struct("", &[]), externals: |_| (), calls: &[] };
 }
@@ -48,10 +48,10 @@ struct Facts {
 }
 
 impl TypeDescriptor {
-    /// Equal hashes run the same code, in whatever build: it is of the texts, and of the program that is made of them, with the values of
-    /// constants and the state of an actor that has just been activated. Lines and files are not in it.
+    /// A hash of the source text and the compiled program, including constants and the initial state. Types with equal hashes run the same
+    /// code in any build. Line numbers and file names do not affect it.
     ///
-    /// The first call makes the program, some milliseconds for a large type; later ones look it up.
+    /// The first call compiles the program, which takes some milliseconds for a large type. Later calls use a cache.
     #[must_use]
     pub fn code_hash(&'static self) -> u64 {
         self.facts().code_hash
@@ -148,10 +148,10 @@ impl TypeDescriptor {
         facts
     }
 
-    /// The program of this type, verified.
+    /// Compiles and verifies the type's program.
     ///
     /// # Errors
-    /// What the native handlers can do and a program cannot; a gap of Ringfleet, since the macro refuses what is not in the subset.
+    /// A construct that the macros accept and the IR cannot express. That is a bug in Ringfleet.
     pub fn program(&self) -> Result<Program, Error> {
         ringfleet_ir::build(self.source())
     }

@@ -1,7 +1,7 @@
-//! What a handler may do besides changing its state.
+//! The context through which a handler sends, replies, sets timers and stops.
 //!
-//! C4: `reply` answers the ask that is being handled. C6: a handler's k-th send is stamped with the stamp of the handling
-//! plus k, so that a replay makes the same stamps. C9: sends are counted against the type's `max_sends`.
+//! The k-th send of an invocation gets the invocation's timestamp plus k, so a replay produces the same timestamps (C6). Sends count against
+//! the type's `max_sends` (C9).
 
 use std::cell::Cell;
 
@@ -14,7 +14,7 @@ use crate::fault::Fault;
 use crate::message::{AnyMessage, envelope, header};
 use crate::sends::{SendBuffer, Target};
 
-/// The handling of one message. In the text of a handler the calls return nothing: the macro passes a failure on.
+/// The context of one handler invocation. Inside a handler, write its calls without `?`: the macro propagates their faults.
 #[derive(Debug)]
 pub struct Ctx<'a> {
     me: ActorId,
@@ -33,8 +33,8 @@ pub struct Ctx<'a> {
 }
 
 impl<'a> Ctx<'a> {
-    /// For devices: the handling of `incoming` by `me`, stamped `hlc`. What `sends` held is forgotten; after a handler has
-    /// returned `Ok` it holds what the handler sent. `draws` are those of the actor, kept from one handling to the next.
+    /// For devices: the context in which `me` handles `incoming` at timestamp `hlc`. It clears `sends`, which holds the handler's sends once
+    /// that has returned `Ok`. `draws` is the actor's random number state, which persists between invocations.
     #[must_use]
     #[inline]
     pub fn new(me: ActorId, incoming: &'a Envelope, hlc: Hlc, sends: &'a mut SendBuffer, draws: &'a mut Draws) -> Self {
@@ -89,26 +89,26 @@ impl<'a> Ctx<'a> {
         self.stopped
     }
 
-    /// For generated code: how many messages this handling may send.
+    /// For generated code: sets how many messages this invocation may send.
     #[doc(hidden)]
     #[inline]
     pub fn allow_sends(&mut self, max_sends: u32) {
         self.max_sends = max_sends as usize;
     }
 
-    /// Tells an actor something. Its type has to handle the message.
+    /// Sends a message to an actor, whose type must handle it.
     ///
     /// # Errors
-    /// [`Fault::TooManySends`] fails the handling.
+    /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn tell<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Result<(), Fault> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, to.key()), message, Flags::NONE)
     }
 
-    /// Answers the ask that is being handled; if it was told, tells the sender.
+    /// Replies to the current ask. If the current message is a tell, sends the reply to its sender as a tell.
     ///
     /// # Errors
-    /// [`Fault::TooManySends`] fails the handling.
+    /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn reply<M: AnyMessage>(&mut self, message: &M) -> Result<(), Fault> {
         let flags = if self.incoming.flags().has(Flags::ASK) { Flags::REPLY } else { Flags::NONE };
@@ -129,7 +129,7 @@ impl<'a> Ctx<'a> {
     /// Answers a message whose reply was deferred, by this actor or another. An actor receives the answer as an ordinary message.
     ///
     /// # Errors
-    /// [`Fault::TooManySends`] fails the handling.
+    /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn reply_to<M: AnyMessage>(&mut self, to: ReplyTo, message: &M) -> Result<(), Fault> {
         let to = to.sender();
@@ -140,7 +140,7 @@ impl<'a> Ctx<'a> {
     /// Publishes a message to the subscribers of a topic.
     ///
     /// # Errors
-    /// [`Fault::TooManySends`] fails the handling.
+    /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn publish<M: AnyMessage>(&mut self, topic: Topic<M>, message: &M) -> Result<(), Fault> {
         self.send(Target::Set(SetId::CLIENT), ActorId::topic(topic.tag()), message, Flags::NONE)
@@ -149,16 +149,16 @@ impl<'a> Ctx<'a> {
     /// Tells every active actor of a set. Each receives it after this actor's earlier messages to it. It counts as one send.
     ///
     /// # Errors
-    /// [`Fault::TooManySends`] fails the handling.
+    /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn broadcast<A: Accepts<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
     }
 
-    /// Tells this actor something, `delay_ms` from now. The message has at most 32 bytes.
+    /// Sets a timer, which sends a message of at most 32 bytes to this actor after `delay_ms`.
     ///
     /// # Errors
-    /// [`Fault::TooManySends`] and [`Fault::DelayTooLong`] fail the handling.
+    /// [`Fault::TooManySends`] or [`Fault::DelayTooLong`], which fail the actor.
     #[inline]
     pub fn after<M: AnyMessage>(&mut self, delay_ms: u32, message: &M) -> Result<(), Fault> {
         const { assert!(M::SLOTS == 1, "the message of a timer has at most 32 bytes: keep the rest in the state") };
@@ -168,7 +168,7 @@ impl<'a> Ctx<'a> {
         self.send(Target::Timer { delay_ms }, self.me, message, Flags::NONE)
     }
 
-    /// Who sent the message. A client is an actor of the pseudo-set [`SetId::CLIENT`].
+    /// The sender of the current message. A client is an actor of the pseudo-set [`SetId::CLIENT`].
     #[must_use]
     #[inline]
     pub fn sender(&self) -> ActorId {
@@ -182,16 +182,16 @@ impl<'a> Ctx<'a> {
         self.me.key
     }
 
-    /// The stamp of this handling.
+    /// The hybrid logical timestamp of this invocation.
     #[must_use]
     #[inline]
     pub fn now(&self) -> Hlc {
         self.hlc
     }
 
-    /// A random number, each of 2^64 equally likely, the same on every device: the next of this actor's own sequence, which follows from
-    /// the name of its set and its key. A restart goes on with the sequence; an actor that stops, or that is lost with its state, begins
-    /// it again. Nothing secret may depend on it.
+    /// The next uniform 64-bit number of this actor's pseudorandom sequence, which is the same on every device. The set's name and the actor's
+    /// key seed the sequence. It continues after a restart, and begins again after the actor stops or loses its state. It is not suitable
+    /// for cryptography.
     #[must_use]
     #[inline]
     pub fn random(&self) -> u64 {
@@ -201,10 +201,10 @@ impl<'a> Ctx<'a> {
         number
     }
 
-    /// A random number below `bound`, as [`Ctx::random`]; all are equally likely, to one part in 2^64.
+    /// A uniform random number below `bound`, from the sequence of [`Ctx::random`].
     ///
     /// # Errors
-    /// [`Fault::DivideByZero`] fails the handling if `bound` is 0.
+    /// [`Fault::DivideByZero`] if `bound` is 0, which fails the actor.
     #[inline]
     pub fn random_below(&self, bound: u64) -> Result<u64, Fault> {
         let mut draws = self.draws.get();
@@ -213,14 +213,14 @@ impl<'a> Ctx<'a> {
         number
     }
 
-    /// Fails the actor with a code of its own. In the text of a handler this ends the handling at once.
+    /// Fails the actor with an application-defined code. Inside a handler, the call returns from the handler at once.
     #[must_use]
     #[inline]
     pub fn fail(&self, code: u16) -> Fault {
         Fault::User(code)
     }
 
-    /// Removes this actor after the handling; its name stays, and the next message activates it anew.
+    /// Removes this actor when the handler returns. The next message to its key activates a new one.
     #[inline]
     pub fn stop(&mut self) {
         self.stopped = true;

@@ -1,4 +1,4 @@
-//! What a process knows about an actor type, and the types that a binary carries.
+//! Runtime descriptions of actor types and messages, and the registry of a binary's types.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,14 +10,14 @@ use crate::ctx::Ctx;
 use crate::fault::Fault;
 use crate::plain::{FieldDescriptor, fnv};
 
-/// How much of a GPU works on one message.
+/// How many GPU threads work on one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Width {
-    /// One thread; millions of actors.
+    /// One thread.
     Lane,
-    /// A warp. Not yet.
+    /// A warp. Reserved; the macros refuse it.
     Warp,
-    /// A thread block. Not yet.
+    /// A thread block. Reserved; the macros refuse it.
     Block,
 }
 
@@ -31,14 +31,14 @@ impl fmt::Display for Width {
     }
 }
 
-/// A kind of message.
+/// The runtime description of a message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KindDescriptor {
     /// The struct's name.
     pub name: &'static str,
-    /// The number in the envelope.
+    /// The type's ID, which envelopes carry.
     pub kind: u16,
-    /// Bytes of payload.
+    /// The size of the encoded message.
     pub bytes: usize,
     /// Its fields, in the order of their offsets.
     pub fields: &'static [FieldDescriptor],
@@ -48,32 +48,32 @@ pub struct KindDescriptor {
 /// `Err` nothing may be sent; on [`Fault::BadMessage`] the state is untouched, on any other fault it may be half changed.
 pub type HandleFn = fn(state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault>;
 
-/// An actor type.
+/// The runtime description of an actor type.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeDescriptor {
     /// Its name, such as `flights.carrier`.
     pub name: &'static str,
-    /// How much of a GPU works on one message.
+    /// How many GPU threads work on one message.
     pub width: Width,
     /// Bytes of an actor's state, at most 4096.
     pub state_bytes: usize,
-    /// The most messages that one handling may send.
+    /// The most messages that one handler invocation may send.
     pub max_sends: u32,
-    /// Hash of the text of the struct and the handlers and of the layouts of the messages; [`TypeDescriptor::code_hash`] has more in it.
+    /// A hash of the source of the struct and its handlers, and of the messages' layouts. [`TypeDescriptor::code_hash`] also covers constants.
     pub text_hash: u64,
-    /// Hash of names, types and offsets of the state's fields: equal hashes can read each other's state.
+    /// A hash of the names, types and offsets of the state's fields. Types with equal hashes can read each other's state.
     pub layout_hash: u64,
     /// The fields of the state, in the order of their offsets.
     pub state: &'static [FieldDescriptor],
-    /// The messages it handles.
+    /// The message types that it handles.
     pub kinds: &'static [KindDescriptor],
     /// The sent messages whose types the handlers' text names. [`TypeDescriptor::sent_messages`] has all.
     pub sends: &'static [KindDescriptor],
-    /// Writes the state of an actor that has just been activated. The slice is as for [`HandleFn`].
+    /// Writes the state of a newly activated actor. The slice is as for [`HandleFn`].
     pub init: fn(state: &mut [u8]),
     /// Runs a handler.
     pub handle: HandleFn,
-    /// The text of the handlers, read: what other devices than CPUs run is made from it.
+    /// The parsed handlers, from which GPU code is generated.
     pub code: Code,
 }
 
@@ -84,7 +84,7 @@ impl TypeDescriptor {
         self.kinds.iter().find(|kind| kind.name == name)
     }
 
-    /// The message with this number that the type handles or makes.
+    /// The message type with this ID, if the actor type handles or sends it.
     #[must_use]
     pub fn kind(&self, kind: u16) -> Option<&'static KindDescriptor> {
         self.kinds.iter().chain(self.sends).find(|known| known.kind == kind)
@@ -115,10 +115,10 @@ const fn hash_kinds(mut hash: u64, kinds: &[KindDescriptor]) -> u64 {
     hash
 }
 
-/// Why a list of types is not a registry.
+/// An error from building a [`TypeRegistry`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TypeRegistryError {
-    /// Two types with one name.
+    /// Two types have the same name.
     #[error("two actor types are named `{name}`; names are unique within a binary")]
     DuplicateName {
         /// The name.
@@ -126,14 +126,14 @@ pub enum TypeRegistryError {
     },
 }
 
-/// The actor types that a binary carries.
+/// The actor types that are linked into a binary.
 #[derive(Clone, Debug, Default)]
 pub struct TypeRegistry {
     types: BTreeMap<&'static str, &'static TypeDescriptor>,
 }
 
 impl TypeRegistry {
-    /// A registry of what `types![..]` lists.
+    /// Builds a registry from the list that `types![..]` returns.
     ///
     /// # Errors
     /// [`TypeRegistryError::DuplicateName`].
@@ -158,13 +158,13 @@ impl TypeRegistry {
         self.types.values().copied()
     }
 
-    /// How many types there are.
+    /// The number of types.
     #[must_use]
     pub fn len(&self) -> usize {
         self.types.len()
     }
 
-    /// Whether there are none.
+    /// Whether the registry has no types.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.types.is_empty()

@@ -1,8 +1,8 @@
-//! What can go wrong in a handling. A closed list: the same words in metrics, replies and documentation.
+//! The faults of a handler invocation. Metrics, replies and the manual use the same names.
 
 use std::fmt;
 
-/// Why a handling failed. The handling has sent nothing then.
+/// The reason why a handler invocation failed. A failed invocation sends nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
     /// The actor type has no handler of this kind, the payload has another length, or its bytes are
@@ -24,12 +24,12 @@ pub enum Fault {
     TimerFull,
     /// `ctx.fail(code)`.
     User(u16),
-    /// An actor of a set whose failures go to this one has failed for good.
+    /// An actor of a set that escalates to this one has failed, and was not restarted.
     ChildFailed,
 }
 
 impl Fault {
-    /// All of them, in the order of their classes; the user's with code 0.
+    /// All faults in the order of their classes, with code 0 for the application's.
     pub const ALL: [Fault; 10] = [
         Fault::BadMessage,
         Fault::Overflow,
@@ -43,7 +43,7 @@ impl Fault {
         Fault::ChildFailed,
     ];
 
-    /// The code that crosses boundaries: the class (1 to 10) in the lower 16 bits, the user's code in the upper.
+    /// The encoding in envelopes and logs: the class (1 to 10) in the lower 16 bits, and the application's code in the upper.
     #[must_use]
     pub const fn code(self) -> u32 {
         match self {
@@ -78,7 +78,7 @@ impl Fault {
         })
     }
 
-    /// The word used in metrics, replies and documentation.
+    /// The name used in metrics, replies and the manual.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -1,12 +1,11 @@
-//! Free functions that run on devices: what `#[device_fn]` makes of them.
+//! The support for `#[device_fn]`: free functions that handlers call on any device.
 //!
-//! A function is called by its path, so whatever `use` brings it along has to bring its text, too, and the macro of the caller sees no
-//! more than the path. So the native function gives a [`Call`], not its value: the call says by its type which text it is of. `#[handlers]` and
-//! `#[device_fn]` take the text from a call that is written down and never made. The text refers to those of the functions that it calls,
-//! and they are put together when the program of an actor type is made.
+//! A caller's macro sees only the path of a function, and needs its source. So the native function returns a [`Call`] instead of its value,
+//! and the type of that call identifies the source. `#[handlers]` and `#[device_fn]` read the type from a call expression that is never
+//! evaluated. Each function's source refers to those of its callees, and they are linked when an actor type's program is compiled.
 //!
-//! A cycle of such references is one of statics, which rustc refuses with their names; a function that calls itself directly is refused by the
-//! macro, and a cycle in a program of unknown origin by the verifier of `ringfleet-ir`. So the stack is bounded on every device.
+//! Recursion is rejected, which bounds the stack on every device. The macro rejects a direct call, rustc rejects mutual recursion as a cycle
+//! of statics, and the verifier of `ringfleet-ir` rejects a cycle in any program.
 //!
 //! ```compile_fail,E0391
 //! use ringfleet_actor::prelude::*;
@@ -31,9 +30,9 @@ use crate::fault::Fault;
 use crate::ops::Fuel;
 use crate::plain::fnv;
 
-/// The call of a free function with `#[device_fn]`: its arguments, and what it will do with them.
+/// A deferred call of a `#[device_fn]` function, with its arguments.
 ///
-/// In handlers and other functions for devices it looks like its value. Elsewhere, in a test for example, it is [run](Call::run):
+/// In handlers and other device functions, use it as the function's value. Elsewhere, such as in a test, [run](Call::run) it:
 ///
 /// ```
 /// use ringfleet_actor::Fault;
@@ -54,25 +53,25 @@ pub struct Call<T, K, F> {
 }
 
 impl<T, K, F: FnOnce(&Fuel) -> Result<T, Fault>> Call<T, K, F> {
-    /// Makes the call, with the fuel of one message.
+    /// Runs the call, with the fuel of one message.
     ///
     /// # Errors
-    /// What fails an actor that makes it.
+    /// The fault with which a handler would fail.
     pub fn run(self) -> Result<T, Fault> {
         (self.body)(&Fuel::new())
     }
 }
 
-/// What `#[device_fn]` has read of a function.
+/// The parsed source of a `#[device_fn]` function.
 #[derive(Debug)]
 pub struct FunctionCode {
     /// The function's name.
     pub name: &'static str,
-    /// The user's file.
+    /// The path of the source file.
     pub file: &'static str,
-    /// Hash of its text and of those of the functions that it calls.
+    /// A hash of its source and that of its callees.
     pub hash: u64,
-    /// The tree, as bytes.
+    /// The encoded syntax tree.
     pub tree: &'static [u8],
     /// Fills the list of types and constants that the tree refers to.
     pub externals: fn(&mut Externals),
@@ -80,14 +79,14 @@ pub struct FunctionCode {
     pub calls: &'static [&'static FunctionCode],
 }
 
-/// For generated code: which text a call is of.
+/// For generated code: identifies the source of a called function.
 #[doc(hidden)]
 pub trait Device: 'static {
     /// The text.
     const CODE: &'static FunctionCode;
 }
 
-/// What a call of a free function in a handler gives: a [`Call`].
+/// The result of calling a free function in a handler: a [`Call`].
 #[doc(hidden)]
 #[diagnostic::on_unimplemented(
     message = "a function that does not run on devices is called here",
@@ -122,10 +121,10 @@ pub fn called<C: DeviceCall<T, K, F>, T, K, F>(call: C) -> Call<T, K, F> {
     call.call()
 }
 
-/// For generated code: makes a call with the fuel of the handling.
+/// For generated code: runs a call with the current invocation's fuel.
 ///
 /// # Errors
-/// Those of the function.
+/// The function's faults.
 #[doc(hidden)]
 #[inline(always)]
 pub fn run<T, K: Device, F: FnOnce(&Fuel) -> Result<T, Fault>>(call: Call<T, K, F>, fuel: &Fuel) -> Result<T, Fault> {
@@ -147,7 +146,7 @@ pub const fn code_of<T, K: Device, F, W: Fn() -> Call<T, K, F>>(called: &W) -> &
 /// For generated code: an argument of a call that is never made.
 ///
 /// # Panics
-/// Always: who makes that call is a bug.
+/// Always, because generated code never evaluates that call.
 #[doc(hidden)]
 #[must_use]
 pub fn never<T>() -> T {

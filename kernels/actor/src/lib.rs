@@ -1,4 +1,4 @@
-//! How a user writes an actor.
+//! The macros, traits and types with which applications define actors.
 //!
 //! ```
 //! use ringfleet_actor::prelude::*;
@@ -40,25 +40,23 @@
 //! assert!(registry.by_name("flights.carrier").is_some());
 //! ```
 //!
-//! State and messages are fixed-size plain data. The text of the handlers is a subset of Rust that GPU code can carry;
-//! the macros read it into a checked form and emit the native function from that form: arithmetic, shifts and indices
-//! are checked whatever the user's Cargo profile says, loops burn fuel, and whatever goes wrong is a [`Fault`] of this
-//! one actor. Nothing unwinds (C9: every loop of a handler is bounded by [`FUEL_PER_MESSAGE`], every handling by its
-//! type's `max_sends`).
+//! States and messages are fixed-size plain data. Handlers are written in a subset of Rust that also compiles for GPUs. The macros parse
+//! them and emit native code in which arithmetic, shifts and indices are checked in every Cargo profile. A failed check is a [`Fault`] of
+//! that one actor, and nothing unwinds. [`FUEL_PER_MESSAGE`] bounds a handler's loops, and its type's `max_sends` its sends (C9).
 //!
-//! | module | for |
+//! | Module | Contents |
 //! |---|---|
-//! | [`plain`](mod@plain), [`message`](mod@message), [`actor`](mod@actor) | what the macros implement |
+//! | [`plain`](mod@plain), [`message`](mod@message), [`actor`](mod@actor) | the traits that the macros implement |
 //! | [`bounded`] | strings and vectors with a fixed capacity |
-//! | [`ctx`], [`address`], [`sends`] | what a handler may do, and how a device reads what it did |
-//! | [`descriptor`] | what a process knows about an actor type |
+//! | [`ctx`], [`address`], [`sends`] | a handler's context, its destinations, and the buffer of its sends |
+//! | [`descriptor`] | runtime descriptions of types |
 //! | [`code`] | the handlers as data: `ringfleet-ir`'s program of a type |
 //! | [`function`](mod@function) | free functions with `#[device_fn]` that handlers call |
-//! | [`ops`], [`fault`] | the checked form at work |
+//! | [`ops`], [`fault`] | checked operations, and their faults |
 //! | [`math`] | `exp`, `ln`, `sin`, `cos`, `pow`: the same bits everywhere |
 //! | [`testing`] | unit tests of actors without a device |
 //!
-//! Deliberately absent: allocation, threads, clocks. What a handler sees of time is the stamp of its handling.
+//! Handlers have no allocation, threads or clocks. Their only view of time is the timestamp of the current invocation.
 
 // The macros name this crate by its public name, here too.
 extern crate self as ringfleet_actor;
@@ -97,7 +95,7 @@ pub use ringfleet_abi::{ActorId, ActorKey, Combiner, Envelope, Flags, Hlc, SetId
 pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
 pub use sends::{SendBuffer, Target};
 
-/// Everything that a file with actors needs.
+/// The imports for a file that defines actors.
 pub mod prelude {
     pub use crate::{
         Actor, ActorRef, AnyActor, AnyMessage, BoundedString, BoundedVec, Ctx, Message, PaddedMessage, ReplyTo, Topic,

@@ -1,12 +1,11 @@
 //! Transcendental functions that give the same bits on every device: `math::exp(x)` in a handler, and anywhere else.
 //!
-//! They are written once in the language of handlers (`kernels/macros/src/math/functions.rs`). Native code calls what the macro made of
-//! that text, and the program of a type that uses them contains it. Their accuracy is in docs/develop/language.md.
+//! They are written once in the handler language (`kernels/macros/src/math/functions.rs`), and compiled from that source for native code
+//! and for device programs. The manual lists their accuracy.
 
 ringfleet_macros::math_functions!();
 
-/// For generated code: says that a module called `math` is this one. From another one of that name functions called as those of this one
-/// are cannot be called.
+/// For generated code: identifies this module. Handlers cannot call functions of these names from another module named `math`.
 #[doc(hidden)]
 pub const THE_MATH_OF_RINGFLEET: () = ();
 
@@ -25,13 +24,13 @@ macro_rules! functions {
 functions! { f64:
     /// e to the power of `x`.
     exp = exp(x);
-    /// The natural logarithm; minus infinity of both zeroes, NaN of negative numbers.
+    /// The natural logarithm: minus infinity for either zero, and NaN for negative numbers.
     ln = ln(x);
-    /// The sine of an angle in radians, however large; NaN of infinities.
+    /// The sine of an angle in radians, of any magnitude. NaN for infinities.
     sin = sin(x);
-    /// The cosine of an angle in radians, however large; NaN of infinities.
+    /// The cosine of an angle in radians, of any magnitude. NaN for infinities.
     cos = cos(x);
-    /// `x` to the power of `y`, in special cases as C99 and `f64::powf` have it.
+    /// `x` to the power of `y`, with the special cases of C99 and `f64::powf`.
     pow = pow(x, y);
 }
 

@@ -11,14 +11,14 @@ use ringfleet_abi::{ActorId, Combiner, Envelope, Flags};
 use crate::descriptor::KindDescriptor;
 use crate::plain::{FieldDescriptor, Plain};
 
-/// What actors say to each other, and the bound for generic code. Implemented by `#[message]`.
+/// A message type. `#[message]` implements it; use it as the bound in generic code.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a message",
     label = "not a message",
     note = "put `#[message]` on the struct"
 )]
 pub trait AnyMessage: Plain {
-    /// Its name, kind, size and fields.
+    /// The type's name, ID, size and fields.
     const DESCRIPTOR: KindDescriptor;
     /// How many ring slots it takes: one per 32 bytes.
     const SLOTS: usize = slots_for(size_of::<Self>());
@@ -62,7 +62,7 @@ macro_rules! message_items {
     () => {
         /// The struct's name.
         const NAME: &'static str = <Self as AnyMessage>::DESCRIPTOR.name;
-        /// The kind: `fnv1a16` of the name, never 0. Adding a handler never changes the kinds of others.
+        /// The type's ID: `fnv1a16` of its name, never 0. Adding a handler never changes the IDs of other messages.
         const KIND: u16 = <Self as AnyMessage>::DESCRIPTOR.kind;
         /// Its fields, in the order of their offsets.
         const FIELDS: &'static [FieldDescriptor] = <Self as AnyMessage>::DESCRIPTOR.fields;

@@ -1,4 +1,4 @@
-//! Fixed-size plain data: what states and messages are made of.
+//! Fixed-size plain data, of which states and messages consist.
 #![allow(unsafe_code, reason = "converts between values and their bytes")]
 
 use std::fmt;
@@ -33,7 +33,7 @@ use crate::ops::Compared;
     note = "add `#[plain]` to your own struct or enum; to keep a sender's address, store the `ReplyTo` from `ctx.defer_reply()`"
 )]
 pub unsafe trait Plain: Copy + Zeroable + Compared {
-    /// The type as data.
+    /// The type's runtime description.
     const TYPE: FieldType;
 
     /// The value with these bytes.
@@ -181,7 +181,7 @@ pub fn clear_gaps(bytes: &mut [MaybeUninit<u8>], gaps: &[(usize, usize)]) {
     }
 }
 
-/// The type of a field, as data: lets the ctl build a message from text, and hashes decide whether two builds agree.
+/// The runtime description of a field's type. Tools use it to convert messages from text, and builds compare its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
     /// `u8`
@@ -212,7 +212,7 @@ pub enum FieldType {
     Array(&'static FieldType, usize),
     /// A struct, with its name and fields in the order of their offsets.
     Struct(&'static str, &'static [FieldDescriptor]),
-    /// An enum, with its name, the number that it is held as (`u8`, `u16` or `u32`), and its variants in the order of the text.
+    /// An enum: its name, its representation (`u8`, `u16` or `u32`), and its variants in source order.
     Enum(&'static str, &'static FieldType, &'static [VariantDescriptor]),
     /// `bool`
     Bool,
@@ -227,7 +227,7 @@ pub enum FieldType {
 pub struct VariantDescriptor {
     /// Its name in the source text.
     pub name: &'static str,
-    /// Its number.
+    /// Its discriminant.
     pub value: u32,
 }
 
@@ -243,7 +243,7 @@ pub struct FieldDescriptor {
 }
 
 impl FieldType {
-    /// Bytes of a value.
+    /// The size of a value in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         match self {
@@ -287,7 +287,7 @@ impl FieldType {
         }
     }
 
-    /// Bytes that structs in it have between and behind their fields.
+    /// The bytes of padding in the structs that it contains.
     pub(crate) const fn padding_bytes(&self) -> usize {
         match self {
             FieldType::Array(element, len) | FieldType::Vector(element, len) => element.padding_bytes() * *len,

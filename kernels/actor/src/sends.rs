@@ -1,7 +1,7 @@
-//! What a handler has sent, until it succeeds.
+//! The buffer that holds a handler's sends until it returns.
 //!
-//! C3, C7, C9. A failed handling sends nothing, so sends wait here until the handler has returned. The buffer belongs to
-//! a worker and is used again for every message: nothing is allocated, and its size bounds what one handling can send.
+//! A failed invocation sends nothing, so sends wait here (C3, C7). A worker reuses one buffer for every message, so sending does not
+//! allocate, and the buffer's size bounds what one invocation can send (C9).
 
 use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::{Combiner, Envelope, SetId};
@@ -21,7 +21,7 @@ pub enum Target {
     },
 }
 
-/// The sends of one handling, in the order they were made. It has one entry per slot, and the slots of a message are adjacent.
+/// The sends of one invocation, in order. It has one entry per slot, and the slots of a message are adjacent.
 #[derive(Clone, Debug)]
 pub struct SendBuffer {
     messages: usize,
@@ -50,28 +50,28 @@ impl SendBuffer {
         }
     }
 
-    /// How many messages it holds.
+    /// The number of messages.
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
         self.messages
     }
 
-    /// How many slots its messages take.
+    /// The number of slots that the messages take.
     #[must_use]
     #[inline]
     pub fn slots(&self) -> usize {
         self.envelopes.len()
     }
 
-    /// Whether it holds none.
+    /// Whether the buffer has no messages.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.messages == 0
     }
 
-    /// Forgets all sends.
+    /// Removes all sends.
     #[inline]
     pub fn clear(&mut self) {
         self.messages = 0;

@@ -1,4 +1,4 @@
-//! Unit tests of actors without a device: [`drive`] runs one actor, [`Town`] a whole population in one thread.
+//! Unit tests of actors without a device: [`drive`] runs one actor, and [`TestCluster`] many in one thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -29,7 +29,7 @@ pub struct StateSlot {
 }
 
 impl StateSlot {
-    /// The state of an actor that has just been activated.
+    /// The state of a newly activated actor.
     #[must_use]
     pub fn new(ty: &TypeDescriptor) -> Self {
         let mut slot = Self { words: vec![0; ty.state_bytes.div_ceil(16)], bytes: ty.state_bytes };
@@ -37,13 +37,13 @@ impl StateSlot {
         slot
     }
 
-    /// The bytes.
+    /// The state's bytes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &bytemuck::cast_slice(&self.words)[..self.bytes]
     }
 
-    /// The bytes.
+    /// The state's bytes, mutably.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         &mut bytemuck::cast_slice_mut(&mut self.words)[..self.bytes]
     }
@@ -58,7 +58,7 @@ impl StateSlot {
     }
 }
 
-/// What an actor did.
+/// The effects of the messages that [`drive`] gave to an actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     /// Messages that were handled.
@@ -71,7 +71,7 @@ pub struct Effects {
     pub fault_site: u32,
     /// Handled messages whose sender got a reply or the promise of one.
     pub replied: usize,
-    /// Messages refused with [`Fault::BadMessage`]: the actor went on.
+    /// Messages rejected with [`Fault::BadMessage`]. They do not fail the actor.
     pub refused: usize,
     /// Whether the actor stopped. Later messages were not handled.
     pub stopped: bool,
@@ -103,13 +103,13 @@ fn take<M: AnyMessage>(slots: &mut Vec<Envelope>, wanted: impl Fn(&Envelope) -> 
     messages(&slots.extract_if(.., |slot| slot.kind == M::DESCRIPTOR.kind && wanted(slot)).collect::<Vec<_>>())
 }
 
-/// An envelope from the test's client to `to` that asks. For a message of more than 32 bytes, use [`AnyMessage::to_slots`].
+/// An ask from the test's client to `to`. For a message of more than 32 bytes, use [`AnyMessage::to_slots`].
 #[must_use]
 pub fn ask<M: AnyMessage>(to: ActorId, message: &M) -> Envelope {
     one_slot(message, ActorId::client(CLIENT, 1), to, Flags::ASK)
 }
 
-/// An envelope from the test's client to `to` that tells.
+/// A tell from the test's client to `to`.
 #[must_use]
 pub fn tell<M: AnyMessage>(to: ActorId, message: &M) -> Envelope {
     one_slot(message, ActorId::client(CLIENT, 0), to, Flags::NONE)
@@ -135,7 +135,7 @@ pub fn drive(ty: &TypeDescriptor, state: &mut [u8], envelopes: &[Envelope]) -> E
 /// As [`drive`], but the program of the type runs in the interpreter.
 ///
 /// # Errors
-/// What is wrong with the program.
+/// The error from compiling or verifying the program.
 pub fn drive_program(
     program: &Program,
     state: &mut [u8],
@@ -187,10 +187,10 @@ fn target(sent: Sent) -> Target {
     }
 }
 
-/// A population of actors of several types in one thread: one set per type, named like it. Messages are handled in the order
-/// they were sent, timers at once and in order of their delay when nothing else is left.
+/// A single-threaded stand-in for a cluster, with one set per actor type, named like the type. Messages are handled in the order sent.
+/// Timers fire in the order of their delays, without waiting, once no message is left.
 #[derive(Debug)]
-pub struct Town {
+pub struct TestCluster {
     types: TypeRegistry,
     sets: BTreeMap<u32, (SetId, &'static TypeDescriptor)>,
     actors: BTreeMap<(u16, ActorKey), (StateSlot, Draws)>,
@@ -212,12 +212,15 @@ pub struct Town {
     pub failed: Vec<(Envelope, Fault)>,
     /// Messages to actors that had failed before.
     pub dead_lettered: u64,
-    /// Messages to a set that the town does not have.
+    /// Messages to a set that does not exist.
     pub astray: u64,
 }
 
-impl Town {
-    /// A town with one empty set per type.
+/// The earlier name of [`TestCluster`].
+pub type Town = TestCluster;
+
+impl TestCluster {
+    /// A cluster with one empty set per type.
     #[must_use]
     pub fn new(types: TypeRegistry) -> Self {
         let sets = types
@@ -246,7 +249,7 @@ impl Town {
         }
     }
 
-    /// Tells an actor something, as a client, and lets the town run until nothing is left to do.
+    /// Sends a tell as a client, and runs until no message or timer is left.
     pub fn tell<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) {
         self.enter(to.set_tag(), to.key(), message, 0, Flags::NONE);
     }
@@ -256,12 +259,12 @@ impl Town {
         self.enter(to.set_tag(), 0, message, 0, Flags::BROADCAST);
     }
 
-    /// Asks an actor something, as a client, and gives the first slot of its first reply. [`Town::request`] decodes the reply.
+    /// Sends an ask as a client, and returns the first slot of its first reply. [`TestCluster::request`] decodes the reply.
     pub fn ask<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
         self.answers(to, message).first().copied()
     }
 
-    /// Asks an actor something, as a client, and gives its first reply if that is an `R`.
+    /// Sends an ask as a client, and returns its first reply if that is an `R`.
     pub fn request<R: AnyMessage, M: AnyMessage>(&mut self, to: ActorRef<impl Accepts<M>>, message: &M) -> Option<R> {
         R::from_slots(&self.answers(to, message))
     }
@@ -276,7 +279,7 @@ impl Town {
         take(&mut self.published, |slot| slot.as_publish() == Some(topic.tag()))
     }
 
-    /// The `file:line` of the failure at this index of [`Town::failed`], if a handler ran.
+    /// The `file:line` of the failure at this index of [`TestCluster::failed`], if a handler ran.
     #[must_use]
     pub fn failure_location(&self, index: usize) -> Option<&str> {
         self.failure_locations.get(index)?.as_deref()
@@ -289,13 +292,13 @@ impl Town {
         Some(self.actors.get(&(set.0, key))?.0.read())
     }
 
-    /// How many actors were activated.
+    /// The number of activated actors.
     #[must_use]
     pub fn actors(&self) -> usize {
         self.actors.len()
     }
 
-    /// The types of this town.
+    /// The registered actor types.
     #[must_use]
     pub fn types(&self) -> &TypeRegistry {
         &self.types

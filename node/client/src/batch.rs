@@ -32,14 +32,14 @@ const RETIRED_MAX: usize = 4096;
 /// One reply of [`Replies`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyRef<'a> {
-    /// Which message.
+    /// The ID of the message type.
     pub kind: u16,
-    /// Its payload.
+    /// The encoded message.
     pub payload: &'a [u8],
 }
 
 impl ReplyRef<'_> {
-    /// The message, if it is of this kind.
+    /// Decodes the reply. Returns `None` if it is not an `M`.
     #[must_use]
     pub fn message<M: AnyMessage>(&self) -> Option<M> {
         M::from_payload(self.payload).filter(|_| self.kind == M::DESCRIPTOR.kind)
@@ -57,7 +57,7 @@ enum End {
 /// The error of every ask that has no other end when its batch returns.
 const NO_END: End = End::Error(usize::MAX);
 
-/// How each ask of [`Session::ask_many`] has ended, in the order asked.
+/// The result of each ask of [`Session::ask_many`], in the order asked.
 #[derive(Clone, Debug)]
 pub struct Replies {
     ends: Vec<End>,
@@ -72,25 +72,25 @@ impl Replies {
         Self { ends: vec![NO_END; asks], payloads: Vec::new(), errors: Vec::new(), otherwise }
     }
 
-    /// How many asks there were.
+    /// The number of asks.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there were none.
+    /// Whether the batch had no asks.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// The end of the ask at this index.
+    /// The result of the ask at this index.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<Result<ReplyRef<'_>, &AskError>> {
         self.ends.get(index).map(|end| self.read(*end))
     }
 
-    /// The ends of all asks.
+    /// The results of all asks.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Result<ReplyRef<'_>, &AskError>> {
         self.ends.iter().map(|end| self.read(*end))
     }
@@ -235,7 +235,7 @@ impl Session {
     /// Asks many actors, in order, and waits for all of them, at most `limit` (C4). Each ask ends as [`Session::ask`] would, and an
     /// invalid one is refused without affecting the others. A batch may be larger than the session's window.
     ///
-    /// Keep a few batches in flight for the highest rate. Dropping the future takes back the asks that no node has accepted.
+    /// Keep a few batches in flight for the highest rate. Dropping the future cancels the asks that no node has accepted.
     pub async fn ask_many(&self, asks: &[Tell<'_>], limit: Duration) -> Replies {
         let env = &self.shared.env;
         let deadline = env.now() + limit;

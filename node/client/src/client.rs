@@ -20,34 +20,34 @@ use crate::session::Session;
 /// Connections of a link by default, on a machine with cores for them. One session does not fill more.
 const CONNECTIONS_DEFAULT_MAX: u8 = 4;
 
-/// Whom to call, as whom.
+/// The settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Addresses of coordinators, as `host:port`. One that answers is enough; all of them survive more.
+    /// Addresses of coordinators, as `host:port`. One is enough; list all of them to connect while some are down.
     pub coordinators: Vec<String>,
-    /// Who this is.
+    /// The client's certificate and key, and the cluster's CA.
     pub identity: Identity,
-    /// Settings of links. `None`: those of the loopback interface if the first coordinator is on it, else those of a network.
+    /// QUIC settings. `None` selects the loopback settings if the first coordinator has a loopback address, and else the network settings.
     pub link: Option<LinkConfig>,
-    /// Messages of one session that are taken and not yet acknowledged. At the bound `tell` waits (C9). More hides a longer
-    /// round trip, and holds up to 64 bytes each. A long message counts once for each 32 bytes of its payload.
+    /// The most unacknowledged slots of one session. `tell` waits while the window is full (C9). A message takes one slot for each 32 bytes
+    /// of payload, and a slot up to 64 bytes of memory. A larger window hides a longer round trip.
     pub window: usize,
-    /// The versions of the data protocol that it speaks with nodes.
+    /// The versions of the data protocol that the client offers to nodes.
     pub versions: Versions,
 }
 
 impl ClientConfig {
-    /// Messages of one session that are taken and not yet acknowledged, if nothing else is said.
+    /// The default of [`ClientConfig::window`].
     pub const WINDOW_DEFAULT: usize = 256 << 10;
 
-    /// Defaults.
+    /// The default settings, with these coordinators and this identity.
     #[must_use]
     pub fn new(coordinators: Vec<String>, identity: Identity) -> Self {
         Self { coordinators, identity, link: None, window: Self::WINDOW_DEFAULT, versions: Versions::ALL }
     }
 }
 
-/// A client. Clones share its sockets and its connections.
+/// A handle to a cluster, which calls its coordinators and opens sessions. Clones share sockets and connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     env: Env,
@@ -61,7 +61,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client. Opens a socket; nothing is sent before the first call. Called on the executor that will drive it.
+    /// Creates a client and opens its socket. It sends nothing before the first call. Call this on the executor that will run the client.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -69,7 +69,7 @@ impl Client {
         Self::with_striping(env, config, Striping::for_cores(env, CONNECTIONS_DEFAULT_MAX))
     }
 
-    /// As [`Client::new`], which gives a busy session one connection to a node for every two cores, and at most 4. This sets the number.
+    /// Like [`Client::new`], with a chosen number of connections to each node. The default is one for every two cores, and at most 4.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -101,7 +101,7 @@ impl Client {
         Ok(Self { env: env.clone(), endpoint, striper, coordinators, window: window.max(1), versions, sessions })
     }
 
-    /// The environment it lives in.
+    /// The runtime, clock and network that the client uses.
     #[must_use]
     pub fn env(&self) -> &Env {
         &self.env
@@ -114,7 +114,7 @@ impl Client {
         self.endpoint.dial_errors()
     }
 
-    /// Asks whichever coordinator leads, following and trying again until `limit` has passed. Takes effect at most once.
+    /// Sends a request to the leading coordinator. Follows redirects and retries until `limit` has passed. The request takes effect at most once.
     ///
     /// # Errors
     /// [`CallError`].
@@ -128,7 +128,7 @@ impl Client {
         self.coordinators.call_with(AdminVerb::Checkpoint { group }, Some(to), limit).await
     }
 
-    /// Members, sets and placement.
+    /// Fetches the cluster's members, its sets and the placement of their shards.
     ///
     /// # Errors
     /// [`CallError`].
@@ -139,7 +139,7 @@ impl Client {
         }
     }
 
-    /// Opens a session: a sender with a number of its own, whose messages are handled in order (C3).
+    /// Opens a session: a sender with its own ID, whose messages to each shard are handled in order (C3).
     ///
     /// # Errors
     /// [`CallError`].

@@ -1,4 +1,4 @@
-//! Why something that was asked of the cluster has no answer.
+//! The client's error types.
 
 use std::io;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use ringfleet_link::{BindError, ConnectError};
 use ringfleet_proto::control::Refusal;
 use ringfleet_proto::wire::streams::STREAMS_SINCE;
 
-/// Why a client could not be made.
+/// An error from creating a client.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// There is nobody to call.
+    /// The configuration lists no coordinator.
     #[error("creating a client: no coordinator address given")]
     NoCoordinator,
     /// The socket could not be opened.
@@ -20,13 +20,13 @@ pub enum ClientError {
     Bind(#[from] BindError),
 }
 
-/// Why a call to the coordinators has no answer (C4).
+/// An error from a call to the coordinators (C4).
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// Refused for good; not executed.
+    /// The coordinators refused the request. It was not executed, and a retry would be refused too.
     #[error("{0}")]
     Refused(Refusal),
-    /// A coordinator and this process do not accept each other (C11); nothing was sent.
+    /// The client and a coordinator rejected each other's certificates or versions (C11). Nothing was sent.
     #[error("{0}")]
     Identity(ConnectError),
     /// No coordinator answered by the deadline, and none can have executed it.
@@ -34,7 +34,7 @@ pub enum CallError {
     Unreachable {
         /// The addresses tried.
         tried: String,
-        /// For how long.
+        /// How long the client tried.
         limit: Duration,
         /// The last failure.
         last: String,
@@ -45,27 +45,27 @@ pub enum CallError {
         /// The last answer.
         message: String,
     },
-    /// It was sent, and whether it was executed is not known.
+    /// The request was sent, and may or may not have been executed.
     #[error("the outcome is not known: {message}")]
     Unknown {
         /// The last failure.
         message: String,
     },
-    /// Something of this process.
+    /// A local error, such as a request that cannot be encoded.
     #[error("{0}")]
     Local(String),
 }
 
-/// Why a tell was not taken.
+/// The reason why a tell was not queued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TellError {
-    /// The set is not in the directory, also after a moment's wait for a younger one.
+    /// The cluster has no such set. The session has waited briefly for a newer directory.
     #[error("no set {set} is known to the cluster")]
     NoSuchSet {
         /// The set.
         set: SetId,
     },
-    /// A dense set that has no such key.
+    /// The key is outside the range of a dense set.
     #[error("set {set} has no key {key:#x}")]
     NoSuchKey {
         /// The set.
@@ -76,18 +76,18 @@ pub enum TellError {
     /// The payload is over 512 bytes.
     #[error("a payload of {bytes} bytes, {MESSAGE_BYTES_MAX} are allowed in one message")]
     PayloadLength {
-        /// Its length.
+        /// The payload's length.
         bytes: usize,
     },
     /// The session has ended.
     #[error("the session has ended: {reason}")]
     Ended {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why a non-blocking tell was not taken.
+/// The reason why a non-blocking tell was not queued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryTellError {
@@ -99,7 +99,7 @@ pub enum TryTellError {
     TooLarge {
         /// One for each 32 bytes of each message.
         slots: usize,
-        /// The window.
+        /// The size of the window, in slots.
         window: usize,
     },
     /// A message is invalid, or the session has ended.
@@ -107,14 +107,14 @@ pub enum TryTellError {
     Invalid(#[from] TellError),
 }
 
-/// Why a subscription or an export has nothing to give.
+/// An error from a subscription or an export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
-    /// There was no answer in time.
+    /// A node or coordinator did not answer in time.
     #[error("timed out waiting for {waiting_for}")]
     Timeout {
-        /// What did not answer.
+        /// The operation that timed out.
         waiting_for: String,
     },
     /// A node speaks a data protocol without subscriptions and exports.
@@ -125,10 +125,10 @@ pub enum StreamError {
         /// The version of the connection.
         version: u16,
     },
-    /// The cluster cannot serve it.
+    /// The cluster cannot serve the request.
     #[error("{reason}")]
     Refused {
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// A published message is not of the subscription's type. It is skipped.
@@ -142,18 +142,18 @@ pub enum StreamError {
     /// The session has ended.
     #[error("the session has ended: {reason}")]
     Ended {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why messages may not have been handled although they were taken.
+/// An error from [`Session::flush`](crate::Session::flush): queued messages may not have been handled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlushError {
     /// Messages were reported lost since the last flush (C3). Tells refused for their timestamp count as `undeliverable`.
     #[error("{messages} messages were reported lost; first: channel to shard {}: {}", .first.shard, .first.reason)]
     Lost {
-        /// How many.
+        /// The number of lost messages.
         messages: u64,
         /// The first report.
         first: ChannelLost,
@@ -161,21 +161,21 @@ pub enum FlushError {
     /// The session has ended.
     #[error("the session has ended: {reason}")]
     Ended {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// A channel broke: what was sent to this shard after a sequence may not have been handled (C3).
+/// A report that the session's channel to a shard broke. Messages after a sequence number may not have been handled (C3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChannelLost {
     /// The shard.
     pub shard: ShardId,
-    /// The last sequence that is known to have been handled.
+    /// The last sequence number that is known to have been handled.
     pub after_seq: u64,
-    /// Messages of this session that are lost or whose fate is unknown.
+    /// The number of this session's messages that were lost, or may have been.
     pub messages: u64,
-    /// Why.
+    /// The cause.
     pub reason: LostReason,
 }
 
@@ -184,11 +184,11 @@ pub struct ChannelLost {
 #[error("a tell to {actor} was not handled: {reason}{}{}", fault_text(*.fault), old_text(*.old_protocol))]
 #[non_exhaustive]
 pub struct FailedTell {
-    /// Its target.
+    /// The target actor.
     pub actor: Asked,
-    /// Its message kind.
+    /// The ID of the message type.
     pub kind: u16,
-    /// Why.
+    /// The reason for the dead letter.
     pub reason: DeadReason,
     /// The code of the fault if the handler failed, else 0.
     pub fault: u32,
@@ -198,28 +198,28 @@ pub struct FailedTell {
     pub old_protocol: Option<u16>,
 }
 
-/// How an ask ended without an answer (C4): exactly one of three ways.
+/// The three ways in which an ask can end without a reply (C4).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// Provably not executed.
+    /// The ask was not executed, so a retry is safe.
     #[error("not executed: {0}")]
     Refused(RefusedReason),
-    /// Executed, and the actor did not answer.
+    /// The ask was executed, and the actor did not reply.
     #[error("executed without an answer by {actor}: {verdict}{}", fault_text(*.fault))]
     Failed {
-        /// By which actor.
+        /// The actor that was asked.
         actor: Box<Asked>,
-        /// What became of it.
+        /// Whether the handler failed or returned without a reply.
         verdict: Verdict,
         /// The code of the fault if the handler failed, else 0.
         fault: u32,
     },
-    /// Whether it was executed is not known.
+    /// The ask may or may not have been executed.
     #[error("whether it was executed is not known: {0}")]
     Unknown(UnknownReason),
 }
 
-/// Who was asked.
+/// The actor that a message was sent to, as errors name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
     /// The set's name; its number if the directory does not know it any more.
@@ -238,16 +238,16 @@ impl std::fmt::Display for Asked {
     }
 }
 
-/// Why an ask was provably not executed.
+/// The reason why an ask was not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RefusedReason {
-    /// The owner said no.
+    /// The node that owns the shard rejected the ask.
     #[error("{0}")]
     Verdict(Verdict),
-    /// It was not sent.
+    /// The session did not queue the ask.
     #[error("{0}")]
     NotSent(TellError),
-    /// The deadline passed, and it was not sent, or a node had refused it as busy or moved.
+    /// The deadline passed before any node accepted the ask.
     #[error("timed out before a node accepted it")]
     Deadline,
     /// The node speaks a data protocol without long messages, inspection and restarts.
@@ -265,10 +265,10 @@ pub enum RefusedReason {
     NotAllowed,
 }
 
-/// Why the fate of an ask is not known.
+/// The reason why the outcome of an ask is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownReason {
-    /// No answer by the deadline.
+    /// No reply arrived by the deadline.
     #[error("timed out waiting for the reply")]
     Deadline,
     /// The channel to the shard broke.

@@ -44,7 +44,7 @@ impl StateBatch {
         self.iter().len()
     }
 
-    /// Whether there are none.
+    /// Whether the batch has no actors.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()

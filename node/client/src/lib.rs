@@ -8,13 +8,13 @@
 //!                     └──── room, replies, losses ────┘
 //! ```
 //!
-//! - **C3** A session's messages to one shard are handled in the order told, without gap or duplicate; where that is impossible
-//!   the session is told [`ChannelLost`], and [`Session::flush`] fails. Nothing is lost silently.
-//! - **C4** An ask ends exactly once, by its deadline, with a reply, [`AskError::Refused`] (provably not executed),
-//!   [`AskError::Failed`] (executed without an answer) or [`AskError::Unknown`].
-//! - **C9** Taken and not yet acknowledged messages are bounded by the session's window: `tell` waits for room.
+//! - **Order (C3).** A session's messages to one shard are handled in the order sent, without gaps or duplicates. If that becomes
+//!   impossible, the session gets a [`ChannelLost`] report, and [`Session::flush`] fails.
+//! - **Asks (C4).** An ask completes exactly once, by its deadline: with a reply, [`AskError::Refused`] (not executed),
+//!   [`AskError::Failed`] (executed without a reply) or [`AskError::Unknown`].
+//! - **Backpressure (C9).** The session's window bounds its unacknowledged messages. `tell` waits while the window is full.
 //!
-//! Deliberately absent: a cache of sessions across processes (a session is one process's), and blocking calls.
+//! A session belongs to one process. All calls that wait are `async`.
 
 mod batch;
 mod client;

@@ -1,4 +1,4 @@
-//! Looking into single actors: their state, their failure and its source line, and restarts.
+//! Inspection of single actors: their state, their failure and its source line, and restarts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ const SITES_MAX: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ActorState {
-    /// Its key.
+    /// The actor's key.
     pub key: ActorKey,
     /// The timestamp of its last handler invocation.
     pub timestamp: Hlc,
-    /// Why it has failed, if it has.
+    /// The actor's failure, if it has failed.
     pub failure: Option<Failure>,
-    /// Its state, padded with zeros to a multiple of 16 bytes.
+    /// The actor's state, padded with zeros to a multiple of 16 bytes.
     pub state: Vec<u8>,
 }
 
@@ -40,7 +40,7 @@ impl Sites {
 }
 
 impl Session {
-    /// Reads an actor's state after all that this session sent to it before. Returns `None`, and activates nothing, if it is not active.
+    /// Reads an actor's state, after this session's earlier messages to it. Returns `None` for an inactive actor, and does not activate it.
     ///
     /// # Errors
     /// [`AskError`]. A retry is always safe.

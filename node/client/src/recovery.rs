@@ -17,7 +17,7 @@ pub struct Recovered {
     pub group: String,
     /// The names of its sets.
     pub sets: Vec<String>,
-    /// What made it recover.
+    /// The cause of the recovery.
     pub cause: String,
     /// The checkpoint. `None` if the group had none, and so had acknowledged nothing.
     pub checkpoint: Option<u64>,

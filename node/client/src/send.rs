@@ -9,18 +9,18 @@ use crate::error::{TellError, TryTellError};
 use crate::session::{Session, Shared, State, Tell, check};
 
 impl Session {
-    /// Takes a message if the window has room for it now.
+    /// Queues a message if the window has room, without waiting.
     ///
     /// # Errors
-    /// [`TryTellError`]; then it was not taken.
+    /// [`TryTellError`]. The message was not queued.
     pub fn try_tell(&self, set: SetId, key: ActorKey, kind: u16, payload: &[u8]) -> Result<(), TryTellError> {
         self.try_tell_many(&[Tell { set, key, kind, payload }])
     }
 
-    /// Takes all of these messages if the window has room for them now, and none otherwise.
+    /// Queues all of these messages if the window has room for them, and otherwise none. It does not wait.
     ///
     /// # Errors
-    /// [`TryTellError`]; then none was taken.
+    /// [`TryTellError`]. No message was queued.
     pub fn try_tell_many(&self, tells: &[Tell<'_>]) -> Result<(), TryTellError> {
         let mut state = self.shared.lock();
         state.check_open()?;
@@ -45,11 +45,11 @@ impl Session {
         Ok(())
     }
 
-    /// Takes a message for every active actor of a set. Each gets it after all that this session sent to it before, and no actor is
-    /// activated. It counts as one message per shard, and [`Session::flush`] waits until every actor has handled it.
+    /// Queues a message for every active actor of a set, and activates none. Each actor gets it after this session's earlier messages
+    /// to it. It counts as one message per shard, and [`Session::flush`] waits until every actor has handled it.
     ///
     /// # Errors
-    /// [`TellError`]; then it was not taken for any shard.
+    /// [`TellError`]. The message was not queued for any shard.
     pub async fn broadcast(&self, set: SetId, kind: u16, payload: &[u8]) -> Result<(), TellError> {
         self.wait_for_set(set).await?;
         while !self.shared.take_broadcast(set, kind, payload)? {
@@ -61,7 +61,7 @@ impl Session {
     /// [`Session::broadcast`] to the set of this name, checked at compile time.
     ///
     /// # Errors
-    /// [`TellError`]; then it was not taken for any shard.
+    /// [`TellError`]. The message was not queued for any shard.
     pub async fn broadcast_to<A: Accepts<M>, M: AnyMessage>(&self, set: &str, message: &M) -> Result<(), TellError> {
         let set = self.set(set).await?;
         self.broadcast(set, M::DESCRIPTOR.kind, &message.with_payload(<[u8]>::to_vec)).await

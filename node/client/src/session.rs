@@ -1,8 +1,7 @@
-//! A session as its users see it: cheap calls that put envelopes into one bounded queue, and waits for what the driver reports.
+//! A session's public handle. Its calls append to one bounded queue, and wait for the reports of the driver task.
 //!
-//! A tell is a lock of a few nanoseconds and a copy of 64 bytes: no task, no allocation, no channel per message. The driver
-//! takes the whole queue at once. Tells and asks share the queue, so they keep their order (C3). Many alike enter it as packed runs
-//! (`columns`).
+//! A tell takes a lock and copies one envelope, without a task, an allocation or a channel. The driver takes the whole queue at once.
+//! Tells and asks share the queue, so they keep their order (C3). Batches enter it as columns (`columns`).
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -42,20 +41,20 @@ const SET_WAIT: Duration = Duration::from_secs(2);
 /// One message of [`Session::tell_many`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tell<'a> {
-    /// The set.
+    /// The target's set.
     pub set: SetId,
-    /// The key of the actor.
+    /// The target's key.
     pub key: ActorKey,
-    /// Which message.
+    /// The ID of the message type.
     pub kind: u16,
-    /// Its payload, at most 512 bytes.
+    /// The encoded message, at most 512 bytes.
     pub payload: &'a [u8],
 }
 
-/// The answer of an actor.
+/// An actor's reply to an ask.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Reply {
-    /// Which message.
+    /// The ID of the message type.
     pub kind: u16,
     len: u16,
     payload: [u8; MESSAGE_BYTES_MAX],
@@ -68,13 +67,13 @@ impl Reply {
         Self { kind, len: bytes.len() as u16, payload }
     }
 
-    /// Its payload.
+    /// The encoded message.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
         &self.payload[..self.len.into()]
     }
 
-    /// The message, if it is of this kind.
+    /// Decodes the reply. Returns `None` if it is not an `M`.
     #[must_use]
     pub fn message<M: AnyMessage>(&self) -> Option<M> {
         M::from_payload(self.payload()).filter(|_| self.kind == M::DESCRIPTOR.kind)
@@ -92,20 +91,20 @@ fn payload_of<M: AnyMessage>(message: &M) -> Reply {
     message.with_payload(|bytes| Reply::new(M::DESCRIPTOR.kind, bytes))
 }
 
-/// What a session did so far.
+/// A session's counters since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Messages taken: tells and asks.
+    /// Tells and asks that were queued.
     pub sent: u64,
-    /// Messages acknowledged as handled, dead-lettered or refused for good.
+    /// Messages that were acknowledged: handled, dead-lettered or finally refused.
     pub acked: u64,
     /// Messages reported lost.
     pub lost: u64,
-    /// Times that a node answered `Busy` and a part was sent again.
+    /// Resends after a node answered `Busy`.
     pub busy_retries: u64,
-    /// Times that a shard was found elsewhere.
+    /// Resends after a shard had moved.
     pub moved: u64,
-    /// Times that a connection broke or could not be made.
+    /// Connections that broke or could not be opened.
     pub reconnects: u64,
     /// Tells that became dead letters: the handler failed, the actor had failed before, the message was malformed, or its timestamp was too
     /// far ahead (C6). They count as `acked`, too. [`Session::poll_failed`] has the details.
@@ -113,7 +112,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Messages taken and not yet accounted for.
+    /// Messages that are queued or in flight: neither acknowledged nor reported lost.
     #[must_use]
     pub fn outstanding(&self) -> u64 {
         self.sent - self.acked - self.lost
@@ -222,31 +221,31 @@ impl Session {
         Self { shared, _handles: Arc::new(handles) }
     }
 
-    /// Its number in the cluster.
+    /// The session's ID in the cluster.
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.shared.session
     }
 
-    /// What it did so far.
+    /// The session's counters.
     #[must_use]
     pub fn counters(&self) -> Counters {
         self.shared.lock().counters
     }
 
-    /// The latest directory that it has seen.
+    /// The latest directory that the session has received.
     #[must_use]
     pub fn directory(&self) -> Arc<Directory> {
         self.shared.directory.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether it has ended: the cluster evicted it, or its client was closed. Then only a new session helps.
+    /// Whether the cluster has evicted the session, or its client was closed. Open a new session to continue.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.shared.lock().ended.is_some()
     }
 
-    /// The set of this name; waits a moment for a set that was applied just now.
+    /// Looks up a set by name. Waits up to two seconds for a set that was just created.
     ///
     /// # Errors
     /// [`TellError`].
@@ -255,18 +254,18 @@ impl Session {
         self.set_by_tag(tag).await
     }
 
-    /// Takes a message. Waits for room, not for its handling ([`Session::flush`] does).
+    /// Queues a message. Waits while the window is full; use [`Session::flush`] to wait until the message is handled.
     ///
     /// # Errors
-    /// [`TellError`]; then it was not taken.
+    /// [`TellError`]. The message was not queued.
     pub async fn tell(&self, set: SetId, key: ActorKey, kind: u16, payload: &[u8]) -> Result<(), TellError> {
         self.tell_many(&[Tell { set, key, kind, payload }]).await
     }
 
-    /// Takes many messages, in order, with one lock for as many as there is room for.
+    /// Queues many messages in order. This is much faster than a call of [`Session::tell`] for each.
     ///
     /// # Errors
-    /// [`TellError`] of the first that is wrong; those before it were taken, none after it.
+    /// The [`TellError`] of the first invalid message. Those before it were queued, and none after it.
     pub async fn tell_many(&self, tells: &[Tell<'_>]) -> Result<(), TellError> {
         let mut rest = tells;
         while !rest.is_empty() {
@@ -283,10 +282,10 @@ impl Session {
         Ok(())
     }
 
-    /// Takes a message for an actor, checked at compile time.
+    /// Queues a typed message. The compiler checks that the actor's type handles it.
     ///
     /// # Errors
-    /// [`TellError`]; then it was not taken.
+    /// [`TellError`]. The message was not queued.
     pub async fn tell_to<A: Accepts<M>, M: AnyMessage>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
         let set = self.set_by_tag(to.set_tag()).await?;
         // Copied only if it has to wait.
@@ -297,11 +296,11 @@ impl Session {
         self.tell(set, to.key(), M::DESCRIPTOR.kind, payload_of(message).payload()).await
     }
 
-    /// Asks an actor and waits for its answer, at most `limit` (C4). Without an answer, the session's background task ends it then, and says
-    /// whether it was taken back before any node could execute it.
+    /// Asks an actor, and waits at most `limit` for its reply (C4). After a timeout, the error says whether the ask was cancelled before any
+    /// node could execute it.
     ///
     /// # Errors
-    /// [`AskError`], exactly once.
+    /// [`AskError`].
     pub async fn ask(
         &self,
         set: SetId,
@@ -314,10 +313,10 @@ impl Session {
         Ok(Reply::new(reply.kind, reply.payload()))
     }
 
-    /// Asks an actor as [`Session::ask`] does, checked at compile time; the answer is of kind `R`.
+    /// The typed form of [`Session::ask`], with a reply of type `R`.
     ///
     /// # Errors
-    /// [`AskError`]; an answer of another kind is [`AskError::Failed`] with `no_reply`.
+    /// [`AskError`]. A reply of another type gives [`AskError::Failed`] with `no_reply`.
     pub async fn ask_of<A, M, R>(&self, of: ActorRef<A>, message: &M, limit: Duration) -> Result<R, AskError>
     where
         A: AnyActor + Accepts<M>,
@@ -335,7 +334,7 @@ impl Session {
         })
     }
 
-    /// Waits until everything taken before has been handled (C3), at whatever moment nothing is outstanding.
+    /// Waits until the session has no outstanding message, so that all earlier ones were handled (C3). Concurrent sends prolong the wait.
     ///
     /// # Errors
     /// [`FlushError`] if messages were lost or refused for their timestamp since the last flush, or the session has ended. A tell that
@@ -362,7 +361,7 @@ impl Session {
         }
     }
 
-    /// The next report of a lost channel, if there is one; also of those that broke without losing a message.
+    /// Returns the next report of a broken channel, even one that lost no message.
     #[must_use]
     pub fn poll_lost(&self) -> Option<ChannelLost> {
         self.shared.lock().lost.pop_front()

@@ -30,7 +30,7 @@ pub enum WhenSlow {
     Skip,
 }
 
-/// What a subscriber gets.
+/// An item of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event<M = Vec<u8>> {
     /// The next message.
@@ -47,9 +47,9 @@ pub struct Published<M = Vec<u8>> {
     pub set: SetId,
     /// The publisher's key.
     pub key: ActorKey,
-    /// When it was published. It rises with each message of a publisher.
+    /// The publisher's timestamp. It increases with each of that publisher's messages.
     pub timestamp: Hlc,
-    /// The message's kind.
+    /// The ID of the message type.
     pub kind: u16,
     /// The message, or its bytes.
     pub message: M,
