@@ -1,8 +1,9 @@
-//! Writes the generated actor types.
+//! Writes the generated actor types, and those of the manual.
 
 use std::path::PathBuf;
 
 mod generator;
+mod manual;
 
 /// Another seed gives other programs.
 const SEED: u64 = 0x5eed_0001;
@@ -23,4 +24,5 @@ fn main() {
     std::fs::write(folder.join("programs.rs"), generator::programs(SEED, TYPES)).expect("the folder is writable");
     let records = generator::records::programs(SEED, TYPES / 8 + 1);
     std::fs::write(folder.join("records.rs"), records).expect("the folder is writable");
+    std::fs::write(folder.join("manual.rs"), manual::examples()).expect("the folder is writable");
 }

@@ -112,7 +112,10 @@ macro_rules! types {
     };
 }
 
-/// The examples of the page about the language.
+/// The examples of the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/develop/language.md")]
+#[doc = include_str!("../../../docs/develop/types.md")]
+#[doc = include_str!("../../../docs/develop/patterns.md")]
+#[doc = include_str!("../../../docs/develop/examples.md")]
 pub struct LanguagePage;

@@ -9,3 +9,8 @@ include!(concat!(env!("OUT_DIR"), "/programs.rs"));
 pub mod records {
     include!(concat!(env!("OUT_DIR"), "/records.rs"));
 }
+
+/// The actor types of the manual's examples.
+pub mod manual {
+    include!(concat!(env!("OUT_DIR"), "/manual.rs"));
+}

@@ -94,3 +94,14 @@ fn the_random_handlers_have_everything_that_the_language_has() {
         }
     }
 }
+
+#[test]
+fn the_examples_of_the_manual_translate_to_cuda() {
+    let types = ringfleet_program_tests::manual::types();
+    assert!(types.len() >= 15, "only {} types were found", types.len());
+    for ty in &types {
+        let program = ty.program().unwrap_or_else(|error| panic!("{}: {error}", ty.name));
+        ringfleet_ir::cuda::device_code(&program).unwrap_or_else(|error| panic!("{}: {error}", ty.name));
+        assert_eq!(ty.combiners(&program).len(), usize::from(ty.name == "web.session"), "{}", ty.name);
+    }
+}
