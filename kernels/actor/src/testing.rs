@@ -1,4 +1,4 @@
-//! Unit tests of actors without a device: [`drive`] runs one actor, and [`TestCluster`] many in one thread.
+//! Unit tests of actors without a device: [`drive`] runs one actor, and [`TestRuntime`] many in one thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -190,7 +190,7 @@ fn target(sent: Sent) -> Target {
 /// A single-threaded stand-in for a cluster, with one set per actor type, named like the type. Messages are handled in the order sent.
 /// Timers fire in the order of their delays, without waiting, once no message is left.
 #[derive(Debug)]
-pub struct TestCluster {
+pub struct TestRuntime {
     types: TypeRegistry,
     sets: BTreeMap<u32, (SetId, &'static TypeDescriptor)>,
     actors: BTreeMap<(u16, ActorKey), (StateSlot, Draws)>,
@@ -216,11 +216,11 @@ pub struct TestCluster {
     pub astray: u64,
 }
 
-/// The earlier name of [`TestCluster`].
-pub type Town = TestCluster;
+/// The earlier name of [`TestRuntime`].
+pub type Town = TestRuntime;
 
-impl TestCluster {
-    /// A cluster with one empty set per type.
+impl TestRuntime {
+    /// A runtime with one empty set per type.
     #[must_use]
     pub fn new(types: TypeRegistry) -> Self {
         let sets = types
@@ -259,7 +259,7 @@ impl TestCluster {
         self.enter(to.set_tag(), 0, message, 0, Flags::BROADCAST);
     }
 
-    /// Sends an ask as a client, and returns the first slot of its first reply. [`TestCluster::request`] decodes the reply.
+    /// Sends an ask as a client, and returns the first slot of its first reply. [`TestRuntime::request`] decodes the reply.
     pub fn ask<A: Accepts<M>, M: AnyMessage>(&mut self, to: ActorRef<A>, message: &M) -> Option<Envelope> {
         self.answers(to, message).first().copied()
     }
@@ -279,7 +279,7 @@ impl TestCluster {
         take(&mut self.published, |slot| slot.as_publish() == Some(topic.tag()))
     }
 
-    /// The `file:line` of the failure at this index of [`TestCluster::failed`], if a handler ran.
+    /// The `file:line` of the failure at this index of [`TestRuntime::failed`], if a handler ran.
     #[must_use]
     pub fn failure_location(&self, index: usize) -> Option<&str> {
         self.failure_locations.get(index)?.as_deref()

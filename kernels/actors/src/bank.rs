@@ -267,14 +267,14 @@ pub fn pick(bits: u32, accounts: u32, skew: f32) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     use super::*;
 
     #[test]
     fn an_audit_finds_every_transfer_and_all_the_money() {
         for (in_flight, zipf) in [(7, false), (1234, true)] {
-            let mut town = TestCluster::new(TypeRegistry::new(types![Account]).expect("one type"));
+            let mut town = TestRuntime::new(TypeRegistry::new(types![Account]).expect("one type"));
             town.tell(Account::at(0), &Open { accounts: 100 });
             town.tell(Account::at(0), &Start::new(100, in_flight, 5, zipf));
             town.tell(Account::at(0), &Audit { accounts: 100 });

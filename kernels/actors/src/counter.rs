@@ -48,11 +48,11 @@ impl Counter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     #[test]
     fn a_counter_adds_up_and_fails_beyond_its_range() {
-        let mut town = TestCluster::new(TypeRegistry::new(types![Counter]).expect("one type"));
+        let mut town = TestRuntime::new(TypeRegistry::new(types![Counter]).expect("one type"));
         town.tell(Counter::at(1), &Add { amount: i64::MAX });
         town.tell(Counter::at(1), &Add { amount: -5 });
         let reply = town.ask(Counter::at(1), &Read {}).expect("a reply");

@@ -159,14 +159,14 @@ pub fn next_key(seed: u32, hops: u64, actors: u32) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     use super::*;
 
     #[test]
     fn the_end_of_a_chain_counts_its_hops_and_its_wrong_words() {
         assert_eq!((size_of::<Letter>(), size_of::<Parcel>()), (32, 256));
-        let mut town = TestCluster::new(TypeRegistry::new(types![Courier]).expect("one type"));
+        let mut town = TestRuntime::new(TypeRegistry::new(types![Courier]).expect("one type"));
         let route = Route { until_ms: 0, hops: 5, seed: 9, actors: 1 };
         let mut damaged = Parcel::new(route);
         damaged.cargo[PARCEL_WORDS - 1] ^= 1;

@@ -38,11 +38,11 @@ impl Echo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     #[test]
     fn an_echo_answers_with_the_value_and_its_count() {
-        let mut town = TestCluster::new(TypeRegistry::new(types![Echo]).expect("one type"));
+        let mut town = TestRuntime::new(TypeRegistry::new(types![Echo]).expect("one type"));
         town.ask(Echo::at(1), &Ping { value: 7 });
         let reply = town.ask(Echo::at(1), &Ping { value: 8 }).expect("a reply");
         assert_eq!(Pong::from_envelope(&reply), Some(Pong { value: 8, pings: 2 }));

@@ -76,11 +76,11 @@ pub fn mixed(seed: u64, ttl: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     #[test]
     fn a_step_visits_ttl_plus_one_actors_within_the_range() {
-        let mut town = TestCluster::new(TypeRegistry::new(types![Hop]).expect("one type"));
+        let mut town = TestRuntime::new(TypeRegistry::new(types![Hop]).expect("one type"));
         town.tell(Hop::at(3), &Step { seed: 42, actors: 16, ttl: 999 });
         assert_eq!((town.handled, town.astray), (1000, 0));
         let hops: Vec<u64> = (0..16).map(|key| town.state::<Hop>(key).map_or(0, |hop| hop.hops)).collect();

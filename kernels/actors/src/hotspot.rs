@@ -56,11 +56,11 @@ impl Hotspot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     #[test]
     fn one_leap_in_32_goes_to_a_popular_actor() {
-        let mut town = TestCluster::new(TypeRegistry::new(types![Hotspot]).expect("one type"));
+        let mut town = TestRuntime::new(TypeRegistry::new(types![Hotspot]).expect("one type"));
         town.tell(Hotspot::at(3), &Leap { seed: 42, actors: 1024, ttl: 99_999, popular: 4, stride: 256 });
         assert_eq!((town.handled, town.astray), (100_000, 0));
         let leaps = |key| town.state::<Hotspot>(key).map_or(0, |actor| actor.leaps);

@@ -67,12 +67,12 @@ impl Roam {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     #[test]
     fn the_chosen_share_arrives_in_the_other_parts_alike() {
         for (remote_percent, each_other) in [(0, 0..1), (10, 430..570), (100, 4_800..5_200)] {
-            let mut town = TestCluster::new(TypeRegistry::new(types![Roam]).expect("one type"));
+            let mut town = TestRuntime::new(TypeRegistry::new(types![Roam]).expect("one type"));
             for seed in 0..10_000 {
                 town.tell(Roam::at(8), &Trip { seed, ttl: 1, part_keys: 8, part: 1, parts: 3, remote_percent });
             }

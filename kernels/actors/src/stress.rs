@@ -112,13 +112,13 @@ impl Multiplier {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     use super::*;
 
     #[test]
     fn the_roots_count_every_actor_once() {
-        let mut town = TestCluster::new(TypeRegistry::new(types![ForkTree, FanIn]).expect("two types"));
+        let mut town = TestRuntime::new(TypeRegistry::new(types![ForkTree, FanIn]).expect("two types"));
         for actors in [1000, 1, 8, 9] {
             town.tell(ForkTree::at(0), &Burst { actors });
             town.tell(FanIn::at(0), &Burst { actors });

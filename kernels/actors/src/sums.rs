@@ -208,14 +208,14 @@ impl Sums {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     use super::*;
 
     #[test]
     fn an_audit_finds_every_add_and_the_opening_balance() {
         for (chains, zipf, combine) in [(7, false, false), (1234, true, true)] {
-            let mut town = TestCluster::new(TypeRegistry::new(types![Sums]).expect("one type"));
+            let mut town = TestRuntime::new(TypeRegistry::new(types![Sums]).expect("one type"));
             town.tell(Sums::at(0), &Open { accounts: 100 });
             town.tell(Sums::at(0), &StartSums::new(100, chains, 5, zipf, combine));
             town.tell(Sums::at(0), &Audit { accounts: 100 });

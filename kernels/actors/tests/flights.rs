@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use ringfleet_actor::testing::TestCluster;
+use ringfleet_actor::testing::TestRuntime;
 use ringfleet_actor::{Message, TypeRegistry};
 use ringfleet_actors::flights::aircraft::{Aircraft, AircraftCounts, AircraftDelays, CountsAsked, DelaysAsked};
 use ringfleet_actors::flights::airport::{Airport, AirportReport, ReportAsked};
@@ -12,11 +12,11 @@ use ringfleet_actors::flights::serial::Serial;
 use ringfleet_actors::flights::tables::Tables;
 use ringfleet_actors::flights::{csv, keys};
 
-fn town() -> TestCluster {
-    TestCluster::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))
+fn town() -> TestRuntime {
+    TestRuntime::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))
 }
 
-fn feed<'a>(lines: impl IntoIterator<Item = &'a [u8]>) -> (TestCluster, Names, Serial) {
+fn feed<'a>(lines: impl IntoIterator<Item = &'a [u8]>) -> (TestRuntime, Names, Serial) {
     let (mut town, mut names, mut serial) = (town(), Names::default(), Serial::new());
     for (at, line) in lines.into_iter().enumerate() {
         let event = csv::parse(at as u64 + 2, line).expect("a good line");
@@ -27,7 +27,7 @@ fn feed<'a>(lines: impl IntoIterator<Item = &'a [u8]>) -> (TestCluster, Names, S
     (town, names, serial)
 }
 
-fn tables(town: &mut TestCluster, names: &Names) -> Tables {
+fn tables(town: &mut TestRuntime, names: &Names) -> Tables {
     let mut tables = Tables::default();
     for name in &names.carriers {
         let key = keys::pack(name).expect("a code").into();

@@ -7,7 +7,7 @@ use std::io::Read;
 
 use proptest::prelude::*;
 use ringfleet_abi::Flags;
-use ringfleet_actor::testing::TestCluster;
+use ringfleet_actor::testing::TestRuntime;
 use ringfleet_actor::{Message, TypeRegistry};
 use ringfleet_actors::graph::block::Block;
 use ringfleet_actors::graph::group::{Group, Round};
@@ -20,16 +20,16 @@ use ringfleet_actors::graph::{
 };
 use schedule::Schedule;
 
-fn town() -> TestCluster {
-    TestCluster::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))
+fn town() -> TestRuntime {
+    TestRuntime::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))
 }
 
-fn standing(town: &mut TestCluster) -> Standing {
+fn standing(town: &mut TestRuntime) -> Standing {
     let reply = town.ask(Rounds::at(0), &StandingAsked {}).expect("a reply");
     Standing::from_envelope(&reply).expect("a standing")
 }
 
-fn computed(graph: &Graph, rounds: u32, what: u32) -> (TestCluster, Results) {
+fn computed(graph: &Graph, rounds: u32, what: u32) -> (TestRuntime, Results) {
     let mut town = town();
     load::messages(graph).for_each(|(vertex, edges)| town.tell(Vertex::at(vertex.into()), &edges));
     let vertices = graph.vertices();
@@ -50,7 +50,7 @@ fn computed(graph: &Graph, rounds: u32, what: u32) -> (TestCluster, Results) {
     (town, results)
 }
 
-fn check(graph: &Graph, rounds: u32) -> (TestCluster, Results) {
+fn check(graph: &Graph, rounds: u32) -> (TestRuntime, Results) {
     let (town, results) = computed(graph, rounds, RANK);
     assert_eq!(computed(graph, rounds, RANK_COMBINED).1.difference(&results), None);
     assert_eq!(results.difference(&serial::results(graph, rounds)), None);

@@ -5,7 +5,7 @@ mod schedule;
 
 use proptest::prelude::*;
 use ringfleet_abi::Flags;
-use ringfleet_actor::testing::TestCluster;
+use ringfleet_actor::testing::TestRuntime;
 use ringfleet_actor::{Message, TypeRegistry};
 use ringfleet_actors::txmon::account::{Account, AccountAsked, AccountReport, Posted, Sweep, Trace};
 use ringfleet_actors::txmon::case::{Alert, AlertAsked, Case, CaseAsked, CaseFile, PAGE_ALERTS, places};
@@ -24,11 +24,11 @@ use schedule::Schedule;
 
 const SMALL: Model = Model { seed: 1, persons: 300, days: 14 };
 
-fn town() -> TestCluster {
-    TestCluster::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))
+fn town() -> TestRuntime {
+    TestRuntime::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))
 }
 
-fn returned(town: &mut TestCluster) -> u64 {
+fn returned(town: &mut TestRuntime) -> u64 {
     let mut weight = 0;
     for desk in 0..DESKS {
         let reply = town.ask(Desk::at(desk), &ReturnedAsked {}).expect("a reply");
@@ -38,7 +38,7 @@ fn returned(town: &mut TestCluster) -> u64 {
 }
 
 /// Everything but what `lost` says of the number of a step and of a message in it. Weight that does not come back is returned.
-fn run(ledger: &Ledger, lost: impl Fn(usize, usize) -> bool) -> (TestCluster, u64) {
+fn run(ledger: &Ledger, lost: impl Fn(usize, usize) -> bool) -> (TestRuntime, u64) {
     let (mut town, mut told) = (town(), 0);
     for (n, step) in steps(ledger).iter().enumerate() {
         match step {
@@ -59,7 +59,7 @@ fn run(ledger: &Ledger, lost: impl Fn(usize, usize) -> bool) -> (TestCluster, u6
     (town, missing)
 }
 
-fn results(town: &mut TestCluster, ledger: &Ledger) -> Results {
+fn results(town: &mut TestRuntime, ledger: &Ledger) -> Results {
     let mut results = Results::default();
     for account in ledger.accounts() {
         let reply = town.ask(Account::at(account.into()), &AccountAsked {}).expect("a reply");

@@ -19,7 +19,7 @@ use ringfleet_abi::{
 };
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_actor::prelude::*;
-use ringfleet_actor::testing::TestCluster;
+use ringfleet_actor::testing::TestRuntime;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
 use ringfleet_gpu::cuda::compile::compile;
@@ -556,11 +556,11 @@ fn full_emulator_groups_hold_on_two_emulated_gpus() {
 #[test]
 fn contrast_players_find_a_ball_that_is_not_the_next_of_its_lane() {
     let actors = 64;
-    let mut town = TestCluster::new(TypeRegistry::new(types()).expect("one type"));
+    let mut town = TestRuntime::new(TypeRegistry::new(types()).expect("one type"));
     for key in 0..u64::from(actors) {
         town.tell(Player::at(key), &Serve { ttl: 999, actors });
     }
-    let sum = |town: &TestCluster, of: fn(&Player) -> u64| {
+    let sum = |town: &TestRuntime, of: fn(&Player) -> u64| {
         (0..u64::from(actors)).filter_map(|key| town.state(key)).map(|player: Player| of(&player)).sum::<u64>()
     };
     assert_eq!((sum(&town, |player| player.balls), sum(&town, |player| player.wrong)), (64_000, 0));

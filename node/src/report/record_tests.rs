@@ -2,7 +2,7 @@
 
 use ringfleet_actor::AnyBehaviour;
 use ringfleet_actor::prelude::*;
-use ringfleet_actor::testing::{StateSlot, TestCluster};
+use ringfleet_actor::testing::{StateSlot, TestRuntime};
 use ringfleet_proto::control::TypeReport;
 
 use super::type_report;
@@ -81,7 +81,7 @@ fn a_report_has_the_full_types_the_topics_and_the_source_file() {
 fn strings_vectors_and_bools_carry_over_by_name_and_type() {
     use ringfleet_actor::Plain;
 
-    let mut town = TestCluster::new(TypeRegistry::new(types![Lot]).expect("one type"));
+    let mut town = TestRuntime::new(TypeRegistry::new(types![Lot]).expect("one type"));
     town.tell(Lot::at(1), &Bid { firm: true, price: 9 });
     let old = town.state::<Lot>(1).expect("active").raw();
     let old = ringfleet_actor::__private::bytemuck::bytes_of(&old);

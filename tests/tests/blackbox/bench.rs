@@ -61,7 +61,7 @@ fn full_load_every_row_is_measured_by_default() {
     let rows = checked_rows("--duration 100ms --rate 200,1000");
     assert_eq!(
         names(&rows),
-        "quic link tells asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
+        "quic link tells columns asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
          pagerank-serial pagerank pagerank-combined quic-latency latency latency"
     );
     let counts = |name: &str| rows.iter().filter(|row| row["row"] == name).map(|row| &row["count"]).collect::<Vec<_>>();

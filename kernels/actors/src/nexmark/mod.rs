@@ -45,7 +45,7 @@ pub const PANES: usize = (WINDOW_MS / SLIDE_MS) as usize;
 #[cfg(test)]
 mod tests {
     use ringfleet_actor::prelude::*;
-    use ringfleet_actor::testing::TestCluster;
+    use ringfleet_actor::testing::TestRuntime;
 
     use super::category::{AVERAGES, Category};
     use super::events::Event;
@@ -60,7 +60,7 @@ mod tests {
     fn the_actors_publish_the_serial_rows_and_lots_and_windows_stop() {
         let events: Vec<Event> = Generator::new(7).take(12_000).collect();
         let mut runtime =
-            TestCluster::new(TypeRegistry::new(types![Seller, Lot, Category, Window]).expect("four types"));
+            TestRuntime::new(TypeRegistry::new(types![Seller, Lot, Category, Window]).expect("four types"));
         for (at, pane) in plan::panes(&events).enumerate() {
             for event in pane.events {
                 match event {

@@ -1,7 +1,7 @@
 //! Long messages, strings, vectors, padding, topics, broadcasts, deferred replies and fault sites.
 
 use ringfleet_actor::prelude::*;
-use ringfleet_actor::testing::{StateSlot, TestCluster, drive};
+use ringfleet_actor::testing::{StateSlot, TestRuntime, drive};
 use ringfleet_actor::{ActorId, AnyBehaviour, Envelope, Fault, Flags, Plain, SetId, TypeDescriptor};
 
 use super::compare::{compare, compare_streams};
@@ -226,8 +226,8 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
     types![Book]
 }
 
-fn town() -> TestCluster {
-    TestCluster::new(TypeRegistry::new(types()).expect("one type"))
+fn town() -> TestRuntime {
+    TestRuntime::new(TypeRegistry::new(types()).expect("one type"))
 }
 
 fn offer(price: u64, who: &str) -> Offer {
@@ -318,7 +318,7 @@ fn a_vector_keeps_its_order_and_each_topic_its_messages() {
     let offers = [3, 9, 1, 7, 5, 8, 6].map(|price| offer(price, "ID"));
     let tops: Vec<Top> = offers.iter().filter_map(|offer| town.request(Book::at(1), offer)).collect();
     assert_eq!(tops.last(), Some(&Top { best: offers[1], count: 6 }));
-    let prices = |town: &TestCluster| {
+    let prices = |town: &TestRuntime| {
         town.state::<Book>(1).expect("active").offers.iter().map(|offer| offer.price).collect::<Vec<_>>()
     };
     assert_eq!(prices(&town), [9, 8, 7, 6, 5, 3]);
