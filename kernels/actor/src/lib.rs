@@ -50,6 +50,7 @@
 //! |---|---|
 //! | [`plain`](mod@plain), [`message`](mod@message), [`actor`](mod@actor) | what the macros implement |
 //! | [`bounded`] | strings and vectors with a fixed capacity |
+//! | [`floats`] | `F16`, `BF16`, and the FP8, FP6 and FP4 formats |
 //! | [`ctx`], [`address`], [`sends`] | what a handler may do, and how a device reads what it did |
 //! | [`descriptor`] | what a process knows about an actor type |
 //! | [`code`] | the handlers as data: `ringfleet-ir`'s program of a type |
@@ -71,6 +72,7 @@ mod combine;
 pub mod ctx;
 pub mod descriptor;
 pub mod fault;
+pub mod floats;
 pub mod function;
 pub mod math;
 pub mod message;

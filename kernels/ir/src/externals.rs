@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use crate::floats::Format;
 use crate::ty::{Int, Ty};
 
 /// A named struct. Values of constants hold its fields one after the other.
@@ -61,6 +62,13 @@ impl Externals {
     #[must_use]
     pub fn beside(&self) -> Self {
         Self { structs: self.structs.clone(), enums: self.enums.clone(), ..Self::default() }
+    }
+
+    /// If the type is a narrow float, its format and the integer that holds its code.
+    pub(crate) fn narrow_float(&self, ty: &Ty) -> Option<(&'static Format, Int)> {
+        let Ty::Struct(at) = ty else { return None };
+        let [(name, Ty::Int(int))] = &self.structs.get(*at as usize)?.fields[..] else { return None };
+        Some((Format::of_field(name)?, *int))
     }
 
     /// The type of the struct with this name and these fields.

@@ -8,7 +8,7 @@ use crate::externals::Externals;
 use crate::raw::{AssignOp, BinaryOp, Block, CheckedOp, End, Expr, ExprKind, Function, Len, Lit, Over, Pat};
 use crate::raw::{Receiver, Stmt, Type};
 use crate::ty::{Float, Int, Ty};
-use crate::{Error, bounded, ctx};
+use crate::{Error, bounded, ctx, floats};
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -451,8 +451,14 @@ impl Infer<'_> {
                 ty
             }
             ExprKind::From { ty, value } => {
-                self.expr(value)?;
-                self.written(ty)?
+                let (found, ty) = (self.expr(value)?, self.written(ty)?);
+                // A code is a `u32` if it has just been rounded, and otherwise of the type that stores it.
+                if let Some((_, bits)) = self.externals.narrow_float(&ty)
+                    && self.found(&found) != Ty::Int(Int::U32)
+                {
+                    self.same(&found, &Ty::Int(bits))?;
+                }
+                ty
             }
             ExprKind::FromBits { ty, value } => {
                 let bits = if *ty == Float::F32 { Int::U32 } else { Int::U64 };
@@ -656,6 +662,11 @@ impl Infer<'_> {
         let on = self.target(receiver)?;
         if let Some(method) = bounded::method(name) {
             return self.bounded(&on, method, args);
+        }
+        match (name, self.externals.narrow_float(&on)) {
+            ("to_bits", Some((_, bits))) => return Ok(Ty::Int(bits)),
+            (floats::WORD_AND_BITS, Some(_)) => return Ok(Ty::Int(Int::U32)),
+            _ => {}
         }
         let (int, float) = match &on {
             Ty::Int(int) => (Some(*int), None),

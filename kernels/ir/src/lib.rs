@@ -12,6 +12,7 @@
 //! | [`raw`] | the tree that the macro writes: names are resolved, types are not known |
 //! | [`externals`] | what only rustc knows of those names |
 //! | [`ctx`], [`bounded`] | the calls of `Ctx` and the methods of strings and vectors, as tables |
+//! | [`floats`] | the formats with fewer bits than `f32`, as a table, and their conversions |
 //! | [`ty`], [`infer`] | types while they are being found out, and how |
 //! | [`program`], [`lower`] | the typed program, and the step to it |
 //! | [`verify`] | types, bounds, stack and calls of a program of unknown origin (C9, C11) |
@@ -32,6 +33,7 @@ pub mod ctx;
 pub mod cuda;
 pub mod externals;
 pub mod fault;
+pub mod floats;
 pub mod infer;
 pub mod interp;
 pub mod lower;

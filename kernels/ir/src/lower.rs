@@ -16,6 +16,7 @@ mod bounded;
 mod control;
 mod ctx;
 mod exprs;
+mod floats;
 mod methods;
 mod patterns;
 

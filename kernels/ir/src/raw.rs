@@ -15,7 +15,7 @@ pub struct Program {
     pub functions: Vec<Function>,
 }
 
-/// What the names of functions of `math` begin with, and no others.
+/// What the names of library functions begin with, and no others: those of `math`, and the conversions of narrow floats.
 pub const MATH: &str = "math::";
 
 /// A handler or a helper.
@@ -312,7 +312,7 @@ pub enum ExprKind {
         name: String,
         args: Vec<Expr>,
     },
-    /// `u64::from(x)`
+    /// `u64::from(x)`, or a narrow float from its code
     From {
         ty: Type,
         value: Box<Expr>,

@@ -133,6 +133,12 @@ pub enum ExprKind {
         function: Path,
         args: Vec<Expr>,
     },
+    /// `F16::from_f32(x)`, `F16::from_bits(x)`
+    Narrow {
+        ty: Path,
+        name: Ident,
+        value: Box<Expr>,
+    },
     /// `self.helper(..)` or, without `self`, `Self::helper(..)`
     Helper {
         on: Option<Path>,

@@ -14,6 +14,7 @@
 //! | `lower` | reads the text of a function into the checked form, or says what to write instead |
 //! | `ir` | the checked form: the only thing that backends read |
 //! | `math` | `math::exp` and its siblings, written in the subset |
+//! | `floats` | the conversions of narrow floats, likewise |
 //! | `calls` | the call graph, which has no cycles |
 //! | `native` | the backend for CPU devices |
 //! | `tree` | the backend for everything else: names resolved, as bytes |
@@ -35,6 +36,7 @@ mod combine;
 mod device_fn;
 mod enums;
 mod fields;
+mod floats;
 mod handlers;
 mod ir;
 mod lower;
@@ -51,7 +53,7 @@ mod types;
 
 /// Makes a struct a message: plain data of at most 512 bytes.
 ///
-/// Fields are fixed-size integers, `f32`, `f64`, `bool`, `BoundedString`, `BoundedVec`, `ReplyTo`, arrays, and structs and enums with
+/// Fields are fixed-size integers, floats, `bool`, `BoundedString`, `BoundedVec`, `ReplyTo`, arrays, and structs and enums with
 /// `#[plain]`. The struct gets `repr(C)`, `Clone` and `Copy`. Its kind is a hash of its name.
 ///
 /// `#[combine(sum)]`, `#[combine(min)]` or `#[combine(max)]` on fields of 32 or 64 bits lets a worker merge the messages that its actors

@@ -473,6 +473,9 @@ impl Lowering<'_> {
         {
             return self.actor_reference(call, path, name);
         }
+        if owner.last().is_some_and(|owner| is_type(owner)) && (**name == "from_f32" || **name == "from_bits") {
+            return self.narrow(call, path, name);
+        }
         if let [owner] = owner
             && types::is_scalar_name(owner)
             && (**name == "from" || **name == "from_bits")
@@ -544,6 +547,17 @@ impl Lowering<'_> {
         module.segments.pop_punct();
         let name = if is_single { Ident::new(&format!("{name}_f32"), name.span()) } else { name.clone() };
         Ok(ExprKind::Math { module, name, args: self.all(&call.args)? })
+    }
+
+    /// A constructor of a narrow float. rustc checks that the type is one, so it may be an alias.
+    fn narrow(&mut self, call: &syn::ExprCall, path: &Path, name: &Ident) -> Result<ExprKind> {
+        if call.args.len() != 1 {
+            return refuse(call, format!("`{name}` takes 1 argument"));
+        }
+        let mut ty = path.clone();
+        ty.segments.pop();
+        ty.segments.pop_punct();
+        Ok(ExprKind::Narrow { ty, name: name.clone(), value: self.boxed(&call.args[0])? })
     }
 
     fn actor_reference(&mut self, call: &syn::ExprCall, path: &Path, name: &Ident) -> Result<ExprKind> {

@@ -43,7 +43,7 @@ pub fn lookup(name: &str) -> Method {
         }
         "swap_bytes" | "reverse_bits" | "is_power_of_two" => plain(0),
         "sqrt" | "floor" | "ceil" | "round" | "trunc" | "fract" | "recip" | "is_nan" | "is_finite" | "is_infinite"
-        | "to_bits" => plain(0),
+        | "to_bits" | "to_f32" => plain(0),
         "mul_add" => plain(2),
         "is_some" | "is_none" | "len" => plain(0),
         "unwrap_or" => plain(1),

@@ -188,10 +188,20 @@ impl Native {
                 let value = self.value(value);
                 quote_spanned!(span=> (#value as #ty))
             }
+            ExprKind::Narrow { ty, name, value } => {
+                let (krate, value) = (self.krate_at(span), self.value(value));
+                quote_spanned!(span=> <#ty as #krate::floats::Narrow>::#name(#value))
+            }
+            ExprKind::Method { receiver, name, .. } if name == "to_f32" => {
+                let (krate, receiver) = (self.krate_at(span), self.value(receiver));
+                quote_spanned!(span=> #krate::floats::Narrow::to_f32(#receiver))
+            }
             // Where devices differ, or Rust leaves the result open.
-            ExprKind::Method { receiver, name, args }
-                if ["min", "max", "to_bits", "copysign"].iter().any(|open| name == open) =>
-            {
+            ExprKind::Method { receiver, name, .. } if name == "to_bits" => {
+                let (krate, receiver) = (self.krate_at(span), self.value(receiver));
+                quote_spanned!(span=> #krate::floats::ToBits::to_bits(#receiver))
+            }
+            ExprKind::Method { receiver, name, args } if ["min", "max", "copysign"].iter().any(|open| name == open) => {
                 let (krate, receiver, args) = (self.krate_at(span), self.value(receiver), self.values(args));
                 let name = Ident::new(&name.to_string(), span);
                 quote_spanned!(span=> #krate::ops::#name(#receiver #(, #args)*))

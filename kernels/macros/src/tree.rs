@@ -5,6 +5,7 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
+use ringfleet_ir::floats::WORD_AND_BITS;
 use ringfleet_ir::raw;
 use ringfleet_ir::ty::{Float, Int};
 use syn::spanned::Spanned;
@@ -12,7 +13,7 @@ use syn::{Error, Lit, Member, Pat, Path, Result, Type};
 
 use crate::ir::{self, AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Over, Program, Receiver, Role, Stmt};
 use crate::native::{actor_function, free_call};
-use crate::{math, types};
+use crate::{floats, math, types};
 
 /// The tree as bytes, and the statements that fill the list beside it.
 pub struct Tree {
@@ -45,7 +46,8 @@ pub fn tree(krate: &TokenStream, program: &Program) -> Result<Tree> {
         tree.functions.push(reader.function(function)?);
     }
     if !names.math.is_empty() {
-        let library = math::program()?;
+        let mut library = math::program()?;
+        library.functions.extend(floats::program()?.functions);
         // Those that are called, and those that they call.
         let mut at = 0;
         while let Some(name) = names.math.get(at).cloned() {
@@ -411,13 +413,44 @@ impl<'a, 'k> Reader<'a, 'k> {
     }
 
     fn math(&mut self, name: &Ident, args: &[Expr]) -> Result<raw::ExprKind> {
+        let function = self.library_function(&name.to_string());
+        Ok(raw::ExprKind::Helper { function, args: self.all(args)? })
+    }
+
+    /// The position of a function of `math`, or of a conversion of narrow floats.
+    fn library_function(&mut self, name: &str) -> u32 {
         let names = &mut self.names.math;
         let at = names.iter().position(|known| name == known).unwrap_or_else(|| {
-            names.push(name.to_string());
+            names.push(name.to_owned());
             names.len() - 1
         });
-        let function = (self.functions.len() + at) as u32;
-        Ok(raw::ExprKind::Helper { function, args: self.all(args)? })
+        (self.functions.len() + at) as u32
+    }
+
+    /// `Type::from_f32(value)` or `Type::from_bits(value)`.
+    fn narrow(&mut self, ty: &Path, name: &Ident, value: &Expr, span: Span) -> Result<raw::ExprKind> {
+        let mut code = self.expr(value)?;
+        if name == "from_f32" {
+            let krate = self.names.krate;
+            let word = self.names.constant(quote!(<#ty as #krate::floats::Narrow>::WORD), span);
+            let args = vec![code, self.implied(raw::ExprKind::Const(word), span)];
+            let function = self.library_function("encode");
+            code = self.implied(raw::ExprKind::Helper { function, args }, span);
+        }
+        let ty: Type = syn::parse2(ty.to_token_stream())?;
+        Ok(raw::ExprKind::From { ty: raw::Type::Named(self.names.ty(&ty)), value: Box::new(code) })
+    }
+
+    /// `value.to_f32()`. Only inference knows the format.
+    fn widen(&mut self, value: &Expr, span: Span) -> Result<raw::ExprKind> {
+        let word = raw::ExprKind::Method { receiver: self.boxed(value)?, name: WORD_AND_BITS.into(), args: Vec::new() };
+        Ok(raw::ExprKind::Helper { function: self.library_function("decode"), args: vec![self.implied(word, span)] })
+    }
+
+    /// An expression that is not in the text.
+    fn implied(&mut self, kind: raw::ExprKind, span: Span) -> raw::Expr {
+        self.exprs += 1;
+        raw::Expr { id: self.exprs - 1, line: line(span), kind }
     }
 
     fn expr(&mut self, expr: &Expr) -> Result<raw::Expr> {
@@ -452,6 +485,8 @@ impl<'a, 'k> Reader<'a, 'k> {
                 value: self.boxed(value)?,
             },
             ExprKind::Cast { value, ty } => To::Cast { value: self.boxed(value)?, ty: self.ty(ty)? },
+            ExprKind::Narrow { ty, name, value } => self.narrow(ty, name, value, expr.span)?,
+            ExprKind::Method { receiver, name, .. } if name == "to_f32" => self.widen(receiver, expr.span)?,
             ExprKind::Method { receiver, name, args } | ExprKind::Bounded { receiver, name, args, .. } => {
                 To::Method { receiver: self.boxed(receiver)?, name: name.to_string(), args: self.all(args)? }
             }

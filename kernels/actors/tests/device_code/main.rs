@@ -6,6 +6,7 @@ mod absolute;
 mod compare;
 mod constants;
 mod enums;
+mod floats;
 mod functions;
 mod graph;
 mod host;

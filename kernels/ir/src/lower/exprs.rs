@@ -130,6 +130,7 @@ impl Lowering<'_, '_> {
                 Value::Op(checked(*op), operands)
             }
             ExprKind::Binary { op, left, right } => self.binary(*op, left, right)?,
+            ExprKind::From { value, .. } if matches!(ty, Ty::Struct(_)) => self.narrow_from_bits(ty, value)?,
             ExprKind::Cast { value, .. } | ExprKind::From { value, .. } => {
                 let mut operand = self.operand(value)?;
                 let from = self.ty(value).target().clone();

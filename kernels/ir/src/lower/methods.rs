@@ -1,10 +1,10 @@
 //! Methods of numbers.
 
 use super::{Lowering, Result};
-use crate::infer;
 use crate::program::{Arith, Mode, Op, Operand, Place, Step, Value};
 use crate::raw::{Expr, Lit};
 use crate::ty::{Int, Ty};
+use crate::{floats, infer};
 
 impl Lowering<'_, '_> {
     pub(super) fn method(&mut self, receiver: &Expr, name: &str, args: &[Expr]) -> Result<Value> {
@@ -32,6 +32,8 @@ impl Lowering<'_, '_> {
                 let bits = self.int(Int::U32, ringfleet_abi::hlc::COUNTER_BITS.into())?;
                 Value::Op(Op::Arith(Arith::Shr, Mode::Wrapping), vec![stamp, bits])
             }
+            ("to_bits", Ty::Struct(_)) => self.narrow_to_bits(&on, operands[0])?,
+            (floats::WORD_AND_BITS, _) => self.word_and_bits(&on, operands[0])?,
             ("fract", Ty::Float(_)) => {
                 let whole = self.op(&on, Op::Trunc, vec![operands[0]])?;
                 Value::Op(Op::Arith(Arith::Sub, Mode::Checked), vec![operands[0], whole])
