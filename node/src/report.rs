@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringfleet_actor::{FieldDescriptor, FieldType, KindDescriptor, TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::process::Facts;
+use ringfleet_ir::floats::Format;
 use ringfleet_proto::control::limits::GPU_TEXT_BYTES_MAX;
 use ringfleet_proto::control::{
     FieldReport, GpuReport, LinkReport, MessageReport, Scalar, Shape, TopicReport, TypeReport, TypedField,
@@ -123,6 +124,12 @@ fn flatten(name: String, ty: &FieldType, offset: usize, into: &mut dyn FnMut(Fie
             for field in *inner {
                 flatten(format!("{name}.{}", field.name), &field.ty, offset + field.offset, into);
             }
+        }
+        // An array of narrow floats is one field, as an array of other numbers is.
+        FieldType::Array(FieldType::Struct(_, [code]), count)
+            if *count > 0 && Format::of_field(code.name).is_some() =>
+        {
+            flatten(format!("{name}.{}", code.name), &FieldType::Array(&code.ty, *count), offset, into);
         }
         FieldType::Array(element, count) => match scalar(element) {
             Some(scalar) => push(scalar, *count),

@@ -4,6 +4,7 @@ pub mod actors;
 pub mod bank;
 pub mod cluster;
 pub mod customer;
+pub mod embedding;
 pub mod faults;
 pub mod moves;
 pub mod notebook;
@@ -19,7 +20,7 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
     types.extend(ringfleet_actor::types![actors::Stage, actors::Player, scribe::Scribe]);
     types.extend(ringfleet_actor::types![notebook::Notebook]);
-    types.extend(ringfleet_actor::types![customer::Customer]);
+    types.extend(ringfleet_actor::types![customer::Customer, embedding::Embedding]);
     types.extend(wallet::selected());
     types
 }

@@ -1,7 +1,7 @@
 //! Actor types by name: those linked into this binary, else those that nodes report.
 
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, TypeInfo, TypeReport};
-use ringfleet_records::Keys;
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, TypeInfo, TypeReport, TypedField};
+use ringfleet_records::{Keys, floats};
 
 use crate::app::{App, Cluster, unexpected};
 use crate::error::{CtlError, CtlResult};
@@ -49,8 +49,8 @@ pub fn signature(message: &MessageReport) -> String {
     if message.fields.is_empty() {
         return message.name.clone();
     }
-    let fields: Vec<String> =
-        message.fields.iter().map(|field| format!("{}: {}", field.name, type_name(field))).collect();
+    let declaration = |field| format!("{}: {}", floats::unflatten(&TypedField::from(field)).name, type_name(field));
+    let fields: Vec<String> = message.fields.iter().map(declaration).collect();
     format!("{} {{ {} }}", message.name, fields.join(", "))
 }
 

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::encode::is_signed;
 use crate::error::{MessageError, escape_controls};
+use crate::floats;
 use crate::layout::{Kind, LENGTH_BYTES, Layout};
 
 impl Layout {
@@ -59,6 +60,8 @@ impl Kind {
         let length = |capacity: usize| usize::from(u16::from_le_bytes([bytes[0], bytes[1]])).min(capacity);
         match self {
             Self::Number(scalar) => number(*scalar, bytes),
+            // As a double it prints exactly, and alike in every format.
+            Self::Narrow(format) => number(Scalar::F64, &f64::from(floats::value(format, bytes)).to_le_bytes()),
             Self::Bool => View::Bool(bytes[0] != 0),
             Self::Enum { scalar, variants } => match number(*scalar, bytes) {
                 View::Unsigned(value) => {

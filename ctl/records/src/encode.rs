@@ -7,7 +7,7 @@ use crate::cell::Cell;
 use crate::error::{ErrorKind, MessageError, Misfit};
 use crate::layout::{Field, Kind, LENGTH_BYTES, Layout};
 use crate::number::{self, Punctuation};
-use crate::{json, names, time};
+use crate::{floats, json, names, time};
 
 type Fit = Result<(), Box<Misfit>>;
 
@@ -78,6 +78,7 @@ impl Kind {
             Self::Number(scalar) => {
                 integer(cell, punctuation, time_unit).and_then(|value| put_integer(*scalar, value, bytes))
             }
+            Self::Narrow(format) => floats::put(format, cell, punctuation, bytes),
             Self::Bool => boolean(cell).map(|value| bytes[0] = value.into()).ok_or(NotRead::Value),
             Self::Enum { scalar, variants } => {
                 variant(cell, variants).and_then(|value| put_integer(*scalar, (false, value.into()), bytes))
@@ -92,7 +93,10 @@ impl Kind {
             }
         };
         put.map_err(|cause| match cause {
-            NotRead::Value => cell.misfit(self),
+            NotRead::Value => match self {
+                Self::Narrow(format) => cell.misfit(floats::range(format)),
+                _ => cell.misfit(self),
+            },
             NotRead::Decimal => Box::new(Misfit { kind: ErrorKind::Decimal, ..*cell.misfit("an unambiguous number") }),
             NotRead::Time => cell.misfit(format_args!(
                 "{self} or an ISO 8601 time, such as 2026-03-14, 2026-03-14 09:15 or 2026-03-14T09:15:00.5+01:00"

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::ops::Range;
 
+use ringfleet_ir::floats::Format;
 use ringfleet_proto::control::{FieldReport, MessageReport, Scalar, Shape, TypeReport, TypedField};
 
 use crate::error::MessageError;
-use crate::time;
+use crate::{floats, time};
 
 /// Strings and vectors begin with their length, a little-endian `u16`.
 pub(crate) const LENGTH_BYTES: usize = 2;
@@ -36,6 +37,7 @@ pub(crate) struct Field {
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
     Number(Scalar),
+    Narrow(&'static Format),
     Bool,
     Enum { scalar: Scalar, variants: Vec<(String, u32)> },
     Text { capacity: usize },
@@ -112,6 +114,7 @@ impl Field {
     }
 
     fn of(field: &TypedField) -> Self {
+        let field = floats::unflatten(field);
         Self::new(&field.name, field.offset_bytes.into(), Kind::of(&field.shape))
     }
 
@@ -123,6 +126,9 @@ impl Field {
 
 impl Kind {
     fn of(shape: &Shape) -> Self {
+        if let Some(format) = floats::format_of(shape) {
+            return Self::Narrow(format);
+        }
         match shape {
             Shape::Scalar(scalar) => Self::Number(*scalar),
             Shape::Bool => Self::Bool,
@@ -149,7 +155,7 @@ impl Kind {
             Self::Enum { scalar, .. } => *self = Self::Number(*scalar),
             Self::Array { element, .. } | Self::Vector { element, .. } => element.forget_variants(),
             Self::Struct(layout) => layout.fields.iter_mut().for_each(|field| field.kind.forget_variants()),
-            Self::Number(_) | Self::Bool | Self::Text { .. } => {}
+            Self::Number(_) | Self::Narrow(_) | Self::Bool | Self::Text { .. } => {}
         }
     }
 
@@ -157,6 +163,7 @@ impl Kind {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Number(scalar) | Self::Enum { scalar, .. } => scalar.bytes(),
+            Self::Narrow(format) => format.bytes,
             Self::Bool => 1,
             Self::Text { capacity } => LENGTH_BYTES + capacity,
             Self::Array { element, len } => element.bytes().saturating_mul(*len),
@@ -172,6 +179,7 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(scalar) => f.write_str(scalar.name()),
+            Self::Narrow(format) => f.write_str(format.name),
             Self::Bool => f.write_str("true or false"),
             Self::Enum { variants, .. } => {
                 write!(f, "one of {}", variants.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", "))

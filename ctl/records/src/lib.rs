@@ -5,6 +5,7 @@
 //! | Item | Job |
 //! |---|---|
 //! | [`Layout`] | The fields of one message or state: bytes to and from JSON, and a JSON Schema |
+//! | [`floats`] | Narrow floats in type reports |
 //! | [`Keys`] | Text to actor keys |
 //! | [`read`] | Rows of CSV, JSON Lines and Parquet files, by column name |
 //! | [`Encoder`] | Those rows to keys and payloads |
@@ -22,6 +23,7 @@ mod cell;
 mod decode;
 mod encode;
 mod error;
+pub mod floats;
 mod formulas;
 pub mod json;
 mod key_syntax;

@@ -1,9 +1,11 @@
 //! JSON Schema of a layout.
 
+use ringfleet_ir::floats::Format;
 use ringfleet_proto::control::Scalar;
 use serde_json::{Map, Value, json};
 
 use crate::encode::is_signed;
+use crate::floats;
 use crate::layout::{Kind, Layout};
 
 impl Layout {
@@ -20,6 +22,7 @@ impl Kind {
     fn json_schema(&self) -> Value {
         match self {
             Self::Number(scalar) => number(*scalar),
+            Self::Narrow(format) => narrow_float(format),
             Self::Bool => json!({ "type": "boolean" }),
             Self::Enum { variants, .. } => {
                 json!({ "type": "string", "enum": variants.iter().map(|(name, _)| name).collect::<Vec<_>>() })
@@ -37,6 +40,15 @@ impl Kind {
             }
             Self::Struct(layout) => layout.json_schema(),
         }
+    }
+}
+
+fn narrow_float(format: &Format) -> Value {
+    let max = f64::from(format.max());
+    let finite = json!({ "type": "number", "format": format.name.to_lowercase(), "minimum": -max, "maximum": max });
+    match floats::specials(format) {
+        [] => finite,
+        others => json!({ "oneOf": [finite, { "type": "string", "enum": others }] }),
     }
 }
 

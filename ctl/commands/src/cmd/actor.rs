@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use ringfleet_ir::Program;
 use ringfleet_proto::control::{MessageReport, TypeInfo, TypeReport};
+use ringfleet_records::floats;
 
 use crate::actor_types as types;
 use crate::app::App;
@@ -139,7 +140,8 @@ fn signature(report: &TypeReport, message: &MessageReport) -> String {
     if !report.shapes.keys().any(|path| path.split_once("::").is_some_and(|(name, _)| name == message.name)) {
         return types::signature(message);
     }
+    let fields = report.message_fields(message).into_iter().map(|field| floats::unflatten(&field));
     let fields: Vec<String> =
-        report.message_fields(message).iter().map(|field| format!("{}: {}", field.name, field.shape)).collect();
+        fields.map(|field| format!("{}: {}", field.name, floats::type_name(&field.shape))).collect();
     format!("{} {{ {} }}", message.name, fields.join(", "))
 }

@@ -11,12 +11,13 @@ use ringfleet_proto::control::Scalar;
 
 use crate::decode::View;
 use crate::error::MessageError;
+use crate::floats;
 use crate::layout::{Kind, Layout};
 
 /// Collects states or messages into record batches.
 ///
-/// The first column is the key, a `UInt64` named by [`Layout::key_column`]. Enums and 128-bit integers are strings, and arrays and
-/// vectors are lists.
+/// The first column is the key, a `UInt64` named by [`Layout::key_column`]. Enums and 128-bit integers are strings, narrow floats are
+/// `Float32`, and arrays and vectors are lists.
 #[derive(Debug)]
 pub struct BatchBuilder {
     layout: Layout,
@@ -118,7 +119,7 @@ impl Column {
             Kind::Number(Scalar::I16) => numbers::<t::Int16Type>(),
             Kind::Number(Scalar::I32) => numbers::<t::Int32Type>(),
             Kind::Number(Scalar::I64) => numbers::<t::Int64Type>(),
-            Kind::Number(Scalar::F32) => numbers::<t::Float32Type>(),
+            Kind::Number(Scalar::F32) | Kind::Narrow(_) => numbers::<t::Float32Type>(),
             Kind::Number(Scalar::F64) => numbers::<t::Float64Type>(),
             Kind::Number(Scalar::U128 | Scalar::I128) | Kind::Enum { .. } | Kind::Text { .. } => {
                 Self::Text(StringBuilder::new())
@@ -133,7 +134,10 @@ impl Column {
 
     fn push(&mut self, kind: &Kind, bytes: &[u8]) {
         match self {
-            Self::Numbers(buffer, _) => buffer.extend_from_slice(bytes),
+            Self::Numbers(buffer, _) => match kind {
+                Kind::Narrow(format) => buffer.push(floats::value(format, bytes)),
+                _ => buffer.extend_from_slice(bytes),
+            },
             Self::Bool(values) => values.append_value(bytes[0] != 0),
             Self::Text(values) => values.append_value(kind.view(bytes).to_plain()),
             Self::List { lengths, items } => {
