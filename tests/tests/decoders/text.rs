@@ -1,4 +1,4 @@
-//! Text that people and processes hand in: actor sets, contexts, settings, metrics pages, HTTP replies, events, messages as JSON.
+//! Text that people and processes hand in: actor sets, contexts, settings, metrics pages, HTTP replies, events, messages as JSON, logs of ptxas.
 
 use ringfleet::cmd::coordinator::CoordinatorArgs;
 use ringfleet::cmd::node::NodeArgs;
@@ -8,6 +8,7 @@ use ringfleet::{document, http, message, settings};
 use ringfleet_actors::flights::csv;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::txmon::ledger::Ledger;
+use ringfleet_gpu::cuda::compile::Resources;
 use ringfleet_proto::control::{FieldReport, Scalar};
 
 use crate::control::type_report;
@@ -102,6 +103,27 @@ fn replies_of_http() {
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
         let _ = bounded(&bytes, 64, || http::body(&bytes).is_ok());
+    });
+}
+
+#[test]
+fn logs_of_ptxas() {
+    let log = "ptxas info    : Function properties for ringfleet_device\n\
+               ptxas         .     368 bytes stack frame, 100 bytes spill stores, 92 bytes spill loads\n\
+               ptxas info    : Used 96 registers, used 3 barriers, 400 bytes cumulative stack size\n\
+               \x20   0 bytes stack frame, 18446744073709551615 bytes spill stores, 4 bytes spill loads\n";
+    let ptx = "\t.reg .f64 %fd<3>;\n$L__BB0_1:\n\t@%p1 mul.rn.f64 %fd2, %fd1, %fd1;\n\t// é;\n\tret;\n";
+    let read = Resources::read(log, ptx).expect("what is damaged below is a report");
+    assert_eq!((read.registers, read.spill_store_bytes, read.instructions), (96, u64::MAX, 2));
+    // Each of the two readers skips the lines of the other, so one text serves as both.
+    let seeds = texts(&[&format!("{log}{ptx}"), log]);
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        let text = String::from_utf8_lossy(&bytes);
+        if let Some(read) = bounded(&bytes, 0, || Resources::read(&text, &text)) {
+            assert!(read.f64_instructions <= read.instructions && read.instructions <= text.lines().count() as u64);
+            assert!(text.contains(&format!("{} registers", read.registers)), "{read:?}");
+        }
     });
 }
 

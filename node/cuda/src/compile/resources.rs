@@ -20,7 +20,8 @@ pub struct Resources {
 
 impl Resources {
     /// Reads the output of `ptxas -v` for a unit with one kernel. `None` if a figure is missing.
-    pub(super) fn read(log: &str, ptx: &str) -> Option<Self> {
+    #[must_use]
+    pub fn read(log: &str, ptx: &str) -> Option<Self> {
         let sum = |unit| figures(log, unit).reduce(u64::saturating_add);
         let opcodes = || ptx.lines().filter_map(opcode);
         let is_f64 = |opcode: &&str| {
