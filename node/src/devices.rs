@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
+use ringfleet_gpu::cuda::capabilities::Capabilities;
 use ringfleet_gpu::process::backoff::{Faults, PAUSE_MAX, Verdict};
 use ringfleet_gpu::process::{
     GroupDevice, GroupPlace, Kind, Launch, LaunchError, Member, ProcessDevice, Wanted, Witness, start_group,
@@ -71,6 +72,8 @@ pub struct StartedDevice {
     cannot: BTreeSet<String>,
     /// The GPUs that each of its GPUs reaches, by UUID, with the NVLinks to them.
     reaches: Vec<BTreeMap<String, Option<u16>>>,
+    /// Those of each of its GPUs, by UUID. Empty if it joins as lost.
+    pub(crate) capabilities: BTreeMap<String, Capabilities>,
 }
 
 /// What the page of metrics shows.
@@ -84,6 +87,8 @@ pub struct DeviceHealth {
     pub up: BTreeSet<String>,
     /// Names of devices that the node has joined without room for.
     pub left_out: BTreeSet<String>,
+    /// The capabilities of the GPUs that have run in this incarnation, by UUID.
+    pub capabilities: BTreeMap<String, Capabilities>,
 }
 
 /// A device of this incarnation.
@@ -98,6 +103,8 @@ pub(crate) struct Running {
     pub(crate) predecessor: Seen,
     /// What must not change while its node goes on.
     pub(crate) told: Told,
+    /// Those of each of its GPUs when it last started, by UUID.
+    pub(crate) capabilities: BTreeMap<String, Capabilities>,
 }
 
 /// What protocol and coordinators rely on: sizes, and the types that the device cannot run.
@@ -109,7 +116,16 @@ impl StartedDevice {
         let proto = known.proto();
         let Known { report, cannot, reaches, .. } = known;
         let report = DeviceReport { index: device_index(index).0, ..report };
-        Self { device: None, group: None, report, proto, may_be_lost: true, cannot, reaches }
+        Self {
+            device: None,
+            group: None,
+            report,
+            proto,
+            may_be_lost: true,
+            cannot,
+            reaches,
+            capabilities: BTreeMap::new(),
+        }
     }
 
     fn known(&self) -> Known {
@@ -208,6 +224,7 @@ impl Devices {
                         seen,
                         predecessor: None,
                         told: device.told(),
+                        capabilities: device.capabilities.clone(),
                     });
                     started.push(device);
                 }
@@ -427,6 +444,7 @@ impl Devices {
         let up = self.running.iter().filter(|running| !running.seen.is_empty()).flat_map(|running| &running.processes);
         health.up = up.map(|process| process.name.clone()).collect();
         health.left_out.clone_from(&self.left_out);
+        health.capabilities = self.running.iter().flat_map(|running| running.capabilities.clone()).collect();
         health
     }
 }
@@ -452,7 +470,16 @@ impl Starter {
         let sets_max = report.kind.sets_max();
         let proto = ProtoDevice { workers: cpu.workers, members: 1, ingress_capacity: cpu.ingress_slots, sets_max };
         let (device, cannot, reaches) = (Handle::Whole(Box::new(device)), BTreeSet::new(), Vec::new());
-        Ok(StartedDevice { device: Some(device), group: None, report, proto, may_be_lost: false, cannot, reaches })
+        Ok(StartedDevice {
+            device: Some(device),
+            group: None,
+            report,
+            proto,
+            may_be_lost: false,
+            cannot,
+            reaches,
+            capabilities: BTreeMap::new(),
+        })
     }
 
     /// Starts a process, or those of a group, as the devices from `index` on; says which one failed.
@@ -511,6 +538,7 @@ impl Starter {
         };
         let facts = || members.iter().map(ProcessDevice::facts).filter(|facts| facts.kind == Kind::Gpu);
         let (gpus, reaches) = (facts().map(report::gpu).collect(), facts().map(report::reaches).collect());
+        let capabilities = facts().map(|facts| (facts.uuid.clone(), facts.capabilities.clone())).collect();
         let memory_bytes = members.iter().map(ProcessDevice::arena_bytes).sum();
         let ingress_capacity = members[0].ingress_slots();
         let workers = members.iter().map(Device::workers).sum();
@@ -521,7 +549,8 @@ impl Starter {
         };
         let report = DeviceReport { index: device_index(index).0, kind, workers, memory_bytes, gpus };
         let proto = ProtoDevice { workers, members: 1, ingress_capacity, sets_max: kind.sets_max() };
-        (StartedDevice { device: Some(device), group, report, proto, may_be_lost: true, cannot, reaches }, seen)
+        let device = Some(device);
+        (StartedDevice { device, group, report, proto, may_be_lost: true, cannot, reaches, capabilities }, seen)
     }
 }
 

@@ -175,6 +175,7 @@ impl Devices {
             tracing::error!(device = %index, "a device that was lost is back with other workers or types");
             return Back::Changed(index);
         }
+        running.capabilities = device.capabilities;
         let Some(device) = device.device else { return Back::Changed(index) };
         running.seen = seen;
         Back::Here(index, device)

@@ -29,6 +29,7 @@ mod traffic;
 
 use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
 use ringfleet_abi::{DeadReason, LostReason, WorkerCounters};
+use ringfleet_gpu::cuda::capabilities::Capabilities;
 
 use crate::config::MetricsDetail;
 use crate::shared::Snapshot;
@@ -131,6 +132,11 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
         lost.with_label_values(&[device.as_str()]).inc_by(*times);
         suspect.with_label_values(&[device.as_str()]).set(i64::from(snapshot.device_health.suspect.contains(device)));
         left_out.with_label_values(&[device.as_str()]).set(i64::from(snapshot.device_health.left_out.contains(device)));
+    }
+    let labels = [&["uuid"][..], &Capabilities::LABELS].concat();
+    let gpu_info = page.gauge("ringfleet_gpu_info", "Always 1; the capabilities of a GPU", &labels)?;
+    for (uuid, capabilities) in &snapshot.device_health.capabilities {
+        gpu_info.with_label_values(&[std::slice::from_ref(uuid), &capabilities.to_labels()].concat()).set(1);
     }
     let changes = page.counter("ringfleet_device_code_changes_total", "Kernel hot swaps", &["device"])?;
     let standstill = page.counter(

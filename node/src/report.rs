@@ -212,6 +212,7 @@ mod tests {
             memory_free_bytes: 140 << 30,
             peers: ["GPU-c", "GPU-b", "GPU-x"].map(str::to_owned).into(),
             nvlinks: BTreeMap::from([("GPU-b".to_owned(), 18), ("GPU-y".to_owned(), 18)]),
+            capabilities: Default::default(),
         };
         let report = gpu(&facts);
         assert_eq!((report.name.as_str(), report.architecture, report.multiprocessors), ("NVIDIA H200", 90, 132));

@@ -128,6 +128,7 @@ pub fn judge(seen: &Seen, asked: &Asked) -> Report {
             gpu.uuid
         );
         add(&format!("gpu {}", gpu.ordinal), state, text, why_unusable(gpu).unwrap_or(""));
+        add(&format!("gpu {} capabilities", gpu.ordinal), State::Ok, gpu.capabilities.to_string(), "");
     }
     for ordinal in asked.gpus.iter().filter(|ordinal| seen.gpus.iter().all(|gpu| gpu.ordinal != **ordinal)) {
         if !seen.gpus.is_empty() {
@@ -243,6 +244,7 @@ mod tests {
             nvlinks: Some(18),
             nvml_index: Some(ordinal),
             nvlinks_to: peers.iter().map(|peer| (uuid(*peer), 18)).collect(),
+            capabilities: Default::default(),
         }
     }
 

@@ -11,9 +11,11 @@ use std::sync::Arc;
 
 use bytemuck::Pod;
 
+use super::capabilities::Capabilities;
 use super::doctor::{CAPABILITY_MIN, DRIVER_MIN};
 use super::error::CudaError;
 use super::fitness::Fitness;
+use super::nvml::Nvml;
 use super::sys;
 use ringfleet_device::host_memory::HostPart;
 use ringfleet_device::shm::shared::SharedMap;
@@ -152,6 +154,14 @@ impl Gpu {
     /// The driver's.
     pub fn peers(&self) -> Result<Vec<String>, CudaError> {
         super::look::peers_of(self.device)
+    }
+
+    /// What its hardware offers.
+    ///
+    /// # Errors
+    /// The driver's.
+    pub fn capabilities(&self) -> Result<Capabilities, CudaError> {
+        Capabilities::of(self.device, &self.uuid, Nvml::open().ok().as_ref())
     }
 }
 

@@ -20,7 +20,8 @@
 //! | [`types`] | the device code of actor types |
 //! | [`look`], [`doctor`] | what a machine has, without making a context; what is missing |
 //! | [`nvshmem`] | the other way to the same: a heap that NVSHMEM makes |
-//! | `nvml` | which GPUs have how many NVLinks between them |
+//! | [`capabilities`] | what a GPU offers beyond what the kernel needs |
+//! | `nvml` | NVLinks and confidential computing |
 //! | [`baseline`] | what a launch costs without all this |
 //! | `engine` | a running kernel with its tables |
 //! | `code` | which actor types that kernel has |
@@ -29,6 +30,7 @@
 //! GPUs of different processes send to each other, too, where an agent makes a group of them (`ringfleet-process`).
 
 pub mod baseline;
+pub mod capabilities;
 pub mod compile;
 pub mod device;
 pub mod doctor;

@@ -7,6 +7,7 @@ use std::ffi::CStr;
 use libloading::Library;
 use serde::{Deserialize, Serialize};
 
+use super::capabilities::Capabilities;
 use super::compile::{nvrtc_file, nvrtc_version};
 use super::doctor::{Asked, Report, judge};
 use super::driver::{attribute, check, device_count, initialise, uuid_of};
@@ -41,6 +42,9 @@ pub struct GpuSeen {
     pub nvml_index: Option<u32>,
     /// NVLinks between this GPU and others that this process sees, by their UUID, those through a switch counted, too. Empty without NVML.
     pub nvlinks_to: BTreeMap<String, u32>,
+    /// What its hardware offers.
+    #[serde(default)]
+    pub capabilities: Capabilities,
 }
 
 /// What was found. A text stands for what is missing, in the words of whoever did not find it.
@@ -175,6 +179,7 @@ fn see_gpu(ordinal: u32, nvml: Option<&Nvml>) -> Result<GpuSeen, CudaError> {
         nvlinks: nvml.and_then(|nvml| nvml.nvlinks(&uuid)),
         nvml_index: nvml.and_then(|nvml| nvml.index(&uuid)),
         nvlinks_to: BTreeMap::new(),
+        capabilities: Capabilities::of(device, &uuid, nvml)?,
         uuid,
     })
 }

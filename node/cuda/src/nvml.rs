@@ -1,5 +1,5 @@
-//! NVML, the driver's management library, as far as the topology of a machine needs it. Loaded at run time and optional everywhere: where it is
-//! not, nothing is known of NVLinks, and nothing else changes.
+//! NVML, the driver's management library, for NVLinks and confidential computing. It is loaded at run time and optional: without it
+//! nothing is known of these, and nothing else changes.
 //!
 //! **Whose number is whose.** NVML counts GPUs by bus and sees all of the machine; CUDA counts the fastest first and sees those of
 //! `CUDA_VISIBLE_DEVICES`. Both know a GPU's UUID, so every question here is asked by UUID.
@@ -26,6 +26,17 @@ const ENDS_AT_SWITCH: c_uint = 2;
 const P2P_NVLINK: c_uint = 2;
 /// `NVML_P2P_STATUS_OK`.
 const P2P_OK: c_uint = 0;
+/// The values of `nvmlNvlinkVersion_t`, from 1 on.
+const NVLINK_GENERATIONS: [&str; 8] = ["1.0", "2.0", "2.2", "3.0", "3.1", "4.0", "5.0", "6.0"];
+
+/// `nvmlConfComputeSystemState_t`.
+#[repr(C)]
+#[derive(Default)]
+struct ConfidentialState {
+    environment: c_uint,
+    feature: c_uint,
+    dev_tools_mode: c_uint,
+}
 
 /// `nvmlPciInfo_t`.
 #[repr(C)]
@@ -139,6 +150,29 @@ impl Nvml {
     pub(super) fn nvlinks(&self, uuid: &str) -> Option<u32> {
         let device = self.handle(uuid)?;
         Some((0..NVLINKS_MAX).filter(|link| self.is_up(device, *link)).count() as u32)
+    }
+
+    /// The generation of a GPU's first NVLink that is up.
+    pub(super) fn nvlink_generation(&self, uuid: &str) -> Option<&'static str> {
+        let (device, mut version) = (self.handle(uuid)?, 0);
+        let link = (0..NVLINKS_MAX).find(|link| self.is_up(device, *link))?;
+        // SAFETY: the function has had this type in every version of the library; the handle is its own.
+        let code = unsafe {
+            type Version = unsafe extern "C" fn(Handle, c_uint, *mut c_uint) -> c_int;
+            self.0.get::<Version>(b"nvmlDeviceGetNvLinkVersion\0").ok()?(device, link, &raw mut version)
+        };
+        NVLINK_GENERATIONS.get((version as usize).checked_sub(1)?).copied().filter(|_| code == 0)
+    }
+
+    /// Whether confidential computing is on. It is a mode of all GPUs of the machine.
+    pub(super) fn confidential_computing(&self) -> Option<bool> {
+        let mut state = ConfidentialState::default();
+        // SAFETY: the function fills a struct of this layout.
+        let code = unsafe {
+            type State = unsafe extern "C" fn(*mut ConfidentialState) -> c_int;
+            self.0.get::<State>(b"nvmlSystemGetConfComputeState\0").ok()?(&raw mut state)
+        };
+        (code == 0).then_some(state.feature != 0)
     }
 
     fn links(&self, device: Handle) -> Links {

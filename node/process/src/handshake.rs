@@ -27,6 +27,7 @@ use std::time::Duration;
 use ringfleet_abi::LAYOUT_HASH;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_cuda::capabilities::Capabilities;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -75,6 +76,9 @@ pub struct Facts {
     pub peers: Vec<String>,
     /// NVLinks between this GPU and those, by UUID; empty where NVML is not there to be asked.
     pub nvlinks: BTreeMap<String, u32>,
+    /// What a GPU's hardware offers.
+    #[serde(default)]
+    pub capabilities: Capabilities,
 }
 
 /// An actor type of the device process.
@@ -400,6 +404,7 @@ pub(crate) mod tests {
             memory_free_bytes: 0,
             peers: Vec::new(),
             nvlinks: BTreeMap::new(),
+            capabilities: Capabilities::default(),
         }
     }
 

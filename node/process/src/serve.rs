@@ -139,6 +139,7 @@ fn serve_device(
                 memory_free_bytes: 0,
                 peers: Vec::new(),
                 nvlinks: BTreeMap::new(),
+                capabilities: Default::default(),
             };
             let hello = Hello::new(facts, types, |_| true);
             let Some((setup, map)) = shake_hands(socket, hello, ANSWER_LIMIT, &*clock)? else { return Ok(()) };

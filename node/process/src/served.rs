@@ -45,6 +45,7 @@ pub(crate) fn facts(gpu: &Gpu) -> Result<Facts, CudaError> {
         memory_free_bytes,
         nvlinks: nvlinks_to(&gpu.uuid, &peers),
         peers,
+        capabilities: gpu.capabilities()?,
     })
 }
 

@@ -21,7 +21,7 @@ pub enum GetVerb {
     /// Live and recently departed nodes.
     #[command(alias = "node")]
     Nodes,
-    /// The devices of live nodes, with their GPUs and the NVLinks between them.
+    /// The devices of live nodes, with their GPUs, NVLinks and capabilities.
     #[command(alias = "device")]
     Devices,
     /// Messages that were not handled, by set and reason, with recent samples.
@@ -77,7 +77,9 @@ pub async fn run(app: &App, verb: &GetVerb) -> CtlResult {
 pub(crate) async fn render(cluster: &Cluster, format: out::Format, verb: &GetVerb) -> CtlResult<String> {
     match verb {
         GetVerb::Nodes => out::render(format, &nodes(cluster).await?, |nodes| nodes_table(nodes)),
-        GetVerb::Devices => out::render(format, &get_devices::rows(cluster).await?, |rows| get_devices::table(rows)),
+        GetVerb::Devices => {
+            out::render(format, &get_devices::devices(cluster).await?, |devices| get_devices::tables(devices))
+        }
         GetVerb::Deadletters { set } => super::get_deadletters::render(cluster, format, set.as_deref()).await,
         GetVerb::Coordinators => {
             out::render(format, &coordinators(cluster).await?, |coordinators| coordinators_table(coordinators))

@@ -1,5 +1,8 @@
 //! `ringfleet get devices`
 
+use std::collections::BTreeMap;
+
+use ringfleet_gpu::cuda::capabilities::Capabilities;
 use ringfleet_proto::control::{DeviceKind, DeviceReport, GpuReport, NodeInfo};
 use serde::Serialize;
 
@@ -13,6 +16,7 @@ use crate::query::live_nodes_with_metrics;
 const CHANGES: &str = "ringfleet_device_code_changes_total";
 const STANDSTILL: &str = "ringfleet_device_code_standstill_ns_total";
 const HURRIED: &str = "ringfleet_device_code_hurried";
+const GPU_INFO: &str = "ringfleet_gpu_info";
 
 /// A device of a live node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -39,11 +43,52 @@ pub struct DeviceRow {
     pub code_hurried: Option<bool>,
 }
 
+/// A device as the command shows it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Device {
+    #[serde(flatten)]
+    row: DeviceRow,
+    /// Those of its GPUs, by UUID. A GPU is absent if its node does not say, or does not answer in time.
+    capabilities: BTreeMap<String, Capabilities>,
+}
+
+impl Device {
+    fn new(row: DeviceRow, metrics: Option<&Metrics>) -> Self {
+        let of_gpu = |gpu: &GpuReport| {
+            let sample = metrics?.named(GPU_INFO).find(|sample| sample.label("uuid") == Some(gpu.uuid.as_str()))?;
+            let labels = Capabilities::LABELS.map(|name| sample.label(name).unwrap_or_default());
+            Some((gpu.uuid.clone(), Capabilities::from_labels(labels)))
+        };
+        Self { capabilities: row.gpus.iter().filter_map(of_gpu).collect(), row: with_metrics(row, metrics) }
+    }
+}
+
 /// The devices of all live nodes.
 pub async fn rows(cluster: &Cluster) -> CtlResult<Vec<DeviceRow>> {
+    Ok(devices(cluster).await?.into_iter().map(|device| device.row).collect())
+}
+
+/// The same, with the capabilities of their GPUs.
+pub(crate) async fn devices(cluster: &Cluster) -> CtlResult<Vec<Device>> {
     let nodes = live_nodes_with_metrics(cluster).await?;
-    let rows = nodes.iter().flat_map(|(node, metrics)| rows_of(node).map(|row| with_metrics(row, metrics.as_ref())));
-    Ok(rows.collect())
+    let devices = nodes.iter().flat_map(|(node, metrics)| rows_of(node).map(|row| Device::new(row, metrics.as_ref())));
+    Ok(devices.collect())
+}
+
+/// The table of devices and, if there are GPUs, one of their capabilities.
+pub(crate) fn tables(devices: &[Device]) -> String {
+    let rows: Vec<DeviceRow> = devices.iter().map(|device| device.row.clone()).collect();
+    if rows.iter().all(|row| row.gpus.is_empty()) {
+        return table(&rows);
+    }
+    let mut gpus = Table::new(&["NODE", "DEVICE", "GPU", "CAPABILITIES"]);
+    for Device { row, capabilities } in devices {
+        for (at, gpu) in row.gpus.iter().enumerate() {
+            let words = capabilities.get(&gpu.uuid).map_or_else(|| "-".to_owned(), ToString::to_string);
+            gpus.row([row.node.clone(), row.device.to_string(), at.to_string(), words]);
+        }
+    }
+    format!("{}\n{}", table(&rows), gpus.render())
 }
 
 /// The metrics name devices by their place in the node's configuration, those that run and no others; they run in that order.

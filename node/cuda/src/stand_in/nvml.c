@@ -1,4 +1,4 @@
-/* A machine of three GPUs behind the calls of NVML that topology needs, declared as in nvml.h: in NVML's order c, b, a. a has four links to
+/* A machine of three GPUs behind the calls of NVML that Ringfleet makes, declared as in nvml.h: in NVML's order c, b, a. a has four links to
    a switch and two to c, b four to the switch, c two to a. */
 #include <string.h>
 
@@ -76,4 +76,29 @@ nvmlReturn_t nvmlDeviceGetP2PStatus(nvmlDevice_t one, nvmlDevice_t other, int in
     /* What NVML says of GPUs at one switch, and of a bridge. */
     *status = (switched(number(one)) && switched(number(other))) || number(one) + number(other) == 2 ? 0 : 4;
     return NVML_SUCCESS;
+}
+
+/* a has NVLink 4.0, b has 5.0, and c a version that nvml.h does not list. */
+nvmlReturn_t nvmlDeviceGetNvLinkVersion(nvmlDevice_t device, unsigned int link, unsigned int* version) {
+    static const unsigned int versions[3] = {99, 7, 6};
+    int gpu = number(device);
+    if ((int)link >= switched(gpu) + direct(gpu)) return NVML_ERROR_INVALID_ARGUMENT;
+    *version = versions[gpu];
+    return NVML_SUCCESS;
+}
+
+#ifndef CC_FEATURE
+#define CC_FEATURE 0
+#endif
+#ifndef CC_RESULT
+#define CC_RESULT NVML_SUCCESS
+#endif
+
+typedef struct {
+    unsigned int environment, ccFeature, devToolsMode;
+} nvmlConfComputeSystemState_t;
+
+nvmlReturn_t nvmlSystemGetConfComputeState(nvmlConfComputeSystemState_t* state) {
+    *state = (nvmlConfComputeSystemState_t){.environment = 2, .ccFeature = CC_FEATURE, .devToolsMode = 0};
+    return CC_RESULT;
 }

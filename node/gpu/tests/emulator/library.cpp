@@ -25,7 +25,7 @@ typedef std::string Text;
 namespace {
 
 enum Result { OK = 0, INVALID = 1, NO_MEMORY = 2, BAD_IMAGE = 200, NOT_FOUND = 500, NOT_READY = 600 };
-enum Attribute { MULTIPROCESSORS = 16, CAPABILITY_MAJOR = 75, WATCHDOG = 17, SHARED_BYTES = 97, SHAREABLE = 103, MPS = 133 };
+enum Attribute { MULTIPROCESSORS = 16, CAPABILITY_MAJOR = 75, WATCHDOG = 17, SHARED_BYTES = 97, SHAREABLE = 103, CLUSTERS = 120, MPS = 133 };
 // For a missing device: a code that no released driver has, as a newer driver may return.
 constexpr int NO_DEVICE = 54321;
 
@@ -241,6 +241,7 @@ int cuDeviceGetAttribute(int *to, int what, int device) {
     case WATCHDOG: *to = device == DISPLAY_GPU; break;
     case SHARED_BYTES: *to = shared_bytes(device); break;
     case SHAREABLE: *to = 1; break;
+    case CLUSTERS: *to = device != OLD_GPU; break;
     case MPS: *to = device == MPS_GPU; break;
     default: *to = 0;
     }
