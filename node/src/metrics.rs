@@ -401,6 +401,17 @@ mod tests {
     }
 
     #[test]
+    fn a_gpu_has_its_capabilities_as_labels() {
+        let mut snapshot = Snapshot::default();
+        let capabilities = Capabilities::from_labels(["F16 BF16", "true", "false", "4.0", ""]);
+        snapshot.device_health.capabilities.insert("GPU-a".into(), capabilities);
+        let page = render(&snapshot).expect("a page");
+        let line = "ringfleet_gpu_info{clusters=\"true\",confidential_computing=\"\",formats=\"F16 BF16\",\
+                    launch_control=\"false\",nvlink_generation=\"4.0\",uuid=\"GPU-a\"} 1";
+        assert!(page.lines().any(|shown| shown == line), "{page}");
+    }
+
+    #[test]
     fn changes_of_code_go_on_counting_in_the_next_incarnation() {
         let changes = |count, standstill_ns| CodeChanges { count, standstill_ns, hurried: count == 1 };
         let before = [(0, changes(2, 3_000_000)), (1, changes(9, 9))].into();

@@ -100,3 +100,39 @@ impl fmt::Display for Capabilities {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_and_launch_control_follow_the_architecture() {
+        let of = |compute| {
+            let found = Capabilities::of_architecture(compute);
+            (found.formats.join(" "), found.launch_control)
+        };
+        let (ada, blackwell) = ("F16 BF16 F8E4M3 F8E5M2", "F16 BF16 F8E4M3 F8E5M2 F6E3M2 F6E2M3 F4E2M1");
+        assert_eq!(of((8, 6)), ("F16 BF16".to_owned(), false));
+        assert_eq!([of((8, 9)), of((9, 0))], [(ada.to_owned(), false), (ada.to_owned(), false)]);
+        assert_eq!([of((10, 0)), of((12, 0))], [(blackwell.to_owned(), true), (blackwell.to_owned(), true)]);
+    }
+
+    #[test]
+    fn what_is_unknown_stays_unknown_in_labels_and_is_left_out_of_text() {
+        let without_nvml = Capabilities::of_architecture((8, 0));
+        let known = Capabilities {
+            clusters: true,
+            nvlink_generation: Some("4.0".into()),
+            confidential_computing: Some(false),
+            ..without_nvml.clone()
+        };
+        assert_eq!(without_nvml.to_string(), "F16 BF16, no clusters, no launch control");
+        assert_eq!(known.to_string(), "F16 BF16, clusters, no launch control, NVLink 4.0, confidential computing off");
+        for capabilities in [without_nvml, known] {
+            assert_eq!(
+                Capabilities::from_labels(capabilities.to_labels().each_ref().map(String::as_str)),
+                capabilities
+            );
+        }
+    }
+}

@@ -262,6 +262,20 @@ mod tests {
     }
 
     #[test]
+    fn nvlink_generations_and_confidential_computing_are_read_or_unknown() {
+        let open = |name: &str, defines: &str| {
+            let library = stand_in::library(name, &format!("{defines}\n{}", include_str!("stand_in/nvml.c")));
+            Nvml::open_as(&[library.to_str().expect("a path")]).expect("loaded")
+        };
+        let nvml = open("nvml-open", "");
+        let generations = ["GPU-a", "GPU-b", "GPU-c", "GPU-x"].map(|uuid| nvml.nvlink_generation(uuid));
+        assert_eq!(generations, [Some("4.0"), Some("5.0"), None, None]);
+        assert_eq!(nvml.confidential_computing(), Some(false));
+        assert_eq!(open("nvml-confidential", "#define CC_FEATURE 1").confidential_computing(), Some(true));
+        assert_eq!(open("nvml-unsupported", "#define CC_RESULT 3").confidential_computing(), None);
+    }
+
+    #[test]
     fn a_library_that_is_not_there_is_no_error() {
         let error = Nvml::open_as(&["libringfleet-no-such.so"]).err().expect("not there");
         assert!(error.contains("libringfleet-no-such.so"), "{error}");

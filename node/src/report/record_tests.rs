@@ -1,6 +1,7 @@
 //! Reports of types with strings, vectors, padding and topics, and which changes to them keep their state.
 
 use ringfleet_actor::AnyBehaviour;
+use ringfleet_actor::floats::{BF16, F8E4M3, F8E5M2, F16};
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::{StateSlot, Town};
 use ringfleet_proto::control::TypeReport;
@@ -40,6 +41,12 @@ builds! {
     Bytes { open: bool, bids: BoundedVec<Bid, 2>, title: BoundedVec<u8, 5> }
     Signed { open: bool, bids: BoundedVec<Ask, 2>, title: BoundedString<5> }
     Longer { open: bool, bids: BoundedVec<Bid, 2>, title: BoundedString<6> }
+    Halves { scale: F16, row: [F8E4M3; 32], recent: BoundedVec<F16, 2> }
+    OtherScale { scale: BF16, row: [F8E4M3; 32], recent: BoundedVec<F16, 2> }
+    OtherRow { scale: F16, row: [F8E5M2; 32], recent: BoundedVec<F16, 2> }
+    OtherRecent { scale: F16, row: [F8E4M3; 32], recent: BoundedVec<BF16, 2> }
+    Codes { scale: u16, row: [F8E4M3; 32], recent: BoundedVec<F16, 2> }
+    MoreHalves { added: F16, recent: BoundedVec<F16, 2>, row: [F8E4M3; 32], scale: F16 }
 }
 
 #[actor(name = "test.lot")]
@@ -98,6 +105,23 @@ fn strings_vectors_and_bools_carry_over_by_name_and_type() {
         (report::<Longer>(), "from BoundedString<5> to BoundedString<6>"),
     ] {
         let found = report::<Lot>().check_successor(&new).expect_err(error);
+        assert!(found.contains(error), "{found}");
+    }
+}
+
+#[test]
+fn narrow_floats_carry_over_only_to_their_own_format() {
+    let old = report::<Halves>();
+    let fields: Vec<_> = old.state.iter().map(|field| (field.name.as_str(), field.count)).collect();
+    assert_eq!(fields, [("scale.F16 bits", 0), ("row.F8E4M3 bits", 32), ("recent", 6)]);
+    assert_eq!(old.state_mapping(&report::<MoreHalves>()), Ok(vec![(0..2, 40), (2..34, 8), (34..40, 2)]));
+    for (new, error) in [
+        (report::<OtherScale>(), "field `scale.F16 bits` is missing"),
+        (report::<Codes>(), "field `scale.F16 bits` is missing"),
+        (report::<OtherRow>(), "field `row.F8E4M3 bits` is missing"),
+        (report::<OtherRecent>(), "field `recent` changes"),
+    ] {
+        let found = old.check_successor(&new).expect_err(error);
         assert!(found.contains(error), "{found}");
     }
 }

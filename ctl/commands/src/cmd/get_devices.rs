@@ -264,6 +264,37 @@ mod tests {
     }
 
     #[test]
+    fn each_gpu_is_shown_with_the_capabilities_that_its_node_reports() {
+        let metrics = Metrics::parse(
+            "ringfleet_gpu_info{clusters=\"true\",confidential_computing=\"true\",formats=\"F16 BF16\",\
+             launch_control=\"false\",nvlink_generation=\"4.0\",uuid=\"GPU-b\"} 1",
+        );
+        let device = |gpus| {
+            let row = DeviceRow {
+                node: "n1".into(),
+                device: 0,
+                kind: DeviceKind::Gpu,
+                lost: false,
+                workers: 1,
+                memory_bytes: 0,
+                gpus,
+                code_changes: None,
+                code_standstill_ns: None,
+                code_hurried: None,
+            };
+            [Device::new(row, Some(&metrics))]
+        };
+        let pair = device(vec![gpu("GPU-a", &[]), gpu("GPU-b", &[])]);
+        let text = tables(&pair).split_whitespace().collect::<Vec<_>>().join(" ");
+        let expected = "NODE DEVICE GPU CAPABILITIES n1 0 0 - \
+                        n1 0 1 F16 BF16, clusters, no launch control, NVLink 4.0, confidential computing on";
+        assert!(text.ends_with(expected), "{text}");
+        let json = serde_json::to_value(&pair[0]).expect("plain data");
+        assert!(json["node"] == "n1" && json["capabilities"]["GPU-b"]["nvlink_generation"] == "4.0", "{json}");
+        assert!(!tables(&device(vec![])).contains("CAPABILITIES"));
+    }
+
+    #[test]
     fn devices_are_shown_with_their_gpus_and_the_nvlinks_between_them() {
         let row = |device, gpus: Vec<GpuReport>| DeviceRow {
             node: "n1".into(),

@@ -1,5 +1,6 @@
 //! Files as people save them, and round trips through every format.
 
+mod floats;
 mod keys;
 mod loading;
 #[cfg(feature = "parquet")]

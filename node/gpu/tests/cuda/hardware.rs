@@ -52,6 +52,9 @@ fn unusual_emulated_gpus() {
     let finding = |what: &str| report.findings.iter().find(|finding| finding.what == what).expect("a finding");
     assert_eq!(report.usable, [0, 1, 2]);
     assert!(finding("nvrtc").seen.ends_with("/libnvrtc.so.13"), "{report:?}");
+    assert!(finding("gpu 0 capabilities").seen.starts_with("F16 BF16 F8E4M3 F8E5M2, clusters, no launch control"));
+    assert!(finding("gpu 6 capabilities").seen.starts_with("F16, no clusters, no launch control"));
+    assert_eq!(Gpu::open(0).and_then(|gpu| gpu.capabilities()).expect("it answers"), report.gpus[0].capabilities);
     for (gpu, state, cause) in
         [("gpu 3", State::Warning, "watchdog"), ("gpu 4", State::Warning, "MPS"), ("gpu 5", State::Missing, "32 KiB")]
     {
