@@ -8,6 +8,7 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_proto::control::{Scalar, Shape, TypedField};
+use ringfleet_records::floats;
 use serde_json::{Map, Number, Value};
 
 use crate::error::{Kind, Result};
@@ -87,7 +88,8 @@ impl<'py> IntoPyObject<'py> for Fields {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        to_python(py, &self.value, Some(&Shape::Struct { bytes: 0, fields: self.shapes }))
+        let fields = self.shapes.iter().map(floats::unflatten).collect();
+        to_python(py, &self.value, Some(&Shape::Struct { bytes: 0, fields }))
     }
 }
 
@@ -99,7 +101,8 @@ fn to_python<'py>(py: Python<'py>, value: &Value, shape: Option<&Shape>) -> PyRe
             Some(integer) => integer.into_bound_py_any(py),
             None => number.as_f64().into_bound_py_any(py),
         },
-        (Value::String(text), Some(Shape::Scalar(Scalar::F32 | Scalar::F64))) => {
+        // The only structs that decode as strings are narrow floats.
+        (Value::String(text), Some(Shape::Scalar(Scalar::F32 | Scalar::F64) | Shape::Struct { .. })) => {
             py.get_type::<PyFloat>().call1((text,))
         }
         (Value::String(text), Some(Shape::Scalar(_))) => py.get_type::<PyInt>().call1((text,)),

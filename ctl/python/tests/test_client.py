@@ -55,6 +55,20 @@ def test_values_keep_their_python_types(cluster: Connection) -> None:
     assert math.isnan(cluster.ask("notebook", 1, "Memo", note(1, weight=math.nan))["weight"])
 
 
+def test_narrow_floats_are_floats(cluster: Connection, new_set: NewSet) -> None:
+    name, tenth = new_set("test.embedding"), float(np.float16(0.1))
+    fields: dict[str, Any] = {"scale": 0.1, "bias": math.inf, "vector": [300, 1], "recent": [-math.inf]}
+    fields |= {"wide": 27, "fine": 0, "tiny": 2.5}
+    assert cluster.ask(name, 1, "Embed", fields | {"vector": np.array([300, 1], np.float16)})["score"] == math.inf
+    state = cluster.state(name, 1)
+    assert state and state.fields == fields | {"scale": tenth, "vector": [288.0, 1.0], "wide": 28.0, "tiny": 2.0}
+    cluster.tell_table(name, "Embed", pd.DataFrame([fields | {"key": 2}]).astype({"scale": np.float16}))
+    scales = cluster.export(name).to_arrow()["scale"]
+    assert (scales.type, scales.to_pylist()) == (pa.float32(), [tenth, tenth])
+    with pytest.raises(ringfleet.InvalidError, match="is not F4E2M1"):
+        cluster.ask(name, 1, "Embed", fields | {"tiny": math.nan})
+
+
 @pytest.mark.parametrize(
     ("arguments", "cause"),
     [
