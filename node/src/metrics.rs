@@ -29,6 +29,7 @@ mod traffic;
 
 use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
 use ringfleet_abi::{DeadReason, LostReason, WorkerCounters};
+use ringfleet_gpu::cuda::capabilities::Capabilities;
 
 use crate::config::MetricsDetail;
 use crate::shared::Snapshot;
@@ -131,6 +132,11 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
         lost.with_label_values(&[device.as_str()]).inc_by(*times);
         suspect.with_label_values(&[device.as_str()]).set(i64::from(snapshot.device_health.suspect.contains(device)));
         left_out.with_label_values(&[device.as_str()]).set(i64::from(snapshot.device_health.left_out.contains(device)));
+    }
+    let labels = [&["uuid"][..], &Capabilities::LABELS].concat();
+    let gpu_info = page.gauge("ringfleet_gpu_info", "Always 1; the capabilities of a GPU", &labels)?;
+    for (uuid, capabilities) in &snapshot.device_health.capabilities {
+        gpu_info.with_label_values(&[std::slice::from_ref(uuid), &capabilities.to_labels()].concat()).set(1);
     }
     let changes = page.counter("ringfleet_device_code_changes_total", "Kernel hot swaps", &["device"])?;
     let standstill = page.counter(
@@ -392,6 +398,17 @@ mod tests {
         ] {
             assert!(page.lines().any(|shown| shown == line), "{line}\n{page}");
         }
+    }
+
+    #[test]
+    fn a_gpu_has_its_capabilities_as_labels() {
+        let mut snapshot = Snapshot::default();
+        let capabilities = Capabilities::from_labels(["F16 BF16", "true", "false", "4.0", ""]);
+        snapshot.device_health.capabilities.insert("GPU-a".into(), capabilities);
+        let page = render(&snapshot).expect("a page");
+        let line = "ringfleet_gpu_info{clusters=\"true\",confidential_computing=\"\",formats=\"F16 BF16\",\
+                    launch_control=\"false\",nvlink_generation=\"4.0\",uuid=\"GPU-a\"} 1";
+        assert!(page.lines().any(|shown| shown == line), "{page}");
     }
 
     #[test]
