@@ -74,6 +74,7 @@ impl ClusterState {
     ) -> Result<Outcome, Refusal> {
         validate::document_under(self.rules, document)?;
         validate::recovery(&document.spec, &policy.recovery)?;
+        validate::expiry(policy.expire_after_ms)?;
         self.check_placement(document)?;
         self.check_policy(document, policy)?;
         match self.set_named(&document.metadata.name).map(|record| record.set) {

@@ -5,8 +5,8 @@ use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WORKERS_MAX};
 use ringfleet_control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
 use ringfleet_control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
 use ringfleet_control::limits::{
-    ADDRESS_BYTES_MAX, DEVICES_MAX, FIELDS_MAX, GPU_TEXT_BYTES_MAX, GPUS_MAX, LAYOUT_BYTES_MAX, MESSAGES_MAX,
-    NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
+    ADDRESS_BYTES_MAX, DEVICES_MAX, EXPIRE_AFTER_MS, FIELDS_MAX, GPU_TEXT_BYTES_MAX, GPUS_MAX, LAYOUT_BYTES_MAX,
+    MESSAGES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
 use ringfleet_control::{
     ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
@@ -114,6 +114,13 @@ pub(crate) fn recovery(spec: &SetSpec, policy: &RecoveryPolicy) -> Result<(), Re
         return refuse(RefusalCode::LimitExceeded, format!("spec.recovery.keep is {keep}; it must be 1 to {KEEP_MAX}"));
     }
     group.iter().try_for_each(|group| name("spec.recovery.group", group))
+}
+
+pub(crate) fn expiry(expire_after_ms: Option<u64>) -> Result<(), Refusal> {
+    match expire_after_ms.filter(|ms| !EXPIRE_AFTER_MS.contains(ms)) {
+        Some(ms) => refuse(RefusalCode::LimitExceeded, format!("spec.expire_after is {ms} ms; it must be 1s to 3650d")),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn store(store: &StoreReport) -> Result<(), Refusal> {

@@ -171,6 +171,17 @@ mod tests {
     }
 
     #[test]
+    fn expire_after_takes_a_unit_and_is_printed_with_one() {
+        let Located { set, policy, .. } = parse("f", &format!("{GOOD}  expire_after: 90m\n")).expect("valid").remove(0);
+        assert_eq!(policy.expire_after_ms, Some(5_400_000));
+        assert_eq!(serde_json::json!(set.with_policy(policy))["spec"]["expire_after"], "1h 30m");
+        for wrong in ["soon", "60", "-1s"] {
+            let error = error_of(&format!("{GOOD}  expire_after: {wrong}\n"));
+            assert!(error.starts_with("sets.yaml:") && error.contains("such as `90s`"), "{error}");
+        }
+    }
+
+    #[test]
     fn a_missing_field_and_broken_yaml_are_named() {
         let error = error_of("apiVersion: x\nkind: ActorSet\nmetadata: {name: a}\nspec: {}\n");
         assert!(error.starts_with("sets.yaml:4: spec: missing field `type`"), "{error}");

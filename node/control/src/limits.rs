@@ -86,3 +86,5 @@ const _: () = assert!(
     2 * (CLOCK_OFFSET_MS_MAX + CLOCK_ERROR_MS_MAX) as u64 <= ringfleet_abi::limits::HLC_AHEAD_MS_MAX,
     "C6: of two clocks that nobody quarantines, one off to either side, neither refuses the other's stamps (specs/Hlc.tla)"
 );
+/// The range of `spec.expire_after`: a second to ten years. A manifest outside it is refused.
+pub const EXPIRE_AFTER_MS: std::ops::RangeInclusive<u64> = 1_000..=3_650 * 24 * 3_600_000;

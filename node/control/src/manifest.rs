@@ -47,6 +47,9 @@ exported! {
         /// How a durable set is checkpointed.
         #[serde(default, skip_serializing_if = "RecoveryPolicy::is_default")]
         pub recovery: RecoveryPolicy,
+        /// How long an actor may be idle before it is removed, in milliseconds. A manifest writes it with a unit, such as `30m`.
+        #[serde(rename = "expire_after", default, skip_serializing_if = "Option::is_none", with = "duration_text")]
+        pub expire_after_ms: Option<u64>,
         /// See [`SetSpec::restart`].
         #[serde(default)]
         pub restart: Restart,
@@ -77,6 +80,24 @@ exported! {
     }
 }
 
+/// Milliseconds as text with units.
+mod duration_text {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(ms: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
+        ms.map(|ms| humantime::format_duration(Duration::from_millis(ms)).to_string()).serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+        let Some(text) = Option::<String>::deserialize(from)? else { return Ok(None) };
+        let duration = humantime::parse_duration(&text)
+            .map_err(|error| de::Error::custom(format_args!("expected a duration such as `90s` or `7d`: {error}")))?;
+        Ok(Some(duration.as_millis().try_into().unwrap_or(u64::MAX)))
+    }
+}
+
 impl Manifest {
     /// The two parts that [`AdminVerb::apply`](super::AdminVerb::apply) takes.
     #[must_use]
@@ -90,6 +111,7 @@ impl Manifest {
             placement,
             durability,
             recovery,
+            expire_after_ms,
             restart,
             on_failure,
             tenant,
@@ -97,7 +119,7 @@ impl Manifest {
         let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
         let placement = Placement { nodes };
         let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
-        let policy = PlacementPolicy { device, strategy, colocate_with, rebalance, recovery };
+        let policy = PlacementPolicy { device, strategy, colocate_with, rebalance, recovery, expire_after_ms };
         (ActorSet { api_version, kind, metadata, spec }, policy)
     }
 }
@@ -108,7 +130,7 @@ impl ActorSet {
     pub fn with_policy(self, policy: PlacementPolicy) -> Manifest {
         let Self { api_version, kind, metadata, spec } = self;
         let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
-        let PlacementPolicy { device, strategy, colocate_with, rebalance, recovery } = policy;
+        let PlacementPolicy { device, strategy, colocate_with, rebalance, recovery, expire_after_ms } = policy;
         let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
         let spec = ManifestSpec {
             actor_type,
@@ -118,6 +140,7 @@ impl ActorSet {
             placement,
             durability,
             recovery,
+            expire_after_ms,
             restart,
             on_failure,
             tenant,

@@ -50,7 +50,7 @@ exported! {
 }
 
 exported! {
-    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and `spec.recovery`.
+    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and the newer fields of `spec`.
     #[derive(Default)]
     #[serde(default)]
     #[non_exhaustive]
@@ -66,6 +66,9 @@ exported! {
         /// How a durable set is checkpointed.
         #[serde(skip_serializing_if = "RecoveryPolicy::is_default")]
         pub recovery: RecoveryPolicy,
+        /// How long an actor may be idle before it is removed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub expire_after_ms: Option<u64>,
     }
 }
 

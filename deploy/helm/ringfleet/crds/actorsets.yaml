@@ -80,6 +80,9 @@ spec:
                     group: {type: string, description: "Sets of one group recover together; `default` by default. Fixed."}
                     interval_ms: {type: integer, minimum: 100, maximum: 4294967295, description: Time between checkpoints.}
                     keep: {type: integer, minimum: 1, maximum: 1000, description: Checkpoints that are retained.}
+                expire_after:
+                  description: Removes actors that have handled no message for this long, such as `30m` or `7d`.
+                  type: string
                 restart:
                   description: What happens to a failed actor in a set without `on_failure`.
                   type: string
