@@ -74,13 +74,30 @@ impl ClusterState {
     ) -> Result<Outcome, Refusal> {
         validate::document_under(self.rules, document)?;
         validate::recovery(&document.spec, &policy.recovery)?;
-        validate::expiry(policy.expire_after_ms)?;
+        self.check_expiry(document, policy)?;
         self.check_placement(document)?;
         self.check_policy(document, policy)?;
         match self.set_named(&document.metadata.name).map(|record| record.set) {
             Some(set) => self.change_set(index, set, document, policy),
             None => self.create_set(index, document, policy),
         }
+    }
+
+    /// Whether `spec.expire_after` is valid and, if the set does not have it yet, every live node applies it.
+    fn check_expiry(&self, document: &ActorSet, policy: &PlacementPolicy) -> Result<(), Refusal> {
+        validate::expiry(policy.expire_after_ms)?;
+        let before = self.set_named(&document.metadata.name).and_then(|set| set.placement.policy.expire_after_ms);
+        // Expiry came with data protocol 5, which is what this flag of the join announces.
+        let old = self.alive().filter(|member| !member.placement.packed_journal);
+        let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
+        if policy.expire_after_ms.is_none() || before.is_some() || old.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "spec.expire_after needs every node at data protocol 5, and started after the coordinators were upgraded; waiting for {}",
+            list(old)
+        );
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
     }
 
     fn check_placement(&self, document: &ActorSet) -> Result<(), Refusal> {
