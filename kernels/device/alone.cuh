@@ -5,7 +5,7 @@
 // Only what is plain is done so. Whatever is not (a change of tables, a spill, a timer that is due, the end of the lease, more
 // messages than lanes) is left to the block, which finds everything as between two rounds of its own.
 #pragma once
-#include "handle.cuh"
+#include "chores.cuh"
 #include "jobs.cuh"
 #include "pack.cuh"
 
@@ -47,7 +47,7 @@ RF_FN void read_page(const Params &p, Shared &s) {
 // Whether the worker is in no state that a single warp does not know. Read behind a barrier, with nothing unpublished.
 RF_FN bool is_plain(const Shared &s) {
     return s.stop == 0 && s.tables_wanted == s.tables_version && s.now_ns < s.lease_ns && all_waiting(s) == 0 &&
-           s.sweep == NONE && s.frozen == 0 && s.job_ring == NONE &&
+           s.now_ns < s.chores_ns && s.frozen == 0 && s.job_ring == NONE &&
            !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
 }
 

@@ -26,7 +26,8 @@ RF_FN void choose_job(Shared &s, u32 after) {
         if (is_parked(s, (after + k) % INBOUND)) s.job_ring = (after + k) % INBOUND;
 }
 
-// Cuts each ring's part of the batch at its first job, and undoes resolve_batch(). Uniform over the team.
+// Cuts each ring's part of the batch at its first job or message that waits, and undoes resolve_batch(). A message that waits is taken
+// again in a later round. Uniform over the team.
 RF_SLOW void park_rings(Shared &s, Team team) {
     const u32 lane = threadIdx.x & 31;
 #pragma unroll 1
@@ -34,7 +35,8 @@ RF_SLOW void park_rings(Shared &s, Team team) {
         const u32 from = s.in_from[ring], end = from + s.in_take[ring];
         u32 job = end;
         for (u32 base = from; base < job; base += 32) {
-            const u32 jobs = __ballot_sync(~0u, base + lane < end && is_job(head_of(s, base + lane)));
+            const u32 j = base + lane;
+            const u32 jobs = __ballot_sync(~0u, j < end && (s.record[j] == IS_WAITING || is_job(head_of(s, j))));
             if (jobs != 0) job = base + __ffs(jobs) - 1;
         }
         if (job == end) continue;
@@ -42,17 +44,17 @@ RF_SLOW void park_rings(Shared &s, Team team) {
         for (u32 j = job + lane; j < end; j += 32) make_hole(s, j);
         if (lane != 0) continue;
         s.in_take[ring] = job - from;
-        atomicAdd(&s.parked[ring / 32], 1u << ring % 32);
+        if (s.record[job] != IS_WAITING) atomicAdd(&s.parked[ring / 32], 1u << ring % 32);
     }
     for (u32 j = threadIdx.x; j < s.batch; j += team.size)
         if (s.bucket[j] != NONE16) s.bucket_head[s.bucket[j]] = NONE;
     for (u32 i = threadIdx.x; i < SHARDS_KNOWN; i += team.size) {
         s.shards[i].opened = 0;
-        s.shards[i].full_from = NONE;
+        s.shards[i].full_from = s.shards[i].taken_before = NONE;
     }
     team.sync();
     if (threadIdx.x == 0) {
-        s.found_job = s.gates = 0;
+        s.must_cut = s.gates = 0;
         if (s.job_ring == NONE) choose_job(s, 0);
     }
     team.sync();
@@ -163,6 +165,8 @@ RF_FN u32 begin_job(const Params &p, Shared &s, u32 me, u32 new_work) {
         end_job(p, s, me, dead);
         return 0;
     }
+    // The table is about to change, which it cannot under a broadcast (growth.cuh).
+    if (s.job_next == 0 && here->growth & MAY_GROW && load_relaxed(&growth_of(p, here->index).pending) != 0) return 0;
     s.job_shard = here->index;
     // Half of the room and of the batch is left to the rings.
     const u32 copies = min((spill_room(s) / cost_of(s, *set) + 1) / 2, min(TIMERS_ONCE, room_for_timers(s)) / slots_of(m.bits));

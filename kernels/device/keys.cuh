@@ -20,6 +20,8 @@
 // another place, whose stamps must not come again (C6), though this worker's clock may go back a little, and whose timers must not find
 // their generation.
 //
+// A table takes new keys until three quarters of it are taken, and is replaced by one of another size as its actors come and go (growth.cuh).
+//
 // A shard that has as many actors as it may takes no new key. That is looked at as it was before the batch, and is no matter for actors that
 // stopped and still have their place; so there may be more for a while, but never more than places, which are twice as many or more.
 #pragma once
@@ -167,6 +169,8 @@ RF_FN u32 take_place(const KeyTable &table, u64 word, u32 home, u32 open) {
     }
     return NO_PLACE;
 }
+
+RF_FN bool has_room(const KeyTable &table, u32 taken) { return taken < table.capacity - table.capacity / 4; }
 
 // Whether a quarter of the table is given back by a sweep, `live` actors being active.
 RF_FN bool is_worth_a_sweep(const KeyTable &table, u32 taken, u32 live) { return taken >= live + table.capacity / 4; }

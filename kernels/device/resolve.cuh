@@ -6,6 +6,8 @@
 
 RF_FN const SetEntry *sets_of(const Params &p) { return reinterpret_cast<const SetEntry *>(p.sets); }
 RF_FN const ShardEntry *shards_of(const Params &p) { return reinterpret_cast<const ShardEntry *>(p.shards); }
+RF_FN Growth &growth_of(const Params &p, u32 shard) { return reinterpret_cast<Growth *>(p.growth)[shard]; }
+RF_FN const SetRules *rules_of(const Params &p) { return reinterpret_cast<const SetRules *>(p.set_rules); }
 RF_FN char *arena_of(const Params &p) { return reinterpret_cast<char *>(p.arena); }
 RF_FN u64 record_address(const Params &p, u32 record) { return p.arena + (u64)record * RECORD_UNIT; }
 
@@ -33,6 +35,12 @@ RF_FN const SetEntry *set_of(const Shared &s, u32 set) {
         if (known == set) return &s.sets[at];
         if (known == 0) return nullptr;
     }
+}
+
+// Of a set that set_of() has returned.
+RF_FN bool is_recovering(const Shared &s, const SetEntry &set) {
+    const u32 at = (u32)(&set - s.sets);
+    return (s.recovering[at / 32] >> at % 32 & 1) != 0;
 }
 
 // The index of a set in device memory, or RF_SETS_MAX. The host probes linearly from the id. A set that was added after the worker
@@ -138,7 +146,7 @@ RF_FN Home find_home(const Params &p, Shared &s, u32 j) {
         j >= s.timers_take && !is_stray(h.bits))
         dead = RINGFLEET_DEAD_OVERLOADED; // refused as busy: nothing overtakes what was refused before (C3)
     else if (!bits_are_sane(h.bits) && j >= s.timers_take) {
-        if (is_job(h)) s.found_job = 1; // the batch is cut and resolved again
+        if (is_job(h)) s.must_cut = 1; // the batch is cut and resolved again
         if (dead == NONE || !is_stray(h.bits)) dead = RINGFLEET_DEAD_BAD_MESSAGE;
     }
 #if RF_HLC
@@ -182,17 +190,6 @@ RF_SLOW void look_for_gate_markers(Shared &s, Team team) {
     team.sync();
 }
 
-// The shard takes no more for message `j`. If a client sent it, later ones of clients are refused until a gate marker comes (C3).
-RF_SLOW void close_gate(Shared &s, u32 j) {
-    const Head h = head_of(s, j);
-    if (h.from_set != RINGFLEET_SET_CLIENT) return;
-    const SetEntry *set = set_of(s, h.to_set);
-    u32 shard;
-    shard_of(*set, h.to_key, mix64(h.to_key), shard);
-    atomicMin(&shard_here(s, set->route_base + shard)->full_from, j);
-    s.gates = 1;
-}
-
 // Whether a client's message of this batch stands behind one that its shard did not take.
 RF_SLOW bool behind_a_refusal(Shared &s, u32 j) {
     const Head h = head_of(s, j);
@@ -210,7 +207,7 @@ RF_SLOW void settle_gates(Shared &s, Team team) {
         if (known.full_from != NONE) known.closed = 1;
         else if (known.opened != 0) known.closed = 0;
         known.opened = 0;
-        known.full_from = NONE;
+        known.full_from = known.taken_before = NONE;
     }
     if (threadIdx.x == 0) s.gates = 0;
 }
@@ -230,47 +227,68 @@ RF_FN void group_message(Shared &s, u32 j, u32 record, u32 bucket) {
     }
 }
 
+// Asks the host for a larger table, once (growth.cuh). Not while a broadcast is counting its way through this one.
+RF_SLOW void ask_for_room(const Params &p, const Shared &s, u32 shard) {
+    u32 *pending = &growth_of(p, shard).pending;
+    if ((s.job_next != 0 && s.job_shard == shard) || load_relaxed(pending) != 0 || atomicExch(pending, 1) != 0) return;
+    // No two requests have one number, so the bell changes in whichever order they are stored.
+    const u32 number = atomicAdd(&reinterpret_cast<PoolHeader *>(p.pool_header)->growth_requests, 1) + 1;
+    // Release: the host reads the requests after it has seen the bell.
+    fence_system();
+    store_system(&reinterpret_cast<HostPage *>(p.host_page)->growth_bell, number);
+}
+
+// Takes a place for a new key. Returns NO_PLACE if there is none, and then `waits` says whether one will come.
+RF_FN u32 admit_key(const Params &p, Shared &s, KnownShard &here, u32 actors_max, u64 key, u32 home, u32 open, bool &waits) {
+    const KeyTable table = table_of(p, here);
+    // Handlers count the actors, and none runs now: all lanes read the same, and refuse a new key or not.
+    const u32 live = load_relaxed(reinterpret_cast<const u32 *>(p.live) + here.index);
+    u32 taken = load_relaxed(&table.head()->taken);
+    const bool may_grow = (here.growth & MAY_GROW) != 0 && table.capacity / 2 < actors_max;
+    if (!may_grow) {
+        // A refusal is final, so it must not depend on which lane was first. And the keys of this batch are not there to be swept.
+        taken = min(taken, atomicMin(&here.taken_before, taken));
+        s.gates = 1;
+    }
+    const bool sweeps = is_worth_a_sweep(table, taken, live);
+    if (sweeps && s.sweep == NONE) {
+        s.sweep = (u32)(&here - s.shards);
+        s.chores_ns = 0;
+    }
+    waits = false;
+    if (live >= actors_max) return NO_PLACE;
+    const u32 index = has_room(table, taken) ? take_place(table, ~key, home, open) : NO_PLACE;
+    // Each lane may have a place that is not counted yet. Keys that collide in a table with fewer than that are not worth memory.
+    const u32 needed = index != NO_PLACE ? live : load_relaxed(&table.head()->taken) + THREADS;
+    const bool grows = may_grow && needed >= table.capacity / 2;
+    if (grows) ask_for_room(p, s, here.index);
+    waits = may_grow ? grows : sweeps;
+    return index;
+}
+
 // The record of a hashed set's message that is not in its home group; for a new actor, a place is taken.
 RF_SLOW u32 probe_message(const Params &p, Shared &s, u32 j, u32 home, u32 first_record) {
     const Head h = head_of(s, j);
     const SetEntry &set = *set_of(s, h.to_set);
     u32 shard, open;
     shard_of(set, h.to_key, mix64(h.to_key), shard);
-    const KnownShard *here = shard_here(s, set.route_base + shard);
-    const KeyTable table = table_of(p, *here);
-    u32 index = find_place(table, ~h.to_key, home, open);
-    if (index == NO_PLACE) {
-        if (j < s.timers_take) return NO_RECORD + RINGFLEET_DEAD_ACTOR_GONE; // a timer activates nobody
-        // Handlers count the actors, and none runs now: all lanes read the same, and refuse a new key or not.
-        const u32 live = load_relaxed(reinterpret_cast<const u32 *>(p.live) + set.route_base + shard);
-        const u32 taken = load_relaxed(&table.head()->taken);
-        if (s.sweep == NONE && is_worth_a_sweep(table, taken, live)) s.sweep = (u32)(here - s.shards);
-        if (live < set.actors_max) index = take_place(table, ~h.to_key, home, open);
-    }
+    KnownShard &here = *shard_here(s, set.route_base + shard);
+    u32 index = find_place(table_of(p, here), ~h.to_key, home, open);
     if (index != NO_PLACE) return first_record + index * set.record_units;
-    close_gate(s, j);
-    return NO_RECORD + RINGFLEET_DEAD_SHARD_FULL;
-}
-
-// Groups that a thread sweeps in one round. C9: it waits for some 40 reads, two for each group and a few behind them, which are about 30 us. A
-// shard of 2^19 places takes 13 rounds.
-static constexpr u32 SWEEP_GROUPS = 16;
-
-// Gives back places of actors that are gone (keys.cuh). Uniform over the block, between two batches.
-RF_SLOW void sweep_shard(const Params &p, Shared &s) {
-    const KeyTable table = table_of(p, s.shards[s.sweep]);
-    const u32 done = s.swept, first = done + threadIdx.x * SWEEP_GROUPS;
-    const u32 end = min(first + SWEEP_GROUPS, table.groups());
-    if (first < end) sweep_places(table, first, end);
-    __syncthreads();
-    if (threadIdx.x == 0) {
-        s.swept = done + THREADS * SWEEP_GROUPS;
-        if (s.swept >= table.groups()) {
-            s.sweep = NONE;
-            s.swept = 0;
-        }
+    if (j < s.timers_take) return NO_RECORD + RINGFLEET_DEAD_ACTOR_GONE; // a timer activates nobody
+    const bool recovering = is_recovering(s, set);
+    bool waits;
+    index = admit_key(p, s, here, recovering ? NONE : set.actors_max, h.to_key, home, open, waits);
+    if (index != NO_PLACE) return first_record + index * set.record_units;
+    if (waits) {
+        s.must_cut = 1;
+        return IS_WAITING;
     }
-    __syncthreads();
+    if (!recovering || h.from_set != RINGFLEET_SET_CLIENT) return NO_RECORD + RINGFLEET_DEAD_SHARD_FULL;
+    // C3, C5: the journal is sent again from here, and clients are refused until a gate marker comes.
+    atomicMin(&here.full_from, j);
+    s.gates = 1;
+    return NO_RECORD + RINGFLEET_DEAD_OVERLOADED;
 }
 
 // Every lane resolves its messages, one after the other: keeping what belongs to several at once in registers cost more than it

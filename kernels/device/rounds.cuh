@@ -262,12 +262,14 @@ RF_FN void cache_sets(const Params &p, Shared &s, bool own) {
         while (atomicCAS(&s.set_known[at], 0, entry.id) != 0) at = (at + 1) & (SETS_KNOWN - 1);
         s.sets[at] = entry;
         s.set_place[at] = i;
+        if (load_relaxed(&rules_of(p)[i].is_recovering) != 0) atomicOr(&s.recovering[at / 32], 1u << at % 32);
+        if (own && load_relaxed(&rules_of(p)[i].expire_after_ms) != 0) s.chores_ns = s.expiry_ns = 0;
     }
     __syncthreads();
 }
 
-// Reads the tables anew, empties shards that have just been assigned, and after a change of routes puts a marker into every
-// ring: everything sent by the old routes lies before it (C2, C3). Uniform over the block, between two batches.
+// Reads the tables anew, empties shards that have just been assigned, answers offers of tables, and after a change of routes puts a marker
+// into every ring: everything sent by the old routes lies before it (C2, C3). Uniform over the block, between two batches.
 RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     const u32 t = threadIdx.x, version = s.tables_wanted, before = s.tables_version;
     if (t == 0) s.later_count = 0;
@@ -286,6 +288,8 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.tables_version = version;
         s.sweep = NONE; // known shards change places; the next new actor notices anew
         s.swept = 0;
+        s.chores_ns = s.expiry_ns = ~0ull;
+        for (u32 i = 0; i < SETS_KNOWN / 32; i++) s.recovering[i] = 0;
         s.set_newest = s.set_probes = s.shards_most = s.routes_end = s.sets_cached = 0;
     }
     // Acquire: pairs with the router's release of the version; the tables that it stands for may be read.
@@ -293,7 +297,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     __syncthreads();
     transfer_shard(p, s, me);
     // Shards come and go with their actors: they are counted anew.
-    if (t == 0) s.counters[RF_COUNTER(actors_now)] = s.counts[RF_COUNTER(actors_now)] = 0;
+    if (t == 0) s.counters[RF_COUNTER(actor_bytes_now)] = s.counters[RF_COUNTER(actors_now)] = s.counts[RF_COUNTER(actors_now)] = 0;
     survey_sets(p, s);
     if (t == 0) s.held_to = routes_of(p, s)[p.routes_len] == RINGFLEET_TARGET_HOLD ? HELD : EGRESS;
 #pragma unroll 1
@@ -307,14 +311,17 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         for (u32 tries = 0; tries < SHARDS_KNOWN && atomicCAS(&s.shards[at].index, NONE, i) != NONE; tries++)
             at = (at + 1) & (SHARDS_KNOWN - 1);
         if (s.shards[at].index != i) continue; // the host keeps to RF_SHARDS_MAX, so this is never so
-        s.shards[at].closed = s.shards[at].opened = 0;
+        s.shards[at].opened = s.shards[at].closed = 0;
 #pragma unroll 1
         for (u32 k = 0; k < gates; k++)
             if (s.record[k] == i && entry.emptied == (u32)entry.epoch) s.shards[at].closed = 1;
-        s.shards[at].full_from = NONE;
+        s.shards[at].full_from = s.shards[at].taken_before = NONE;
         s.shards[at].base = entry.base;
         s.shards[at].capacity = entry.capacity;
-        s.shards[at].record_units = entry.record_units;
+        s.shards[at].record_units = (u16)entry.record_units;
+        const Growth &growth = growth_of(p, i);
+        s.shards[at].growth = (uint8_t)((load_relaxed(&growth.may_grow) != 0 ? MAY_GROW : 0) | (load_relaxed(&growth.offer) != 0 ? OFFERED : 0));
+        atomicAdd(reinterpret_cast<unsigned long long *>(&s.counters[RF_COUNTER(actor_bytes_now)]), (unsigned long long)entry.units * RECORD_UNIT);
         s.shards[at].fresh = entry.emptied != (u32)entry.epoch ? entry.units : 0;
         if (s.shards[at].fresh == 0) count(s, RF_COUNTER(actors_now), load_relaxed(reinterpret_cast<const u32 *>(p.live) + i));
     }
@@ -330,11 +337,10 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     drop_lost_timers(p, s, me);
 #pragma unroll 1
     for (u32 at = 0; at < SHARDS_KNOWN; at++) {
-        const u32 units = s.shards[at].index == NONE ? 0 : s.shards[at].fresh;
-        if (units == 0) continue;
-        uint4 *words = reinterpret_cast<uint4 *>(arena_of(p) + (u64)s.shards[at].base * RECORD_UNIT);
-#pragma unroll 1
-        for (u64 i = t; i < (u64)units * (RECORD_UNIT / 16); i += THREADS) words[i] = make_uint4(0, 0, 0, 0);
+        if (s.shards[at].index == NONE) continue;
+        if (s.shards[at].growth & OFFERED) take_offer(p, s, s.shards[at]);
+        if (s.shards[at].fresh == 0) continue;
+        clear_units(record_address(p, s.shards[at].base), s.shards[at].fresh);
         if (t == 0) {
             ShardEntry *entry = reinterpret_cast<ShardEntry *>(p.shards) + s.shards[at].index;
             entry->emptied = (u32)entry->epoch;

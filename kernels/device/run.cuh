@@ -8,12 +8,13 @@
 RF_FN u64 failure_of(u32 fault, u32 site) { return pack64(fault, site); }
 
 // A verdict for the client that sent `m`, which lies `offset` slots behind the head of the ingress (C4). It is no message.
+// One on an actor's message is for session 0, which is the host.
 RF_SLOW void send_verdict(const Params &p, Shared &s, u32 me, const Envelope &m, u32 offset, u32 verdict, u64 failure) {
     Envelope e = {};
-    e.to_key = m.from_key;
+    e.to_key = m.from_set == RINGFLEET_SET_CLIENT ? m.from_key : 0;
     e.from_key = m.to_key;
     e.hlc = hlc_after(0, m.hlc > s.limit_hlc ? 0 : m.hlc, s.now_hlc);
-    e.to_set = m.from_set;
+    e.to_set = RINGFLEET_SET_CLIENT;
     e.from_set = m.to_set;
     e.kind = (u16)verdict;
     e.bits = (u16)(sizeof(ringfleet_verdict_body) |
@@ -76,9 +77,8 @@ RF_FN u32 verdict_for(u32 dead) {
 // the client is told. Anything else is a dead letter; a client that sent it is told, too. `offset`: its place behind the head of the
 // ingress, or NONE.
 RF_SLOW void reject(const Params &p, Shared &s, u32 me, const Envelope &m, u32 slots, u32 offset, u32 dead, u64 failure) {
-    const bool refused = dead == RINGFLEET_DEAD_SHARD_FULL || dead == RINGFLEET_DEAD_OVERLOADED;
     const bool client = m.from_set == RINGFLEET_SET_CLIENT && offset != NONE;
-    if (client && refused) {
+    if (client && dead == RINGFLEET_DEAD_OVERLOADED) {
         count(s, RF_COUNTER(refused), slots);
         count(s, RF_COUNTER(ingress_in), 0 - slots); // the sender still owns it
     } else {
@@ -89,6 +89,9 @@ RF_SLOW void reject(const Params &p, Shared &s, u32 me, const Envelope &m, u32 s
         failure = RINGFLEET_FAULT_STAMP_AHEAD;
     }
     if (client && !is_continuation(m.bits)) send_verdict(p, s, me, m, offset, verdict_for(dead), failure);
+    // C5: the host must not finish a recovery that has dropped an actor's message.
+    if (!client && dead == RINGFLEET_DEAD_SHARD_FULL && is_recovering(s, *set_of(s, m.to_set)))
+        send_verdict(p, s, me, m, 0, RINGFLEET_VERDICT_SHARD_FULL, 0);
 }
 
 // Rejects message `j` of the batch.

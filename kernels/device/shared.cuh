@@ -16,6 +16,7 @@ static_assert(SLOT_BITS + RING_BITS < 32, "a ring's number leaves SPILLED clear"
 static constexpr u32 NO_RECORD = 0xffffff00u;
 static constexpr u32 IS_CONTROL = NO_RECORD + 0xff; // a marker, not a message
 static constexpr u32 IS_PART = NO_RECORD + 0xfe;    // a later slot of a long message
+static constexpr u32 IS_WAITING = NO_RECORD + 0xfd; // for a place in its shard's table: it stays in its ring
 
 static constexpr u32 SCAN_WARPS = (INBOUND + 31) / 32; // warps that look at inbound rings, a lane per ring
 #if RF_COMBINE_SLOTS
@@ -42,14 +43,19 @@ static constexpr u32 NOT_FIRST = 0x8000; // of its bucket
 static_assert(BUCKETS - 1 <= BUCKET_MASK, "bucket numbers and flags share 16 bits");
 static constexpr u32 MANY = 8; // messages of one bucket, all of one actor most likely
 
+// In `KnownShard::growth`: what the host had said when the tables were read (growth.cuh).
+static constexpr u32 MAY_GROW = 1, OFFERED = 2;
+
 struct KnownShard {
     u32 index; // into routes and shards; NONE: empty
     u32 base, capacity;
-    u32 record_units;
-    u32 fresh;    // units to be emptied before the first message
-    u32 closed;   // the gate: messages of clients are refused
-    u32 opened;   // 1 + index of the last gate marker in this batch, or 0
-    u32 full_from; // index of the first message of this batch that found the shard full, or NONE
+    u16 record_units;
+    uint8_t closed; // the gate: messages of clients are refused
+    uint8_t growth;
+    u32 fresh;        // units to be emptied before the first message
+    u32 opened;       // 1 + index of the last gate marker in this batch, or 0
+    u32 full_from;    // index of the first message of this batch that closed the gate, or NONE
+    u32 taken_before; // of a table that cannot grow: places that were taken before this batch, or NONE if nobody has looked
 };
 
 struct Shared {
@@ -92,6 +98,9 @@ struct Shared {
     u64 ended_ns;
     u64 timers_next_ms; // when the first timer is due, or before
     u64 timers_set;     // base of the numbers of new timers
+    u64 chores_ns, expiry_ns;  // when the block has something to do between batches (chores.cuh); when it looks for idle actors
+    u64 pass_ms, last_pass_ms; // when this search for idle actors began, and the one before it
+    u64 offer;                 // the table that a shard is moving into (growth.cuh)
     u32 ready[SCAN_WARPS];
     u32 batch, later_count, spill_live, spill_fresh, spill_free, spill_free_pages, spill_ready, tables_version, tables_wanted, stop;
     u32 handled, sent, to_rings, egress_used, may_publish, gates, crowded, left_dirty, rounds;
@@ -109,13 +118,15 @@ struct Shared {
     u32 frozen;                      // the host is copying records (transfer.cuh)
     u32 scratch;                     // for steps between batches
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
+    u32 expiry_shard, expiry_next;   // the search for idle actors: a place in `shards`, or NONE between two passes; the next record there
+    u32 recovering[SETS_KNOWN / 32]; // a bit for each place in `sets`
     u32 markers, markers_of[DEVICES]; // route markers sent less those received, signed: in all, and by device of a group
     u32 noted_tail, flush_tail; // of the egress
     u32 out_exported, sorts_egress; // the end of the egress that is in host memory; whether the host takes bundles (pack.cuh)
     u32 flush_due; // the version of the routes of which every marker is there, until that is told; 0: none
     u32 cost, cost_most, is_broken; // of this batch; of any one message; the batch has slots that form no message (frame.cuh)
     u32 parked[SCAN_WARPS];         // a bit for each ring that has a job at its head (jobs.cuh)
-    u32 found_job;                  // in this batch
+    u32 must_cut;                   // this batch has a job, or a message that waits
     u32 job_ring, job_ready;        // the parked ring that is served, or NONE; the slots that can be read there
     u32 job_shard, job_next;        // of a broadcast: its shard, and the next record; 0 before it has begun, NONE if the shard is gone
     u16 warp_found[WARPS];

@@ -9,6 +9,7 @@
 // A shard is closed when its entry names no worker. The host leaves the entry alone until the transfer is over.
 // For a snapshot the shard stays open, and its worker is frozen while the host copies the records.
 #pragma once
+#include "growth.cuh"
 #include "timers.cuh"
 
 RF_FN MovedTimer *timers_of(Transfer &transfer) { return reinterpret_cast<MovedTimer *>(&transfer + 1); }
@@ -90,6 +91,7 @@ RF_FN u32 carry_out(const Params &p, Shared &s, u32 me, Transfer &transfer, u32 
         transfer.done = s.frozen = op == TRANSFER_FREEZE && load_relaxed(owner) == me;
         return op;
     }
+    if (op == TRANSFER_REPLACE) return op;
     const bool is_possible = op == TRANSFER_TAKE    ? load_relaxed(owner) == me
                              : op == TRANSFER_CLOSE ? load_relaxed(live) == 0
                                                     : transfer.timers == 0 || s.timers_used + transfer.timers <= timer_limit(s, transfer.actors);
@@ -120,6 +122,11 @@ RF_SLOW void transfer_shard(const Params &p, Shared &s, u32 me) {
         copy_records(p.arena + transfer.records_at, p.rings + transfer.staged_at, transfer.copy_bytes);
     }
 #endif
+    if (s.later_count == TRANSFER_REPLACE) {
+        const KeyTable table = table_at(p, transfer.table, sets_of(p)[transfer.set_place].record_units);
+        clear_units(table.records, units_of(table));
+        if (threadIdx.x == 0) enter_table(p, transfer.shard, table);
+    }
     if (s.later_count == TRANSFER_TAKE) take_timers(p, s, me, transfer);
     if (s.later_count == TRANSFER_GIVE) give_timers(p, s, me, transfer);
     __syncthreads();

@@ -1,8 +1,8 @@
 // A worker: the only executor of its shards' actors (C2). Shared-nothing: handlers need no atomics and no fences.
 //
-//   export, exchange positions -> lease -> spill -> tables -> a job or timers -> choose -> stage -> frame -> resolve -> handle -> send
-//        ^                                                                                                                        |
-//        +------------------------------------------------------------------------------------------------------------------------+
+//   export, exchange positions -> lease -> spill -> tables -> chores -> a job or timers -> choose -> stage -> frame -> resolve -> handle -> send
+//        ^                                                                                                                                  |
+//        +----------------------------------------------------------------------------------------------------------------------------------+
 //
 // While little comes, one warp does all of it alone (alone.cuh) and the others wait at a barrier: no barrier of the block lies in
 // the way of a single message.
@@ -31,7 +31,7 @@ RF_FN void resume_job(const Params &p, Shared &s, const u32 *save) {
     s.job_ring = goes_on ? ring : NONE;
     s.job_next = goes_on ? save[SAVE_JOB + 1] : 0;
     s.job_shard = save[SAVE_JOB + 2];
-    s.found_job = 0;
+    s.must_cut = 0;
 }
 
 RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
@@ -93,6 +93,8 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.markers = save[SAVE_MARKERS];
         for (u32 i = 0; i < DEVICES; i++) s.markers_of[i] = save[SAVE_MARKERS_OF + i];
         s.gates = 0;
+        s.expiry_shard = NONE;
+        s.pass_ms = 0;
         s.crowded = s.spill_link = s.left_dirty = s.rounds = s.hot = s.hot_next = 0;
         s.batch = 0;
         s.now_ns = s.roomy_ns = timer_ns();
@@ -262,7 +264,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 dirty = true;
             }
             const bool works = leased && s.frozen == 0;
-            if (works && s.sweep != NONE) sweep_shard(p, s);
+            if (works && s.now_ns >= s.chores_ns) do_chores(p, s, me);
             if (evict) evict_spill(p, s, me, false);
             if (timers_should_grow(s)) grow_timers(p, s, me, TIMER_HEADROOM);
             else if (timers_should_shrink(s)) rebuild_timers(p, s, me);
@@ -313,7 +315,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         while (true) {
             resolve_batch(p, s, team);
             team.sync();
-            if (s.found_job == 0) break;
+            if (s.must_cut == 0) break;
             park_rings(s, team);
         }
         RF_PHASE(3);

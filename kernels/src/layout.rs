@@ -60,7 +60,7 @@ macro_rules! device_structs {
                 ));)*
             )*
             for (name, op) in [("TAKE", TransferOp::Take), ("CLOSE", TransferOp::Close), ("GIVE", TransferOp::Give),
-                ("FREEZE", TransferOp::Freeze), ("THAW", TransferOp::Thaw)] {
+                ("FREEZE", TransferOp::Freeze), ("THAW", TransferOp::Thaw), ("REPLACE", TransferOp::Replace)] {
                 text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
             }
             text.push_str(&format!("static constexpr u32 RUN_HASHED = {RUN_HASHED}, RUN_CLIENT = {RUN_CLIENT};\n"));
@@ -123,8 +123,8 @@ device_structs! {
         timer_keys: u64,
         /// The fixed [`Timer`] slots.
         timer_messages: u64,
-        /// Unused.
-        timer_free: u64,
+        /// [`Growth`] by `route_base` + shard.
+        growth: u64,
         /// What workers keep from one launch to the next.
         saves: u64,
         /// `WorkerCounters` by worker, 512 bytes apart.
@@ -191,8 +191,8 @@ device_structs! {
         copied_runs: u64,
         /// Slots in device memory, where workers write what they then export to `egress` (`device/pack.cuh`).
         staged_egress: u64,
-        /// Must be 0.
-        runs_spare: u64,
+        /// [`SetRules`] by set slot.
+        set_rules: u64,
     }
 
     /// A packed run in the host's ring (`device/expand.cuh`).
@@ -241,8 +241,10 @@ device_structs! {
         stalls: u32,
         /// Counts changes of the dead-letter cells.
         dead_letter_events: u32,
+        /// Counts requests for larger tables.
+        growth_requests: u32,
         /// Must be 0.
-        spare: [u32; 25],
+        spare: [u32; 24],
     }
 
     /// A linked list of pool pages (`device/overflow.cuh`).
@@ -319,9 +321,29 @@ device_structs! {
         actors_max: u32,
     }
 
+    /// What `Control::Configure` has said of a set.
+    struct SetRules align(16) {
+        /// How long an actor may be idle; 0: for ever.
+        expire_after_ms: u64,
+        /// Not 0: the set is recovering.
+        is_recovering: u32,
+        /// Must be 0.
+        spare: u32,
+    }
+
+    /// What the host and the owner of a hashed shard tell each other about the size of its table (`device/growth.cuh`).
+    struct Growth align(16) {
+        /// Host: `base << 32 | capacity` of a table to move into. Worker: 0, whether it has moved or not.
+        offer: u64,
+        /// Host: not 0: a request will be answered. 0: there is no memory.
+        may_grow: u32,
+        /// Not 0: the worker has asked for a larger table, or an offer is open.
+        pending: u32,
+    }
+
     /// A shard, as its owner sees it.
     struct ShardEntry align(32) {
-        /// Its records, in units of 32 bytes from the arena's begin.
+        /// Its records, in units of 32 bytes from the arena's begin. The owner changes it, `capacity` and `units` when it changes tables.
         base: u32,
         /// Records; of a hashed shard a power of two of at least 4, behind which lies what `device/keys.cuh` says.
         capacity: u32,
@@ -365,8 +387,10 @@ device_structs! {
         token: u64,
         /// The other device that gets a copy.
         peer: u64,
+        /// Of a replacement: `base << 32 | capacity` of the new table.
+        table: u64,
         /// 0.
-        unused: [u64; 2],
+        unused: u64,
     }
 
     /// A timer on its way out of a worker or into one.
@@ -453,8 +477,10 @@ device_structs! {
         egress_bell_worker: u32,
         /// Workers: [`crate::bell::check`] of these and the envelope.
         egress_bell_check: u64,
+        /// Workers: changes after each request for a larger table (`device/growth.cuh`).
+        growth_bell: u32,
         /// Must be 0.
-        egress_bell_spare: [u64; 6],
+        egress_bell_spare: [u32; 11],
     }
 }
 
@@ -476,6 +502,8 @@ pub enum TransferOp {
     Freeze = 4,
     /// Handle messages again.
     Thaw = 5,
+    /// Give a hashed shard that is closed another, empty table.
+    Replace = 6,
 }
 
 impl SetEntry {

@@ -18,7 +18,7 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0x32155a884c8ccd7full
+#define RINGFLEET_LAYOUT_HASH 0xf0eea70f2fbc6107ull
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
@@ -43,6 +43,8 @@
 #define RINGFLEET_TIMER_DELAY_MS_MAX 2147483648u
 #define RINGFLEET_RESTARTS_MAX 65535u
 #define RINGFLEET_RESTARTS_UNLIMITED 4294967295u
+#define RINGFLEET_EXPIRY_PERIOD_MS_MIN 100u
+#define RINGFLEET_EXPIRY_PERIOD_MS_MAX 60000u
 #define RINGFLEET_LINE_BYTES 128u
 #define RINGFLEET_LEN_MASK 63u
 #define RINGFLEET_SLOTS_SHIFT 6u
@@ -128,7 +130,9 @@
 #define RINGFLEET_CONTROL_SHED 14u
 #define RINGFLEET_CONTROL_STAGE 15u
 #define RINGFLEET_CONTROL_SNAPSHOT 16u
-#define RINGFLEET_CONTROL_COUNT 16u
+#define RINGFLEET_CONTROL_CONFIGURE 17u
+#define RINGFLEET_CONTROL_ACTOR_MEMORY 18u
+#define RINGFLEET_CONTROL_COUNT 18u
 
 /* StatusOp */
 #define RINGFLEET_STATUS_STARTED 1u
@@ -293,10 +297,12 @@ typedef struct ringfleet_worker_counters {
     uint64_t stamps_ahead;
     uint64_t timers_captured;
     uint64_t timers_restored;
+    uint64_t expired;
+    uint64_t actor_bytes_now;
     uint64_t batch_sizes[16];
     uint64_t merged;
 } ringfleet_worker_counters;
-RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 416, "size of ringfleet_worker_counters");
+RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 432, "size of ringfleet_worker_counters");
 RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_worker_counters) == 8, "alignment of ringfleet_worker_counters");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_done) == 0, "offset of ringfleet_worker_counters.ingress_done");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_in) == 8, "offset of ringfleet_worker_counters.ingress_in");
@@ -321,7 +327,9 @@ RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, busy_ns) == 248, "offset of
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stamps_ahead) == 256, "offset of ringfleet_worker_counters.stamps_ahead");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_captured) == 264, "offset of ringfleet_worker_counters.timers_captured");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, timers_restored) == 272, "offset of ringfleet_worker_counters.timers_restored");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 280, "offset of ringfleet_worker_counters.batch_sizes");
-RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, merged) == 408, "offset of ringfleet_worker_counters.merged");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, expired) == 280, "offset of ringfleet_worker_counters.expired");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, actor_bytes_now) == 288, "offset of ringfleet_worker_counters.actor_bytes_now");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 296, "offset of ringfleet_worker_counters.batch_sizes");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, merged) == 424, "offset of ringfleet_worker_counters.merged");
 
 #endif

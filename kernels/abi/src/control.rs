@@ -163,7 +163,7 @@ pub enum Control {
         keys: KeySpace,
         /// How many shards, at least 1.
         shards: u16,
-        /// Actors that one shard may hold; one more is `shard_full`.
+        /// Actors that one shard may hold; one more is `shard_full`. `u32::MAX`: as many as memory allows.
         actors_per_shard: u32,
         /// What becomes of a failed actor.
         restart: RestartMode,
@@ -267,6 +267,21 @@ pub enum Control {
         /// The sending set.
         set: SetId,
     },
+    /// Changes how the actors of a known set come and go. A set begins with 0 and `false`.
+    Configure {
+        /// The set.
+        set: SetId,
+        /// An actor is removed some time after its last timestamp has become this old; 0: never.
+        expire_after_ms: u64,
+        /// Its messages were accepted once, and must not be dropped (C5). Only memory limits its shards. Without memory a client's message
+        /// is refused as `busy`; an actor's is dead-lettered, and a `shard_full` verdict for session 0 tells the host.
+        is_recovering: bool,
+    },
+    /// The memory up to which the hashed shards of a CPU device grow; unlimited at first. A GPU has its arena, and ignores this.
+    ActorMemory {
+        /// For all workers together.
+        bytes: u64,
+    },
 }
 
 /// A control word that this version does not understand.
@@ -301,6 +316,8 @@ closed_list! {
     /// | pause, resume, stop | | | |
     /// | budget | | pause timers | messages, timers |
     /// | shed | set | | |
+    /// | configure | set | is recovering | expire after ms |
+    /// | actor_memory | | | bytes |
     ControlOp {
         /// [`Control::AddSet`].
         AddSet = 1, "add_set";
@@ -334,6 +351,10 @@ closed_list! {
         Stage = 15, "stage";
         /// [`Control::Snapshot`].
         Snapshot = 16, "snapshot";
+        /// [`Control::Configure`].
+        Configure = 17, "configure";
+        /// [`Control::ActorMemory`].
+        ActorMemory = 18, "actor_memory";
     }
 }
 
@@ -385,6 +406,8 @@ impl Control {
             Control::Stop => ControlOp::Stop,
             Control::Budget { .. } => ControlOp::Budget,
             Control::Shed { .. } => ControlOp::Shed,
+            Control::Configure { .. } => ControlOp::Configure,
+            Control::ActorMemory { .. } => ControlOp::ActorMemory,
         }
     }
 
@@ -465,6 +488,12 @@ impl Control {
                 };
                 word.small = [shard.index.0, target];
             }
+            Control::Configure { set, expire_after_ms, is_recovering } => {
+                word.set = set.0;
+                word.small[0] = is_recovering.into();
+                word.words[0] = expire_after_ms;
+            }
+            Control::ActorMemory { bytes } => word.words[0] = bytes,
             Control::RouteCommit { version } => word.words[0] = version,
             Control::Lease { deadline_ns } => word.words[0] = deadline_ns,
             Control::Pause | Control::Resume | Control::Stop => {}
@@ -524,6 +553,10 @@ impl Control {
                 Control::Budget { messages: word.words[0], timers: word.words[1], pause_timers: first != 0 }
             }
             ControlOp::Shed => Control::Shed { set: set_of(word)? },
+            ControlOp::Configure => {
+                Control::Configure { set: set_of(word)?, expire_after_ms: word.words[0], is_recovering: first != 0 }
+            }
+            ControlOp::ActorMemory => Control::ActorMemory { bytes: word.words[0] },
         })
     }
 }
@@ -563,7 +596,7 @@ fn peer_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 23] {
+    fn all() -> [Control; 25] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -598,6 +631,8 @@ mod tests {
             Control::Shed { set: SetId(3) },
             Control::Stage { shard, epoch: Epoch(4), peer: WorkerIndex(9), slot: 3, token: u64::MAX },
             Control::Snapshot { shard, epoch: Epoch(5) },
+            Control::Configure { set: SetId(3), expire_after_ms: u64::MAX, is_recovering: true },
+            Control::ActorMemory { bytes: 1 << 40 },
         ]
     }
 

@@ -186,6 +186,8 @@ const LIMITS: &[Constant<'static>] = limit_constants![
     TIMER_DELAY_MS_MAX,
     RESTARTS_MAX,
     RESTARTS_UNLIMITED,
+    EXPIRY_PERIOD_MS_MIN,
+    EXPIRY_PERIOD_MS_MAX,
     LINE_BYTES,
 ];
 
@@ -277,6 +279,8 @@ pub const LAYOUT: Layout<'static> = Layout {
             stamps_ahead: u64,
             timers_captured: u64,
             timers_restored: u64,
+            expired: u64,
+            actor_bytes_now: u64,
             batch_sizes: [u64; BATCH_BUCKETS],
             merged: u64,
         }),

@@ -50,6 +50,10 @@ pub const TIMER_DELAY_MS_MAX: u32 = 1 << 31;
 pub const RESTARTS_MAX: u32 = 65_535;
 /// What stands for restarts without a limit.
 pub const RESTARTS_UNLIMITED: u32 = u32::MAX;
+/// The least time between two searches of a shard for idle actors.
+pub const EXPIRY_PERIOD_MS_MIN: u64 = 100;
+/// The most.
+pub const EXPIRY_PERIOD_MS_MAX: u64 = 60_000;
 /// Bytes that two writers keep apart.
 pub const LINE_BYTES: usize = 128;
 
@@ -64,3 +68,9 @@ const _: () = assert!(MAX_SENDS_DEFAULT <= MAX_SENDS_LIMIT);
 const _: () = assert!(ENVELOPE_BYTES == 2 * PAYLOAD_BYTES_MAX);
 const _: () = assert!(PAYLOAD_BYTES_MAX < 1 << 6, "the envelope has six bits of payload length");
 const _: () = assert!(SHARDS_DEFAULT <= SHARDS_MAX && SHARDS_MAX <= SET_SHARDS_MAX && SET_SHARDS_MAX < u16::MAX);
+
+/// The time between two searches of a shard whose actors expire after so long. Device twin: `kernels/device/chores.cuh`.
+#[must_use]
+pub fn expiry_period_ms(expire_after_ms: u64) -> u64 {
+    (expire_after_ms / 8).clamp(EXPIRY_PERIOD_MS_MIN, EXPIRY_PERIOD_MS_MAX)
+}

@@ -54,7 +54,7 @@ closed_list! {
         ActorFailed = 3, "actor_failed";
         /// The handling of this very message failed.
         HandlerFailed = 4, "handler_failed";
-        /// The table of the target's shard is full.
+        /// The target is not active, and its shard has no room for another actor.
         ShardFull = 5, "shard_full";
         /// The node's queue memory was exhausted, and the sender's set held the most of it.
         Overloaded = 6, "overloaded";
@@ -86,7 +86,7 @@ closed_list! {
         SetDeleted = 3, "set_deleted";
         /// The sender was fenced: its incarnation or its lease has ended.
         SenderFenced = 4, "sender_fenced";
-        /// The shard has had no owner for too long; or, to a client, its node refused the message's timestamp (C6).
+        /// The shard has had no owner for too long; or, to a client, its node refused the message for its timestamp (C6) or as `shard_full`.
         Undeliverable = 5, "undeliverable";
     }
 }
@@ -97,7 +97,7 @@ closed_list! {
     Verdict {
         /// Not executed: the worker is overloaded. Send again from this sequence on.
         Busy = 0, "busy";
-        /// Not executed: the shard's table is full. Send again from this sequence on.
+        /// Not executed: the shard has no room for another actor. Final, and for this message alone.
         ShardFull = 1, "shard_full";
         /// Not executed: no such set or key, or the kind or length is wrong.
         BadMessage = 2, "bad_message";

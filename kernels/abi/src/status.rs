@@ -442,6 +442,10 @@ pub struct WorkerCounters {
     pub timers_captured: u64,
     /// Pending timers that came in images of shards.
     pub timers_restored: u64,
+    /// Actors removed because they were idle.
+    pub expired: u64,
+    /// Bytes that its shards take now.
+    pub actor_bytes_now: u64,
     /// Batches by size.
     pub batch_sizes: [u64; BATCH_BUCKETS],
     /// Sent messages that a combiner merged into another. It is the last field: a kernel without combiners leaves it out.
@@ -472,6 +476,11 @@ impl WorkerCounters {
     #[must_use]
     pub fn resting(&self) -> i128 {
         i128::from(self.ring_out) - i128::from(self.ring_in) + i128::from(self.spill_now) + i128::from(self.timers_now)
+    }
+
+    /// The worker is gone, and holds nothing any more.
+    pub fn clear_gauges(&mut self) {
+        (self.actors_now, self.actor_bytes_now, self.spill_now, self.timers_now) = (0, 0, 0, 0);
     }
 
     /// Adds another worker's counters.

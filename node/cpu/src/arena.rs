@@ -7,8 +7,8 @@
 //! Headers and states lie apart on purpose: a state of 64 bytes then fills exactly one line of the cache, and four
 //! headers share one, so that a message to an actor chosen at random costs about one miss to memory instead of two.
 //!
-//! Blocks are zeroed when they are handed out, and a zero header is a vacant slot. Memory goes back when the set leaves
-//! the worker.
+//! Blocks are zeroed when they are handed out, and a zero header is a vacant slot. Memory goes back to the operating
+//! system when the set's last shard leaves the worker.
 #![allow(unsafe_code)]
 
 use std::{collections::BTreeMap, io, ptr, ptr::NonNull};
@@ -118,6 +118,11 @@ impl SlotLayout {
         (index >> self.shift) as usize
     }
 
+    /// The bytes of a block.
+    pub(crate) fn block_bytes(&self) -> u64 {
+        self.block_bytes as u64
+    }
+
     /// The first slot of a block.
     pub(crate) fn first_of(&self, block: usize) -> u64 {
         (block as u64) << self.shift
@@ -126,6 +131,19 @@ impl SlotLayout {
     /// All slots of a block.
     pub(crate) fn slots_in(&self, block: NonNull<u8>) -> impl Iterator<Item = SlotRef> {
         (0..1 << self.shift).map(move |index| self.slot_in(block, index))
+    }
+
+    /// Copies an actor from one slot to another.
+    ///
+    /// # Safety
+    /// They are two slots of this layout, and nothing refers to `to`.
+    pub(crate) unsafe fn copy(&self, from: SlotRef, to: SlotRef) {
+        // SAFETY: the caller's promise; each slot has `stride` bytes of state.
+        unsafe {
+            to.header.copy_from_nonoverlapping(from.header, 1);
+            to.keep.copy_from_nonoverlapping(from.keep, 1);
+            to.state.copy_from_nonoverlapping(from.state, self.stride);
+        }
     }
 
     /// Slot `index` of a shard, in its block.
@@ -219,6 +237,11 @@ impl SlotArena {
     /// A block of zeroes.
     pub(crate) fn take(&mut self) -> io::Result<NonNull<u8>> {
         self.pieces.take(self.layout.block_bytes)
+    }
+
+    /// Unmaps everything. No shard may have a block or a table.
+    pub(crate) fn clear(&mut self) {
+        self.pieces = Pieces::new();
     }
 
     /// Takes a block back.

@@ -259,6 +259,7 @@ fn build(
         driver: Parker::default(),
         images: Images::default(),
         grant: Default::default(),
+        quota: Arc::default(),
     });
     let types: Arc<[&'static TypeDescriptor]> = types.into();
     let mut outbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();

@@ -265,6 +265,10 @@ impl Port {
                 self.wake_all();
                 Ok(())
             }
+            Control::ActorMemory { bytes } => {
+                self.page.quota.set_limit(bytes);
+                Ok(())
+            }
             Control::Shed { .. } => {
                 // A worker whose control ring is full misses it; the agent sheds again if that matters.
                 (0..self.workers()).for_each(|worker| _ = self.tell(worker, control));

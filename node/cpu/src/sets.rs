@@ -12,6 +12,7 @@ pub(crate) use ringfleet_device::shard_map::ShardMap;
 use crate::arena::{SlotArena, SlotLayout};
 use crate::shard::Shard;
 use crate::sync::{AtomicU64, Mutex, Ordering, PoisonError};
+use crate::worker::Charge;
 
 /// Where a shard's messages go: the number of a lane of the worker.
 pub(crate) type LaneIndex = u16;
@@ -22,12 +23,17 @@ pub(crate) const LANE_HOLD: LaneIndex = u16::MAX - 1;
 
 /// A dense shard with more keys than this, and many more than it may hold actors, finds them through a table.
 const DENSE_KEYS_INDEXED: u64 = 1 << 16;
+/// The same without a limit of actors. Scattered keys would each take a block.
+const DENSE_KEYS_INDEXED_UNLIMITED: u64 = 1 << 20;
 /// A dense shard with more keys than this finds them through a table, however many actors it may hold: the index of its
 /// blocks would take megabytes before the first actor.
 const DENSE_KEYS_INDEXED_MAX: u64 = 1 << 26;
 
 fn dense_keys_max(actors_max: u32) -> u64 {
-    DENSE_KEYS_INDEXED.max(4 * u64::from(actors_max)).min(DENSE_KEYS_INDEXED_MAX)
+    match actors_max {
+        u32::MAX => DENSE_KEYS_INDEXED_UNLIMITED,
+        _ => DENSE_KEYS_INDEXED.max(4 * u64::from(actors_max)).min(DENSE_KEYS_INDEXED_MAX),
+    }
 }
 
 /// Actors resident in one worker by set: the worker has each counter at hand, the lock is taken when sets come and go and by readers.
@@ -48,6 +54,11 @@ pub(crate) struct SetEntry {
     pub(crate) ty: Option<&'static TypeDescriptor>,
     pub(crate) restart: RestartBudget,
     pub(crate) actors_per_shard: u32,
+    /// As [`ringfleet_abi::Control::Configure`] has said.
+    pub(crate) expire_after_ms: u64,
+    pub(crate) is_recovering: bool,
+    /// When its shards are next searched for idle actors.
+    pub(crate) expiry_ns: u64,
     pub(crate) arena: SlotArena,
     /// Lane of each shard.
     pub(crate) routes: Box<[LaneIndex]>,
@@ -55,7 +66,9 @@ pub(crate) struct SetEntry {
     pub(crate) local: Box<[Option<Box<Shard>>]>,
     /// Those that are closed (see `image`).
     pub(crate) closed: BTreeMap<ShardIndex, Epoch>,
-    /// How many there are of both.
+    /// The memory that those had, so that they can always take their actors back.
+    pub(crate) reserved: BTreeMap<ShardIndex, Charge>,
+    /// How many shards are open or closed.
     pub(crate) resident: u16,
     /// Written by this worker alone, read by anyone.
     pub(crate) count: Arc<SetCount>,
@@ -64,12 +77,12 @@ pub(crate) struct SetEntry {
 
 impl SetEntry {
     /// A shard of this set without actors.
-    pub(crate) fn empty_shard(&self, index: ShardIndex, epoch: Epoch) -> Shard {
+    pub(crate) fn empty_shard(&self, index: ShardIndex, epoch: Epoch, charge: Charge) -> Shard {
         match self.map.range(index) {
             Some((first, keys)) if keys <= dense_keys_max(self.actors_per_shard) => {
-                Shard::dense(epoch, first, keys, self.actors_per_shard, self.arena.layout())
+                Shard::dense(epoch, first, keys, self.actors_per_shard, self.arena.layout(), charge)
             }
-            _ => Shard::hashed(epoch, self.actors_per_shard),
+            _ => Shard::hashed(epoch, self.actors_per_shard, charge),
         }
     }
 
@@ -115,6 +128,10 @@ impl SetTable {
     #[inline]
     pub(crate) fn get_mut(&mut self, set: u16) -> Option<&mut SetEntry> {
         self.entries.get_mut(set as usize)?.as_deref_mut()
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (SetId, &mut SetEntry)> {
+        self.entries.iter_mut().enumerate().filter_map(|(at, entry)| Some((SetId(at as u16), entry.as_deref_mut()?)))
     }
 
     /// The open shard that a message is for, with its set and type; or why it cannot be handled here.
@@ -166,10 +183,14 @@ impl SetTable {
             ty: new.ty,
             restart: new.restart.budget(),
             actors_per_shard: new.actors_per_shard,
+            expire_after_ms: 0,
+            is_recovering: false,
+            expiry_ns: 0,
             arena: SlotArena::new(layout),
             routes: vec![LANE_NONE; new.shards as usize].into(),
             local: (0..new.shards).map(|_| None).collect(),
             closed: BTreeMap::new(),
+            reserved: BTreeMap::new(),
             resident: 0,
             count: counts.lock().unwrap_or_else(PoisonError::into_inner).entry(new.set.0).or_default().clone(),
             tag: new.tag,

@@ -1,7 +1,8 @@
 //! One resident shard: which actors it holds and where they lie (C2, C6).
 //!
 //! Dense sets index their slots by key; hashed sets find them through a [`KeyTable`]. Slots are taken block by block
-//! from the arena of the set, when the first actor needs one, and stay where they are.
+//! from the arena of the set, when the first actor needs one, and stay where they are until [`Shard::compact`].
+//! Each block is charged to the device's quota. Only a shard with a table is refused one.
 //!
 //! C6. `floor` is at least the last stamp of every actor that has left the shard. An actor that is activated starts
 //! there, so an actor that comes back never sees its clock go back.
@@ -14,6 +15,7 @@ use ringfleet_abi::{ActorKey, Epoch};
 
 use crate::arena::{Keep, SlotArena, SlotLayout, SlotRef};
 use crate::table::KeyTable;
+use crate::worker::Charge;
 
 /// The shard holds as many actors as it may, or memory has run out.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,7 +24,10 @@ pub(crate) struct ShardFull;
 /// Splits a generation: a million million activations of one residence, sixteen million residences.
 const RESIDENCE_SHIFT: u32 = 40;
 
-/// How far a walk over a shard's slots has come. Actors do not move, so it meets each at most once.
+/// What a slot is charged for its share of the table, which is at least three eighths full.
+const TABLE_BYTES_PER_SLOT: u64 = 24;
+
+/// How far a walk over a shard's slots has come. Actors do not move meanwhile, so it meets each at most once.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     residence: u64,
@@ -41,6 +46,9 @@ pub(crate) struct Shard {
     actors_max: u32,
     places: Places,
     blocks: Vec<Option<NonNull<u8>>>,
+    /// How many of them it has taken.
+    blocks_taken: u64,
+    charge: Charge,
     pub(crate) floor: u64,
     /// Generation of the last activation: no two activations in one worker share one, whatever residence they belong to.
     generation: u64,
@@ -57,21 +65,39 @@ enum Places {
 
 impl Shard {
     /// A dense shard of `keys` keys from `first_key`.
-    pub(crate) fn dense(epoch: Epoch, first_key: ActorKey, keys: u64, actors_max: u32, layout: &SlotLayout) -> Self {
-        // Keys beyond 2^32 of one shard are never activated: `actors_max` is smaller, and `index_of` refuses them.
+    pub(crate) fn dense(
+        epoch: Epoch,
+        first_key: ActorKey,
+        keys: u64,
+        actors_max: u32,
+        layout: &SlotLayout,
+        charge: Charge,
+    ) -> Self {
+        // A shard with more keys has a table.
         let indices = keys.min(u64::from(u32::MAX));
         let blocks = if indices == 0 { 0 } else { layout.block_of((indices - 1) as u32) + 1 };
-        Self::new(epoch, actors_max, Places::Dense { first_key }, vec![None; blocks])
+        Self::new(epoch, actors_max, Places::Dense { first_key }, vec![None; blocks], charge)
     }
 
     /// A hashed shard.
-    pub(crate) fn hashed(epoch: Epoch, actors_max: u32) -> Self {
+    pub(crate) fn hashed(epoch: Epoch, actors_max: u32, charge: Charge) -> Self {
         let places = Places::Hashed { table: KeyTable::default(), free: Vec::new(), fresh: 0 };
-        Self::new(epoch, actors_max, places, Vec::new())
+        Self::new(epoch, actors_max, places, Vec::new(), charge)
     }
 
-    fn new(epoch: Epoch, actors_max: u32, places: Places, blocks: Vec<Option<NonNull<u8>>>) -> Self {
-        Self { epoch, gate_closed: false, live: 0, actors_max, places, blocks, floor: 0, generation: 0 }
+    fn new(epoch: Epoch, actors_max: u32, places: Places, blocks: Vec<Option<NonNull<u8>>>, charge: Charge) -> Self {
+        Self {
+            epoch,
+            gate_closed: false,
+            live: 0,
+            actors_max,
+            places,
+            blocks,
+            blocks_taken: 0,
+            charge,
+            floor: 0,
+            generation: 0,
+        }
     }
 
     /// The slot of `key`, if it may have one. A dense one may be vacant: look at its header.
@@ -156,34 +182,25 @@ impl Shard {
         self.insert(arena, key)
     }
 
-    /// As [`Shard::activate`], however many actors it may hold: a GPU's shard may have had more, and none is left behind.
+    /// As [`Shard::activate`], however many actors it may hold: a restore or a recovery leaves none behind.
     pub(crate) fn insert(&mut self, arena: &mut SlotArena, key: ActorKey) -> Result<SlotRef, ShardFull> {
         let layout = *arena.layout();
-        let index = match &mut self.places {
-            Places::Dense { first_key } => u32::try_from(key - *first_key).map_err(|_| ShardFull)?,
-            Places::Hashed { free, fresh, .. } => match free.pop() {
-                Some(index) => index,
-                None => {
-                    let index = *fresh;
-                    if layout.block_of(index) >= self.blocks.len() {
-                        self.blocks.push(Some(arena.take().map_err(|_| ShardFull)?));
-                    }
-                    *fresh += 1;
-                    index
-                }
-            },
+        let index = match &self.places {
+            Places::Dense { first_key } => u32::try_from(key - first_key).map_err(|_| ShardFull)?,
+            Places::Hashed { free, fresh, .. } => free.last().copied().unwrap_or(*fresh),
         };
-        let entry = self.blocks.get_mut(layout.block_of(index)).ok_or(ShardFull)?;
-        let block = match entry {
-            Some(block) => *block,
-            None => *entry.insert(arena.take().map_err(|_| ShardFull)?),
+        let block = match self.blocks.get(layout.block_of(index)) {
+            Some(&Some(block)) => block,
+            _ => self.take_block(arena, layout.block_of(index))?,
         };
         let slot = layout.slot_in(block, index);
-        if let Places::Hashed { table, free, .. } = &mut self.places
-            && table.insert(&mut arena.pieces, mix64(key), index).is_err()
-        {
-            free.push(index);
-            return Err(ShardFull);
+        if let Places::Hashed { table, free, fresh } = &mut self.places {
+            // The table numbers slots from 1.
+            let next = index.checked_add(1).ok_or(ShardFull)?;
+            table.insert(&mut arena.pieces, mix64(key), index).map_err(|_| ShardFull)?;
+            if free.pop().is_none() {
+                *fresh = next;
+            }
         }
         self.live += 1;
         self.generation += 1;
@@ -196,6 +213,74 @@ impl Shard {
             *slot.keep.as_ptr() = Keep { generation: self.generation, ..Keep::default() };
         }
         Ok(slot)
+    }
+
+    /// Takes block `at`, which for a shard with a table is its next one.
+    #[cold]
+    fn take_block(&mut self, arena: &mut SlotArena, at: usize) -> Result<NonNull<u8>, ShardFull> {
+        let blocks = self.blocks_taken + 1;
+        match self.places {
+            Places::Dense { .. } if at >= self.blocks.len() => return Err(ShardFull),
+            Places::Dense { .. } => self.charge.set(blocks * arena.layout().block_bytes()),
+            Places::Hashed { .. } if !self.charge.raise(hashed_bytes(arena.layout(), blocks)) => return Err(ShardFull),
+            Places::Hashed { .. } => self.blocks.resize(at + 1, None),
+        }
+        let block = arena.take().map_err(|_| ShardFull)?;
+        (self.blocks[at], self.blocks_taken) = (Some(block), blocks);
+        Ok(block)
+    }
+
+    /// Charges an empty shard for so many actors at once, and for no more.
+    pub(crate) fn reserve(&mut self, layout: &SlotLayout, actors: u64) -> Result<(), ShardFull> {
+        let bytes = match self.places {
+            Places::Dense { .. } => return Ok(()),
+            Places::Hashed { .. } => hashed_bytes(layout, actors.div_ceil(layout.first_of(1))),
+        };
+        self.charge.raise(bytes).then(|| self.charge.set(bytes)).ok_or(ShardFull)
+    }
+
+    /// Removes the actors whose last stamp is below `before`, among `most` slots from `next` on. Returns where to go on, if there are more.
+    pub(crate) fn expire(&mut self, layout: &SlotLayout, mut next: u64, most: u64, before: u64) -> Option<u64> {
+        let end = layout.first_of(self.blocks.len());
+        for _ in 0..most {
+            if next >= end || self.live == 0 {
+                return None;
+            }
+            let Some(slot) = self.slot(layout, next as u32) else {
+                next = layout.first_of(layout.block_of(next as u32) + 1);
+                continue;
+            };
+            next += 1;
+            // SAFETY: as in `has_key`.
+            let header = unsafe { slot.header.as_ref() };
+            if header.is_live() && header.hlc() < before {
+                self.deactivate(layout, slot);
+            }
+        }
+        Some(next)
+    }
+
+    /// Moves the actors of a shard with a table into fewer blocks, if they fill at most a quarter of those that it has.
+    pub(crate) fn compact(&mut self, arena: &mut SlotArena) {
+        let layout = *arena.layout();
+        let blocks = u64::from(self.live).div_ceil(layout.first_of(1));
+        if matches!(self.places, Places::Dense { .. }) || 4 * blocks.max(1) > self.blocks_taken {
+            return;
+        }
+        let mut packed = Self::hashed(self.epoch, self.actors_max, self.charge.sibling());
+        // Beyond the limit if need be: more is about to be freed.
+        packed.charge.set(hashed_bytes(&layout, blocks));
+        let is_whole = self.slots(&layout).all(|from| {
+            // SAFETY: as in `has_key`.
+            let header = unsafe { from.header.as_ref() };
+            // SAFETY: `to` is a new slot of the same layout, in another block.
+            !header.is_live() || packed.insert(arena, header.key).map(|to| unsafe { layout.copy(from, to) }).is_ok()
+        });
+        if is_whole {
+            (packed.gate_closed, packed.floor, packed.generation) = (self.gate_closed, self.floor, self.generation);
+            std::mem::swap(self, &mut packed);
+        }
+        packed.dissolve(arena);
     }
 
     /// Numbers the generations of this residence apart from those of all others of its worker.
@@ -231,15 +316,21 @@ impl Shard {
         }
     }
 
-    /// Gives all memory back to the arena.
-    pub(crate) fn dissolve(self, arena: &mut SlotArena) {
+    /// Gives all memory back to the arena. It counts against the quota until the charge is dropped.
+    pub(crate) fn dissolve(self, arena: &mut SlotArena) -> Charge {
         if let Places::Hashed { mut table, .. } = self.places {
             table.dissolve(&mut arena.pieces);
         }
         for block in self.blocks.into_iter().flatten() {
             arena.give(block);
         }
+        self.charge
     }
+}
+
+/// What a shard with a table and so many blocks is charged.
+fn hashed_bytes(layout: &SlotLayout, blocks: u64) -> u64 {
+    blocks * (layout.block_bytes() + layout.first_of(1) * TABLE_BYTES_PER_SLOT)
 }
 
 #[cfg(test)]
@@ -263,8 +354,8 @@ mod tests {
         let mut arena = SlotArena::new(SlotLayout::new(4096));
         let layout = *arena.layout();
         let mut shard = match dense {
-            true => Shard::dense(Epoch(1), 100, 64, 40, &layout),
-            false => Shard::hashed(Epoch(1), 40),
+            true => Shard::dense(Epoch(1), 100, 64, 40, &layout, Charge::default()),
+            false => Shard::hashed(Epoch(1), 40, Charge::default()),
         };
         let mut model: HashMap<u64, u64> = HashMap::new();
         let mut floor = 0;
@@ -291,6 +382,17 @@ mod tests {
                     }
                     Err(ShardFull) => prop_assert_eq!(model.len(), 40),
                 },
+            }
+            if at % 50 == 49 {
+                let before = stamp - 4;
+                floor = model.values().copied().filter(|stamp| *stamp < before).fold(floor, u64::max);
+                model.retain(|_, stamp| *stamp >= before);
+                let mut next = Some(0);
+                while let Some(from) = next {
+                    next = shard.expire(&layout, from, 7, before);
+                }
+                shard.compact(&mut arena);
+                prop_assert!(dense || shard.blocks_taken < 4 * u64::from(shard.live.max(1)));
             }
             prop_assert_eq!(shard.live as usize, model.len());
         }

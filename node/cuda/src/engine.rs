@@ -10,7 +10,7 @@ use std::sync::Arc;
 use ringfleet_abi::{Control, SetId, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
-use ringfleet_kernels::layout::{DevicePage, SetEntry, ShardEntry};
+use ringfleet_kernels::layout::{DevicePage, Growth, SetEntry, SetRules, ShardEntry};
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
 use super::code::{Code, Made, NotMade, Place};
@@ -19,6 +19,7 @@ use super::error::CudaError;
 use super::flow::{Budget, Flow};
 use super::kernel::Resident;
 use super::memory_map::Capacity;
+use super::resizer::Resizer;
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
 use super::{peers, port};
@@ -42,6 +43,7 @@ pub struct CudaEngine {
     pub transfers: Transfers,
     code: Code,
     flow: Flow,
+    resizer: Resizer,
     /// The position up to which the copy engine has copied runs.
     pub(crate) runs_copied: u64,
     /// How often its code was changed while it ran.
@@ -80,8 +82,8 @@ impl CudaEngine {
         tables.load(code.loaded());
         tables.set_absent(resident.memory.params.absent);
         let transfers = Transfers::new(types);
-        let (flow, changes) = (Flow::default(), CodeChanges::default());
-        let mut engine = Self { tables, transfers, code, flow, runs_copied: 0, changes, clock, resident };
+        let (flow, resizer, changes) = (Flow::default(), Resizer::default(), CodeChanges::default());
+        let mut engine = Self { tables, transfers, code, flow, resizer, runs_copied: 0, changes, clock, resident };
         engine.announce()?;
         engine.resident.launch()?;
         engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;
@@ -260,7 +262,9 @@ impl CudaEngine {
 
     /// Carries on with the controls that were taken.
     pub fn advance(&mut self) -> Result<(), CudaError> {
-        self.flow.step(&self.resident, &mut self.tables, self.clock.monotonic_ns())?;
+        let now_ns = self.clock.monotonic_ns();
+        self.flow.step(&self.resident, &mut self.tables, now_ns)?;
+        self.resizer.step(&self.resident, &mut self.tables, self.transfers.under_way(), now_ns)?;
         self.transfers.step(&self.resident, &mut self.tables, &*self.clock)?;
         self.announce()
     }
@@ -277,6 +281,12 @@ impl CudaEngine {
                         // The next set in this slot counts from 0.
                         memory.pool.handled.write(usize::from(place) * 8, &[0_u64], copy)?;
                     }
+                }
+                TableWrite::Rules(place, rules) => {
+                    memory.set_rules.write(usize::from(place) * size_of::<SetRules>(), &[rules], copy)?;
+                }
+                TableWrite::Growth(index, growth) => {
+                    memory.growth.write(index as usize * size_of::<Growth>(), &[growth], copy)?;
                 }
                 TableWrite::Shards(index, entries) => {
                     memory.shards.write(index as usize * size_of::<ShardEntry>(), &entries, copy)?;

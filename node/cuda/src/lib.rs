@@ -14,6 +14,7 @@
 //! | [`peers`] | GPUs that send to each other |
 //! | `tables`, `ranges` | sets, shards, routes and memory as the host keeps them: no driver call, tested without a GPU |
 //! | `transfer`, `records` | capture and restore, beside the running kernel |
+//! | `resizer` | grows and shrinks the tables of hashed shards |
 //! | `run_copies` | brings packed runs to the router with the copy engine |
 //! | `pool`, `flow`, `dead_letters` | memory for overflow and timers; its budget; reports of dead letters |
 //! | `sys`, `fitness` | entry points of driver and NVRTC; whether a GPU suits the kernel |
@@ -51,6 +52,7 @@ mod nvml;
 mod pool;
 mod ranges;
 mod records;
+mod resizer;
 mod run_copies;
 mod staging;
 #[cfg(test)]

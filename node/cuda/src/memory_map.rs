@@ -6,7 +6,9 @@ use std::sync::Arc;
 use ringfleet_abi::Envelope;
 use ringfleet_kernels::Geometry;
 use ringfleet_kernels::geometry::{COUNTERS_STRIDE, SETS_PER_DEVICE_MAX, SPILL_PAGE, TAG_SLOTS};
-use ringfleet_kernels::layout::{DevicePage, HostPage, MovedTimer, Params, SetEntry, ShardEntry, Timer, Transfer};
+use ringfleet_kernels::layout::{
+    DevicePage, Growth, HostPage, MovedTimer, Params, SetEntry, SetRules, ShardEntry, Timer, Transfer,
+};
 
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
 use super::error::CudaError;
@@ -65,6 +67,10 @@ pub struct MemoryMap {
     pub sets: DeviceMemory,
     /// [`ShardEntry`] by route index.
     pub shards: DeviceMemory,
+    /// [`SetRules`] by set.
+    pub(crate) set_rules: DeviceMemory,
+    /// [`Growth`] by route index.
+    pub(crate) growth: DeviceMemory,
     /// Active actors of each shard, u32 by route index.
     pub live: DeviceMemory,
     /// Two route tables of u16, each with a word behind it.
@@ -158,6 +164,8 @@ impl MemoryMap {
         let arena = shareable(usize::try_from(capacity.arena_bytes).unwrap_or(usize::MAX))?;
         let sets = device(SETS_PER_DEVICE_MAX as usize * size_of::<SetEntry>())?;
         let shards = device(capacity.shards as usize * size_of::<ShardEntry>())?;
+        let set_rules = device(SETS_PER_DEVICE_MAX as usize * size_of::<SetRules>())?;
+        let growth = device(capacity.shards as usize * size_of::<Growth>())?;
         let live = device(capacity.shards as usize * 4)?;
         let routes = device(2 * (capacity.shards as usize + 1) * 2)?;
         let tags = device(TAG_SLOTS * 8)?;
@@ -196,6 +204,8 @@ impl MemoryMap {
             staged_egress: staged_egress.address(),
             sets: sets.address(),
             shards: shards.address(),
+            set_rules: set_rules.address(),
+            growth: growth.address(),
             live: live.address(),
             routes: routes.address(),
             tags: tags.address(),
@@ -227,6 +237,8 @@ impl MemoryMap {
             nowhere: device((parts.heads - parts.tails) as usize)?,
             sets,
             shards,
+            set_rules,
+            growth,
             live,
             routes,
             tags,

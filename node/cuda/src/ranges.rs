@@ -26,6 +26,11 @@ impl Ranges {
         Some(at)
     }
 
+    /// The length of the longest free part.
+    pub(crate) fn largest(&self) -> u64 {
+        self.free.values().copied().max().unwrap_or(0)
+    }
+
     /// Gives a part back.
     pub(crate) fn give_back(&mut self, mut at: u64, mut length: u64) {
         if let Some((&before, &free)) = self.free.range(..at).next_back() {

@@ -50,7 +50,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    fn is_hashed(&self) -> bool {
+    pub(super) fn is_hashed(&self) -> bool {
         self.schema.first_key().is_none()
     }
 
@@ -211,14 +211,19 @@ pub(super) struct Writer {
 const GENERATION: u64 = 1;
 
 impl Writer {
-    /// `None` if the table has no place for one of the actors.
-    pub(super) fn new(records: Records, contents: Contents) -> Option<Self> {
-        let keys = contents.actors().map(|(actor, _)| actor.key);
-        let places = match records.schema.first_key() {
-            Some(first) => keys.map(|key| (key - first) as u32).zip(0..).collect(),
-            None => place(keys, records.capacity)?,
+    /// Gives the contents back if the table has no place for one of the actors.
+    pub(super) fn new(records: Records, contents: Contents) -> Result<Self, Contents> {
+        let places = {
+            let keys = contents.actors().map(|(actor, _)| actor.key);
+            match records.schema.first_key() {
+                Some(first) => Some(keys.map(|key| (key - first) as u32).zip(0..).collect()),
+                None => place(keys, records.capacity),
+            }
         };
-        Some(Self { records, next: 0, contents, places })
+        match places {
+            Some(places) => Ok(Self { records, next: 0, contents, places }),
+            None => Err(contents),
+        }
     }
 
     /// Writes one piece; says whether it was the last.

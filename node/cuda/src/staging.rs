@@ -60,6 +60,8 @@ pub(crate) fn image(records: &Records, slot: u32, outcome: &Transfer, mut timers
 pub(crate) struct Restore {
     pub(crate) order: Transfer,
     pub(crate) timers: Vec<MovedTimer>,
+    /// The records are a copy of the source's table, so the shard needs one of these places.
+    pub(crate) capacity: u32,
 }
 
 /// Checks a staged image, and that its records are in this GPU's slot.
@@ -75,6 +77,8 @@ pub(crate) fn open(
         Ok(timers) => timers,
         Err(why) => return Ok(Err(why)),
     };
+    let mut tables = (2..u32::BITS).map(|bits| Records { capacity: 1 << bits, ..*records });
+    let records = &tables.find(|table| table.is_hashed() && table.bytes() == staged.bytes).unwrap_or(*records);
     let order = copy_order(&gpu.geometry, records, staged.slot, staged.token);
     let Some(order) = order.filter(|order| order.copy_bytes == staged.bytes) else {
         return Ok(Err(TransferError::Mismatch));
@@ -90,5 +94,5 @@ pub(crate) fn open(
         MovedTimer { envelope, due_ms: timer.delay_ms.into(), number: 0 }
     };
     let order = Transfer { actors: staged.actors, ..order };
-    Ok(Ok(Restore { order, timers: timers.into_iter().map(moved).collect() }))
+    Ok(Ok(Restore { order, timers: timers.into_iter().map(moved).collect(), capacity: records.capacity as u32 }))
 }

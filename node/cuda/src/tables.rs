@@ -17,6 +17,8 @@
 //! A route commit writes the table that no worker reads: it is refused ([`Full`]) until the commit before has been flushed. Only the end of a
 //! hold is written to the table in use, at once; and, while no kernel runs, that routes to an absent device lead to egress.
 
+mod growth;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfleet_abi::control::{TARGET_EGRESS, TARGET_HOLD, TARGET_NONE, TYPE_NONE};
@@ -26,8 +28,9 @@ use ringfleet_abi::{
 };
 use ringfleet_kernels::device_type::Record;
 use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX, SHARDS_PER_WORKER_MAX, TAG_SLOTS};
-use ringfleet_kernels::layout::{SetEntry, ShardEntry};
+use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
 
+use self::growth::{Resizing, first_places};
 use super::ranges::Ranges;
 use ringfleet_device::device::Full;
 
@@ -39,6 +42,10 @@ const WAITING_MAX: usize = 65_536;
 pub(crate) enum TableWrite {
     /// The entry of a set, in its place.
     Set(u16, SetEntry),
+    /// The rules of a set, in its place.
+    Rules(u16, SetRules),
+    /// What the owner of the shard with this index is told about its table.
+    Growth(u32, Growth),
     /// Shard entries from this index on.
     Shards(u32, Vec<ShardEntry>),
     /// So many shards from this index on have no active actors.
@@ -49,11 +56,20 @@ pub(crate) enum TableWrite {
     Tag(usize, u64),
 }
 
+/// The memory of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Extent {
+    /// In units from the arena's begin.
+    base: u64,
+    /// Keys of a dense shard, places of a hashed one.
+    capacity: u32,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
     Free { last: Epoch },
-    Owned { worker: u16, epoch: Epoch, base: u64 },
-    Leaving { worker: u16, epoch: Epoch, base: u64 },
+    Owned { worker: u16, epoch: Epoch, extent: Extent },
+    Leaving { worker: u16, epoch: Epoch, extent: Extent },
 }
 
 #[derive(Debug)]
@@ -68,18 +84,20 @@ struct HostSet {
     ty: Option<u16>,
     entry: SetEntry,
     route_base: u32,
-    /// Records of a shard.
+    /// Records that a shard begins with.
     capacity: u32,
+    /// Whether its rules have been written.
+    has_rules: bool,
     record: Record,
     owners: Vec<Owner>,
 }
 
 impl HostSet {
-    /// Of a shard.
-    fn units(&self) -> u64 {
+    /// Of a shard with so many records.
+    fn units(&self, capacity: u32) -> u64 {
         match self.keys {
-            KeySpace::Dense { .. } => u64::from(self.record.units) * (u64::from(self.capacity) + 1),
-            KeySpace::Hashed => self.record.units_of_table(self.capacity),
+            KeySpace::Dense { .. } => u64::from(self.record.units) * (u64::from(capacity) + 1),
+            KeySpace::Hashed => self.record.units_of_table(capacity),
         }
     }
 }
@@ -129,6 +147,7 @@ pub(crate) struct Tables {
     absent: u32,
     indices: Ranges,
     arena: Ranges,
+    resizing: Resizing,
     /// Each worker's shards, counted by set.
     owned: Vec<BTreeMap<SetId, u32>>,
     version: u32,
@@ -158,6 +177,7 @@ impl Tables {
             absent: 0,
             indices: Ranges::new(u64::from(shards)),
             arena: Ranges::new(arena_units),
+            resizing: Resizing::default(),
             owned: vec![BTreeMap::new(); workers as usize],
             version: 2,
             changed: true,
@@ -194,6 +214,10 @@ impl Tables {
                 Ok(())
             }
             Control::RouteCommit { version } => self.commit(version),
+            Control::Configure { set, expire_after_ms, is_recovering } => {
+                self.configure(set, SetRules { expire_after_ms, is_recovering: is_recovering.into(), spare: 0 });
+                Ok(())
+            }
             Control::Capture { .. }
             | Control::Snapshot { .. }
             | Control::Stage { .. }
@@ -203,6 +227,7 @@ impl Tables {
             | Control::Resume
             | Control::Budget { .. }
             | Control::Shed { .. }
+            | Control::ActorMemory { .. }
             | Control::Stop => Ok(()),
         }
     }
@@ -242,14 +267,14 @@ impl Tables {
     /// Of a shard that is here at this epoch, and not leaving.
     pub(super) fn site(&self, shard: ShardId, epoch: Epoch) -> Option<Site> {
         let set = self.set(shard.set)?;
-        let Owner::Owned { worker, epoch: now, base } = self.owner(shard)? else { return None };
+        let Owner::Owned { worker, epoch: now, extent } = self.owner(shard)? else { return None };
         let assigns = |outcome: &Outcome| matches!(outcome, Outcome::Assigned { shard: it, .. } if *it == shard);
         (now == epoch).then_some(Site {
             worker: WorkerIndex(worker),
             assigned_at: self.waiting.iter().find(|(_, outcome)| assigns(outcome)).map(|(version, _)| *version),
             index: self.index_of(shard)?,
-            base,
-            capacity: set.capacity,
+            base: extent.base,
+            capacity: extent.capacity,
             record: set.record,
             set_place: set.place,
             ty: set.ty?,
@@ -443,8 +468,7 @@ impl Tables {
         let record = ty.map(|index| self.types[usize::from(index)][usize::from(budget.is_counted())]);
         let capacity = match keys {
             KeySpace::Dense { .. } => u32::try_from(keys.keys_per_shard(shards)).ok(),
-            // Half full at most, so that probing stays short.
-            KeySpace::Hashed => actors_per_shard.max(2).checked_mul(2).and_then(u32::checked_next_power_of_two),
+            KeySpace::Hashed => Some(first_places(actors_per_shard)),
         };
         // C9: without a place it is as a set that nobody added: its shards are not assigned here. To refuse it would hold up what is
         // submitted behind it, which alone could make room.
@@ -481,6 +505,7 @@ impl Tables {
             entry,
             route_base,
             capacity: capacity.unwrap_or(0),
+            has_rules: false,
             record,
             owners: vec![Owner::Free { last: Epoch::NONE }; shards as usize],
         };
@@ -491,6 +516,13 @@ impl Tables {
         Ok(())
     }
 
+    fn configure(&mut self, set: SetId, rules: SetRules) {
+        let Some(known) = self.sets.get_mut(&set) else { return };
+        known.has_rules = true;
+        let write = TableWrite::Rules(known.place, rules);
+        self.change(Some(write));
+    }
+
     fn remove_set(&mut self, set: SetId) -> Result<(), Full> {
         let Some(known) = self.set(set) else { return Ok(()) };
         let is_used = known.owners.iter().any(|owner| !matches!(owner, Owner::Free { .. }))
@@ -499,7 +531,9 @@ impl Tables {
             return if self.commit.is_some() { Err(Full) } else { Ok(()) };
         }
         let (base, shards, place, tag_place) = (known.route_base, known.shards, known.place, known.tag_place);
-        self.sets.remove(&set);
+        if self.sets.remove(&set).is_some_and(|known| known.has_rules) {
+            self.change(Some(TableWrite::Rules(place, SetRules::default())));
+        }
         let in_use = self.types_in_use();
         self.wanted.retain(|ty| in_use.contains(ty));
         self.indices.give_back(u64::from(base), u64::from(shards));
@@ -537,10 +571,9 @@ impl Tables {
             }
             return Ok(());
         }
-        let Some((units, capacity, record_units, index)) = self
-            .set(shard.set)
-            .map(|set| (set.units(), set.capacity, set.record.units, set.route_base + u32::from(shard.index.0)))
-        else {
+        let Some((units, capacity, record_units, index)) = self.set(shard.set).map(|set| {
+            (set.units(set.capacity), set.capacity, set.record.units, set.route_base + u32::from(shard.index.0))
+        }) else {
             return Ok(());
         };
         let Some(base) = self.arena.take(units) else {
@@ -548,7 +581,8 @@ impl Tables {
             return Ok(());
         };
         *self.owned[usize::from(worker.0)].entry(shard.set).or_default() += 1;
-        self.set_owner(shard, Owner::Owned { worker: worker.0, epoch, base });
+        self.set_owner(shard, Owner::Owned { worker: worker.0, epoch, extent: Extent { base, capacity } });
+        self.tell_growth(shard, true);
         let entry = ShardEntry {
             base: u32::try_from(base).expect("the arena has at most 2^32 units (`CudaDevice::start`)"),
             capacity,
@@ -580,8 +614,9 @@ impl Tables {
             self.events.push_back(Status::AssignFailed { shard, epoch });
         }
         match (self.owner(shard), self.index_of(shard)) {
-            (Some(Owner::Owned { worker, epoch: now, base }), Some(index)) if now == epoch => {
-                self.set_owner(shard, Owner::Leaving { worker, epoch, base });
+            (Some(Owner::Owned { worker, epoch: now, extent }), Some(index)) if now == epoch => {
+                self.set_owner(shard, Owner::Leaving { worker, epoch, extent });
+                self.stop_growth(shard);
                 self.change(Some(TableWrite::Shards(
                     index,
                     vec![ShardEntry { worker: u32::MAX, ..ShardEntry::default() }],
@@ -636,16 +671,21 @@ impl Tables {
     }
 
     fn free(&mut self, shard: ShardId, epoch: Epoch) {
-        if let Some(Owner::Leaving { worker, epoch: leaving, base }) = self.owner(shard)
+        if let Some(Owner::Leaving { worker, epoch: leaving, extent }) = self.owner(shard)
             && leaving == epoch
         {
-            let units = self.set(shard.set).map_or(0, HostSet::units);
-            self.arena.give_back(base, units);
+            self.finish_resize(shard, false);
+            self.give_back(shard, extent);
             let owned = &mut self.owned[usize::from(worker)];
             owned.entry(shard.set).and_modify(|shards| *shards -= 1);
             owned.retain(|_, shards| *shards > 0);
             self.set_owner(shard, Owner::Free { last: epoch });
         }
+    }
+
+    fn give_back(&mut self, shard: ShardId, extent: Extent) {
+        let units = self.set(shard.set).map_or(0, |set| set.units(extent.capacity));
+        self.arena.give_back(extent.base, units);
     }
 
     /// Where a tag gets its entry: the first place from its own on that no set has. Workers read the table at any time, so an entry stays where

@@ -6,6 +6,8 @@
 //!   restore:  check image ── CLOSE (worker: if it has no actors) ── write records ── GIVE (worker: set timers, open) ── Restored
 //! ```
 //!
+//! A hashed shard whose table does not suit the image gets another after the CLOSE: REPLACE (worker: empty it).
+//!
 //! The worker's part is `device/transfer.cuh`. Records are touched only while their shard is closed or its worker frozen, so by nobody else. A release of a shard
 //! waits behind its transfers: its memory is not given away, and its entry not written, while one is under way.
 
@@ -28,6 +30,8 @@ use ringfleet_device::image::{Contents, Image, Images, Schema};
 
 /// Transfers that wait and answers that were not polled, together; one more is refused.
 const WAITING_MAX: usize = 65_536;
+/// A restore tries tables of up to this many places for each actor, if keys collide in smaller ones.
+const PLACES_PER_ACTOR_MAX: u64 = 32;
 
 #[derive(Debug)]
 enum Stage {
@@ -51,10 +55,21 @@ enum Stage {
     Taking,
     Reading(Reader),
     Closing(Contents),
+    /// The shard is closed, and may need another table.
+    Sizing(Contents),
+    SizingForStaged(staging::Restore),
+    /// Goes on with that stage in the new table.
+    Replacing(Box<Stage>),
     Writing(Writer),
     Giving,
     Release,
     Answer(Status),
+}
+
+impl Stage {
+    fn has_begun(&self) -> bool {
+        !matches!(self, Self::New(_) | Self::NewStaged { .. } | Self::NewSnapshot)
+    }
 }
 
 #[derive(Debug)]
@@ -115,6 +130,11 @@ impl Transfers {
             .is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Copying(_) | Stage::Writing(_)))
     }
 
+    /// The shard whose table must stay as it is.
+    pub(super) fn under_way(&self) -> Option<ShardId> {
+        self.jobs.front().filter(|job| job.stage.has_begun()).map(|job| job.shard)
+    }
+
     pub(super) fn poll_answer(&mut self) -> Option<Status> {
         self.answers.pop_front()
     }
@@ -130,6 +150,7 @@ impl Transfers {
             (_, None) => Stage::Answer(Status::TransferFailed { shard, epoch, why: TransferError::NotResident }),
             // A worker that has not adopted the assignment would empty the shard behind the transfer.
             (stage, Some(site)) if self.ordered.or(site.assigned_at).is_some_and(|at| !has_adopted(&site, at)) => stage,
+            (stage, Some(_)) if tables.has_offer(shard) => stage,
             (stage, Some(site)) => self.advance(Job { shard, epoch, stage }, &site, gpu, tables, clock)?,
         };
         match stage {
@@ -162,31 +183,35 @@ impl Transfers {
             self.images.put(shard, image);
             Stage::Answer(Status::Captured { shard, epoch, digest })
         };
-        let mut order = |op, details, timers: &[MovedTimer], next: Stage| {
+        let mut order = |tables: &mut Tables, op, details, timers: &[MovedTimer], next: Stage| {
             write_order(gpu, site, op, details, timers)?;
             self.ordered = Some(tables.touch());
             Ok::<_, CudaError>(next)
         };
         Ok(match stage {
-            Stage::New(None) => order(TransferOp::Take, Transfer::default(), &[], Stage::Taking)?,
+            Stage::New(None) => order(tables, TransferOp::Take, Transfer::default(), &[], Stage::Taking)?,
             Stage::NewStaged { peer, slot, token } => {
                 let peer = u32::from(peer.0) / gpu.geometry.workers;
                 match staging::copy_order(&gpu.geometry, &records, slot, token).filter(|_| peer < gpu.geometry.devices)
                 {
-                    Some(copy) => {
-                        order(TransferOp::Take, Transfer { peer: peer.into(), ..copy }, &[], Stage::Staging { slot })?
-                    }
+                    Some(copy) => order(
+                        tables,
+                        TransferOp::Take,
+                        Transfer { peer: peer.into(), ..copy },
+                        &[],
+                        Stage::Staging { slot },
+                    )?,
                     None => Stage::New(None),
                 }
             }
-            Stage::NewSnapshot => order(TransferOp::Freeze, Transfer::default(), &[], Stage::Freezing)?,
+            Stage::NewSnapshot => order(tables, TransferOp::Freeze, Transfer::default(), &[], Stage::Freezing)?,
             Stage::Taking | Stage::Staging { .. } | Stage::Freezing if done == 0 => failed(TransferError::NotResident),
             Stage::Freezing => Stage::Copying(Reader::new(records, Vec::new(), 0)),
             Stage::Copying(mut reader) => {
                 if !reader.step(gpu)? {
                     return Ok(Stage::Copying(reader));
                 }
-                order(TransferOp::Thaw, Transfer::default(), &[], Stage::Thawing(reader))?
+                order(tables, TransferOp::Thaw, Transfer::default(), &[], Stage::Thawing(reader))?
             }
             Stage::Thawing(reader) => captured(reader.finish()),
             Stage::Staging { slot } => captured(staging::image(&records, slot, &outcome[0], read_timers(gpu, timers)?)),
@@ -200,34 +225,82 @@ impl Transfers {
             Stage::New(Some(image)) if let Some(staged) = image.staged() => {
                 match staging::open(gpu, &records, shard.set, &image, staged)? {
                     Ok(restore) => {
-                        order(TransferOp::Close, Transfer::default(), &[], Stage::ClosingForStaged(restore))?
+                        order(tables, TransferOp::Close, Transfer::default(), &[], Stage::ClosingForStaged(restore))?
                     }
                     Err(why) => failed(why),
                 }
             }
             Stage::New(Some(image)) => match image.open(&schema, clock.wall_ms()) {
-                Ok(contents) => order(TransferOp::Close, Transfer::default(), &[], Stage::Closing(contents))?,
+                Ok(contents) => order(tables, TransferOp::Close, Transfer::default(), &[], Stage::Closing(contents))?,
                 Err(why) => failed(why),
             },
             Stage::Closing(_) | Stage::ClosingForStaged(_) if done == 0 => failed(TransferError::NotEmpty),
-            Stage::ClosingForStaged(restore) => order(TransferOp::Give, restore.order, &restore.timers, Stage::Giving)?,
+            Stage::ClosingForStaged(restore) | Stage::SizingForStaged(restore) => {
+                if restore.capacity == site.capacity {
+                    let details = Transfer { records_at: records.offset(0) as u64, ..restore.order };
+                    order(tables, TransferOp::Give, details, &restore.timers, Stage::Giving)?
+                } else if let Some(table) = tables.begin_resize(shard, restore.capacity) {
+                    let next = Stage::Replacing(Box::new(Stage::SizingForStaged(restore)));
+                    order(tables, TransferOp::Replace, Transfer { table, ..Transfer::default() }, &[], next)?
+                } else {
+                    failed(TransferError::NoRoom)
+                }
+            }
             Stage::Closing(contents) if contents.timers().len() > gpu.memory.pool.worker_timers => {
                 failed(TransferError::NoRoom)
             }
-            Stage::Closing(contents) => {
-                Writer::new(records, contents).map_or(failed(TransferError::NoRoom), Stage::Writing)
+            Stage::Closing(contents) | Stage::Sizing(contents) => match fit(shard, records, contents, tables) {
+                Fit::Here(writer) => Stage::Writing(writer),
+                Fit::In(table, contents) => {
+                    let next = Stage::Replacing(Box::new(Stage::Sizing(contents)));
+                    order(tables, TransferOp::Replace, Transfer { table, ..Transfer::default() }, &[], next)?
+                }
+                Fit::Nowhere => failed(TransferError::NoRoom),
+            },
+            Stage::Replacing(next) => {
+                tables.finish_resize(shard, true);
+                *next
             }
             Stage::Writing(mut writer) => {
                 if !writer.step(gpu)? {
                     return Ok(Stage::Writing(writer));
                 }
                 let details = Transfer { actors: writer.actors(), ..Transfer::default() };
-                order(TransferOp::Give, details, &writer.timers(shard.set), Stage::Giving)?
+                order(tables, TransferOp::Give, details, &writer.timers(shard.set), Stage::Giving)?
             }
             Stage::Giving if done == 0 => failed(TransferError::NoRoom),
             Stage::Giving => Stage::Answer(Status::Restored { shard, epoch }),
             Stage::Release | Stage::Answer(_) => stage,
         })
+    }
+}
+
+/// Where the actors of an image have room.
+enum Fit {
+    Here(Writer),
+    /// In the table that has been taken for them.
+    In(u64, Contents),
+    Nowhere,
+}
+
+/// Chooses the smallest table that is at most seven eighths full, so that what filled a GPU fits into it again. A fuller one does where memory
+/// is short: a shard can always take back what was captured from it.
+fn fit(shard: ShardId, records: Records, contents: Contents, tables: &mut Tables) -> Fit {
+    let (actors, capacity) = (contents.actors().len() as u64, records.capacity as u64);
+    let mut take = |places: u64| {
+        let places = u32::try_from(places).ok().filter(|_| records.is_hashed() && places > capacity)?;
+        tables.begin_resize(shard, places)
+    };
+    let roomy = (actors * 8).div_ceil(7).next_power_of_two();
+    if let Some(table) = take(roomy).or_else(|| take(actors.next_power_of_two())) {
+        return Fit::In(table, contents);
+    }
+    match Writer::new(records, contents) {
+        Ok(writer) => Fit::Here(writer),
+        Err(contents) if (roomy..actors * PLACES_PER_ACTOR_MAX).contains(&capacity) => {
+            take(2 * capacity).map_or(Fit::Nowhere, |table| Fit::In(table, contents))
+        }
+        Err(_) => Fit::Nowhere,
     }
 }
 

@@ -10,9 +10,10 @@
 //! egress ring before the counter says so: read the counter first, drain the egress, then acknowledge what the counter
 //! said.
 //!
-//! **The gate (C3).** After refusing a client's message (`busy`, `shard_full`) a worker refuses every later client
+//! **The gate (C3).** After refusing a client's message as `busy` a worker refuses every later client
 //! message of that shard as `busy`, until it finds the shard's gate marker ([`Envelope::gate_marker`]) in its ingress.
-//! Whoever pushes a marker and then the refused messages again, in order, keeps the order of every session.
+//! Whoever pushes a marker and then the refused messages again, in order, keeps the order of every session. `shard_full` is final,
+//! and closes no gate.
 //!
 //! **Long messages.** Positions and counters count slots. The driver pushes the slots of a message in order, with nothing else for that
 //! worker between them. The worker waits for all of them, and sends at most one verdict, which names the first.

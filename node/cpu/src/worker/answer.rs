@@ -2,7 +2,7 @@
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Consumer, DeadReason, Envelope, Failure, Hlc, Verdict, VerdictBody};
+use ringfleet_abi::{Consumer, DeadReason, Envelope, Failure, Hlc, SetId, Verdict, VerdictBody};
 
 use super::compound::{Framing, frame};
 use super::{Core, slots_of};
@@ -110,6 +110,21 @@ impl Core {
         self.verdict(envelope, origin, verdict, Failure::default());
     }
 
+    /// There is no room for the message's actor. That is final, unless the message is of a journal that is being replayed (C5).
+    #[cold]
+    pub(super) fn shard_full(&mut self, envelope: &Envelope, origin: Origin) {
+        let is_recovering = self.sets.get(envelope.to_set).is_some_and(|entry| entry.is_recovering);
+        if is_recovering && origin != Origin::Ring && envelope.from_client() {
+            return self.refuse(envelope, origin, Verdict::Busy);
+        }
+        self.reject(envelope, origin, DeadReason::ShardFull, Failure::default());
+        if is_recovering {
+            // The host must not finish this recovery. With that position the verdict holds back nothing that is taken.
+            let of_nobody = Envelope { from_set: SetId::CLIENT.0, from_key: 0, ..*envelope };
+            self.verdict(&of_nobody, Origin::Ingress(self.ingress_taken), Verdict::ShardFull, Failure::default());
+        }
+    }
+
     /// Ends a message that is not handled; a client that sent it is told.
     #[cold]
     pub(super) fn dead_letter(&mut self, envelope: &Envelope, origin: Origin, reason: DeadReason, failure: Failure) {
@@ -121,6 +136,7 @@ impl Core {
             DeadReason::ActorFailed => Verdict::ActorFailed,
             DeadReason::HandlerFailed => Verdict::HandlerFailed,
             DeadReason::NotResident => Verdict::NotResident,
+            DeadReason::ShardFull => Verdict::ShardFull,
             _ => Verdict::BadMessage,
         };
         let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { failure.fault };

@@ -2,7 +2,7 @@
 
 use ringfleet_abi::{Control, ControlWord, DeadReason, Envelope, Epoch, Failure, SetId, ShardId, Status, WorkerIndex};
 
-use super::{Core, Worker};
+use super::{Charge, Core, Worker};
 use crate::sets::NewSet;
 
 /// Status slots that one control may need, and that failures of actors leave free.
@@ -23,6 +23,7 @@ impl Worker {
                 Ok(control) => self.carry_out(control),
                 Err(bad) => panic!("C9: the host's port encodes controls, {bad}"),
             }
+            self.core.count_memory();
             self.counters_changed = true;
         }
         count > 0
@@ -65,7 +66,10 @@ impl Worker {
             Control::Route { shard, target } => self.core.sets.stage_route(shard, target),
             Control::RouteCommit { version } => self.adopt_routes(version),
             // The host's port writes these into the shared page, where a worker sees a lease in the midst of a batch.
-            Control::Lease { .. } | Control::Budget { .. } => {}
+            Control::Lease { .. } | Control::Budget { .. } | Control::ActorMemory { .. } => {}
+            Control::Configure { set, expire_after_ms, is_recovering } => {
+                self.core.configure(set, expire_after_ms, is_recovering);
+            }
             Control::Shed { set } => self.shed(set),
             Control::Pause => self.paused = true,
             Control::Resume => self.paused = false,
@@ -107,7 +111,8 @@ impl Core {
             return self.report(failed);
         }
         self.residences += 1;
-        entry.local[at] = Some(Box::new(entry.empty_shard(shard.index, epoch).residence(self.residences)));
+        let empty = entry.empty_shard(shard.index, epoch, Charge::new(&self.account));
+        entry.local[at] = Some(Box::new(empty.residence(self.residences)));
         entry.resident += 1;
         self.report(Status::Assigned { shard, epoch, worker });
     }
@@ -118,7 +123,11 @@ impl Core {
             && entry.closed.get(&shard.index) == Some(&epoch)
         {
             entry.closed.remove(&shard.index);
+            entry.reserved.remove(&shard.index);
             entry.resident -= 1;
+            if entry.resident == 0 {
+                entry.arena.clear();
+            }
         }
         self.report(Status::Released { shard, epoch });
     }
@@ -132,7 +141,7 @@ impl Core {
             entry.closed.insert(shard.index, epoch);
             self.out.counters.actors_now -= u64::from(resident.live);
             entry.count_actors(-i64::from(resident.live));
-            resident.dissolve(&mut entry.arena);
+            entry.reserved.insert(shard.index, resident.dissolve(&mut entry.arena));
             self.timers.take_shard(shard.pack(), |timer| self.out.dead(&timer.envelope, DeadReason::ActorGone));
         }
     }

@@ -253,9 +253,7 @@ impl Core {
             None => self.activate(envelope, ty),
         });
         match found {
-            Err(DeadReason::ShardFull) if origin != Origin::Ring && envelope.from_client() => {
-                self.refuse(envelope, origin, Verdict::ShardFull);
-            }
+            Err(DeadReason::ShardFull) => self.shard_full(envelope, origin),
             Err(reason) => {
                 let failure = self.find_live(envelope).and_then(failure_of).unwrap_or_default();
                 self.reject(envelope, origin, reason, failure);
@@ -295,7 +293,11 @@ impl Core {
         let entry = self.sets.get_mut(envelope.to_set).ok_or(DeadReason::NoSuchSet)?;
         let index = entry.map.shard_of(envelope.to_key).ok_or(DeadReason::NoSuchKey)?;
         let shard = entry.local[index.0 as usize].as_deref_mut().ok_or(DeadReason::NotResident)?;
-        let slot = shard.activate(&mut entry.arena, envelope.to_key).map_err(|_| DeadReason::ShardFull)?;
+        let slot = match entry.is_recovering {
+            true => shard.insert(&mut entry.arena, envelope.to_key),
+            false => shard.activate(&mut entry.arena, envelope.to_key),
+        };
+        let slot = slot.map_err(|_| DeadReason::ShardFull)?;
         // SAFETY: the slot has room for a state of the set's type, and this worker alone touches it.
         (ty.init)(unsafe { state_of(slot, ty) });
         // SAFETY: as above.
@@ -303,6 +305,7 @@ impl Core {
         entry.count_actors(1);
         self.out.counters.activations += 1;
         self.out.counters.actors_now += 1;
+        self.count_memory();
         Ok((slot, ty))
     }
 

@@ -6,7 +6,7 @@
 //!   read the clock ── carry out controls ── lease over or paused? keep everything, end of round
 //!        │
 //!   drain the spills into their rings, oldest first
-//!   fire due timers into the own ring
+//!   fire due timers into the own ring, remove idle actors
 //!   take a bounded batch from the rings, rotating which comes first:
 //!        stage (find the actor, prefetch it) ── handle ── push what was sent
 //!        │
@@ -54,7 +54,9 @@ mod combine;
 mod compound;
 mod control;
 mod execute;
+mod expiry;
 mod operation;
+mod quota;
 mod round;
 mod runs;
 mod transfer;
@@ -68,6 +70,9 @@ use ringfleet_env::Clock;
 
 use self::budget::{Budget, Grant};
 use self::combine::CombineBuffer;
+use self::expiry::Expiry;
+use self::quota::Account;
+pub(crate) use self::quota::{Charge, Quota};
 pub(crate) use self::runs::{Intake, Packer, run_marker};
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
@@ -122,6 +127,7 @@ pub(crate) struct DevicePage {
     pub(crate) driver: Parker,
     pub(crate) images: Images,
     pub(crate) grant: Grant,
+    pub(crate) quota: Arc<Quota>,
 }
 
 /// How a round ended.
@@ -225,6 +231,9 @@ struct Core {
     expansions: BTreeMap<usize, Cursor>,
     /// Copies of broadcasts that this input may still deliver in this batch.
     copies_left: u32,
+    /// What its shards take of the device's memory.
+    account: Arc<Account>,
+    expiry: Expiry,
     /// Shards assigned here so far.
     residences: u64,
     /// Markers found in this round: worker and version.
@@ -252,6 +261,13 @@ struct Outbox {
     /// Envelopes in spills, held and in `combined`, markers not counted.
     spill_used: u64,
     counters: WorkerCounters,
+}
+
+impl Core {
+    /// Call when a shard's memory may have changed.
+    fn count_memory(&mut self) {
+        self.out.counters.actor_bytes_now = self.account.used();
+    }
 }
 
 impl Outbox {
@@ -361,6 +377,8 @@ impl Worker {
             source: 0,
             expansions: BTreeMap::new(),
             copies_left: 0,
+            account: Account::new(page.quota.clone()),
+            expiry: Expiry::default(),
             residences: 0,
             markers: Vec::new(),
             driver_news: true,

@@ -5,7 +5,7 @@ use ringfleet_abi::{Draws, Epoch, ShardId, TransferError};
 use ringfleet_actor::TypeDescriptor;
 
 use super::execute::state_of;
-use super::{Core, NS_PER_MS};
+use super::{Charge, Core, NS_PER_MS};
 use crate::image::{Actor, Builder, Contents, Image, PendingTimer, Schema};
 use crate::sets::SetEntry;
 use crate::shard::{Shard, ShardFull};
@@ -81,9 +81,10 @@ impl Core {
             self.has_room_for_timers(shard.set.0, contents.timers().len() as u64, contents.actors().count() as u64);
         let entry = self.sets.get_mut(shard.set.0).ok_or(TransferError::NotResident)?;
         self.residences += 1;
-        let mut open = entry.empty_shard(shard.index, epoch).residence(self.residences);
+        let charge = entry.reserved.remove(&shard.index).unwrap_or_else(|| Charge::new(&self.account));
+        let mut open = entry.empty_shard(shard.index, epoch, charge).residence(self.residences);
         if !fits || fill(&mut open, entry, ty, &contents).is_err() {
-            open.dissolve(&mut entry.arena);
+            entry.reserved.insert(shard.index, open.dissolve(&mut entry.arena));
             return Err(TransferError::NoRoom);
         }
         for timer in contents.timers() {
@@ -105,6 +106,7 @@ impl Core {
 
 /// Gives an empty shard the actors of an image.
 fn fill(shard: &mut Shard, entry: &mut SetEntry, ty: &TypeDescriptor, contents: &Contents) -> Result<(), ShardFull> {
+    shard.reserve(entry.arena.layout(), contents.actors().len() as u64)?;
     shard.floor = contents.floor();
     for (actor, saved) in contents.actors() {
         let slot = shard.insert(&mut entry.arena, actor.key)?;

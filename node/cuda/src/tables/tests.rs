@@ -78,7 +78,7 @@ fn actors_are_counted_by_set_where_their_shards_are() {
     assert_eq!(of(&tables).len(), 2);
     while tables.poll(|_| u32::MAX >> 2, |_| 0).is_some() {}
     assert_eq!(of(&tables), [(3, 4 + 8 + 16 + 128)]);
-    assert_eq!(tables.take_changes().map(|(writes, _)| writes.len()), Some(1), "told once");
+    assert_eq!(tables.take_changes().map(|(writes, _)| writes.len()), Some(2), "told once, with the end of its growth");
 }
 
 #[test]

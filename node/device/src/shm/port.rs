@@ -492,6 +492,12 @@ pub fn tables_seen<M: HostMemory>(memory: &M, worker: WorkerIndex) -> u32 {
     word32(memory, offset_of!(HostPage, tables_seen) + worker.0 as usize * 4).load(Ordering::Acquire)
 }
 
+/// A word that changes after a worker has asked for a larger table.
+#[must_use]
+pub fn growth_bell<M: HostMemory>(memory: &M) -> u32 {
+    word32(memory, offset_of!(HostPage, growth_bell)).load(Ordering::Acquire)
+}
+
 /// The last version of which a worker has had every worker's marker.
 #[must_use]
 pub fn routes_flushed<M: HostMemory>(memory: &M, worker: WorkerIndex) -> u32 {

@@ -52,8 +52,8 @@ impl Account {
     /// The member is gone: its counters stay as they are.
     pub(super) fn close(&mut self, member: &(impl Device + ?Sized), estate: &mut Estate) {
         for (worker, past) in (0..).zip(&mut self.past) {
-            let last = member.counters(WorkerIndex(worker));
-            let last = WorkerCounters { ingress_done: 0, actors_now: 0, spill_now: 0, timers_now: 0, ..last };
+            let mut last = WorkerCounters { ingress_done: 0, ..member.counters(WorkerIndex(worker)) };
+            last.clear_gauges();
             past.add(&last);
             estate.counters.add(&last);
         }

@@ -68,6 +68,8 @@ enum Step {
 #[derive(Debug, Default)]
 pub(super) struct Known {
     sets: BTreeMap<SetId, Control>,
+    /// The last [`Control::Configure`] of each.
+    rules: BTreeMap<SetId, Control>,
     routes: BTreeMap<ShardId, RouteTarget>,
     /// Whether some route of the last commit is a hold.
     holds: bool,
@@ -79,8 +81,10 @@ impl Known {
     pub(super) fn note(&mut self, control: Control) {
         match control {
             Control::AddSet { set, .. } => _ = self.sets.insert(set, control),
+            Control::Configure { set, .. } if self.sets.contains_key(&set) => _ = self.rules.insert(set, control),
             Control::RemoveSet { set } => {
                 self.sets.remove(&set);
+                self.rules.remove(&set);
                 self.routes.retain(|shard, _| shard.set != set);
             }
             Control::Route { shard, target } if self.sets.contains_key(&shard.set) => {
@@ -232,7 +236,8 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             }
             Step::ItOpens => {
                 let routes = self.known.routes.iter().map(|(&shard, &target)| Control::Route { shard, target });
-                Some(Step::Learns(self.known.sets.values().copied().chain(routes).collect()))
+                let sets = self.known.sets.values().chain(self.known.rules.values());
+                Some(Step::Learns(sets.copied().chain(routes).collect()))
             }
             Step::Learns(mut controls) => {
                 while controls.pop_front_if(|control| device.submit(*control).is_ok()).is_some() {}
