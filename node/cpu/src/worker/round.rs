@@ -66,11 +66,12 @@ impl Worker {
         let moved = self.core.out.drain();
         self.draw_budget();
         let fired = self.core.fire_timers(self.timer_quota());
+        let searched = self.core.expire();
         self.note_stall(moved, since_last_ns);
         let taken = self.take_batch();
         self.note_markers();
 
-        let did = controls || moved || fired || taken > 0 || self.is_unpublished();
+        let did = controls || moved || fired || searched || taken > 0 || self.is_unpublished();
         if did && !self.publish(taken, now_ns) {
             return Round::Idle { until_ns: u64::MAX };
         }
@@ -276,7 +277,7 @@ impl Worker {
             .next_ms()
             .filter(|_| self.timer_quota() > 0)
             .map_or(u64::MAX, |ms| ms.saturating_mul(NS_PER_MS));
-        let due_ns = timer_ns.min(self.report_due_ns().unwrap_or(u64::MAX));
+        let due_ns = timer_ns.min(self.report_due_ns().unwrap_or(u64::MAX)).min(self.core.expiry.due_ns);
         Round::Idle { until_ns: due_ns.min(if has_fence() { self.lease_seen_ns } else { u64::MAX }) }
     }
 
