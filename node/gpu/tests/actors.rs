@@ -224,26 +224,22 @@ fn keys_that_come_and_go_within_one_batch_reach_the_right_actors() {
 }
 
 #[test]
-fn a_full_shard_refuses_clients_until_the_gate_marker_and_dead_letters_actors() {
+fn a_full_shard_dead_letters_what_needs_another_actor_until_one_leaves() {
     let spec = SetSpec { shards: 1, actors_per_shard: 2, ..counters(HASHED) };
     let mut rig = Rig::new(&CpuDeviceConfig::DEFAULT, &[spec]);
     let add = |key| tell::<Counter, _>(COUNTERS, key, &Add { amount: 1 });
     rig.run(&[add(1), add(2), add(3), add(1)]);
     let verdicts: Vec<_> = rig.out.drain(..).map(|e| e.as_verdict().map(|(v, b)| (v, b.position))).collect();
-    // The message to actor 1 could be handled, but must not overtake the one to actor 3 of the same session.
-    assert_eq!(verdicts, [Some((Verdict::ShardFull, 2)), Some((Verdict::Busy, 3))]);
+    assert_eq!(verdicts, [Some((Verdict::ShardFull, 2))]);
     let total = rig.device.total();
-    assert_eq!((total.refused, total.handled, total.ingress_done, total.ingress_in), (2, 2, 4, 2));
-    // An actor's message is never gated, and is a dead letter if it would need a third actor.
+    assert_eq!((total.refused, total.handled, total.ingress_done, total.ingress_in), (0, 3, 4, 4));
     let actor = ringfleet_abi::ActorId::new(SetId(9), 1);
     let from_actor =
         |key| Add { amount: 1 }.to_envelope(actor, ringfleet_abi::ActorId::new(COUNTERS, key), Flags::NONE);
     rig.run(&[from_actor(1), from_actor(7)]);
-    assert_eq!((rig.device.total().handled, dead(&rig, DeadReason::ShardFull)), (3, 1));
-    // One leaves, the gate opens, and the refused ones are sent again.
+    assert_eq!((rig.device.total().handled, dead(&rig, DeadReason::ShardFull)), (4, 2));
     let quit = Quit {}.to_envelope(actor, ringfleet_abi::ActorId::new(COUNTERS, 2), Flags::NONE);
-    let marker = Envelope::gate_marker(ringfleet_abi::ShardId::new(COUNTERS, ringfleet_abi::ShardIndex(0)));
-    rig.run(&[quit, marker, add(3), add(1)]);
+    rig.run(&[quit, add(3)]);
     assert_eq!(rig.out, []);
     assert_eq!((rig.total(1), rig.total(3)), ((3, 3), (1, 1)));
     rig.check_conservation();

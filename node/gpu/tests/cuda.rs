@@ -371,7 +371,7 @@ fn a_gpu_answers_counts_refuses_and_obeys_its_lease() {
         assert_eq!(answer.as_verdict().map(|verdict| verdict.0), Some(Verdict::BadMessage));
     }
 
-    // A full shard closes its gate until the marker comes.
+    // A full shard refuses new keys.
     let fill: Vec<Envelope> = (0..40)
         .map(|n| message(100 + n, COUNTERS, 1000 + u64::from(n), kind("Add"), Flags::NONE, &1_i64.to_le_bytes()))
         .collect();
@@ -379,16 +379,13 @@ fn a_gpu_answers_counts_refuses_and_obeys_its_lease() {
     let began = Instant::now();
     let refused = loop {
         let total = device.total();
-        if total.ingress_done == 2000 + 5 + 2 + 40 && total.refused > 0 {
-            break total.refused;
+        if total.ingress_done == 2000 + 5 + 2 + 40 && dead(&total, DeadReason::ShardFull) > 0 {
+            break dead(&total, DeadReason::ShardFull);
         }
         assert!(began.elapsed() < wait(), "{total:?}");
     };
     let verdicts = egress(&mut device, refused as usize);
-    assert!(
-        verdicts.iter().all(|v| matches!(v.as_verdict(), Some((Verdict::ShardFull | Verdict::Busy, _)))),
-        "{verdicts:?}"
-    );
+    assert!(verdicts.iter().all(|v| matches!(v.as_verdict(), Some((Verdict::ShardFull, _)))), "{verdicts:?}");
 
     // C7, in a quiet device.
     let began = Instant::now();
@@ -700,7 +697,7 @@ fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
         push_all(device, envelopes);
         handled += envelopes.len() as u64;
         let total = await_total(device, |total| total.ingress_done == handled);
-        assert_eq!(total.refused, 0, "C9: refused as full, though no actor stays: {total:?}");
+        assert_eq!(dead(&total, DeadReason::ShardFull), 0, "C9: refused as full, though no actor stays: {total:?}");
     };
     // This one leaves a timer behind.
     run(&mut device, &[set_timers(500, 300, 1, 1), alarm_of(500, "Done", 0)]);
@@ -726,9 +723,8 @@ fn a_hashed_shard_of_a_gpu_takes_new_actors_for_ever_while_old_ones_stop() {
         push_all(&mut device, &[alarm_of(key, "Asked", key as u32)]);
         egress(&mut device, 1)[0].as_verdict().map(|(verdict, _)| verdict)
     });
-    let (full, busy) = (Some(Verdict::ShardFull), Some(Verdict::Busy));
-    let wanted = [None, None, None, full, busy, busy];
-    assert_eq!(verdicts.collect::<Vec<_>>(), wanted, "as on a CPU; the gate is closed behind the first");
+    let full = Some(Verdict::ShardFull);
+    assert_eq!(verdicts.collect::<Vec<_>>(), [None, None, None, full, full, full], "as on a CPU");
 }
 
 /// Regression: whoever brought a new key to a full shard searched all of its table, one read after the other, for 90 ms.
@@ -747,12 +743,10 @@ fn a_full_shard_of_a_gpu_holds_up_nobody_else_of_its_worker() {
     await_total(&device, |total| total.actors_now == u64::from(LIVING));
     let mut slowest = Duration::ZERO;
     for ask in 1..=50 {
-        // Behind a marker the gate is open, so that the key is looked for.
-        let open = Envelope::gate_marker(ShardId::new(ALARMS, ShardIndex(0)));
         let new = alarm_of(1 << 40 | u64::from(ask), "Asked", ask);
         let ping = message(ask, ECHOES, 1, kind("Ping"), Flags::ASK, &[7; 8]);
         let began = Instant::now();
-        push_all(&mut device, &[open, new, ping]);
+        push_all(&mut device, &[new, ping]);
         let answers = egress(&mut device, 2);
         slowest = slowest.max(began.elapsed());
         let full = answers.iter().filter(|answer| matches!(answer.as_verdict(), Some((Verdict::ShardFull, _)))).count();

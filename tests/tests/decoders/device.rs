@@ -49,6 +49,8 @@ fn control_words() {
         Control::Stop,
         Control::Budget { messages: 6, timers: 7, pause_timers: true },
         Control::Shed { set: SetId(1) },
+        Control::Configure { set: SetId(1), expire_after_ms: 8, is_recovering: true },
+        Control::ActorMemory { bytes: 9 },
     ]);
     let seeds: Vec<Vec<u8>> = controls.iter().map(|control| bytemuck::bytes_of(&control.encode()).to_vec()).collect();
     fuzz!(|plan| {

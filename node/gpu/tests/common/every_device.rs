@@ -13,6 +13,9 @@ use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 
 use crate::common::processes::{PART, launch};
 
+/// Of each GPU.
+pub const ARENA_BYTES: u64 = 64 << 20;
+
 /// The body of a module's test `as_a_started_process`.
 pub fn serve_if_started(types: &[&'static TypeDescriptor]) {
     let Ok(part) = std::env::var(PART) else { return };
@@ -34,7 +37,7 @@ pub fn start(module: &str, types: &[&'static TypeDescriptor], cpu: CpuDeviceConf
     let process = |part, wanted| ProcessDevice::start(launch(part), &wanted, types, clock.clone()).expect("a device");
     let threads = CpuDevice::start(&cpu, types, clock.clone()).expect("a device");
     let mut devices: Vec<Box<dyn Device>> = vec![Box::new(threads), Box::new(process("threads", Wanted::Cpu(cpu)))];
-    let (seen, config) = (look(), GpuConfig { arena_bytes: Some(64 << 20), ..GpuConfig::DEFAULT });
+    let (seen, config) = (look(), GpuConfig { arena_bytes: Some(ARENA_BYTES), ..GpuConfig::DEFAULT });
     match (&seen.gpus[..], &seen.nvrtc) {
         ([one, other, ..], Ok(_)) if one.peers.contains(&other.uuid) => {
             let members = start_group(["0", "1"].map(launch).into(), &config, types, &clock).expect("a group");

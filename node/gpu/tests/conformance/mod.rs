@@ -5,6 +5,7 @@
 mod actors;
 mod combine;
 mod fleet;
+mod growth;
 mod rig;
 mod runs;
 
@@ -164,16 +165,11 @@ fn a_long_message_is_acknowledged_rejected_and_refused_as_a_whole() {
         assert_eq!(verdicts(&out, base), [0, 3, 4, 5].map(|at| (Verdict::BadMessage, at)));
         rig.counts("6 bad slots", |total| total.dead[DeadReason::BadMessage as usize] == 6);
 
-        let (base, behind) =
-            (rig.pushed, [blob(1), set.broadcast(&note(3)), set.operation(1, OPERATION_INSPECT)].concat());
-        let refusals = verdicts(&rig.run(&[blob(2), behind].concat(), 0), base);
-        assert_eq!(refusals, [(Verdict::ShardFull, 0), (Verdict::Busy, 16), (Verdict::Busy, 32), (Verdict::Busy, 34)]);
-        rig.counts("35 refused slots", |total| total.refused == 35);
-        // A gate marker behind a broadcast does not open the gate before it.
-        let (base, marker) = (rig.pushed, vec![Envelope::gate_marker(set.shard(0))]);
-        let out = rig.run(&[set.broadcast(&note(3)), marker, set.broadcast(&note(4))].concat(), 4);
-        assert_eq!(verdicts(&out, base), [(Verdict::Busy, 0)]);
-        assert_eq!(rig.digests(set), [(1, digest([1].into_iter().chain([9; 64]).chain([2, 7, 4, 7])))].into());
+        let base = rig.pushed;
+        assert_eq!(verdicts(&rig.run(&blob(2), 0), base), [(Verdict::ShardFull, 0)]);
+        rig.counts("16 slots without room", |total| total.dead[DeadReason::ShardFull as usize] == 16);
+
+        assert_eq!(rig.digests(set), [(1, digest([1].into_iter().chain([9; 64]).chain([2, 7])))].into());
 
         rig.capture(set.shard(0));
         let base = rig.pushed;

@@ -63,13 +63,16 @@ pub struct Rig {
     pub drains: bool,
     /// Slots pushed so far.
     pub pushed: u64,
+    /// Of the shards that are captured and restored.
+    pub epoch: Epoch,
     out: Vec<Envelope>,
     version: u64,
 }
 
 impl Rig {
     pub fn new(device: Box<dyn Device>) -> Self {
-        let mut rig = Self { device, statuses: Vec::new(), drains: true, pushed: 0, out: Vec::new(), version: 0 };
+        let mut rig =
+            Self { device, statuses: Vec::new(), drains: true, pushed: 0, epoch: EPOCH, out: Vec::new(), version: 0 };
         rig.submit(Control::Lease { deadline_ns: SystemClock.monotonic_ns() + 3_600_000_000_000 });
         rig
     }
@@ -182,17 +185,17 @@ impl Rig {
     }
 
     pub fn snapshot(&mut self, shard: ShardId) -> Image {
-        self.image(Control::Snapshot { shard, epoch: EPOCH }, shard)
+        self.image(Control::Snapshot { shard, epoch: self.epoch }, shard)
     }
 
     pub fn capture(&mut self, shard: ShardId) -> Image {
-        self.image(Control::Capture { shard, epoch: EPOCH }, shard)
+        self.image(Control::Capture { shard, epoch: self.epoch }, shard)
     }
 
     pub fn restore(&mut self, shard: ShardId, image: &Image) {
         self.device.images().put(shard, image.clone());
-        self.submit(Control::Restore { shard, epoch: EPOCH, digest: image.digest() });
-        self.until("a restore", |rig| rig.statuses.contains(&Status::Restored { shard, epoch: EPOCH }));
+        self.submit(Control::Restore { shard, epoch: self.epoch, digest: image.digest() });
+        self.until("a restore", |rig| rig.statuses.contains(&Status::Restored { shard, epoch: rig.epoch }));
     }
 
     /// Captures and restores every shard.
