@@ -150,7 +150,7 @@ pub enum StreamError {
 /// Why messages may not have been handled although they were taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlushError {
-    /// Messages were reported lost since the last flush (C3). Tells refused for their timestamp count as `undeliverable`.
+    /// Messages were reported lost since the last flush (C3). Tells refused for their timestamp or as `shard_full` count as `undeliverable`.
     #[error("{messages} messages were reported lost; first: channel to shard {}: {}", .first.shard, .first.reason)]
     Lost {
         /// How many.

@@ -537,6 +537,7 @@ impl Shared {
             Verdict::ActorFailed => DeadReason::ActorFailed,
             Verdict::HandlerFailed => DeadReason::HandlerFailed,
             Verdict::NotResident => DeadReason::NotResident,
+            Verdict::ShardFull => DeadReason::ShardFull,
             _ if body.fault == FAULT_STAMP_AHEAD => DeadReason::StampAhead,
             _ => DeadReason::BadMessage,
         };
@@ -546,15 +547,15 @@ impl Shared {
             state.failed.pop_front();
         }
         state.failed.push_back((*answer, reason, old_protocol.filter(|_| reason == DeadReason::BadMessage)));
-        // The other reasons are the application's own; this one is a loss.
-        if failed.stamp_ahead > 0 {
+        // The other reasons are the application's own; these are a loss.
+        if failed.undelivered > 0 {
             let index = state.route(actor.set).ok().and_then(|route| route.keys.shard_of(route.shards, actor.key));
             let shard = ShardId::new(actor.set, index.unwrap_or_default());
-            state.lost_since_flush = state.lost_since_flush.saturating_add(failed.stamp_ahead);
+            state.lost_since_flush = state.lost_since_flush.saturating_add(failed.undelivered);
             state.first_lost.get_or_insert(ChannelLost {
                 shard,
                 after_seq: 0,
-                messages: failed.stamp_ahead,
+                messages: failed.undelivered,
                 reason: LostReason::Undeliverable,
             });
         }

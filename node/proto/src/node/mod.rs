@@ -22,7 +22,7 @@
 //!    then has everything that a leaving shard sent (`residence::leaving`).
 //! 3. *Controls stay in order*, and the shell asks [`NodeProto::can_read_data`] before it reads a frame from a data lane.
 //!
-//! **Refusals keep a client's order (C3), by go-back-N.** When a device refuses a client's message n (`busy`, `shard_full`), it closes
+//! **Refusals keep a client's order (C3), by go-back-N.** When a device refuses a client's message n as `busy`, it closes
 //! the shard's *gate*. Nothing overtakes n, because:
 //!
 //! 1. The device refuses every later message of any client to that shard, until a gate marker arrives through the same ingress.
@@ -32,7 +32,7 @@
 //! 4. Messages accepted later lie behind the marker, and the filter has gone back to n - 1, so they begin with n.
 //!
 //! Messages from actors pass the gate: the device dead-letters them instead of refusing them. Clients are also refused while any node
-//! asks for backpressure on their set (`flow`).
+//! asks for backpressure on their set (`flow`). `shard_full` is no such refusal: it ends its message, which is acknowledged but not logged.
 //!
 //! **Limits.** Controls carry no payload, messages have no timers of their own, and different senders are not ordered. Replies are not
 //! retried: a reply whose client does not connect soon (`parked`) is a dead letter, and its ask ends as Unknown at its deadline (C4).
@@ -292,6 +292,16 @@ impl NodeProto {
             self.residence.submit(DeviceIndex(device), self.lease.control(), &mut self.effects);
         }
         self.release_held(now);
+    }
+
+    /// The sets whose idle actors are removed, each with its time in milliseconds. It may name sets that the view does not have yet.
+    pub fn handle_expiring(&mut self, sets: &[(u16, u64)]) {
+        self.residence.set_expiring(sets, &mut self.effects);
+    }
+
+    /// Sets the memory up to which the hashed shards of each CPU device grow. Call before the first view.
+    pub fn set_actor_memory(&mut self, bytes: u64) {
+        self.residence.set_actor_memory(bytes);
     }
 
     /// Whether nothing may be accepted or sent now (C2).

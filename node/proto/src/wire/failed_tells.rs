@@ -14,8 +14,8 @@ const COUNT_BYTES: usize = size_of::<[u64; 2]>();
 pub struct FailedTells {
     /// All of them.
     pub count: u64,
-    /// Those refused for their timestamp.
-    pub stamp_ahead: u64,
+    /// Those refused for their timestamp or as `shard_full`, which is not the application's doing.
+    pub undelivered: u64,
     /// The latest NACK.
     pub latest: Envelope,
 }
@@ -25,14 +25,15 @@ impl FailedTells {
     #[must_use]
     pub fn of_nack(envelope: &Envelope) -> Option<Self> {
         let (verdict, body) = envelope.as_verdict()?;
-        let stamp_ahead = u64::from(verdict == Verdict::BadMessage && body.fault == FAULT_STAMP_AHEAD);
-        matches!(envelope.to().as_client(), Some((_, 0))).then_some(Self { count: 1, stamp_ahead, latest: *envelope })
+        let is_ahead = verdict == Verdict::BadMessage && body.fault == FAULT_STAMP_AHEAD;
+        let undelivered = u64::from(is_ahead || verdict == Verdict::ShardFull);
+        matches!(envelope.to().as_client(), Some((_, 0))).then_some(Self { count: 1, undelivered, latest: *envelope })
     }
 
     /// Adds later failures.
     pub fn add(&mut self, more: &Self) {
         self.count = self.count.saturating_add(more.count);
-        self.stamp_ahead = self.stamp_ahead.saturating_add(more.stamp_ahead);
+        self.undelivered = self.undelivered.saturating_add(more.undelivered);
         self.latest = more.latest;
     }
 
@@ -41,18 +42,18 @@ impl FailedTells {
     pub fn to_envelope(&self) -> Envelope {
         let mut envelope = with_payload_len(&self.latest, NACK_BYTES + COUNT_BYTES);
         envelope.payload[NACK_BYTES..][..COUNT_BYTES]
-            .copy_from_slice(bytemuck::bytes_of(&[self.count, self.stamp_ahead]));
+            .copy_from_slice(bytemuck::bytes_of(&[self.count, self.undelivered]));
         envelope
     }
 
     /// On a client: takes in a NACK or the node's totals, and returns the failures that are new.
     pub fn hear(&mut self, envelope: &Envelope) -> Option<Self> {
         let new = if envelope.payload_len() == NACK_BYTES + COUNT_BYTES {
-            let [count, stamp_ahead]: [u64; 2] =
+            let [count, undelivered]: [u64; 2] =
                 bytemuck::pod_read_unaligned(&envelope.payload[NACK_BYTES..][..COUNT_BYTES]);
             Self {
                 count: count.checked_sub(self.count).filter(|missed| *missed > 0)?,
-                stamp_ahead: stamp_ahead.saturating_sub(self.stamp_ahead),
+                undelivered: undelivered.saturating_sub(self.undelivered),
                 latest: Self::of_nack(&with_payload_len(envelope, NACK_BYTES))?.latest.with_fault_site(0),
             }
         } else {

@@ -4,7 +4,7 @@
 //! One segment is written at a time, and everything that finishes meanwhile shares the next one (group commit).
 //! Runs are logged by reference to the frames that they came in, which no device can write to.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -36,6 +36,23 @@ struct Accepted {
     /// Sequence numbers, including those of malformed messages.
     outstanding: u64,
     envelopes: Queue,
+    /// The sequence numbers at which those begin that were refused as `shard_full`.
+    skipped: BTreeSet<u64>,
+}
+
+impl Accepted {
+    /// Moves the first `count` slots, whose sequence numbers begin at `first_seq`, without the messages that are skipped.
+    fn move_executed(&mut self, first_seq: u64, count: usize, into: &mut Queue) {
+        let mut done = 0;
+        for seq in self.skipped.range(first_seq..first_seq + count as u64) {
+            let at = (seq - first_seq) as usize;
+            self.envelopes.move_front(at - done, into);
+            let slots = self.envelopes.following_slots(0) + 1;
+            self.envelopes.drop_front(slots);
+            done = at + slots;
+        }
+        self.envelopes.move_front(count - done, into);
+    }
 }
 
 /// One segment, and what waits for it.
@@ -124,7 +141,10 @@ impl Journal {
                 acks.push((shard, run.filter, last_seq));
             }
             (records[*at].last_seq, acks[*at].2) = (last_seq, last_seq);
-            accepted.envelopes.move_front(kept, &mut records[*at].envelopes);
+            accepted.move_executed(run.first_seq, kept, &mut records[*at].envelopes);
+        }
+        if !accepted.skipped.is_empty() {
+            accepted.skipped = accepted.skipped.split_off(&(run.first_seq + u64::from(run.count)));
         }
         accepted.envelopes.drop_front(count - kept);
         self.open.bytes += executed * ENVELOPE_BYTES as u64;
@@ -216,6 +236,7 @@ impl Durable {
             generation: run.generation,
             outstanding: 0,
             envelopes: Queue::default(),
+            skipped: BTreeSet::new(),
         });
         accepted.outstanding += u64::from(count);
         for part in queued {
@@ -244,6 +265,13 @@ impl Durable {
             inbound.confirm(run.filter, run.first_seq + executed - 1);
         }
         executed
+    }
+
+    /// Keeps a message that a device has refused for good out of the journal. Its sequence number is logged with the others.
+    pub fn journal_skip(&mut self, set: SetId, filter: FilterId, seq: u64) {
+        if let Some(accepted) = self.journal_of(set).and_then(|journal| journal.accepted.get_mut(&filter)) {
+            accepted.skipped.insert(seq);
+        }
     }
 
     pub fn journal_withdrawn(&mut self, run: &QueuedRun, residence: &Residence) {

@@ -84,6 +84,8 @@ struct Group {
     problem: Option<String>,
     /// Messages between its actors were lost, so no cut may be recorded before the next rollback.
     has_lost_messages: bool,
+    /// A recovery had no room for some of them: when to ask for that rollback, or `u64::MAX` once that is done.
+    retry_ns: Option<u64>,
     /// When the pause of a recorded cut began, until it has ended.
     paused_ns: Option<u64>,
     /// The length of the last pause.
@@ -176,6 +178,8 @@ pub(super) struct Durable {
     paused: BTreeMap<ShardId, Paused>,
     /// By type index: the size of its state, if its handlers never set a timer.
     timerless_types: Vec<Option<usize>>,
+    /// How many actors each shard had in its last image.
+    last_actors: BTreeMap<ShardId, u32>,
     unclaimed: Unclaimed,
     jobs: VecDeque<Job>,
     wake_ns: Option<u64>,
@@ -250,6 +254,7 @@ impl Durable {
             self.groups.push(group);
         }
         old.iter_mut().for_each(|group| group.discard_journal(cx.ledger));
+        self.last_actors.retain(|&shard, _| cx.residence.resident(shard).is_some());
         self.freeze_channels(cx);
     }
 
@@ -264,7 +269,7 @@ impl Durable {
         if recovery_of(entry) != recovery_of(&before) {
             // The rollback makes up for every earlier loss.
             cx.outbound.forget_losses_to(&entry.sets);
-            group.has_lost_messages = false;
+            (group.has_lost_messages, group.retry_ns) = (false, None);
         }
         if entry.plan.is_some() {
             if recovery_of(entry) != recovery_of(&before) {
@@ -315,6 +320,7 @@ impl Durable {
                 tracing::debug!(group = group.view.name, ?phase, "durability");
                 (group.phase, group.may_invite, progress) = (phase, true, true);
             }
+            self.retry_recovery(group, cx.now);
             invited |= self.advance_journal(group, cx);
             self.begin_upload_of(group);
             invited |= self.invite_refused(group, cx);

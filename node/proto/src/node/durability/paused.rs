@@ -2,6 +2,7 @@
 
 use ringfleet_abi::{Control, DeviceIndex, Epoch, KeySpace, LostReason, ShardId, Status, TransferError};
 
+use super::recovery::NO_ROOM_REMEDY;
 use super::{Context, Durable, Group};
 use crate::action::Action;
 use crate::limits::MIGRATION_RETRY_MS;
@@ -89,7 +90,11 @@ impl Durable {
         let timerless = set.type_index.and_then(|ty| *self.timerless_types.get(usize::from(ty))?);
         let Some(state_bytes) = timerless.filter(|_| !resident.was_given_timers) else { return false };
         let actors = match set.keys {
-            KeySpace::Hashed => cx.residence.actors_per_shard().into(),
+            // Without a limit the size is a guess: the shard may have doubled since its last image.
+            KeySpace::Hashed => match (cx.residence.actors_per_shard(), self.last_actors.get(&resident.shard)) {
+                (u32::MAX, Some(&last)) => 2 * u64::from(last),
+                (limit, _) => limit.into(),
+            },
             KeySpace::Dense { .. } => set.keys.keys_per_shard(set.shards),
         };
         let are_all_paused = self.paused.len() == cx.residence.resident_count();
@@ -133,10 +138,13 @@ impl Durable {
             self.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
         }
         let problem = refused.map(|(shard, why)| {
-            // The clock was set back under a running shard. A recovery sets the timestamps back too.
-            let remedy =
-                if why == TransferError::StampAhead { "; if that clock is right, restart the node" } else { "" };
-            format!("a device cannot restore shard {shard}: {}{remedy}", explain(why))
+            let problem = format!("a device cannot restore shard {shard}: {}", explain(why));
+            match why {
+                // The clock was set back under a running shard. A recovery sets the timestamps back too.
+                TransferError::StampAhead => format!("{problem}; if that clock is right, restart the node"),
+                TransferError::NoRoom => format!("{problem}; {NO_ROOM_REMEDY}"),
+                _ => problem,
+            }
         });
         self.jobs.extend(group.set_problem(problem));
         is_done
@@ -177,6 +185,7 @@ impl Durable {
         cx: &mut Context<'_>,
     ) -> Option<ShardImage> {
         let Some(paused) = self.paused.get_mut(&shard) else { return Some(image) };
+        self.last_actors.insert(shard, image.actors);
         match paused.step {
             Step::Capturing => {}
             Step::Copying => {

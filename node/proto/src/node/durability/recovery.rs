@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfleet_abi::ShardId;
+use ringfleet_abi::{SetId, ShardId};
 
 use super::paused::Step;
 use super::{Context, Durable, Group, Phase};
@@ -15,10 +15,15 @@ use crate::limits::{BACKOFF_MS_FIRST, FRAME_ENVELOPES_MAX};
 use crate::node::ShardImage;
 use crate::node::residence::HANDOVER_NS;
 use crate::node::worker::What;
-use crate::now::NS_PER_MS;
+use crate::now::{NS_PER_MS, Now};
 
 /// How long a device may refuse a replayed message before operators are told.
 const REFUSED_MS_MAX: u64 = 2_000;
+/// How long a recovery that has dropped an actor's message waits before it starts over.
+const RETRY_MS: u64 = 10_000;
+/// What an operator can do about a device without room.
+pub(super) const NO_ROOM_REMEDY: &str =
+    "free memory there, or restart the node with a larger --arena-mib (GPU) or --actor-memory-mib (CPU)";
 
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
@@ -149,8 +154,11 @@ impl Durable {
             let is_stuck = |(_, since_ns)| since_ns + REFUSED_MS_MAX * NS_PER_MS < cx.now.mono_ns;
             stuck = stuck.or(feed.refused.is_some_and(is_stuck).then_some(shard));
         }
-        let problem = stuck.map(|shard| format!("shard {shard} is full or overloaded and refuses its journal"));
-        self.jobs.extend(group.set_problem(problem));
+        if group.retry_ns.is_none() {
+            let problem = stuck
+                .map(|shard| format!("shard {shard} is full or overloaded and refuses its journal; {NO_ROOM_REMEDY}"));
+            self.jobs.extend(group.set_problem(problem));
+        }
         is_done.then(|| Phase::Finishing(cx.flush_devices_of(&group.shards)))
     }
 
@@ -198,9 +206,32 @@ impl Durable {
         is_journal
     }
 
+    /// A device had no room for the target of an actor's message. Only a recovery that starts over makes that message again.
+    pub fn dropped_in_recovery(&mut self, set: SetId, now: Now) {
+        let Some(group) = self.role(set).group.map(|at| &mut self.groups[at]) else { return };
+        // Before the replay it is a message of the abandoned timeline.
+        if group.retry_ns.is_some() || matches!(group.phase, Phase::Stopping(_) | Phase::Restoring) {
+            return;
+        }
+        // A node that has reported its part cannot hold the group back.
+        let wait_ms = if group.recovery.is_some() { RETRY_MS } else { 0 };
+        (group.has_lost_messages, group.retry_ns) = (true, Some(now.mono_ns + wait_ms * NS_PER_MS));
+        let problem = format!("a device has no room for the actors of the replay, which starts over; {NO_ROOM_REMEDY}");
+        self.jobs.extend(group.set_problem(Some(problem)));
+    }
+
+    pub(super) fn retry_recovery(&mut self, group: &mut Group, now: Now) {
+        if group.retry_ns.is_some_and(|at| at != u64::MAX && self.has_passed(now, at)) {
+            group.retry_ns = Some(u64::MAX);
+            let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
+            self.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
+        }
+    }
+
     pub(super) fn finish_recovery(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         let is_here = group.shards.iter().all(|&shard| cx.residence.resident(shard).is_some());
-        if !(is_here && matches!(&group.phase, Phase::Finishing(flush) if cx.is_flushed(flush))) {
+        let is_flushed = matches!(&group.phase, Phase::Finishing(flush) if cx.is_flushed(flush));
+        if !(is_here && is_flushed) || group.retry_ns.is_some() {
             return None;
         }
         let recovery = group.recovery.as_mut()?;

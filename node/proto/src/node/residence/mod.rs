@@ -198,6 +198,10 @@ pub(super) struct Residence {
     /// Names of the actor types, by their index in the devices' type table.
     types: Vec<String>,
     actors_per_shard: u32,
+    /// Of each CPU device.
+    actor_bytes: Option<u64>,
+    /// `spec.expire_after` in milliseconds, by set.
+    expiring: IdMap<u16, u64>,
 
     /// The index of the newest view.
     view_index: u64,
@@ -231,6 +235,8 @@ impl Residence {
             incarnation: config.incarnation.0,
             types: config.types.clone(),
             actors_per_shard: config.actors_per_shard,
+            actor_bytes: None,
+            expiring: IdMap::default(),
             view_index: 0,
             applied_index: 0,
             sets: Vec::new(),

@@ -18,6 +18,15 @@ pub(in crate::node) struct SetEntry {
     failures: FailureView,
     /// Whether it is being deleted: its shards will live nowhere.
     pub(super) deleting: bool,
+    /// The rules that devices were last given.
+    rules: Rules,
+}
+
+/// The fields of [`Control::Configure`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Rules {
+    expire_after_ms: u64,
+    is_recovering: bool,
 }
 
 impl Residence {
@@ -57,6 +66,7 @@ impl Residence {
         for set in &view.sets {
             self.placement.add_set(set.set_id(), set.shards, Placed::default());
             self.add_set(set, effects);
+            self.update_rules(set.set_id(), view.group_of(set.set).is_some_and(|group| group.plan.is_some()), effects);
         }
         for shard in &view.shards {
             if let Some(placed) = self.placement.of_mut(shard.shard_id()) {
@@ -91,8 +101,40 @@ impl Residence {
             shards: set.shards,
             failures: set.failures,
             deleting,
+            rules: Rules::default(),
         });
         self.resident_of.add_set(id, set.shards, 0);
+    }
+
+    pub fn set_actor_memory(&mut self, bytes: u64) {
+        self.actor_bytes = Some(bytes);
+    }
+
+    pub fn set_expiring(&mut self, sets: &[(u16, u64)], effects: &mut Effects) {
+        self.expiring = sets.iter().copied().collect();
+        for at in 0..self.sets.len() {
+            if let Some(set) = self.sets[at] {
+                self.update_rules(SetId(at as u16), set.rules.is_recovering, effects);
+            }
+        }
+    }
+
+    /// Tells the devices that know a set if its rules have changed.
+    fn update_rules(&mut self, id: SetId, is_recovering: bool, effects: &mut Effects) {
+        // C5: an actor that looks idle in its checkpoint may have messages in the journal.
+        let expire_after_ms = self.expiring.get(&id.0).copied().filter(|_| !is_recovering).unwrap_or(0);
+        let rules = Rules { expire_after_ms, is_recovering };
+        let Some(Some(set)) = self.sets.get_mut(usize::from(id.0)) else { return };
+        if std::mem::replace(&mut set.rules, rules) != rules {
+            for (device, _) in (0..).zip(&self.devices).filter(|(_, port)| port.knows(id)) {
+                self.tell_rules(DeviceIndex(device), id, rules, effects);
+            }
+        }
+    }
+
+    fn tell_rules(&self, device: DeviceIndex, set: SetId, rules: Rules, effects: &mut Effects) {
+        let Rules { expire_after_ms, is_recovering } = rules;
+        self.submit(device, Control::Configure { set, expire_after_ms, is_recovering }, effects);
     }
 
     /// Tells devices of the sets that they do not know and can know. Ids grow, so what a device knows is never in the way of an older set.
@@ -123,6 +165,13 @@ impl Residence {
             restart: set.failures.mode(),
         };
         self.submit(device, control, effects);
+        if set.rules != Rules::default() {
+            self.tell_rules(device, id, set.rules, effects);
+        }
+        // With every set, because a device that was restarted knows neither.
+        if let Some(bytes) = self.actor_bytes {
+            self.submit(device, Control::ActorMemory { bytes }, effects);
+        }
     }
 
     /// Forgets sets that the view does not have and that have no shard here any more. Others may take their places.

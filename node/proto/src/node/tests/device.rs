@@ -262,6 +262,7 @@ impl Device {
                 self.flushing = Some((version, ends));
             }
             Control::Pause | Control::Resume | Control::Stop | Control::Budget { .. } | Control::Shed { .. } => {}
+            Control::Configure { .. } | Control::ActorMemory { .. } => {}
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfleet_abi::ShardId;
+use ringfleet_abi::{DeviceIndex, Envelope, Hlc, SetId, ShardId, Verdict, VerdictBody};
 
 use super::net::{Faults, Net, STEP_NS, Shape};
 use super::scenarios::seeds;
@@ -50,6 +50,8 @@ pub struct Groups {
     recoveries: u64,
     replayed: u64,
     sealed: u64,
+    /// Requests for a rollback.
+    messages_lost: u64,
 }
 
 impl Net {
@@ -180,6 +182,7 @@ impl Net {
                 self.open_streams();
             }
             GroupEvent::Sealed { .. } => return self.groups.sealed += 1,
+            GroupEvent::MessagesLost { .. } => return self.groups.messages_lost += 1,
             _ => return,
         }
         self.view.index += 1;
@@ -282,6 +285,30 @@ fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
         assert!(net.groups.checkpoints > 2 && net.groups.in_flight_recorded > 0, "seed {seed}");
         assert_eq!(net.lost(), 0, "seed {seed}");
     }
+}
+
+#[test]
+fn a_recovery_that_has_dropped_an_actors_message_does_not_finish_and_starts_over() {
+    let mut net = Net::durable(3, Durability::Journal, Faults::NONE);
+    (0..100).for_each(|_| assert!(net.tell(0, HOPS, false)));
+    net.run_until(|net| net.clients[0].handled == 100);
+    net.kill(1);
+    net.run_until(|net| net.group().plan.is_some());
+    let dropped = Envelope { to_set: 1, from_set: SetId::CLIENT.0, ..Envelope::default() };
+    let notice = Envelope::verdict(&dropped, Verdict::ShardFull, VerdictBody::default(), Hlc(1));
+    net.run_until(|net| {
+        let now = net.now();
+        if net.group().plan.is_some() && net.nodes[0].proto.indices().0 == net.view.index {
+            net.nodes[0].proto.handle_egress(now, DeviceIndex(0), &[notice]);
+        }
+        net.groups.messages_lost > 0 || net.groups.recoveries > 0
+    });
+    assert_eq!((net.groups.messages_lost, net.groups.recoveries), (1, 0));
+    net.view.index += 1;
+    net.roll_back();
+    net.groups.placed = net.placement();
+    net.spread_view();
+    net.assert_exactly_once(3);
 }
 
 #[test]

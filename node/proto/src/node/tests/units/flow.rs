@@ -143,7 +143,7 @@ fn a_client_learns_after_a_reconnect_of_failed_tells_whose_nacks_it_missed() {
                 _ => {}
             }
         }
-        news.iter().map(|new| (new.count, new.stamp_ahead)).collect::<Vec<_>>()
+        news.iter().map(|new| (new.count, new.undelivered)).collect::<Vec<_>>()
     };
     let tell = Envelope { from_key: 0, ..message() };
     let (ahead, malformed) =
