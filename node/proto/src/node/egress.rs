@@ -256,12 +256,32 @@ impl NodeProto {
             queue.note_rejected(body.position);
         }
         match verdict {
-            Verdict::Busy | Verdict::ShardFull => self.refused(device, body),
+            Verdict::Busy => self.refused(device, body),
+            Verdict::ShardFull => self.shard_full(device, envelope, body),
             _ => {
                 if !self.durable.hold_reply(envelope, &self.residence, &mut self.ledger) && self.reply(envelope) {
                     self.ledger.verdicts_out += 1;
                 }
             }
+        }
+    }
+
+    /// A device had no room for a message's actor, and has dead-lettered it.
+    fn shard_full(&mut self, device: DeviceIndex, verdict: &Envelope, body: VerdictBody) {
+        let set = SetId(verdict.from_set);
+        // It is for no client: an actor sent the message during a recovery.
+        if verdict.to_key == 0 {
+            return self.durable.dropped_in_recovery(set, self.now);
+        }
+        let queue = self.residence.queues_mut(device).get(usize::from(body.worker));
+        if let Some((run, seq)) = queue.and_then(|queue| queue.at(body.position)) {
+            self.durable.journal_skip(set, run.filter, seq);
+        }
+        // C5: a tell's verdict does not wait for the journal. No replay would make it again, and the tell would pass for handled.
+        let is_ask = verdict.to_key as u32 != 0;
+        let is_held = is_ask && self.durable.hold_reply(verdict, &self.residence, &mut self.ledger);
+        if !is_held && self.reply(verdict) {
+            self.ledger.verdicts_out += 1;
         }
     }
 
