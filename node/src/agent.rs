@@ -329,6 +329,10 @@ impl Agent {
         let mut progress = false;
         if self.membership.lease.has_changed().unwrap_or(false) {
             let lease = *self.membership.lease.borrow_and_update();
+            // First, so that no device runs with rules that are older than its lease.
+            if self.membership.expiring.has_changed().unwrap_or(false) {
+                self.proto.handle_expiring(&self.membership.expiring.borrow_and_update());
+            }
             self.proto.handle_lease(now, lease.end.as_ns(), lease.end_wall_ms);
             self.shared.update(|snapshot| snapshot.lease_end = lease.end);
             progress = true;
@@ -642,7 +646,7 @@ impl Agent {
             failures: workers.failures,
             restarts: workers.restarts,
             escalations: workers.escalations,
-            memory_used_bytes: 0,
+            memory_used_bytes: workers.actor_bytes_now,
             conditions: crate::conditions::current(&self.shared, self.view.as_deref()),
             shards_failed: self.proto.shards_failed() as u32,
         };
@@ -790,7 +794,7 @@ impl Agent {
         let account = self.proto.device_lost(self.now(), pump.index());
         let (counters, changes) = (pump.counters(), pump.code_changes().pop().unwrap_or_default());
         counters.iter().for_each(|worker| self.gone.add(worker));
-        (self.gone.actors_now, self.gone.spill_now, self.gone.timers_now) = (0, 0, 0);
+        self.gone.clear_gauges();
         let ledger = self.proto.ledger();
         let deviceless = !self.proto.has_workers();
         let mut held = 0;

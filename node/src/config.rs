@@ -31,7 +31,7 @@ pub struct NodeConfig {
     pub devices: Vec<DeviceConfig>,
     /// Where it keeps what it knows of its devices from one start to the next; absent: in memory.
     pub state: Option<PathBuf>,
-    /// Actors that one shard of a hashed set may hold; one more is `shard_full`. A table grows towards it as it fills.
+    /// Actors that one shard may hold; one more is `shard_full`.
     pub actors_per_shard: u32,
     /// Clients wait while the messages kept for other nodes exceed half of this, a quarter for one node, or a sixteenth for one shard.
     pub outbound_max: usize,
@@ -52,6 +52,9 @@ pub struct NodeOptions {
     pub metrics_detail: MetricsDetail,
     /// The memory budget for queued messages and timers. `None`: a quarter of the machine's memory or of the cgroup's limit.
     pub queue_memory_bytes: Option<u64>,
+    /// The memory up to which hashed shards grow, which the CPU devices share evenly. `None`: half of the machine's memory or of the
+    /// cgroup's limit.
+    pub actor_memory_bytes: Option<u64>,
     /// Whether `/deadletters` includes the contents of messages.
     pub dead_letter_payloads: bool,
     /// How long a stopping node waits for its shards to migrate away; 25 s if absent. Zero stops it without a drain.
@@ -121,6 +124,12 @@ pub enum DeviceConfig {
     },
 }
 
+impl DeviceConfig {
+    pub(crate) fn is_cpu(&self) -> bool {
+        matches!(self, Self::Cpu(_) | Self::Process { wanted: Wanted::Cpu(_), .. })
+    }
+}
+
 impl NodeConfig {
     /// How long an agent tries to join if nothing else is said: a coordinator that is elected meanwhile takes 2 s (C10).
     pub const JOIN_DEADLINE: Duration = Duration::from_secs(20);
@@ -128,6 +137,6 @@ impl NodeConfig {
     pub const OUTBOUND_MAX: usize = ringfleet_proto::limits::OUTBOUND_TOTAL_MAX;
     /// Links of clients if nothing else is said.
     pub const CLIENTS_MAX: usize = 4096;
-    /// Actors of one shard if nothing else is said: 67 million in a set of 256 shards.
-    pub const ACTORS_PER_SHARD: u32 = 1 << 18;
+    /// Actors of one shard if nothing else is said: as many as its device has memory for.
+    pub const ACTORS_PER_SHARD: u32 = u32::MAX;
 }

@@ -158,6 +158,8 @@ pub struct Membership {
     pub lease: watch::Receiver<LeaseGrant>,
     /// The youngest view.
     pub view: watch::Receiver<Option<Arc<NodeView>>>,
+    /// The sets whose idle actors are removed, as of the last renewal.
+    pub expiring: watch::Receiver<Vec<(u16, u64)>>,
     /// Where requests go.
     pub requests: mpsc::Sender<Request>,
     /// What renewals say of this node.
@@ -174,6 +176,7 @@ pub struct Membership {
 struct Channels {
     lease: watch::Sender<LeaseGrant>,
     view: watch::Sender<Option<Arc<NodeView>>>,
+    expiring: watch::Sender<Vec<(u16, u64)>>,
     report: watch::Receiver<Report>,
     end: watch::Sender<Option<MembershipEnd>>,
     clock: watch::Sender<ClockState>,
@@ -190,12 +193,19 @@ impl Membership {
     pub(crate) fn start_for(env: &Env, coordinators: Coordinators, joined: Joined, agent: Option<Arc<Shared>>) -> Self {
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
         let (view_tx, view) = watch::channel(None);
+        let (expiring_tx, expiring) = watch::channel(Vec::new());
         let (report, report_rx) = watch::channel(Report::default());
         let (end_tx, end) = watch::channel(None);
         let (clock_tx, clock) = watch::channel(ClockState::default());
         let (requests, requests_rx) = mpsc::channel(REQUESTS_MAX);
-        let channels =
-            Arc::new(Channels { lease: lease_tx, view: view_tx, report: report_rx, end: end_tx, clock: clock_tx });
+        let channels = Arc::new(Channels {
+            lease: lease_tx,
+            view: view_tx,
+            expiring: expiring_tx,
+            report: report_rx,
+            end: end_tx,
+            clock: clock_tx,
+        });
         // Look-ups and reports have a connection of their own: a hundred clients at the door do not keep a renewal waiting.
         let apart = coordinators.apart();
         let member = Member { env: env.clone(), coordinators, joined, channels };
@@ -212,6 +222,7 @@ impl Membership {
             incarnation: Incarnation(joined.incarnation),
             lease,
             view,
+            expiring,
             requests,
             report,
             end,
@@ -282,6 +293,10 @@ impl Member {
                         grant = LeaseGrant { end: self.env.now() + length, end_wall_ms };
                     }
                     measure(granted.clock, None);
+                    // Before the lease, which wakes the agent.
+                    if *self.channels.expiring.borrow() != granted.expiring {
+                        self.channels.expiring.send_replace(granted.expiring);
+                    }
                     // An answer to an older renewal never takes back what a younger one gave.
                     self.channels.lease.send_if_modified(|lease| {
                         let later = grant.end > lease.end;

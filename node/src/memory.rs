@@ -7,8 +7,16 @@ use ringfleet_proto::limits::QUEUE_BYTES_DEFAULT;
 
 /// A quarter of the memory. The rest is for actors, fixed queues and the allocator's slack.
 pub(crate) fn default_queue_bytes(env: &Env) -> u64 {
-    let read = |path: &Path| Some(String::from_utf8_lossy(&env.disk().read(path).ok()?).into_owned());
-    available_bytes(read).map_or(QUEUE_BYTES_DEFAULT, |bytes| bytes / 4)
+    own_bytes(env).map_or(QUEUE_BYTES_DEFAULT, |bytes| bytes / 4)
+}
+
+/// Half of the memory, if that is known.
+pub(crate) fn default_actor_bytes(env: &Env) -> Option<u64> {
+    own_bytes(env).map(|bytes| bytes / 2)
+}
+
+fn own_bytes(env: &Env) -> Option<u64> {
+    available_bytes(|path| Some(String::from_utf8_lossy(&env.disk().read(path).ok()?).into_owned()))
 }
 
 /// The least of the machine's memory and the limits of this process's cgroup and its ancestors, in both cgroup versions.

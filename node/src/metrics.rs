@@ -243,6 +243,7 @@ const WORKER_TOTALS: &[WorkerMetric] = &[
     ("ringfleet_worker_refused_total", "Client messages rejected with a NACK", |w| w.refused),
     ("ringfleet_worker_spilled_total", "Messages that passed through the overflow queue", |w| w.spilled),
     ("ringfleet_worker_activations_total", "Actors activated", |w| w.activations),
+    ("ringfleet_worker_expired_total", "Actors removed because they were idle", |w| w.expired),
     ("ringfleet_worker_failures_total", "Actors failed", |w| w.failures),
     ("ringfleet_worker_restarts_total", "Failed actors restarted", |w| w.restarts),
     ("ringfleet_worker_escalations_total", "Failures escalated to a parent set", |w| w.escalations),
@@ -256,6 +257,7 @@ const WORKER_TOTALS: &[WorkerMetric] = &[
 
 const WORKER_GAUGES: &[WorkerMetric] = &[
     ("ringfleet_worker_actors", "Actors resident", |w| w.actors_now),
+    ("ringfleet_worker_actor_memory_bytes", "Memory that shards take", |w| w.actor_bytes_now),
     ("ringfleet_worker_spill_messages", "Messages in the overflow queue", |w| w.spill_now),
     ("ringfleet_worker_timers", "Timers pending", |w| w.timers_now),
 ];

@@ -19,7 +19,7 @@ const ROWS_MAX: usize = 1024;
 const NO_SET: &str = "-";
 /// Between two log lines about one set.
 const LOG_EVERY: Duration = Duration::from_secs(10);
-/// How long `status` reports a set after it was last shed.
+/// How long `status` reports a set after it was last shed or full.
 const REPORTED_FOR: Duration = Duration::from_secs(300);
 /// How long backpressure must last without a break to be reported. A busy set has short spells of it.
 const LASTING: Duration = Duration::from_secs(2);
@@ -78,8 +78,8 @@ pub struct Overload {
     /// The most in use since the heap was last trimmed, and when use was last near that.
     burst: (u64, Instant),
     dead: BTreeMap<(String, DeadReason), DeadLetterRow>,
-    /// When each set was last shed, and when that may be logged again.
-    shed: BTreeMap<String, (Instant, Instant)>,
+    /// When each set last had dead letters for lack of memory, and when that may be logged again.
+    recent: BTreeMap<(DeadReason, String), (Instant, Instant)>,
     /// Since when the clients of each set wait.
     waiting_since: BTreeMap<SetId, Instant>,
     /// Of the sets under lasting backpressure, the one with the longest backlog here.
@@ -117,23 +117,32 @@ impl Overload {
         self.waiting_since = waiting.map(|set| (set, self.waiting_since.get(&set).copied().unwrap_or(now))).collect();
         let lasting = self.waiting_since.iter().filter(|&(_, &since)| now >= since + LASTING).map(|(&set, _)| set);
         self.waiting_set = lasting.filter(|&set| queues(set).backlog > 0).max_by_key(|&set| queues(set).backlog);
-        self.shed.retain(|_, (last, _)| now < *last + REPORTED_FOR);
+        self.recent.retain(|_, (last, _)| now < *last + REPORTED_FOR);
         for letters in &report.dead {
             let set = sets.iter().find(|set| set.set == letters.set.0).map_or(NO_SET, |set| &set.name);
             let dropped = self.record(set, letters, wall_ms);
-            if letters.reason != DeadReason::Overloaded {
+            if !matches!(letters.reason, DeadReason::Overloaded | DeadReason::ShardFull) {
                 continue;
             }
-            let (last, log_at) = self.shed.entry(set.to_owned()).or_insert((now, now));
+            let (last, log_at) = self.recent.entry((letters.reason, set.to_owned())).or_insert((now, now));
             *last = now;
-            if *log_at <= now {
-                *log_at = now + LOG_EVERY;
-                let budget_bytes = self.budget_bytes;
+            if now < *log_at {
+                continue;
+            }
+            *log_at = now + LOG_EVERY;
+            let budget_bytes = self.budget_bytes;
+            if letters.reason == DeadReason::Overloaded {
                 tracing::error!(
                     set,
                     budget_bytes,
                     dropped,
                     "queue memory exhausted: dropping messages sent by this set"
+                );
+            } else {
+                tracing::error!(
+                    set,
+                    dropped,
+                    "shard_full: no room for new actors; see --arena-mib (GPU), --actor-memory-mib (CPU) and --actors-per-shard"
                 );
             }
         }
@@ -162,7 +171,16 @@ impl Overload {
 
     /// The sets that were shed in the last five minutes.
     pub fn shedding(&self) -> impl Iterator<Item = &str> {
-        self.shed.keys().map(String::as_str)
+        self.recently(DeadReason::Overloaded)
+    }
+
+    /// The sets that were refused new actors in the last five minutes.
+    pub(crate) fn full(&self) -> impl Iterator<Item = &str> {
+        self.recently(DeadReason::ShardFull)
+    }
+
+    fn recently(&self, reason: DeadReason) -> impl Iterator<Item = &str> {
+        self.recent.keys().filter(move |(of, _)| *of == reason).map(|(_, set)| set.as_str())
     }
 }
 

@@ -149,6 +149,8 @@ async fn run_boxed(
     let control = control.run(load()?, health, shared.clone(), joins_rx);
     let _control = env.spawn_on_own_thread("membership", control).map_err(NodeError::Thread)?.abort_on_drop();
 
+    let actor_bytes = options.actor_memory_bytes.or_else(|| crate::memory::default_actor_bytes(&env));
+    let cpu_devices = config.devices.iter().filter(|device| device.is_cpu()).count() as u64;
     let devices = Devices::new(&env, &config.devices, &types, config.state.clone());
     let mut node = Node {
         env: env.clone(),
@@ -162,6 +164,7 @@ async fn run_boxed(
         store,
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
         journal_interval: options.journal_interval,
+        actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
     };
     let outcome = node.incarnations(stop).await;
     endpoint.close(code::SHUTDOWN, "the node has stopped");
@@ -359,6 +362,8 @@ struct Node {
     store: Option<Store>,
     drain_timeout: Duration,
     journal_interval: Duration,
+    /// Of each CPU device.
+    actor_bytes: Option<u64>,
 }
 
 impl Node {
@@ -480,6 +485,9 @@ impl Node {
         );
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
         proto.set_journal_interval(self.journal_interval);
+        if let Some(bytes) = self.actor_bytes {
+            proto.set_actor_memory(bytes);
+        }
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());
         self.shared.update(|snapshot| {

@@ -159,7 +159,7 @@ impl Past {
             past.resize(past.len().max(ended.len()), WorkerCounters::default());
             for (past, ended) in past.iter_mut().zip(ended) {
                 past.add(ended);
-                (past.actors_now, past.spill_now, past.timers_now) = (0, 0, 0);
+                past.clear_gauges();
             }
         }
         if unseen > 0 {

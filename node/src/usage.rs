@@ -19,6 +19,8 @@ use crate::shared::{Shared, Snapshot};
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long the profile waits for an answer: longer than an election.
 const PROFILE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A hashed shard on a GPU begins with a table for this many actors (`node/cuda/src/tables/growth.rs`).
+const FIRST_ACTORS: u32 = 32;
 
 pub(crate) fn profile(config: &NodeConfig, types: &TypeRegistry) -> NodeProfile {
     // Record sizes matter on GPUs only, and finding them means translating every type.
@@ -29,7 +31,7 @@ pub(crate) fn profile(config: &NodeConfig, types: &TypeRegistry) -> NodeProfile 
     let random_types = types.iter().filter(|ty| may_have_gpu && draws(ty)).map(|ty| ty.name.to_owned()).collect();
     let sends = types.iter().map(|ty| (ty.name.to_owned(), receivers(ty))).collect();
     let can_migrate = config.versions.newest() >= TRANSFER_SINCE;
-    let actors_per_shard = config.actors_per_shard;
+    let actors_per_shard = config.actors_per_shard.min(FIRST_ACTORS);
     NodeProfile { can_migrate, actors_per_shard, random_types, store: None, sends, large_clusters: true }
 }
 

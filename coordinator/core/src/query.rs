@@ -112,6 +112,12 @@ impl ClusterState {
         }
     }
 
+    /// The sets that have `spec.expire_after`, each with it in milliseconds.
+    #[must_use]
+    pub fn expiring_sets(&self) -> Vec<(u16, u64)> {
+        self.sets.values().filter_map(|set| Some((set.set, set.placement.policy.expire_after_ms?))).collect()
+    }
+
     pub(crate) fn coordinator_views(&self) -> Vec<CoordinatorView> {
         let mut views: Vec<CoordinatorView> = self.coordinators.values().cloned().collect();
         views.sort_by(|a, b| a.name.cmp(&b.name));

@@ -216,6 +216,7 @@ impl Service {
                     lease_ms: state.lease_ms(),
                     index: state.view_index(),
                     clock: self.reading(here),
+                    expiring: state.expiring_sets(),
                 }))
             }
             Grant::Quarantined { offset_ms } => {

@@ -68,6 +68,13 @@ const NODE_PROBLEMS: &[NodeCheck] = &[
         let (name, budget) = (&set.document.metadata.name, HumanBytes(node.load.conditions.queue_budget_bytes));
         Some(format!("dropped messages of set {name} in the last 5 minutes: queue memory ({budget}) ran out"))
     },
+    |state, node| {
+        let set = state.sets.iter().find(|set| Some(set.set) == node.load.conditions.full_set)?;
+        let (name, used) = (&set.document.metadata.name, HumanBytes(node.load.memory_used_bytes));
+        Some(format!(
+            "refused new actors of set {name} in the last 5 minutes (shard_full): its actors take {used}; see --arena-mib, --actor-memory-mib and --actors-per-shard"
+        ))
+    },
     |_, node| Some(format!("could not load {}", counted(node.load.shards_failed, "shard")?)),
 ];
 

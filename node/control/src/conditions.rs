@@ -35,5 +35,8 @@ exported! {
         /// Whether the node has found objects missing from the store in the last hour.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub objects_vanished: bool,
+        /// A set that was refused new actors in the last five minutes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub full_set: Option<u16>,
     }
 }

@@ -248,7 +248,6 @@ wire! {
 
 wire! {
     /// A renewed lease.
-    #[derive(Copy)]
     pub struct RenewGranted {
         /// How long, counted from the sending of the renewal.
         pub lease_ms: u32,
@@ -256,6 +255,9 @@ wire! {
         pub index: u64,
         /// The leader's clock.
         pub clock: ClockReading,
+        /// The sets that have `spec.expire_after`, each with it in milliseconds. The view is released, and has no room for it.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub expiring: Vec<(u16, u64)>,
     }
 }
 

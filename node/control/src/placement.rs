@@ -201,7 +201,7 @@ wire! {
     pub struct NodeProfile {
         /// Whether it can be the source or target of a migration.
         pub can_migrate: bool,
-        /// Capacity of a hashed shard, which a GPU reserves in full; 0: unknown.
+        /// Actors that a GPU reserves room for when it takes a hashed shard; 0: unknown.
         pub actors_per_shard: u32,
         /// Actor types that draw random numbers. Their records are longer.
         pub random_types: Vec<String>,

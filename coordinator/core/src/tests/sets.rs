@@ -492,3 +492,34 @@ fn a_view_of_the_largest_state_fits_into_one_message_and_more_is_refused() {
     );
     assert!(encode(&AdminReply::from(Ok(AdminAnswer::Directory(view)))).is_ok());
 }
+
+#[test]
+fn expire_after_is_checked_can_change_and_needs_the_newest_rules() {
+    let apply = |expire_after_ms| {
+        let mut policy = ringfleet_control::PlacementPolicy::default();
+        policy.expire_after_ms = expire_after_ms;
+        crate::CommandBody::ApplySetWithPolicy { document: document("a", TYPES[0], 4), policy }
+    };
+    assert!(apply(None).exists_under(crate::Rules::V2) && !apply(Some(1_000)).exists_under(crate::Rules::V2));
+    let mut cluster = Cluster::new();
+    cluster.plain(crate::CommandBody::SetRules { rules: crate::Rules::V3 });
+    let mut join = join_body("n1", 1, &[1], both_types());
+    if let crate::CommandBody::Join { packed_journal, .. } = &mut join {
+        *packed_journal = true;
+    }
+    cluster.plain(join);
+    cluster.end_gathering();
+    for ms in [0, 999, u64::MAX] {
+        let expected = format!("spec.expire_after is {ms} ms; it must be 1s to 3650d");
+        assert_eq!(refusal(cluster.plain(apply(Some(ms)))), (RefusalCode::LimitExceeded, expected));
+    }
+    for (ms, expected) in
+        [(Some(1_000), SetChange::Created), (Some(2_000), SetChange::Changed), (None, SetChange::Changed)]
+    {
+        assert_eq!(change(cluster.plain(apply(ms))), expected);
+        assert_eq!(cluster.state.expiring_sets(), Vec::from_iter(ms.map(|ms| (1, ms))));
+    }
+    cluster.join("old", &[1]);
+    let (code, message) = refusal(cluster.plain(apply(Some(1_000))));
+    assert!(code == RefusalCode::UpgradeRequired && message.ends_with("waiting for old"), "{message}");
+}

@@ -102,6 +102,8 @@ fn set_page(detail: &SetDetail, recovery: Vec<(&str, String)>) -> String {
         ("layout hash", format!("{:#018x}", info.layout_hash)),
         ("layout", detail.layout.clone()),
     ];
+    let expiry = info.policy.expire_after_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
+    lines.extend(expiry.map(|after| ("expire after", after.to_string())));
     lines.extend(super::rollout::properties(detail));
     lines.extend(recovery);
     out::properties(&lines)

@@ -114,7 +114,7 @@ pub struct NodeArgs {
     /// Largest UDP payload that links probe for: 1200 to 65507 [default: 8952, or 32768 on a loopback address].
     #[arg(long, value_name = "BYTES")]
     pub max_datagram_bytes: Option<u32>,
-    /// Maximum active actors per shard [default: 262144].
+    /// Maximum active actors per shard [default: as many as the device has memory for].
     #[arg(long, value_name = "N")]
     pub actors_per_shard: Option<u32>,
     /// Highest data protocol version to use [default: the highest of this build]. Pin it during a rolling upgrade
@@ -169,6 +169,10 @@ pub struct TuningArgs {
     /// Start a journal write at most this often, up to 1s: fewer writes, later acknowledgements. Not in the file [default: 0s].
     #[arg(long, value_name = "TIME", value_parser = journal_interval)]
     journal_interval: Option<Duration>,
+    /// Memory up to which hashed shards on CPU devices grow, in MiB. Not in the file
+    /// [default: half of the machine's memory or of the cgroup's limit].
+    #[arg(long, value_name = "MIB")]
+    actor_memory_mib: Option<std::num::NonZeroU32>,
 }
 
 impl TuningArgs {
@@ -196,6 +200,7 @@ pub async fn run_with(app: &App, args: NodeArgs, tuning: TuningArgs) -> CtlResul
     }
     let (config, mut options) = config(app, args).await?;
     options.journal_interval = tuning.journal_interval.unwrap_or_default();
+    options.actor_memory_bytes = tuning.actor_memory_mib.map(|mib| u64::from(mib.get()) << 20);
     if let Some(finding) = crate::udp_buffers::check() {
         tracing::warn!(target: "ringfleet::cmd::node", granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }

@@ -52,7 +52,8 @@ impl Sender<'_> {
             Err(error) => {
                 // Exit code 2 promises that nothing was sent.
                 let exit = if error.exit == Exit::Usage && counters.sent > 0 { Exit::Failed } else { error.exit };
-                Err(CtlError::new(exit, format!("{}; {}", error.text, account(&counters, skipped))))
+                let failed = failed.map(|failed| format!("; {failed}")).unwrap_or_default();
+                Err(CtlError::new(exit, format!("{}; {}{failed}", error.text, account(&counters, skipped))))
             }
         }
     }
