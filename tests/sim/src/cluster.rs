@@ -479,7 +479,7 @@ impl Cluster {
             key: folder.join(file::KEY),
             devices: devices(self.scenario.processes),
             state: Some(STATE_DIR.into()),
-            actors_per_shard: 1 << 10,
+            actors_per_shard: self.scenario.actors_per_shard(),
             outbound_max: self.scenario.outbound_max(),
             join_deadline: NodeConfig::JOIN_DEADLINE,
             clients_max: NodeConfig::CLIENTS_MAX,

@@ -82,6 +82,18 @@ impl Scenario {
         self.name == "overload"
     }
 
+    /// Whether clients ask for more actors than a shard may hold.
+    #[must_use]
+    pub fn fills_shards(&self) -> bool {
+        self.name == "journal-full"
+    }
+
+    /// The limit of a shard. It has room for the keys of all clients.
+    #[must_use]
+    pub fn actors_per_shard(&self) -> u32 {
+        if self.fills_shards() { u32::from(self.clients) * crate::actors::KEYS as u32 } else { 1 << 10 }
+    }
+
     /// The queue memory budget of a node, in messages.
     #[must_use]
     pub fn queue_budget(&self) -> u64 {
@@ -592,6 +604,11 @@ pub const SCENARIOS: &[Scenario] = &[
         migrates: true,
         pause: BUSY,
         faults: &[Kind::DeviceSlow],
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-full",
+        about: "journaled sets under faults, while clients ask for more actors than a shard holds; no refused ask takes effect",
         ..JOURNAL
     },
 ];

@@ -25,6 +25,14 @@ fn a_journaled_group_recovers_every_acknowledged_message() {
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_no_replay_contains_an_ask_that_had_no_room() {
+    let reports = [4, 5, 6].map(|seed| run(&plan("journal-full", seed, 30)).expect("no trace is written"));
+    reports.iter().for_each(assert_recovers);
+    assert!(reports.iter().any(|report| report.ops.contains_key("asks without room")), "{:?}", reports[0].ops);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_durable_sets_keep_the_contract() {
     for scenario in SCENARIOS.iter().filter(|scenario| scenario.is_durable()) {
         let plan = |seed| plan(scenario.name, seed, scenario.seconds);

@@ -91,6 +91,12 @@ impl Durable {
         self.answered.insert((key, number));
     }
 
+    /// Whether an ask of this key has been answered, so that a journal keeps its actor.
+    #[must_use]
+    pub fn is_active(&self, key: u64) -> bool {
+        self.answered.range((key, 0)..(key + 1, 0)).next().is_some()
+    }
+
     /// A client was told that an ask was not executed.
     pub fn refuse(&mut self, key: u64, number: u64) {
         self.refused.insert((key, number));

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ringfleet_abi::SetId;
+use ringfleet_abi::{KeySpace, SetId, ShardIndex, Verdict};
 use ringfleet_actor::Message;
-use ringfleet_client::{AskError, Session};
+use ringfleet_client::{AskError, RefusedReason, Session};
 use ringfleet_env::Env;
 use ringfleet_proto::control::Durability;
 use ringfleet_proto::control::durability::RecoveryPolicy;
@@ -16,7 +16,7 @@ use ringfleet_store::Store;
 use super::actors::{Audit, Deposit, Totals};
 use crate::actors::KEYS;
 use crate::checks::Violation;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SHARDS};
 use crate::exec::{HostId, WORLD, lock};
 use crate::observe::Checks;
 use crate::rng::Rng;
@@ -65,7 +65,7 @@ impl Depositor {
 
     /// Works until the work is over, and then audits its keys.
     pub async fn run(self, mut rng: Rng) {
-        let (told, asked) = tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng));
+        let (told, asked, ()) = tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng), self.crowd());
         if let Err(violation) = async { self.audit(told?, asked?).await }.await {
             return self.cluster.violation(violation);
         }
@@ -102,7 +102,10 @@ impl Depositor {
         let mut asked = vec![0; KEYS as usize];
         while self.cluster.is_working() {
             let timeout = Duration::from_millis(rng.between(ASK_TIMEOUT_MS.0, ASK_TIMEOUT_MS.1));
-            if let Err(error) = self.ask(rng.index(asked.len()), &mut asked, timeout).await
+            let is_new = |at: &usize| !lock(&self.checks.durable).is_active(self.keys.start + *at as u64);
+            let new = (0..asked.len()).find(|at| self.cluster.scenario.fills_shards() && is_new(at));
+            let at = new.unwrap_or_else(|| rng.index(asked.len()));
+            if let Err(error) = self.ask(at, &mut asked, timeout).await
                 && self.cluster.scenario.is_lossless()
             {
                 return Err(format!("C5: an ask failed without a fault: {error}"));
@@ -110,6 +113,26 @@ impl Depositor {
             self.pause(&mut rng).await;
         }
         Ok(asked)
+    }
+
+    /// Asks ever new actors of the first shard, once those of all clients are active. A recovery ignores the limit, so a refused ask
+    /// that is in the journal takes effect.
+    async fn crowd(&self) {
+        let scenario = &self.cluster.scenario;
+        let is_crowded = |key: &u64| KeySpace::Hashed.shard_of(SHARDS, *key) == Some(ShardIndex(0));
+        let mut keys = (self.keys.end << 20..).filter(is_crowded);
+        while scenario.fills_shards() && self.cluster.is_working() {
+            self.env.sleep(POLL_INTERVAL).await;
+            let is_ready =
+                (0..u64::from(scenario.clients - 1) * KEYS).all(|key| lock(&self.checks.durable).is_active(key));
+            let Some(key) = keys.next().filter(|_| is_ready) else { continue };
+            let timeout = Duration::from_millis(ASK_TIMEOUT_MS.1);
+            let answer = self.session.ask(self.relays, key, Audit::KIND, &1_u64.to_le_bytes(), timeout).await;
+            if let Err(AskError::Refused(RefusedReason::Verdict(Verdict::ShardFull))) = answer {
+                lock(&self.checks.durable).refuse(key, 1);
+                self.cluster.counts.op("asks without room");
+            }
+        }
     }
 
     async fn ask(&self, at: usize, asked: &mut [u64], timeout: Duration) -> Result<Option<Totals>, AskError> {

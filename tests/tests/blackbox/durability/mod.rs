@@ -3,6 +3,7 @@
 mod commands;
 mod kills;
 mod minio;
+mod room;
 mod s3_settings;
 mod shutdown;
 mod store_faults;

@@ -27,7 +27,7 @@ fn fail_writes(cluster: &TestCluster, node: &str, fail: bool) -> Result<()> {
     Ok(())
 }
 
-async fn until_status_says(cluster: &TestCluster, text: &str) -> Result<()> {
+pub(super) async fn until_status_says(cluster: &TestCluster, text: &str) -> Result<()> {
     cluster.until(text, async || Ok(String::from_utf8(ctl(cluster, "status")?.stdout)?.contains(text))).await
 }
 
