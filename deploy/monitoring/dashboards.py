@@ -167,6 +167,8 @@ NODE = Board(
         Panel("Queue depth", "short", "Messages waiting.", by("instance, queue", "@queue_depth_messages")),
         Panel("Queue delay", "s", "From arrival at the node until handled.", percentiles("@queue_delay_seconds")),
         QUEUE_MEMORY,
+        Panel("Actor memory", "bytes", "Taken by shards.", by(DEVICE, "@worker_actor_memory_bytes")),
+        Panel("Expired actors", "ops", "Removed because they were idle.", by(DEVICE, rate("@worker_expired_total"))),
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
         Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
         Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),

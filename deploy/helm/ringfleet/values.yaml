@@ -57,6 +57,10 @@ node:
   drainSeconds: 120
   # The least time between two journal writes: fewer requests to the store, later acknowledgements.
   journalIntervalMs: 0
+  # Memory up to which hashed shards on CPU workers grow; 0 is half of the pod's memory limit, or of the machine's memory.
+  actorMemoryMiB: 0
+  # Refuses further actors of a shard; with 0 only memory does.
+  actorsPerShard: 0
   # "device" sums the per-worker series; "worker" exports them all.
   metricsDetail: device
   # Holds compiled GPU code and the list of suspect devices.
