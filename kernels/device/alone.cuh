@@ -5,7 +5,7 @@
 // The warp handles only ordinary messages. For a table change, a spill, a due timer, the end of the lease, or more messages than lanes,
 // it hands over to the block, in the state that the block leaves between two of its own rounds.
 #pragma once
-#include "handle.cuh"
+#include "chores.cuh"
 #include "jobs.cuh"
 #include "pack.cuh"
 
@@ -47,7 +47,7 @@ RF_FN void read_page(const Params &p, Shared &s) {
 // Whether the worker is in no state that a single warp does not know. Read behind a barrier, with nothing unpublished.
 RF_FN bool is_plain(const Shared &s) {
     return s.stop == 0 && s.tables_wanted == s.tables_version && s.now_ns < s.lease_ns && all_waiting(s) == 0 &&
-           s.sweep == NONE && s.frozen == 0 && s.job_ring == NONE &&
+           s.now_ns < s.chores_ns && s.frozen == 0 && s.job_ring == NONE &&
            !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
 }
 

@@ -50,7 +50,7 @@ exported! {
 }
 
 exported! {
-    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and `spec.recovery`.
+    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and the newer fields of `spec`.
     #[derive(Default)]
     #[serde(default)]
     #[non_exhaustive]
@@ -66,6 +66,9 @@ exported! {
         /// How a durable set is checkpointed.
         #[serde(skip_serializing_if = "RecoveryPolicy::is_default")]
         pub recovery: RecoveryPolicy,
+        /// How long an actor may be idle before it is removed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub expire_after_ms: Option<u64>,
     }
 }
 
@@ -198,7 +201,7 @@ wire! {
     pub struct NodeProfile {
         /// Whether it can be the source or target of a migration.
         pub can_migrate: bool,
-        /// Capacity of a hashed shard, which a GPU reserves in full; 0: unknown.
+        /// Actors that a GPU reserves room for when it takes a hashed shard; 0: unknown.
         pub actors_per_shard: u32,
         /// Actor types that draw random numbers. Their records are longer.
         pub random_types: Vec<String>,
