@@ -158,7 +158,7 @@ impl Client {
     }
 
     /// Ends all sessions and waits until they are closed, then closes every connection and waits until the peers have been told; at most
-    /// `limit` each. What was not flushed before may never be sent. Coordinators that are slow close the sessions nevertheless; those that
+    /// `limit` each. What was not flushed before may never be sent, which is logged as an error. Coordinators that are slow close the sessions nevertheless; those that
     /// are not reached forget them some day.
     pub async fn close(&self, limit: Duration) {
         self.sessions.send_replace(());

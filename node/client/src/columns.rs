@@ -97,6 +97,7 @@ impl Shared {
             return 0;
         }
         state.counters.sent += count;
+        state.has_unflushed_tells = true;
         count as usize
     }
 

@@ -194,18 +194,14 @@ pub(crate) async fn run(
     tokio::select! {
         biased;
         // Nothing is ever sent: the error says that the other end was dropped.
-        _ = handles => {}
+        () = async { _ = handles.await; known.drain().await } => {}
         // A client that was only dropped leaves its sessions to those who have them.
         Ok(()) = closed.changed() => {}
         // It has expired.
         () = drive(shared, dialler, coordinators.clone(), directory) => return,
     }
     drop(ending);
-    let outstanding = known.lock().counters.outstanding();
-    if outstanding > 0 {
-        // Not louder: the acknowledgement of an ask may come behind its answer, which is what its caller has waited for.
-        tracing::debug!(session, outstanding, "a session was dropped with messages that are not acknowledged");
-    }
+    drop(known);
     if let Err(error) = coordinators.call(AdminVerb::CloseSession { session }, KEEP_LIMIT).await {
         tracing::debug!(session, %error, "a session is left for the coordinators to forget");
     }

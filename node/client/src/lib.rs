@@ -32,6 +32,7 @@ mod session;
 mod single;
 mod streams;
 mod subscription;
+mod unflushed;
 
 pub use batch::{Replies, ReplyRef};
 pub use client::{Client, ClientConfig};

@@ -37,6 +37,7 @@ impl Session {
         match route.filter(|&route| tells.len() >= route.sorted_min() && alike(tells, route) == tells.len()) {
             Some(route) => {
                 state.counters.sent += slots as u64;
+                state.has_unflushed_tells = true;
                 drop(state);
                 self.shared.queue_tells(tells, route, None);
             }
@@ -91,6 +92,7 @@ impl Shared {
         flags: Flags,
     ) {
         tells.for_each(|tell| state.push(ActorId::client(self.session, 0), &tell, flags));
+        state.has_unflushed_tells = true;
         drop(state);
         self.work.notify_one();
     }

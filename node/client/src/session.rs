@@ -119,8 +119,10 @@ impl Counters {
     }
 }
 
-/// A client session. Dropping it ends it and has the coordinators told, in the background; clones are handles of the same one. What was told
-/// and not [flushed](Session::flush) before the last handle goes may never be sent.
+/// A client session. Clones are handles of the same one.
+///
+/// When the last handle is dropped, a background task delivers the tells that no [flush](Session::flush) has waited for, and then closes
+/// the session. If it cannot, as when the program exits, it logs an error with their number; without a logger that goes to stderr.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(crate) shared: Arc<Shared>,
@@ -140,7 +142,7 @@ pub(crate) struct Shared {
     /// The driver has something to take.
     pub(crate) work: Notify,
     /// Something that a handle may wait for has happened: room, acknowledgements, a younger directory, an end.
-    progress: Notify,
+    pub(crate) progress: Notify,
 }
 
 /// Everything under one lock, held for a few instructions and never across a wait.
@@ -177,8 +179,10 @@ pub(crate) struct State {
     /// The NACK, its reason, and the node's protocol if that is too old.
     failed: VecDeque<(Envelope, DeadReason, Option<u16>)>,
     /// Messages lost since the last flush, and the first report.
-    lost_since_flush: u64,
+    pub(crate) lost_since_flush: u64,
     first_lost: Option<ChannelLost>,
+    /// Whether a tell was taken since the last flush began, and may be outstanding or lost.
+    pub(crate) has_unflushed_tells: bool,
     pub(crate) ended: Option<String>,
     recoveries: Recoveries,
 }
@@ -339,6 +343,7 @@ impl Session {
     /// [`FlushError`] if messages were lost or refused for their timestamp since the last flush, or the session has ended. A tell that
     /// failed in its actor is no error here: see [`Session::poll_failed`].
     pub async fn flush(&self) -> Result<(), FlushError> {
+        self.shared.lock().has_unflushed_tells = false;
         loop {
             let progress = self.shared.progress.notified();
             let mut progress = std::pin::pin!(progress);
@@ -473,6 +478,7 @@ impl Shared {
             state.push(from, tell, Flags::NONE);
             taken += 1;
         }
+        state.has_unflushed_tells |= taken > 0;
         drop(state);
         // The driver takes everything once it is awake: only the first message after it slept wakes it.
         if queued == 0 && taken > 0 {
@@ -512,7 +518,10 @@ impl Shared {
 
     /// Counts acknowledged messages and lets waiters look.
     pub(crate) fn acknowledge(&self, count: impl FnOnce(&mut Counters)) {
-        count(&mut self.lock().counters);
+        let mut state = self.lock();
+        count(&mut state.counters);
+        state.has_unflushed_tells &= state.counters.outstanding() + state.lost_since_flush > 0;
+        drop(state);
         self.notify_room();
     }
 
