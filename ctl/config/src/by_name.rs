@@ -1,14 +1,13 @@
 //! Sets and messages by name, with JSON fields, for clients that do not link the actor types.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_abi::operation::Failure;
 use ringfleet_actor::Fault;
-use ringfleet_client::{AskError, CallError, Client, Session, TellError};
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, SetView, TypeReport};
+use ringfleet_client::{AskError, CallError, Client, Session, StreamError, TellError};
+use ringfleet_proto::control::{MessageReport, SetView, TypeReport};
 use ringfleet_records::{KeyForm, Keys, Layout};
 use serde_json::{Value, json};
 
@@ -122,13 +121,10 @@ impl NamedSet {
 ///
 /// Subscribing needs no coordinator, so the topic passes if none answers in time.
 pub async fn check_topic(client: &Client, topic: &str, timeout: Duration) -> Result<(), LookupError> {
-    let Ok(AdminAnswer::Types(types)) = client.call(AdminVerb::Types, timeout).await else { return Ok(()) };
-    let known: BTreeSet<&str> = types.iter().flat_map(|ty| &ty.report.topics).map(|it| it.name.as_str()).collect();
-    if known.contains(topic) {
-        return Ok(());
+    match client.check_topic(topic, timeout).await {
+        Err(StreamError::UnknownTopic { topic, known }) => Err(LookupError::UnknownTopic { topic, known }),
+        _ => Ok(()),
     }
-    let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
-    Err(LookupError::UnknownTopic { topic: topic.to_owned(), known })
 }
 
 /// Stands in for a message whose type is unknown, as in `ringfleet ask`.

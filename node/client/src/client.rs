@@ -13,7 +13,7 @@ use ringfleet_proto::wire::Versions;
 use tokio::sync::watch;
 
 use crate::coordinators::Coordinators;
-use crate::error::{CallError, ClientError};
+use crate::error::{CallError, ClientError, StreamError};
 use crate::link::Dialler;
 use crate::session::Session;
 
@@ -126,6 +126,12 @@ impl Client {
     #[doc(hidden)]
     pub async fn move_group(&self, group: String, to: StoreReport, limit: Duration) -> Result<AdminAnswer, CallError> {
         self.coordinators.call_with(AdminVerb::Checkpoint { group }, Some(to), limit).await
+    }
+
+    /// Refuses a topic as [`Session::subscribe`] does.
+    #[doc(hidden)]
+    pub async fn check_topic(&self, topic: &str, timeout: Duration) -> Result<(), StreamError> {
+        crate::subscription::check_topic(&self.coordinators, topic, timeout).await
     }
 
     /// Members, sets and placement.

@@ -131,6 +131,14 @@ pub enum StreamError {
         /// Why.
         reason: String,
     },
+    /// No actor type of a live node declares the topic, so its subscriber would wait forever.
+    #[error("no actor type publishes to `{topic}`; known topics: {known}")]
+    UnknownTopic {
+        /// The name that was asked for.
+        topic: String,
+        /// The names that exist, separated by commas.
+        known: String,
+    },
     /// A published message is not of the subscription's type. It is skipped.
     #[error("a message of kind {kind:#06x} is not a valid `{expected}`")]
     WrongMessage {

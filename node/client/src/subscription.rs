@@ -1,5 +1,6 @@
 //! Subscriptions to topics.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -12,13 +13,17 @@ use ringfleet_abi::slots::Assembler;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, Incarnation, SetId};
 use ringfleet_actor::{AnyMessage, Topic};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::Directory;
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory};
 use ringfleet_proto::subscription::{Gap, Item, Merger};
 use ringfleet_proto::wire::streams::{Request, Response, slots};
 
+use crate::coordinators::Coordinators;
 use crate::error::StreamError;
 use crate::session::Session;
 use crate::streams::{Handle, Links, Stream};
+
+/// The longest that a subscription waits for the coordinators' list of topics.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What happens when a subscriber falls behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,19 +117,21 @@ impl Session {
     /// Subscribes to the topic of this name. Every message that is published after this returns is delivered or reported as a gap.
     ///
     /// # Errors
-    /// [`StreamError`], also if a node has not confirmed the subscription within `timeout`.
+    /// [`StreamError`], also if no actor type publishes to the topic, or a node has not confirmed the subscription within `timeout`.
     pub async fn subscribe(
         &self,
         topic: &str,
         when_slow: WhenSlow,
         timeout: Duration,
     ) -> Result<Subscription, StreamError> {
+        let deadline = self.shared.env.now() + timeout;
+        check_topic(&self.shared.coordinators, topic, CHECK_TIMEOUT.min(timeout / 2)).await?;
         let handle = Handle::open(self, |id| {
             let merger = Merger::new(id, fnv1a32(topic.as_bytes()), when_slow == WhenSlow::Skip);
             Subscribing { id, merger, members: Vec::new() }
         });
         let established = poll_fn(|cx| handle.poll(cx, |stream| stream.merger.waiting_for().is_none().then_some(())));
-        self.shared.env.timeout(timeout, established).await.map_err(|_| {
+        self.shared.env.timeout_at(deadline, established).await.map_err(|_| {
             let who = handle.look(|stream| stream.merger.waiting_for().unwrap_or("the cluster").to_owned());
             StreamError::Timeout { waiting_for: format!("{who} to confirm the subscription") }
         })??;
@@ -144,6 +151,21 @@ impl Session {
         let bytes = self.subscribe(topic.topic_name(), when_slow, timeout).await?;
         Ok(TypedSubscription { bytes, message: PhantomData })
     }
+}
+
+/// Subscribing needs no coordinator, so the topic passes if none answers in time.
+pub(crate) async fn check_topic(
+    coordinators: &Coordinators,
+    topic: &str,
+    timeout: Duration,
+) -> Result<(), StreamError> {
+    let Ok(AdminAnswer::Types(types)) = coordinators.call(AdminVerb::Types, timeout).await else { return Ok(()) };
+    let known: BTreeSet<&str> = types.iter().flat_map(|ty| &ty.report.topics).map(|it| it.name.as_str()).collect();
+    if known.contains(topic) {
+        return Ok(());
+    }
+    let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
+    Err(StreamError::UnknownTopic { topic: topic.to_owned(), known })
 }
 
 /// Names a topic with messages of type `M`: a `Topic<M>`, or its name.

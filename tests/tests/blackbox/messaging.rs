@@ -181,6 +181,10 @@ fn slow_subscribers_get_the_backpressure_or_the_gap_that_they_chose_and_the_sum_
         let coordinators = cluster.local.context(ringfleet_link::Role::Client).cluster.coordinators;
         let client = Client::new(&env, ClientConfig { window: 4096, ..ClientConfig::new(coordinators, identity) })?;
         let mut session = client.session(PATIENCE).await?;
+        let misspelt = session.subscribe("test.nodes", WhenSlow::Skip, PATIENCE).await.err();
+        let is_refused =
+            matches!(&misspelt, Some(StreamError::UnknownTopic { known, .. }) if known.contains("test.notes"));
+        ensure!(is_refused, "a topic that no type publishes gave {misspelt:?}");
         let mut blocking = session.subscribe_to(NOTES, WhenSlow::Backpressure, PATIENCE).await?;
         let mut skipping = session.subscribe(NOTES.name(), WhenSlow::Skip, PATIENCE).await?;
         let (set, big) = (session.set(SCRIBE).await?, [0; 512]);
