@@ -199,8 +199,18 @@ impl CommandBody {
                     | GroupCommand::Reported { event: GroupEvent::Opened { .. }, .. }
             ) | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
         );
-        rules >= Rules::V3 || !is_of_v3
+        // Older coordinators would skip these fields, and arrive at another state.
+        let has_fields_of_v3 = match self {
+            Self::ApplySetWithPolicy { policy, .. } => needs_v3(policy),
+            Self::Group(GroupCommand::Restore(request)) => request.sets.iter().any(|set| needs_v3(&set.policy)),
+            _ => false,
+        };
+        rules >= Rules::V3 || !(is_of_v3 || has_fields_of_v3)
     }
+}
+
+fn needs_v3(policy: &PlacementPolicy) -> bool {
+    policy.key_type.has_texts()
 }
 
 impl Outcome {

@@ -54,6 +54,7 @@ pub mod gathering;
 #[doc(hidden)]
 pub mod groups;
 pub mod invariants;
+mod key_types;
 pub mod leases;
 pub mod limits;
 mod loads;

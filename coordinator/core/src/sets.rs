@@ -110,6 +110,7 @@ impl ClusterState {
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         self.check_room_for_shards(spec.shards)?;
+        self.check_key_type(document, policy)?;
         self.check_parents(document)?;
         let report = self.sole_variant(spec)?;
         let store = self.store_for(document, policy.recovery.group())?;
@@ -507,6 +508,9 @@ fn check_fixed(record: &SetRecord, new: &ActorSet, policy: &PlacementPolicy) -> 
     }
     if old.keys != new.keys {
         return differs("keys", &old.keys, &new.keys);
+    }
+    if record.placement.policy.key_type != policy.key_type {
+        return differs("key_type", &record.placement.policy.key_type.to_string(), &policy.key_type.to_string());
     }
     if old.shards != new.shards {
         return differs("shards", &old.shards, &new.shards);

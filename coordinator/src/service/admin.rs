@@ -5,7 +5,7 @@ use super::{Caller, Said, Service};
 use crate::config::Peer;
 use crate::raft::ChangeError;
 use ringfleet_abi::SessionId;
-use ringfleet_control::{AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, RefusalCode};
+use ringfleet_control::{AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, RefusalCode, encode};
 use ringfleet_coordinator_core::groups::GroupCommand;
 use ringfleet_coordinator_core::query::Liveness;
 use ringfleet_coordinator_core::sessions::unknown_session;
@@ -71,6 +71,11 @@ impl Service {
                 self.changed(changed)
             }
             AdminVerb::Directory { have_index, wait_ms } => return self.directory(have_index, wait_ms, deadline).await,
+            AdminVerb::Types if request.key_types => {
+                self.confirm(deadline, "types").await?;
+                let reply = AdminReply::KeyTypes(self.group.published().state().key_types());
+                return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
+            }
             verb => {
                 self.confirm(deadline, verb.verb().name()).await?;
                 self.read(verb)

@@ -64,8 +64,13 @@ impl Caller {
         document.spec.shards = shards;
         document.spec.keys = Keys::Dense { count: u64::from(shards) * 1_000_000 };
         let operation = u128::from(fnv1a64(name.as_bytes())) << 16 | u128::from(shards);
-        let request =
-            AdminRequest { move_to: None, operation, deadline_ms: DEADLINE_MS, verb: AdminVerb::Apply { document } };
+        let request = AdminRequest {
+            move_to: None,
+            key_types: false,
+            operation,
+            deadline_ms: DEADLINE_MS,
+            verb: AdminVerb::Apply { document },
+        };
         decode::<AdminReply>(&self.call(encode(&request).unwrap()).await).unwrap().into()
     }
 }

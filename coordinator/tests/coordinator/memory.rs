@@ -256,7 +256,8 @@ impl Cluster {
         let mut last = None;
         while self.env.now() < give_up {
             for name in self.reachable() {
-                let request = AdminRequest { move_to: None, operation, deadline_ms: 1000, verb: verb.clone() };
+                let request =
+                    AdminRequest { move_to: None, key_types: false, operation, deadline_ms: 1000, verb: verb.clone() };
                 match self.ask(&name, (Role::Operator, "op"), request).await {
                     Err(Failure::NotLeader { .. } | Failure::Unavailable { .. } | Failure::Unknown { .. }) => {}
                     result => return result,

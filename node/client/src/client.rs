@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_abi::SessionId;
+use ringfleet_abi::{SessionId, SetId};
 use ringfleet_env::Env;
 use ringfleet_link::{BindError, Endpoint, Identity, LinkConfig, Striper, Striping};
 use ringfleet_proto::control::durability::StoreReport;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, KeyType};
 use ringfleet_proto::wire::Versions;
 use tokio::sync::watch;
 
@@ -132,6 +132,14 @@ impl Client {
     #[doc(hidden)]
     pub async fn check_topic(&self, topic: &str, timeout: Duration) -> Result<(), StreamError> {
         crate::subscription::check_topic(&self.coordinators, topic, timeout).await
+    }
+
+    /// The `spec.key_type` of a set. The client remembers it.
+    ///
+    /// # Errors
+    /// [`CallError`], also if there is no such set.
+    pub async fn key_type(&self, set: SetId, timeout: Duration) -> Result<KeyType, CallError> {
+        self.coordinators.key_type(set, timeout).await
     }
 
     /// Members, sets and placement.

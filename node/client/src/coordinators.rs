@@ -14,15 +14,17 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ringfleet_abi::SetId;
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role};
 use ringfleet_proto::control::codec::exchange;
 use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::{
-    AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, Verb, decode, encode,
+    AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, KeyType, Refusal, RefusalCode, Verb, decode,
+    encode,
 };
 
-use crate::error::CallError;
+use crate::error::{CallError, TellError};
 
 /// How long one coordinator may take for an answer before the next is tried, beyond the wait that the request itself asks for.
 const TRY_LIMIT: Duration = Duration::from_millis(1500);
@@ -54,6 +56,8 @@ struct State {
     /// The addresses of the nodes, by id.
     nodes: HashMap<u32, String>,
     open: HashMap<String, Connection>,
+    /// By set id. Neither ever changes its meaning.
+    key_types: HashMap<u16, KeyType>,
 }
 
 /// What is known of a call in work.
@@ -79,7 +83,7 @@ impl Progress {
 #[allow(clippy::large_enum_variant, reason = "it is returned once per call and never stored")]
 enum Try {
     /// The call is over.
-    Final(Result<AdminAnswer, CallError>),
+    Final(Result<AdminReply, CallError>),
     /// The call goes on.
     Next(Next),
 }
@@ -137,6 +141,50 @@ impl Coordinators {
         limit: Duration,
     ) -> Result<AdminAnswer, CallError> {
         let deadline = self.env.now() + limit;
+        let has_key_texts = match &verb {
+            AdminVerb::ApplyWithPolicy { policy, .. } => policy.key_type.has_texts(),
+            AdminVerb::Restore(request) => request.sets.iter().any(|set| set.policy.key_type.has_texts()),
+            _ => false,
+        };
+        // An older coordinator would skip the field, and create a set with numbers as keys.
+        if has_key_texts && self.key_types(limit).await?.is_none() {
+            return Err(CallError::Refused(Refusal::upgrade_required("spec.key_type")));
+        }
+        let limit = if has_key_texts { deadline - self.env.now() } else { limit };
+        let reply = self.request(verb, move_to, false, limit).await?;
+        Result::<AdminAnswer, Failure>::from(reply).map_err(|failure| CallError::Local(failure.to_string()))
+    }
+
+    /// The key type of a set. Only the first use of a new set needs a call.
+    pub(crate) async fn key_type(&self, set: SetId, limit: Duration) -> Result<KeyType, CallError> {
+        let known = || self.lock().key_types.get(&set.0).copied();
+        if known().is_none() {
+            let all = self.key_types(limit).await?;
+            self.lock().key_types.extend(all.unwrap_or_else(|| vec![(set.0, KeyType::Number)]));
+        }
+        let gone = || Refusal::new(RefusalCode::UnknownSet, TellError::NoSuchSet { set }.to_string());
+        known().ok_or_else(|| CallError::Refused(gone()))
+    }
+
+    /// `None` if the leader is of a release without key types.
+    async fn key_types(&self, limit: Duration) -> Result<Option<Vec<(u16, KeyType)>>, CallError> {
+        match self.request(AdminVerb::Types, None, true, limit).await {
+            Ok(AdminReply::KeyTypes(all)) => Ok(Some(all)),
+            Ok(_) => Ok(None),
+            Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UpgradeRequired => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Never returns [`AdminReply::Failed`].
+    async fn request(
+        &self,
+        verb: AdminVerb,
+        move_to: Option<StoreReport>,
+        key_types: bool,
+        limit: Duration,
+    ) -> Result<AdminReply, CallError> {
+        let deadline = self.env.now() + limit;
         // A long poll is silent for as long as it was asked to wait.
         let patience = match &verb {
             AdminVerb::Directory { wait_ms, .. } => TRY_LIMIT + Duration::from_millis(u64::from(*wait_ms)),
@@ -155,7 +203,8 @@ impl Coordinators {
         );
         let mut operation = [0; 16];
         self.env.fill_random(&mut operation);
-        let mut request = AdminRequest { operation: u128::from_le_bytes(operation), deadline_ms: 0, verb, move_to };
+        let mut request =
+            AdminRequest { operation: u128::from_le_bytes(operation), deadline_ms: 0, verb, move_to, key_types };
         let mut progress = Progress { may_be_executed: false, answered: false, tries: 0, last: "not tried".to_owned() };
         // Clients that know nothing yet begin at different coordinators.
         let addrs = self.addrs();
@@ -262,8 +311,9 @@ impl Coordinators {
                     self.lock().learned = coordinators.iter().map(|coordinator| coordinator.addr.clone()).collect();
                 }
                 self.prefetch(&answer);
-                return Try::Final(Ok(answer));
+                return Try::Final(Ok(AdminReply::Answer(answer)));
             }
+            Ok(reply @ AdminReply::KeyTypes(_)) => return Try::Final(Ok(reply)),
             Ok(AdminReply::Failed(failure)) => failure,
             Err(error) => return local(&format!("reading the answer of {addr}"), error),
         };

@@ -46,6 +46,7 @@ pub use operations::ActorState;
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;
 pub use ringfleet_link::Striping;
+pub use ringfleet_proto::control::{InvalidKey, KeyType};
 pub use ringfleet_proto::subscription::{Gap, GapReason};
 pub use ringfleet_proto::wire::streams::StateRow;
 pub use service::{Ask, Request};

@@ -5,6 +5,7 @@ use super::document::ActorSet;
 use super::durability::{GroupInfo, RestoreRequest, StoreReport};
 use super::evolution::BuildInfo;
 use super::failure::Failure;
+use super::key_type::KeyType;
 use super::manifest::Manifest;
 use super::migration::DrainStatus;
 use super::node::Load;
@@ -24,6 +25,9 @@ wire! {
         /// With [`AdminVerb::Checkpoint`], which can take no further field: the store that the group moves to with this checkpoint.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub move_to: Option<StoreReport>,
+        /// With [`AdminVerb::Types`]: reply with [`AdminReply::KeyTypes`]. An older coordinator ignores this, and has only numbers as keys.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub key_types: bool,
     }
 }
 
@@ -452,6 +456,8 @@ wire! {
         Answer(AdminAnswer),
         /// None.
         Failed(Failure),
+        /// The key type of each set, by its id. The directory is released and has no room for it.
+        KeyTypes(Vec<(u16, KeyType)>),
     }
 }
 
@@ -469,6 +475,7 @@ impl From<AdminReply> for Result<AdminAnswer, Failure> {
         match reply {
             AdminReply::Answer(answer) => Ok(answer),
             AdminReply::Failed(failure) => Err(failure),
+            AdminReply::KeyTypes(_) => Err(Failure::Unknown { message: "key types were not asked for".to_owned() }),
         }
     }
 }

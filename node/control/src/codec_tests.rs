@@ -83,6 +83,7 @@ fn view() -> NodeReply {
 fn apply() -> AdminRequest {
     AdminRequest {
         move_to: None,
+        key_types: false,
         operation: 1 << 100,
         deadline_ms: 1000,
         verb: AdminVerb::Apply { document: ActorSet::new("flights.carrier", "flights.carrier") },

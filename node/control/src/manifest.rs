@@ -4,6 +4,7 @@ use super::document::{
     ActorSet, Durability, Keys, Metadata, OnFailure, Placement, Restart, SetSpec, shards_default, tenant_default,
 };
 use super::durability::RecoveryPolicy;
+use super::key_type::KeyType;
 use super::placement::{DeviceChoice, PlacementPolicy, RebalanceMode, Strategy, is_default};
 
 exported! {
@@ -32,6 +33,9 @@ exported! {
         /// See [`SetSpec::keys`].
         #[serde(default)]
         pub keys: Keys,
+        /// See [`PlacementPolicy::key_type`].
+        #[serde(default, skip_serializing_if = "is_default")]
+        pub key_type: KeyType,
         /// See [`SetSpec::shards`].
         #[serde(default = "shards_default")]
         pub shards: u16,
@@ -85,6 +89,7 @@ impl Manifest {
         let ManifestSpec {
             actor_type,
             keys,
+            key_type,
             shards,
             workers,
             placement,
@@ -97,7 +102,7 @@ impl Manifest {
         let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
         let placement = Placement { nodes };
         let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
-        let policy = PlacementPolicy { device, strategy, colocate_with, rebalance, recovery };
+        let policy = PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery };
         (ActorSet { api_version, kind, metadata, spec }, policy)
     }
 }
@@ -108,11 +113,12 @@ impl ActorSet {
     pub fn with_policy(self, policy: PlacementPolicy) -> Manifest {
         let Self { api_version, kind, metadata, spec } = self;
         let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
-        let PlacementPolicy { device, strategy, colocate_with, rebalance, recovery } = policy;
+        let PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery } = policy;
         let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
         let spec = ManifestSpec {
             actor_type,
             keys,
+            key_type,
             shards,
             workers,
             placement,

@@ -1,6 +1,7 @@
 //! Placement policies, the operator's requests to move shards, and what nodes report for the planner.
 
 use super::durability::{RecoveryPolicy, StoreReport};
+use super::key_type::KeyType;
 use super::migration::MigrationPhase;
 use std::fmt;
 
@@ -50,7 +51,7 @@ exported! {
 }
 
 exported! {
-    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and `spec.recovery`.
+    /// What a manifest says besides its [`ActorSet`](super::ActorSet): the rest of `spec.placement`, and the newer fields of `spec`.
     #[derive(Default)]
     #[serde(default)]
     #[non_exhaustive]
@@ -63,6 +64,9 @@ exported! {
         pub colocate_with: Option<String>,
         /// Whether shards move automatically.
         pub rebalance: RebalanceMode,
+        /// What its keys are to users. Fixed.
+        #[serde(skip_serializing_if = "is_default")]
+        pub key_type: KeyType,
         /// How a durable set is checkpointed.
         #[serde(skip_serializing_if = "RecoveryPolicy::is_default")]
         pub recovery: RecoveryPolicy,

@@ -108,7 +108,7 @@ fn admin_requests() -> Vec<AdminRequest> {
         AdminVerb::CloseSession { session: 7 },
         AdminVerb::Status,
     ];
-    let request = |verb| AdminRequest { move_to: None, operation: 1 << 100, deadline_ms: 5, verb };
+    let request = |verb| AdminRequest { move_to: None, key_types: false, operation: 1 << 100, deadline_ms: 5, verb };
     verbs.into_iter().map(request).collect()
 }
 

@@ -85,7 +85,10 @@ impl ClusterState {
         let unique = fnv1a64(&boots.chain(index.to_le_bytes()).collect::<Vec<_>>());
         let prefix = format!("{}-{name}-{unique:016x}", self.cluster);
         let new = || Group { prefix, store, saved: true, ..Group::default() };
+        let has_key_texts = self.sets[&set].has_key_texts();
         let group = self.groups.entry(name.to_owned()).or_insert_with(new);
+        // Key texts are stored in format 2 from the start, and every owner reads the others' objects.
+        group.packed_journal |= has_key_texts;
         group.sets.push(set);
         group.placement_changed(index);
     }

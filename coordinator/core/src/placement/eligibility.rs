@@ -23,6 +23,7 @@ pub(crate) enum Obstacle<'a> {
     OtherCode,
     OtherStore,
     OldJournal,
+    NoKeyTexts,
     TooManySets,
     Quarantined,
     Held { losses: u32 },
@@ -56,6 +57,7 @@ impl Obstacle<'_> {
             | Self::OtherCode
             | Self::OtherStore
             | Self::OldJournal
+            | Self::NoKeyTexts
             | Self::CannotMigrate => RefusalCode::TargetIncompatible,
             Self::TooManySets | Self::NoMemory { .. } | Self::WorkersFull => RefusalCode::TargetFull,
         }
@@ -84,6 +86,7 @@ impl Obstacle<'_> {
                 None => format!("{node} has no store or cannot reach it (see the node's log)"),
             },
             Self::OldJournal => format!("{node} cannot read the group's journal of format 2 (upgrade it)"),
+            Self::NoKeyTexts => format!("{node} cannot keep the texts of keys (upgrade it)"),
             Self::TooManySets => {
                 format!("the GPUs of {node} hold only the {GPU_SETS_MAX} oldest sets (upgrade it and the coordinators)")
             }
@@ -137,6 +140,8 @@ impl ClusterState {
             Obstacle::OtherCode
         } else if self.group_of(set.set).is_some_and(|group| !member.has_store(&group.store)) {
             Obstacle::OtherStore
+        } else if set.has_key_texts() && !member.keeps_key_texts() {
+            Obstacle::NoKeyTexts
         } else if !member.placement.packed_journal && self.group_of(set.set).is_some_and(|it| it.packed_journal) {
             Obstacle::OldJournal
         } else if !knows_all_sets && self.sets.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {

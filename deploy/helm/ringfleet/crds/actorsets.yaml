@@ -46,6 +46,10 @@ spec:
                 keys:
                   description: "`hashed` (default) for any 64-bit key, or `{dense: {count: N}}` for 0 to N - 1. Fixed."
                   x-kubernetes-preserve-unknown-fields: true
+                key_type:
+                  description: "`number` (default), or `text` or `uuid` to get the keys back as they were sent. Fixed."
+                  type: string
+                  enum: [number, text, uuid]
                 shards:
                   description: Number of shards, 256 by default. Fixed.
                   type: integer

@@ -211,7 +211,7 @@ impl<'a> Cast<'a> {
                 NodeReply::Failed(failure) => failure,
             },
             MessageKind::AdminReply => match decode::<AdminReply>(&reply)? {
-                AdminReply::Answer(_) => return Ok(Outcome::Accepted),
+                AdminReply::Answer(_) | AdminReply::KeyTypes(_) => return Ok(Outcome::Accepted),
                 AdminReply::Failed(failure) => failure,
             },
             other => bail!("{other:?} is no reply"),

@@ -37,7 +37,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
         let mut all = Vec::new();
         for verb in verbs {
             operation += 1;
-            all.push(encode(&AdminRequest { move_to: None, operation, deadline_ms, verb })?);
+            all.push(encode(&AdminRequest { move_to: None, key_types: false, operation, deadline_ms, verb })?);
         }
         Ok(all)
     };

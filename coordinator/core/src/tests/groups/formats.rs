@@ -52,3 +52,36 @@ fn the_journal_stays_plain_while_a_coordinator_is_older() {
     fleet.cluster.create(durable("s", Durability::Journal));
     assert!((0..5).all(|_| !fleet.packs_after_a_checkpoint()));
 }
+
+#[test]
+fn text_keys_need_upgraded_coordinators_and_nodes_and_never_reach_an_older_node() {
+    use ringfleet_control::{KeyType, Keys, PlacementPolicy};
+
+    let apply = |durability, keys, key_type| {
+        let (mut document, mut policy) = (durable("s", durability), PlacementPolicy::default());
+        (document.spec.keys, policy.key_type) = (keys, key_type);
+        CommandBody::ApplySetWithPolicy { document, policy }
+    };
+    for durability in [Durability::Volatile, Durability::Snapshot] {
+        let text = || apply(durability, Keys::Hashed, KeyType::Text);
+        assert!(!text().exists_under(crate::Rules::V2) && text().exists_under(crate::Rules::V3));
+        let mut fleet = Fleet::of([]).upgraded();
+        fleet.join_reading(1, true);
+        fleet.join_reading(2, false);
+        let (code, message) = refusal(fleet.cluster.plain(text()));
+        assert!(code == RefusalCode::UpgradeRequired && message.ends_with("waiting for n2"), "{message}");
+
+        fleet.lose_node(2);
+        let dense = apply(durability, Keys::Dense { count: 1000 }, KeyType::Uuid);
+        assert_eq!(refusal(fleet.cluster.plain(dense)).0, RefusalCode::BadRequest);
+        fleet.cluster.plain(text());
+        assert_eq!(fleet.cluster.state.key_types(), [(1, KeyType::Text)]);
+        let changed = apply(durability, Keys::Hashed, KeyType::Number);
+        assert_eq!(refusal(fleet.cluster.plain(changed)).0, RefusalCode::FieldFixed);
+        assert!(durability == Durability::Volatile || fleet.details(fleet.incarnation(1)).packed_journal);
+
+        fleet.join_reading(2, false);
+        fleet.lose_node(1);
+        assert!(fleet.cluster.state.resident(ringfleet_abi::SetId(1)).next().is_none());
+    }
+}
