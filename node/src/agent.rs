@@ -665,6 +665,7 @@ impl Agent {
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;
             snapshot.topics = self.proto.topic_stats();
+            snapshot.key_texts = crate::metrics::KeyTexts::new(self.proto.key_text_stats(), self.view.as_deref());
             snapshot.telemetry.collect_runs(&mut self.proto);
             snapshot.shards_failed = shards_failed;
             snapshot.shards_detoured = shards_detoured;

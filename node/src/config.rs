@@ -64,6 +64,8 @@ pub struct NodeOptions {
     pub datagram_bytes_max: Option<u16>,
     /// The least time between the starts of two journal writes of a recovery group. Acknowledgements wait up to that much longer.
     pub journal_interval: Duration,
+    /// The memory for the texts of keys. `None`: a quarter of the machine's memory or of the cgroup's limit.
+    pub key_text_memory_bytes: Option<u64>,
 }
 
 /// The store of a node. All nodes of a recovery group must share one.

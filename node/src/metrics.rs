@@ -23,6 +23,7 @@
 
 mod durability;
 mod health;
+mod key_texts;
 mod overload;
 mod topics;
 mod traffic;
@@ -30,6 +31,8 @@ mod traffic;
 use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
 use ringfleet_abi::{DeadReason, LostReason, WorkerCounters};
 
+#[doc(hidden)]
+pub use self::key_texts::KeyTexts;
 use crate::config::MetricsDetail;
 use crate::shared::Snapshot;
 
@@ -48,6 +51,7 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     health::render(&page, snapshot)?;
     overload::render(&page, &snapshot.overload)?;
     topics::render(&page, &snapshot.topics)?;
+    key_texts::render(&page, &snapshot.key_texts)?;
     traffic::render(&page, snapshot)?;
     let mut families = page.registry.gather();
     families.extend(traffic::histograms(snapshot));

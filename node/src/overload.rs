@@ -45,6 +45,9 @@ pub struct DeadLetterRow {
 pub struct DeadLetterSample {
     /// The actor.
     pub key: u64,
+    /// The same as a string, because many readers of JSON round numbers above 2^53.
+    #[serde(default)]
+    pub key_hex: String,
     /// The message kind.
     pub kind: u16,
     /// When the node heard of it, in Unix milliseconds.
@@ -149,7 +152,8 @@ impl Overload {
         row.count = row.count.saturating_add(letters.count);
         if (letters.kind, letters.hlc) != (0, 0) {
             let payload = letters.payload.get(..letters.len.into()).filter(|_| self.keep_payloads).map(<[u8]>::to_vec);
-            row.samples.push_front(DeadLetterSample { key: letters.key, kind: letters.kind, time_ms, payload });
+            let (key, key_hex) = (letters.key, format!("{:#018x}", letters.key));
+            row.samples.push_front(DeadLetterSample { key, key_hex, kind: letters.kind, time_ms, payload });
             row.samples.truncate(SAMPLES_MAX);
         }
         row.count

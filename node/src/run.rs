@@ -162,6 +162,7 @@ async fn run_boxed(
         store,
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
         journal_interval: options.journal_interval,
+        key_text_bytes: options.key_text_memory_bytes.unwrap_or_else(|| crate::memory::default_queue_bytes(&env)),
     };
     let outcome = node.incarnations(stop).await;
     endpoint.close(code::SHUTDOWN, "the node has stopped");
@@ -359,6 +360,7 @@ struct Node {
     store: Option<Store>,
     drain_timeout: Duration,
     journal_interval: Duration,
+    key_text_bytes: u64,
 }
 
 impl Node {
@@ -480,6 +482,7 @@ impl Node {
         );
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
         proto.set_journal_interval(self.journal_interval);
+        proto.set_key_text_memory(self.key_text_bytes);
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());
         self.shared.update(|snapshot| {

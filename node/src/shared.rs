@@ -104,6 +104,8 @@ pub struct Snapshot {
     pub groups: BTreeMap<String, crate::storage::GroupMetrics>,
     #[doc(hidden)]
     pub topics: ringfleet_proto::node::TopicStats,
+    #[doc(hidden)]
+    pub key_texts: crate::metrics::KeyTexts,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).

@@ -10,6 +10,7 @@ use ringfleet_runs::Queue;
 pub(crate) use self::replay::Replay;
 use crate::control::TypeReport;
 use crate::control::durability::{GroupEvent, RecoveryPlan, StreamRef};
+use crate::dictionary::Dictionary;
 use crate::node::ShardImage;
 use crate::wire::transfer::FilterState;
 
@@ -24,6 +25,8 @@ pub struct ShardCut {
     pub actors: u32,
     /// How far it had handled each sender's messages.
     pub filters: Vec<FilterState>,
+    /// The [list](crate::dictionary) of the texts of its keys.
+    pub key_texts: Arc<Vec<u8>>,
 }
 
 /// A node's unacknowledged messages to one shard at a cut.
@@ -67,6 +70,8 @@ pub struct JournalRecord {
     pub last_seq: u64,
     /// The messages. Malformed ones are left out, so there may be none. Those that the guard of a run rejects are still here.
     pub envelopes: Queue,
+    /// The [list](crate::dictionary) of the texts that the shard got since its last record, from any session.
+    pub key_texts: Vec<u8>,
 }
 
 /// What the protocol wants done with the store or told to the coordinator. A group is named by its prefix.
@@ -113,6 +118,18 @@ pub struct StoredShard {
     pub channels: Vec<(u64, ChannelCut)>,
     /// Its journal, in the order of each stream.
     pub records: Vec<JournalRecord>,
+    /// The texts of its keys; see [`StoredShard::index_key_texts`].
+    pub dictionary: Dictionary,
+}
+
+impl StoredShard {
+    /// Makes the dictionary from the `list` of the checkpoint and those of the journal. It takes too long for the agent's loop.
+    pub fn index_key_texts(&mut self, mut list: Vec<u8>) {
+        // As in the replay: one epoch has one writer, whose order the stable sort keeps.
+        self.records.sort_by_key(|record| record.epoch);
+        self.records.iter_mut().for_each(|record| list.extend(std::mem::take(&mut record.key_texts)));
+        self.dictionary = Dictionary::from_list(list, usize::MAX);
+    }
 }
 
 /// A group on one node, for metrics.

@@ -19,6 +19,8 @@
 
 pub mod action;
 #[doc(hidden)]
+pub mod dictionary;
+#[doc(hidden)]
 pub mod durable;
 pub mod inbound;
 pub mod ledger;

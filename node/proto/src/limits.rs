@@ -42,6 +42,13 @@ pub const SET_BACKLOG_MAX: u64 = 1 << 20;
 /// How long after it was last shed a set counts as a runaway: it is shed without delay, and holds up no other set's clients.
 pub const RUNAWAY_MS: u64 = 10_000;
 
+/// A node's memory for the texts of keys until it is told another. At the bound new texts are refused.
+#[doc(hidden)]
+pub const KEY_TEXT_BYTES_DEFAULT: u64 = 1 << 30;
+/// A node keeps the text of a key for at least this long after a client named it, and after its actor has gone.
+#[doc(hidden)]
+pub const KEY_TEXT_LEASE_MS: u64 = 30_000;
+
 /// How long a hold ([`ringfleet_abi::RouteTarget::Hold`]) goes on while nothing is handled of what it waits for. Then it ends.
 pub const HOLD_STILL_MS: u64 = 25;
 /// The first pause after a hold that ended so, or was too long; each further one in a row is twice as long.

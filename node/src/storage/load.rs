@@ -23,6 +23,8 @@ const RETRY_FOR: Duration = Duration::from_secs(300);
 
 /// By their ids in the checkpoint.
 type Shards = BTreeMap<ShardId, StoredShard>;
+/// The lists of those that have key texts.
+type KeyTexts = BTreeMap<ShardId, Vec<u8>>;
 
 pub(super) struct Load {
     pub context: Arc<Context>,
@@ -64,13 +66,24 @@ impl Load {
             Some((ShardId::new(SetId(stored), shard.index), StoredShard { shard, ..StoredShard::default() }))
         };
         let mut shards: Shards = self.shards.iter().filter_map(wanted).collect();
-        if let Some(checkpoint) = &self.plan.checkpoint {
-            self.read_checkpoint(store, checkpoint, sources.as_ref(), &mut shards).await?;
-        }
+        let mut key_texts = match &self.plan.checkpoint {
+            Some(checkpoint) => self.read_checkpoint(store, checkpoint, sources.as_ref(), &mut shards).await?,
+            None => KeyTexts::new(),
+        };
         for (stream, end) in streams.into_iter().zip(ends) {
             Self::read_journal(store, stream, end, &mut shards).await?;
         }
-        Ok(shards)
+        let mut records = shards.values().flat_map(|stored| &stored.records);
+        if key_texts.is_empty() && records.all(|record| record.key_texts.is_empty()) {
+            return Ok(shards);
+        }
+        let index = move || {
+            for (shard, stored) in &mut shards {
+                stored.index_key_texts(key_texts.remove(shard).unwrap_or_default());
+            }
+            shards
+        };
+        Ok(self.context.common.env.run_blocking(index).await)
     }
 
     /// Whose parts and streams to read. `None`: everybody's, which is always right.
@@ -85,8 +98,8 @@ impl Load {
         checkpoint: &CheckpointRef,
         sources: Option<&Sources>,
         shards: &mut Shards,
-    ) -> Result<(), StoreError> {
-        let manifest = store.read_manifest(checkpoint).await?;
+    ) -> Result<KeyTexts, StoreError> {
+        let (manifest, mut lists) = (store.read_manifest(checkpoint).await?, KeyTexts::new());
         for part in &manifest.parts {
             let node = &part.incarnation;
             if sources.is_some_and(|sources| !sources.owners.contains(node) && !sources.senders.contains(node)) {
@@ -100,17 +113,20 @@ impl Load {
             }
             let here: Vec<ShardId> = reader.shards().filter(|shard| shards.contains_key(shard)).collect();
             let mut cuts = stream::iter(here).map(|shard| reader.shard(shard)).buffered(READS_MAX);
-            while let Some(ShardCut { shard, image, filters, .. }) = cuts.try_next().await? {
+            while let Some(ShardCut { shard, image, filters, key_texts, .. }) = cuts.try_next().await? {
                 let Some(stored) = shards.get_mut(&shard) else { continue };
                 let image = self.in_own_layout(stored.shard.set, Image::from_shared(image), &reader)?;
                 let (actors, timers) = image.counts();
                 stored.image = Some(ShardImage { bytes: image.into_shared(), actors, timers });
                 stored.filters = filters;
+                if !key_texts.is_empty() {
+                    lists.insert(shard, Arc::unwrap_or_clone(key_texts));
+                }
             }
         }
         match shards.iter().find(|(_, stored)| stored.image.is_none()) {
             Some((shard, _)) => Err(StoreError::Unusable(format!("checkpoint {} has no shard {shard}", checkpoint.id))),
-            None => Ok(()),
+            None => Ok(lists),
         }
     }
 

@@ -74,6 +74,7 @@ mod tests {
             generation: 1,
             last_seq: 1,
             envelopes: long(journal_ms).into(),
+            key_texts: Vec::new(),
         };
         StoredShard { channels: vec![(3, channel)], records: vec![record], ..StoredShard::default() }
     }

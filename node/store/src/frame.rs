@@ -15,7 +15,7 @@ use twox_hash::XxHash64;
 
 use crate::StoreError;
 
-/// The format version of a store, and of every object in it but a packed journal segment.
+/// The format version of a store, and of every object in it but a packed journal segment and an index with key texts.
 pub(crate) const VERSION: u32 = 1;
 
 /// The header of one kind of object.

@@ -6,7 +6,10 @@ use ringfleet_proto::control::TypeReport;
 use ringfleet_proto::wire::transfer::FilterState;
 use serde::{Deserialize, Serialize};
 
-use crate::frame::Header;
+use crate::frame::{self, Header};
+
+/// The version of an index with key texts. An older reader must refuse it: its retention would delete their packs.
+const WITH_KEY_TEXTS: u32 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Index {
@@ -22,11 +25,18 @@ pub(crate) struct Index {
 
 impl Header for Index {
     const KIND: [u8; 4] = *b"RFCI";
+    const NEWEST: u32 = WITH_KEY_TEXTS;
 }
 
 impl Index {
     pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
-        self.shards.iter().flat_map(|shard| &shard.image.blobs).chain(&self.in_flight.blobs)
+        let contents = self.shards.iter().flat_map(|shard| [&shard.image].into_iter().chain(&shard.key_texts));
+        contents.chain([&self.in_flight]).flat_map(|content| &content.blobs)
+    }
+
+    /// The oldest version that can hold it.
+    pub fn version(&self) -> u32 {
+        if self.shards.iter().any(|shard| shard.key_texts.is_some()) { WITH_KEY_TEXTS } else { frame::VERSION }
     }
 }
 
@@ -36,6 +46,8 @@ pub(crate) struct ShardEntry {
     pub actors: u32,
     pub filters: Vec<Filter>,
     pub image: Content,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_texts: Option<Content>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_proto::control::durability::StreamRef;
+use ringfleet_proto::dictionary::is_list;
 use ringfleet_proto::durable::JournalRecord;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ struct Segment {
     number: u64,
     /// Absent in a seal.
     records: Option<Vec<Record>>,
+    /// For each record with key texts, its position and their bytes. The lists follow the messages of all records. Since format 2.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    key_texts: Vec<(u32, u64)>,
 }
 
 impl Header for Segment {
@@ -37,9 +41,16 @@ fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], version: u
         let JournalRecord { shard, epoch, session, generation, last_seq, .. } = *record;
         (shard.set.0, shard.index.0, epoch, session, generation, last_seq, messages.len() as u32)
     });
-    let header = Segment { stream: stream.id, number, records: Some(heads.collect()) };
-    let bytes = bodies.iter().map(|messages| segment::bytes(messages, version)).sum();
-    frame::encode_with(&header, version, bytes, |body| bodies.iter().for_each(|it| segment::write(it, version, body)))
+    let lists = (0..).zip(records).map(|(at, record)| (at, record.key_texts.len() as u64));
+    let key_texts: Vec<(u32, u64)> = lists.filter(|&(_, bytes)| bytes > 0).collect();
+    // Every node that may read a set with text keys reads format 2, and no other must skip the texts unawares.
+    let version = if key_texts.is_empty() { version } else { segment::PACKED };
+    let header = Segment { stream: stream.id, number, records: Some(heads.collect()), key_texts };
+    let bytes = bodies.iter().zip(records).map(|(it, record)| segment::bytes(it, version) + record.key_texts.len());
+    frame::encode_with(&header, version, bytes.sum(), |body| {
+        bodies.iter().for_each(|it| segment::write(it, version, body));
+        records.iter().for_each(|record| body.extend_from_slice(&record.key_texts));
+    })
 }
 
 /// The records of a segment; `None` for a seal.
@@ -57,9 +68,17 @@ fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<J
             let malformed = || StoreError::corrupt(&key, "its packed messages are not those that its header lists");
             segment::read(&mut rest, count as usize).ok_or_else(malformed)?
         };
-        Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes })
+        Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes, key_texts: Vec::new() })
     };
-    segment.records.map(|heads| heads.into_iter().map(&mut record).collect()).transpose()
+    let Some(heads) = segment.records else { return Ok(None) };
+    let mut records: Vec<JournalRecord> = heads.into_iter().map(&mut record).collect::<Result<_, StoreError>>()?;
+    for (at, bytes) in segment.key_texts {
+        let list = rest.split_off(..bytes as usize).filter(|list| is_list(list));
+        let found = records.get_mut(at as usize).zip(list);
+        let (record, list) = found.ok_or_else(|| StoreError::corrupt(&key, "its key texts are malformed"))?;
+        record.key_texts = list.to_vec();
+    }
+    Ok(Some(records))
 }
 
 /// The only writer of a stream.
@@ -150,7 +169,8 @@ impl Store {
             return Ok(end);
         }
         for _ in 0..SEAL_ATTEMPTS_MAX {
-            let seal = frame::encode(&Segment { stream: stream.id, number: end, records: None }, &[]);
+            let seal =
+                frame::encode(&Segment { stream: stream.id, number: end, records: None, key_texts: Vec::new() }, &[]);
             if self.create(&keys::segment(stream, end), seal).await?
                 || self.segment(stream, end).await.map_err(contended)?.is_none()
             {

@@ -7,6 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ringfleet_abi::ShardId;
 use ringfleet_proto::control::TypeReport;
 use ringfleet_proto::control::durability::{CheckpointManifest, PartRef};
+use ringfleet_proto::dictionary::is_list;
 use ringfleet_proto::durable::{ChannelCut, ShardCut};
 use ringfleet_proto::wire::transfer::FilterState;
 
@@ -81,7 +82,20 @@ impl PartReader {
     pub async fn shard(&self, shard: ShardId) -> Result<ShardCut, StoreError> {
         let entry = self.entry(shard).ok_or_else(|| StoreError::corrupt(&self.key, "it lacks a shard"))?;
         let image = Arc::new(self.read(&entry.image).await?);
-        Ok(ShardCut { shard, image, actors: entry.actors, filters: self.filters(shard) })
+        let key_texts = match &entry.key_texts {
+            Some(content) => self.read(content).await?,
+            None => Vec::new(),
+        };
+        if !is_list(&key_texts) {
+            return Err(StoreError::corrupt(&self.key, "its key texts are malformed"));
+        }
+        Ok(ShardCut {
+            shard,
+            image,
+            actors: entry.actors,
+            filters: self.filters(shard),
+            key_texts: Arc::new(key_texts),
+        })
     }
 
     /// Reads its messages in flight.

@@ -27,6 +27,15 @@ const SPLITS_MAX: usize = 2;
 /// A checkpoint and a pack's number within it.
 type PackId = (u64, u32);
 
+/// The byte strings of a shard. Each has its own deltas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Piece {
+    Image,
+    KeyTexts,
+}
+
+type Pieces = BTreeMap<(ShardId, Piece), Stored>;
+
 #[derive(Debug, Default)]
 struct Written {
     prefix: String,
@@ -34,7 +43,7 @@ struct Written {
     checkpoint: u64,
     digest: u64,
     deltas: u32,
-    shards: BTreeMap<ShardId, Stored>,
+    shards: Pieces,
     pack_bytes: BTreeMap<PackId, usize>,
 }
 
@@ -126,7 +135,8 @@ impl PartWriter {
             shard: cut.shard.into(),
             actors: cut.actors,
             filters: cut.filters.iter().map(|&filter| filter.into()).collect(),
-            image: shards[&cut.shard].content.clone(),
+            image: shards[&(cut.shard, Piece::Image)].content.clone(),
+            key_texts: shards.get(&(cut.shard, Piece::KeyTexts)).map(|stored| stored.content.clone()),
         };
         let mut entries: Vec<_> = part.shards.iter().map(entry).collect();
         entries.sort_by_key(|entry| entry.shard);
@@ -137,7 +147,7 @@ impl PartWriter {
             channels,
             in_flight,
         };
-        let object = frame::encode(&index, &[]);
+        let object = frame::encode_with(&index, index.version(), 0, |_| {});
         store.put(&keys::index(prefix, checkpoint, incarnation), object.clone()).await?;
 
         let mut pack_bytes = parent.map(|parent| parent.pack_bytes.clone()).unwrap_or_default();
@@ -156,7 +166,8 @@ impl PartWriter {
             incarnation,
             digest,
             actors: part.shards.iter().map(|cut| u64::from(cut.actors)).sum(),
-            bytes: (part.shards.iter().map(|cut| cut.image.len()).sum::<usize>() + in_flight_bytes) as u64,
+            bytes: (part.shards.iter().map(|cut| cut.image.len() + cut.key_texts.len()).sum::<usize>()
+                + in_flight_bytes) as u64,
             written_bytes: (packs.sizes.iter().sum::<usize>() + object.len()) as u64,
         })
     }
@@ -202,27 +213,29 @@ struct Packs<'a> {
 }
 
 impl Packs<'_> {
-    async fn add_shards(
-        &mut self,
-        part: &Part,
-        parent: Option<&Written>,
-    ) -> Result<BTreeMap<ShardId, Stored>, StoreError> {
+    async fn add_shards(&mut self, part: &Part, parent: Option<&Written>) -> Result<Pieces, StoreError> {
         let sparse = parent.map(Written::sparse_packs).unwrap_or_default();
         let (env, mut shards) = (self.env, BTreeMap::new());
-        let splits = stream::iter(0..part.shards.len())
-            .map(|at| async move { (part.shards[at].shard, split(env, part.shards[at].image.clone()).await) });
+        let mut pieces = Vec::new();
+        for cut in &part.shards {
+            pieces.push(((cut.shard, Piece::Image), cut.image.clone()));
+            if !cut.key_texts.is_empty() {
+                pieces.push(((cut.shard, Piece::KeyTexts), cut.key_texts.clone()));
+            }
+        }
+        let splits = stream::iter(pieces).map(|(piece, bytes)| async move { (piece, split(env, bytes).await) });
         let mut splits = splits.buffered(SPLITS_MAX);
-        while let Some((shard, split)) = splits.next().await {
-            let base = parent.and_then(|parent| parent.shards.get(&shard));
+        while let Some((piece, split)) = splits.next().await {
+            let base = parent.and_then(|parent| parent.shards.get(&piece));
             let base = base
                 .filter(|base| base.content.blobs.iter().all(|blob| !sparse.contains(&(blob.checkpoint, blob.pack))));
-            shards.insert(shard, self.add(split, base).await?);
+            shards.insert(piece, self.add(split, base).await?);
         }
         Ok(shards)
     }
 
     /// The keys of the packs of earlier checkpoints that `shards` refer to.
-    fn reused(&self, shards: &BTreeMap<ShardId, Stored>) -> BTreeSet<String> {
+    fn reused(&self, shards: &Pieces) -> BTreeSet<String> {
         let blobs = shards.values().flat_map(|shard| &shard.content.blobs);
         let earlier = blobs.filter(|blob| blob.checkpoint != self.checkpoint);
         earlier.map(|blob| keys::pack(self.prefix, blob.checkpoint, self.incarnation, blob.pack)).collect()

@@ -60,6 +60,7 @@ fn part(images: &[Vec<u8>]) -> Part {
         image: Arc::new(image.clone()),
         actors: 10,
         filters: filters.to_vec(),
+        key_texts: Arc::default(),
     };
     let channel = |index| ChannelCut {
         shard: shard(index),
@@ -87,6 +88,7 @@ fn records(last_seq: u64) -> Vec<JournalRecord> {
         generation: 2,
         last_seq,
         envelopes: vec![message(last_seq)].into(),
+        key_texts: Vec::new(),
     };
     vec![record(5), record(6)]
 }

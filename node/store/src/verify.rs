@@ -16,7 +16,7 @@ pub struct Verified {
     pub shards: u64,
     /// Actors in them.
     pub actors: u64,
-    /// The size of their images.
+    /// The size of their images and key texts.
     pub bytes: u64,
     /// Client messages in the journal after the checkpoint.
     pub journal_messages: u64,
@@ -55,7 +55,7 @@ impl Store {
                 if let Some(cut) = verified.note(reader.shard(shard).await)? {
                     verified.shards += 1;
                     verified.actors += u64::from(cut.actors);
-                    verified.bytes += cut.image.len() as u64;
+                    verified.bytes += (cut.image.len() + cut.key_texts.len()) as u64;
                 }
             }
             verified.note(reader.channels().await)?;

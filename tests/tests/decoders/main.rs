@@ -13,6 +13,7 @@ mod control;
 mod coordinator;
 mod device;
 mod files;
+mod key_texts;
 mod node;
 mod text;
 mod wire;

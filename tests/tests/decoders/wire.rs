@@ -154,7 +154,15 @@ fn frames_of_data_connections() {
 #[test]
 fn transfers_of_migrating_shards() {
     let filters = vec![FilterState { source: Source::Client(SessionId(9)), generation: 1, handled: 2 }];
-    let trailer = Trailer { filters, messages: vec![envelope(1)], actors: 3, timers: 0 }.encode();
+    let trailer = Trailer {
+        filters,
+        messages: vec![envelope(1)],
+        actors: 3,
+        timers: 0,
+        key_texts: vec![0, b'a'],
+        logged_bytes: 2,
+    }
+    .encode();
     let mut seeds = [Vec::new(), Vec::new()];
     Transfer::Chunk { id: 1, offset: 0, total: trailer.len() as u64, bytes: &trailer }.encode(&mut seeds[0]);
     Transfer::Received { id: 1, bytes: 7 }.encode(&mut seeds[1]);

@@ -76,7 +76,7 @@ mod tests {
         let channel = |generation, envelopes| ChannelCut { shard: stored, generation, first_seq: 5, envelopes };
         let record = |epoch, generation, last_seq, hlc| {
             let envelopes = vec![message(SetId::CLIENT.0, hlc)].into();
-            JournalRecord { shard: stored, epoch, session: 9, generation, last_seq, envelopes }
+            JournalRecord { shard: stored, epoch, session: 9, generation, last_seq, envelopes, key_texts: Vec::new() }
         };
         let filter = |source, generation, handled| FilterState { source, generation, handled };
         let (node, client) = (|id| Source::Node(Incarnation(id)), Source::Client(SessionId(9)));
@@ -89,6 +89,7 @@ mod tests {
                 (4, channel(2, vec![message(1, 2)])),
             ],
             records: vec![record(2, 2, 1, 5), record(1, 1, 10, 102), record(1, 1, 11, 3), record(1, 1, 12, 4)],
+            ..StoredShard::default()
         };
         let replay = Replay::of(stored, &[(1, 7), (2, 8)]);
         let seen: Vec<_> =

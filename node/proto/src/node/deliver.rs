@@ -41,10 +41,13 @@ use crate::wire::{Answer, Deliver, Run};
 impl NodeProto {
     /// Whether a frame must wait.
     pub(super) fn must_hold(&self, now: Now, deliver: &Deliver<'_>) -> bool {
-        self.is_fenced(now)
-            || self.residence.view_index() == 0
-            || deliver.header.placement_index > self.residence.view_index()
+        self.must_wait_for(now, deliver.header.placement_index)
             || matches!(deliver.header.source, Source::Node(incarnation) if incarnation.0 > self.residence.view_index())
+    }
+
+    /// Whether a frame must wait for the lease, or for the view that its sender has seen.
+    pub(super) fn must_wait_for(&self, now: Now, placement_index: u64) -> bool {
+        self.is_fenced(now) || self.residence.view_index() == 0 || placement_index > self.residence.view_index()
     }
 
     /// Takes in a frame that need not wait. Returns false if its sender is fenced.
@@ -253,7 +256,8 @@ impl NodeProto {
                 continue;
             }
             let count = u64::from(run.count);
-            let counted = self.durable.acknowledge_done(&run, &self.residence, &mut self.inbound);
+            let counted =
+                self.durable.acknowledge_done(&run, &self.residence, &mut self.inbound, &mut self.dictionaries);
             let counted = counted + self.residence.queue_mut(device, worker).take_rejected(&run, counted);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,

@@ -34,6 +34,7 @@ impl NodeProto {
             outbound,
             ledger,
             dead_letters,
+            dictionaries: &mut self.dictionaries,
             effects,
         };
         call(&mut self.migrations, &mut cx)
@@ -77,6 +78,7 @@ impl NodeProto {
             outbound,
             replier: Replier::new(*now, &self.lease, &mut self.replies, &mut self.links, &mut self.traffic),
             ledger,
+            dictionaries: &mut self.dictionaries,
             effects,
         };
         call(&mut self.durable, &mut cx)
@@ -134,7 +136,7 @@ impl NodeProto {
     /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
     #[doc(hidden)]
     pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>) {
-        self.durable.handle_loaded(prefix, id, shards);
+        self.with_durable(|durable, cx| durable.handle_loaded(prefix, id, shards, cx));
     }
 
     /// The group moves to another store with this checkpoint, which must not wait for the journal in the old one.
@@ -222,6 +224,7 @@ impl NodeProto {
     /// A device answered [`ringfleet_abi::Control::Snapshot`]. Without rows the client is told to retry.
     #[doc(hidden)]
     pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>) {
+        self.dictionaries.handle_snapshot(shard, rows.as_deref(), self.now.mono_ns);
         self.with_scans(|scans, cx| scans.handle_snapshot(shard, rows, cx));
     }
 

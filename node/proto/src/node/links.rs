@@ -16,6 +16,7 @@ use crate::limits::{CONNECT_MS_FIRST, CONNECT_MS_MAX, HELD_FRAMES_MAX, VIEW_WAIT
 use crate::map::IdMap;
 use crate::now::{NS_PER_MS, Now};
 use crate::peer::{CloseReason, LinkId, PeerIdentity, Source};
+use crate::wire::key_texts::Request;
 use crate::wire::{Frame, PROTOCOL_MIN, decode};
 
 #[derive(Debug)]
@@ -324,6 +325,17 @@ impl NodeProto {
                 self.links.holding -= 1;
                 return;
             };
+            if let Ok(Some(request @ Request::Name { placement_index, .. })) = Request::decode(link.version, &bytes) {
+                if self.must_wait_for(now, placement_index) {
+                    if let Some(link) = self.links.all.get_mut(&id.0) {
+                        link.held.push_front(bytes);
+                    }
+                    return;
+                }
+                self.now = now;
+                self.handle_key_texts(id, request);
+                continue;
+            }
             // It was decoded before it was held.
             let Ok(Frame::Deliver(deliver)) = decode(&bytes) else { continue };
             if self.must_hold(now, &deliver) {

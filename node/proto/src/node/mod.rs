@@ -47,6 +47,7 @@ mod effects;
 mod egress;
 mod flow;
 mod gatekeeper;
+mod key_texts;
 mod lease;
 mod links;
 mod lost;
@@ -74,6 +75,9 @@ use self::durability::Durable;
 use self::effects::Effects;
 use self::flow::Flow;
 pub use self::flow::FlowReport;
+use self::key_texts::Dictionaries;
+#[doc(hidden)]
+pub use self::key_texts::KeyTextStats;
 use self::lease::Lease;
 use self::links::Links;
 pub use self::lost::DeviceAccount;
@@ -99,6 +103,7 @@ use crate::now::Now;
 use crate::outbound::{Outbound, OutboundConfig};
 use crate::peer::{Lane, LinkId, Source};
 use crate::telemetry::{Histogram, SetTraffic, TrafficMeter};
+use crate::wire::key_texts::Request as KeyRequest;
 use crate::wire::streams::Request;
 use crate::wire::transfer::Transfer;
 use crate::wire::{AnswersWriter, Frame, WireError, decode, decode_at};
@@ -203,6 +208,7 @@ pub struct NodeProto {
     durable: Durable,
     topics: Topics,
     scans: Scans,
+    dictionaries: Dictionaries,
 
     // Counters.
     ledger: Ledger,
@@ -236,6 +242,7 @@ impl NodeProto {
             durable: Durable::default(),
             topics: Topics::default(),
             scans: Scans::default(),
+            dictionaries: Dictionaries::default(),
             ledger: Ledger::default(),
             dead_letters: DeadLetterLog::default(),
             traffic: TrafficMeter::default(),
@@ -261,6 +268,7 @@ impl NodeProto {
         self.outbound.handle_view(now, view);
         self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
+        self.dictionaries.handle_view(view, self.config.incarnation.0);
         self.see_groups(now, view);
         self.migrations.handle_view(now, view, self.config.incarnation.0, &mut self.ledger);
         self.place(view);
@@ -409,6 +417,22 @@ impl NodeProto {
             self.handle_request(id, session, request);
             return Ok(());
         }
+        if let Some(request) = KeyRequest::decode(link.version, bytes)? {
+            match (lane, request) {
+                _ if !peer.source().is_client() => return Err(ProtocolError::WrongLane),
+                // It stays in order with the messages around it.
+                (Lane::Data, KeyRequest::Name { placement_index, .. }) => {
+                    if link.is_holding() || self.must_wait_for(now, placement_index) {
+                        return self.hold(now, id, bytes, placement_index);
+                    }
+                }
+                (Lane::Answers, KeyRequest::Lookup { .. }) => {}
+                _ => return Err(ProtocolError::WrongLane),
+            }
+            self.now = now;
+            self.handle_key_texts(id, request);
+            return Ok(());
+        }
         match (lane, decode_at(link.version, bytes)?) {
             (Lane::Data, Frame::Deliver(deliver)) => {
                 if deliver.header.source != peer.source() {
@@ -492,6 +516,7 @@ impl NodeProto {
                 self.flow.due_ns(),
                 self.topics.due_ns(),
                 self.scans.due_ns(),
+                self.dictionaries.due_ns(),
                 self.migrations.due_ns(),
                 self.durable.due_ns(),
             ]
@@ -525,7 +550,7 @@ impl NodeProto {
                 Polled::Looped => continue,
                 Polled::Nothing => {}
             }
-            if self.advance_topics() || self.with_scans(Scans::advance) {
+            if self.advance_topics() || self.with_scans(Scans::advance) || self.advance_sweeps() {
                 continue;
             }
             if !self.advance_migrations() && !self.advance_groups() {

@@ -134,6 +134,13 @@ impl Scans {
         self.snapshots.get(&shard).is_some_and(|asked| slot_of_snapshot(residence, shard, *asked).is_some())
     }
 
+    /// Starts a snapshot that no client waits for, to sweep the shard's dictionary. Returns false if that is not possible now.
+    pub fn begin_sweep(&mut self, shard: ShardId, cx: &mut Context<'_>) -> bool {
+        let asked = if self.is_exporting(shard, cx.residence) { None } else { begin_snapshot(shard, cx) };
+        self.snapshots.extend(asked.map(|asked| (shard, asked)));
+        asked.is_some()
+    }
+
     /// A device answered [`Control::Snapshot`]. Without rows the client is told to retry.
     pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>, cx: &mut Context<'_>) {
         let asked = self.snapshots.remove(&shard);

@@ -28,6 +28,8 @@ mod deliver;
 #[doc(hidden)]
 pub mod failed_tells;
 mod hello;
+#[doc(hidden)]
+pub mod key_texts;
 pub(crate) mod pressure;
 mod replies;
 #[doc(hidden)]

@@ -4,9 +4,11 @@
 //!   Chunk     kind, 0, 0 | migration | offset | total | bytes
 //!   Received  kind, 0, 0 | migration | bytes received so far
 //!
-//!   the chunks in order:  image | filters | messages | four counts | XXH64 of all that follows the image
+//!   the chunks in order:  image | key texts | filters | messages | four counts | XXH64 of all that follows the image
+//!   key texts:            their list | its length (8) | how much of it is logged (8)
 //! ```
-//! The image has its own checksum, which the target's device verifies.
+//! The image has its own checksum, which the target's device verifies. Key texts are there only if the count of filters has its top bit
+//! set, which a node before version 5 refuses as corrupt.
 
 use bytemuck::{cast_slice, pod_read_unaligned};
 use ringfleet_abi::Envelope;
@@ -14,6 +16,7 @@ use ringfleet_abi::limits::ENVELOPE_BYTES;
 use twox_hash::XxHash64;
 
 use super::{WireError, begin, source_of, source_words, u16_at, u32_at, u64_at};
+use crate::dictionary::is_list;
 use crate::peer::Source;
 
 /// The first version of the data protocol with these frames.
@@ -25,6 +28,7 @@ const CHUNK_HEADER_BYTES: usize = 32;
 const RECEIVED_BYTES: usize = 24;
 const FILTER_BYTES: usize = 24;
 const FOOTER_BYTES: usize = 24;
+const HAS_KEY_TEXTS: u32 = 1 << 31;
 
 /// A frame of a shard's transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,20 +115,28 @@ pub struct Trailer {
     pub actors: u32,
     /// Timers in the image.
     pub timers: u32,
+    /// The [list](crate::dictionary) of the texts of its keys.
+    pub key_texts: Vec<u8>,
+    /// How many of those bytes a journal has.
+    pub logged_bytes: usize,
 }
 
 impl Trailer {
     /// The bytes to send after the image.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
+        let (mut bytes, mut filters) = (self.key_texts.clone(), self.filters.len() as u32);
+        if !bytes.is_empty() {
+            bytes.extend_from_slice(cast_slice(&[self.key_texts.len() as u64, self.logged_bytes as u64]));
+            filters |= HAS_KEY_TEXTS;
+        }
         for filter in &self.filters {
             let (kind, id) = source_words(filter.source);
             begin(&mut bytes, kind, 0, filter.generation);
             bytes.extend_from_slice(cast_slice(&[id, filter.handled]));
         }
         bytes.extend_from_slice(cast_slice(&self.messages));
-        let counts = [self.filters.len() as u32, self.messages.len() as u32, self.actors, self.timers];
+        let counts = [filters, self.messages.len() as u32, self.actors, self.timers];
         bytes.extend_from_slice(cast_slice(&counts));
         bytes.extend(XxHash64::oneshot(0, &bytes).to_le_bytes());
         bytes
@@ -140,10 +152,20 @@ impl Trailer {
         let footer_at = transfer.len().checked_sub(FOOTER_BYTES).ok_or(short)?;
         let [filters, messages, actors, timers] = [0, 4, 8, 12].map(|at| u32_at(transfer, footer_at + at));
         let messages_at = footer_at.checked_sub(messages as usize * ENVELOPE_BYTES).ok_or(short)?;
-        let filters_at = messages_at.checked_sub(filters as usize * FILTER_BYTES).ok_or(short)?;
+        let filters_at = messages_at.checked_sub((filters & !HAS_KEY_TEXTS) as usize * FILTER_BYTES).ok_or(short)?;
+        let (mut texts, mut logged_bytes) = (filters_at..filters_at, 0);
+        if filters & HAS_KEY_TEXTS != 0 {
+            let end = filters_at.checked_sub(16).ok_or(short)?;
+            texts = end.checked_sub(u64_at(transfer, end) as usize).ok_or(short)?..end;
+            logged_bytes = u64_at(transfer, end + 8) as usize;
+        }
         let checksum_at = transfer.len() - 8;
-        if XxHash64::oneshot(0, &transfer[filters_at..checksum_at]) != u64_at(transfer, checksum_at) {
+        if XxHash64::oneshot(0, &transfer[texts.start..checksum_at]) != u64_at(transfer, checksum_at) {
             return Err(bad("checksum"));
+        }
+        let key_texts = transfer[texts.clone()].to_vec();
+        if !key_texts.split_at_checked(logged_bytes).is_some_and(|(logged, rest)| is_list(logged) && is_list(rest)) {
+            return Err(bad("key texts"));
         }
         let filter = |bytes: &[u8]| {
             let source = source_of(u16_at(bytes, 0), u64_at(bytes, 8)).ok_or(bad("source"))?;
@@ -153,7 +175,7 @@ impl Trailer {
         };
         let filters = transfer[filters_at..messages_at].chunks(FILTER_BYTES).map(filter).collect::<Result<_, _>>()?;
         let messages = transfer[messages_at..footer_at].chunks(ENVELOPE_BYTES).map(pod_read_unaligned).collect();
-        Ok((Self { filters, messages, actors, timers }, filters_at))
+        Ok((Self { filters, messages, actors, timers, key_texts, logged_bytes }, texts.start))
     }
 }
 
@@ -171,7 +193,12 @@ mod tests {
             messages: vec![Envelope { to_key: 5, ..Envelope::default() }],
             actors: 10,
             timers: 2,
+            key_texts: crate::dictionary::tests::list(&["alice", "bob"]),
+            logged_bytes: 6,
         };
+        let plain = Trailer { key_texts: Vec::new(), logged_bytes: 0, ..trailer.clone() };
+        assert_eq!(plain.encode().len(), 2 * FILTER_BYTES + ENVELOPE_BYTES + FOOTER_BYTES, "as in version 3");
+        assert_eq!(Trailer::decode(&plain.encode()), Ok((plain, 0)));
         let whole = [b"image".as_slice(), &trailer.encode()].concat();
         assert_eq!(Trailer::decode(&whole), Ok((trailer, 5)));
         for bit in 5 * 8..whole.len() * 8 {

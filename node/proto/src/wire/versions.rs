@@ -12,7 +12,7 @@
 //! | 2 | `ShortAnswers`: an acknowledgement takes 24 bytes instead of 40 |
 //! | 3 | between nodes: `Pressure`, and the frames that carry a migrating shard |
 //! | 4 | messages of several slots, broadcasts, operations, and the frames of subscriptions and exports |
-//! | 5 | packed `Deliver`, `Replies` and `Published` frames |
+//! | 5 | packed `Deliver`, `Replies` and `Published` frames, and the texts of keys |
 //!
 //! Which versions a process speaks is a value, [`Versions`], not a property of its build: an operator can hold a new build back at an
 //! old version, and two versions can meet in one run of the simulator. A version is agreed on per connection and kept for its life, so

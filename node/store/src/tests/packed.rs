@@ -14,7 +14,15 @@ fn tells(keys: std::ops::Range<u64>) -> Vec<Envelope> {
 }
 
 fn record(envelopes: Queue) -> JournalRecord {
-    JournalRecord { shard: shard(1), epoch: 4, session: 5, generation: 2, last_seq: 300, envelopes }
+    JournalRecord {
+        shard: shard(1),
+        epoch: 4,
+        session: 5,
+        generation: 2,
+        last_seq: 300,
+        envelopes,
+        key_texts: Vec::new(),
+    }
 }
 
 /// Runs, a long message between them, and a record without messages.

@@ -122,7 +122,8 @@ impl Durable {
         let shard_cut = |&shard: &ShardId| {
             let image = self.paused.get(&shard)?.image.as_ref()?;
             let filters = filters.remove(&shard).unwrap_or_default();
-            Some(ShardCut { shard, image: image.bytes.clone(), actors: image.actors, filters })
+            let key_texts = cx.dictionaries.list(shard);
+            Some(ShardCut { shard, image: image.bytes.clone(), actors: image.actors, filters, key_texts })
         };
         let shards = group.shards.iter().filter_map(shard_cut).collect();
         let omits = is_on(Mutant::CheckpointOmitsChannels);

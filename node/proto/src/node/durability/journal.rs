@@ -17,6 +17,7 @@ use crate::durable::{Job, JournalRecord};
 use crate::inbound::{FilterId, Inbound};
 use crate::ledger::Ledger;
 use crate::map::IdMap;
+use crate::node::key_texts::Dictionaries;
 use crate::node::residence::{Residence, Resident};
 use crate::node::worker::{QueuedRun, What};
 use crate::wire::RunHeader;
@@ -101,8 +102,8 @@ impl Journal {
         }
     }
 
-    /// Logs the first `executed` sequence numbers of a finished run.
-    fn log(&mut self, run: &QueuedRun, executed: u64, resident: &Resident) {
+    /// Logs the first `executed` sequence numbers of a finished run, with the texts that its shard has got since its last record.
+    fn log(&mut self, run: &QueuedRun, executed: u64, resident: &Resident, dictionaries: &mut Dictionaries) {
         let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
         let (shard, session, generation) = (resident.shard, accepted.session, accepted.generation);
         let count = if run.what == What::Messages { run.count as usize } else { 0 };
@@ -114,21 +115,25 @@ impl Journal {
                 self.open.replies.extend(self.asks.remove(&ask.from_key).unwrap_or_default());
             }
         }
+        let mut bytes = executed * ENVELOPE_BYTES as u64;
         if executed > 0 {
             let (Batch { records, acks, last_records, .. }, last_seq) = (&mut self.open, run.first_seq + executed - 1);
             let at = last_records.entry(shard.pack()).or_insert(usize::MAX);
             if acks.get(*at).is_none_or(|&(_, filter, _)| filter != run.filter) {
                 *at = records.len();
-                let (epoch, envelopes) = (resident.epoch.0, Queue::default());
-                records.push(JournalRecord { shard, epoch, session, generation, last_seq, envelopes });
+                let (epoch, envelopes, key_texts) = (resident.epoch.0, Queue::default(), Vec::new());
+                records.push(JournalRecord { shard, epoch, session, generation, last_seq, envelopes, key_texts });
                 acks.push((shard, run.filter, last_seq));
             }
             (records[*at].last_seq, acks[*at].2) = (last_seq, last_seq);
             accepted.envelopes.move_front(kept, &mut records[*at].envelopes);
+            let key_texts = dictionaries.take_unlogged(shard);
+            records[*at].key_texts.extend_from_slice(key_texts);
+            bytes += key_texts.len() as u64;
         }
         accepted.envelopes.drop_front(count - kept);
-        self.open.bytes += executed * ENVELOPE_BYTES as u64;
-        self.pending_bytes += executed * ENVELOPE_BYTES as u64;
+        self.open.bytes += bytes;
+        self.pending_bytes += bytes;
         self.settle(run);
     }
 
@@ -229,7 +234,13 @@ impl Durable {
 
     /// Like [`Inbound::done`], but a client of a journaled set is acknowledged later.
     #[inline]
-    pub fn acknowledge_done(&mut self, run: &QueuedRun, residence: &Residence, inbound: &mut Inbound) -> u64 {
+    pub fn acknowledge_done(
+        &mut self,
+        run: &QueuedRun,
+        residence: &Residence,
+        inbound: &mut Inbound,
+        dictionaries: &mut Dictionaries,
+    ) -> u64 {
         let count = u64::from(run.count);
         let through = run.first_seq + count - 1;
         let resident = residence.at(run.resident).filter(|resident| {
@@ -238,7 +249,7 @@ impl Durable {
         let Some(resident) = resident else { return inbound.done(run.source, run.filter, through, count) };
         let executed = inbound.lose(run.source, run.filter, through, count);
         if let Some(journal) = self.journal_of(resident.shard.set) {
-            journal.log(run, executed, &resident);
+            journal.log(run, executed, &resident, dictionaries);
         }
         if is_on(Mutant::JournalAckEarly) && executed > 0 {
             inbound.confirm(run.filter, run.first_seq + executed - 1);

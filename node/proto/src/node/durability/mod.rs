@@ -24,6 +24,7 @@ use self::replies::Unclaimed;
 use super::acks::answer_busy;
 use super::effects::Effects;
 use super::flow::Flow;
+use super::key_texts::Dictionaries;
 use super::migration::Migrations;
 use super::replies::Replier;
 use super::residence::Residence;
@@ -135,6 +136,7 @@ pub(super) struct Context<'a> {
     pub outbound: &'a mut Outbound,
     pub replier: Replier<'a>,
     pub ledger: &'a mut Ledger,
+    pub dictionaries: &'a mut Dictionaries,
     pub effects: &'a mut Effects,
 }
 

@@ -70,13 +70,16 @@ impl Durable {
     }
 
     /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
-    pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>) {
+    pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>, cx: &mut Context<'_>) {
         let Some(Group { recovery: Some(recovery), view, .. }) = self.group_mut(prefix) else { return };
         let Some(plan) = view.plan.as_ref().filter(|_| recovery.id == id) else { return };
         let mut images = Vec::new();
         for mut stored in shards {
             let shard = stored.shard;
             images.extend(stored.image.take().map(|image| (shard, image)));
+            if let Some(placed) = cx.residence.placed(shard) {
+                cx.dictionaries.restore(shard, placed.epoch, std::mem::take(&mut stored.dictionary), cx.now.mono_ns);
+            }
             let replay = Replay::of(stored, &plan.sets);
             recovery.feeds.insert(shard, Feed { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });
         }

@@ -92,7 +92,7 @@ impl Migration {
         }
         self.marks.clear();
         self.times.captured = Some(cx.now.mono_ns);
-        let bytes = self.image.as_ref()?.bytes.len() as u64;
+        let bytes = (self.image.as_ref()?.bytes.len() + cx.dictionaries.list(shard).len()) as u64;
         if bytes >= REPORTED_BYTES_MIN {
             cx.effects.push(self.report(MigrationEvent::Captured { bytes }));
         }

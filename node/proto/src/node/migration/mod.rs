@@ -25,6 +25,7 @@ use self::transfer::Upload;
 use super::dead_letters::DeadLetterLog;
 use super::durability::Durable;
 use super::effects::Effects;
+use super::key_texts::Dictionaries;
 use super::links::Links;
 use super::residence::{Residence, State};
 use crate::action::Action;
@@ -290,6 +291,7 @@ pub(super) struct Context<'a> {
     pub outbound: &'a mut Outbound,
     pub ledger: &'a mut Ledger,
     pub dead_letters: &'a mut DeadLetterLog,
+    pub dictionaries: &'a mut Dictionaries,
     pub effects: &'a mut Effects,
 }
 

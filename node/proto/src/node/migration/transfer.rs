@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use ringfleet_abi::Incarnation;
+use ringfleet_abi::{Epoch, Incarnation};
 
 use super::{Context, Migration, Migrations, ShardImage, Step};
+use crate::dictionary::Dictionary;
 use crate::limits::{TRANSFER_CHUNK_BYTES, TRANSFER_WINDOW_BYTES};
 use crate::node::effects::Effects;
 use crate::node::links::Links;
@@ -45,7 +46,9 @@ impl Migration {
     pub(super) fn begin_upload(&mut self, cx: &Context<'_>) {
         let Some(ShardImage { bytes: image, actors, timers }) = self.image.clone() else { return };
         let (filters, messages) = (cx.inbound.export(self.shard()), self.messages.clone().into());
-        let trailer = Trailer { filters, messages, actors, timers }.encode();
+        let key_texts = cx.dictionaries.list(self.shard()).to_vec();
+        let logged_bytes = cx.dictionaries.of(self.shard()).map_or(0, Dictionary::logged_bytes);
+        let trailer = Trailer { filters, messages, actors, timers, key_texts, logged_bytes }.encode();
         self.upload = Some(Upload { image, trailer, link: None, sent: 0, acknowledged: 0 });
     }
 
@@ -58,12 +61,14 @@ impl Migration {
             return Ok(());
         }
         let mut bytes = std::mem::take(&mut self.download);
-        let (Trailer { filters, messages, actors, timers }, image_len) =
+        let (Trailer { filters, messages, actors, timers, key_texts, logged_bytes }, image_len) =
             Trailer::decode(&bytes).map_err(|error| (format!("the transfer is corrupt: {error}"), false))?;
         // Before the commit, so that even the first refusal tells a sender exactly what was handled.
         if !cx.inbound.import(self.shard(), &filters, cx.now.mono_ns) {
             return Err(("the target tracks too many sessions to take the shard's".to_owned(), true));
         }
+        let dictionary = Dictionary::from_list(key_texts, logged_bytes);
+        cx.dictionaries.replace(self.shard(), Epoch(self.view.epoch), dictionary, cx.now.mono_ns);
         bytes.truncate(image_len);
         self.image = Some(ShardImage { bytes: Arc::new(bytes), actors, timers });
         self.messages = messages.into();

@@ -1,6 +1,7 @@
 //! One agent, one rule at a time.
 
 mod flow;
+mod key_texts;
 mod runs;
 
 use ringfleet_abi::limits::HOLD_MS_MAX;
