@@ -23,8 +23,10 @@ mod coordinators;
 mod driver;
 mod error;
 mod export;
+mod key_texts;
 mod link;
 mod operations;
+mod recent_texts;
 mod recovery;
 mod send;
 mod service;
@@ -42,6 +44,7 @@ pub use error::{
     TellError, TryTellError, UnknownReason,
 };
 pub use export::{Export, StateBatch};
+pub use key_texts::KeyError;
 pub use operations::ActorState;
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;

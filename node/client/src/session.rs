@@ -27,8 +27,10 @@ use crate::columns::Sorted;
 use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError};
+use crate::key_texts::Call;
 use crate::link::Dialler;
 use crate::operations::Sites;
+use crate::recent_texts::RecentTexts;
 use crate::recovery::{Recovered, Recoveries};
 use crate::single::Waiter;
 use crate::streams::Registered;
@@ -139,6 +141,8 @@ pub(crate) struct Shared {
     pub(crate) coordinators: Coordinators,
     directory: Mutex<Arc<Directory>>,
     state: Mutex<State>,
+    /// Apart from `state`, because a caller holds it for a whole batch of keys.
+    recent: Mutex<RecentTexts>,
     /// The driver has something to take.
     pub(crate) work: Notify,
     /// Something that a handle may wait for has happened: room, acknowledgements, a younger directory, an end.
@@ -173,6 +177,8 @@ pub(crate) struct State {
     /// Subscriptions and exports that the driver has not taken yet.
     pub(crate) opened: Vec<(u32, Registered)>,
     pub(crate) last_stream: u32,
+    /// Keys to name or look up that the driver has not taken yet.
+    pub(crate) key_calls: Vec<Call>,
     pub(crate) types: Vec<Arc<TypeReport>>,
     pub(crate) sites: Sites,
     lost: VecDeque<ChannelLost>,
@@ -212,6 +218,7 @@ impl Session {
             coordinators: coordinators.clone(),
             directory: Mutex::new(directory.clone()),
             state: Mutex::default(),
+            recent: Mutex::default(),
             work: Notify::new(),
             progress: Notify::new(),
         });
@@ -238,7 +245,7 @@ impl Session {
     /// The latest directory that it has seen.
     #[must_use]
     pub fn directory(&self) -> Arc<Directory> {
-        self.shared.directory.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.directory()
     }
 
     /// Whether it has ended: the cluster evicted it, or its client was closed. Then only a new session helps.
@@ -451,6 +458,14 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        self.directory.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn recent(&self) -> MutexGuard<'_, RecentTexts> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Puts as many of `tells` into the queue as there is room for, and says how many. The last may exceed the window by its further slots.
     pub(crate) fn take<'a>(&self, tells: impl IntoIterator<Item = Tell<'a>>) -> Result<usize, (usize, TellError)> {
         let mut tells = tells.into_iter();
@@ -593,6 +608,7 @@ impl Shared {
         // Dropping them ends their asks and streams.
         let _waiting =
             (std::mem::take(&mut state.waiters), std::mem::take(&mut state.parts), std::mem::take(&mut state.opened));
+        let _naming = std::mem::take(&mut state.key_calls);
         drop(state);
         self.notify_room();
     }

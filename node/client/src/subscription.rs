@@ -19,6 +19,7 @@ use ringfleet_proto::wire::streams::{Request, Response, slots};
 
 use crate::coordinators::Coordinators;
 use crate::error::StreamError;
+use crate::key_texts::{KeyError, Publishers};
 use crate::session::Session;
 use crate::streams::{Handle, Links, Stream};
 
@@ -104,6 +105,7 @@ pub struct Subscription {
     /// Bytes of the batch that were read.
     read: usize,
     assembler: Box<Assembler>,
+    publishers: Publishers,
 }
 
 /// The messages of a topic, in each publisher's order. Dropping it unsubscribes.
@@ -135,7 +137,13 @@ impl Session {
             let who = handle.look(|stream| stream.merger.waiting_for().unwrap_or("the cluster").to_owned());
             StreamError::Timeout { waiting_for: format!("{who} to confirm the subscription") }
         })??;
-        Ok(Subscription { handle, batch: Vec::new(), read: 0, assembler: Box::default() })
+        Ok(Subscription {
+            handle,
+            batch: Vec::new(),
+            read: 0,
+            assembler: Box::default(),
+            publishers: Publishers::default(),
+        })
     }
 
     /// [`Session::subscribe`] for a topic whose messages are of type `M`.
@@ -208,6 +216,17 @@ impl Subscription {
         self.poll_decoded(cx, |_, payload| Ok(payload.to_vec()))
     }
 
+    /// The text of the key of a message's publisher, as [`Session::key_texts`] gives it. One round trip serves all messages that arrived
+    /// together. Cancelling the future loses nothing.
+    ///
+    /// # Errors
+    /// [`KeyError`]. The other messages that arrived with this one then get `None`, and the subscription continues.
+    pub async fn key_text(&mut self, set: SetId, key: ActorKey, timeout: Duration) -> Result<Option<&str>, KeyError> {
+        let others =
+            slots(&self.batch[self.read..]).filter_map(move |slot| (slot.from_set == set.0).then_some(slot.from_key));
+        self.publishers.text(&self.handle.session, (set, key), others, timeout).await
+    }
+
     fn poll_decoded<M>(
         &mut self,
         cx: &Context<'_>,
@@ -224,7 +243,7 @@ impl Subscription {
                 }
             }
             match ready!(self.handle.poll(cx, |stream| stream.merger.poll_item()))? {
-                Item::Messages(batch) => (self.batch, self.read) = (batch, 0),
+                Item::Messages(batch) => (self.batch, self.read, self.publishers) = (batch, 0, Publishers::default()),
                 Item::Gap(gap) => return Poll::Ready(Ok(Event::Gap(gap))),
             }
         }
@@ -246,6 +265,14 @@ impl<M: AnyMessage> TypedSubscription<M> {
     /// As [`TypedSubscription::next`].
     pub fn try_next(&mut self) -> Result<Option<Event<M>>, StreamError> {
         at_once(|cx| self.poll_next(cx))
+    }
+
+    /// As [`Subscription::key_text`].
+    ///
+    /// # Errors
+    /// [`KeyError`].
+    pub async fn key_text(&mut self, set: SetId, key: ActorKey, timeout: Duration) -> Result<Option<&str>, KeyError> {
+        self.bytes.key_text(set, key, timeout).await
     }
 
     /// [`TypedSubscription::next`], for adapting it to a `Stream`.
