@@ -21,6 +21,7 @@
 
 mod asks;
 mod enqueue;
+mod key_texts;
 mod singles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,7 @@ use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
+use ringfleet_proto::wire::key_texts::Response as KeyResponse;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE, unpack};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
@@ -167,6 +169,7 @@ struct Driver {
     /// Whether the session has sent a message that only [`STREAMS_SINCE`] carries.
     is_extended: bool,
     streams: Streams,
+    key_texts: key_texts::KeyTexts,
     /// Slots that have left the front of each channel, by packed shard.
     left: IdMap<u32, u64>,
     /// The queue's other half: swapped with it, so that neither allocates in a steady state.
@@ -239,6 +242,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         deferred: (false, Instant::ZERO),
         is_extended: false,
         streams: Streams::new(directory.clone()),
+        key_texts: key_texts::KeyTexts::default(),
         left: IdMap::default(),
         taken: Vec::new(),
         waiters: Vec::new(),
@@ -348,7 +352,7 @@ impl Driver {
             let now = self.now();
             self.take_queue(Instant::from_ns(now.mono_ns));
             self.outbound.handle_timeout(now);
-            let due = [self.serve_streams(now), self.expect_deferred(now)];
+            let due = [self.serve_streams(now), self.serve_key_texts(now), self.expect_deferred(now)];
             self.dial_wanted(now);
             self.send_frames();
             self.handle_events();
@@ -647,6 +651,9 @@ impl Driver {
         if let Some(response) = Response::decode(version, frame).map_err(|error| error.to_string())? {
             self.streams.handle(Instant::from_ns(now.mono_ns), incarnation, response);
             return Ok(());
+        }
+        if let Some(response) = KeyResponse::decode(version, frame).map_err(|error| error.to_string())? {
+            return self.handle_key_texts(now, incarnation, response);
         }
         match decode_at(version, frame).map_err(|error| error.to_string())? {
             Frame::Answers(answers) => {
