@@ -1,9 +1,10 @@
 //! Actor types by name: those linked into this binary, else those that nodes report.
 
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, TypeInfo, TypeReport};
-use ringfleet_records::Keys;
+use ringfleet_client::{KeyError, KeyType};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, MessageReport, SetView, TypeInfo, TypeReport};
+use ringfleet_records::{Key, Keys};
 
-use crate::app::{App, Cluster, unexpected};
+use crate::app::{App, Cluster, call_error, unexpected};
 use crate::error::{CtlError, CtlResult};
 use crate::message::type_name;
 
@@ -79,7 +80,29 @@ impl KeyForm {
 
 /// The key that `text` names for actors of the type `actor_type`.
 pub fn key(form: KeyForm, actor_type: &str, text: &str) -> CtlResult<u64> {
-    form.keys(actor_type).parse(text).map_err(|error| CtlError::usage("reading the key", error))
+    Ok(read_key(&form.keys(actor_type), text)?.hash)
+}
+
+pub(crate) fn read_key(keys: &Keys, text: &str) -> CtlResult<Key> {
+    keys.read(text).map_err(|error| CtlError::usage("reading the key", error))
+}
+
+pub(crate) async fn key_type(cluster: &Cluster, set: &SetView) -> CtlResult<KeyType> {
+    let key_type = cluster.client.key_type(set.set_id(), cluster.time_left()).await;
+    key_type.map_err(|error| call_error("looking up the key type of the set", &error))
+}
+
+/// How the keys of this set are read.
+pub(crate) async fn keys_of(cluster: &Cluster, form: KeyForm, set: &SetView) -> CtlResult<Keys> {
+    Ok(form.keys(&set.actor_type).typed(key_type(cluster, set).await?))
+}
+
+/// The line and exit code of a key that could not be named or looked up.
+pub(crate) fn key_error(attempt: &str, error: &KeyError) -> CtlError {
+    match error {
+        KeyError::Timeout | KeyError::Unavailable { .. } => CtlError::unreachable(attempt, error),
+        _ => CtlError::refused(attempt, error),
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfleet_abi::SetId;
 use ringfleet_abi::operation::Failure;
 use ringfleet_actor::Fault;
-use ringfleet_client::{AskError, CallError, Client, Session, StreamError, TellError};
+use ringfleet_client::{AskError, CallError, Client, KeyType, Session, StreamError, TellError};
 use ringfleet_proto::control::{MessageReport, SetView, TypeReport};
 use ringfleet_records::{KeyForm, Keys, Layout};
 use serde_json::{Value, json};
@@ -37,6 +37,7 @@ impl From<CallError> for LookupError {
 pub struct NamedSet {
     pub view: SetView,
     pub ty: Arc<TypeReport>,
+    pub key_type: KeyType,
 }
 
 impl NamedSet {
@@ -64,7 +65,9 @@ impl NamedSet {
     }
 
     async fn of(session: &Session, view: SetView, timeout: Duration) -> Result<Self, LookupError> {
-        Ok(Self { ty: session.actor_type(view.set_id(), timeout).await?, view })
+        let ty = session.actor_type(view.set_id(), timeout).await?;
+        let key_type = session.key_type(view.set_id(), timeout).await;
+        Ok(Self { view, ty, key_type: key_type.map_err(|error| LookupError::Unavailable(error.to_string()))? })
     }
 
     pub fn id(&self) -> SetId {
@@ -73,7 +76,7 @@ impl NamedSet {
 
     /// The set's keys, for callers whose option is `key_form`.
     pub fn keys(&self, form: KeyForm) -> Keys {
-        Keys::new(form, &self.view.actor_type).within(&self.view).with_option("key_form=")
+        Keys::new(form, &self.view.actor_type).typed(self.key_type).within(&self.view).with_option("key_form=")
     }
 
     /// The kind and layout of a message that the set handles.
@@ -141,5 +144,9 @@ pub async fn explain(client: &Client, session: &Session, error: &AskError) -> St
         }
         _ => client.connection_errors().first().map(|cause| format!("; {cause}")),
     };
-    chain(error) + &detail.unwrap_or_default()
+    let text = chain(error) + &detail.unwrap_or_default();
+    match error {
+        AskError::Failed { actor, .. } => crate::keys::mention_actor(session, actor, text).await,
+        _ => text,
+    }
 }

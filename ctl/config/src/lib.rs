@@ -9,6 +9,8 @@ pub mod config;
 pub mod connect;
 pub mod error;
 #[doc(hidden)]
+pub mod keys;
+#[doc(hidden)]
 pub mod user_dirs;
 #[doc(hidden)]
 pub mod yaml;

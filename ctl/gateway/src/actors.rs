@@ -1,9 +1,11 @@
 //! Requests to one actor: tell, ask and state.
 
-use ringfleet_abi::{ActorKey, Hlc};
+use ringfleet_abi::Hlc;
 use ringfleet_client::{AskError, Reply, Session};
 use ringfleet_config::by_name::{NamedSet, explain};
+use ringfleet_config::keys;
 use ringfleet_proto::control::Verb;
+use ringfleet_records::Key;
 use serde_json::{Value, json};
 
 use crate::error::{ApiError, ApiResult, Code, json_response};
@@ -30,23 +32,24 @@ pub async fn state(mut call: Call) -> ApiResult {
     call.authorize(Verb::Ask)?;
     let session = call.session().await?;
     let set = call.set(&session).await?;
-    let key = call.key(&set)?;
-    let inspecting = session.inspect(set.id(), key, call.time_left());
+    let (key, timeout) = (call.key(&set)?, call.time_left());
+    let key = keys::find(&session, set.id(), key, timeout).await?;
+    let inspecting = session.inspect(set.id(), key.hash, call.time_left());
     let actor = outcome(&call.shared, &session, inspecting).await?;
     let actor =
         actor.ok_or_else(|| Code::NotActive.because(format!("actor {key} of `{}` is not active", set.view.name)))?;
-    let mut body = about(&set.view.name, key, actor.timestamp);
+    let mut body = about(&set.view.name, &key, actor.timestamp);
     body["fields"] = set.decode_state(&actor.state).map_err(|error| Code::Unavailable.because(error))?;
     body["failure"] = actor.failure.map(|failure| set.describe_failure(failure)).into();
     Ok(json_response(&body))
 }
 
 /// Names an actor and an instant. 64-bit numbers are repeated as strings, because JavaScript rounds them.
-pub fn about(set: &str, key: ActorKey, timestamp: Hlc) -> Value {
+pub fn about(set: &str, key: &Key, timestamp: Hlc) -> Value {
     json!({
         "set": set,
-        "key": key,
-        "key_hex": format!("{key:#018x}"),
+        "key": key.to_json(),
+        "key_hex": key.hex(),
         "timestamp": timestamp.0,
         "timestamp_hex": format!("{:#018x}", timestamp.0),
         "unix_ms": timestamp.wall_ms(),
@@ -62,6 +65,8 @@ async fn send(mut call: Call) -> ApiResult<(NamedSet, Reply)> {
     let text = text(&body)?;
     let payload = layout.encode_text(if text.is_empty() { "{}" } else { text });
     let payload = payload.map_err(|error| Code::BadRequest.because(error))?;
+    let timeout = call.time_left();
+    let key = keys::name(&session, set.id(), &key, timeout).await?;
     let asking = session.ask(set.id(), key, kind, &payload, call.time_left());
     let reply = outcome(&call.shared, &session, asking).await?;
     Ok((set, reply))

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_client::{Session, Tell, TryTellError};
+use ringfleet_config::keys::mention;
 use ringfleet_proto::control::Verb;
+use ringfleet_records::Key;
 use ringfleet_records::batch::Item;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use crate::error::{ApiResult, Code, json_response};
+use crate::error::{ApiError, ApiResult, Code, json_response};
 use crate::request::{Call, text};
 use crate::routes::Shared;
 use crate::sessions::Borrowed;
@@ -31,8 +33,8 @@ pub async fn tell(mut call: Call) -> ApiResult {
     let shared = call.shared.clone();
     let borrowed = shared.sessions.borrow(call.time_left()).await?;
     let refused_before = borrowed.session.counters().refused;
-    let set = match queue(&mut call, &borrowed.session, items).await {
-        Ok(set) => set,
+    let (set, keys) = match queue(&mut call, &borrowed.session, items).await {
+        Ok(queued) => queued,
         Err(error) => {
             shared.sessions.give_back(borrowed);
             return Err(error);
@@ -40,13 +42,13 @@ pub async fn tell(mut call: Call) -> ApiResult {
     };
     // In its own task, so that a caller who hangs up does not cut the batch short.
     let (report, outcome) = oneshot::channel();
-    let batch = Queued { borrowed, set, count, refused_before };
+    let batch = Queued { borrowed, set, keys, count, refused_before };
     shared.env.spawn("gateway batch", batch.finish(shared.clone(), call.time_left(), report)).detach();
     let outcome = outcome.await.map_err(|_| Code::Lost.because("the gateway is stopping"))?;
     Ok(json_response(&outcome?))
 }
 
-async fn queue(call: &mut Call, session: &Session, items: Vec<Item>) -> ApiResult<SetId> {
+async fn queue(call: &mut Call, session: &Session, items: Vec<Item>) -> ApiResult<(SetId, Vec<Key>)> {
     let set = call.set(session).await?;
     let (kind, layout) = set.handled(call.parameter("message"))?;
     let keys = set.keys(call.key_form);
@@ -57,18 +59,29 @@ async fn queue(call: &mut Call, session: &Session, items: Vec<Item>) -> ApiResul
     if call.shared.sessions.is_overdue(set.id()) {
         return Err(Code::Busy.because(format!("set `{}` has not yet taken an earlier batch", set.view.name)));
     }
-    let tells: Vec<_> = rows.iter().map(|(key, payload)| Tell { set: set.id(), key: *key, kind, payload }).collect();
+    if keys.has_texts() {
+        let (texts, timeout): (Vec<&str>, _) =
+            (rows.iter().filter_map(|(key, _)| key.text.as_deref()).collect(), call.time_left());
+        session.name_keys(set.id(), &texts, timeout).await.map_err(|error| {
+            let item = error.position().map(|index| format!("item {index}: ")).unwrap_or_default();
+            let ApiError { code, message } = ApiError::from(error);
+            code.because(item + &message)
+        })?;
+    }
+    let tells: Vec<_> =
+        rows.iter().map(|(key, payload)| Tell { set: set.id(), key: key.hash, kind, payload }).collect();
     session.try_tell_many(&tells).map_err(|error| match &error {
         TryTellError::Invalid(cause) => Code::of_tell(cause).because(cause),
         TryTellError::TooLarge { .. } => Code::TooLarge.because(error),
         _ => Code::Busy.because(error),
     })?;
-    Ok(set.id())
+    Ok((set.id(), rows.into_iter().map(|(key, _)| key).collect()))
 }
 
 struct Queued {
     borrowed: Borrowed,
     set: SetId,
+    keys: Vec<Key>,
     count: usize,
     refused_before: u64,
 }
@@ -108,9 +121,10 @@ impl Queued {
         let mut failures: Vec<_> = std::iter::from_fn(|| session.poll_failed()).collect();
         failures.truncate(FAILURES_LISTED_MAX);
         let failures = failures.iter().map(|failure| {
-            let key = failure.actor.key;
-            let reason = failure.reason.to_string();
-            json!({ "key": key, "key_hex": format!("{key:#018x}"), "reason": reason, "message": failure.to_string() })
+            let hash = failure.actor.key;
+            let key = self.keys.iter().find(|key| key.hash == hash).cloned().unwrap_or(Key { hash, text: None });
+            let (reason, message) = (failure.reason.to_string(), mention(&key, &failure.to_string()));
+            json!({ "key": key.to_json(), "key_hex": key.hex(), "reason": reason, "message": message })
         });
         let failed = session.counters().refused - self.refused_before;
         let handled = (self.count as u64).saturating_sub(failed);

@@ -4,7 +4,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use ringfleet_abi::Verdict;
-use ringfleet_client::{AskError, CallError, RefusedReason, TellError};
+use ringfleet_client::{AskError, CallError, KeyError, RefusedReason, TellError};
 use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::chain;
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ pub enum Code {
     MethodNotAllowed,
     RequestTimeout,
     ActorFailed,
+    KeyCollision,
     TooLarge,
     UnsupportedMediaType,
     HandlerFailed,
@@ -41,6 +42,7 @@ impl Code {
             Self::MethodNotAllowed => "method_not_allowed",
             Self::RequestTimeout => "request_timeout",
             Self::ActorFailed => "actor_failed",
+            Self::KeyCollision => "key_collision",
             Self::TooLarge => "too_large",
             Self::UnsupportedMediaType => "unsupported_media_type",
             Self::HandlerFailed => "handler_failed",
@@ -60,7 +62,7 @@ impl Code {
             Self::NotFound | Self::NotActive => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
-            Self::ActorFailed => StatusCode::CONFLICT,
+            Self::ActorFailed | Self::KeyCollision => StatusCode::CONFLICT,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             // Not 5xx, which proxies and client libraries retry: the message was executed.
@@ -147,6 +149,18 @@ impl From<LookupError> for ApiError {
             LookupError::Unavailable(_) => Code::Unavailable.because(error),
             _ => Code::NotFound.because(error),
         }
+    }
+}
+
+impl From<KeyError> for ApiError {
+    fn from(error: KeyError) -> Self {
+        let code = match &error {
+            KeyError::Invalid { .. } => Code::BadRequest,
+            KeyError::Collision { .. } => Code::KeyCollision,
+            KeyError::NotSent(cause) => Code::of_tell(cause),
+            _ => Code::Unavailable,
+        };
+        code.because(error)
     }
 }
 

@@ -71,13 +71,13 @@ impl Document {
         }
 
         let state = self.schema(format!("{name}.state"), Layout::of_state(&set.ty).json_schema());
-        let state = about_an_actor(json!({ "fields": state, "failure": { "type": ["string", "null"] } }));
+        let state = about_an_actor(set, json!({ "fields": state, "failure": { "type": ["string", "null"] } }));
         let get = operation(name, "state", "Read an actor's state without activating it", &one_actor, content(&state));
         self.paths.insert(actor, json!({ "get": get }));
 
         for topic in &set.ty.topics {
             if let Some(message) = set.sent(topic.kind) {
-                let event = about_an_actor(self.named_message(set, message));
+                let event = about_an_actor(set, self.named_message(set, message));
                 self.topics.entry(topic.name.clone()).or_default().push(event);
             }
         }
@@ -115,7 +115,8 @@ impl Document {
             self.paths.insert(format!("/v1/topics/{topic}"), json!({ "get": get }));
         }
         let (text, count) = (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 0 }));
-        let failure = object(json!({ "key": count, "key_hex": text, "reason": text, "message": text }));
+        let key = json!({ "type": ["integer", "string"] });
+        let failure = object(json!({ "key": key, "key_hex": text, "reason": text, "message": text }));
         let failures = json!({ "type": "array", "items": failure });
         let executed = json!({ "type": "string", "enum": ["no", "yes", "unknown"] });
         let error = object(json!({ "code": text, "message": text, "executed": executed }));
@@ -189,11 +190,13 @@ fn object(properties: Value) -> Value {
 }
 
 /// An object with these properties and those of `actors::about`.
-fn about_an_actor(mut properties: Value) -> Value {
-    for (kind, names) in [("string", ["set", "key_hex", "timestamp_hex"]), ("integer", ["key", "timestamp", "unix_ms"])]
-    {
+fn about_an_actor(set: &NamedSet, mut properties: Value) -> Value {
+    let key = if set.key_type.has_texts() { "string" } else { "integer" };
+    let kinds: [(_, &[_]); 3] =
+        [("string", &["set", "key_hex", "timestamp_hex"]), ("integer", &["timestamp", "unix_ms"]), (key, &["key"])];
+    for (kind, names) in kinds {
         for name in names {
-            properties[name] = json!({ "type": kind });
+            properties[*name] = json!({ "type": kind });
         }
     }
     object(properties)

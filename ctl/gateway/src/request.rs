@@ -12,7 +12,7 @@ use ringfleet_client::{Session, WhenSlow};
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_env::Instant;
 use ringfleet_proto::control::{Role, Verb, allowed};
-use ringfleet_records::KeyForm;
+use ringfleet_records::{Key, KeyForm};
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -114,8 +114,8 @@ impl Call {
     }
 
     /// The key in the path.
-    pub fn key(&self, set: &NamedSet) -> ApiResult<u64> {
-        set.keys(self.key_form).parse(self.parameter("key")).map_err(|error| Code::BadRequest.because(error))
+    pub fn key(&self, set: &NamedSet) -> ApiResult<Key> {
+        set.keys(self.key_form).read(self.parameter("key")).map_err(|error| Code::BadRequest.because(error))
     }
 
     /// Reads the body. The request's timeout starts anew after it.

@@ -9,8 +9,9 @@ use axum::http::request::Parts;
 use axum::response::IntoResponse;
 use axum::response::sse::{self, KeepAlive, Sse};
 use futures_util::{StreamExt, stream};
-use ringfleet_client::{Event, Published, Session, Subscription};
+use ringfleet_client::{Event, KeyType, Published, Session, Subscription};
 use ringfleet_config::by_name::{NamedSet, check_topic, undecoded};
+use ringfleet_config::keys;
 use ringfleet_proto::control::{Verb, allowed};
 use serde::Deserialize;
 use serde_json::json;
@@ -124,7 +125,9 @@ impl Feed {
                 event = self.subscription.next() => Some(event.map_err(|error| Code::Unavailable.because(error))?),
             };
             match event {
-                Some(Event::Message(published)) => return Ok(message(&self.shared, &self.session, published).await),
+                Some(Event::Message(published)) => {
+                    return Ok(message(&self.shared, &self.session, &mut self.subscription, published).await);
+                }
                 Some(Event::Gap(lost)) => return Ok(gap(&self.shared, lost.reason.name(), lost.missed)),
                 None if allowed(self.shared.role(&self.request)?, Verb::Ask) => {}
                 None => return Err(Code::Forbidden.because("the token's role may no longer subscribe")),
@@ -133,15 +136,21 @@ impl Feed {
     }
 }
 
-async fn message(shared: &Shared, session: &Session, published: Published) -> sse::Event {
-    let Published { set, key, timestamp, kind, message: payload, .. } = published;
+async fn message(
+    shared: &Shared,
+    session: &Session,
+    subscription: &mut Subscription,
+    published: Published,
+) -> sse::Event {
+    let Published { set, timestamp, kind, message: ref payload, .. } = published;
     // The set may have been deleted since it published.
-    let (set, (message, fields)) = match NamedSet::with_id(session, set, shared.options.timeout).await {
-        Ok(set) => (set.view.name.clone(), set.decode(kind, &payload)),
-        Err(_) => (set.to_string(), undecoded(kind, &payload)),
+    let (set, key_type, (message, fields)) = match NamedSet::with_id(session, set, shared.options.timeout).await {
+        Ok(set) => (set.view.name.clone(), set.key_type, set.decode(kind, payload)),
+        Err(_) => (set.to_string(), KeyType::Number, undecoded(kind, payload)),
     };
     shared.metrics.messages.inc();
-    let mut data = about(&set, key, timestamp);
+    let key = keys::of_publisher(subscription, &published, key_type, shared.options.timeout).await;
+    let mut data = about(&set, &key, timestamp);
     (data["message"], data["fields"]) = (message.into(), fields);
     sse::Event::default().id(timestamp.0.to_string()).data(data.to_string())
 }

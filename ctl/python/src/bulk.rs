@@ -5,8 +5,10 @@ use std::sync::Arc;
 use arrow_array::RecordBatchReader;
 use arrow_array::ffi_stream::RecordBatchStreamReader;
 use pyo3::prelude::*;
+use ringfleet_abi::SetId;
 use ringfleet_client::{Export, Tell};
 use ringfleet_config::by_name::NamedSet;
+use ringfleet_config::keys;
 use ringfleet_records::arrow::{BatchBuilder, BatchEncoder};
 use ringfleet_records::{KeyForm, Layout, Rows};
 use tokio::sync::Mutex;
@@ -46,13 +48,18 @@ pub async fn tell(
             rows.clear();
             let chunk = batch.slice(start, CHUNK_ROWS.min(batch.num_rows() - start));
             let failure = encoder.encode(&chunk, &mut rows).err();
-            let tells: Vec<_> = rows.iter().map(|(key, payload)| Tell { set: set.id(), key, kind, payload }).collect();
+            let (named, refusal) = keys::name_rows(&cluster.session, set.id(), &rows, cluster.timeout).await;
+            let tells: Vec<_> =
+                rows.iter().take(named).map(|(key, payload)| Tell { set: set.id(), key, kind, payload }).collect();
             env().timeout(cluster.timeout, cluster.session.tell_many(&tells)).await.map_err(|_| {
                 let most = sent + tells.len();
                 Kind::UnknownOutcome
                     .because(format!("the cluster stayed busy; the first {sent} to {most} rows are queued"))
             })??;
             sent += tells.len();
+            if let Some(Error { kind, message }) = refusal.map(Error::from) {
+                return Err(Error { kind, ..bad_row(&message, sent) });
+            }
             if let Some(cause) = failure {
                 return Err(bad_row(&cause, sent));
             }
@@ -71,8 +78,9 @@ struct Progress {
     export: Export,
     builder: BatchBuilder,
     state_bytes: usize,
-    /// Keeps the session open.
-    _cluster: Arc<Cluster>,
+    /// The set, if its keys are texts.
+    texts_of: Option<SetId>,
+    cluster: Arc<Cluster>,
 }
 
 impl Exporter {
@@ -80,8 +88,9 @@ impl Exporter {
         let set = cluster.set(set, cluster.timeout).await?;
         let layout = Layout::of_state(&set.ty);
         let export = cluster.session.export(set.id(), cluster.timeout)?;
-        let (builder, state_bytes) = (BatchBuilder::new(&layout), layout.bytes());
-        Ok(Self(Arc::new(Mutex::new(Progress { export, builder, state_bytes, _cluster: cluster.clone() }))))
+        let (builder, state_bytes) = (BatchBuilder::new(&layout, set.key_type.has_texts()), layout.bytes());
+        let (texts_of, cluster) = (set.key_type.has_texts().then(|| set.id()), cluster.clone());
+        Ok(Self(Arc::new(Mutex::new(Progress { export, builder, state_bytes, texts_of, cluster }))))
     }
 }
 
@@ -91,12 +100,19 @@ impl Exporter {
     fn read(&self, everything: bool) -> Pending {
         let progress = self.0.clone();
         Pending::new(async move {
-            let Progress { export, builder, state_bytes, .. } = &mut *progress.lock().await;
+            let Progress { export, builder, state_bytes, texts_of, cluster } = &mut *progress.lock().await;
             let mut batches = Vec::new();
             while let Some(states) = export.next().await? {
-                for row in states.iter() {
+                let mut texts = Vec::new();
+                if let Some(set) = *texts_of {
+                    let keys: Vec<u64> = states.iter().map(|row| row.key).collect();
+                    let found = cluster.session.key_texts(set, &keys, cluster.timeout).await;
+                    texts = found.map_err(|error| Kind::Stream.because(error))?;
+                }
+                for (at, row) in states.iter().enumerate() {
+                    let text = texts.get(at).and_then(Option::as_deref);
                     let state = row.state.get(..*state_bytes).unwrap_or(row.state);
-                    builder.push(row.key, state).map_err(|error| Kind::Stream.because(error))?;
+                    builder.push(row.key, text, state).map_err(|error| Kind::Stream.because(error))?;
                 }
                 if builder.len() * (*state_bytes + size_of::<u64>()) >= EXPORT_BATCH_BYTES {
                     batches.push(builder.finish());

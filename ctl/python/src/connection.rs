@@ -10,6 +10,7 @@ use pyo3::types::{PyBool, PyCapsule, PyFloat, PyInt, PyString};
 use ringfleet_client::{AskError, WhenSlow};
 use ringfleet_config::by_name::{NamedSet, check_topic, explain};
 use ringfleet_config::connect::ConnectOptions;
+use ringfleet_config::keys;
 use ringfleet_records::KeyForm;
 use ringfleet_records::arrow::BatchEncoder;
 use serde_json::Value;
@@ -17,7 +18,7 @@ use serde_json::Value;
 use crate::error::{Kind, Result};
 use crate::pending::{Output, Pending, env};
 use crate::subscription::Subscription;
-use crate::values::{Fields, seconds, simplify, to_json};
+use crate::values::{Fields, ShownKey, seconds, simplify, to_json};
 use crate::{arrow, bulk};
 
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,7 +73,12 @@ impl Cluster {
         let total = self.session.counters().refused;
         let failed = total.saturating_sub(self.failures_reported.fetch_max(total, Ordering::Relaxed));
         let latest = std::iter::from_fn(|| self.session.poll_failed()).last();
-        let latest = latest.map(|failure| format!("; the latest: {failure}")).unwrap_or_default();
+        let latest = match latest {
+            Some(failure) => {
+                keys::mention_actor(&self.session, &failure.actor, format!("; the latest: {failure}")).await
+            }
+            None => String::new(),
+        };
         if failed == 0 { Ok(()) } else { Err(Kind::Actor.because(format!("{failed} of the tells failed{latest}"))) }
     }
 
@@ -114,8 +120,8 @@ impl Key {
         Ok(Self(value, key_form(form)?))
     }
 
-    fn of(&self, set: &NamedSet) -> Result<u64> {
-        set.keys(self.1).from_json(&self.0).map_err(|error| Kind::Invalid.because(error))
+    fn of(&self, set: &NamedSet) -> Result<ringfleet_records::Key> {
+        set.keys(self.1).read_json(&self.0).map_err(|error| Kind::Invalid.because(error))
     }
 }
 
@@ -145,7 +151,8 @@ impl Connection {
         Ok(Pending::new(async move {
             let set = cluster.set(&set, cluster.timeout).await?;
             let (kind, payload) = encode(&set, &message, &fields)?;
-            cluster.queue(cluster.session.tell(set.id(), key.of(&set)?, kind, &payload)).await
+            let key = keys::name(&cluster.session, set.id(), &key.of(&set)?, cluster.timeout).await?;
+            cluster.queue(cluster.session.tell(set.id(), key, kind, &payload)).await
         }))
     }
 
@@ -173,7 +180,8 @@ impl Connection {
             let deadline = env().now() + timeout;
             let set = cluster.set(&set, timeout).await?;
             let (kind, payload) = encode(&set, &message, &fields)?;
-            let asking = cluster.session.ask(set.id(), key.of(&set)?, kind, &payload, deadline - env().now());
+            let key = keys::name(&cluster.session, set.id(), &key.of(&set)?, deadline - env().now()).await?;
+            let asking = cluster.session.ask(set.id(), key, kind, &payload, deadline - env().now());
             let reply = cluster.answer(asking).await?;
             Ok(Output::of(Fields::of_message(&set, reply.kind, reply.payload())))
         }))
@@ -183,12 +191,13 @@ impl Connection {
         let (cluster, key) = (self.0.clone(), Key::new(key, form)?);
         Ok(Pending::new(async move {
             let set = cluster.set(&set, cluster.timeout).await?;
-            let actor = cluster.answer(cluster.session.inspect(set.id(), key.of(&set)?, cluster.timeout)).await?;
+            let key = keys::find(&cluster.session, set.id(), key.of(&set)?, cluster.timeout).await?;
+            let actor = cluster.answer(cluster.session.inspect(set.id(), key.hash, cluster.timeout)).await?;
             let Some(actor) = actor else { return Ok(Output::none()) };
             let value = set.decode_state(&actor.state).map_err(|error| Kind::Refused.because(error))?;
             let fields = Fields { value, shapes: set.ty.state_fields() };
             let failure = actor.failure.map(|failure| set.describe_failure(failure));
-            Ok(Output::of((actor.key, actor.timestamp.0, fields, failure)))
+            Ok(Output::of((ShownKey::from(key), actor.timestamp.0, fields, failure)))
         }))
     }
 

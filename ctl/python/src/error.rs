@@ -3,7 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 use ringfleet_abi::Verdict;
-use ringfleet_client::{AskError, RefusedReason, StreamError, TellError};
+use ringfleet_client::{AskError, KeyError, RefusedReason, StreamError, TellError};
 use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::{CtlError, Exit};
 
@@ -63,6 +63,16 @@ impl From<LookupError> for Error {
 impl From<TellError> for Error {
     fn from(error: TellError) -> Self {
         if matches!(error, TellError::Ended { .. }) { Kind::Refused } else { Kind::Invalid }.because(error)
+    }
+}
+
+impl From<KeyError> for Error {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::NotSent(cause) => cause.into(),
+            KeyError::Invalid { .. } | KeyError::Collision { .. } => Kind::Invalid.because(error),
+            _ => Kind::Refused.because(error),
+        }
     }
 }
 

@@ -4,14 +4,15 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
-use ringfleet_client::{Event, Published};
+use ringfleet_client::{Event, KeyType, Published};
 use ringfleet_config::by_name::{NamedSet, undecoded};
+use ringfleet_config::keys;
 use tokio::sync::watch;
 
 use crate::connection::Cluster;
 use crate::error::Result;
 use crate::pending::{Output, Pending, env, lock};
-use crate::values::{Fields, seconds};
+use crate::values::{Fields, ShownKey, seconds};
 
 /// Events decoded per wait. More would weaken backpressure.
 const READ_AHEAD: usize = 256;
@@ -29,7 +30,7 @@ struct Inner {
 
 struct Source {
     events: ringfleet_client::Subscription,
-    /// Received and not yet decoded: decoding may wait for the publisher's actor type.
+    /// Received and not yet decoded: decoding may wait for the publisher's actor type and key.
     current: Option<Event>,
 }
 
@@ -81,7 +82,7 @@ impl Inner {
         }
         while let Some(event) = current.as_ref() {
             let output = match event {
-                Event::Message(published) => self.decode(published).await,
+                Event::Message(published) => self.decode(events, published).await,
                 Event::Gap(gap) => Output::of((gap.reason.name(), gap.missed)),
             };
             let mut decoded = lock(&self.decoded);
@@ -92,17 +93,18 @@ impl Inner {
         Ok(true)
     }
 
-    async fn decode(&self, published: &Published) -> Output {
-        let Published { set, key, timestamp, kind, message: payload, .. } = published;
-        let (set, (message, fields)) = match NamedSet::with_id(&self.cluster.session, *set, self.cluster.timeout).await
-        {
-            Ok(set) => (set.view.name.clone(), Fields::of_message(&set, *kind, payload)),
-            // The set may have been deleted since it published.
-            Err(_) => {
-                let (message, value) = undecoded(*kind, payload);
-                (set.to_string(), (message, Fields { value, shapes: Vec::new() }))
-            }
-        };
-        Output::of((message, fields, set, *key, timestamp.0))
+    async fn decode(&self, events: &mut ringfleet_client::Subscription, published: &Published) -> Output {
+        let Published { set, timestamp, kind, message: payload, .. } = published;
+        let (set, key_type, (message, fields)) =
+            match NamedSet::with_id(&self.cluster.session, *set, self.cluster.timeout).await {
+                Ok(set) => (set.view.name.clone(), set.key_type, Fields::of_message(&set, *kind, payload)),
+                // The set may have been deleted since it published.
+                Err(_) => {
+                    let (message, value) = undecoded(*kind, payload);
+                    (set.to_string(), KeyType::Number, (message, Fields { value, shapes: Vec::new() }))
+                }
+            };
+        let key = keys::of_publisher(events, published, key_type, self.cluster.timeout).await;
+        Output::of((message, fields, set, ShownKey::from(key), timestamp.0))
     }
 }

@@ -8,6 +8,7 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_proto::control::{Scalar, Shape, TypedField};
+use ringfleet_records::Key;
 use serde_json::{Map, Number, Value};
 
 use crate::error::{Kind, Result};
@@ -64,6 +65,19 @@ pub fn simplify<'py>(function: &str, object: &Bound<'py, PyAny>) -> PyResult<Bou
     let py = object.py();
     let module = MODULE.get_or_try_init(py, || py.import("ringfleet._convert").map(Bound::unbind))?;
     module.bind(py).call_method1(function, (object,))
+}
+
+/// A key as Python sees it: what reaches the same actor when it is passed back.
+#[derive(IntoPyObject)]
+pub enum ShownKey {
+    Number(u64),
+    Text(String),
+}
+
+impl From<Key> for ShownKey {
+    fn from(key: Key) -> Self {
+        key.text.map_or(Self::Number(key.hash), Self::Text)
+    }
 }
 
 /// Decoded fields. Their shapes say which JSON strings are wide integers, NaN or infinities.

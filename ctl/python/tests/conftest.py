@@ -12,7 +12,7 @@ MANIFEST = """
 apiVersion: ringfleet.io/v1alpha1
 kind: ActorSet
 metadata: {name: %s}
-spec: {type: %s, shards: 4}
+spec: {type: %s, shards: 4, key_type: %s}
 """
 NUMBERS = itertools.count()
 
@@ -29,20 +29,20 @@ def dev_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     place = f"--dir={home / 'dev'}"
     ctl("dev", "up", place, "--coordinators=1", "--nodes=2", "--workers=1", "--devices=cpu", "--lease-ms=30000")
     try:
-        ctl("apply", "-f", "-", stdin=MANIFEST % ("counter", "counter"))
-        ctl("apply", "-f", "-", stdin=MANIFEST % ("notebook", "test.notebook"))
+        ctl("apply", "-f", "-", stdin=MANIFEST % ("counter", "counter", "number"))
+        ctl("apply", "-f", "-", stdin=MANIFEST % ("notebook", "test.notebook", "number"))
         yield
     finally:
         ctl("dev", "down", place)
 
 
 @pytest.fixture
-def new_set() -> Callable[[str], str]:
+def new_set() -> Callable[..., str]:
     """Deploys an empty set of an actor type and returns its name."""
 
-    def deploy(actor_type: str) -> str:
+    def deploy(actor_type: str, key_type: str = "number") -> str:
         name = f"set-{next(NUMBERS)}"
-        ctl("apply", "-f", "-", stdin=MANIFEST % (name, actor_type))
+        ctl("apply", "-f", "-", stdin=MANIFEST % (name, actor_type, key_type))
         return name
 
     return deploy

@@ -6,8 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::cell::Cell;
-use crate::number::Punctuation;
-use crate::{Error, Keys, Layout, json};
+use crate::{Error, Key, Keys, Layout, json};
 
 /// One `{"key": ..., "fields": {...}}` of a batch. Its fields are read exactly as [`Layout::encode_text`] reads them.
 #[derive(Debug, Deserialize)]
@@ -34,12 +33,10 @@ impl Item {
     }
 
     /// Its key and payload.
-    pub fn encode(self, keys: &Keys, layout: &Layout) -> Result<(u64, Vec<u8>), Error> {
+    pub fn encode(self, keys: &Keys, layout: &Layout) -> Result<(Key, Vec<u8>), Error> {
         let key = match &self.key {
-            Value::String(text) if self.is_key_number => {
-                keys.of_cell(&Cell::Decimal(Cow::Borrowed(text)), Punctuation::Plain)?
-            }
-            other => keys.from_json(other)?,
+            Value::String(text) if self.is_key_number => keys.read_cell(&Cell::Decimal(Cow::Borrowed(text)))?,
+            other => keys.read_json(other)?,
         };
         Ok((key, layout.encode(&Value::Object(self.fields))?))
     }

@@ -2,6 +2,7 @@
 //!
 //! A number has one decimal spelling. Its other spellings, such as `007` and `7.0`, may as well be text, and neither reading is
 //! safe to guess: one merges different texts, and the other sends one number to two actors. They need an explicit [`KeyForm`].
+//! A set that declares text keys has no such doubt: its rule is [`KeyType::read`], and a typed integer is its digits.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -9,11 +10,12 @@ use std::str::FromStr;
 
 use ringfleet_abi::KeySpace;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::SetView;
+use ringfleet_proto::control::{KeyType, SetView, TextKey};
 use serde_json::Value;
 
 use crate::cell::{self, Cell};
 use crate::error::{Error, ErrorKind, excerpt};
+use crate::key::Key;
 use crate::key_syntax::{self, Syntax};
 use crate::number::{self, Punctuation};
 
@@ -58,6 +60,7 @@ impl From<KeyError> for Error {
 pub struct Keys {
     form: KeyForm,
     syntax: Syntax,
+    key_type: KeyType,
     /// The name of a dense set, and how many keys it has.
     dense: Option<(String, u64)>,
     /// What the user writes before the name of a form.
@@ -68,7 +71,25 @@ impl Keys {
     /// For actors of the type with this name.
     #[must_use]
     pub fn new(form: KeyForm, actor_type: &str) -> Self {
-        Self { form, syntax: Syntax::of_type(actor_type), dense: None, option: "--key-form " }
+        Self {
+            form,
+            syntax: Syntax::of_type(actor_type),
+            key_type: KeyType::Number,
+            dense: None,
+            option: "--key-form ",
+        }
+    }
+
+    /// The same, for a set of this key type.
+    #[must_use]
+    pub fn typed(self, key_type: KeyType) -> Self {
+        Self { key_type, ..self }
+    }
+
+    /// Whether its keys are texts.
+    #[must_use]
+    pub fn has_texts(&self) -> bool {
+        self.key_type.has_texts()
     }
 
     /// The same, but refuses the keys that `set` does not have.
@@ -91,26 +112,86 @@ impl Keys {
     }
 
     /// The key that `text` names.
-    pub fn parse(&self, text: &str) -> Result<u64, KeyError> {
-        self.check(self.of_text(text, None)?, &Cell::Text(Cow::Borrowed(text)))
+    pub fn read(&self, text: &str) -> Result<Key, KeyError> {
+        if self.has_texts() {
+            let read = match self.form {
+                KeyForm::U64 => TextKey::unnamed(self.of_text(text, None)?),
+                _ => self.of_declared_text(Cow::Borrowed(text))?,
+            };
+            return Ok(Key { hash: read.key, text: Some(read.text.into_owned()) });
+        }
+        Ok(Key { hash: self.check(self.of_text(text, None)?, &Cell::Text(Cow::Borrowed(text)))?, text: None })
     }
 
-    /// The key that a JSON string or whole number names. A number is the key itself, unless the form is `Text`.
-    pub fn from_json(&self, value: &Value) -> Result<u64, KeyError> {
+    /// The key that a JSON string or whole number names. A number is the key itself, unless the form is `Text` or keys are texts.
+    pub fn read_json(&self, value: &Value) -> Result<Key, KeyError> {
         match value {
-            Value::String(text) => self.parse(text),
-            other => self.of_cell(&Cell::of_json(other), Punctuation::Plain).map_err(|it| KeyError(it.to_string())),
+            Value::String(text) => self.read(text),
+            other => self.read_cell(&Cell::of_json(other)).map_err(|it| KeyError(it.to_string())),
         }
     }
 
-    /// The key of a row.
-    pub(crate) fn of_cell(&self, cell: &Cell<'_>, punctuation: Punctuation) -> Result<u64, Error> {
-        let not_a_key = || Error::new(ErrorKind::Value, format_args!("{} is not a key", cell.shown()));
+    /// What handlers see of [`Keys::read`].
+    pub fn parse(&self, text: &str) -> Result<u64, KeyError> {
+        Ok(self.read(text)?.hash)
+    }
+
+    /// What handlers see of [`Keys::read_json`].
+    pub fn from_json(&self, value: &Value) -> Result<u64, KeyError> {
+        Ok(self.read_json(value)?.hash)
+    }
+
+    pub(crate) fn read_cell(&self, cell: &Cell<'_>) -> Result<Key, Error> {
+        let (hash, text) = self.of_cell(cell, Punctuation::Plain)?;
+        Ok(Key { hash, text: text.map(Cow::into_owned) })
+    }
+
+    /// The key of a row, and its spelling if keys are texts.
+    #[inline]
+    pub(crate) fn of_cell<'a>(
+        &self,
+        cell: &'a Cell<'_>,
+        punctuation: Punctuation,
+    ) -> Result<(u64, Option<Cow<'a, str>>), Error> {
+        if !self.has_texts() {
+            return Ok((self.of_number_cell(cell, punctuation)?, None));
+        }
+        let read = match self.form {
+            KeyForm::U64 => TextKey::unnamed(self.of_number_cell(cell, punctuation)?),
+            _ => self.of_declared_text(self.text_of_cell(cell)?)?,
+        };
+        Ok((read.key, Some(read.text)))
+    }
+
+    /// One number has one text, however its format types it.
+    fn text_of_cell<'a>(&self, cell: &'a Cell<'_>) -> Result<Cow<'a, str>, Error> {
+        Ok(match cell {
+            Cell::Text(text) if !text.is_empty() => Cow::Borrowed(text.as_ref()),
+            Cell::Int(value) => value.to_string().into(),
+            Cell::Float(value) => number::whole_float(*value).ok_or_else(|| not_a_key(cell))?.to_string().into(),
+            Cell::Decimal(text) if !cell.is_missing() => match number::whole(text).filter(|_| !is_rounded(text)) {
+                Some((is_negative, magnitude)) => digits(is_negative, magnitude).into(),
+                None if self.form == KeyForm::Text => Cow::Borrowed(text.as_ref()),
+                None => return Err(self.refuse(text, "is not an exact integer").into()),
+            },
+            _ => return Err(not_a_key(cell)),
+        })
+    }
+
+    fn of_declared_text<'a>(&self, text: Cow<'a, str>) -> Result<TextKey<'a>, KeyError> {
+        if self.form == KeyForm::Auto && self.key_type == KeyType::Text && cell::is_marker(&text) && !text.is_empty() {
+            return Err(self.refuse(&text, "looks like a missing value"));
+        }
+        let invalid = |cause| KeyError(format!("the key `{}` {cause}", excerpt(&text)));
+        self.key_type.read(text.clone()).map_err(invalid)
+    }
+
+    fn of_number_cell(&self, cell: &Cell<'_>, punctuation: Punctuation) -> Result<u64, Error> {
         let key = match cell {
             Cell::Text(text) if !text.is_empty() => self.of_text(text, Some(punctuation))?,
             Cell::Int(value) => self.of_integer(*value < 0, value.unsigned_abs())?,
             Cell::Float(value) => {
-                let value = number::whole_float(*value).ok_or_else(not_a_key)?;
+                let value = number::whole_float(*value).ok_or_else(|| not_a_key(cell))?;
                 self.of_integer(value < 0, value.unsigned_abs())?
             }
             Cell::Decimal(text) if !cell.is_missing() => match number::whole(text).filter(|_| !is_rounded(text)) {
@@ -118,17 +199,16 @@ impl Keys {
                 None if self.form == KeyForm::Text => hash(text),
                 None => return Err(self.refuse(text, "is not an exact integer").into()),
             },
-            _ => return Err(not_a_key()),
+            _ => return Err(not_a_key(cell)),
         };
         Ok(self.check(key, cell)?)
     }
 
     /// A number that is no `u64` is read as its digits.
     fn of_integer(&self, is_negative: bool, magnitude: u128) -> Result<u64, KeyError> {
-        let sign = if is_negative && magnitude != 0 { "-" } else { "" };
         match u64::try_from(magnitude) {
-            Ok(key) if sign.is_empty() && self.form != KeyForm::Text => Ok(key),
-            _ => self.of_text(&format!("{sign}{magnitude}"), None),
+            Ok(key) if (!is_negative || key == 0) && self.form != KeyForm::Text => Ok(key),
+            _ => self.of_text(&digits(is_negative, magnitude), None),
         }
     }
 
@@ -221,6 +301,15 @@ impl Keys {
         let (text, option) = (excerpt(text), self.option);
         KeyError(format!("the key `{text}` may be the number {number} or text (pass {option}u64 or {option}text)"))
     }
+}
+
+#[cold]
+fn not_a_key(cell: &Cell<'_>) -> Error {
+    Error::new(ErrorKind::Value, format_args!("{} is not a key", cell.shown()))
+}
+
+fn digits(is_negative: bool, magnitude: u128) -> String {
+    format!("{}{magnitude}", if is_negative && magnitude != 0 { "-" } else { "" })
 }
 
 fn hash(text: &str) -> u64 {

@@ -24,6 +24,7 @@ mod encode;
 mod error;
 mod formulas;
 pub mod json;
+mod key;
 mod key_syntax;
 mod keys;
 mod layout;
@@ -39,6 +40,7 @@ mod time;
 pub mod write;
 
 pub use error::{Error, ErrorKind, MessageError};
+pub use key::Key;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;
 pub use load::Loader;

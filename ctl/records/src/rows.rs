@@ -17,6 +17,9 @@ pub struct Rows {
     /// Where each row's payload ends.
     ends: Vec<usize>,
     payloads: Vec<u8>,
+    /// If keys are texts: their spellings, and where each ends.
+    texts: String,
+    text_ends: Vec<usize>,
 }
 
 impl Rows {
@@ -43,6 +46,8 @@ impl Rows {
         self.keys.clear();
         self.ends.clear();
         self.payloads.clear();
+        self.texts.clear();
+        self.text_ends.clear();
     }
 
     /// Appends a row.
@@ -50,6 +55,12 @@ impl Rows {
         self.payloads.extend_from_slice(bytes);
         self.keys.push(key);
         self.ends.push(self.payloads.len());
+    }
+
+    /// The spelling of each row's key. There are none unless keys are texts.
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
+        let starts = [0].into_iter().chain(self.text_ends.iter().copied());
+        starts.zip(&self.text_ends).map(|(start, &end)| &self.texts[start..end])
     }
 
     /// Each row's key and payload.
@@ -153,7 +164,8 @@ impl Encoder {
     /// An error comes with the number of its column.
     pub(crate) fn encode_row(&self, row: &(impl Row + ?Sized), rows: &mut Rows) -> Result<(), (usize, Error)> {
         let punctuation = row.punctuation();
-        let key = row.key_cell(0).and_then(|cell| self.keys.of_cell(&cell, punctuation)).map_err(|error| (0, error))?;
+        let key_cell = row.key_cell(0).map_err(|error| (0, error))?;
+        let (key, text) = self.keys.of_cell(&key_cell, punctuation).map_err(|error| (0, error))?;
         let start = rows.payloads.len();
         rows.payloads.resize(start + self.layout.bytes(), 0);
         for (at, (field, default)) in self.layout.fields.iter().zip(&self.defaults).enumerate() {
@@ -174,6 +186,10 @@ impl Encoder {
                 rows.payloads.truncate(start);
                 return Err((at + 1, error));
             }
+        }
+        if let Some(text) = text {
+            rows.texts.push_str(&text);
+            rows.text_ends.push(rows.texts.len());
         }
         rows.keys.push(key);
         rows.ends.push(rows.payloads.len());

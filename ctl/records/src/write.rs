@@ -3,10 +3,12 @@
 //! The first column is the key, and each field follows in its own. [`read`](crate::read) gives back the same bytes.
 //! JSON Lines repeats the key as a string, because many readers round numbers above 2^53.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 use std::path::Path;
 
 use flate2::write::GzEncoder;
+use ringfleet_proto::control::TextKey;
 
 use crate::decode::View;
 use crate::error::{Error, ErrorKind, excerpt};
@@ -25,6 +27,8 @@ pub struct Options {
     pub tabs: bool,
     /// How to compress the output.
     pub compression: Compression,
+    /// The keys are texts. A row without one gets the spelling of its hash.
+    pub text_keys: bool,
 }
 
 /// The compression of a whole file.
@@ -54,7 +58,7 @@ pub fn plan(path: &Path, format: Option<Format>) -> Result<(Format, Options), Er
     let names_format = extension.len() <= 8 && extension.starts_with(char::is_alphabetic) && extension != "txt";
     let format = format.or_else(|| Format::of_extension(&extension)).or((!names_format).then_some(Format::Csv));
     let format = format.ok_or_else(|| refuse("end the name in .csv, .tsv, .jsonl or .parquet, or pass --format"))?;
-    Ok((format, Options { verbatim: false, tabs: matches!(extension.as_str(), "tsv" | "tab"), compression }))
+    Ok((format, Options { tabs: matches!(extension.as_str(), "tsv" | "tab"), compression, ..Options::default() }))
 }
 
 enum Output {
@@ -108,7 +112,7 @@ impl Writer {
         output: Box<dyn Write + Send>,
         options: Options,
     ) -> Result<Self, Error> {
-        let Options { verbatim, tabs, compression } = options;
+        let Options { verbatim, tabs, compression, text_keys } = options;
         let output = match compression {
             Compression::None => Output::Plain(output),
             Compression::Gzip => Output::Gzip(Box::new(GzEncoder::new(output, flate2::Compression::fast()))),
@@ -120,7 +124,7 @@ impl Writer {
         };
         if format == Format::Parquet {
             #[cfg(feature = "parquet")]
-            return Ok(Self(Sink::Parquet(Box::new(parquet_file::Parquet::new(layout, output)?))));
+            return Ok(Self(Sink::Parquet(Box::new(parquet_file::Parquet::new(layout, text_keys, output)?))));
             #[cfg(not(feature = "parquet"))]
             return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
         }
@@ -133,6 +137,7 @@ impl Writer {
             is_csv,
             delimiter: if is_csv && tabs { b'\t' } else { b',' },
             verbatim,
+            text_keys,
             buffer: Vec::new(),
         };
         if is_csv {
@@ -143,10 +148,15 @@ impl Writer {
 
     /// Adds a row.
     pub fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), Error> {
+        self.push_named(key, None, bytes)
+    }
+
+    /// Adds a row with the text of its key, which counts only with [`Options::text_keys`].
+    pub fn push_named(&mut self, key: u64, name: Option<&str>, bytes: &[u8]) -> Result<(), Error> {
         match &mut self.0 {
-            Sink::Text(text) => text.push(key, bytes),
+            Sink::Text(text) => text.push(key, name, bytes),
             #[cfg(feature = "parquet")]
-            Sink::Parquet(parquet) => parquet.push(key, bytes),
+            Sink::Parquet(parquet) => parquet.push(key, name, bytes),
         }
     }
 
@@ -177,6 +187,7 @@ struct Text {
     is_csv: bool,
     delimiter: u8,
     verbatim: bool,
+    text_keys: bool,
     buffer: Vec<u8>,
 }
 
@@ -190,14 +201,18 @@ impl Text {
         self.buffer.push(b'\n');
     }
 
-    fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), Error> {
+    fn push(&mut self, key: u64, name: Option<&str>, bytes: &[u8]) -> Result<(), Error> {
         self.layout.check(bytes.len())?;
         let unwritable = |error| Error::new(ErrorKind::Io, error);
         let out = &mut self.buffer;
         if !self.is_csv {
             write!(out, "{{\"{}\":", self.key_column)?;
         }
-        serde_json::to_writer(&mut *out, &key).map_err(unwritable)?;
+        match self.text_keys.then(|| name.map_or_else(|| TextKey::unnamed(key).text, Cow::Borrowed)) {
+            None => serde_json::to_writer(&mut *out, &key).map_err(unwritable)?,
+            Some(text) if self.is_csv => csv_text(&text, self.verbatim, out),
+            Some(text) => serde_json::to_writer(&mut *out, &*text).map_err(unwritable)?,
+        }
         if !self.is_csv {
             write!(out, ",\"{}\":\"{key:#018x}\"", self.hex_key_member)?;
         }
@@ -261,8 +276,8 @@ mod parquet_file {
     }
 
     impl Parquet {
-        pub fn new(layout: &Layout, output: Output) -> Result<Self, Error> {
-            let builder = BatchBuilder::new(layout);
+        pub fn new(layout: &Layout, text_keys: bool, output: Output) -> Result<Self, Error> {
+            let builder = BatchBuilder::new(layout, text_keys);
             let properties = WriterProperties::builder()
                 .set_compression(Compression::SNAPPY)
                 .set_max_row_group_row_count(Some(GROUP_ROWS_MAX))
@@ -272,8 +287,8 @@ mod parquet_file {
             Ok(Self { builder, writer })
         }
 
-        pub fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), Error> {
-            self.builder.push(key, bytes)?;
+        pub fn push(&mut self, key: u64, name: Option<&str>, bytes: &[u8]) -> Result<(), Error> {
+            self.builder.push(key, name, bytes)?;
             if self.builder.len() < BATCH_ROWS {
                 return Ok(());
             }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::actor_types as types;
 use crate::app::App;
-use crate::cmd::tell::{TellArgs, fields, located_error, open_session, prepare};
+use crate::cmd::tell::{TellArgs, begin, fields, located_error};
 use crate::error::{CtlError, CtlResult};
 use crate::out;
 
@@ -17,8 +17,7 @@ pub async fn run(app: &App, args: &AskArgs) -> CtlResult {
     let attempt = format!("asking {} {}", args.set, args.key);
     let fields = fields(args).map_err(|error| error.during(&attempt))?;
     let cluster = app.cluster()?;
-    let prepared = prepare(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
-    let session = open_session(&cluster).await.map_err(|error| error.during(&attempt))?;
+    let (prepared, _, session) = begin(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
     let set = prepared.set.set_id();
     let reply = session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()).await;
     let reply = match reply {

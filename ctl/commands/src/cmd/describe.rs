@@ -75,6 +75,7 @@ fn set_page(detail: &SetDetail, recovery: Vec<(&str, String)>) -> String {
     let word = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let nodes = if spec.placement.nodes.is_empty() { "anywhere".to_owned() } else { spec.placement.nodes.join(" ") };
     let keys = match spec.keys {
+        Keys::Hashed if info.policy.key_type.has_texts() => format!("hashed, {}", info.policy.key_type),
         Keys::Hashed => "hashed".to_owned(),
         Keys::Dense { count } => format!("dense, {} keys", thousands(count)),
     };

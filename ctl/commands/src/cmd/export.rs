@@ -4,14 +4,17 @@ use std::fs::{File, Permissions};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
-use ringfleet_client::{Export, StreamError};
+use ringfleet_abi::SetId;
+use ringfleet_client::{Export, Session, StreamError};
 use ringfleet_records::write::{self, Options, Writer};
 use ringfleet_records::{Format, Layout};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
+use crate::actor_types::{key_error, key_type};
 use crate::app::App;
 use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult, Exit, chain};
@@ -60,11 +63,13 @@ async fn export(app: &App, args: &ExportArgs) -> CtlResult {
     }
     let cluster = app.cluster()?;
     let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
+    let text_keys = key_type(&cluster, &set).await?.has_texts();
     let session = open_session(&cluster).await?;
     let stream = session.export(set.set_id(), app.global.deadline);
     let stream = stream.map_err(|error| CtlError::new(Exit::Refused, chain(&error)))?;
+    let stream = States { stream, session, texts_of: text_keys.then(|| set.set_id()), timeout: app.global.deadline };
     let start = |output: Box<dyn Write + Send>| {
-        Writer::new(format, &Layout::of_state(&ty), output, Options { verbatim: args.verbatim, ..options })
+        Writer::new(format, &Layout::of_state(&ty), output, Options { verbatim: args.verbatim, text_keys, ..options })
             .map_err(unwritable)
     };
     let mut exported = Exported { set: args.set.clone(), ..Exported::default() };
@@ -101,10 +106,25 @@ async fn export(app: &App, args: &ExportArgs) -> CtlResult {
     out::print(app.global.output, &exported, summary)
 }
 
-async fn copy(mut stream: Export, mut writer: Writer, mut meter: Option<Meter>, exported: &mut Exported) -> CtlResult {
-    while let Some(batch) = stream.next().await.map_err(stream_error)? {
-        for row in batch.iter() {
-            writer.push(row.key, row.state).map_err(unwritable)?;
+/// The rows of a set.
+struct States {
+    stream: Export,
+    session: Session,
+    /// The set, if its keys are texts.
+    texts_of: Option<SetId>,
+    timeout: Duration,
+}
+
+async fn copy(mut states: States, mut writer: Writer, mut meter: Option<Meter>, exported: &mut Exported) -> CtlResult {
+    while let Some(batch) = states.stream.next().await.map_err(stream_error)? {
+        let mut texts = Vec::new();
+        if let Some(set) = states.texts_of {
+            let keys: Vec<u64> = batch.iter().map(|row| row.key).collect();
+            let found = states.session.key_texts(set, &keys, states.timeout).await;
+            texts = found.map_err(|error| key_error("looking up the keys", &error))?;
+        }
+        for (at, row) in batch.iter().enumerate() {
+            writer.push_named(row.key, texts.get(at).and_then(Option::as_deref), row.state).map_err(unwritable)?;
             exported.failed_actors += u64::from(row.failure.is_some());
         }
         exported.rows += batch.len() as u64;

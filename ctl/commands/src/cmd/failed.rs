@@ -2,6 +2,8 @@
 
 use clap::Subcommand;
 use futures_util::future::try_join_all;
+use ringfleet_config::keys;
+use ringfleet_records::Key;
 use serde::Serialize;
 use serde_json::json;
 
@@ -27,7 +29,8 @@ pub enum RestartVerb {
 #[derive(Debug, Serialize)]
 struct Row {
     set: String,
-    key: u64,
+    #[serde(flatten)]
+    key: Key,
     time: String,
     #[serde(flatten)]
     failure: FailureRow,
@@ -48,9 +51,12 @@ pub(crate) async fn render(cluster: &Cluster, format: Format, only: Option<&str>
             session.failed_actors(set.set_id(), timeout).map_err(|error| CtlError::refused(attempt, chain(&error)))?;
         while let Some(batch) = failed.next().await.map_err(|error| stream_error(attempt, &error))? {
             total += batch.len() as u64;
-            rows.extend(batch.iter().take(limit - rows.len()).map(|actor| Row {
+            let listed: Vec<u64> = batch.iter().take(limit - rows.len()).map(|actor| actor.key).collect();
+            let keys = keys::shown(&session, set.set_id(), &listed, timeout).await;
+            let keys = keys.map_err(|error| types::key_error(attempt, &error))?;
+            rows.extend(batch.iter().zip(keys).map(|(actor, key)| Row {
                 set: set.name.clone(),
-                key: actor.key,
+                key,
                 time: time(actor.timestamp),
                 failure: FailureRow::of(&ty, actor.failure.unwrap_or_default()),
             }));
@@ -59,7 +65,7 @@ pub(crate) async fn render(cluster: &Cluster, format: Format, only: Option<&str>
     if total > rows.len() as u64 {
         out::say(format_args!("showing {} of {} failed actors; --limit shows more", rows.len(), thousands(total)));
     }
-    rows.sort_by(|one, next| (&one.set, one.key).cmp(&(&next.set, next.key)));
+    rows.sort_by(|one, next| (&one.set, &one.key).cmp(&(&next.set, &next.key)));
     out::render(format, &rows, |rows| {
         let mut table = Table::new(&["SET", "KEY", "TIME", "FAULT", "LOCATION"]);
         for Row { set, key, time, failure: FailureRow { fault, location } } in rows {
@@ -81,12 +87,16 @@ pub async fn restart(app: &App, verb: &RestartVerb) -> CtlResult {
 async fn restart_one(app: &App, args: &ActorArgs) -> CtlResult {
     let attempt = format!("restarting {} {}", args.set, args.key);
     let cluster = app.cluster()?;
-    let OpenSet { session, set, .. } = OpenSet::open(&cluster, &attempt, &args.set).await?;
-    let key = types::key(args.key_form, &set.actor_type, &args.key)?;
-    if !session.restart(set.set_id(), key, cluster.time_left()).await.map_err(|error| ask_error(&attempt, &error))? {
+    let open = OpenSet::open(&cluster, &attempt, &args.set).await?;
+    let (key, OpenSet { session, set, .. }) = (open.key(&cluster, &attempt, args).await?, open);
+    if !session
+        .restart(set.set_id(), key.hash, cluster.time_left())
+        .await
+        .map_err(|error| ask_error(&attempt, &error))?
+    {
         return Err(CtlError::refused(attempt, "the actor has not failed"));
     }
-    let value = json!({ "set": set.name, "key": key, "restarted": 1 });
+    let value = json!({ "set": set.name, "key": key.to_json(), "key_hex": key.hex(), "restarted": 1 });
     out::print(app.global.output, &value, |_| format!("{} {} restarted\n", args.set, args.key))
 }
 

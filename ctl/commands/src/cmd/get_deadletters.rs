@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use ringfleet_client::KeyType;
+use ringfleet_config::keys;
 use ringfleet_node::overload::{DeadLetterRow, DeadLetterSample};
-use ringfleet_proto::control::{NodeInfo, NodeState, TypeInfo};
-use ringfleet_records::Layout;
+use ringfleet_proto::control::{NodeInfo, NodeState, SetView, TypeInfo};
+use ringfleet_records::{Key, Layout};
 use serde::Serialize;
 
 use crate::app::Cluster;
+use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format, Table, thousands};
 use crate::query::{directory, nodes};
@@ -37,7 +40,8 @@ struct Row {
 struct Sample {
     time: String,
     node: String,
-    key: u64,
+    #[serde(flatten)]
+    key: Key,
     message: String,
     fields: Option<serde_json::Value>,
 }
@@ -68,7 +72,7 @@ pub(crate) async fn render(cluster: &Cluster, format: Format, only: Option<&str>
             row.samples.truncate(SAMPLES_MAX);
         }
     }
-    let rows: Vec<Row> = merged.into_values().filter(|row| only.is_none_or(|set| set == row.set)).collect();
+    let mut rows: Vec<Row> = merged.into_values().filter(|row| only.is_none_or(|set| set == row.set)).collect();
     if let Some(name) = only.filter(|name| rows.is_empty() && sets.iter().all(|set| set.name != *name)) {
         return Err(CtlError::refused(ATTEMPT, format!("no set `{name}`")));
     }
@@ -77,8 +81,32 @@ pub(crate) async fn render(cluster: &Cluster, format: Format, only: Option<&str>
     {
         return Err(error);
     }
+    missing.extend(name_keys(cluster, &sets, &mut rows).await.err());
     missing.iter().for_each(|error| out::say(format_args!("warning: {error}")));
     out::render(format, &rows, |rows| table(rows, if only.is_some() { SAMPLES_MAX } else { 1 }))
+}
+
+/// Gives the samples of sets with text keys their texts. A node's page has none, because it needs no credentials.
+async fn name_keys(cluster: &Cluster, sets: &[SetView], rows: &mut [Row]) -> CtlResult {
+    let attempt = "showing hashes in place of text keys";
+    let mut named = Vec::new();
+    for row in rows.iter_mut().filter(|row| !row.samples.is_empty()) {
+        let Some(set) = sets.iter().find(|set| set.name == row.set) else { continue };
+        let key_type = actor_types::key_type(cluster, set).await?;
+        row.samples.iter_mut().for_each(|sample| sample.key = Key::new(key_type, sample.key.hash, None));
+        named.extend(key_type.has_texts().then_some((set.set_id(), &mut row.samples)));
+    }
+    if named.is_empty() {
+        return Ok(());
+    }
+    let session = open_session(cluster).await.map_err(|error| error.during(attempt))?;
+    for (set, samples) in named {
+        let hashes: Vec<u64> = samples.iter().map(|sample| sample.key.hash).collect();
+        let keys = keys::shown(&session, set, &hashes, cluster.time_left().min(NODE_TIMEOUT)).await;
+        let keys = keys.map_err(|error| actor_types::key_error(attempt, &error))?;
+        samples.iter_mut().zip(keys).for_each(|(sample, key)| sample.key = key);
+    }
+    Ok(())
 }
 
 async fn page(cluster: &Cluster, node: &NodeInfo) -> CtlResult<Vec<DeadLetterRow>> {
@@ -94,7 +122,7 @@ fn describe(sample: &DeadLetterSample, node: &str, types: &[TypeInfo], code_hash
     Sample {
         time: humantime::format_rfc3339_millis(time).to_string(),
         node: node.to_owned(),
-        key: sample.key,
+        key: Key::new(KeyType::Number, sample.key, None),
         message: known.map_or_else(|| format!("{:#06x}", sample.kind), |(_, known)| known.name.clone()),
         fields: known
             .zip(sample.payload.as_ref())

@@ -7,8 +7,9 @@ use clap::Args;
 use ringfleet_abi::Hlc;
 use ringfleet_actor::Fault;
 use ringfleet_client::{Failure, Session, StreamError};
+use ringfleet_config::keys;
 use ringfleet_proto::control::{SetView, TypeReport};
-use ringfleet_records::Layout;
+use ringfleet_records::{Key, Layout};
 use serde::Serialize;
 use serde_json::json;
 
@@ -53,6 +54,13 @@ impl OpenSet {
             session.actor_type(set.set_id(), cluster.time_left()).await.map_err(|error| call_error(attempt, &error))?;
         Ok(Self { session, set, ty })
     }
+
+    /// The key that the arguments name. The cluster does not keep its text.
+    pub(crate) async fn key(&self, cluster: &Cluster, attempt: &str, args: &ActorArgs) -> CtlResult<Key> {
+        let key = types::read_key(&types::keys_of(cluster, args.key_form, &self.set).await?, &args.key)?;
+        let found = keys::find(&self.session, self.set.set_id(), key, cluster.time_left()).await;
+        found.map_err(|error| types::key_error(attempt, &error))
+    }
 }
 
 /// Why and where an actor failed, in words.
@@ -88,10 +96,12 @@ pub(crate) fn stream_error(attempt: &str, error: &StreamError) -> CtlError {
 pub(crate) async fn describe(app: &App, args: &ActorArgs) -> CtlResult {
     let attempt = format!("describing actor {} {}", args.set, args.key);
     let cluster = app.cluster()?;
-    let OpenSet { session, set, ty } = OpenSet::open(&cluster, &attempt, &args.set).await?;
-    let key = types::key(args.key_form, &set.actor_type, &args.key)?;
-    let actor =
-        session.inspect(set.set_id(), key, cluster.time_left()).await.map_err(|error| ask_error(&attempt, &error))?;
+    let open = OpenSet::open(&cluster, &attempt, &args.set).await?;
+    let (key, OpenSet { session, set, ty }) = (open.key(&cluster, &attempt, args).await?, open);
+    let actor = session
+        .inspect(set.set_id(), key.hash, cluster.time_left())
+        .await
+        .map_err(|error| ask_error(&attempt, &error))?;
     if !set.source_layouts.is_empty() {
         return Err(CtlError::refused(attempt, "the set is changing its state layout; try again after the rollout"));
     }
@@ -107,12 +117,12 @@ pub(crate) async fn describe(app: &App, args: &ActorArgs) -> CtlResult {
         _ => "failed",
     };
     let directory = session.directory();
-    let index = ringfleet_abi::KeySpace::from(set.keys).shard_of(set.shards, key).unwrap_or_default().0;
+    let index = ringfleet_abi::KeySpace::from(set.keys).shard_of(set.shards, key.hash).unwrap_or_default().0;
     let shard = directory.shards.iter().find(|shard| (shard.set, shard.index) == (set.set, index));
     let node = shard.and_then(|shard| ShardRow::of(shard, &directory).node);
     let timestamp = actor.as_ref().map(|actor| actor.timestamp);
     let value = json!({
-        "set": set.name, "key": key, "type": set.actor_type, "shard": index, "node": node, "status": status, "failure": failure,
+        "set": set.name, "key": key.to_json(), "key_hex": key.hex(), "type": set.actor_type, "shard": index, "node": node, "status": status, "failure": failure,
         "time": timestamp.map(time), "hlc": timestamp.map(|timestamp| timestamp.0), "fields": state,
     });
     out::print(app.global.output, &value, |_| {

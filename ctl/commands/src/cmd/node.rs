@@ -169,6 +169,9 @@ pub struct TuningArgs {
     /// Start a journal write at most this often, up to 1s: fewer writes, later acknowledgements. Not in the file [default: 0s].
     #[arg(long, value_name = "TIME", value_parser = journal_interval)]
     journal_interval: Option<Duration>,
+    /// Memory for the texts of keys; beyond it new keys are refused. Not in the file [default: a quarter of the memory].
+    #[arg(long, value_name = "MIB")]
+    key_memory_mib: Option<std::num::NonZeroU32>,
 }
 
 impl TuningArgs {
@@ -196,6 +199,7 @@ pub async fn run_with(app: &App, args: NodeArgs, tuning: TuningArgs) -> CtlResul
     }
     let (config, mut options) = config(app, args).await?;
     options.journal_interval = tuning.journal_interval.unwrap_or_default();
+    options.key_text_memory_bytes = tuning.key_memory_mib.map(|mib| u64::from(mib.get()) << 20);
     if let Some(finding) = crate::udp_buffers::check() {
         tracing::warn!(target: "ringfleet::cmd::node", granted = finding.seen, fix = finding.hint, "small UDP buffers limit throughput");
     }

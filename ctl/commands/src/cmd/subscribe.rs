@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_abi::SetId;
-use ringfleet_client::{Event, Published, Session, Subscription, WhenSlow};
+use ringfleet_client::{Event, KeyType, Published, Session, Subscription, WhenSlow};
+use ringfleet_config::keys;
 use ringfleet_records::Layout;
 use serde_json::{Value, json};
 
@@ -76,6 +77,7 @@ struct Kind {
     set: String,
     name: String,
     layout: Option<Layout>,
+    key_type: KeyType,
 }
 
 struct Printer<'a> {
@@ -103,7 +105,7 @@ impl Printer<'_> {
             }
             match event.transpose().map_err(|error| stream_error(&attempt, &error))? {
                 Some(Event::Message(published)) => {
-                    self.message(&published).await?;
+                    self.message(&mut subscription, &published).await?;
                     count -= 1;
                 }
                 Some(Event::Gap(gap)) if self.app.global.output == Format::Table => {
@@ -120,24 +122,31 @@ impl Printer<'_> {
         Ok(())
     }
 
-    async fn message(&mut self, &Published { set, key, timestamp, kind, ref message, .. }: &Published) -> CtlResult {
+    async fn message(&mut self, subscription: &mut Subscription, published: &Published) -> CtlResult {
+        let (&Published { set, timestamp, kind, ref message, .. }, timeout) = (published, self.app.global.deadline);
         let directory = self.session.directory();
         let view = directory.sets.iter().find(|view| view.set == set.0);
         let id = (set, view.map_or(0, |view| view.code_hash), kind);
         if !self.kinds.contains_key(&id) {
-            let ty = match self.session.actor_type(set, self.app.global.deadline).await {
+            let ty = match self.session.actor_type(set, timeout).await {
                 Err(error) if view.is_some() => return Err(call_error("looking up the publisher's type", &error)),
                 ty => ty.ok(),
+            };
+            let key_type = match self.session.key_type(set, timeout).await {
+                Err(error) if view.is_some() => return Err(types::key_error("looking up the publisher's set", &error)),
+                key_type => key_type.unwrap_or_default(),
             };
             let report = ty.as_ref().and_then(|ty| Some((ty, ty.published(self.topic, kind)?)));
             let known = Kind {
                 set: view.map_or_else(|| set.to_string(), |view| view.name.clone()),
                 name: report.map_or_else(|| format!("{kind:#06x}"), |(_, report)| report.name.clone()),
                 layout: report.map(|(ty, report)| Layout::of_message(ty, report)),
+                key_type,
             };
             self.kinds.insert(id, known);
         }
-        let Kind { set, name, layout } = &self.kinds[&id];
+        let Kind { set, name, layout, key_type } = &self.kinds[&id];
+        let key = keys::of_publisher(subscription, published, *key_type, timeout).await;
         // Without a matching description, as during a rollout, the bytes are all there is.
         let fields = layout
             .as_ref()
@@ -149,7 +158,10 @@ impl Printer<'_> {
             let _ = writeln!(self.text, "{}  {set}/{key}  {name} {fields}", time(timestamp));
             return Ok(());
         }
-        self.value(json!({ "time": time(timestamp), "hlc": timestamp.0, "set": set, "key": key, "message": name, "fields": fields }))
+        self.value(json!({
+            "time": time(timestamp), "hlc": timestamp.0, "set": set, "key": key.to_json(), "key_hex": key.hex(), "message": name,
+            "fields": fields,
+        }))
     }
 
     /// A line of JSON or a YAML document.

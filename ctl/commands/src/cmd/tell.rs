@@ -4,8 +4,9 @@ use clap::Args;
 use futures_util::FutureExt as _;
 use ringfleet_abi::Verdict;
 use ringfleet_client::{AskError, Session};
+use ringfleet_config::keys;
 use ringfleet_proto::control::{SetView, TypeReport};
-use ringfleet_records::Layout;
+use ringfleet_records::{Key, Layout};
 use serde::Serialize;
 
 use crate::actor_types::{self as types, KeyForm};
@@ -57,22 +58,38 @@ pub fn fields(args: &TellArgs) -> CtlResult<String> {
 
 /// Looks everything up and encodes the message with these fields. Nothing is sent yet.
 pub async fn prepare(app: &App, cluster: &Cluster, args: &TellArgs, fields: &str) -> CtlResult<Prepared> {
+    Ok(encode(app, cluster, args, fields).await?.0)
+}
+
+/// [`prepare`], and a session in which the key is named.
+pub(crate) async fn begin(
+    app: &App,
+    cluster: &Cluster,
+    args: &TellArgs,
+    fields: &str,
+) -> CtlResult<(Prepared, Key, Session)> {
+    let (prepared, key) = encode(app, cluster, args, fields).await?;
+    let session = open_session(cluster).await?;
+    let named = keys::name(&session, prepared.set.set_id(), &key, cluster.time_left()).await;
+    named.map_err(|error| types::key_error("naming the key", &error))?;
+    Ok((prepared, key, session))
+}
+
+async fn encode(app: &App, cluster: &Cluster, args: &TellArgs, fields: &str) -> CtlResult<(Prepared, Key)> {
     let directory = directory(cluster).await?;
     let set = directory.sets.into_iter().find(|set| set.name == args.set);
     let set = set.ok_or_else(|| CtlError::refused("finding the set", format!("no set `{}`", args.set)))?;
     let ty = types::find(app, cluster, &set.actor_type, set.code_hash).await?;
     let form = if args.key_u64 { KeyForm::U64 } else { args.key_form };
-    let key = types::key(form, &set.actor_type, &args.key)?;
-    form.keys(&set.actor_type)
-        .within(&set)
-        .parse(&args.key)
-        .map_err(|error| CtlError::refused("finding the actor", error))?;
+    let keys = types::keys_of(cluster, form, &set).await?;
+    let key = types::read_key(&keys, &args.key)?;
+    keys.within(&set).parse(&args.key).map_err(|error| CtlError::refused("finding the actor", error))?;
     let handled = types::handled(&ty, &args.message)?;
     let payload = Layout::of_message(&ty, handled)
         .encode_text(fields)
         .map_err(|error| CtlError::usage(format!("building the message {}", handled.name), error))?;
     let kind = handled.kind;
-    Ok(Prepared { set, ty, key, kind, payload })
+    Ok((Prepared { set, ty, key: key.hash, kind, payload }, key))
 }
 
 /// Opens a session for one message.
@@ -92,7 +109,10 @@ pub fn ask_error(attempt: &str, error: &AskError) -> CtlError {
 
 /// [`ask_error`], with the source line at which a handler failed.
 pub(crate) async fn located_error(cluster: &Cluster, session: &Session, attempt: &str, error: &AskError) -> CtlError {
-    let plain = ask_error(attempt, error);
+    let mut plain = ask_error(attempt, error);
+    if let AskError::Failed { actor, .. } = error {
+        plain.text = keys::mention_actor(session, actor, plain.text).await;
+    }
     match session.locate(error, cluster.time_left()).await {
         Some(location) => CtlError::new(plain.exit, format!("{} at {location}", plain.text)),
         None => plain,
@@ -102,7 +122,8 @@ pub(crate) async fn located_error(cluster: &Cluster, session: &Session, attempt:
 #[derive(Debug, Serialize)]
 struct Told {
     set: String,
-    key: u64,
+    #[serde(flatten)]
+    key: Key,
     message: String,
     handled: bool,
 }
@@ -112,8 +133,7 @@ pub async fn run(app: &App, args: &TellArgs) -> CtlResult {
     let attempt = format!("telling {} {}", args.set, args.key);
     let fields = fields(args).map_err(|error| error.during(&attempt))?;
     let cluster = app.cluster()?;
-    let prepared = prepare(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
-    let session = open_session(&cluster).await.map_err(|error| error.during(&attempt))?;
+    let (prepared, key, session) = begin(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
     let set = prepared.set.set_id();
     // As an ask: of a tell that is acknowledged nobody says whether its handler failed, or the actor had failed before.
     let mut ask = std::pin::pin!(session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()));
@@ -132,6 +152,6 @@ pub async fn run(app: &App, args: &TellArgs) -> CtlResult {
         None | Some(Ok(_) | Err(AskError::Failed { verdict: Verdict::NoReply, .. })) => {}
         Some(Err(error)) => return Err(located_error(&cluster, &session, &attempt, &error).await),
     }
-    let told = Told { set: args.set.clone(), key: prepared.key, message: args.message.clone(), handled: true };
+    let told = Told { set: args.set.clone(), key, message: args.message.clone(), handled: true };
     out::print(app.global.output, &told, |told| format!("{} {} handled {}\n", told.set, args.key, told.message))
 }

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     import pyarrow
 
 Key: TypeAlias = int | str | UUID | Decimal
+# An int, or a str in a set with text or UUID keys. A union would make every use of it need a check.
+ActorKey: TypeAlias = Any
 KeyForm: TypeAlias = Literal["auto", "u64", "text"]
 Fields: TypeAlias = Mapping[str, object]
 WhenSlow: TypeAlias = Literal["backpressure", "skip"]
@@ -45,7 +47,7 @@ class Published:
     message: str
     fields: dict[str, Any]
     set: str
-    key: int
+    key: ActorKey
     timestamp: int
 
     def __getitem__(self, field: str) -> Any:
@@ -64,7 +66,7 @@ class Gap:
 class State:
     """An active actor. `failure` says why it failed, if it has."""
 
-    key: int
+    key: ActorKey
     timestamp: int
     fields: dict[str, Any]
     failure: str | None

@@ -1,13 +1,14 @@
 //! Keys and states to record batches.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow_array::builder::{BooleanBuilder, StringBuilder};
 use arrow_array::types as t;
 use arrow_array::{ArrayRef, ListArray, PrimitiveArray, RecordBatch, StructArray, UInt64Array};
 use arrow_buffer::{MutableBuffer, OffsetBuffer};
-use arrow_schema::{Field, Fields, Schema, SchemaRef};
-use ringfleet_proto::control::Scalar;
+use arrow_schema::{DataType, Field, Fields, Schema, SchemaRef};
+use ringfleet_proto::control::{Scalar, TextKey};
 
 use crate::decode::View;
 use crate::error::MessageError;
@@ -15,25 +16,34 @@ use crate::layout::{Kind, Layout};
 
 /// Collects states or messages into record batches.
 ///
-/// The first column is the key, a `UInt64` named by [`Layout::key_column`]. Enums and 128-bit integers are strings, and arrays and
+/// The first column is the key, a `UInt64` or a string, named by [`Layout::key_column`]. Enums and 128-bit integers are strings, and arrays and
 /// vectors are lists.
 #[derive(Debug)]
 pub struct BatchBuilder {
     layout: Layout,
     keys: Vec<u64>,
+    /// Present if the keys are texts.
+    texts: Option<StringBuilder>,
     columns: Vec<Column>,
     schema: SchemaRef,
 }
 
 impl BatchBuilder {
-    /// For rows of this layout.
+    /// For rows of this layout, whose keys are numbers or texts.
     #[must_use]
-    pub fn new(layout: &Layout) -> Self {
+    pub fn new(layout: &Layout, text_keys: bool) -> Self {
         let mut columns = columns_of(layout);
-        let key = Arc::new(Field::new(layout.key_column(), arrow_schema::DataType::UInt64, false));
+        let key =
+            Arc::new(Field::new(layout.key_column(), if text_keys { DataType::Utf8 } else { DataType::UInt64 }, false));
         let (fields, _) = finish_all(layout, &mut columns);
         let schema = Schema::new([key].into_iter().chain(fields.iter().cloned()).collect::<Fields>());
-        Self { layout: layout.clone(), keys: Vec::new(), columns, schema: Arc::new(schema) }
+        Self {
+            layout: layout.clone(),
+            keys: Vec::new(),
+            texts: text_keys.then(StringBuilder::new),
+            columns,
+            schema: Arc::new(schema),
+        }
     }
 
     /// The schema of every batch.
@@ -42,10 +52,13 @@ impl BatchBuilder {
         self.schema.clone()
     }
 
-    /// Adds a row. Bytes after the last field are ignored.
-    pub fn push(&mut self, key: u64, bytes: &[u8]) -> Result<(), MessageError> {
+    /// Adds a row. A text key without a `name` spells its hash. Bytes after the last field are ignored.
+    pub fn push(&mut self, key: u64, name: Option<&str>, bytes: &[u8]) -> Result<(), MessageError> {
         self.layout.check(bytes.len())?;
         self.keys.push(key);
+        if let Some(texts) = &mut self.texts {
+            texts.append_value(name.map_or_else(|| TextKey::unnamed(key).text, Cow::Borrowed));
+        }
         push_all(&self.layout, &mut self.columns, bytes);
         Ok(())
     }
@@ -65,7 +78,12 @@ impl BatchBuilder {
     /// Returns those rows and starts the next batch.
     pub fn finish(&mut self) -> RecordBatch {
         let (_, mut arrays) = finish_all(&self.layout, &mut self.columns);
-        arrays.insert(0, Arc::new(UInt64Array::from(std::mem::take(&mut self.keys))));
+        let keys = std::mem::take(&mut self.keys);
+        let keys: ArrayRef = match &mut self.texts {
+            Some(texts) => Arc::new(texts.finish()),
+            None => Arc::new(UInt64Array::from(keys)),
+        };
+        arrays.insert(0, keys);
         RecordBatch::try_new(self.schema(), arrays).expect("the schema was made from these columns")
     }
 }

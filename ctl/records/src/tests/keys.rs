@@ -19,7 +19,7 @@ fn of_json(keys: &Keys, json: &str) -> [Result<u64, String>; 2] {
     let item = Item::parse_all(&format!("[{{\"key\": {json}}}]")).unwrap().remove(0);
     [
         key_in_file(keys, &format!("{{\"other\": NaN, \"key\": {json}}}"), &Options::default()),
-        item.encode(keys, &layout(&[])).map(|(key, _)| key).map_err(|error| error.to_string()),
+        item.encode(keys, &layout(&[])).map(|(key, _)| key.hash).map_err(|error| error.to_string()),
     ]
 }
 
@@ -104,4 +104,57 @@ fn a_dense_set_refuses_other_keys_as_they_were_typed() {
     assert_all(of_text(&dense, "200"), Err("set `seats` has keys 0 to 199, not 200"));
     assert_all(of_text(&dense, "maria"), Err("set `seats` has keys 0 to 199, not `maria`"));
     assert_all([key_in_file(&dense, "key\n\n0x100\n", &Options::default())], Err("line 3, column `key`: set `seats`"));
+}
+
+#[test]
+fn in_a_set_with_text_keys_every_text_is_itself_and_an_integer_is_its_digits() {
+    use ringfleet_proto::control::KeyType;
+
+    let declared = |form, key_type| Keys::new(form, "flights.carrier").typed(key_type);
+    let texts = declared(KeyForm::Auto, KeyType::Text);
+    for text in ["7", "007", "+7", "7.0", "UA", "0x7", "Total", " a "] {
+        assert_all(of_text(&texts, text), Ok(hash(text)));
+    }
+    for json in ["7", "7.0"] {
+        assert_all(of_json(&texts, json), Ok(hash("7")));
+    }
+    assert_all(of_json(&texts, "7.5"), Err("is not an exact integer"));
+    assert_all(of_text(&texts, "NULL"), Err("looks like a missing value"));
+    assert_all(of_text(&declared(KeyForm::Text, KeyType::Text), "NULL"), Ok(hash("NULL")));
+    assert_all(of_text(&texts, &"a".repeat(257)), Err("has 257 bytes; the limit is 256"));
+    assert_all(of_text(&texts, "0x0000000000000007"), Ok(7));
+    assert_all(of_text(&declared(KeyForm::U64, KeyType::Text), "7"), Ok(7));
+
+    let (uuids, uuid) = (declared(KeyForm::Auto, KeyType::Uuid), "123e4567-e89b-12d3-a456-426614174000");
+    assert_all(of_text(&uuids, &uuid.to_uppercase()), Ok(hash(uuid)));
+    assert_all(of_text(&uuids, "NULL"), Err("is not a UUID"));
+}
+
+#[test]
+fn any_text_key_and_any_unnamed_one_is_written_and_read_back_as_the_same_actor() {
+    use rand::rngs::SmallRng;
+    use rand::{Rng, SeedableRng};
+    use ringfleet_proto::control::KeyType;
+
+    let parts =
+        ["a", "7", "0", ".", "e", "é", " ", "\t", "\n", "\r", "\"", "'", ",", ";", "=", "-", "\\", "NA", "key", "0x"];
+    let mut rng = SmallRng::seed_from_u64(1);
+    let text = |_| (0..rng.random_range(1..5)).map(|_| parts[rng.random_range(0..parts.len())]).collect();
+    let texts: Vec<String> = (0..2000).map(text).collect();
+    let keys = Keys::new(KeyForm::Text, "t").typed(KeyType::Text);
+    let encoder = Encoder::new(&everything(), "_key", &keys).unwrap();
+    let (awkward, options) = (awkward_rows(), crate::write::Options { text_keys: true, ..Default::default() });
+    let state = awkward.iter().next().unwrap().1;
+    for format in formats() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut writer = Writer::new(format, &everything(), Box::new(file.reopen().unwrap()), options).unwrap();
+        writer.push(7, state).unwrap();
+        texts.iter().for_each(|text| writer.push_named(hash(text), Some(text), state).unwrap());
+        writer.finish().unwrap();
+        let back = encode_all(&encoder, &std::fs::read(file.path()).unwrap(), &Options::default()).unwrap();
+        let expected = texts.iter().map(|text| (hash(text), text.as_str()));
+        let expected: Vec<_> = [(7, "0x0000000000000007")].into_iter().chain(expected).collect();
+        assert_eq!(back.len(), expected.len(), "{format:?}");
+        back.iter().map(|(key, _)| key).zip(back.texts()).zip(expected).for_each(|(back, row)| assert_eq!(back, row));
+    }
 }

@@ -91,7 +91,8 @@ fn every_entrance_gives_the_same_bytes_and_every_export_gives_them_back() {
     let items: Vec<_> =
         samples.iter().map(|it| format!(r#"{{"key": {}, "fields": {{{}}}}}"#, it.key, it.members())).collect();
     let items = Item::parse_all(&format!("[{}]", items.join(","))).unwrap();
-    check("a batch", items.into_iter().map(|item| item.encode(&keys(), &record).unwrap()).collect());
+    let encoded = items.into_iter().map(|item| item.encode(&keys(), &record).unwrap());
+    check("a batch", encoded.map(|(key, payload)| (key.hash, payload)).collect());
     let lines: Vec<_> = samples.iter().map(|it| format!(r#"{{"key": {}, {}}}"#, it.key, it.members())).collect();
     check("JSON Lines", load(lines.join("\n").as_bytes(), false));
     let csv: String = samples.iter().map(Sample::csv).collect();
@@ -101,8 +102,8 @@ fn every_entrance_gives_the_same_bytes_and_every_export_gives_them_back() {
     check("a value", samples.iter().map(as_value).collect());
     #[cfg(feature = "arrow")]
     {
-        let (mut builder, mut back) = (crate::arrow::BatchBuilder::new(&record), Rows::new());
-        rows.iter().for_each(|(key, bytes)| builder.push(key, bytes).unwrap());
+        let (mut builder, mut back) = (crate::arrow::BatchBuilder::new(&record, false), Rows::new());
+        rows.iter().for_each(|(key, bytes)| builder.push(key, None, bytes).unwrap());
         let mut encoder = crate::arrow::BatchEncoder::new(&record, &builder.schema(), "key", &keys()).unwrap();
         encoder.encode(&builder.finish(), &mut back).unwrap();
         check("a table", pairs(&back));

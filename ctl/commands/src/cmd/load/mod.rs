@@ -105,7 +105,7 @@ async fn load(app: &App, args: &LoadArgs) -> CtlResult {
     }
     let cluster = app.cluster()?;
     let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
-    let keys = args.key_form.keys(&ty.name).within(&set);
+    let keys = actor_types::keys_of(&cluster, args.key_form, &set).await?.within(&set);
     if args.dry_run {
         return dry_run(args, &ty, &keys).await;
     }
@@ -140,7 +140,7 @@ async fn dry_run(args: &LoadArgs, ty: &TypeReport, keys: &Keys) -> CtlResult {
     let layout = Layout::of_message(ty, actor_types::handled(ty, &args.message)?);
     let batches = Source::new(args, keys, &layout)?.start()?;
     let stdout = Stdout::default();
-    match print_rows(batches, &layout, stdout.clone()).await {
+    match print_rows(batches, &layout, keys.has_texts(), stdout.clone()).await {
         Ok(rows) => out::say(format_args!("checked {}; nothing was sent", count(rows, "row"))),
         Err(_) if stdout.is_closed() => {}
         Err(error) => return Err(error),
@@ -148,15 +148,23 @@ async fn dry_run(args: &LoadArgs, ty: &TypeReport, keys: &Keys) -> CtlResult {
     Ok(())
 }
 
-async fn print_rows(mut batches: Batches, layout: &Layout, stdout: Stdout) -> CtlResult<u64> {
+async fn print_rows(mut batches: Batches, layout: &Layout, text_keys: bool, stdout: Stdout) -> CtlResult<u64> {
     let unwritable = |error| CtlError::failed("writing to stdout", error);
-    let writer = Writer::new(Format::JsonLines, layout, Box::new(stdout), write::Options::default());
+    let writer = Writer::new(
+        Format::JsonLines,
+        layout,
+        Box::new(stdout),
+        write::Options { text_keys, ..write::Options::default() },
+    );
     let mut writer = writer.map_err(unwritable)?;
     let mut rows = 0;
     let parsed = loop {
         match batches.next().await {
             Ok(Some(batch)) => {
-                batch.rows.iter().try_for_each(|(key, bytes)| writer.push(key, bytes)).map_err(unwritable)?;
+                let mut texts = batch.rows.texts();
+                for (key, bytes) in batch.rows.iter() {
+                    writer.push_named(key, texts.next(), bytes).map_err(unwritable)?;
+                }
                 rows += batch.rows.len() as u64;
             }
             end => break end,

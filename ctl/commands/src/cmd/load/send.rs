@@ -1,17 +1,23 @@
 //! Sends the batches, and says what became of the rows if it has to stop.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_client::{Counters, FailedTell, Session, Tell};
+use ringfleet_config::keys;
 use ringfleet_env::Env;
 
 use super::parse::Batches;
+use crate::actor_types::key_error;
 use crate::error::{CtlError, CtlResult, Exit, chain};
 use crate::files::{Meter, count};
 use crate::out::thousands;
 use crate::settings::asked_to_stop;
+
+/// The timeout of a wait that lasts for as long as acknowledgements arrive.
+const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) struct Sender<'a> {
     pub env: &'a Env,
@@ -40,18 +46,24 @@ impl Sender<'_> {
             ended = ended.and(flushed);
         }
         let counters = self.session.counters();
-        let failed = first_failed.or_else(|| self.session.poll_failed()).map(|failed| format!("first: {failed}"));
         match ended {
             Ok(()) if counters.refused == 0 => Ok(counters.sent),
             Ok(()) => {
                 let (sent, refused) = (count(counters.sent, "row"), thousands(counters.refused));
-                let text =
-                    format!("sent all {sent}, but {refused} became dead letters; {}", failed.unwrap_or_default());
+                let failed = match first_failed.or_else(|| self.session.poll_failed()) {
+                    Some(failed) => keys::mention_actor(self.session, &failed.actor, format!("first: {failed}")).await,
+                    None => String::new(),
+                };
+                let text = format!("sent all {sent}, but {refused} became dead letters; {failed}");
                 Err(CtlError::new(Exit::Failed, text))
             }
             Err(error) => {
-                // Exit code 2 promises that nothing was sent.
-                let exit = if error.exit == Exit::Usage && counters.sent > 0 { Exit::Failed } else { error.exit };
+                // Exit codes 2 and 3 promise that nothing was sent.
+                let exit = if matches!(error.exit, Exit::Usage | Exit::Refused) && counters.sent > 0 {
+                    Exit::Failed
+                } else {
+                    error.exit
+                };
                 Err(CtlError::new(exit, format!("{}; {}", error.text, account(&counters, skipped))))
             }
         }
@@ -60,8 +72,14 @@ impl Sender<'_> {
     async fn tell_all(&self, mut batches: Batches, meter: &mut Meter, failed: &mut Option<FailedTell>) -> CtlResult {
         while let Some(batch) = batches.next().await? {
             let tell = |(key, payload)| Tell { set: self.set, key, kind: self.kind, payload };
-            let tells: Vec<Tell<'_>> = batch.rows.iter().map(tell).collect();
+            let naming =
+                async { Ok::<_, Infallible>(keys::name_rows(self.session, self.set, &batch.rows, UNLIMITED).await) };
+            let (named, refusal) = self.while_acknowledged(naming).await?;
+            let tells: Vec<Tell<'_>> = batch.rows.iter().take(named).map(tell).collect();
             self.while_acknowledged(self.session.tell_many(&tells)).await?;
+            if let Some(error) = refusal {
+                return Err(key_error("naming a key", &error));
+            }
             let counters = self.session.counters();
             if counters.lost > 0 {
                 return self.while_acknowledged(self.session.flush()).await;
@@ -75,7 +93,10 @@ impl Sender<'_> {
     }
 
     /// Waits for as long as acknowledgements keep arriving.
-    async fn while_acknowledged<E: std::error::Error>(&self, wait: impl Future<Output = Result<(), E>>) -> CtlResult {
+    async fn while_acknowledged<T, E: std::error::Error>(
+        &self,
+        wait: impl Future<Output = Result<T, E>>,
+    ) -> CtlResult<T> {
         let mut wait = pin!(wait);
         loop {
             let acked = self.session.counters().acked;
