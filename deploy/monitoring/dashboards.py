@@ -167,6 +167,12 @@ NODE = Board(
         Panel("Queue depth", "short", "Messages waiting.", by("instance, queue", "@queue_depth_messages")),
         Panel("Queue delay", "s", "From arrival at the node until handled.", percentiles("@queue_delay_seconds")),
         QUEUE_MEMORY,
+        Panel(
+            "Text keys against budget",
+            "percentunit",
+            "New text keys are refused at 100%.",
+            by("instance", "@key_text_bytes / @key_text_budget_bytes"),
+        ),
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
         Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
         Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),

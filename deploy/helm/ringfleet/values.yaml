@@ -57,6 +57,8 @@ node:
   drainSeconds: 120
   # The least time between two journal writes: fewer requests to the store, later acknowledgements.
   journalIntervalMs: 0
+  # Memory for the texts of keys. With 0, a quarter of the memory limit.
+  keyMemoryMib: 0
   # "device" sums the per-worker series; "worker" exports them all.
   metricsDetail: device
   # Holds compiled GPU code and the list of suspect devices.

@@ -30,6 +30,7 @@
   "--cubin-cache=/var/lib/ringfleet/cubin"
 }}
 {{- with $values.journalIntervalMs }}{{ $args = append $args (print "--journal-interval=" . "ms") }}{{ end }}
+{{- with $values.keyMemoryMib }}{{ $args = append $args (print "--key-memory-mib=" (int64 .)) }}{{ end }}
 {{- $grace := add $values.drainSeconds 15 }}
 {{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "readyDelaySeconds" 1 "claimRetention" "Delete") }}
 {{- include "ringfleet.server" (list . "node" $values) }}
