@@ -58,6 +58,12 @@ impl Scenario {
         self.durability != Durability::Volatile
     }
 
+    /// Whether the relays have text keys, and clients keep naming new ones.
+    #[must_use]
+    pub fn has_text_keys(&self) -> bool {
+        self.name.ends_with("-keys")
+    }
+
     /// Whether a wall clock is further off than C2's 250 ms and C6's order of all stamps assume. Tells may be refused for their stamps then.
     #[must_use]
     pub fn has_wrong_clock(&self) -> bool {
@@ -592,6 +598,19 @@ pub const SCENARIOS: &[Scenario] = &[
         migrates: true,
         pause: BUSY,
         faults: &[Kind::DeviceSlow],
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-keys",
+        about: "as journal, while shards migrate and clients name text keys; every actor keeps its text",
+        migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "snapshot-keys",
+        about: "the same for checkpointed sets, whose actors and texts go back together",
+        migrates: true,
+        durability: Durability::Snapshot,
         ..JOURNAL
     },
 ];

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringfleet_actor::Message;
 use ringfleet_client::{AskError, CallError, Client, FlushError, Session, Tell, TellError};
 use ringfleet_env::Env;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, KeyType, PlacementPolicy};
 
 use crate::actors::{Arm, Hop, KEYS, Read, Seen, Stamped};
 use crate::checks::c1_directory::Op;
@@ -96,6 +96,9 @@ impl Operator {
             let mut wanted = PlacementPolicy::default();
             if self.cluster.scenario.is_durable() {
                 (document.spec.durability, wanted.recovery) = (self.cluster.scenario.durability, policy());
+            }
+            if self.cluster.scenario.has_text_keys() && hop == Hop::Relay {
+                wanted.key_type = KeyType::Text;
             }
             while client.call(AdminVerb::apply(document.clone(), wanted.clone()), OP_LIMIT).await.is_err() {}
         }

@@ -13,6 +13,7 @@ mod files;
 mod flow;
 mod gateway;
 mod inspecting;
+mod keys;
 mod log;
 mod messaging;
 mod migration;

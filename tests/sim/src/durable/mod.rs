@@ -1,5 +1,6 @@
 //! The store, actors and clients of the scenarios with durable sets (C5).
 
 pub mod actors;
+mod keys;
 pub mod store;
 pub mod work;

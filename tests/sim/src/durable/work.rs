@@ -14,6 +14,7 @@ use ringfleet_proto::control::durability::RecoveryPolicy;
 use ringfleet_store::Store;
 
 use super::actors::{Audit, Deposit, Totals};
+use super::keys::Namer;
 use crate::actors::KEYS;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
@@ -28,7 +29,7 @@ const KEEP: u16 = 2;
 /// Some asks end during a recovery, and some outlast it.
 const ASK_TIMEOUT_MS: (u64, u64) = (200, 4_000);
 /// How long anything may take once the faults are over.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How the workload's sets are checkpointed.
@@ -65,8 +66,14 @@ impl Depositor {
 
     /// Works until the work is over, and then audits its keys.
     pub async fn run(self, mut rng: Rng) {
-        let (told, asked) = tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng));
-        if let Err(violation) = async { self.audit(told?, asked?).await }.await {
+        let namer = Namer { cluster: &self.cluster, env: &self.env, session: &self.session, relays: self.relays };
+        let deposits = async { tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng)) };
+        let ((told, asked), named) = tokio::join!(deposits, namer.name_all());
+        let audits = async {
+            self.audit(told?, asked?).await?;
+            namer.audit(&named?).await
+        };
+        if let Err(violation) = audits.await {
             return self.cluster.violation(violation);
         }
         self.cluster.drained.fetch_add(1, Ordering::Relaxed);

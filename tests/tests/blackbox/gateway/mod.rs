@@ -1,6 +1,7 @@
 //! `ringfleet gateway` in front of real processes.
 
 mod access;
+mod keys;
 mod operating;
 
 use std::process::Stdio;
