@@ -4,6 +4,7 @@
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/tutorial.md")]
 #[doc = include_str!("../../docs/develop/client.md")]
+#[doc = include_str!("../../docs/develop/keys.md")]
 #[doc = include_str!("../../docs/develop/topics.md")]
 struct Pages;
 
