@@ -24,7 +24,8 @@ fn a_journaled_group_recovers_every_acknowledged_message() {
 }
 
 #[test]
-fn actors_keep_the_texts_of_their_keys_through_moves_and_recoveries() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_actors_keep_the_texts_of_their_keys_through_moves_and_recoveries() {
     let report = run(&plan("journal-keys", 2, 8)).expect("no trace is written");
     assert_recovers(&report);
     assert!(report.ops.contains_key("texts found"), "{:?}", report.ops);
