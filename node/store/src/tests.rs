@@ -1,5 +1,6 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
+mod key_texts;
 #[cfg(feature = "s3")]
 mod minio;
 mod outages;
