@@ -169,6 +169,12 @@ NODE = Board(
         QUEUE_MEMORY,
         Panel("Actor memory", "bytes", "Taken by shards.", by(DEVICE, "@worker_actor_memory_bytes")),
         Panel("Expired actors", "ops", "Removed because they were idle.", by(DEVICE, rate("@worker_expired_total"))),
+        Panel(
+            "Text keys against budget",
+            "percentunit",
+            "New text keys are refused at 100%.",
+            by("instance", "@key_text_bytes / @key_text_budget_bytes"),
+        ),
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
         Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
         Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),

@@ -165,6 +165,7 @@ async fn run_boxed(
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
         journal_interval: options.journal_interval,
         actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
+        key_text_bytes: options.key_text_memory_bytes.unwrap_or_else(|| crate::memory::default_queue_bytes(&env)),
     };
     let outcome = node.incarnations(stop).await;
     endpoint.close(code::SHUTDOWN, "the node has stopped");
@@ -364,6 +365,7 @@ struct Node {
     journal_interval: Duration,
     /// Of each CPU device.
     actor_bytes: Option<u64>,
+    key_text_bytes: u64,
 }
 
 impl Node {
@@ -488,6 +490,7 @@ impl Node {
         if let Some(bytes) = self.actor_bytes {
             proto.set_actor_memory(bytes);
         }
+        proto.set_key_text_memory(self.key_text_bytes);
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());
         self.shared.update(|snapshot| {

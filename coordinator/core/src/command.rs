@@ -210,7 +210,7 @@ impl CommandBody {
 }
 
 fn needs_v3(policy: &PlacementPolicy) -> bool {
-    policy.expire_after_ms.is_some()
+    policy.expire_after_ms.is_some() || policy.key_type.has_texts()
 }
 
 impl Outcome {

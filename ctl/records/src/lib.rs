@@ -26,6 +26,7 @@ mod error;
 pub mod floats;
 mod formulas;
 pub mod json;
+mod key;
 mod key_syntax;
 mod keys;
 mod layout;
@@ -41,6 +42,7 @@ mod time;
 pub mod write;
 
 pub use error::{Error, ErrorKind, MessageError};
+pub use key::Key;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;
 pub use load::Loader;

@@ -4,16 +4,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_abi::SessionId;
+use ringfleet_abi::{SessionId, SetId};
 use ringfleet_env::Env;
 use ringfleet_link::{BindError, Endpoint, Identity, LinkConfig, Striper, Striping};
 use ringfleet_proto::control::durability::StoreReport;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, KeyType};
 use ringfleet_proto::wire::Versions;
 use tokio::sync::watch;
 
 use crate::coordinators::Coordinators;
-use crate::error::{CallError, ClientError};
+use crate::error::{CallError, ClientError, StreamError};
 use crate::link::Dialler;
 use crate::session::Session;
 
@@ -128,6 +128,20 @@ impl Client {
         self.coordinators.call_with(AdminVerb::Checkpoint { group }, Some(to), limit).await
     }
 
+    /// Refuses a topic as [`Session::subscribe`] does.
+    #[doc(hidden)]
+    pub async fn check_topic(&self, topic: &str, timeout: Duration) -> Result<(), StreamError> {
+        crate::subscription::check_topic(&self.coordinators, topic, timeout).await
+    }
+
+    /// The `spec.key_type` of a set. The client remembers it.
+    ///
+    /// # Errors
+    /// [`CallError`], also if there is no such set.
+    pub async fn key_type(&self, set: SetId, timeout: Duration) -> Result<KeyType, CallError> {
+        self.coordinators.key_type(set, timeout).await
+    }
+
     /// Fetches the cluster's members, its sets and the placement of their shards.
     ///
     /// # Errors
@@ -158,7 +172,7 @@ impl Client {
     }
 
     /// Ends all sessions and waits until they are closed, then closes every connection and waits until the peers have been told; at most
-    /// `limit` each. What was not flushed before may never be sent. Coordinators that are slow close the sessions nevertheless; those that
+    /// `limit` each. What was not flushed before may never be sent, which is logged as an error. Coordinators that are slow close the sessions nevertheless; those that
     /// are not reached forget them some day.
     pub async fn close(&self, limit: Duration) {
         self.sessions.send_replace(());

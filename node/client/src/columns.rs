@@ -127,6 +127,7 @@ impl Shared {
         }
         let count = self.room(&state, keys.len());
         state.counters.sent += count as u64;
+        state.has_unflushed_tells |= count > 0;
         if count >= route.long_batch() {
             drop(state);
             self.queue_rows(first, route, keys.take(count), payloads, None);

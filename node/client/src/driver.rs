@@ -21,6 +21,7 @@
 
 mod asks;
 mod enqueue;
+mod key_texts;
 mod linger;
 mod singles;
 
@@ -41,6 +42,7 @@ use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
+use ringfleet_proto::wire::key_texts::Response as KeyResponse;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE, unpack};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
@@ -172,6 +174,7 @@ struct Driver {
     /// Whether the session has sent a message that only [`STREAMS_SINCE`] carries.
     is_extended: bool,
     streams: Streams,
+    key_texts: key_texts::KeyTexts,
     /// Slots that have left the front of each channel, by packed shard.
     left: IdMap<u32, u64>,
     linger: Linger,
@@ -204,18 +207,14 @@ pub(crate) async fn run(
     tokio::select! {
         biased;
         // Nothing is ever sent: the error says that the other end was dropped.
-        _ = handles => {}
+        () = async { _ = handles.await; known.drain().await } => {}
         // A client that was only dropped leaves its sessions to those who have them.
         Ok(()) = closed.changed() => {}
         // It has expired.
         () = drive(shared, dialler, coordinators.clone(), directory) => return,
     }
     drop(ending);
-    let outstanding = known.lock().counters.outstanding();
-    if outstanding > 0 {
-        // Not louder: the acknowledgement of an ask may come behind its answer, which is what its caller has waited for.
-        tracing::debug!(session, outstanding, "a session was dropped with messages that are not acknowledged");
-    }
+    drop(known);
     if let Err(error) = coordinators.call(AdminVerb::CloseSession { session }, KEEP_LIMIT).await {
         tracing::debug!(session, %error, "a session is left for the coordinators to forget");
     }
@@ -254,6 +253,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         deferred: (false, Instant::ZERO),
         is_extended: false,
         streams: Streams::new(directory.clone()),
+        key_texts: key_texts::KeyTexts::default(),
         left: IdMap::default(),
         linger: Linger::default(),
         spare: None,
@@ -367,7 +367,7 @@ impl Driver {
             let lingers = self.take_queue(Instant::from_ns(now.mono_ns));
             self.end_unwanted(Instant::from_ns(now.mono_ns));
             self.outbound.handle_timeout(now);
-            let due = [self.serve_streams(now), self.expect_deferred(now)];
+            let due = [self.serve_streams(now), self.serve_key_texts(now), self.expect_deferred(now)];
             self.dial_wanted(now);
             self.send_frames();
             self.handle_events();
@@ -681,6 +681,9 @@ impl Driver {
         if let Some(response) = Response::decode(version, frame).map_err(|error| error.to_string())? {
             self.streams.handle(Instant::from_ns(now.mono_ns), incarnation, response);
             return Ok(());
+        }
+        if let Some(response) = KeyResponse::decode(version, frame).map_err(|error| error.to_string())? {
+            return self.handle_key_texts(now, incarnation, response);
         }
         match decode_at(version, frame).map_err(|error| error.to_string())? {
             Frame::Answers(answers) => {

@@ -24,8 +24,10 @@ mod driver;
 mod error;
 mod export;
 mod gathered;
+mod key_texts;
 mod link;
 mod operations;
+mod recent_texts;
 mod recovery;
 mod send;
 mod service;
@@ -33,6 +35,7 @@ mod session;
 mod single;
 mod streams;
 mod subscription;
+mod unflushed;
 
 pub use batch::{Replies, ReplyRef};
 pub use client::{Client, ClientConfig};
@@ -42,10 +45,12 @@ pub use error::{
     TellError, TryTellError, UnknownReason,
 };
 pub use export::{Export, StateBatch};
+pub use key_texts::KeyError;
 pub use operations::ActorState;
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;
 pub use ringfleet_link::Striping;
+pub use ringfleet_proto::control::{InvalidKey, KeyType};
 pub use ringfleet_proto::subscription::{Gap, GapReason};
 pub use ringfleet_proto::wire::streams::StateRow;
 pub use service::{Ask, Request};

@@ -27,8 +27,10 @@ use crate::coordinators::Coordinators;
 use crate::driver;
 use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, RefusedReason, TellError};
 use crate::gathered::Gathered;
+use crate::key_texts::Call;
 use crate::link::Dialler;
 use crate::operations::Sites;
+use crate::recent_texts::RecentTexts;
 use crate::recovery::{Recovered, Recoveries};
 use crate::single::Waiter;
 use crate::streams::Registered;
@@ -119,8 +121,10 @@ impl Counters {
     }
 }
 
-/// A client session. Dropping it ends it and has the coordinators told, in the background; clones are handles of the same one. What was told
-/// and not [flushed](Session::flush) before the last handle goes may never be sent.
+/// A client session. Clones are handles of the same one.
+///
+/// When the last handle is dropped, a background task delivers the tells that no [flush](Session::flush) has waited for, and then closes
+/// the session. If it cannot, as when the program exits, it logs an error with their number; without a logger that goes to stderr.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(crate) shared: Arc<Shared>,
@@ -137,10 +141,12 @@ pub(crate) struct Shared {
     pub(crate) coordinators: Coordinators,
     directory: Mutex<Arc<Directory>>,
     state: Mutex<State>,
+    /// Apart from `state`, because a caller holds it for a whole batch of keys.
+    recent: Mutex<RecentTexts>,
     /// The driver has something to take.
     pub(crate) work: Notify,
     /// Something that a handle may wait for has happened: room, acknowledgements, a younger directory, an end.
-    progress: Notify,
+    pub(crate) progress: Notify,
 }
 
 /// Everything under one lock, held for a few instructions and never across a wait.
@@ -173,14 +179,18 @@ pub(crate) struct State {
     /// Subscriptions and exports that the driver has not taken yet.
     pub(crate) opened: Vec<(u32, Registered)>,
     pub(crate) last_stream: u32,
+    /// Keys to name or look up that the driver has not taken yet.
+    pub(crate) key_calls: Vec<Call>,
     pub(crate) types: Vec<Arc<TypeReport>>,
     pub(crate) sites: Sites,
     lost: VecDeque<ChannelLost>,
     /// The NACK, its reason, and the node's protocol if that is too old.
     failed: VecDeque<(Envelope, DeadReason, Option<u16>)>,
     /// Messages lost since the last flush, and the first report.
-    lost_since_flush: u64,
+    pub(crate) lost_since_flush: u64,
     first_lost: Option<ChannelLost>,
+    /// Whether a tell was taken since the last flush began, and may be outstanding or lost.
+    pub(crate) has_unflushed_tells: bool,
     pub(crate) ended: Option<String>,
     recoveries: Recoveries,
 }
@@ -210,6 +220,7 @@ impl Session {
             coordinators: coordinators.clone(),
             directory: Mutex::new(directory.clone()),
             state: Mutex::default(),
+            recent: Mutex::default(),
             work: Notify::new(),
             progress: Notify::new(),
         });
@@ -236,7 +247,7 @@ impl Session {
     /// The latest directory that the session has received.
     #[must_use]
     pub fn directory(&self) -> Arc<Directory> {
-        self.shared.directory.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.directory()
     }
 
     /// Whether the cluster has evicted the session, or its client was closed. Open a new session to continue.
@@ -340,6 +351,7 @@ impl Session {
     /// [`FlushError`] if messages were lost or refused for their timestamp since the last flush, or the session has ended. A tell that
     /// failed in its actor is no error here: see [`Session::poll_failed`].
     pub async fn flush(&self) -> Result<(), FlushError> {
+        self.shared.lock().has_unflushed_tells = false;
         loop {
             let progress = self.shared.progress.notified();
             let mut progress = std::pin::pin!(progress);
@@ -447,6 +459,14 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        self.directory.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn recent(&self) -> MutexGuard<'_, RecentTexts> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Puts as many of `tells` into the queue as there is room for, and says how many. The last may exceed the window by its further slots.
     pub(crate) fn take<'a>(&self, tells: impl IntoIterator<Item = Tell<'a>>) -> Result<usize, (usize, TellError)> {
         let mut tells = tells.into_iter();
@@ -474,6 +494,7 @@ impl Shared {
             state.push(from, tell, Flags::NONE);
             taken += 1;
         }
+        state.has_unflushed_tells |= taken > 0;
         drop(state);
         // The driver takes everything once it is awake: only the first message after it slept wakes it.
         if queued == 0 && taken > 0 {
@@ -513,7 +534,10 @@ impl Shared {
 
     /// Counts acknowledged messages and lets waiters look.
     pub(crate) fn acknowledge(&self, count: impl FnOnce(&mut Counters)) {
-        count(&mut self.lock().counters);
+        let mut state = self.lock();
+        count(&mut state.counters);
+        state.has_unflushed_tells &= state.counters.outstanding() + state.lost_since_flush > 0;
+        drop(state);
         self.notify_room();
     }
 
@@ -586,6 +610,7 @@ impl Shared {
         // Dropping them ends their asks and streams.
         let _waiting =
             (std::mem::take(&mut state.waiters), std::mem::take(&mut state.parts), std::mem::take(&mut state.opened));
+        let _naming = std::mem::take(&mut state.key_calls);
         drop(state);
         self.notify_room();
     }

@@ -1,5 +1,6 @@
 //! Subscriptions to topics.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -12,13 +13,18 @@ use ringfleet_abi::slots::Assembler;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, Incarnation, SetId};
 use ringfleet_actor::{AnyMessage, Topic};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::Directory;
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory};
 use ringfleet_proto::subscription::{Gap, Item, Merger};
 use ringfleet_proto::wire::streams::{Request, Response, slots};
 
+use crate::coordinators::Coordinators;
 use crate::error::StreamError;
+use crate::key_texts::{KeyError, Publishers};
 use crate::session::Session;
 use crate::streams::{Handle, Links, Stream};
+
+/// The longest that a subscription waits for the coordinators' list of topics.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What happens when a subscriber falls behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,6 +105,7 @@ pub struct Subscription {
     /// Bytes of the batch that were read.
     read: usize,
     assembler: Box<Assembler>,
+    publishers: Publishers,
 }
 
 /// The messages of a topic, in each publisher's order. Dropping it unsubscribes.
@@ -112,23 +119,31 @@ impl Session {
     /// Subscribes to the topic of this name. Every message that is published after this returns is delivered or reported as a gap.
     ///
     /// # Errors
-    /// [`StreamError`], also if a node has not confirmed the subscription within `timeout`.
+    /// [`StreamError`], also if no actor type publishes to the topic, or a node has not confirmed the subscription within `timeout`.
     pub async fn subscribe(
         &self,
         topic: &str,
         when_slow: WhenSlow,
         timeout: Duration,
     ) -> Result<Subscription, StreamError> {
+        let deadline = self.shared.env.now() + timeout;
+        check_topic(&self.shared.coordinators, topic, CHECK_TIMEOUT.min(timeout / 2)).await?;
         let handle = Handle::open(self, |id| {
             let merger = Merger::new(id, fnv1a32(topic.as_bytes()), when_slow == WhenSlow::Skip);
             Subscribing { id, merger, members: Vec::new() }
         });
         let established = poll_fn(|cx| handle.poll(cx, |stream| stream.merger.waiting_for().is_none().then_some(())));
-        self.shared.env.timeout(timeout, established).await.map_err(|_| {
+        self.shared.env.timeout_at(deadline, established).await.map_err(|_| {
             let who = handle.look(|stream| stream.merger.waiting_for().unwrap_or("the cluster").to_owned());
             StreamError::Timeout { waiting_for: format!("{who} to confirm the subscription") }
         })??;
-        Ok(Subscription { handle, batch: Vec::new(), read: 0, assembler: Box::default() })
+        Ok(Subscription {
+            handle,
+            batch: Vec::new(),
+            read: 0,
+            assembler: Box::default(),
+            publishers: Publishers::default(),
+        })
     }
 
     /// [`Session::subscribe`] for a topic whose messages are of type `M`.
@@ -144,6 +159,21 @@ impl Session {
         let bytes = self.subscribe(topic.topic_name(), when_slow, timeout).await?;
         Ok(TypedSubscription { bytes, message: PhantomData })
     }
+}
+
+/// Subscribing needs no coordinator, so the topic passes if none answers in time.
+pub(crate) async fn check_topic(
+    coordinators: &Coordinators,
+    topic: &str,
+    timeout: Duration,
+) -> Result<(), StreamError> {
+    let Ok(AdminAnswer::Types(types)) = coordinators.call(AdminVerb::Types, timeout).await else { return Ok(()) };
+    let known: BTreeSet<&str> = types.iter().flat_map(|ty| &ty.report.topics).map(|it| it.name.as_str()).collect();
+    if known.contains(topic) {
+        return Ok(());
+    }
+    let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
+    Err(StreamError::UnknownTopic { topic: topic.to_owned(), known })
 }
 
 /// Names a topic with messages of type `M`: a `Topic<M>`, or its name.
@@ -186,6 +216,17 @@ impl Subscription {
         self.poll_decoded(cx, |_, payload| Ok(payload.to_vec()))
     }
 
+    /// The text of the key of a message's publisher, as [`Session::key_texts`] gives it. One round trip serves all messages that arrived
+    /// together. Cancelling the future loses nothing.
+    ///
+    /// # Errors
+    /// [`KeyError`]. The other messages that arrived with this one then get `None`, and the subscription continues.
+    pub async fn key_text(&mut self, set: SetId, key: ActorKey, timeout: Duration) -> Result<Option<&str>, KeyError> {
+        let others =
+            slots(&self.batch[self.read..]).filter_map(move |slot| (slot.from_set == set.0).then_some(slot.from_key));
+        self.publishers.text(&self.handle.session, (set, key), others, timeout).await
+    }
+
     fn poll_decoded<M>(
         &mut self,
         cx: &Context<'_>,
@@ -202,7 +243,7 @@ impl Subscription {
                 }
             }
             match ready!(self.handle.poll(cx, |stream| stream.merger.poll_item()))? {
-                Item::Messages(batch) => (self.batch, self.read) = (batch, 0),
+                Item::Messages(batch) => (self.batch, self.read, self.publishers) = (batch, 0, Publishers::default()),
                 Item::Gap(gap) => return Poll::Ready(Ok(Event::Gap(gap))),
             }
         }
@@ -224,6 +265,14 @@ impl<M: AnyMessage> TypedSubscription<M> {
     /// As [`TypedSubscription::next`].
     pub fn try_next(&mut self) -> Result<Option<Event<M>>, StreamError> {
         at_once(|cx| self.poll_next(cx))
+    }
+
+    /// As [`Subscription::key_text`].
+    ///
+    /// # Errors
+    /// [`KeyError`].
+    pub async fn key_text(&mut self, set: SetId, key: ActorKey, timeout: Duration) -> Result<Option<&str>, KeyError> {
+        self.bytes.key_text(set, key, timeout).await
     }
 
     /// [`TypedSubscription::next`], for adapting it to a `Stream`.

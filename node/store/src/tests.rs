@@ -1,5 +1,6 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
+mod key_texts;
 #[cfg(feature = "s3")]
 mod minio;
 mod outages;
@@ -60,6 +61,7 @@ fn part(images: &[Vec<u8>]) -> Part {
         image: Arc::new(image.clone()),
         actors: 10,
         filters: filters.to_vec(),
+        key_texts: Arc::default(),
     };
     let channel = |index| ChannelCut {
         shard: shard(index),
@@ -87,6 +89,7 @@ fn records(last_seq: u64) -> Vec<JournalRecord> {
         generation: 2,
         last_seq,
         envelopes: vec![message(last_seq)].into(),
+        key_texts: Vec::new(),
     };
     vec![record(5), record(6)]
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod floats;
+mod keys;
 mod operating;
 
 use std::process::Stdio;
