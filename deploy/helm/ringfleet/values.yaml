@@ -62,7 +62,7 @@ node:
   # Refuses further actors of a shard; with 0 only memory does.
   actorsPerShard: 0
   # Memory for the texts of keys. With 0, a quarter of the memory limit.
-  keyMemoryMib: 0
+  keyMemoryMiB: 0
   # "device" sums the per-worker series; "worker" exports them all.
   metricsDetail: device
   # Holds compiled GPU code and the list of suspect devices.

@@ -51,8 +51,6 @@
 //! | [`ctx`], [`address`], [`sends`] | a handler's context, its destinations, and the buffer of its sends |
 //! | [`descriptor`] | runtime descriptions of types |
 //! | [`floats`] | `F16`, `BF16`, and the FP8, FP6 and FP4 formats |
-//! | [`ctx`], [`address`], [`sends`] | what a handler may do, and how a device reads what it did |
-//! | [`descriptor`] | what a process knows about an actor type |
 //! | [`code`] | the handlers as data: `ringfleet-ir`'s program of a type |
 //! | [`function`](mod@function) | free functions with `#[device_fn]` that handlers call |
 //! | [`ops`], [`fault`] | checked operations, and their faults |

@@ -124,7 +124,8 @@ impl Manifest {
         let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
         let placement = Placement { nodes };
         let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
-        let policy = PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery, expire_after_ms };
+        let policy =
+            PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery, expire_after_ms };
         (ActorSet { api_version, kind, metadata, spec }, policy)
     }
 }
@@ -135,7 +136,8 @@ impl ActorSet {
     pub fn with_policy(self, policy: PlacementPolicy) -> Manifest {
         let Self { api_version, kind, metadata, spec } = self;
         let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
-        let PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery, expire_after_ms } = policy;
+        let PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery, expire_after_ms } =
+            policy;
         let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
         let spec = ManifestSpec {
             actor_type,

@@ -11,6 +11,7 @@ pub mod records {
 }
 
 /// The actor types of the manual's examples.
+#[allow(clippy::unwrap_used, reason = "they are examples")]
 pub mod manual {
     include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 }

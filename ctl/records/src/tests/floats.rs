@@ -92,7 +92,7 @@ fn schemas_say_that_they_are_numbers() {
     assert_eq!(schema(&floats::F8E4M3)["oneOf"][1]["enum"], json!(["NaN"]));
     #[cfg(feature = "arrow")]
     {
-        let schema = crate::arrow::BatchBuilder::new(&single(&floats::BF16)).schema();
+        let schema = crate::arrow::BatchBuilder::new(&single(&floats::BF16), false).schema();
         assert_eq!(schema.field_with_name("v").unwrap().data_type(), &arrow_schema::DataType::Float32);
     }
 }

@@ -32,7 +32,7 @@
 {{- with $values.journalIntervalMs }}{{ $args = append $args (print "--journal-interval=" . "ms") }}{{ end }}
 {{- with $values.actorMemoryMiB }}{{ $args = append $args (print "--actor-memory-mib=" (int64 .)) }}{{ end }}
 {{- with $values.actorsPerShard }}{{ $args = append $args (print "--actors-per-shard=" (int64 .)) }}{{ end }}
-{{- with $values.keyMemoryMib }}{{ $args = append $args (print "--key-memory-mib=" (int64 .)) }}{{ end }}
+{{- with $values.keyMemoryMiB }}{{ $args = append $args (print "--key-memory-mib=" (int64 .)) }}{{ end }}
 {{- $grace := add $values.drainSeconds 15 }}
 {{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "readyDelaySeconds" 1 "claimRetention" "Delete") }}
 {{- include "ringfleet.server" (list . "node" $values) }}

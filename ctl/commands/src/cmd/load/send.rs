@@ -46,14 +46,15 @@ impl Sender<'_> {
             ended = ended.and(flushed);
         }
         let counters = self.session.counters();
+        let failed = match first_failed.or_else(|| self.session.poll_failed()) {
+            Some(failed) => Some(keys::mention_actor(self.session, &failed.actor, format!("first: {failed}")).await),
+            None => None,
+        };
         match ended {
             Ok(()) if counters.refused == 0 => Ok(counters.sent),
             Ok(()) => {
                 let (sent, refused) = (count(counters.sent, "row"), thousands(counters.refused));
-                let failed = match first_failed.or_else(|| self.session.poll_failed()) {
-                    Some(failed) => keys::mention_actor(self.session, &failed.actor, format!("first: {failed}")).await,
-                    None => String::new(),
-                };
+                let failed = failed.unwrap_or_default();
                 let text = format!("sent all {sent}, but {refused} became dead letters; {failed}");
                 Err(CtlError::new(Exit::Failed, text))
             }
