@@ -79,6 +79,16 @@ impl Bank {
         Ok(bank)
     }
 
+    /// The same, and waits for a checkpoint after it. A replay of the opening would race with the deposits, and reset their accounts.
+    pub async fn open_for_recoveries(cluster: &TestCluster, manifest: Manifest) -> Result<Self> {
+        let bank = Self::open(cluster, manifest).await?;
+        let opened_ms = cluster.env.wall_ms();
+        let is_later =
+            async || Ok(group(&cluster.client).await?.checkpoints.iter().any(|it| it.checkpoint.time_ms > opened_ms));
+        cluster.until("a checkpoint of the opened bank", is_later).await?;
+        Ok(bank)
+    }
+
     /// Continues with new sessions, in the same cluster or in another.
     pub async fn reconnect(&mut self, cluster: &TestCluster) -> Result<()> {
         self.sessions = [cluster.session().await?, cluster.session().await?];

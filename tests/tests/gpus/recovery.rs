@@ -15,7 +15,7 @@ fn a_killed_device_process_loses_no_acknowledged_deposit() {
             (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
         })
         .await?;
-        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 500)).await?;
+        let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, 500)).await?;
         // Only once: a second failure within a minute would mark the only device as suspect.
         let kill = async {
             bank.served(10).await;

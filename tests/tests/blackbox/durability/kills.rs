@@ -63,7 +63,7 @@ async fn survive(env: &Env, kills: u32, change: impl FnOnce(&mut LocalConfig)) -
         change(config);
     })
     .await?;
-    let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, INTERVAL_MS)).await?;
+    let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, INTERVAL_MS)).await?;
     let (started, mut replayed) = (env.now(), 0);
     for first in (1..=kills).step_by(AUDIT_EVERY as usize) {
         let last = kills.min(first + AUDIT_EVERY - 1);

@@ -63,7 +63,7 @@ fn a_store_that_is_absent_full_or_corrupt_holds_clients_back_until_it_is_repaire
             config.hosts = vec![host(&["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""]); 3];
         })
         .await?;
-        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 300)).await?;
+        let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, 300)).await?;
         let (store, away) = (cluster.local.folder().join("store"), cluster.local.folder().join("away"));
         bank.deposit(0).await?;
 
@@ -139,7 +139,7 @@ fn full_durability_a_stalled_s3_server_holds_clients_back_until_it_answers() {
             minio.serve(config);
         })
         .await?;
-        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 300)).await?;
+        let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, 300)).await?;
         bank.deposit(0).await?;
         minio.signal(Signal::STOP)?;
         waits(&cluster, &bank, "the store is slow", || minio.signal(Signal::CONT)).await?;

@@ -197,7 +197,7 @@ fn full_durability_a_group_moves_to_another_store_under_load_and_after_the_loss_
         })
         .await?;
         let first = cluster.local.folder().join("store");
-        let bank = Bank::open(&cluster, bank::manifest(Durability::Journal, 1_000)).await?;
+        let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, 1_000)).await?;
         let planned = async {
             bank.served(4).await;
             printed(&cluster, &format!("checkpoint create --move-to {} --no-wait", second.display()), 0)?;
