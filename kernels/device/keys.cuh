@@ -1,29 +1,27 @@
-// From a key to its actor's record; `mix64` is fixed for ever, see kernels/abi/src/hash.rs. Also compiled for the host, and tested there.
+// Maps a key to its actor's record. `mix64` never changes; see kernels/abi/src/hash.rs. Also compiled and tested on the host.
 //
-// A record is 16 bytes of header, the state, and in sets that need it a `Keep` (ctx.cuh). Dense sets index records directly. A hashed
-// shard is a table:
+// A record is a 16-byte header, the state, and in some sets a `Keep` (ctx.cuh). A dense set indexes its records directly. A hashed shard
+// is an open-addressing table with linear probing:
 //
-//   a record for each place | those of the two keys that have no place | KeysHead | the word of each place
+//   a record for each place | the records of the two reserved keys | KeysHead | the word of each place
 //
-// A word is the complement of a key. Two words mean something else: FREE, and LEFT, where an actor was. Words are looked at in groups of
-// four, one sector, from the key's home group on, and in PROBED_MAX groups at most (C9). A key lies in the first groups from its home on
-// that have no free place, or in the one behind them: so a search ends at a free place, and goes on at one that was left.
+// A place's word is the complement of its key, or FREE, or the tombstone LEFT. A search reads groups of four words (one sector), starting
+// at the key's home group, and at most PROBED_MAX of them (C9). It ends at a group with a free place, and continues past tombstones.
 //
-// Within a batch lanes look for keys and take places; between two batches the block gives places back, as no message has been resolved to
-// one then (C2). So within a batch a place is taken once. Whoever brings a new key takes the first place on its way that is free or left:
-// all before it had other keys when they were looked at, and still have them. Of two lanes with the same new key neither passes over the
-// place that the other one takes, for before that it could be taken, and after that it has their key: they end at the same one.
+// Insertion is lock-free. During a batch, lanes only search and claim places; the block frees places between batches, when no message
+// refers to one (C2). So a place is claimed at most once per batch. A new key claims the first free place or tombstone on its probe
+// sequence. The places before it held other keys when they were read, and still do. Two lanes with the same new key end at the same place:
+// neither can skip the one that the other claims, because it is claimable before and holds their key afterwards.
 //
-// Actors that have stopped keep their places, and so do keys whose messages activated nobody, until they are a quarter of the table. Then it is
-// swept: each sweep gives that quarter back, so however often places change hands, each time costs the same. A sweep that could bring
-// little is not begun. Whoever takes a place begins where the highest of all that were given back ended: the key may have had an actor in
-// another place, whose stamps must not come again (C6), though this worker's clock may go back a little, and whose timers must not find
-// their generation.
+// Stopped actors, and keys whose messages activated no actor, keep their places until they fill a quarter of the table. A sweep then frees
+// them, so the amortised cost per insertion is constant. A new record starts from the highest timestamp and generation of all swept ones,
+// because its key may have had an actor in another place. That actor's timestamps must not repeat (C6), even if this worker's clock goes
+// back a little, and its timers must not match the new generation.
 //
-// A table takes new keys until three quarters of it are taken, and is replaced by one of another size as its actors come and go (growth.cuh).
+// A table takes new keys until it is three quarters full, and is resized as its actors come and go (growth.cuh).
 //
-// A shard that has as many actors as it may takes no new key. That is looked at as it was before the batch, and is no matter for actors that
-// stopped and still have their place; so there may be more for a while, but never more than places, which are twice as many or more.
+// A shard at its limit of actors takes no new key. The limit is checked against the count before the batch, and not for stopped actors that
+// still have a place. So a shard may exceed it for a while, but never its places, of which there are at least twice as many.
 #pragma once
 #include "hlc.cuh"
 #if defined(__CUDACC__)
