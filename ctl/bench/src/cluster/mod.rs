@@ -196,7 +196,7 @@ impl Bench<'_> {
         };
         let configure = |config: &mut LocalConfig| {
             (config.nodes, config.devices) = (devices.len() as u16, devices.to_vec());
-            // A GPU reserves the whole table of a hashed shard, so the default would not fit many shards.
+            // The limit bounds the tables of hashed shards, which otherwise grow while the device has memory.
             let ClusterArgs { actors, shards, .. } = *self.args;
             let hashed = self.ranking.as_ref().map_or(0, |ranking| ranking.actors_per_shard(shards));
             let per_shard = hashed.max(actors.div_ceil(shards.into()));
