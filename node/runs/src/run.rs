@@ -221,7 +221,7 @@ impl Run {
         self.guard.as_ref().is_none_or(|guard| self.admits_first(guard, self.len()))
     }
 
-    /// Whether the guard admits the first `count` messages. Where sets and flags have no column, it reads only the keys of all but one.
+    /// Whether the guard admits the first `count` messages. Where sets and flags have no column, it checks the base and reads only keys.
     #[inline]
     fn admits_first(&self, guard: &Guard, count: usize) -> bool {
         fn all<const N: usize>(column: &[u8], is_admitted: impl Fn(u64) -> bool) -> bool {
