@@ -46,6 +46,7 @@ pub mod ids;
 pub mod keyspace;
 pub mod layout;
 pub mod limits;
+pub mod model;
 pub mod mutants;
 pub mod operation;
 pub mod random;

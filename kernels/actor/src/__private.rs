@@ -12,7 +12,7 @@ pub use ringfleet_abi::limits::STATE_BYTES_MAX;
 pub use ringfleet_ir::Externals;
 
 pub use crate::bounded::Bounded;
-pub use crate::code::{push_const, push_message, push_topic, push_type};
+pub use crate::code::{push_const, push_message, push_table, push_topic, push_type};
 pub use crate::combine::{can_merge, combiner, push_combiner};
 pub use crate::descriptor::text_hash;
 pub use crate::function::{Device, call, called, code_of, function_code, hash_with, never, run};

@@ -16,6 +16,7 @@ use crate::descriptor::{KindDescriptor, TypeDescriptor};
 use crate::function::FunctionCode;
 use crate::message::AnyMessage;
 use crate::plain::{FieldType, Part, Plain, fnv};
+use crate::table::{AnyTable, TableDescriptor};
 
 /// The parsed handlers of an actor type.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,7 @@ struct Facts {
     sent: Vec<KindDescriptor>,
     may_broadcast: bool,
     may_set_timers: bool,
+    tables: Vec<TableDescriptor>,
 }
 
 impl TypeDescriptor {
@@ -81,6 +83,12 @@ impl TypeDescriptor {
     #[must_use]
     pub fn may_set_timers(&'static self) -> bool {
         self.facts().may_set_timers
+    }
+
+    /// The tables and models that the handlers read, in ascending order of their tags.
+    #[must_use]
+    pub fn tables(&'static self) -> Vec<TableDescriptor> {
+        self.facts().tables.clone()
     }
 
     /// The kinds that the handlers send and that merge, each with its combiner. `program` is the type's own.
@@ -120,10 +128,18 @@ impl TypeDescriptor {
             return Arc::clone(known);
         }
         // What has no program runs its native functions only, and those are of the text.
-        let mut facts =
-            Facts { code_hash: self.text_hash, sent: self.sends.to_vec(), may_broadcast: true, may_set_timers: true };
         let source = self.source();
+        let mut facts = Facts {
+            code_hash: self.text_hash,
+            sent: self.sends.to_vec(),
+            may_broadcast: true,
+            may_set_timers: true,
+            tables: Vec::new(),
+        };
         let structs: Vec<FieldType> = origins(&source);
+        facts.tables = origins(&source);
+        facts.tables.sort_by_key(|table| (table.tag(), table.layout_hash(), table.name()));
+        facts.tables.dedup_by_key(|table| (table.name(), table.layout_hash()));
         if let Ok(program) = ringfleet_ir::build(source) {
             for message in program.sent_messages() {
                 let (bytes, kind) = (program.bytes(message.ty), message.kind);
@@ -137,6 +153,8 @@ impl TypeDescriptor {
             }
             facts.may_broadcast = program.calls("broadcast");
             facts.may_set_timers = program.calls("after");
+            let tags = program.table_tags();
+            facts.tables.retain(|table| tags.contains(&table.tag()));
             let combiners = self.combiners(&program);
             facts.code_hash = fnv(self.text_hash, &program.without_places().to_bytes());
             for (kind, combiner) in combiners {
@@ -377,6 +395,14 @@ pub fn push_topic<M: AnyMessage>(externals: &mut Externals, topic: Topic<M>) {
     if !externals.topics.contains(&(topic.name(), M::DESCRIPTOR.kind)) {
         externals.topics.push((topic.name(), M::DESCRIPTOR.kind));
     }
+}
+
+/// For generated code: the next constant, which is a table or model.
+#[doc(hidden)]
+pub fn push_table<T: AnyTable>(externals: &mut Externals, table: T) {
+    let (descriptor, row) = (table.descriptor(), ty_of(externals, &<T::Row as Plain>::TYPE));
+    externals.consts.push((ringfleet_ir::tables::constant_type(row), descriptor.tag().to_le_bytes().to_vec()));
+    externals.origins.push(Arc::new(descriptor));
 }
 
 /// For generated code: the next message.

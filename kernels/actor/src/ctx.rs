@@ -6,13 +6,15 @@
 use std::cell::Cell;
 
 use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, TIMER_DELAY_MS_MAX};
-use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId};
+use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId, model};
 
 use crate::actor::{Accepts, ActorRef};
 use crate::address::{ReplyTo, SetRef, Topic};
 use crate::fault::Fault;
 use crate::message::{AnyMessage, envelope, header};
+use crate::plain::Plain;
 use crate::sends::{SendBuffer, Target};
+use crate::table::{AnyTable, Model, Rows, Table, TableData};
 
 /// The context of one handler invocation. Inside a handler, write its calls without `?`: the macro propagates their faults.
 #[derive(Debug)]
@@ -30,6 +32,8 @@ pub struct Ctx<'a> {
     /// A cell, for the same reason as `draws`.
     replied: Cell<bool>,
     fault_site: u32,
+    tables: &'a [TableData],
+    model_steps: Cell<u32>,
 }
 
 impl<'a> Ctx<'a> {
@@ -50,6 +54,8 @@ impl<'a> Ctx<'a> {
             stopped: false,
             replied: Cell::new(false),
             fault_site: 0,
+            tables: &[],
+            model_steps: Cell::new(0),
         }
     }
 
@@ -57,6 +63,12 @@ impl<'a> Ctx<'a> {
     #[inline]
     pub fn set_payload(&mut self, payload: &'a [u8]) {
         self.payload = payload;
+    }
+
+    /// For devices: the versions of the tables that this invocation sees. Any other table is empty.
+    #[inline]
+    pub fn set_tables(&mut self, tables: &'a [TableData]) {
+        self.tables = tables;
     }
 
     /// For devices: whether the handler has replied to the sender, or promised to reply later.
@@ -211,6 +223,33 @@ impl<'a> Ctx<'a> {
         let number = draws.random_below(self.me.key, bound).ok_or(Fault::DivideByZero);
         self.draws.set(draws);
         number
+    }
+
+    /// The rows of a shared table. One invocation sees one version. Before its first version a table has no rows.
+    #[must_use]
+    #[inline]
+    pub fn table<T: Plain>(&self, table: Table<T>) -> Rows<'a, T> {
+        Rows::of(table, self.tables)
+    }
+
+    /// The number of the version of a table or model that this invocation sees, from 1; 0 before the first.
+    #[must_use]
+    #[inline]
+    pub fn table_version(&self, table: impl AnyTable) -> u32 {
+        TableData::find(self.tables, table).map_or(0, TableData::version)
+    }
+
+    /// Scores a feature vector with a model, in which NaN is a missing value. The result has the same bits on every device.
+    ///
+    /// # Errors
+    /// [`Fault::OutOfBounds`] before the model's first version, and [`Fault::OutOfFuel`] if the models of this invocation take more than
+    /// 131,072 steps together. Both fail the actor.
+    #[inline]
+    pub fn score<const N: usize>(&self, model: Model<N>, features: &[f32; N]) -> Result<f32, Fault> {
+        let words = TableData::find(self.tables, model).map_or(&[][..], |data| bytemuck::cast_slice(data.bytes()));
+        let steps = self.model_steps.get().saturating_add(model::steps(words).ok_or(Fault::OutOfBounds)?);
+        self.model_steps.set(steps);
+        if steps > model::STEPS_MAX { Err(Fault::OutOfFuel) } else { Ok(model::score(words, features)) }
     }
 
     /// Fails the actor with an application-defined code. Inside a handler, the call returns from the handler at once.

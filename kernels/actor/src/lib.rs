@@ -49,6 +49,7 @@
 //! | [`plain`](mod@plain), [`message`](mod@message), [`actor`](mod@actor) | the traits that the macros implement |
 //! | [`bounded`] | strings and vectors with a fixed capacity |
 //! | [`ctx`], [`address`], [`sends`] | a handler's context, its destinations, and the buffer of its sends |
+//! | [`table`] | shared tables and models |
 //! | [`descriptor`] | runtime descriptions of types |
 //! | [`floats`] | `F16`, `BF16`, and the FP8, FP6 and FP4 formats |
 //! | [`code`] | the handlers as data: `ringfleet-ir`'s program of a type |
@@ -77,6 +78,7 @@ pub mod message;
 pub mod ops;
 pub mod plain;
 pub mod sends;
+pub mod table;
 pub mod testing;
 
 #[doc(hidden)]
@@ -96,6 +98,7 @@ pub use plain::{FieldDescriptor, FieldType, Plain, VariantDescriptor};
 pub use ringfleet_abi::{ActorId, ActorKey, Combiner, Envelope, Flags, Hlc, SetId};
 pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
 pub use sends::{SendBuffer, Target};
+pub use table::{AnyTable, Model, Table, TableData, TableDescriptor};
 
 /// The imports for a file that defines actors.
 pub mod prelude {

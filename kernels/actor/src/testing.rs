@@ -8,6 +8,7 @@ use ringfleet_abi::slots::{Assembler, join};
 use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Failure, Flags, Hlc, SessionId, SetId};
 use ringfleet_ir::Program;
 use ringfleet_ir::interp::{Machine, Sent};
+use ringfleet_ir::tables::Bound;
 
 use crate::actor::{Accepts, ActorRef, AnyActor, AnyBehaviour};
 use crate::address::{SetRef, Topic};
@@ -16,7 +17,9 @@ use crate::descriptor::{TypeDescriptor, TypeRegistry};
 use crate::fault::Fault;
 use crate::message::{AnyMessage, envelope as one_slot};
 use crate::ops::FUEL_PER_MESSAGE;
+use crate::plain::Plain;
 use crate::sends::{SendBuffer, Target};
+use crate::table::{self, AnyTable, InvalidTable, Model, Table, TableData};
 
 /// The client that tests speak as.
 const CLIENT: SessionId = SessionId(1);
@@ -118,11 +121,22 @@ pub fn tell<M: AnyMessage>(to: ActorId, message: &M) -> Envelope {
 /// Lets one actor of the set that is named like its type handle `envelopes` in order. A long message is its consecutive slots. The
 /// message that starts at index n is stamped `n + 1` milliseconds.
 pub fn drive(ty: &TypeDescriptor, state: &mut [u8], envelopes: &[Envelope]) -> Effects {
+    drive_with_tables(ty, state, envelopes, &[])
+}
+
+/// As [`drive`], with these versions of tables.
+pub fn drive_with_tables(
+    ty: &TypeDescriptor,
+    state: &mut [u8],
+    envelopes: &[Envelope],
+    tables: &[TableData],
+) -> Effects {
     let mut sends = SendBuffer::new();
     let mut draws = Draws::new(fnv1a32(ty.name.as_bytes()));
     drive_with(envelopes, |envelope, payload, hlc, effects| {
         let mut ctx = Ctx::new(envelope.to(), envelope, hlc, &mut sends, &mut draws);
         ctx.set_payload(payload);
+        ctx.set_tables(tables);
         (ty.handle)(state, envelope, &mut ctx)
             .map_err(|fault| Failure { fault: fault.code(), site: ctx.fault_site() })?;
         effects.stopped = ctx.stopped();
@@ -141,7 +155,24 @@ pub fn drive_program(
     state: &mut [u8],
     envelopes: &[Envelope],
 ) -> Result<Effects, ringfleet_ir::Error> {
-    let machine = Machine::new(program, FUEL_PER_MESSAGE)?;
+    drive_program_with_tables(program, state, envelopes, &[])
+}
+
+/// As [`drive_program`], with these versions of tables.
+///
+/// # Errors
+/// As there.
+pub fn drive_program_with_tables(
+    program: &Program,
+    state: &mut [u8],
+    envelopes: &[Envelope],
+    tables: &[TableData],
+) -> Result<Effects, ringfleet_ir::Error> {
+    let tables: Vec<_> = tables
+        .iter()
+        .map(|data| Bound { tag: data.tag(), version: data.version(), rows: data.rows(), bytes: data.bytes() })
+        .collect();
+    let machine = Machine::new(program, FUEL_PER_MESSAGE)?.with_tables(&tables);
     let mut draws = Draws::new(fnv1a32(program.name.as_bytes()));
     Ok(drive_with(envelopes, |envelope, payload, hlc, effects| {
         let did = machine.handle_message(state, envelope, payload, hlc.0, &mut draws)?;
@@ -204,6 +235,7 @@ pub struct TestRuntime {
     failure_locations: Vec<Option<String>>,
     dead: BTreeSet<(u16, ActorKey)>,
     sends: Box<SendBuffer>,
+    tables: Vec<TableData>,
     now_ms: u64,
     timers_made: u64,
     /// Messages that were handled.
@@ -240,6 +272,7 @@ impl TestRuntime {
             failure_locations: Vec::new(),
             dead: BTreeSet::new(),
             sends: Box::default(),
+            tables: Vec::new(),
             now_ms: 1,
             timers_made: 0,
             handled: 0,
@@ -247,6 +280,27 @@ impl TestRuntime {
             dead_lettered: 0,
             astray: 0,
         }
+    }
+
+    /// Makes these rows the next version of a table, and returns its number.
+    pub fn put_table<T: Plain>(&mut self, table: Table<T>, rows: &[T]) -> u32 {
+        self.put(table, &table::bytes_of(rows)).expect("values of `T` are valid rows")
+    }
+
+    /// Makes an imported model the next version of `model`, and returns its number.
+    ///
+    /// # Errors
+    /// The bytes are not a model of `N` features.
+    pub fn put_model<const N: usize>(&mut self, model: Model<N>, bytes: &[u8]) -> Result<u32, InvalidTable> {
+        self.put(model, bytes)
+    }
+
+    fn put(&mut self, table: impl AnyTable, bytes: &[u8]) -> Result<u32, InvalidTable> {
+        let version = TableData::find(&self.tables, table).map_or(0, TableData::version) + 1;
+        let data = TableData::copy_of(&table.descriptor(), version, bytes)?;
+        self.tables.retain(|old| old.tag() != data.tag());
+        self.tables.push(data);
+        Ok(version)
     }
 
     /// Sends a tell as a client, and runs until no message or timer is left.
@@ -363,6 +417,7 @@ impl TestRuntime {
         let (slot, draws) = self.actors.entry((to.set.0, to.key)).or_insert_with(new);
         let mut ctx = Ctx::new(to, envelope, Hlc::from_wall_ms(self.now_ms), &mut self.sends, draws);
         ctx.set_payload(payload);
+        ctx.set_tables(&self.tables);
         let outcome = (ty.handle)(slot.bytes_mut(), envelope, &mut ctx);
         let stopped = ctx.stopped();
         if let Err(fault) = outcome {

@@ -3,6 +3,8 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs)]
 
+mod tables;
+
 use ringfleet_abi::Draws;
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::{self, Effects, StateSlot, drive};

@@ -10,7 +10,8 @@ use crate::fault;
 use crate::infer;
 use crate::interp::{Handling, Sent};
 use crate::program::{CtxValue, LocalId, Operand, Place, StmtKind, Target, Value};
-use crate::ty::{Int, Ty};
+use crate::tables::Bound;
+use crate::ty::{Float, Int, Ty};
 
 /// The type of a parameter or result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,16 @@ pub enum Kind {
     Message,
     /// A reference to a one-slot message that the actor itself handles.
     Timer,
+    /// A constant `Table` or `Model`.
+    Table,
+    /// All rows of that table. No program has such a value.
+    Rows,
+    /// One of its rows.
+    Row,
+    /// A reference to that model's features.
+    Features,
+    /// `f32`
+    Score,
 }
 
 impl Kind {
@@ -50,26 +61,28 @@ impl Kind {
     pub(crate) fn words(self) -> Vec<Int> {
         match self {
             Kind::Unit | Kind::Never | Kind::Message | Kind::Timer => Vec::new(),
+            Kind::Rows | Kind::Row | Kind::Features | Kind::Score => Vec::new(),
             Kind::Int(int) => vec![int],
             Kind::Stamp => vec![Int::U64],
             Kind::Address => vec![Int::U16, Int::U64],
             Kind::Actor => vec![Int::U32, Int::U64],
             Kind::ReplyTo => vec![Int::U64, Int::U16],
-            Kind::Set | Kind::Topic => vec![Int::U32],
+            Kind::Set | Kind::Topic | Kind::Table => vec![Int::U32],
         }
     }
 
-    /// Its type in a handler. A message has the type of its argument.
+    /// Its type in a handler. A message has the type of its argument, and rows and features that of their table.
     pub(crate) fn ty(self) -> Ty {
         match self {
-            Kind::Unit | Kind::Message | Kind::Timer => Ty::Unit,
+            Kind::Unit | Kind::Message | Kind::Timer | Kind::Rows | Kind::Row | Kind::Features => Ty::Unit,
+            Kind::Score => Ty::Float(Float::F32),
             Kind::Never => Ty::Never,
             Kind::Int(int) => Ty::Int(int),
             Kind::Stamp => infer::hlc(),
             Kind::Address => infer::actor_id(),
             Kind::Actor => infer::actor_ref(),
             Kind::ReplyTo => infer::reply_to(),
-            Kind::Set | Kind::Topic => Ty::Int(Int::U32),
+            Kind::Set | Kind::Topic | Kind::Table => Ty::Int(Int::U32),
         }
     }
 }
@@ -104,7 +117,8 @@ pub struct Call {
     pub gives: Kind,
     /// Whether it can fault. The native method then returns a `Result`, and device code sets `rf_ctx.fault`.
     pub faults: bool,
-    /// Its CUDA C++: `$0`, `$1` are argument words, `$r0`, `$r1` result words, and `$message` is the kind and the body.
+    /// Its CUDA C++: `$0`, `$1` are argument words, `$r0`, `$r1` result words, `$message` is the kind and the body, and `$table`
+    /// the entry of the table.
     pub(crate) device: &'static str,
     pub(crate) run: Run,
 }
@@ -240,7 +254,52 @@ pub static CALLS: &[Call] = &[
             it.send(Sent::Set(to.set), to, if to.set == SetId::CLIENT { Flags::REPLY } else { Flags::NONE })
         },
     },
+    Call {
+        name: "table",
+        params: &[Kind::Table],
+        gives: Kind::Rows,
+        faults: false,
+        device: "",
+        run: |_, _| Ok([0; 2]),
+    },
+    Call {
+        name: "table_version",
+        params: &[Kind::Table],
+        gives: Kind::Int(Int::U32),
+        faults: false,
+        device: "$r0 = $table.version;",
+        run: |it, x| Ok([Bound::find(it.tables, x[0]).version.into(), 0]),
+    },
+    Call {
+        name: "score",
+        params: &[Kind::Table, Kind::Features],
+        gives: Kind::Score,
+        faults: true,
+        device: "rf_ctx.fault = rf_score($table, $1.at, rf_ctx.model_steps, $r0);",
+        run: |it, x| Ok([Bound::find(it.tables, x[0]).score(&it.features, &mut it.model_steps)?.into(), 0]),
+    },
+    Call {
+        name: TABLE_LEN,
+        params: &[Kind::Table],
+        gives: Kind::Int(Int::U64),
+        faults: false,
+        device: "$r0 = $table.rows;",
+        run: |it, x| Ok([Bound::find(it.tables, x[0]).rows, 0]),
+    },
+    // The backends copy or refer to the row themselves.
+    Call {
+        name: TABLE_ROW,
+        params: &[Kind::Table, Kind::Int(Int::U64)],
+        gives: Kind::Row,
+        faults: true,
+        device: "",
+        run: |_, _| Ok([0; 2]),
+    },
 ];
+
+/// The calls that `ctx.table(..).len()` and `ctx.table(..)[index]` become. They are not methods of `Ctx`.
+pub(crate) const TABLE_LEN: &str = "table.len";
+pub(crate) const TABLE_ROW: &str = "table.row";
 
 /// The position of a call in [`CALLS`], and the call.
 #[must_use]
@@ -249,6 +308,12 @@ pub fn find(name: &str) -> Option<(u32, &'static Call)> {
 }
 
 impl Call {
+    /// Whether handlers call it by its name.
+    #[must_use]
+    pub fn is_method(&self) -> bool {
+        ![TABLE_LEN, TABLE_ROW].contains(&self.name)
+    }
+
     /// Whether it sends a message.
     #[must_use]
     pub fn sends(&self) -> bool {

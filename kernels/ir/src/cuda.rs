@@ -55,6 +55,7 @@ pub fn device_code(program: &Program) -> Result<DeviceCode, Error> {
         analysis: &analysis,
         is_metered: analysis.is_metered(),
         statics: BTreeSet::new(),
+        tables: program.table_tags(),
         function: 0,
         position: 0,
         unpaid_loop: None,
@@ -80,6 +81,8 @@ struct Emit<'a> {
     is_metered: bool,
     /// The constants that are static data.
     statics: BTreeSet<u32>,
+    /// The tags of the tables, by slot.
+    tables: Vec<u32>,
     /// The function that is being written, and the statement.
     function: u32,
     position: Position,
@@ -170,6 +173,13 @@ impl<'a> Emit<'a> {
         }
         if program.types.iter().any(|ty| matches!(ty, Type::Bounded { .. })) {
             self.line(include_str!("cuda/bounded.cuh"));
+        }
+        if !self.tables.is_empty() {
+            self.line(&format!("static constexpr u32 TABLES = {};", self.tables.len()));
+        }
+        if program.calls("score") {
+            self.line(&format!("static constexpr u32 RF_MODEL_STEPS_MAX = {};", ringfleet_abi::model::STEPS_MAX));
+            self.line(include_str!("cuda/model.cuh"));
         }
         for at in 0..program.types.len() as TypeId {
             self.type_def(at);

@@ -8,7 +8,7 @@ use crate::externals::Externals;
 use crate::raw::{AssignOp, BinaryOp, Block, CheckedOp, End, Expr, ExprKind, Function, Len, Lit, Over, Pat};
 use crate::raw::{Receiver, Stmt, Type};
 use crate::ty::{Float, Int, Ty};
-use crate::{Error, bounded, ctx, floats};
+use crate::{Error, bounded, ctx, floats, tables};
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -624,6 +624,9 @@ impl Infer<'_> {
         let Some(call) = ctx::CALLS.get(call as usize).filter(|call| call.params.len() == args.len()) else {
             return self.wrong("a call of the `Ctx` with other arguments");
         };
+        if call.params.first() == Some(&ctx::Kind::Table) {
+            return self.table_call(call, args);
+        }
         for (arg, param) in args.iter().zip(call.params) {
             if param.is_message() {
                 self.expr(arg)?;
@@ -632,6 +635,16 @@ impl Infer<'_> {
             }
         }
         Ok(call.gives.ty())
+    }
+
+    fn table_call(&mut self, call: &ctx::Call, args: &[Expr]) -> Result<Ty> {
+        let constant = self.expr(&args[0])?;
+        let Some(rows) = tables::rows_of(&constant) else { return self.wrong(format!("`{constant}` is not a table")) };
+        if let (Some(features), Some(row)) = (args.get(1), rows.element()) {
+            let found = self.target(features)?;
+            self.same(&found, &row)?;
+        }
+        Ok(if call.gives == ctx::Kind::Rows { Ty::Ref(Box::new(rows.clone())) } else { call.gives.ty() })
     }
 
     /// A method of a vector or string.
@@ -660,6 +673,9 @@ impl Infer<'_> {
 
     fn method(&mut self, receiver: &Expr, name: &str, args: &[Expr]) -> Result<Ty> {
         let on = self.target(receiver)?;
+        if name == "is_empty" && tables::is_rows(&on) {
+            return Ok(Ty::Bool);
+        }
         if let Some(method) = bounded::method(name) {
             return self.bounded(&on, method, args);
         }

@@ -8,12 +8,13 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use ringfleet_abi::{ActorId, Draws, Envelope, Failure, Flags, SetId};
 
 use crate::analysis::{Outline, View, Views};
-use crate::ctx::Invocation;
+use crate::ctx::{Invocation, Kind};
 use crate::program::{
     Arg, BlockId, BoundedOp, Function, LocalId, LocalKind, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId,
     Value,
 };
 use crate::scalar::{self, Outcome, Scalar};
+use crate::tables::Bound;
 use crate::verify::{Strictness, scalar_of, valid, verify};
 use crate::{Error, bounded, fault};
 
@@ -47,6 +48,7 @@ pub struct Machine<'a> {
     program: &'a Program,
     /// Of each function: the offsets of its locals, and the bytes of all of them.
     frames: Vec<(Vec<usize>, usize)>,
+    tables: &'a [Bound<'a>],
     fuel: u32,
 }
 
@@ -74,6 +76,10 @@ pub(crate) struct Handling<'a> {
     pub hlc: u64,
     pub draws: &'a mut Draws,
     pub effects: Effects,
+    pub tables: &'a [Bound<'a>],
+    /// The bytes of the current call's features.
+    pub features: Vec<u8>,
+    pub model_steps: u32,
     /// The kind and payload of the current call's message.
     message: (u16, Vec<u8>),
     sends: u32,
@@ -133,7 +139,13 @@ impl<'a> Machine<'a> {
             (at.collect(), end)
         };
         let frames = program.functions.iter().map(frame).collect();
-        Ok(Self { program, frames, fuel })
+        Ok(Self { program, frames, tables: &[], fuel })
+    }
+
+    /// The same interpreter with these tables. Any other table is empty.
+    #[must_use]
+    pub fn with_tables(self, tables: &'a [Bound<'a>]) -> Self {
+        Self { tables, ..self }
     }
 
     /// Handles one message. On a fault the state is half changed; on [`fault::BAD_MESSAGE`] it is as it was. `draws` are those of the
@@ -174,7 +186,18 @@ impl<'a> Machine<'a> {
             return Err(failure(fault::OUT_OF_BOUNDS));
         }
         let (effects, max_sends) = (Effects::default(), program.max_sends);
-        let handling = Handling { incoming, hlc, draws, effects, message: (0, Vec::new()), sends: 0, max_sends };
+        let handling = Handling {
+            incoming,
+            hlc,
+            draws,
+            effects,
+            tables: self.tables,
+            features: Vec::new(),
+            model_steps: 0,
+            message: (0, Vec::new()),
+            sends: 0,
+            max_sends,
+        };
         let mut run = Run { machine: self, memory: [&*state, payload].concat(), handling, fuel: self.fuel, site: None };
         let outcome = run.call(handler.function, vec![0, state.len()]);
         state.copy_from_slice(&run.memory[..state.len()]);
@@ -315,7 +338,20 @@ impl Run<'_> {
     fn invoke(&mut self, frame: &Frame<'_>, stmt: &StmtKind) -> Result<(), u32> {
         // Verified: it decodes.
         let Some(Invocation { call, args, message, results }) = Invocation::decode(stmt) else { return Ok(()) };
-        let words: Vec<u64> = args.iter().map(|arg| self.bits(frame, *arg) as u64).collect();
+        let integers = args.len() - usize::from(call.gives == Kind::Score);
+        let words: Vec<u64> = args[..integers].iter().map(|arg| self.bits(frame, *arg) as u64).collect();
+        if let Some(features) = args.get(integers) {
+            self.handling.features = self.read(frame, *features);
+        }
+        if let (Kind::Row, &[Some(to)]) = (call.gives, &results[..]) {
+            let (program, ty) = (self.machine.program, frame.function.locals[to as usize].ty);
+            let row = Bound::find(self.handling.tables, words[0]).row(words[1], program.bytes(ty))?;
+            if !valid(program, ty, row, Strictness::Safe) {
+                return Err(fault::OUT_OF_BOUNDS);
+            }
+            self.memory[frame.at[to as usize]..][..row.len()].copy_from_slice(row);
+            return Ok(());
+        }
         if let Some((message, body)) = message {
             self.handling.message = (self.program().messages[message as usize].kind, self.read(frame, body));
         }

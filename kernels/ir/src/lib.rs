@@ -13,6 +13,7 @@
 //! | [`externals`] | what only rustc knows of those names |
 //! | [`ctx`], [`bounded`] | the calls of `Ctx` and the methods of strings and vectors, as tables |
 //! | [`floats`] | the formats with fewer bits than `f32`, as a table, and their conversions |
+//! | [`tables`] | how trees and programs refer to shared tables |
 //! | [`ty`], [`infer`] | types while they are being found out, and how |
 //! | [`program`], [`lower`] | the typed program, and the step to it |
 //! | [`verify`] | types, bounds, stack and calls of a program of unknown origin (C9, C11) |
@@ -41,6 +42,7 @@ pub mod program;
 pub mod raw;
 pub mod scalar;
 pub mod show;
+pub mod tables;
 pub mod ty;
 pub mod verify;
 

@@ -19,6 +19,7 @@ mod exprs;
 mod floats;
 mod methods;
 mod patterns;
+mod tables;
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
@@ -249,6 +250,8 @@ enum Bound {
     Local(LocalId),
     /// A reference in a `let`: the place that it refers to.
     Alias(Place),
+    /// The rows of the table with this tag.
+    Table(Operand),
 }
 
 /// A loop that is being read.

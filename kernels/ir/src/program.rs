@@ -622,7 +622,7 @@ impl Program {
         sent.into_iter().filter_map(|at| self.messages.get(at as usize)).collect()
     }
 
-    fn invocations(&self) -> impl Iterator<Item = Invocation> {
+    pub(crate) fn invocations(&self) -> impl Iterator<Item = Invocation> {
         let stmts = self.functions.iter().flat_map(|function| function.blocks.iter().flatten());
         stmts.filter_map(|stmt| Invocation::decode(&stmt.kind))
     }

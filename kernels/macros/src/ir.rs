@@ -182,6 +182,8 @@ pub enum ExprKind {
     Constant(TokenStream),
     /// The constant that names a topic.
     Topic(Path),
+    /// The constant that names a table or model.
+    Table(Path),
     /// The target of a broadcast.
     Set(TokenStream),
     /// A new `BoundedString` with this text, and the native code that makes it.

@@ -248,7 +248,7 @@ impl Native {
             | ExprKind::Set(value)
             | ExprKind::NewText(_, value)
             | ExprKind::NewVector(value) => value.clone(),
-            ExprKind::Topic(path) => quote_spanned!(span=> #path),
+            ExprKind::Topic(path) | ExprKind::Table(path) => quote_spanned!(span=> #path),
             ExprKind::AsStr(text) => {
                 let text = self.bounded_receiver(text, span);
                 quote_spanned!(span=> #text.as_str())

@@ -118,6 +118,14 @@ impl Names<'_> {
         )
     }
 
+    fn table(&mut self, path: &Path) -> u32 {
+        let (krate, list) = (self.krate, &self.list);
+        self.consts.at(
+            format!("table {}", path.to_token_stream()),
+            || quote_spanned!(path.span()=> #krate::__private::push_table(#list, #path);),
+        )
+    }
+
     /// A free function, by a call of it that is never made.
     fn call(&mut self, path: &Path, args: &[Expr], span: Span) -> u32 {
         let krate = self.krate;
@@ -509,6 +517,7 @@ impl<'a, 'k> Reader<'a, 'k> {
             }
             ExprKind::Constant(value) => To::Const(self.names.constant(value.clone(), expr.span)),
             ExprKind::Topic(path) => To::Const(self.names.topic(path)),
+            ExprKind::Table(path) => To::Const(self.names.table(path)),
             ExprKind::Set(set) => To::Const(self.names.constant(quote!(#set.set_tag()), expr.span)),
             ExprKind::NewText(text, _) => To::NewText(text.clone()),
             ExprKind::NewVector(_) => To::NewVector,

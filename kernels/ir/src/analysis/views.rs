@@ -1,6 +1,7 @@
 //! Locals that need no storage, because the value that they copy cannot change while they are in use.
 
 use super::{Outline, Position};
+use crate::ctx::{Invocation, Kind};
 use crate::cuda::is_number;
 use crate::program::{LocalId, LocalKind, Operand, Place, Program, Step, Type, TypeId, Value};
 
@@ -22,6 +23,7 @@ pub(crate) enum View {
 #[derive(Clone)]
 enum Origin {
     Constant,
+    Table,
     Place(Place),
 }
 
@@ -39,13 +41,20 @@ impl Views {
             }
         }
         for position in 0..outline.nodes.len() {
+            if let Some(row) = Invocation::decode(&outline.nodes[position].stmt.kind)
+                && let (Kind::Row, &[Some(local)]) = (row.call.gives, &row.results[..])
+                && !is_number(&program.types[function.locals[local as usize].ty as usize])
+                && outline.definitions::<1>(local).is_some()
+            {
+                views.0[local as usize] = Some((View::Pointer, Origin::Table));
+            }
             let Some((local, value)) = outline.assignment(position) else { continue };
             let ty = function.locals[local as usize].ty;
             if is_number(&program.types[ty as usize]) || outline.definitions::<1>(local).is_none() {
                 continue;
             }
             views.0[local as usize] = views.source(value).filter(|(_, origin)| match origin {
-                Origin::Constant => true,
+                Origin::Constant | Origin::Table => true,
                 Origin::Place(place) => is_costly(program, ty) && is_stable(outline, place, local, position),
             });
         }
@@ -56,9 +65,14 @@ impl Views {
         self.0[local as usize].as_ref().map(|(view, _)| *view)
     }
 
-    /// Whether the local is a constant or a part of one.
+    /// Whether the local is a constant, a row of a table, or a part of one.
     pub(super) fn is_constant(&self, local: LocalId) -> bool {
-        matches!(self.0[local as usize], Some((_, Origin::Constant)))
+        matches!(self.0[local as usize], Some((_, Origin::Constant | Origin::Table)))
+    }
+
+    /// Whether the local is a row of a table, or a part of one.
+    pub(crate) fn is_in_table(&self, local: LocalId) -> bool {
+        matches!(self.0[local as usize], Some((_, Origin::Table)))
     }
 
     /// The view that could replace a copy of this value.
@@ -72,6 +86,7 @@ impl Views {
         Some(match &self.0[root as usize] {
             Some((view @ View::Constant(_), _)) if steps.is_empty() => (*view, Origin::Constant),
             Some((_, Origin::Constant)) => (View::Pointer, Origin::Constant),
+            Some((_, Origin::Table)) => (View::Pointer, Origin::Table),
             Some((_, Origin::Place(outer))) => {
                 (View::Pointer, Origin::Place(Place { root: outer.root, steps: [&outer.steps, steps].concat() }))
             }

@@ -9,6 +9,13 @@ impl Emit<'_> {
     pub(super) fn invocation(&self, function: &Function, invocation: &Invocation) -> String {
         let Invocation { call, args, message, results } = invocation;
         let mut text = call.device.to_owned();
+        if let Some(tag) = self.program.table_tag(invocation) {
+            let table = format!("rf_ctx.tables[{}]", self.tables.partition_point(|other| *other < tag));
+            if let (Kind::Row, &[Some(to)]) = (call.gives, &results[..]) {
+                return self.row(function, &table, args[1], to);
+            }
+            text = text.replace("$table", &table);
+        }
         for (at, arg) in args.iter().enumerate() {
             text = text.replace(&format!("${at}"), &self.operand(function, *arg));
         }
@@ -28,6 +35,16 @@ impl Emit<'_> {
             (_, true) => format!("{text} if (rf_ctx.fault != FAULT_NONE) {fault}"),
             (_, false) => text,
         }
+    }
+
+    fn row(&self, function: &Function, table: &str, index: Operand, to: LocalId) -> String {
+        let (ty, index) = (self.ty(function.locals[to as usize].ty), self.operand(function, index));
+        let address = if self.facts().views.is_in_table(to) { "&" } else { "" };
+        format!(
+            "if ({index} >= {table}.rows) {} {} = {address}rf_rows<{ty}>({table})[{index}];",
+            self.fault("FAULT_OUT_OF_BOUNDS"),
+            local_name(function, to)
+        )
     }
 
     pub(super) fn bounded(

@@ -35,6 +35,10 @@ impl Lowering<'_, '_> {
             match self.bound[*local as usize].clone() {
                 Bound::Local(to) => return self.into(init, Some(to)),
                 Bound::Unit => return self.operand(init).map(|_| ()),
+                _ if crate::tables::is_rows(&ty) => {
+                    self.bound[*local as usize] = Bound::Table(self.table(init)?);
+                    return Ok(());
+                }
                 _ => {
                     let place = self.checked_place(init)?;
                     self.bound[*local as usize] = Bound::Alias(place);

@@ -13,6 +13,9 @@ impl Lowering<'_, '_> {
     pub(super) fn ctx(&mut self, call: u32, args: &[Expr], named: Option<u32>, to: Option<LocalId>) -> Result<()> {
         let Some(call) = CALLS.get(call as usize) else { return self.wrong("an unknown call of the `Ctx`") };
         let to = match (to, call.gives) {
+            (_, Kind::Rows) => {
+                return self.wrong("a table can only be indexed, measured, iterated over or named by `let`");
+            }
             (_, Kind::Unit | Kind::Never) => None,
             (Some(to), _) => Some(to),
             (None, gives) => Some(self.local(&gives.ty(), "")?),
@@ -24,6 +27,10 @@ impl Lowering<'_, '_> {
                 invocation.message = Some((self.message(arg, named)?, body));
                 continue;
             }
+            if matches!(param, Kind::Table | Kind::Features) {
+                invocation.args.push(if *param == Kind::Table { self.table(arg)? } else { self.operand(arg)? });
+                continue;
+            }
             let may_change = !args[at + 1..].iter().all(Self::is_simple);
             for (word, int) in self.words(arg, *param)?.into_iter().zip(param.words()) {
                 invocation.args.push(if may_change { self.kept(word, &Ty::Int(int))? } else { word });
@@ -31,7 +38,9 @@ impl Lowering<'_, '_> {
         }
         match (to, call.gives) {
             (None, _) => self.emit(invocation.encode()),
-            (Some(to), Kind::Int(_)) => self.emit(Invocation { results: vec![Some(to)], ..invocation }.encode()),
+            (Some(to), Kind::Int(_) | Kind::Score) => {
+                self.emit(Invocation { results: vec![Some(to)], ..invocation }.encode())
+            }
             (Some(to), Kind::Address) => self.address(&invocation, to)?,
             (Some(to), gives) => self.structure_of_words(invocation, gives, to)?,
         }

@@ -258,6 +258,12 @@ impl Lowering<'_, '_> {
                 place.steps.push(Step::Field(at));
                 place
             }
+            ExprKind::Index { base, index } if crate::tables::is_rows(&self.ty(base)) => {
+                let line = std::mem::replace(&mut self.line, expr.line);
+                let row = self.row(base, index, &self.ty(expr))?;
+                self.line = line;
+                row
+            }
             // Native code computes the index before it looks at the array.
             ExprKind::Index { base, index } => {
                 let mut at = self.operand(index)?;

@@ -9,6 +9,9 @@ use crate::{floats, infer};
 impl Lowering<'_, '_> {
     pub(super) fn method(&mut self, receiver: &Expr, name: &str, args: &[Expr]) -> Result<Value> {
         let on = self.ty(receiver).target().clone();
+        if crate::tables::is_rows(&on) {
+            return self.rows_method(receiver, name);
+        }
         if let (Ty::Array(_, len), "len") = (&on, name) {
             return Ok(Value::Use(self.int(Int::Usize, (*len).into())?));
         }

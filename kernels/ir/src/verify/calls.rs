@@ -5,6 +5,7 @@ use crate::Error;
 use crate::analysis::{Outline, View, Views};
 use crate::cuda::compound_constants;
 use crate::program::{Function, Program, StmtKind};
+use crate::tables::TABLES_MAX;
 
 /// What a function needs with all that it calls.
 #[derive(Clone, Copy, Default)]
@@ -34,6 +35,9 @@ pub(super) fn check(program: &Program) -> Result<()> {
     let mut walk = Walk { program, seen: vec![Seen::No; program.functions.len()] };
     for at in 0..program.functions.len() {
         walk.visit(at as u32, 0)?;
+    }
+    if program.table_tags().len() > TABLES_MAX {
+        return Err(Error::new(0, format!("an actor type reads at most {TABLES_MAX} tables")));
     }
     Ok(())
 }
@@ -82,8 +86,10 @@ impl Walk<'_> {
     fn own(&self, function: &Function) -> Needs {
         let program = self.program;
         let views = Views::of(program, &Outline::of(program, function));
-        // A local that only names a constant takes no memory of its own.
-        let locals = (0..).zip(&function.locals).filter(|(at, _)| !matches!(views.get(*at), Some(View::Constant(_))));
+        // A local that only names a constant or a table's row takes no memory of its own.
+        let locals = (0..)
+            .zip(&function.locals)
+            .filter(|(at, _)| !matches!(views.get(*at), Some(View::Constant(_))) && !views.is_in_table(*at));
         let constants = compound_constants(program, function).into_iter().map(|at| program.consts[at as usize].ty);
         let stack = locals.map(|(_, local)| local.ty).chain(constants).map(|ty| program.bytes(ty)).sum();
         Needs { stack, stmts: function.blocks.iter().map(Vec::len).sum(), nested: 0 }

@@ -6,11 +6,14 @@ use super::{Check, Result, Set};
 use crate::ctx::{Invocation, Kind};
 use crate::program::{BoundedOp, LocalId, LocalKind, Operand, Place, Type};
 use crate::scalar::Scalar;
-use crate::ty::Int;
+use crate::ty::{Float, Int};
 
 impl Check<'_> {
     pub(super) fn invocation(&self, invocation: &Invocation, mut set: Set) -> Result<Set> {
         let Invocation { call, args, message, results } = invocation;
+        if call.params.first() == Some(&Kind::Table) {
+            return self.table_call(invocation, set);
+        }
         let (params, gives): (Vec<Int>, _) =
             (call.params.iter().flat_map(|param| param.words()).collect(), call.gives.words());
         if (args.len(), results.len(), message.is_some()) != (params.len(), gives.len(), call.sends()) {
@@ -34,6 +37,35 @@ impl Check<'_> {
             }
         }
         Ok(set.filter(|_| call.gives != Kind::Never))
+    }
+
+    /// The types of rows and features are not checked against a table: a device binds only data of the layout that the type declares.
+    fn table_call(&self, invocation: &Invocation, mut set: Set) -> Result<Set> {
+        let Invocation { call, args, message, results } = invocation;
+        let (Some(_), &[Some(to)], None, true) =
+            (self.program.table_tag(invocation), &results[..], message, args.len() == call.params.len())
+        else {
+            return self.wrong("a table is read with other arguments");
+        };
+        self.scalar_is(args[0], Scalar::Int(Int::U32), &set)?;
+        let types = &self.program.types;
+        match call.gives {
+            Kind::Int(int) => self.result(to, Scalar::Int(int), &mut set)?,
+            Kind::Score => {
+                let is_feature = |element: u32| types[element as usize] == Type::Float(Float::F32);
+                if !matches!(types[self.operand(args[1], &set)? as usize], Type::Array { element, .. } if is_feature(element))
+                {
+                    return self.wrong("the features of a model are an array of `f32`");
+                }
+                self.result(to, Scalar::Float(Float::F32), &mut set)?;
+            }
+            Kind::Row if self.function.locals.get(to as usize).is_some_and(|to| to.kind == LocalKind::Value) => {
+                self.scalar_is(args[1], Scalar::Int(Int::U64), &set)?;
+                set.iter_mut().for_each(|set| set[to as usize] = true);
+            }
+            _ => return self.wrong("a table is read into something else than a value"),
+        }
+        Ok(set)
     }
 
     pub(super) fn bounded(

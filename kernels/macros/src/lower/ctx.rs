@@ -15,7 +15,7 @@ impl Lowering<'_> {
     pub(super) fn ctx_call(&mut self, ctx: Ident, syntax: &syn::ExprMethodCall) -> Result<ExprKind> {
         let name = syntax.method.clone();
         let Some((at, call)) = ctx::find(&name.to_string()) else {
-            let all: Vec<&str> = ctx::CALLS.iter().map(|call| call.name).collect();
+            let all: Vec<&str> = ctx::CALLS.iter().filter(|call| call.is_method()).map(|call| call.name).collect();
             return refuse(&name, format!("`Ctx` has no method `{name}`; it has {}", all.join(", ")));
         };
         if self.known.is_free && call.sends() {
@@ -29,8 +29,10 @@ impl Lowering<'_> {
             args.push(match param {
                 Kind::Topic => topic(arg)?,
                 Kind::Set => set(arg)?,
+                Kind::Table => table(arg)?,
+                Kind::Features => self.by_reference(&name, arg, "features")?,
                 Kind::Message | Kind::Timer => {
-                    let value = self.message(&name, arg)?;
+                    let value = self.by_reference(&name, arg, "message")?;
                     message = self.message_type(&value);
                     value
                 }
@@ -50,12 +52,12 @@ impl Lowering<'_> {
         Ok(ExprKind::Ctx { ctx, call: (at, call), name, args, message })
     }
 
-    fn message(&mut self, call: &Ident, syntax: &Syntax) -> Result<Expr> {
+    fn by_reference(&mut self, call: &Ident, syntax: &Syntax, what: &str) -> Result<Expr> {
         match syntax {
             Syntax::Reference(reference) if reference.mutability.is_none() => self.reference(reference),
             // A name may be a reference already.
             Syntax::Path(_) => self.expr(syntax),
-            _ => refuse(syntax, format!("`ctx.{call}` takes the message by reference: put `&` before it")),
+            _ => refuse(syntax, format!("`ctx.{call}` takes the {what} by reference: put `&` before it")),
         }
     }
 
@@ -89,6 +91,14 @@ fn topic(syntax: &Syntax) -> Result<Expr> {
         None => {
             refuse(syntax, "a topic must be a constant: declare `const NAME: Topic<Message> = Topic::new(\"name\");`")
         }
+    }
+}
+
+/// A table is a constant, so that a node knows what to load before a handler runs.
+fn table(syntax: &Syntax) -> Result<Expr> {
+    match constant(syntax) {
+        Some(path) => expr(ExprKind::Table(path.clone()), syntax.span()),
+        None => refuse(syntax, "a table must be a constant: declare `const NAME: Table<Row> = Table::new(\"name\");`"),
     }
 }
 
