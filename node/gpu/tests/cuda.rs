@@ -24,11 +24,12 @@ use ringfleet_gpu::cuda::CudaDevice;
 use ringfleet_gpu::cuda::compile::compile;
 use ringfleet_gpu::cuda::driver::Gpu;
 use ringfleet_gpu::cuda::memory_map::Capacity;
-use ringfleet_kernels::device_type::bench_types;
+use ringfleet_kernels::device_type::{RECORD_UNIT_BYTES, bench_types};
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Kind, Unit, Variant, shipped};
 
 const COUNTERS: SetId = SetId(5);
 const ECHOES: SetId = SetId(9);
+const ARENA_BYTES: u64 = 64 << 20;
 
 /// How long anything may take.
 fn wait() -> Duration {
@@ -53,7 +54,7 @@ fn start_with(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType]) -> Cu
 
 /// With the code of the first `loaded` types.
 fn start_loaded(change: impl Fn(Geometry) -> Geometry, types: &[DeviceType], loaded: usize) -> CudaDevice {
-    start_sized(change, types, loaded, 64 << 20)
+    start_sized(change, types, loaded, ARENA_BYTES)
 }
 
 fn start_sized(
@@ -150,15 +151,39 @@ fn until(device: &CudaDevice, done: impl Fn(&WorkerCounters) -> bool) {
     }
 }
 
+/// Pushes all as a driver does, until it is acknowledged: shards grow only while statuses are polled. Returns what came out meanwhile.
+fn push_while_shards_grow(device: &mut CudaDevice, envelopes: &[Envelope], earlier: u64) -> Vec<Envelope> {
+    let (began, mut pushed, mut all, mut out) = (Instant::now(), 0, Vec::new(), [Envelope::default(); 1024]);
+    let wanted = earlier + envelopes.len() as u64;
+    while Some(device.total()).is_some_and(|it| (it.ingress_in + it.refused, it.ingress_done) != (wanted, wanted)) {
+        pushed += device.push_ingress(&envelopes[pushed..]);
+        while device.poll_status().is_some() {}
+        let taken = device.poll_egress(&mut out);
+        all.extend_from_slice(&out[..taken]);
+        assert!(began.elapsed() < wait(), "{pushed} of {} envelopes found room: {:?}", envelopes.len(), device.total());
+    }
+    all
+}
+
 #[test]
 #[ignore = "needs a GPU"]
 fn a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has() {
     const HOPS: SetId = SetId(3);
+    const BALLAST: SetId = SetId(4);
     const ACTORS: u32 = 4096;
+    const ROOM_BYTES: u64 = 1 << 20;
+    /// More than that room holds in either shard.
+    const KEYS: u32 = 40_000;
+    let (ttl, shards) = (emulated::sized(2000, 20) as u32, emulated::sized(300, 30) as u16);
     let mut device = start_loaded(|geometry| geometry, &shipped(), 0);
     lease(&mut device, 300_000);
     await_status(&mut device, |status| *status == Status::Unfenced);
-    deploy(&mut device, HOPS, "hop", KeySpace::Dense { count: u64::from(ACTORS) }, 300, 0);
+    deploy(&mut device, HOPS, "hop", KeySpace::Dense { count: u64::from(ACTORS) }, shards, 0);
+    let mut renamed = shipped();
+    let ballast = renamed.iter_mut().find(|ty| ty.name == "hop").expect("a shipped type");
+    ballast.name = "ballast".into();
+    let count = (ARENA_BYTES - ROOM_BYTES) / u64::from(ballast.record_units() * RECORD_UNIT_BYTES);
+    deploy_of(&mut device, &renamed, BALLAST, "ballast", KeySpace::Dense { count }, 1, 0, RestartMode::Stop, |_| ());
     // There is always something under way, also when kernels change places.
     let fed = Cell::new(0_u64);
     let feed = |device: &mut CudaDevice| {
@@ -168,24 +193,29 @@ fn a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has() {
         }
         let steps: Vec<Envelope> = (0..1000_u32)
             .map(|n| {
-                let (seed, ttl) = (u64::from(n) + fed.get(), 2000_u32);
+                let seed = u64::from(n) + fed.get();
                 let body = [&seed.to_le_bytes()[..], &ACTORS.to_le_bytes(), &ttl.to_le_bytes()].concat();
                 message(0, HOPS, u64::from(n), kind("Step"), Flags::NONE, &body)
             })
             .collect();
         fed.set(fed.get() + device.push_ingress(&steps) as u64);
     };
-    let types = shipped();
-    let few = KeySpace::Hashed;
-    deploy_of(&mut device, &types, COUNTERS, "counter", few, 2, 4, RestartMode::Stop, feed);
-    // A full shard closes its gate.
+    let (types, echoes) = (shipped(), KeySpace::Dense { count: 10_000 });
+    deploy_of(&mut device, &types, COUNTERS, "counter", KeySpace::Hashed, 2, u32::MAX, RestartMode::Stop, feed);
+    // A recovering shard closes its gate when the device has no memory for it.
+    device.submit(Control::Configure { set: COUNTERS, expire_after_ms: 0, is_recovering: true }).expect("room");
+    device.submit(Control::RouteCommit { version: 6 }).expect("no commit is under way");
+    await_status(&mut device, |status| *status == Status::RouteFlushed { version: 6 });
     let add = |n: u32, key: u64| message(n, COUNTERS, key, kind("Add"), Flags::NONE, &1_i64.to_le_bytes());
-    let fill: Vec<Envelope> = (0..40).map(|n| add(100 + n, 1000 + u64::from(n))).collect();
-    assert_eq!(device.push_ingress(&fill), 40);
-    until(&device, |total| total.refused > 0 && total.ingress_done == fed.get() + 40);
+    let fill: Vec<Envelope> = (0..KEYS).map(|n| add(100 + n, 1000 + u64::from(n))).collect();
+    let mut verdicts = push_while_shards_grow(&mut device, &fill, fed.get());
     let refused = device.total().refused;
-    egress(&mut device, refused as usize);
-    deploy_of(&mut device, &types, ECHOES, "echo", KeySpace::Dense { count: 10_000 }, 300, 0, RestartMode::Stop, feed);
+    verdicts.extend(egress(&mut device, refused as usize - verdicts.len()));
+    assert!(refused > 0 && verdicts.iter().all(|it| matches!(it.as_verdict(), Some((Verdict::Busy, _)))));
+    let (shard, epoch) = (ShardId::new(BALLAST, ShardIndex(0)), Epoch(1));
+    device.submit(Control::Release { shard, epoch }).expect("room");
+    await_status(&mut device, |status| *status == Status::Released { shard, epoch });
+    deploy_of(&mut device, &types, ECHOES, "echo", echoes, shards, 0, RestartMode::Stop, feed);
     // It is closed still, until the marker comes.
     assert_eq!(device.push_ingress(&fill[..1]), 1);
     assert_eq!(egress(&mut device, 1)[0].as_verdict().map(|verdict| verdict.0), Some(Verdict::Busy));
@@ -204,7 +234,7 @@ fn a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has() {
     right.sort_unstable();
     assert_eq!(answers, right);
     // Nothing was lost and nothing came twice.
-    let (accepted, wanted) = (40 - refused, fed.get() * 2001);
+    let (accepted, wanted) = (u64::from(KEYS) - refused, fed.get() * u64::from(ttl + 1));
     until(&device, |total| total.resting() == 0 && total.in_flight() == 0 && total.handled >= wanted + accepted + 3);
     let total = device.total();
     assert_eq!((total.handled, total.dead_total()), (wanted + accepted + 3, 0), "{total:?}");
@@ -739,7 +769,7 @@ fn a_full_shard_of_a_gpu_holds_up_nobody_else_of_its_worker() {
     deploy_of(&mut device, &types, ALARMS, "alarm", KeySpace::Hashed, 1, LIVING, RestartMode::Stop, |_| ());
     deploy_of(&mut device, &types, ECHOES, "echo", KeySpace::Dense { count: 100 }, 1, 0, RestartMode::Stop, |_| ());
     let living: Vec<Envelope> = (0..u64::from(LIVING)).map(|key| set_timers(key, 0, 0, 0)).collect();
-    push_all(&mut device, &living);
+    assert_eq!(push_while_shards_grow(&mut device, &living, 0).first(), None, "a key was refused");
     await_total(&device, |total| total.actors_now == u64::from(LIVING));
     let mut slowest = Duration::ZERO;
     for ask in 1..=50 {
@@ -832,7 +862,11 @@ impl Detour {
         self.tell(device, &target);
         self.carry_until(device, |_, device| device.submit(Control::RouteCommit { version }).is_ok());
         self.carry_until(device, |_, device| device.poll_status() == Some(Status::RouteFlushed { version }));
-        self.carry_until(device, Self::carry);
+        // What goes round through the egress never runs dry, and nothing can overtake it there.
+        if target(WorkerIndex(0)) != RouteTarget::Egress {
+            // The first empty poll may only end a pass that began before the flush.
+            self.carry_until(device, |detour, device| (0..2).all(|_| detour.carry(device)));
+        }
     }
 
     fn tell(&self, device: &mut CudaDevice, target: impl Fn(WorkerIndex) -> RouteTarget) {
@@ -933,6 +967,12 @@ fn small_tests_hold_on_an_emulated_gpu() {
             "what_waits_for_the_egress_holds_back_the_acknowledgement_and_the_flush_of_routes",
         ],
     );
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_kernel_takes_in_other_types() {
+    emulated::run(1, module_path!(), &["a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has"]);
 }
 
 /// The device code compiles for every architecture. Needs NVRTC and no GPU.

@@ -1,5 +1,7 @@
 //! Tests of GPU devices. Those that need a GPU are ignored by default: `tests/device/run.sh` runs them, and small ones also run on the emulator.
 
+#[path = "common/application.rs"]
+mod application;
 mod common;
 mod conformance;
 mod cuda;

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::device_rig::{Rig, WAIT};
+use crate::device_rig::Rig;
 use ringfleet_abi::SetId;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::graph::rounds::{Standing, StandingAsked, Start};
@@ -42,7 +42,10 @@ pub struct GraphRig<'a, D, T> {
 
 impl<'a, D: Device, T: FnMut(&mut D)> GraphRig<'a, D, T> {
     pub fn new(device: &'a mut D, lease_deadline_ns: u64, turn: T) -> Self {
-        let mut rig = Rig::new(device, lease_deadline_ns, turn);
+        Self::on(Rig::new(device, lease_deadline_ns, turn))
+    }
+
+    pub fn on(mut rig: Rig<'a, D, T>) -> Self {
         rig.deploy(VERTICES, "graph.vertex", 64, 4096);
         rig.deploy(BLOCKS, "graph.block", 32, 1024);
         rig.deploy(GROUPS, "graph.group", 16, 64);
@@ -62,7 +65,7 @@ impl<'a, D: Device, T: FnMut(&mut D)> GraphRig<'a, D, T> {
             if stands.steps != last.steps {
                 (last, began) = (stands, Instant::now());
             }
-            assert!(began.elapsed() < WAIT, "it stands still at {stands:?}: {:?}", self.rig.device.total());
+            assert!(began.elapsed() < self.rig.wait, "it stands still at {stands:?}: {:?}", self.rig.device.total());
             let looked = Instant::now();
             let mut in_flight_max = 0;
             self.rig.until("the next look", |rig| {

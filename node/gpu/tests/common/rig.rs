@@ -8,18 +8,23 @@ use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId, ShardId,
     ShardIndex, Status, WorkerIndex,
 };
-use ringfleet_actor::Message;
+use ringfleet_actor::{Message, TypeDescriptor};
 use ringfleet_gpu::Device;
 
-/// How long nothing may come out of the device.
-pub const WAIT: Duration = Duration::from_secs(60);
 const SESSION: SessionId = SessionId(7);
 
 /// A device with a lease. `turn` lets it do something.
 pub struct Rig<'a, D, T> {
     pub device: &'a mut D,
+    /// The types that the device was started with: the shipped ones, unless the test says otherwise.
+    pub types: Vec<&'static TypeDescriptor>,
+    /// How long nothing may come out of the device.
+    pub wait: Duration,
+    /// How old the device's copy of its counters may be.
+    pub counters_age: Duration,
     turn: T,
-    answers: Vec<Envelope>,
+    /// What came out since the last [`Rig::ask`], except publishes.
+    pub answers: Vec<Envelope>,
     /// The slots that actors have published.
     pub published: Vec<Envelope>,
     statuses: Vec<Status>,
@@ -32,6 +37,9 @@ impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
     pub fn new(device: &'a mut D, lease_deadline_ns: u64, turn: T) -> Self {
         let mut rig = Self {
             device,
+            types: ringfleet_actors::types(),
+            wait: Duration::from_secs(60),
+            counters_age: Duration::ZERO,
             turn,
             answers: Vec::new(),
             published: Vec::new(),
@@ -58,7 +66,7 @@ impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
     }
 
     pub fn deploy(&mut self, set: SetId, name: &str, shards: u16, actors_per_shard: u32) {
-        let type_index = ringfleet_actors::types().iter().position(|ty| ty.name == name).map(|at| at as u16);
+        let type_index = self.types.iter().position(|ty| ty.name == name).map(|at| at as u16);
         let (tag, keys, restart) = (fnv1a32(name.as_bytes()), KeySpace::Hashed, RestartMode::Stop);
         self.submit(Control::AddSet { set, tag, type_index, keys, shards, actors_per_shard, restart });
         for index in 0..shards {
@@ -89,7 +97,12 @@ impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
             if taken > 0 || self.statuses.len() > statuses {
                 began = Instant::now();
             }
-            assert!(began.elapsed() < WAIT, "waited too long for {what}: {:?}", self.device.total());
+            let last = &self.statuses[self.statuses.len().saturating_sub(4)..];
+            assert!(
+                began.elapsed() < self.wait,
+                "waited too long for {what}: {:?} after {last:?}",
+                self.device.total()
+            );
         }
     }
 
@@ -102,7 +115,7 @@ impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
             if taken > 0 {
                 began = Instant::now();
             }
-            assert!(began.elapsed() < WAIT, "{} envelopes are left: {:?}", left.len(), self.device.total());
+            assert!(began.elapsed() < self.wait, "{} envelopes are left: {:?}", left.len(), self.device.total());
             let mut looked = false;
             self.until("a turn", |_| std::mem::replace(&mut looked, true));
         }
@@ -118,14 +131,14 @@ impl<'a, D: Device, T: FnMut(&mut D)> Rig<'a, D, T> {
         self.until("what was told", |rig| rig.device.total().ingress_done >= done);
     }
 
-    /// Waits until nothing is in flight: the counters of workers are read one after the other, so they must say so twice.
+    /// Waits until nothing is in flight. The counters of workers are read one after the other, and may be old, so two copies must say so.
     pub fn until_quiet(&mut self) {
-        let mut last = None;
+        let mut quiet_since: Option<(u64, Instant)> = None;
         self.until("a quiet device", |rig| {
-            let total = rig.device.total();
-            let quiet = total.in_flight() == 0 && last == Some(total.handled);
-            last = Some(total.handled);
-            quiet
+            let (now, total) = (Instant::now(), rig.device.total());
+            quiet_since.take_if(|(handled, _)| total.in_flight() != 0 || *handled != total.handled);
+            total.in_flight() == 0
+                && now > quiet_since.get_or_insert((total.handled, Instant::now())).1 + rig.counters_age
         });
     }
 

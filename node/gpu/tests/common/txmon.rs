@@ -1,5 +1,5 @@
 //! The `txmon` application on any device: posts a ledger, sweeps, and asks for the alerts.
-#![allow(dead_code, missing_docs, clippy::disallowed_methods)] // Real time, for what is printed.
+#![allow(dead_code, missing_docs, clippy::disallowed_methods)] // Real time, for limits and for what is printed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -21,8 +21,6 @@ const CASES: SetId = SetId(2);
 const DESK: SetId = SetId(3);
 /// Transactions that are posted before what they set off has been handled; each sets off a credit and, seldom, an alert.
 const POSTS_AT_A_TIME: usize = 8192;
-/// Looks at the desks in which nothing more comes back, before it is called lost.
-const LOOKS_MAX: u32 = 100_000;
 
 /// Many accounts that send all they can remember on one day, to accounts that send twice as much on, as far as a trace goes.
 pub fn web() -> Ledger {
@@ -52,7 +50,10 @@ pub struct TxmonRig<'a, D, T> {
 
 impl<'a, D: Device, T: FnMut(&mut D)> TxmonRig<'a, D, T> {
     pub fn new(device: &'a mut D, lease_deadline_ns: u64, turn: T) -> Self {
-        let mut rig = Rig::new(device, lease_deadline_ns, turn);
+        Self::on(Rig::new(device, lease_deadline_ns, turn))
+    }
+
+    pub fn on(mut rig: Rig<'a, D, T>) -> Self {
         rig.deploy(ACCOUNTS, "txmon.account", 64, 1024);
         rig.deploy(CASES, "txmon.case", 32, 256);
         rig.deploy(DESK, "txmon.desk", 16, 16);
@@ -61,13 +62,14 @@ impl<'a, D: Device, T: FnMut(&mut D)> TxmonRig<'a, D, T> {
 
     /// Waits until all weight has come back. Weight that is lost is a failure here.
     fn until_returned(&mut self, told: u64) {
-        let (mut last, mut looks) = (0, 0);
+        let (mut last, mut changed) = (0, Instant::now());
         while last < told {
             let returned: Vec<Returned> = self.rig.ask(DESK, 0..DESKS, &ReturnedAsked {});
             let weight = returned.iter().map(|desk| desk.weight).sum();
-            looks = if weight == last { looks + 1 } else { 0 };
-            last = weight;
-            assert!(looks < LOOKS_MAX, "{last} of {told} came back: {:?}", self.rig.device.total());
+            if weight != last {
+                (last, changed) = (weight, Instant::now());
+            }
+            assert!(changed.elapsed() < self.rig.wait, "{last} of {told} came back: {:?}", self.rig.device.total());
         }
         assert_eq!(last, told, "more came back than was sent");
     }

@@ -118,7 +118,8 @@ fn a_full_device_refuses_new_keys_holds_a_recovery_back_and_takes_them_when_memo
         let refused = verdicts(&offer(&mut rig, &set.tell_each(&keys, &mark(1))), 0);
         assert!(refused.iter().all(|(verdict, _)| *verdict == Verdict::ShardFull), "{:?}", refused.first());
         let kept: Vec<u64> = rig.digests(set).into_keys().collect();
-        assert!((1_000..8_000).contains(&kept.len()), "{} actors", kept.len());
+        // On a GPU: three quarters of 2,048 places, the largest table that fits beside the one before it, and up to a batch more.
+        assert!((1_536..8_000).contains(&kept.len()), "{} actors", kept.len());
         assert_eq!(kept.len() + refused.len(), keys.len());
         assert!(refused.iter().all(|(_, key)| kept.binary_search(key).is_err()));
         rig.reload(set);
