@@ -249,6 +249,14 @@ impl TestCluster {
         self.local.processes().iter().map(tail).collect()
     }
 
+    /// Adds the cluster's message counts and its logs to an error.
+    pub async fn explain<T>(&self, outcome: Result<T>) -> Result<T> {
+        let Err(error) = outcome else { return outcome };
+        let counts = async { (self.sum().await, self.unhandled().await) };
+        let counts = self.env.timeout(Duration::from_secs(2), counts).await.ok();
+        Err(error.context(format!("{counts:?}\n{}", self.last_logs())))
+    }
+
     /// Stops every process; fails if one had to be killed.
     pub async fn stop(mut self) -> Result<()> {
         let killed = self.local.stop_all(PATIENCE).await.map_err(anyhow::Error::msg)?;

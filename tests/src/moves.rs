@@ -28,6 +28,11 @@ pub async fn move_under_load(env: &Env, binary: &str, devices: &[&str], moves: u
         config.devices = devices.iter().map(|&list| list.to_owned()).collect();
     })
     .await?;
+    cluster.explain(load_and_move(env, &cluster, moves).await).await?;
+    cluster.stop().await
+}
+
+async fn load_and_move(env: &Env, cluster: &TestCluster, moves: u64) -> Result<()> {
     let operator = || Cluster { client: cluster.client.clone(), env: env.clone(), deadline: env.now() + PATIENCE };
     for (name, ty, keys) in [
         ("bank", "bank", Keys::Dense { count: ACCOUNTS.into() }),
@@ -63,13 +68,14 @@ pub async fn move_under_load(env: &Env, binary: &str, devices: &[&str], moves: u
         let totals = bank.finish(TRANSFERS_IN_FLIGHT).await?;
         bank.check(TRANSFERS_IN_FLIGHT, &totals).map_err(anyhow::Error::msg)?;
         transfers += totals.transfers;
+        println!("{} of {moves} moves", started.get());
     }
-    streams.check(&cluster).await?;
+    streams.check(cluster).await?;
     let committed: u64 = get::directory(&operator()).await?.shards.iter().map(|shard| u64::from(shard.moves)).sum();
     let sum = cluster.conserved().await?;
     ensure!(committed == moves && sum.lost == 0 && sum.dead_lettered == 0, "{committed} of {moves} moves; {sum:?}");
     println!("{moves} moves under {transfers} transfers and {} stamped messages", streams.sent * streams.count);
-    cluster.stop().await
+    Ok(())
 }
 
 /// Moves a shard to another worker: of a random node, so that a GPU's many workers do not draw all moves.

@@ -35,8 +35,10 @@ fn kill(cluster: &TestCluster, gpu: u16) -> Result<()> {
         std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
             .is_ok_and(|line| line.contains(&format!("--gpu\0{gpu}\0")))
     };
-    let pid = cluster.device_processes("n1")?.into_iter().find(is_it).and_then(Pid::from_raw);
-    Ok(kill_process(pid.context("its process")?, Signal::KILL)?)
+    let children = cluster.device_processes("n1")?;
+    let pid = children.iter().copied().find(is_it).and_then(Pid::from_raw);
+    let pid = pid.with_context(|| format!("none of n1's processes {children:?} has GPU {gpu}"))?;
+    Ok(kill_process(pid, Signal::KILL)?)
 }
 
 /// Device and epoch of relay and sink of each stream.

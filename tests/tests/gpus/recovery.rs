@@ -1,11 +1,22 @@
 //! A journaled set on GPUs survives the loss of a device process (C5).
 
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
 use ringfleet_proto::control::{AdminVerb, Durability};
 use ringfleet_tests::bank::{self, Bank};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
 use crate::support::run;
 use crate::{binary, emulated};
+
+/// Runs a part of a test. One that fails or hangs shows the cluster's counts and logs.
+async fn part<T>(cluster: &TestCluster, what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    println!("{what}");
+    let limit = Duration::from_secs(emulated::sized(30, 300));
+    let outcome = cluster.env.timeout(limit, work).await.with_context(|| format!("{what} took over {limit:?}"));
+    cluster.explain(outcome.unwrap_or_else(Err)).await
+}
 
 #[test]
 #[ignore = "needs a GPU"]
@@ -15,7 +26,8 @@ fn a_killed_device_process_loses_no_acknowledged_deposit() {
             (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
         })
         .await?;
-        let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, 500)).await?;
+        let opening = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, 500));
+        let bank = part(&cluster, "opening the bank", opening).await?;
         // Only once: a second failure within a minute would mark the only device as suspect.
         let kill = async {
             bank.served(10).await;
@@ -31,8 +43,8 @@ fn a_killed_device_process_loses_no_acknowledged_deposit() {
             anyhow::ensure!(cause.as_deref() == Some("device n1/0 was lost"), "{cause:?}");
             Ok(())
         };
-        bank.during(kill).await?;
-        println!("{} deposits", bank.audit().await?);
+        part(&cluster, "killing the device process under load", bank.during(kill)).await?;
+        println!("{} deposits", part(&cluster, "the audit", bank.audit()).await?);
 
         // A CPU device loads what the GPU wrote.
         let before = bank::last_recovery(&cluster.client).await?;
@@ -40,8 +52,8 @@ fn a_killed_device_process_loses_no_acknowledged_deposit() {
         cluster.local.kill("n1").await?;
         let other = cluster.local.add_node("cpu", None)?;
         cluster.local.start_and_wait(&other, env.now() + PATIENCE).await?;
-        bank::recovered(&cluster, before).await?;
-        bank.audit().await?;
+        part(&cluster, "the recovery on a CPU", bank::recovered(&cluster, before)).await?;
+        part(&cluster, "the audit on a CPU", bank.audit()).await?;
         cluster.stop().await
     });
 }
