@@ -139,13 +139,16 @@ impl From<Box<Misfit>> for Error {
 }
 
 /// Users' text for an error message: on one line, and cut if it is long.
-pub(crate) fn excerpt(text: &str) -> String {
+#[must_use]
+pub fn excerpt(text: &str) -> String {
     const CHARS_MAX: usize = 48;
     let end = text.char_indices().nth(CHARS_MAX).map_or(text.len(), |(at, _)| at);
     escape_controls(&text[..end]) + if end < text.len() { "..." } else { "" }
 }
 
-pub(crate) fn escape_controls(text: &str) -> String {
+/// Text on one line, which a terminal does not interpret.
+#[must_use]
+pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() { escaped.extend(c.escape_default()) } else { escaped.push(c) }

@@ -36,7 +36,8 @@ pub fn type_name(shape: &Shape) -> String {
 }
 
 /// The format, if this is the struct of a narrow float.
-pub(crate) fn format_of(shape: &Shape) -> Option<&'static Format> {
+#[must_use]
+pub fn format_of(shape: &Shape) -> Option<&'static Format> {
     let Shape::Struct { fields, .. } = shape else { return None };
     Format::of_field(&fields.first()?.name).filter(|format| *shape == shape_of(format))
 }

@@ -37,7 +37,7 @@ pub fn type_name(field: &FieldReport) -> String {
 
 /// Parses JSON and keeps as strings the numbers that `serde_json` would round: fractions, exponents and integers beyond
 /// 64 bits. The field's own type then parses them exactly. `NaN` and `Infinity`, as Python writes them, become strings too.
-pub(crate) fn parse_exact<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+pub fn parse_exact<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     // The positions in an error refer to the user's text.
     serde_json::from_str(&replace_inexact(text, |number| ["\"", number, "\""])).or_else(|_| serde_json::from_str(text))
 }

@@ -65,6 +65,29 @@ impl Layout {
         Self::new(fields.iter().map(|field| Field::of(&field.into())).collect(), bytes)
     }
 
+    /// Of a row of a shared table.
+    #[must_use]
+    pub fn of_row(fields: &[TypedField], bytes: usize) -> Self {
+        Self::new(Self::flattened(fields).iter().map(Field::of).collect(), bytes)
+    }
+
+    /// The fields of a table's schema, with those of nested structs as `outer.inner`. Arrays stay whole.
+    #[must_use]
+    pub fn flattened(fields: &[TypedField]) -> Vec<TypedField> {
+        let flatten = |outer: &TypedField| match &outer.shape {
+            Shape::Struct { fields, .. } if floats::format_of(&outer.shape).is_none() => {
+                let nest = |inner: TypedField| TypedField {
+                    name: format!("{}.{}", outer.name, inner.name),
+                    offset_bytes: outer.offset_bytes.saturating_add(inner.offset_bytes),
+                    shape: inner.shape,
+                };
+                Self::flattened(fields).into_iter().map(nest).collect()
+            }
+            _ => vec![outer.clone()],
+        };
+        fields.iter().flat_map(flatten).collect()
+    }
+
     pub(crate) fn new(fields: Vec<Field>, bytes: usize) -> Self {
         Self { extent: fields.iter().map(|field| field.end).max().unwrap_or(0), fields, bytes }
     }

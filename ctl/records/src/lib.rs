@@ -31,7 +31,7 @@ mod key_syntax;
 mod keys;
 mod layout;
 mod load;
-mod names;
+pub mod names;
 mod number;
 pub mod read;
 mod rows;
@@ -41,7 +41,7 @@ mod tests;
 mod time;
 pub mod write;
 
-pub use error::{Error, ErrorKind, MessageError};
+pub use error::{Error, ErrorKind, MessageError, escape_controls, excerpt};
 pub use key::Key;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;

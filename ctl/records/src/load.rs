@@ -1,9 +1,9 @@
 //! The rows of several files and folders, as one sequence of messages.
 
-use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, ErrorKind, escape_controls};
+use crate::names::by_numbers;
 use crate::read::{Input, Options, Reader};
 use crate::{Encoder, Rows};
 
@@ -142,18 +142,4 @@ fn add_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), 
     let before = files.len();
     names.iter().try_for_each(|name| add_files(&path.join(name), depth + 1, files))?;
     if depth == 0 && files.len() == before { refuse("the folder has no data files".to_owned()) } else { Ok(()) }
-}
-
-/// Orders `part.2` before `part.10`.
-fn by_numbers(a: &[u8], b: &[u8]) -> Ordering {
-    fn runs(name: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-        name.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).map(|run| {
-            if !run[0].is_ascii_digit() {
-                return (usize::MAX, run);
-            }
-            let digits = &run[run.iter().take_while(|byte| **byte == b'0').count()..];
-            (digits.len(), digits)
-        })
-    }
-    runs(a).cmp(runs(b)).then_with(|| a.cmp(b))
 }

@@ -1,5 +1,7 @@
 //! Matching the columns of a file to the names that are wanted.
 
+use std::cmp::Ordering;
+
 use crate::error::{Error, ErrorKind, excerpt};
 use crate::read::{Column, Need};
 
@@ -14,7 +16,8 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
 }
 
 /// Whether two names are equal but for case, spaces and punctuation.
-pub(crate) fn alike(a: &str, b: &str) -> bool {
+#[must_use]
+pub fn alike(a: &str, b: &str) -> bool {
     letters(a).eq(letters(b))
 }
 
@@ -98,7 +101,8 @@ pub(crate) fn bind(names: &[impl AsRef<str>], wanted: &[Column]) -> Result<Vec<O
     Err(Error::new(ErrorKind::MissingColumn, text))
 }
 
-pub(crate) fn list(names: &[impl AsRef<str>]) -> String {
+/// The first few names, for an error message.
+pub fn list(names: &[impl AsRef<str>]) -> String {
     let listed: Vec<_> = names.iter().take(LISTED_MAX).map(|name| format!("`{}`", excerpt(name.as_ref()))).collect();
     listed.join(", ") + if names.len() > LISTED_MAX { ", ..." } else { "" }
 }
@@ -113,4 +117,19 @@ pub(crate) fn roots(names: &[impl AsRef<str>], wanted: &[Column]) -> Result<Vec<
     let is_lacking = |column: &&Column| !names.iter().any(|name| leads_to(name.as_ref(), column));
     bind(names, &wanted.iter().filter(is_lacking).cloned().collect::<Vec<_>>())?;
     Ok((0..names.len()).filter(|at| wanted.iter().any(|column| leads_to(names[*at].as_ref(), column))).collect())
+}
+
+/// Orders `part.2` before `part.10`.
+#[must_use]
+pub fn by_numbers(a: &[u8], b: &[u8]) -> Ordering {
+    fn runs(name: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+        name.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).map(|run| {
+            if !run[0].is_ascii_digit() {
+                return (usize::MAX, run);
+            }
+            let digits = &run[run.iter().take_while(|byte| **byte == b'0').count()..];
+            (digits.len(), digits)
+        })
+    }
+    runs(a).cmp(runs(b)).then_with(|| a.cmp(b))
 }

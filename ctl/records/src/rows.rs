@@ -63,6 +63,12 @@ impl Rows {
         starts.zip(&self.text_ends).map(|(start, &end)| &self.texts[start..end])
     }
 
+    /// All payloads, one after another.
+    #[must_use]
+    pub fn payloads(&self) -> &[u8] {
+        &self.payloads
+    }
+
     /// Each row's key and payload.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &[u8])> {
         (0..self.len()).map(|at| {
@@ -90,7 +96,8 @@ pub(crate) trait Row {
 #[derive(Clone, Debug)]
 pub struct Encoder {
     layout: Layout,
-    keys: Keys,
+    /// `None`: every key is 0.
+    keys: Option<Keys>,
     /// The key's, then one for each field.
     columns: Vec<Column>,
     /// For each field, its bytes where a row has no value.
@@ -102,12 +109,19 @@ pub struct Encoder {
 impl Encoder {
     /// Takes the key from `key_column`, and each field from the column of its name.
     pub fn new(layout: &Layout, key_column: &str, keys: &Keys) -> Result<Self, Error> {
+        let mut encoder = Self::without_key(layout)?;
+        (encoder.keys, encoder.columns[0]) = (Some(keys.clone()), Column::required(key_column));
+        Ok(encoder)
+    }
+
+    /// For the rows of a shared table, which have no key.
+    pub fn without_key(layout: &Layout) -> Result<Self, Error> {
         layout.check(layout.bytes())?;
-        let names = [key_column].into_iter().chain(layout.fields.iter().map(|field| field.name.as_str()));
+        let key = Column { name: String::new(), need: Need::Unread };
         Ok(Self {
             layout: layout.clone(),
-            keys: keys.clone(),
-            columns: names.map(Column::required).collect(),
+            keys: None,
+            columns: [key].into_iter().chain(layout.fields.iter().map(|field| Column::required(&field.name))).collect(),
             defaults: vec![None; layout.fields.len()],
             renamed: vec![false; layout.fields.len()],
         })
@@ -165,7 +179,10 @@ impl Encoder {
     pub(crate) fn encode_row(&self, row: &(impl Row + ?Sized), rows: &mut Rows) -> Result<(), (usize, Error)> {
         let punctuation = row.punctuation();
         let key_cell = row.key_cell(0).map_err(|error| (0, error))?;
-        let (key, text) = self.keys.of_cell(&key_cell, punctuation).map_err(|error| (0, error))?;
+        let (key, text) = match &self.keys {
+            Some(keys) => keys.of_cell(&key_cell, punctuation).map_err(|error| (0, error))?,
+            None => (0, None),
+        };
         let start = rows.payloads.len();
         rows.payloads.resize(start + self.layout.bytes(), 0);
         for (at, (field, default)) in self.layout.fields.iter().zip(&self.defaults).enumerate() {

@@ -27,13 +27,22 @@ pub struct BatchEncoder {
 impl BatchEncoder {
     /// For batches of this schema. The key column may also be a field of the message.
     pub fn new(layout: &Layout, schema: &Schema, key_column: &str, keys: &Keys) -> Result<Self, Error> {
-        let encoder = Encoder::new(layout, key_column, keys)?;
+        Self::of(Encoder::new(layout, key_column, keys)?, schema)
+    }
+
+    /// The same for any encoder.
+    pub fn of(encoder: Encoder, schema: &Schema) -> Result<Self, Error> {
         Ok(Self { binding: Binding::new(schema, encoder.columns())?, encoder, rows: 0 })
     }
 
     /// The positions among a table's column `names` of those that may be used, so that a producer need not convert the others.
     pub fn used_columns(layout: &Layout, names: &[String], key_column: &str, keys: &Keys) -> Result<Vec<usize>, Error> {
-        names::roots(names, Encoder::new(layout, key_column, keys)?.columns())
+        Self::columns_of(&Encoder::new(layout, key_column, keys)?, names)
+    }
+
+    /// The same for any encoder.
+    pub fn columns_of(encoder: &Encoder, names: &[String]) -> Result<Vec<usize>, Error> {
+        names::roots(names, encoder.columns())
     }
 
     /// Appends the batch to `rows`. After an error they hold the rows before the bad one.

@@ -28,7 +28,10 @@ pub(super) struct Csv {
     /// For each cell of the record, whether it was quoted. Empty if none was.
     quoted: Vec<bool>,
     count: LineCount,
+    /// The first and the last line of the record.
     line: u64,
+    last_line: u64,
+    has_gap: bool,
     /// The number of cells of the first row, which may have empty ones that the header lacks.
     first_cells: Option<usize>,
     warnings: Vec<String>,
@@ -48,6 +51,8 @@ impl Csv {
             quoted: Vec::new(),
             count: lines.count,
             line: lines.number,
+            last_line: lines.number,
+            has_gap: false,
             first_cells: None,
             warnings,
             quote_warnings: 0,
@@ -68,6 +73,7 @@ impl Csv {
             self.count.add(row);
         }
         let last_line = self.count.ended + 1;
+        self.last_line = last_line;
         self.count.skip_text();
         self.count.add(row_end);
         self.quoted.clear();
@@ -101,6 +107,18 @@ impl Csv {
                 && self.record.len() == self.header.names.len()
                 && self.record.len() > 1
                 && self.record.iter().zip(&self.header.names).all(is_name)
+    }
+
+    /// The lines from `first` up to the current row were passed over.
+    fn note_gap(&mut self, first: u64) -> Result<(), Error> {
+        if self.header.named == 1 {
+            let text = format!("line {first} is blank, which may be a missing value; remove it or fill it in");
+            return Err(Error::new(ErrorKind::Row, text));
+        }
+        if !std::mem::replace(&mut self.has_gap, true) {
+            self.warnings.push(format!("line {first} is blank or repeats the header; such lines do not count as rows"));
+        }
+        Ok(())
     }
 
     fn check_width(&mut self) -> Result<(), Error> {
@@ -170,8 +188,14 @@ impl Row for Csv {
 
 impl Table for Csv {
     fn advance(&mut self) -> Result<bool, Error> {
+        let next_line = self.last_line + 1;
         while self.read_record()? {
-            if !self.is_filler() {
+            // pandas writes a missing value of a lone column as two quotes.
+            let is_missing_value = self.options.positional && self.header.named == 1 && self.quoted == [true];
+            if is_missing_value || !self.is_filler() {
+                if self.options.positional && self.line > next_line {
+                    self.note_gap(next_line)?;
+                }
                 return self.check_width().map(|()| true);
             }
         }

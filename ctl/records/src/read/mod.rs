@@ -76,6 +76,8 @@ pub struct Options {
     pub verbatim: bool,
     /// Accept CSV rows that end before their last columns.
     pub short_rows: bool,
+    /// The rows' positions matter, so a blank CSV row between others is a warning, or an error if the file has one column.
+    pub positional: bool,
     /// The longest line or CSV row.
     pub row_bytes_max: usize,
 }
@@ -88,6 +90,7 @@ impl Default for Options {
             decimal_mark: None,
             verbatim: false,
             short_rows: false,
+            positional: false,
             row_bytes_max: 16 << 20,
         }
     }
