@@ -7,9 +7,15 @@
 //   RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx);    returns 0 or a fault code
 //
 // A type with messages of more than 32 bytes also defines MESSAGE_SLOTS, and takes a Ctx<MAX_SENDS, MESSAGE_SLOTS>.
+// One that reads shared tables defines TABLES, their number, and finds them in `Ctx::tables`.
 // Ctx buffers all sends until the handler has returned 0, so a failed invocation sends nothing.
 #pragma once
 #include "keys.cuh"
+
+// A kernel in which no type reads tables defines this as 0, and has no code or memory for them.
+#ifndef RF_TABLES
+#define RF_TABLES 1
+#endif
 
 // Codes of faults: kernels/actor/src/fault.rs.
 static constexpr u32 FAULT_NONE = 0, FAULT_BAD_MESSAGE = 1, FAULT_OVERFLOW = 2, FAULT_DIVIDE_BY_ZERO = 3,
@@ -30,6 +36,23 @@ struct alignas(16) Keep {
     u64 drawn;  // random numbers
     u64 window; // of its restarts, see restarts.cuh
 };
+
+// One version of a shared table. Before its first version a table has no rows and version 0.
+struct alignas(32) TableEntry {
+    u64 address; // of the rows in global memory, aligned to 16 bytes
+    u64 rows;
+    u32 version;
+};
+static_assert(sizeof(TableEntry) == 32, "the host writes four words (node/cuda/src/engine.rs)");
+
+template <class T> RF_FN const T *rf_rows(const TableEntry &table) {
+#ifdef __CUDA_ARCH__
+    // Allows wide loads. The pointer stays generic: for some row types NVRTC 13.0 fails on `__isGlobal`, and hangs on `__cvta_global_to_generic`.
+    return static_cast<const T *>(__builtin_assume_aligned(reinterpret_cast<const void *>(table.address), 16));
+#else
+    return reinterpret_cast<const T *>(table.address);
+#endif
+}
 
 // Philox 4x32-10: kernels/abi/src/random.rs.
 RF_FN void philox(u32 (&counter)[4], u32 key0, u32 key1) {
@@ -68,6 +91,10 @@ template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
     u64 hlc; // stamp of this handling
     Keep *keep = nullptr; // the actor's, if its record has one: those of types that draw have
     u32 tag = 0;          // of its set's name
+#if RF_TABLES
+    const TableEntry *tables = nullptr; // by slot
+    u32 model_steps = 0;
+#endif
     u32 sends = 0;
     u32 fault = FAULT_NONE;
     u32 site = 0;   // of the fault

@@ -135,6 +135,7 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u3
                 after = found;
                 const u64 hlc = stamp_of(found.header, least);
                 Ctx<A::MAX_SENDS> ctx(m, hlc);
+                give_tables(p, s, set, ctx);
                 const u32 fault = A::handle(after.state, m, ctx);
                 fails = (fault | ctx.fault | ctx.timers) != 0 || ctx.stopped || (asks && !ctx.replied);
                 after.header.hlc = hlc + ctx.sends;
@@ -146,6 +147,7 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u3
         }
         keeper = (turn - 1) & 31;
         Ctx<A::MAX_SENDS> ctx(m, stamp_of(found.header, least));
+        give_tables(p, s, set, ctx);
         const bool handled = lane < turn;
         if (handled) A::handle(found.state, m, ctx);
         const bool sends = ctx.sends != 0;

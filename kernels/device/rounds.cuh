@@ -264,6 +264,13 @@ RF_FN void cache_sets(const Params &p, Shared &s, bool own) {
         s.set_place[at] = i;
         if (load_relaxed(&rules_of(p)[i].is_recovering) != 0) atomicOr(&s.recovering[at / 32], 1u << at % 32);
         if (own && load_relaxed(&rules_of(p)[i].expire_after_ms) != 0) s.chores_ns = s.expiry_ns = 0;
+#if RF_TABLES
+        const u32 list = own ? load_system(&rules_of(p)[i].table_list) : 0;
+        s.set_table_list[at] = (u16)list;
+        // Acquire: the host's copies of the list and its tables had ended when it wrote this word, which may be newer than the version
+        // that is being adopted. The barrier passes that on to the block, so no handler reads cached lines of what lay there before.
+        if (list != 0) fence_system();
+#endif
     }
     __syncthreads();
 }

@@ -62,6 +62,14 @@ RF_SLOW void count_activation(const Params &p, Shared &s, const SetEntry &set, u
 
 RF_FN void count_handled(Shared &s, const SetEntry &set, u32 by) { atomicAdd(&s.set_handled[(u32)(&set - s.sets)], by); }
 
+// Gives a handler the shared tables of its set. They change only between two batches (`cache_sets` in rounds.cuh).
+template <class Context> RF_FN void give_tables(const Params &p, const Shared &s, const SetEntry &set, Context &ctx) {
+#if RF_TABLES
+    const u32 list = s.set_table_list[(u32)(&set - s.sets)];
+    ctx.tables = reinterpret_cast<const TableEntry *>(p.table_lists + list * RF_TABLE_LIST_BYTES);
+#endif
+}
+
 RF_FN u32 verdict_for(u32 dead) {
     switch (dead) {
     case RINGFLEET_DEAD_SHARD_FULL: return RINGFLEET_VERDICT_SHARD_FULL;
@@ -200,6 +208,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         typename A::Context ctx(m, hlc);
         ctx.keep = keep;
         ctx.tag = set.tag;
+        give_tables(p, s, set, ctx);
         const u32 slots = slots_of(m.bits);
         if constexpr (A::SLOTS > 1) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
         u32 fault = slots > A::SLOTS ? FAULT_BAD_MESSAGE : A::handle(r.state, m, ctx);

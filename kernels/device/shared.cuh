@@ -78,6 +78,9 @@ struct Shared {
     u32 set_place[SETS_KNOWN];   // index in the host's table of sets
     u32 set_handled[SETS_KNOWN]; // in this round
     u32 set_cost[SETS_KNOWN];    // slots that one message to the set may send (frame.cuh)
+#if RF_TABLES
+    u16 set_table_list[SETS_KNOWN]; // which list of shared tables its handlers see
+#endif
     KnownShard shards[SHARDS_KNOWN];
     u16 routes[ROUTES_KNOWN];
     u32 in_head[INBOUND];     // consumed

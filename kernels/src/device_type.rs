@@ -105,6 +105,13 @@ impl DeviceType {
             && self.message_slots() == 1
             && !self.may_broadcast()
             && !self.combines()
+            // Handlers run twice there.
+            && !self.text.contains("rf_score(")
+    }
+
+    /// Whether the type reads shared tables, as its text declares.
+    pub(crate) fn reads_tables(&self) -> bool {
+        self.text.contains("constexpr u32 TABLES = ")
     }
 
     /// Lets the kernel merge the messages of these kinds that the type sends (`device/combine.cuh`).

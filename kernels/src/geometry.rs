@@ -235,6 +235,10 @@ pub const SETS_PER_WORKER_MAX: u32 = ringfleet_abi::control::GPU_SETS_MAX;
 /// Places for the tags of these sets, a power of two. Half of them are in use at most, so that a tag lies near its own place; only one that no
 /// set has may be looked for in all of them, as removed sets leave their ids.
 pub const TAG_SLOTS: usize = (SETS_PER_DEVICE_MAX as usize * 2).next_power_of_two();
+/// Lists of shared tables: an empty one, and two for each set.
+pub const TABLE_LISTS: u32 = 1 + 2 * SETS_PER_DEVICE_MAX;
+/// Bytes of such a list: a `TableEntry` (`device/ctx.cuh`) for each slot.
+pub const TABLE_LIST_BYTES: u32 = ringfleet_abi::control::TABLE_SLOTS as u32 * 32;
 /// Shards that one worker can own. Assigning one more fails.
 pub const SHARDS_PER_WORKER_MAX: u32 = ringfleet_abi::control::GPU_WORKER_SHARDS_MAX;
 

@@ -16,6 +16,9 @@ RF_FN void handle_one(uint4 *states, const Envelope *messages, u64 hlc, Keep *ke
     typename A::Context ctx(message, hlc);
     ctx.keep = keeps + me;
     ctx.tag = results[me];
+#if RF_TABLES
+    ctx.tables = reinterpret_cast<const TableEntry *>(rest[me]);
+#endif
     if constexpr (A::SLOTS > 1)
         for (u32 w = 0; w < REST; w++) ctx.rest_in[w] = rest[w];
     results[me] = A::handle(record.state, message, ctx) | ctx.site << 8 | ctx.stopped << 4 | ctx.replied << 5;

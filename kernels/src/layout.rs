@@ -148,7 +148,9 @@ device_structs! {
         /// Bit d: the rings with device d are closed (`device/peers.cuh`).
         absent: u32,
         /// Must be 0.
-        spare: [u32; 3],
+        spare: u32,
+        /// The sets' lists of shared tables (`TableEntry` in `device/ctx.cuh`), by [`SetRules::table_list`].
+        table_lists: u64,
         /// [`Transfer`], and behind it a [`MovedTimer`] for each timer that a worker can have.
         transfer: u64,
         /// `rings` of each device of the node, as this one reaches it.
@@ -321,14 +323,14 @@ device_structs! {
         actors_max: u32,
     }
 
-    /// What `Control::Configure` has said of a set.
+    /// What `Control::Configure` and `Control::BindTable` have said of a set.
     struct SetRules align(16) {
         /// How long an actor may be idle; 0: for ever.
         expire_after_ms: u64,
         /// Not 0: the set is recovering.
         is_recovering: u32,
-        /// Must be 0.
-        spare: u32,
+        /// Which of [`Params::table_lists`] its handlers see. List 0 has only empty tables.
+        table_list: u32,
     }
 
     /// What the host and the owner of a hashed shard tell each other about the size of its table (`device/growth.cuh`).

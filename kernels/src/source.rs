@@ -8,7 +8,7 @@ use ringfleet_abi::hash::fnv1a64;
 use crate::device_type::DeviceType;
 use crate::geometry::{
     COUNTERS_STRIDE, DEVICES_MAX, Geometry, GeometryError, POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX,
-    SHARDS_PER_WORKER_MAX, SPILL_PAGE, TAG_SLOTS,
+    SHARDS_PER_WORKER_MAX, SPILL_PAGE, TABLE_LIST_BYTES, TAG_SLOTS,
 };
 use crate::layout;
 
@@ -183,12 +183,14 @@ impl Unit {
             let _ = writeln!(
                 main,
                 "extern \"C\" __global__ void handle_{index}({namespace}::State *state, const Envelope *message, u64 hlc, \
-                 {namespace}::Type::Context *out, u32 *fault) {{\n    if (hlc == 0) {namespace}::Type::init(*state);\n    \
-                 {namespace}::Type::Context ctx(*message, hlc);\n    *fault = {namespace}::Type::handle(*state, *message, ctx);\n    \
+                 const TableEntry *tables, {namespace}::Type::Context *out, u32 *fault) {{\n    if (hlc == 0) {namespace}::Type::init(*state);\n    \
+                 {namespace}::Type::Context ctx(*message, hlc);\n    ctx.tables = tables;\n    *fault = {namespace}::Type::handle(*state, *message, ctx);\n    \
                  memcpy(out, &ctx, sizeof(ctx));\n}}"
             );
         }
         let mut options = options(geometry, arch.virtual_option(), Variant::default(), &[]);
+        // Without the option, a context has tables.
+        options.retain(|option| !option.starts_with("-DRF_TABLES="));
         options.push(IN_A_HURRY.into());
         Ok(Self { main, headers, options })
     }
@@ -263,6 +265,8 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("MAX_SENDS", max_sends),
         ("LONG_MESSAGES", types.iter().any(|ty| ty.message_slots() > 1).into()),
         ("BROADCASTS", types.iter().any(DeviceType::may_broadcast).into()),
+        ("TABLES", types.iter().any(DeviceType::reads_tables).into()),
+        ("TABLE_LIST_BYTES", TABLE_LIST_BYTES),
         ("SAVE_WORDS", g.save_words()),
         ("COUNTERS_STRIDE", COUNTERS_STRIDE),
         ("ORDER", u32::from(variant.order)),

@@ -282,6 +282,28 @@ pub enum Control {
         /// For all workers together.
         bytes: u64,
     },
+    /// Loads the data that the device was given under this ticket, in the background. Each one is answered by
+    /// [`crate::Status::TableLoaded`] or [`crate::Status::TableFailed`], unless the table is dropped first.
+    LoadTable {
+        /// Not 0, and never used for other data.
+        table: u64,
+    },
+    /// Shows a table to the handlers of a known set, in place of the slot's last one. It follows the table's [`Control::LoadTable`], and
+    /// waits for the load. Later assignments and restores of the set wait for it, and those assignments fail if the load does.
+    /// Answered by [`crate::Status::TableBound`], unless the load fails or the set is removed first.
+    BindTable {
+        /// The set.
+        set: SetId,
+        /// The position among the tables of the set's type; below [`TABLE_SLOTS`].
+        slot: u16,
+        /// The ticket.
+        table: u64,
+    },
+    /// Ends a ticket, and cancels its load. The memory is freed once no set is bound to the table.
+    DropTable {
+        /// The ticket.
+        table: u64,
+    },
 }
 
 /// A control word that this version does not understand.
@@ -318,6 +340,8 @@ closed_list! {
     /// | shed | set | | |
     /// | configure | set | is recovering | expire after ms |
     /// | actor_memory | | | bytes |
+    /// | load_table, drop_table | | | table |
+    /// | bind_table | set | slot | table |
     ControlOp {
         /// [`Control::AddSet`].
         AddSet = 1, "add_set";
@@ -355,6 +379,12 @@ closed_list! {
         Configure = 17, "configure";
         /// [`Control::ActorMemory`].
         ActorMemory = 18, "actor_memory";
+        /// [`Control::LoadTable`].
+        LoadTable = 19, "load_table";
+        /// [`Control::BindTable`].
+        BindTable = 20, "bind_table";
+        /// [`Control::DropTable`].
+        DropTable = 21, "drop_table";
     }
 }
 
@@ -369,6 +399,8 @@ pub const GPU_WORKER_SHARDS_MAX: u32 = 192;
 pub const GPU_SETS_MAX: u32 = 48;
 /// Sets that a GPU can send to, wherever their shards are: all that a cluster can have.
 pub const GPU_KNOWN_SETS_MAX: u32 = 512;
+/// Shared tables that one type can read.
+pub const TABLE_SLOTS: u16 = 16;
 
 /// Shards that can move by peer copy at once on a node.
 #[doc(hidden)]
@@ -408,6 +440,9 @@ impl Control {
             Control::Shed { .. } => ControlOp::Shed,
             Control::Configure { .. } => ControlOp::Configure,
             Control::ActorMemory { .. } => ControlOp::ActorMemory,
+            Control::LoadTable { .. } => ControlOp::LoadTable,
+            Control::BindTable { .. } => ControlOp::BindTable,
+            Control::DropTable { .. } => ControlOp::DropTable,
         }
     }
 
@@ -494,6 +529,12 @@ impl Control {
                 word.words[0] = expire_after_ms;
             }
             Control::ActorMemory { bytes } => word.words[0] = bytes,
+            Control::LoadTable { table } | Control::DropTable { table } => word.words[0] = table,
+            Control::BindTable { set, slot, table } => {
+                word.set = set.0;
+                word.small[0] = slot;
+                word.words[0] = table;
+            }
             Control::RouteCommit { version } => word.words[0] = version,
             Control::Lease { deadline_ns } => word.words[0] = deadline_ns,
             Control::Pause | Control::Resume | Control::Stop => {}
@@ -557,6 +598,13 @@ impl Control {
                 Control::Configure { set: set_of(word)?, expire_after_ms: word.words[0], is_recovering: first != 0 }
             }
             ControlOp::ActorMemory => Control::ActorMemory { bytes: word.words[0] },
+            ControlOp::LoadTable => Control::LoadTable { table: table_of(word)? },
+            ControlOp::BindTable => Control::BindTable {
+                set: set_of(word)?,
+                slot: (first < TABLE_SLOTS).then_some(first)?,
+                table: table_of(word)?,
+            },
+            ControlOp::DropTable => Control::DropTable { table: table_of(word)? },
         })
     }
 }
@@ -583,6 +631,10 @@ fn shard_of(word: &ControlWord) -> Option<ShardId> {
     (word.small[0] < SET_SHARDS_MAX).then_some(ShardId::new(set_of(word)?, ShardIndex(word.small[0])))
 }
 
+fn table_of(word: &ControlWord) -> Option<u64> {
+    (word.words[0] != 0).then_some(word.words[0])
+}
+
 fn worker_of(index: u16) -> Option<WorkerIndex> {
     (index < WORKERS_MAX).then_some(WorkerIndex(index))
 }
@@ -596,7 +648,7 @@ fn peer_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 25] {
+    fn all() -> [Control; 28] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -633,6 +685,9 @@ mod tests {
             Control::Snapshot { shard, epoch: Epoch(5) },
             Control::Configure { set: SetId(3), expire_after_ms: u64::MAX, is_recovering: true },
             Control::ActorMemory { bytes: 1 << 40 },
+            Control::LoadTable { table: u64::MAX },
+            Control::BindTable { set: SetId(3), slot: TABLE_SLOTS - 1, table: 7 },
+            Control::DropTable { table: 7 },
         ]
     }
 
@@ -674,6 +729,8 @@ mod tests {
         damaged(6, |word| word.small[0] = SET_SHARDS_MAX);
         damaged(6, |word| word.small[1] = WORKERS_MAX);
         damaged(8, |word| word.small[1] = GROUP_WORKERS_MAX);
+        damaged(25, |word| word.words[0] = 0);
+        damaged(26, |word| word.small[0] = TABLE_SLOTS);
     }
 
     #[test]

@@ -122,6 +122,25 @@ pub enum Status {
         /// The fault and its site.
         failure: Failure,
     },
+    /// The device has the whole table.
+    TableLoaded {
+        /// The ticket.
+        table: u64,
+    },
+    /// The device has no room for the table, or was given no data for it. Another [`crate::Control::LoadTable`] tries again.
+    TableFailed {
+        /// The ticket.
+        table: u64,
+    },
+    /// Every worker shows this table to the set's handlers, and no invocation that sees the slot's earlier table is running.
+    TableBound {
+        /// The set.
+        set: SetId,
+        /// The slot.
+        slot: u16,
+        /// The ticket.
+        table: u64,
+    },
 }
 
 /// Dead letters of one set and reason, with one sample. `kind` and `hlc` are both 0 if there is no sample.
@@ -232,6 +251,8 @@ closed_list! {
     /// | worker_lost, worker_stalled, worker_resumed, blocked | | worker | |
     /// | backlog | set | worker | messages |
     /// | dead_letters | set | reason and length << 8, kind | count, key, timestamp, payload |
+    /// | table_loaded, table_failed | | | table |
+    /// | table_bound | set | slot | table |
     StatusOp {
         /// [`Status::Started`].
         Started = 1, "started";
@@ -271,6 +292,12 @@ closed_list! {
         DeadLetters = 18, "dead_letters";
         /// [`Status::ActorFailedAt`].
         ActorFailedAt = 19, "actor_failed_at";
+        /// [`Status::TableLoaded`].
+        TableLoaded = 20, "table_loaded";
+        /// [`Status::TableFailed`].
+        TableFailed = 21, "table_failed";
+        /// [`Status::TableBound`].
+        TableBound = 22, "table_bound";
     }
 }
 
@@ -341,6 +368,11 @@ impl Status {
             }
             Status::Blocked { worker } => plain(StatusOp::Blocked, worker.0, 0),
             Status::DeadLetters(letters) => letters.encode(),
+            Status::TableLoaded { table } => plain(StatusOp::TableLoaded, 0, table),
+            Status::TableFailed { table } => plain(StatusOp::TableFailed, 0, table),
+            Status::TableBound { set, slot, table } => {
+                StatusWord { set: set.0, ..plain(StatusOp::TableBound, slot, table) }
+            }
         }
     }
 
@@ -384,6 +416,9 @@ impl Status {
             StatusOp::Backlog => Status::Backlog { worker: WorkerIndex(first), set: SetId(word.set), messages: value },
             StatusOp::Blocked => Status::Blocked { worker: WorkerIndex(first) },
             StatusOp::DeadLetters => Status::DeadLetters(DeadLetters::parse(word)?),
+            StatusOp::TableLoaded => Status::TableLoaded { table: value },
+            StatusOp::TableFailed => Status::TableFailed { table: value },
+            StatusOp::TableBound => Status::TableBound { set: SetId(word.set), slot: first, table: value },
         })
     }
 }
@@ -522,6 +557,9 @@ mod tests {
             Status::Backlog { worker: WorkerIndex(16), set: SetId(17), messages: 18 },
             Status::Blocked { worker: WorkerIndex(19) },
             Status::DeadLetters(DeadLetters::of(&sample.expect("it fits"), DeadReason::ActorFailed, 20)),
+            Status::TableLoaded { table: 21 },
+            Status::TableFailed { table: 22 },
+            Status::TableBound { set: SetId(23), slot: 3, table: u64::MAX },
         ];
         assert_eq!(all.len(), StatusOp::COUNT);
         for status in all {

@@ -179,8 +179,13 @@ fn missing_of(file: &str, source: &str) -> Vec<String> {
 #[test]
 fn every_shared_struct_limit_and_list_is_in_the_table() {
     let mut missing = Vec::new();
-    for entry in std::fs::read_dir(crate_path("src")).unwrap() {
+    let mut entries: Vec<_> = std::fs::read_dir(crate_path("src")).unwrap().collect();
+    while let Some(entry) = entries.pop() {
         let entry = entry.unwrap();
+        if entry.path().is_dir() {
+            entries.extend(std::fs::read_dir(entry.path()).unwrap());
+            continue;
+        }
         let source = std::fs::read_to_string(entry.path()).unwrap();
         missing.extend(missing_of(&entry.file_name().to_string_lossy(), &source));
     }

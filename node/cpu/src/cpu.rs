@@ -13,6 +13,7 @@ use ringfleet_abi::limits::RING_SLOTS_MIN;
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_device::tables::SharedTable;
 use ringfleet_env::{Clock, Env, TaskHandle};
 use ringfleet_runs::{Bundle, Queue, Run};
 
@@ -218,6 +219,10 @@ macro_rules! through_the_port {
                 self.port.page().images.clone()
             }
 
+            fn put_table(&mut self, table: u64, data: SharedTable) {
+                self.port.put_table(table, data.data().clone());
+            }
+
             fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
                 self.port.sum_by_set(|count| &count.actors)
             }
@@ -284,6 +289,7 @@ fn build(
         let (intake, packer) = (Intake::new(slots, runs, expanded), Packer::new(bundles));
         let (egress, from_egress) = HeapRing::ends(config.egress_slots.max(slots_min))?;
         let (to_control, control) = HeapRing::ends(config.control_slots)?;
+        let (to_tables, tables) = mpsc::channel();
         let (status, from_status) = HeapRing::ends(config.status_slots)?;
         ends.push(WorkerEnds {
             ingress: to_ingress,
@@ -291,9 +297,10 @@ fn build(
             egress: from_egress,
             bundles: Bundles::new(from_bundles),
             control: to_control,
+            tables: to_tables,
             status: from_status,
         });
-        let rings = WorkerRings { inbound, ingress, intake, packer, outbound, egress, control, status };
+        let rings = WorkerRings { inbound, ingress, intake, packer, outbound, egress, control, tables, status };
         made.push(Worker::new(index as u16, config, rings, types.clone(), page.clone(), clock.clone()));
     }
     let port = Port::new(page, ends, types.len(), config.stall_ns);

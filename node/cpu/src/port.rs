@@ -23,6 +23,7 @@ use ringfleet_abi::{
     Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShardId, Status, StatusWord, TransferError,
     WorkerCounters, WorkerIndex,
 };
+use ringfleet_actor::TableData;
 use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 use crate::device::Full;
@@ -31,7 +32,7 @@ use crate::parker::publish_fence;
 use crate::pass::Pass;
 use crate::sets::{SetCount, ShardMap};
 use crate::sync::AtomicU64;
-use crate::worker::{DevicePage, phase, run_marker};
+use crate::worker::{DevicePage, HostTables, phase, run_marker};
 
 /// Events made by the port itself that wait to be polled; at the bound, controls are refused.
 const EVENTS_MAX: usize = 4096;
@@ -56,6 +57,8 @@ pub(crate) struct WorkerEnds {
     pub(crate) egress: Consumer<HeapRing>,
     pub(crate) bundles: Bundles,
     pub(crate) control: Producer<HeapRing>,
+    /// One for each bind in `control`.
+    pub(crate) tables: Sender<TableData>,
     pub(crate) status: Consumer<HeapRing>,
 }
 
@@ -103,6 +106,7 @@ pub(crate) struct Port {
     ends: Vec<WorkerEnds>,
     sets: Vec<Option<HostSet>>,
     types: usize,
+    tables: HostTables,
     events: VecDeque<Status>,
     pass: Pass,
     /// What is left in each worker's egress of what was there when the pass came to it.
@@ -129,6 +133,7 @@ impl Port {
             ends,
             sets: Vec::new(),
             types,
+            tables: HostTables::default(),
             events: VecDeque::from([started]),
             pass: Pass::over(workers),
             left: vec![None; workers],
@@ -248,8 +253,12 @@ impl Port {
         taken
     }
 
+    pub(crate) fn put_table(&mut self, table: u64, data: TableData) {
+        self.tables.data.entry(table).or_insert(data);
+    }
+
     pub(crate) fn submit(&mut self, control: Control) -> Result<(), Full> {
-        if self.events.len() >= EVENTS_MAX {
+        if self.events.len() + self.tables.unanswered() >= EVENTS_MAX {
             return Err(Full);
         }
         match control {
@@ -276,6 +285,19 @@ impl Port {
             }
             Control::Assign { shard, epoch, worker } => self.assign(shard, epoch, worker),
             Control::Release { shard, epoch } => self.release(shard, epoch),
+            Control::LoadTable { table } => {
+                self.events.push_back(self.tables.load(table));
+                Ok(())
+            }
+            Control::BindTable { set, slot, table } => self.bind_table(set, slot, table),
+            Control::DropTable { table } => {
+                self.tables.data.remove(&table);
+                Ok(())
+            }
+            Control::Restore { shard, epoch, .. } if self.tables.is_outdated(shard.set) => {
+                self.events.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NoRoom });
+                Ok(())
+            }
             Control::Capture { shard, epoch }
             | Control::Snapshot { shard, epoch }
             | Control::Stage { shard, epoch, .. }
@@ -301,6 +323,7 @@ impl Port {
                 let free = self.set(set.0).is_none_or(|set| set.owners.iter().all(|o| matches!(o, Owner::Free { .. })));
                 if free {
                     self.broadcast(control)?;
+                    self.tables.remove_set(set);
                     if let Some(place) = self.sets.get_mut(set.0 as usize) {
                         *place = None;
                     }
@@ -314,6 +337,9 @@ impl Port {
     pub(crate) fn poll_status(&mut self) -> Option<Status> {
         if let Some(event) = self.events.pop_front() {
             return Some(event);
+        }
+        if let Some(bound) = self.tables.poll(&self.page.workers) {
+            return Some(bound);
         }
         for ends in &mut self.ends {
             let Some(envelope) = ends.status.pop() else { continue };
@@ -419,6 +445,22 @@ impl Port {
         None
     }
 
+    fn bind_table(&mut self, set: SetId, slot: u16, table: u64) -> Result<(), Full> {
+        if !self.set(set.0).is_some_and(|set| set.runs) {
+            self.events.push_back(Status::TableBound { set, slot, table });
+            return Ok(());
+        }
+        let Some(data) = self.tables.data.get(&table).cloned() else {
+            self.tables.fail_bind(set, slot);
+            return Ok(());
+        };
+        self.check_room_for_all()?;
+        // A worker that was lost takes nothing more.
+        self.ends.iter().for_each(|ends| _ = ends.tables.send(data.clone()));
+        self.tables.begin_bind(set, slot, table);
+        self.broadcast(Control::BindTable { set, slot, table })
+    }
+
     fn assign(&mut self, shard: ShardId, epoch: Epoch, worker: WorkerIndex) -> Result<(), Full> {
         let workers = self.workers();
         let runs = self.set(shard.set.0).is_some_and(|set| set.runs);
@@ -437,7 +479,7 @@ impl Port {
                 return Ok(());
             }
         };
-        if !possible {
+        if !possible || self.tables.is_outdated(shard.set) {
             self.events.push_back(Status::AssignFailed { shard, epoch });
             return Ok(());
         }
@@ -506,11 +548,14 @@ impl Port {
         Ok(())
     }
 
+    fn check_room_for_all(&mut self) -> Result<(), Full> {
+        let is_full = self.ends.iter_mut().any(|ends| ends.control.credit() == 0 && ends.control.free() == 0);
+        if is_full { Err(Full) } else { Ok(()) }
+    }
+
     /// Tells every worker, or none.
     fn broadcast(&mut self, control: Control) -> Result<(), Full> {
-        if self.ends.iter_mut().any(|ends| ends.control.credit() == 0 && ends.control.free() == 0) {
-            return Err(Full);
-        }
+        self.check_room_for_all()?;
         let word: Envelope = bytemuck::cast(control.encode());
         for ends in &mut self.ends {
             let pushed = ends.control.push(&word);

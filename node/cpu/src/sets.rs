@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringfleet_abi::{
     DeadReason, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
 };
-use ringfleet_actor::TypeDescriptor;
+use ringfleet_actor::{TableData, TypeDescriptor};
 pub(crate) use ringfleet_device::shard_map::ShardMap;
 
 use crate::arena::{SlotArena, SlotLayout};
@@ -52,6 +52,8 @@ pub(crate) struct SetEntry {
     pub(crate) map: ShardMap,
     /// The type that runs here; `None` if this device only routes to the set.
     pub(crate) ty: Option<&'static TypeDescriptor>,
+    /// The shared tables that its handlers see.
+    pub(crate) tables: Vec<TableData>,
     pub(crate) restart: RestartBudget,
     pub(crate) actors_per_shard: u32,
     /// As [`ringfleet_abi::Control::Configure`] has said.
@@ -181,6 +183,7 @@ impl SetTable {
         self.entries[at] = Some(Box::new(SetEntry {
             map: ShardMap::new(new.keys, new.shards),
             ty: new.ty,
+            tables: Vec::new(),
             restart: new.restart.budget(),
             actors_per_shard: new.actors_per_shard,
             expire_after_ms: 0,

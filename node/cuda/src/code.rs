@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
-use super::compile::{compile_cached, compiled_before};
+use super::compile::{Compiling, compile_cached, compiled_before};
 use super::driver::Gpu;
 use super::error::CudaError;
 use super::kernel::unit_of;
@@ -131,7 +131,9 @@ impl Code {
     fn make(&mut self, types: Vec<u16>, improves: bool, place: &Place<'_>) {
         let code: Vec<DeviceType> = types.iter().map(|ty| self.types[usize::from(*ty)].clone()).collect();
         let (gpu, geometry, cache) = (place.gpu.clone(), *place.geometry, self.cache.clone());
+        let compiling = Compiling::begin();
         let make = move || {
+            let _compiling = compiling;
             let unit = unit_of(&gpu, &geometry, Variant::default(), &code)?;
             if improves {
                 return Ok((compile_cached(&unit, &cache, gpu.driver_version)?, false));
@@ -142,6 +144,13 @@ impl Code {
             }
         };
         self.making = Some(Making { types, improves, thread: std::thread::spawn(make) });
+    }
+
+    /// Waits until nothing is being compiled, and discards the result.
+    pub(crate) fn await_threads(&mut self) {
+        for thread in self.making.take().map(|making| making.thread).into_iter().chain(self.left.take()) {
+            let _ = thread.join();
+        }
     }
 
     /// Whether code is being made that somebody waits for.

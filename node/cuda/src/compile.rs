@@ -4,6 +4,7 @@
 use std::ffi::CString;
 use std::path::Path;
 use std::ptr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_kernels::Unit;
@@ -16,6 +17,31 @@ use super::sys;
 mod resources;
 
 pub use resources::Resources;
+
+static COMPILING: AtomicUsize = AtomicUsize::new(0);
+
+/// Held by a thread that compiles in the background.
+#[derive(Debug)]
+pub(crate) struct Compiling(());
+
+impl Compiling {
+    pub(crate) fn begin() -> Self {
+        COMPILING.fetch_add(1, Ordering::SeqCst);
+        Self(())
+    }
+}
+
+impl Drop for Compiling {
+    fn drop(&mut self) {
+        COMPILING.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// Whether a thread compiles in the background. The process must not run its exit handlers then: they destroy NVRTC's globals under that thread.
+#[must_use]
+pub fn is_compiling() -> bool {
+    COMPILING.load(Ordering::SeqCst) != 0
+}
 
 fn check(call: &'static str, result: u32) -> Result<(), CudaError> {
     if result == sys::SUCCESS {

@@ -24,6 +24,7 @@ use super::port::{self, EgressPort, IngressPort};
 use ringfleet_device::device::{CodeChanges, Device, Full};
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::runs::RunPort;
+use ringfleet_device::tables::SharedTable;
 use ringfleet_runs::{Bundle, Part, Queue};
 
 /// How old copied counters may be before they are copied again.
@@ -120,6 +121,13 @@ impl CudaDevice {
     }
 }
 
+impl Drop for CudaDevice {
+    fn drop(&mut self) {
+        // The process may exit next: see `compile::is_compiling`.
+        self.engine.code.await_threads();
+    }
+}
+
 impl Device for CudaDevice {
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize {
         let (memory, tables) = (&self.engine.resident.memory, &self.engine.tables);
@@ -208,6 +216,10 @@ impl Device for CudaDevice {
 
     fn images(&self) -> Images {
         self.engine.transfers.images.clone()
+    }
+
+    fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.engine.put_table(table, data);
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

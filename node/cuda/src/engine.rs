@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ringfleet_abi::{Control, SetId, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
+use ringfleet_kernels::geometry::TABLE_LIST_BYTES;
 use ringfleet_kernels::layout::{DevicePage, Growth, SetEntry, SetRules, ShardEntry};
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
@@ -25,6 +26,7 @@ use super::transfer::Transfers;
 use super::{peers, port};
 use ringfleet_device::device::{CodeChanges, Full};
 use ringfleet_device::shm::shared::SharedMap;
+use ringfleet_device::tables::SharedTable;
 
 /// How long the kernel may take to start and to stop.
 const ANSWER_MS_MAX: u64 = 5_000;
@@ -41,7 +43,7 @@ pub struct CudaEngine {
     pub resident: Resident,
     pub(crate) tables: Tables,
     pub transfers: Transfers,
-    code: Code,
+    pub(crate) code: Code,
     flow: Flow,
     resizer: Resizer,
     /// The position up to which the copy engine has copied runs.
@@ -106,6 +108,16 @@ impl CudaEngine {
     fn want(&mut self, ty: u16) -> bool {
         let (in_use, running) = (self.tables.types_in_use(), self.tables.types_running());
         self.code.want(ty, &in_use, &running, &place_of(&self.resident))
+    }
+
+    /// See [`ringfleet_device::Device::put_table`].
+    pub fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.tables.put_table(table, data);
+    }
+
+    /// Whether the next [`CudaEngine::advance`] copies records or part of a shared table.
+    pub fn is_copying(&self) -> bool {
+        self.transfers.is_copying() || self.tables.is_uploading()
     }
 
     /// Takes a control that changes tables, or a capture or restore.
@@ -266,6 +278,8 @@ impl CudaEngine {
         self.flow.step(&self.resident, &mut self.tables, now_ns)?;
         self.resizer.step(&self.resident, &mut self.tables, self.transfers.under_way(), now_ns)?;
         self.transfers.step(&self.resident, &mut self.tables, &*self.clock)?;
+        let (arena, copy) = (&self.resident.memory.arena, &self.resident.copy);
+        self.tables.upload_piece(|offset, piece| arena.write(offset, piece, copy))?;
         self.announce()
     }
 
@@ -284,6 +298,15 @@ impl CudaEngine {
                 }
                 TableWrite::Rules(place, rules) => {
                     memory.set_rules.write(usize::from(place) * size_of::<SetRules>(), &[rules], copy)?;
+                }
+                TableWrite::TableList(list, tables) => {
+                    // `TableEntry` of `device/ctx.cuh`.
+                    let arena = memory.params.arena;
+                    let entries: Vec<_> = tables
+                        .iter()
+                        .map(|table| [arena + table.offset, table.rows, table.version.into(), 0])
+                        .collect();
+                    memory.table_lists.write((list * TABLE_LIST_BYTES) as usize, &entries, copy)?;
                 }
                 TableWrite::Growth(index, growth) => {
                     memory.growth.write(index as usize * size_of::<Growth>(), &[growth], copy)?;

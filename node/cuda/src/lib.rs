@@ -12,7 +12,7 @@
 //! | [`port`] | the host's ends of the rings |
 //! | [`kernel`] | load, launch |
 //! | [`peers`] | GPUs that send to each other |
-//! | `tables`, `ranges` | sets, shards, routes and memory as the host keeps them: no driver call, tested without a GPU |
+//! | `tables`, `ranges` | sets, shards, routes, shared tables and memory as the host keeps them: no driver call, tested without a GPU |
 //! | `transfer`, `records` | capture and restore, beside the running kernel |
 //! | `resizer` | grows and shrinks the tables of hashed shards |
 //! | `run_copies` | brings packed runs to the router with the copy engine |

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use ringfleet_abi::Envelope;
 use ringfleet_kernels::Geometry;
-use ringfleet_kernels::geometry::{COUNTERS_STRIDE, SETS_PER_DEVICE_MAX, SPILL_PAGE, TAG_SLOTS};
+use ringfleet_kernels::geometry::{
+    COUNTERS_STRIDE, SETS_PER_DEVICE_MAX, SPILL_PAGE, TABLE_LIST_BYTES, TABLE_LISTS, TAG_SLOTS,
+};
 use ringfleet_kernels::layout::{
     DevicePage, Growth, HostPage, MovedTimer, Params, SetEntry, SetRules, ShardEntry, Timer, Transfer,
 };
@@ -20,7 +22,7 @@ use ringfleet_device::shm::shared::SharedMap;
 /// Sizes that do not change the device code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// Bytes for actors' records.
+    /// Bytes for actors' records and shared tables.
     pub arena_bytes: u64,
     /// Shards of all sets together.
     pub shards: u32,
@@ -55,7 +57,7 @@ pub fn fabric_parts(geometry: &Geometry) -> FabricParts {
 pub struct MemoryMap {
     /// What the kernel gets.
     pub params: Params,
-    /// Actors' records.
+    /// Actors' records and shared tables.
     pub arena: DeviceMemory,
     /// What other GPUs of the node write: rings, tails and heads between workers, one behind the other ([`fabric_parts`]).
     pub fabric: DeviceMemory,
@@ -69,6 +71,8 @@ pub struct MemoryMap {
     pub shards: DeviceMemory,
     /// [`SetRules`] by set.
     pub(crate) set_rules: DeviceMemory,
+    /// The sets' lists of shared tables.
+    pub(crate) table_lists: DeviceMemory,
     /// [`Growth`] by route index.
     pub(crate) growth: DeviceMemory,
     /// Active actors of each shard, u32 by route index.
@@ -165,6 +169,7 @@ impl MemoryMap {
         let sets = device(SETS_PER_DEVICE_MAX as usize * size_of::<SetEntry>())?;
         let shards = device(capacity.shards as usize * size_of::<ShardEntry>())?;
         let set_rules = device(SETS_PER_DEVICE_MAX as usize * size_of::<SetRules>())?;
+        let table_lists = device((TABLE_LISTS * TABLE_LIST_BYTES) as usize)?;
         let growth = device(capacity.shards as usize * size_of::<Growth>())?;
         let live = device(capacity.shards as usize * 4)?;
         let routes = device(2 * (capacity.shards as usize + 1) * 2)?;
@@ -205,6 +210,7 @@ impl MemoryMap {
             sets: sets.address(),
             shards: shards.address(),
             set_rules: set_rules.address(),
+            table_lists: table_lists.address(),
             growth: growth.address(),
             live: live.address(),
             routes: routes.address(),
@@ -238,6 +244,7 @@ impl MemoryMap {
             sets,
             shards,
             set_rules,
+            table_lists,
             growth,
             live,
             routes,

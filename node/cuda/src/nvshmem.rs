@@ -17,7 +17,7 @@
 //!   here as they are there.
 //! * **Its environment** ([`environment`]) is fixed before the library is loaded: one machine, no proxy thread and no other transport, no
 //!   multicast, bootstrap through the loopback interface.
-//! * **The end.** Finalizing is collective and its handlers at exit expect it, so a process that has joined ends by [`leave`].
+//! * **The end.** Finalizing is collective and its handlers at exit expect it, so a process that [has joined](has_joined) ends without them.
 //!
 //! Deliberately absent: a group that outlives one of its processes. NVSHMEM has no way back for a PE, so its loss ends the group.
 #![allow(unsafe_code)]
@@ -171,22 +171,10 @@ fn candidates(said: Option<OsString>) -> Vec<PathBuf> {
 /// Whether this process has joined a group.
 static JOINED: AtomicBool = AtomicBool::new(false);
 
-/// Whether this process has joined a group, and so ends by [`leave`].
+/// Whether this process has joined a group. It must not run its exit handlers then: those of NVSHMEM would wait for the other processes.
 #[must_use]
 pub fn has_joined() -> bool {
     JOINED.load(Ordering::Relaxed)
-}
-
-/// Ends a process that has joined a group, at once and without the handlers at exit: those of NVSHMEM would wait for the other processes. Does
-/// nothing in others.
-pub fn leave(code: i32) {
-    unsafe extern "C" {
-        fn _exit(code: c_int) -> !;
-    }
-    if has_joined() {
-        // SAFETY: ends the process; nothing of it is used afterwards.
-        unsafe { _exit(code) }
-    }
 }
 
 fn failed(what: impl Into<String>) -> CudaError {

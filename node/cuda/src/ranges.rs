@@ -26,6 +26,19 @@ impl Ranges {
         Some(at)
     }
 
+    /// [`Ranges::take`] for the successor of a part that ends at `end` and will be given back. It keeps clear of that part, so that no hole is
+    /// left before it: a table that doubles never fits the holes of its predecessors.
+    pub(crate) fn take_successor(&mut self, length: u64, end: u64) -> Option<u64> {
+        let at = self.take(length)?;
+        if at == end
+            && let Some(rest) = self.free.remove(&(at + length))
+        {
+            self.free.insert(at, rest);
+            return Some(at + rest);
+        }
+        Some(at)
+    }
+
     /// The length of the longest free part.
     pub(crate) fn largest(&self) -> u64 {
         self.free.values().copied().max().unwrap_or(0)
@@ -65,6 +78,19 @@ mod tests {
         assert_eq!(ranges.take(5), None);
         ranges.give_back(3, 3);
         assert_eq!(ranges.take(10), Some(0));
+    }
+
+    #[test]
+    fn a_part_that_doubles_needs_room_for_its_last_two_sizes_only() {
+        for last in [512, 1024] {
+            let mut ranges = Ranges::new(last + last / 2);
+            let (mut at, mut length) = (ranges.take(1).expect("room"), 1);
+            while let Some(next) = ranges.take_successor(2 * length, at + length) {
+                ranges.give_back(at, length);
+                (at, length) = (next, 2 * length);
+            }
+            assert_eq!((length, ranges.largest()), (last, last / 2));
+        }
     }
 
     #[test]

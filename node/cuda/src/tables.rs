@@ -13,11 +13,13 @@
 //! wait until it has ([`Tables::load`]), and whatever is not about them goes on. Nothing that follows such an assignment may count on it
 //! before its `Assigned`, with one exception: a route commit that leads to the worker of a shard whose assignment waits is refused
 //! ([`Full`]), so that no worker is sent messages of a shard that it does not have. If the code cannot be made, the assignments fail.
+//! They wait for the set's [`shared`] tables in the same way.
 //!
 //! A route commit writes the table that no worker reads: it is refused ([`Full`]) until the commit before has been flushed. Only the end of a
 //! hold is written to the table in use, at once; and, while no kernel runs, that routes to an absent device lead to egress.
 
 mod growth;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -31,6 +33,8 @@ use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX, SHAR
 use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
 
 use self::growth::{Resizing, first_places};
+pub(crate) use self::shared::Bound;
+use self::shared::{Placed, SharedTables};
 use super::ranges::Ranges;
 use ringfleet_device::device::Full;
 
@@ -44,6 +48,8 @@ pub(crate) enum TableWrite {
     Set(u16, SetEntry),
     /// The rules of a set, in its place.
     Rules(u16, SetRules),
+    /// The list of shared tables with this number, by slot.
+    TableList(u32, Vec<Placed>),
     /// What the owner of the shard with this index is told about its table.
     Growth(u32, Growth),
     /// Shard entries from this index on.
@@ -86,8 +92,8 @@ struct HostSet {
     route_base: u32,
     /// Records that a shard begins with.
     capacity: u32,
-    /// Whether its rules have been written.
-    has_rules: bool,
+    /// Its rules, once they have been written.
+    rules: Option<SetRules>,
     record: Record,
     owners: Vec<Owner>,
 }
@@ -136,7 +142,7 @@ pub(crate) struct Tables {
     loaded: Vec<Option<u16>>,
     /// Types that are not there and that sets want.
     wanted: BTreeSet<u16>,
-    /// Assignments that wait for them, in order.
+    /// Assignments that wait for them or for a shared table, in order.
     coming: VecDeque<(ShardId, Epoch, WorkerIndex)>,
     sets: BTreeMap<SetId, HostSet>,
     routes: Vec<u16>,
@@ -148,6 +154,7 @@ pub(crate) struct Tables {
     indices: Ranges,
     arena: Ranges,
     resizing: Resizing,
+    shared: SharedTables,
     /// Each worker's shards, counted by set.
     owned: Vec<BTreeMap<SetId, u32>>,
     version: u32,
@@ -178,6 +185,7 @@ impl Tables {
             indices: Ranges::new(u64::from(shards)),
             arena: Ranges::new(arena_units),
             resizing: Resizing::default(),
+            shared: SharedTables::default(),
             owned: vec![BTreeMap::new(); workers as usize],
             version: 2,
             changed: true,
@@ -215,7 +223,17 @@ impl Tables {
             }
             Control::RouteCommit { version } => self.commit(version),
             Control::Configure { set, expire_after_ms, is_recovering } => {
-                self.configure(set, SetRules { expire_after_ms, is_recovering: is_recovering.into(), spare: 0 });
+                let is_recovering = is_recovering.into();
+                self.change_rules(set, |rules| *rules = SetRules { expire_after_ms, is_recovering, ..*rules });
+                Ok(())
+            }
+            Control::LoadTable { table } => {
+                self.load_table(table);
+                Ok(())
+            }
+            Control::BindTable { set, slot, table } => self.bind_table(set, slot, table),
+            Control::DropTable { table } => {
+                self.drop_table(table);
                 Ok(())
             }
             Control::Capture { .. }
@@ -324,7 +342,7 @@ impl Tables {
         for set in self.sets.values_mut() {
             set.ty = set.ty.filter(|ty| !types.contains(ty));
         }
-        self.try_coming();
+        self.advance_binds();
     }
 
     /// Assigns what waited and need not any more; the rest keeps waiting, in its order.
@@ -378,6 +396,7 @@ impl Tables {
         seen: impl Fn(WorkerIndex) -> u32,
         flushed: impl Fn(WorkerIndex) -> u32,
     ) -> Option<Status> {
+        self.settle_switch(&seen);
         if let Some(event) = self.events.pop_front() {
             return Some(event);
         }
@@ -505,7 +524,7 @@ impl Tables {
             entry,
             route_base,
             capacity: capacity.unwrap_or(0),
-            has_rules: false,
+            rules: None,
             record,
             owners: vec![Owner::Free { last: Epoch::NONE }; shards as usize],
         };
@@ -516,24 +535,29 @@ impl Tables {
         Ok(())
     }
 
-    fn configure(&mut self, set: SetId, rules: SetRules) {
+    fn change_rules(&mut self, set: SetId, edit: impl FnOnce(&mut SetRules)) {
         let Some(known) = self.sets.get_mut(&set) else { return };
-        known.has_rules = true;
-        let write = TableWrite::Rules(known.place, rules);
+        let rules = known.rules.get_or_insert_default();
+        edit(rules);
+        let write = TableWrite::Rules(known.place, *rules);
         self.change(Some(write));
     }
 
     fn remove_set(&mut self, set: SetId) -> Result<(), Full> {
-        let Some(known) = self.set(set) else { return Ok(()) };
+        let Some(known) = self.set(set) else {
+            self.unbind_tables(set);
+            return Ok(());
+        };
         let is_used = known.owners.iter().any(|owner| !matches!(owner, Owner::Free { .. }))
             || self.coming.iter().any(|(shard, ..)| shard.set == set);
         if is_used || self.commit.is_some() {
             return if self.commit.is_some() { Err(Full) } else { Ok(()) };
         }
         let (base, shards, place, tag_place) = (known.route_base, known.shards, known.place, known.tag_place);
-        if self.sets.remove(&set).is_some_and(|known| known.has_rules) {
+        if self.sets.remove(&set).is_some_and(|known| known.rules.is_some()) {
             self.change(Some(TableWrite::Rules(place, SetRules::default())));
         }
+        self.unbind_tables(set);
         let in_use = self.types_in_use();
         self.wanted.retain(|ty| in_use.contains(ty));
         self.indices.give_back(u64::from(base), u64::from(shards));
@@ -558,11 +582,13 @@ impl Tables {
             }
             _ => false,
         };
-        if !possible || !self.has_room(worker, shard.set) {
+        let bound = self.bound(shard.set);
+        if !possible || !self.has_room(worker, shard.set) || bound == Bound::Never {
             self.events.push_back(failed);
             return Ok(());
         }
-        if self.set(shard.set).and_then(|set| set.ty).is_some_and(|ty| self.loaded[usize::from(ty)].is_none()) {
+        let ty = self.set(shard.set).and_then(|set| set.ty);
+        if bound == Bound::NotYet || ty.is_some_and(|ty| self.loaded[usize::from(ty)].is_none()) {
             match self.coming.iter().find(|(coming, ..)| *coming == shard) {
                 None => self.coming.push_back((shard, epoch, worker)),
                 // Said again.

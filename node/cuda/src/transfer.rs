@@ -24,7 +24,7 @@ use super::kernel::Resident;
 use super::port;
 use super::records::{Reader, Records, Writer};
 use super::staging;
-use super::tables::{Site, Tables, reached};
+use super::tables::{Bound, Site, Tables, reached};
 use ringfleet_device::device::Full;
 use ringfleet_device::image::{Contents, Image, Images, Schema};
 
@@ -123,8 +123,7 @@ impl Transfers {
     }
 
     /// Whether the next step copies records. Waiting for a worker is no work: nobody spins for one that does not answer (C9).
-    #[doc(hidden)]
-    pub fn is_copying(&self) -> bool {
+    pub(super) fn is_copying(&self) -> bool {
         self.jobs
             .front()
             .is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Copying(_) | Stage::Writing(_)))
@@ -151,6 +150,11 @@ impl Transfers {
             // A worker that has not adopted the assignment would empty the shard behind the transfer.
             (stage, Some(site)) if self.ordered.or(site.assigned_at).is_some_and(|at| !has_adopted(&site, at)) => stage,
             (stage, Some(_)) if tables.has_offer(shard) => stage,
+            // No handler of a restored shard may see a table that was replaced before.
+            (stage @ Stage::New(Some(_)), Some(_)) if tables.bound(shard.set) == Bound::NotYet => stage,
+            (Stage::New(Some(_)), Some(_)) if tables.bound(shard.set) == Bound::Never => {
+                Stage::Answer(Status::TransferFailed { shard, epoch, why: TransferError::NoRoom })
+            }
             (stage, Some(site)) => self.advance(Job { shard, epoch, stage }, &site, gpu, tables, clock)?,
         };
         match stage {

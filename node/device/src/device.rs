@@ -41,6 +41,7 @@ use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerInde
 use ringfleet_runs::{Bundle, Part, Queue};
 
 use crate::image::Images;
+use crate::tables::SharedTable;
 
 /// A queue to the device is full; try again after it has made progress. Nothing was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -126,10 +127,10 @@ pub trait Device: Send {
         false
     }
 
-    /// Queues a control. Controls are carried out in the order submitted, but for assignments of shards whose type's code is still being made:
-    /// what follows them goes on, and `Assigned` says when they have been carried out. A route commit that leads to such a shard waits.
-    /// Captures and restores take their time, too: what depends on one is submitted when it has been answered. Those of a worker that is
-    /// lost are not answered.
+    /// Queues a control. Controls are carried out in the order submitted, but for assignments of shards whose type's code is still being made
+    /// or whose set's tables are still being bound: what follows them goes on, and `Assigned` says when they have been carried out. A route
+    /// commit that leads to such a shard waits. Captures, restores, loads and binds take their time, too: what depends on one is submitted
+    /// when it has been answered. The transfers of a worker that is lost are not answered.
     ///
     /// # Errors
     /// [`Full`] if the queue has no room.
@@ -152,6 +153,12 @@ pub trait Device: Send {
     /// Where [`Control::Capture`] puts the image of a shard, and [`Control::Restore`] looks for one. See [`crate::image`].
     fn images(&self) -> Images {
         Images::default()
+    }
+
+    /// Hands over the data that [`Control::LoadTable`] of this ticket loads. The device keeps it until [`Control::DropTable`] at most.
+    /// The default is for test doubles.
+    fn put_table(&mut self, table: u64, data: SharedTable) {
+        let _ = (table, data);
     }
 
     /// What the transfers have done since the last call. [`Device::poll_status`] moves a large image in parts and reports only the

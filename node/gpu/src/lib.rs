@@ -3,7 +3,7 @@
 //!
 //! | crate | job | here |
 //! |---|---|---|
-//! | `ringfleet-device` | the [`Device`] trait, shard images, shared memory | [`device`], [`image`], [`config`], [`host_memory`] |
+//! | `ringfleet-device` | the [`Device`] trait, shard images, shared tables, shared memory | [`device`], [`image`], [`tables`], [`config`], [`host_memory`] |
 //! | `ringfleet-cpu` | workers on CPU threads | [`cpu`] |
 //! | `ringfleet-cuda` | compiles, launches and drives the persistent kernel | [`cuda`] |
 //! | `ringfleet-process` | runs a device in a supervised child process; GPU groups | [`process`] |

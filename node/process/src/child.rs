@@ -25,7 +25,8 @@ use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, so
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::handshake::{
-    GroupFabric, Hello, Kind, Mismatch, Packet, PeerAnswer, Plan, Setup, await_any, await_packet, receive, send,
+    GroupFabric, Hello, Kind, Mismatch, Packet, PeerAnswer, Plan, Setup, await_any, await_packet, has_room, receive,
+    send,
 };
 use super::hub::{Fabric, Seat};
 use super::shared::SharedMap;
@@ -382,6 +383,11 @@ impl Held {
     /// Says something to the running process. It does not wait: the socket has room for all that may be unanswered.
     pub(crate) fn tell(&self, packet: &Packet, file: Option<BorrowedFd<'_>>) -> io::Result<()> {
         send(self.socket.as_fd(), packet, file)
+    }
+
+    /// Whether a packet that gets no answer may be sent, which leaves room for those that do.
+    pub(crate) fn has_room(&self) -> bool {
+        has_room(self.socket.as_fd())
     }
 
     /// The next thing that it has answered.

@@ -23,7 +23,7 @@ use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
 
 use super::child::{Held, Launch, LaunchError, Ready, Shaken, Starting, Witness, begin};
 use super::group::{Member, MemberIngress};
-use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup};
+use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup, TableFile};
 use super::hub::{Fabric, Seat};
 use super::images::{ImageReceiver, ImageSender};
 use super::rings::{Broken, Receiver, Sender};
@@ -36,6 +36,7 @@ use ringfleet_device::image::Images;
 use ringfleet_device::shm::lease::Lease;
 use ringfleet_device::shm::port::{self, EgressPort, IngressPort};
 use ringfleet_device::shm::runs::RunPort;
+use ringfleet_device::tables::SharedTable;
 use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 /// How long a device of threads may take until it is ready.
@@ -64,7 +65,7 @@ pub enum Wanted {
 /// Sizes of a GPU's device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GpuConfig {
-    /// Bytes for actors' records; `None`: half of what is free, or as much as a device can have.
+    /// Bytes for actors' records and shared tables; `None`: half of what is free, or as much as a device can have.
     pub arena_bytes: Option<u64>,
     /// Shards of all sets together.
     pub shards: u32,
@@ -200,6 +201,8 @@ pub struct ProcessDevice {
     transfers: BTreeSet<ShardId>,
     /// Whether part of an image has moved since [`Device::take_transfers`].
     has_carried: bool,
+    /// Shared tables that the process gets with their load, by ticket.
+    tables: BTreeMap<u64, SharedTable>,
     routing: Routing,
     clock: Arc<dyn Clock>,
     lease: Lease,
@@ -252,6 +255,7 @@ impl ProcessDevice {
             captured: ImageReceiver::new(map.captured()),
             transfers: BTreeSet::new(),
             has_carried: false,
+            tables: BTreeMap::new(),
             routing: Routing::new(shape.workers),
             lease: Lease::new(clock.clone()),
             clock,
@@ -379,6 +383,22 @@ impl ProcessDevice {
                 Err(Full)
             }
         }
+    }
+
+    /// Sends the table's file, and then the control: the process that reads the control finds the file in its socket.
+    fn load_table(&mut self, ticket: u64) -> Result<(), Full> {
+        if let Some(table) = self.tables.get(&ticket) {
+            if self.control.has_room() == Ok(false) || !self.held.has_room() {
+                return Err(Full);
+            }
+            let ((name, layout_hash), version) = (table.identity(), table.data().version());
+            let packet = Packet::Table(TableFile { ticket, name: name.into(), layout_hash, version });
+            // A process that does not get it has ended, or answers that the load has failed.
+            if self.held.tell(&packet, Some(table.file())).is_ok() {
+                self.tables.remove(&ticket);
+            }
+        }
+        self.send(Control::LoadTable { table: ticket })
     }
 
     fn state_event(&mut self) -> Option<Status> {
@@ -532,6 +552,11 @@ impl Device for ProcessDevice {
                 }
                 self.transfers.insert(shard);
             }
+            Control::LoadTable { table } => self.load_table(table)?,
+            Control::DropTable { table } => {
+                self.send(control)?;
+                self.tables.remove(&table);
+            }
             _ => self.send(control)?,
         }
         Ok(())
@@ -600,6 +625,10 @@ impl Device for ProcessDevice {
 
     fn images(&self) -> Images {
         self.images.clone()
+    }
+
+    fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.tables.insert(table, data);
     }
 
     fn take_transfers(&mut self) -> Transfers {

@@ -24,6 +24,7 @@ use ringfleet_device::device::{Device, Full};
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::port::word64;
 use ringfleet_device::shm::runs;
+use ringfleet_device::tables::SharedTable;
 
 /// Envelopes carried for one worker at a time.
 const BATCH: usize = 512;
@@ -40,6 +41,8 @@ pub(crate) trait Engine {
     fn carry(&mut self, words: Words) -> Result<bool, Broken>;
     /// See [`Device::images`].
     fn images(&self) -> Images;
+    /// See [`Device::put_table`].
+    fn put_table(&mut self, table: u64, data: SharedTable);
     /// Copies all counters into the shared memory.
     fn copy_counters(&mut self);
     /// Opens the rings with another device of the group, whose memory of so many bytes this is; closes them without one. No answer: it
@@ -209,6 +212,10 @@ impl Engine for CpuEngine {
 
     fn images(&self) -> Images {
         self.device.images()
+    }
+
+    fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.device.put_table(table, data);
     }
 
     fn copy_counters(&mut self) {

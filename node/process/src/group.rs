@@ -29,6 +29,7 @@
 mod account;
 mod budget;
 pub mod members;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -47,6 +48,7 @@ use self::account::{Account, Estate};
 use self::budget::Budgets;
 pub use self::members::Closed;
 use self::members::{Joining, Known, Lost};
+use self::tables::GroupTables;
 use super::child::{Launch, LaunchError};
 use super::device::{GpuConfig, ProcessDevice, Wanted, begin_member};
 use super::handshake::PeerAnswer;
@@ -55,6 +57,7 @@ use super::routing::{Residence, Routing};
 use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
 use ringfleet_device::image::Images;
 use ringfleet_device::pass::Pass;
+use ringfleet_device::tables::SharedTable;
 
 /// The most GPUs of a group.
 pub const GROUP_MAX: usize = ringfleet_kernels::geometry::DEVICES_MAX as usize;
@@ -182,6 +185,7 @@ pub struct GroupDevice<M: ?Sized> {
     joining: Option<Joining>,
     known: Known,
     budgets: Budgets,
+    tables: GroupTables,
     /// Workers of each member.
     each: u16,
     routing: Routing,
@@ -230,6 +234,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             joining: None,
             known: Known::default(),
             budgets: Budgets::default(),
+            tables: GroupTables::default(),
             each,
             routing: Routing::new(workers),
             images: Images::default(),
@@ -422,6 +427,9 @@ impl<M: Member + ?Sized> GroupDevice<M> {
     }
 
     fn give_to_all(&mut self, control: Control) -> bool {
+        if self.given.is_none() {
+            self.tables.note(control, self.members.len());
+        }
         let given = self.given.get_or_insert(0);
         while let Some(member) = self.members.get_mut(*given) {
             if member.as_mut().is_some_and(|member| member.submit(control).is_err()) {
@@ -471,6 +479,10 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             }
             Status::Backlog { worker, set, messages } => self.note_backlog(self.number(member, worker), set, messages),
             Status::Blocked { worker } => Status::Blocked { worker: self.number(member, worker) },
+            Status::TableLoaded { .. } | Status::TableFailed { .. } | Status::TableBound { .. } => {
+                self.note_table_answer(member, status);
+                return self.poll_table_answer();
+            }
             Status::DeadLetters(_)
             | Status::Restored { .. }
             | Status::TransferFailed { .. }
@@ -658,7 +670,7 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
             }
         }
         // The one that was waited for may have been removed.
-        self.merged()
+        self.poll_table_answer().or_else(|| self.merged())
     }
 
     /// Of all members that were at the worker's place; `ingress_done` begins anew with each.
@@ -681,6 +693,11 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
 
     fn images(&self) -> Images {
         self.images.clone()
+    }
+
+    fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.members_mut().for_each(|member| member.put_table(table, data.clone()));
+        self.tables.put(table, data);
     }
 
     fn take_transfers(&mut self) -> Transfers {

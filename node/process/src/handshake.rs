@@ -10,6 +10,7 @@
 //!                                             <-   id: of the first, to the others              (only in a group, `nvshmem`)
 //!     ready  (or: fault, in words)            ->   traffic begins, in shared memory
 //!     ...
+//!                                             <-   table: a shared table as a descriptor, before the control that loads it
 //!                                             <-   gone: another device is lost; peer: is back  (only in a group, `vmm`)
 //!     answer: to each of these, in order          ->
 //!     ...
@@ -39,7 +40,7 @@ use super::shape::Shape;
 use ringfleet_device::config::CpuDeviceConfig;
 
 /// The version of this conversation.
-pub const PROTOCOL: u32 = 5;
+pub const PROTOCOL: u32 = 6;
 /// The longest packet, in bytes: room for the types of a large build.
 const PACKET_BYTES_MAX: usize = 128 << 10;
 
@@ -194,6 +195,15 @@ pub enum PeerAnswer {
     },
 }
 
+/// A version of a shared table. Its sealed file comes as a descriptor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TableFile {
+    pub(crate) ticket: u64,
+    pub(crate) name: String,
+    pub(crate) layout_hash: u64,
+    pub(crate) version: u32,
+}
+
 /// A packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -215,6 +225,7 @@ pub(crate) enum Packet {
     },
     /// To `Gone`, and to a `Peer` that came after `Ready`.
     Answer(PeerAnswer),
+    Table(TableFile),
     /// NVSHMEM's unique id of the first device of the group, in hexadecimal digits.
     Id(String),
     Ready,
@@ -328,6 +339,11 @@ pub(crate) fn send(socket: BorrowedFd<'_>, packet: &Packet, file: Option<Borrowe
     }
     let sent = sendmsg(socket, &[IoSlice::new(&bytes)], &mut control, SendFlags::NOSIGNAL)?;
     if sent != bytes.len() { Err(io::ErrorKind::WriteZero.into()) } else { Ok(()) }
+}
+
+/// Whether the socket's buffer is at most a quarter full, or the other side has ended.
+pub(crate) fn has_room(socket: BorrowedFd<'_>) -> bool {
+    poll(&mut [PollFd::from_borrowed_fd(socket, PollFlags::OUT)], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Receives a packet that is there, with the descriptor that came with it; `None` at the end of the other side.
@@ -449,6 +465,7 @@ pub(crate) mod tests {
             Packet::Gone { device: 1 },
             Packet::Answer(PeerAnswer::Closed { given: -7 }),
             Packet::Id("00ff".into()),
+            Packet::Table(TableFile { ticket: 7, name: "a.b".into(), layout_hash: 1 << 60, version: 2 }),
             Packet::Ready,
             Packet::Fault("an illegal address".into()),
         ];

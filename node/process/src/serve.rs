@@ -9,25 +9,29 @@ use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Control, ControlWord, Status};
-use ringfleet_actor::TypeDescriptor;
+use ringfleet_actor::{TableDescriptor, TypeDescriptor};
 use ringfleet_env::Clock;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 use super::carrier::Words;
 use super::device::GPU_LIMIT;
 use super::engine::{CpuEngine, Engine};
-use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, Plan, Setup, await_any, await_packet, receive, send};
+use super::handshake::{
+    Facts, GroupFabric, Hello, Kind, Packet, Plan, Setup, TableFile, await_any, await_packet, receive, send,
+};
 use super::images::{ImageReceiver, ImageSender};
 use super::rings::{Receiver, Sender};
 use super::shared::SharedMap;
 use crate::served::{GpuEngine, device_code, facts};
 use ringfleet_cpu::CpuDevice;
+use ringfleet_cuda::compile::is_compiling;
 use ringfleet_cuda::driver::Gpu;
 use ringfleet_cuda::engine::Host;
 use ringfleet_cuda::memory_map::{Capacity, fabric_parts};
 use ringfleet_cuda::nvshmem::UniqueId;
 use ringfleet_cuda::{CudaError, Resident, nvshmem, peers};
 use ringfleet_device::config::CpuDeviceConfig;
+use ringfleet_device::tables::SharedTable;
 
 /// How long the agent may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -78,7 +82,7 @@ pub enum ServeError {
 
 /// Serves one device to the agent at the other end of `socket`, until that agent goes.
 ///
-/// A process that has joined a group by NVSHMEM ends here ([`nvshmem::leave`]).
+/// A process that [has joined](nvshmem::has_joined) a group by NVSHMEM, or [is compiling](is_compiling), ends here.
 ///
 /// # Errors
 /// [`ServeError`]; the agent has been told, if it could be.
@@ -92,13 +96,23 @@ pub fn serve(
     if let Err(error) = &served {
         give_up(&socket, error);
     }
-    if let Err(error) = &served
-        && nvshmem::has_joined()
-    {
-        log(error);
+    if nvshmem::has_joined() || is_compiling() {
+        if let Err(error) = &served {
+            log(error);
+        }
+        exit_at_once(i32::from(served.is_err()));
     }
-    nvshmem::leave(i32::from(served.is_err()));
     served
+}
+
+/// Ends the process without its exit handlers.
+#[allow(unsafe_code)]
+fn exit_at_once(code: i32) -> ! {
+    unsafe extern "C" {
+        fn _exit(code: std::ffi::c_int) -> !;
+    }
+    // SAFETY: ends the process; nothing of it is used afterwards.
+    unsafe { _exit(code) }
 }
 
 /// Writes a line to the agent's stderr, or drops it if the write would block.
@@ -161,7 +175,7 @@ fn serve_device(
             };
             let device =
                 CpuDevice::start(&config, types, clock.clone()).map_err(|error| ServeError::Start(chain(&error)))?;
-            run(CpuEngine::new(map.clone(), device, clock), &map, socket)
+            run(CpuEngine::new(map.clone(), device, clock), types, &map, socket)
         }
         Role::Gpu { ordinal, cache } => {
             let wrong = |error: CudaError| ServeError::Start(error.to_string());
@@ -189,7 +203,7 @@ fn serve_device(
             };
             let host = Host { map: &map, connect: &mut connect };
             let engine = GpuEngine::start(gpu, geometry, types, &capacity, cache, clock, host).map_err(wrong)?;
-            run(engine, &map, socket)
+            run(engine, types, &map, socket)
         }
     }
 }
@@ -283,13 +297,20 @@ fn shake_hands(
 }
 
 /// The loop of a device process.
-struct Service<E> {
+struct Service<'a, E> {
     engine: E,
+    socket: &'a OwnedFd,
+    /// The shared tables that the types read.
+    tables: Vec<TableDescriptor>,
+    /// Packets about peers that were read from the socket while looking for a table.
+    packets: VecDeque<(Packet, Option<OwnedFd>)>,
     map: Arc<SharedMap>,
     control: Receiver,
     status: Sender,
     /// A control that the device had no room for, and those behind it.
     waiting: VecDeque<Control>,
+    /// Whether the control ring was empty at the last look.
+    is_drained: bool,
     to_restore: ImageReceiver,
     captured: ImageSender,
     /// A restore whose image has come, and that the device has not taken.
@@ -297,15 +318,24 @@ struct Service<E> {
 }
 
 /// Serves until the agent has gone.
-pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) -> Result<(), ServeError> {
+pub(crate) fn run<E: Engine>(
+    engine: E,
+    types: &[&'static TypeDescriptor],
+    map: &Arc<SharedMap>,
+    socket: &OwnedFd,
+) -> Result<(), ServeError> {
     let (control, status) = (Receiver::new(map.control()), Sender::new(map.status()));
     let (to_restore, captured) = (ImageReceiver::new(map.to_restore()), ImageSender::new(map.captured()));
     let mut service = Service {
         engine,
+        socket,
+        tables: types.iter().flat_map(|ty| ty.tables()).collect(),
+        packets: VecDeque::new(),
         map: map.clone(),
         control,
         status,
         waiting: VecDeque::new(),
+        is_drained: false,
         to_restore,
         captured,
         restore: None,
@@ -332,17 +362,19 @@ pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) 
         }
         // Sleeping is waiting for the agent's word, or its end.
         if let Some(limit) = limit
-            && await_any([socket.as_fd()], limit).map_err(ServeError::Agent)?[0]
+            && !service.read_socket(limit)?
         {
-            let answer = match receive(socket.as_fd()).map_err(ServeError::Agent)? {
-                None => return Ok(()),
-                Some((Packet::Gone { device }, None)) => service.engine.change_peer(device, None),
-                Some((Packet::Peer { device, bytes }, Some(file))) => {
+            return Ok(());
+        }
+        while let Some(packet) = service.packets.pop_front() {
+            let answer = match packet {
+                (Packet::Gone { device }, None) => service.engine.change_peer(device, None),
+                (Packet::Peer { device, bytes }, Some(file)) => {
                     // Routes that were said before are not for the device that comes now. The agent sends no controls meanwhile.
                     while service.take_controls()? {}
                     service.engine.change_peer(device, Some((file.as_fd(), bytes)))
                 }
-                Some(_) => return Err(ServeError::Confused),
+                _ => return Err(ServeError::Confused),
             };
             if let Some(answer) = answer {
                 send(socket.as_fd(), &Packet::Answer(answer), None).map_err(ServeError::Agent)?;
@@ -351,13 +383,38 @@ pub(crate) fn run<E: Engine>(engine: E, map: &Arc<SharedMap>, socket: &OwnedFd) 
     }
 }
 
-impl<E: Engine> Service<E> {
+impl<E: Engine> Service<'_, E> {
+    /// Waits at most `limit` for a packet, and takes all that are there. Returns `false` if the agent has gone.
+    fn read_socket(&mut self, mut limit: Duration) -> Result<bool, ServeError> {
+        while await_any([self.socket.as_fd()], std::mem::take(&mut limit)).map_err(ServeError::Agent)?[0] {
+            match receive(self.socket.as_fd()).map_err(ServeError::Agent)? {
+                None => return Ok(false),
+                Some((Packet::Table(table), file)) => match self.adopt_table(&table, file) {
+                    Ok(data) => self.engine.put_table(table.ticket, data),
+                    // Its load fails.
+                    Err(error) => log(format_args!("mapping table `{}` failed: {error}", table.name)),
+                },
+                Some(packet) => self.packets.push_back(packet),
+            }
+        }
+        Ok(true)
+    }
+
+    #[allow(unsafe_code)]
+    fn adopt_table(&self, table: &TableFile, file: Option<OwnedFd>) -> io::Result<SharedTable> {
+        let file = file.ok_or_else(|| io::Error::other("this process has too many open files"))?;
+        let descriptor = self.tables.iter().find(|it| it.name() == table.name && it.layout_hash() == table.layout_hash);
+        let descriptor = descriptor.ok_or_else(|| io::Error::other("no actor type reads it"))?;
+        // SAFETY: the agent sends the file of a `SharedTable`, with its identity (`ProcessDevice::load_table`).
+        unsafe { SharedTable::adopt(file, descriptor, table.version) }
+    }
+
     /// One round; says whether anything moved.
     fn round(&mut self) -> Result<bool, ServeError> {
         let broken = |_| ServeError::Fault("the agent wrote an invalid ring position".into());
         // First: controls that were sent before what these words say are in the ring.
         let words = Words::read(&*self.map);
-        let mut moved = self.take_controls()? | self.take_image()?;
+        let mut moved = self.take_image()? | self.take_controls()? | self.submit_restore();
         if self.waiting.is_empty() {
             moved |= self.engine.carry(words).map_err(broken)?;
         }
@@ -393,7 +450,7 @@ impl<E: Engine> Service<E> {
         }
     }
 
-    /// Takes some of an image, and hands it to the device with its restore when it is whole.
+    /// Takes some of an image, and hands it to the device when it is whole.
     fn take_image(&mut self) -> Result<bool, ServeError> {
         let wrong = || ServeError::Fault("the agent wrote an invalid image".into());
         let before = self.to_restore.received();
@@ -406,16 +463,32 @@ impl<E: Engine> Service<E> {
             self.engine.images().put(shard, image);
             self.restore = Some(control);
         }
-        let is_taken = self.restore.take_if(|control| self.engine.submit(*control).is_ok()).is_some();
-        Ok(is_taken || self.to_restore.received() != before)
+        Ok(self.to_restore.received() != before)
+    }
+
+    /// A restore comes with its image, by another ring, and must not overtake a bind. All controls that were sent before it have been read
+    /// once their ring is found empty after its arrival.
+    fn submit_restore(&mut self) -> bool {
+        let Some(restore @ Control::Restore { shard, .. }) = self.restore else { return false };
+        let binds = |control: &Control| matches!(control, Control::BindTable { set, .. } if *set == shard.set);
+        let is_taken = self.is_drained && !self.waiting.iter().any(binds) && self.engine.submit(restore).is_ok();
+        self.restore.take_if(|_| is_taken).is_some()
     }
 
     fn take_controls(&mut self) -> Result<bool, ServeError> {
         let wrong = || ServeError::Fault("the agent wrote an invalid control command".into());
         let mut moved = false;
+        self.is_drained = false;
         for _ in 0..CONTROLS_PER_ROUND.min(WAITING_MAX - self.waiting.len()) {
-            let Some(word) = self.control.pop().map_err(|_| wrong())? else { break };
+            let Some(word) = self.control.pop().map_err(|_| wrong())? else {
+                self.is_drained = true;
+                break;
+            };
             let control = Control::decode(&bytemuck::cast::<_, ControlWord>(word)).map_err(|_| wrong())?;
+            if let Control::LoadTable { .. } = control {
+                // Its file was sent before it. If the agent has gone, the main loop finds that too.
+                self.read_socket(Duration::ZERO)?;
+            }
             // A route commit may be waiting for the room that these make (C9).
             let overtakes = matches!(control, Control::Budget { .. } | Control::Shed { .. });
             if !overtakes || self.engine.submit(control).is_err() {

@@ -23,6 +23,7 @@ use ringfleet_cuda::memory_map::Capacity;
 use ringfleet_cuda::types::device_type;
 use ringfleet_device::device::Full;
 use ringfleet_device::image::Images;
+use ringfleet_device::tables::SharedTable;
 
 /// The device code of an actor type, made from the text of its handlers; `None` if it cannot be (a type without macros).
 #[must_use]
@@ -149,11 +150,15 @@ impl Engine for GpuEngine {
         self.bring_in();
         let copied = if self.stopping { Ok(false) } else { self.engine.copy_runs() };
         let has_copied = copied.map_err(|error| self.note(Err(error))) == Ok(true);
-        Ok(has_copied || !self.stopping && self.engine.transfers.is_copying())
+        Ok(has_copied || !self.stopping && self.engine.is_copying())
     }
 
     fn images(&self) -> Images {
         self.engine.transfers.images.clone()
+    }
+
+    fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.engine.put_table(table, data);
     }
 
     fn copy_counters(&mut self) {

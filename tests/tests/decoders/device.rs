@@ -51,6 +51,9 @@ fn control_words() {
         Control::Shed { set: SetId(1) },
         Control::Configure { set: SetId(1), expire_after_ms: 8, is_recovering: true },
         Control::ActorMemory { bytes: 9 },
+        Control::LoadTable { table: 10 },
+        Control::BindTable { set: SetId(1), slot: 2, table: 10 },
+        Control::DropTable { table: 10 },
     ]);
     let seeds: Vec<Vec<u8>> = controls.iter().map(|control| bytemuck::bytes_of(&control.encode()).to_vec()).collect();
     fuzz!(|plan| {
@@ -82,6 +85,9 @@ fn status_words() {
         Status::WorkerResumed { worker },
         Status::Backlog { worker, set: SetId(1), messages: 9 },
         Status::Blocked { worker },
+        Status::TableLoaded { table: 10 },
+        Status::TableFailed { table: 10 },
+        Status::TableBound { set: SetId(1), slot: 2, table: 10 },
         Status::DeadLetters(DeadLetters::of(&Envelope::gate_marker(shard), DeadReason::BadMessage, 10)),
     ];
     let seeds: Vec<Vec<u8>> = statuses.iter().map(|status| bytemuck::bytes_of(&status.encode()).to_vec()).collect();

@@ -70,6 +70,9 @@ impl Worker {
             Control::Configure { set, expire_after_ms, is_recovering } => {
                 self.core.configure(set, expire_after_ms, is_recovering);
             }
+            Control::BindTable { set, .. } => self.bind_table(set),
+            // The port keeps the tickets.
+            Control::LoadTable { .. } | Control::DropTable { .. } => {}
             Control::Shed { set } => self.shed(set),
             Control::Pause => self.paused = true,
             Control::Resume => self.paused = false,

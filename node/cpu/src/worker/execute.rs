@@ -343,6 +343,9 @@ impl Core {
         if !long.is_empty() {
             ctx.set_payload(long);
         }
+        if let Some(entry) = self.sets.get(envelope.to_set) {
+            ctx.set_tables(&entry.tables);
+        }
         let outcome = (ty.handle)(state, envelope, &mut ctx);
         let (stopped, replied) = (ctx.stopped(), ctx.replied());
         if let Err(fault) = outcome {

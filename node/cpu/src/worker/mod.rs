@@ -59,13 +59,15 @@ mod operation;
 mod quota;
 mod round;
 mod runs;
+mod tables;
 mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 
 use ringfleet_abi::{Consumer, DeadLetters, DeadReason, Envelope, Producer, SetId, WorkerCounters};
-use ringfleet_actor::{SendBuffer, TypeDescriptor};
+use ringfleet_actor::{SendBuffer, TableData, TypeDescriptor};
 use ringfleet_env::Clock;
 
 use self::budget::{Budget, Grant};
@@ -74,6 +76,7 @@ use self::expiry::Expiry;
 use self::quota::Account;
 pub(crate) use self::quota::{Charge, Quota};
 pub(crate) use self::runs::{Intake, Packer, run_marker};
+pub(crate) use self::tables::HostTables;
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
 use crate::image::Images;
@@ -106,6 +109,8 @@ pub(crate) struct WorkerPage {
     pub(crate) parker: Parker,
     /// The newest route table of which everything older has been consumed here.
     pub(crate) flushed: AtomicU64,
+    /// Binds of shared tables that it has carried out.
+    pub(crate) binds: AtomicU64,
     pub(crate) phase: AtomicU32,
     /// Rounds begun: a worker that is up and begins none is stuck.
     pub(crate) rounds: AtomicU64,
@@ -159,6 +164,8 @@ pub(crate) struct WorkerRings {
     pub(crate) outbound: Vec<Producer<HeapRing>>,
     pub(crate) egress: Producer<HeapRing>,
     pub(crate) control: Consumer<HeapRing>,
+    /// One for each bind in `control`.
+    pub(crate) tables: Receiver<TableData>,
     pub(crate) status: Producer<HeapRing>,
 }
 
@@ -171,6 +178,7 @@ pub(crate) struct Worker {
     intake: Intake,
     packer: Packer,
     control: Consumer<HeapRing>,
+    tables: Receiver<TableData>,
     page: Arc<DevicePage>,
     clock: Arc<dyn Clock>,
     types: Arc<[&'static TypeDescriptor]>,
@@ -392,6 +400,7 @@ impl Worker {
             intake: rings.intake,
             packer: rings.packer,
             control: rings.control,
+            tables: rings.tables,
             page,
             clock,
             types,

@@ -35,8 +35,9 @@ pub(super) struct Resizing {
 impl Tables {
     /// Takes memory for another table of a hashed shard. Returns it as the device names it: `base << 32 | capacity`.
     pub(crate) fn begin_resize(&mut self, shard: ShardId, capacity: u32) -> Option<u64> {
-        let units = self.set(shard.set)?.units(capacity);
-        let base = self.arena.take(units)?;
+        let (set, Owner::Owned { extent, .. }) = (self.set(shard.set)?, self.owner(shard)?) else { return None };
+        let (units, end) = (set.units(capacity), extent.base + set.units(extent.capacity));
+        let base = self.arena.take_successor(units, end)?;
         let before = self.resizing.next.insert(shard, Extent { base, capacity });
         assert!(before.is_none(), "C9: a shard moves into one table at a time");
         Some(base << 32 | u64::from(capacity))
@@ -172,8 +173,9 @@ impl Tables {
         }
     }
 
-    fn is_freeing(&self) -> bool {
+    pub(super) fn is_freeing(&self) -> bool {
         !self.resizing.next.is_empty()
+            || self.shared.is_freeing()
             || self.waiting.iter().any(|(_, outcome)| matches!(outcome, Outcome::Released { .. }))
     }
 

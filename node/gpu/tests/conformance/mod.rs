@@ -6,8 +6,10 @@ mod actors;
 mod combine;
 mod fleet;
 mod growth;
+mod readers;
 mod rig;
 mod runs;
+mod tables;
 
 use std::collections::BTreeMap;
 
@@ -33,7 +35,15 @@ const SMALL: CpuDeviceConfig = CpuDeviceConfig {
 const EIGHT: KeySpace = KeySpace::Dense { count: 8 };
 
 fn types() -> Vec<&'static TypeDescriptor> {
-    ringfleet_actor::types![Tally, Scribe, combine::Merger, ringfleet_actors::sums::Sums, Sender]
+    ringfleet_actor::types![
+        Tally,
+        Scribe,
+        combine::Merger,
+        ringfleet_actors::sums::Sums,
+        Sender,
+        readers::Reader,
+        readers::Scorer
+    ]
 }
 
 #[test]

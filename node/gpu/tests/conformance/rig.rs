@@ -77,11 +77,17 @@ impl Rig {
         rig
     }
 
-    pub fn deploy(&mut self, name: &str, keys: KeySpace, shards: u16, actors_per_shard: u32) -> Set {
+    /// Adds a set without assigning its shards.
+    pub fn add(&mut self, name: &str, keys: KeySpace, shards: u16, actors_per_shard: u32) -> Set {
         let index = super::types().iter().position(|ty| ty.name == name).expect("a type") as u16;
         let (set, tag) = (Set { id: SetId(index + 1), keys, shards }, fnv1a32(name.as_bytes()));
         let (type_index, restart) = (Some(index), RestartMode::Stop);
         self.submit(Control::AddSet { set: set.id, tag, type_index, keys, shards, actors_per_shard, restart });
+        set
+    }
+
+    pub fn deploy(&mut self, name: &str, keys: KeySpace, shards: u16, actors_per_shard: u32) -> Set {
+        let set = self.add(name, keys, shards, actors_per_shard);
         for index in 0..shards {
             let (shard, worker) = (set.shard(index), WorkerIndex(index % 2 * (self.device.workers() - 1)));
             self.submit(Control::Assign { shard, epoch: EPOCH, worker });
@@ -93,10 +99,11 @@ impl Rig {
     }
 
     /// Adds a set whose shards are nowhere.
-    pub fn add_unplaced(&mut self, name: &str, shards: u16) {
+    pub fn add_unplaced(&mut self, name: &str, shards: u16) -> SetId {
         let (set, tag, keys, restart) = (SetId(9), fnv1a32(name.as_bytes()), KeySpace::Hashed, RestartMode::Stop);
         self.submit(Control::AddSet { set, tag, type_index: None, keys, shards, actors_per_shard: 1, restart });
         self.commit_routes();
+        set
     }
 
     pub fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {

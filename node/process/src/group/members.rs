@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   WorkerLost ─remove─> peers close their rings ─┬─poll_closed─> absent ─insert─> no commit under way ─> peers open their rings
-//!                        the driver: vacate ──────┘                                 ─> it opens its own ─> it is told sets and routes
+//!                        the driver: vacate ──────┘                                 ─> it opens its own ─> it is told sets, tables and routes
 //! ```
 //!
 //! **Loss.** From [`GroupDevice::remove`] on nothing of the member is read: to the driver it is as if it had ended a moment earlier.
@@ -213,6 +213,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             let _ = device.submit(word);
         }
         self.members[member] = Some(device);
+        self.tables.forget_member(member);
         // As its peers have made them while it was absent.
         let workers = self.workers_of(member);
         for target in self.known.routes.values_mut() {
@@ -237,7 +238,8 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             Step::ItOpens => {
                 let routes = self.known.routes.iter().map(|(&shard, &target)| Control::Route { shard, target });
                 let sets = self.known.sets.values().chain(self.known.rules.values());
-                Some(Step::Learns(sets.copied().chain(routes).collect()))
+                let tables = self.tables.replay(&mut *device, member, self.members.len());
+                Some(Step::Learns(sets.copied().chain(tables).chain(routes).collect()))
             }
             Step::Learns(mut controls) => {
                 while controls.pop_front_if(|control| device.submit(*control).is_ok()).is_some() {}

@@ -3,6 +3,8 @@ use std::os::fd::AsFd;
 use std::sync::LazyLock;
 
 use ringfleet_abi::{Hlc, KeySpace, RestartMode, RouteTarget, ShardIndex, Verdict};
+use ringfleet_actor::{AnyTable, Table};
+use ringfleet_device::tables::TableBuffer;
 
 use super::*;
 
@@ -27,6 +29,8 @@ struct Scripted {
     answered: usize,
     /// Of its first worker.
     counters: Option<WorkerCounters>,
+    /// The tickets whose data it was given.
+    tables: Vec<u64>,
 }
 
 fn take(sends: &mut VecDeque<Envelope>, envelopes: &mut [Envelope]) -> usize {
@@ -83,6 +87,9 @@ impl Device for Scripted {
     }
     fn workers(&self) -> u16 {
         EACH
+    }
+    fn put_table(&mut self, table: u64, _: SharedTable) {
+        self.tables.push(table);
     }
 }
 
@@ -492,6 +499,75 @@ fn a_member_returns_between_two_commits_and_learns_what_the_others_know() {
         group.at(1).controls,
         [lease, add_set(), kept, route(3, RouteTarget::Egress), commit(8), assign(3, 2, 0)]
     );
+}
+
+fn load(group: &mut GroupDevice<Scripted>, table: u64) {
+    let data = TableBuffer::new(1).and_then(|buffer| buffer.finish(&Table::<u8>::new("t").descriptor(), 1));
+    group.put_table(table, data.expect("memory"));
+    group.submit(Control::LoadTable { table }).expect("room");
+}
+
+fn bind(slot: u16, table: u64) -> Control {
+    Control::BindTable { set: SET, slot, table }
+}
+
+fn bound(slot: u16, table: u64) -> Status {
+    Status::TableBound { set: SET, slot, table }
+}
+
+#[test]
+fn a_load_or_bind_is_answered_when_all_members_have_and_no_answer_counts_for_a_later_attempt() {
+    let mut group = deployed();
+    let (loaded, failed) = (Status::TableLoaded { table: 1 }, Status::TableFailed { table: 1 });
+    load(&mut group, 1);
+    group.submit(bind(0, 1)).expect("room");
+    assert_eq!([loaded, bound(0, 1)].map(|status| says(&mut group, 0, status)), [None; 2]);
+    assert_eq!(says(&mut group, 1, failed), Some(failed));
+    group.submit(bind(0, 1)).expect("room");
+    assert_eq!(says(&mut group, 0, bound(0, 1)), None);
+
+    load(&mut group, 1);
+    group.submit(bind(0, 1)).expect("room");
+    assert_eq!([loaded, bound(0, 1)].map(|status| says(&mut group, 1, status)), [None; 2]);
+    assert_eq!([loaded, bound(0, 1)].map(|status| says(&mut group, 0, status)), [Some(loaded), Some(bound(0, 1))]);
+
+    group.submit(bind(1, 1)).expect("room");
+    assert_eq!(says(&mut group, 0, bound(1, 1)), None);
+    group.remove(WorkerIndex(3));
+    assert_eq!(group.poll_status(), Some(bound(1, 1)));
+}
+
+#[test]
+fn a_member_that_returns_gets_the_tables_in_use_before_a_shard_or_is_given_up() {
+    for has_room in [true, false] {
+        let mut group = halved(&[]);
+        for table in [1, 2, 3] {
+            load(&mut group, table);
+            assert!(says(&mut group, 0, Status::TableLoaded { table }).is_some());
+        }
+        let [drop_first, drop_second] = [1, 2].map(|table| Control::DropTable { table });
+        [bind(0, 1), bind(0, 2), drop_first, drop_second].into_iter().for_each(|it| group.submit(it).expect("room"));
+        assert_eq!(says(&mut group, 0, bound(0, 1)), Some(bound(0, 1)));
+        group.insert(1, member());
+        group.submit(assign(3, 2, 3)).expect("room");
+        answers(&mut group, 0, PeerAnswer::Opened);
+        answers(&mut group, 1, PeerAnswer::Opened);
+        flush_own(&mut group, 0);
+        let [second, third] = [2, 3].map(|table| Control::LoadTable { table });
+        assert_eq!(group.at(1).tables, [2, 3]);
+        assert_eq!(
+            group.at(1).controls,
+            [add_set(), second, third, bind(0, 2), drop_second, commit(0), assign(3, 2, 0)]
+        );
+        if has_room {
+            let replayed = [Status::TableLoaded { table: 2 }, Status::TableLoaded { table: 3 }, bound(0, 2)];
+            assert_eq!(replayed.map(|status| says(&mut group, 1, status)), [None; 3]);
+        } else {
+            let lost = Status::WorkerLost { worker: WorkerIndex(3) };
+            assert_eq!(says(&mut group, 1, Status::TableFailed { table: 2 }), Some(lost));
+        }
+        assert_eq!(says(&mut group, 0, bound(0, 2)), Some(bound(0, 2)));
+    }
 }
 
 #[test]
