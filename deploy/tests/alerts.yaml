@@ -263,6 +263,18 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetsubscriberstalled
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_table_load_failing{job="ringfleet", instance="a", table="rules"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetTableNotLoaded, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetTableNotLoaded
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a, table: rules}
+            exp_annotations:
+              summary: Table rules cannot be loaded on a
+              runbook: docs/operate/runbook.md#ringfleettablenotloaded
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_set_backpressure{job="ringfleet", instance="a", set="s"}', values: '0x10 1x20'}
     alert_rule_test:
       - {alertname: RingfleetBackpressure, eval_time: 20m, exp_alerts: []}

@@ -46,6 +46,7 @@ use crate::{
     pump::{DeviceEvent, Next, Pump, STOP_LIMIT},
     shared::{Shared, TURN_OVERDUE},
     storage::Storage,
+    tables::Tables,
 };
 
 /// The loop turns at least so often.
@@ -144,6 +145,7 @@ pub struct Agent {
     view: Option<Arc<NodeView>>,
     types: TypeRegistry,
     storage: Option<Storage>,
+    tables: Tables,
     applied_index: u64,
     released: Vec<Released>,
     shards_failed: Vec<Released>,
@@ -199,6 +201,7 @@ impl Agent {
             proto.device_lost(Now::new(env.monotonic_ns(), env.wall_ms()), device_index(at));
         }
         Self {
+            tables: Tables::new(&env, membership.requests.clone(), notify.clone()),
             env,
             proto,
             links: BTreeMap::new(),
@@ -321,6 +324,7 @@ impl Agent {
             progress = true;
         }
         progress |= self.act(now);
+        progress |= self.tables.turn(self.seats.iter().filter_map(|seat| seat.pump.as_ref()), &mut self.proto);
         // The actions may have made room for egress that the pumps will not announce again.
         progress || (self.proto.can_take_egress(now) > 0 && self.pumps().any(Pump::has_events))
     }
@@ -341,6 +345,8 @@ impl Agent {
             let view = self.membership.view.borrow_and_update().clone();
             if let Some(view) = &view {
                 tracing::debug!(index = view.index, members = view.members.len(), "view");
+                let tables = self.membership.tables.borrow().clone();
+                self.tables.follow(&tables, view, &mut self.proto);
                 self.proto.handle_view(now, view);
                 self.storage.iter_mut().for_each(|storage| storage.follow(view));
                 let incarnation = self.membership.incarnation.0;
@@ -457,6 +463,7 @@ impl Agent {
                     });
                     self.returns.lose(known_as, closed.device);
                 }
+                DeviceEvent::Status(status) if self.tables.handle_status(device, status) => {}
                 DeviceEvent::Status(status) if streams::collect_snapshot(&mut self.proto, pump, status) => {}
                 DeviceEvent::Status(status) => {
                     tracing::trace!(%device, ?status, "device");
@@ -669,6 +676,7 @@ impl Agent {
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;
             snapshot.topics = self.proto.topic_stats();
+            snapshot.tables = self.tables.stats();
             snapshot.key_texts = crate::metrics::KeyTexts::new(self.proto.key_text_stats(), self.view.as_deref());
             snapshot.telemetry.collect_runs(&mut self.proto);
             snapshot.shards_failed = shards_failed;
@@ -773,6 +781,7 @@ impl Agent {
                     let pump = Pump::start(&self.env, device, started, self.notify.clone());
                     seat.pump = Some(pump.map_err(|error| Ended::Failed(NodeError::Thread(error)))?);
                     (seat.failed, seat.lost_at) = (false, None);
+                    seat.pump.iter().for_each(|pump| self.tables.device_back(pump));
                     self.proto.device_back(now, device);
                 }
                 (Handle::Member(started), Some(pump)) => {
@@ -792,6 +801,7 @@ impl Agent {
         let seat = &mut self.seats[at];
         let Some(pump) = seat.pump.take() else { return };
         let (device, place) = (seat.known_as, seat.places[0]);
+        self.tables.device_lost(pump.index());
         let account = self.proto.device_lost(self.now(), pump.index());
         let (counters, changes) = (pump.counters(), pump.code_changes().pop().unwrap_or_default());
         counters.iter().for_each(|worker| self.gone.add(worker));

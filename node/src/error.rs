@@ -13,6 +13,12 @@ pub enum NodeError {
         /// What is wrong.
         reason: String,
     },
+    /// Its actor types declare tables that cannot exist together.
+    #[error("conflicting tables: {reason}")]
+    Tables {
+        /// Which, and how.
+        reason: String,
+    },
     /// The UDP port could not be opened.
     #[error("opening the data port: {reason}")]
     Bind {

@@ -50,6 +50,7 @@ pub mod shared;
 #[doc(hidden)]
 pub mod storage;
 mod sync;
+mod tables;
 mod telemetry;
 mod usage;
 

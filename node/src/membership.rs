@@ -23,6 +23,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
+use ringfleet_proto::control::tables::{TableReport, TableView, TypeTables};
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
     RefusalCode, Released, SessionIdentity, ShardView,
@@ -129,6 +130,13 @@ pub enum Request {
         /// Where the answer goes.
         answer: oneshot::Sender<Result<GroupProgress, Failure>>,
     },
+    /// A report on shared tables. Tried once.
+    Tables {
+        /// What the node holds.
+        report: TableReport,
+        /// Where the answer goes.
+        answer: oneshot::Sender<Result<TableView, Failure>>,
+    },
 }
 
 /// How a membership ended.
@@ -158,6 +166,8 @@ pub struct Membership {
     pub lease: watch::Receiver<LeaseGrant>,
     /// The youngest view.
     pub view: watch::Receiver<Option<Arc<NodeView>>>,
+    /// The tables to hold, as of that view or later.
+    pub tables: watch::Receiver<Arc<TableView>>,
     /// The sets whose idle actors are removed, as of the last renewal.
     pub expiring: watch::Receiver<Vec<(u16, u64)>>,
     /// Where requests go.
@@ -176,6 +186,7 @@ pub struct Membership {
 struct Channels {
     lease: watch::Sender<LeaseGrant>,
     view: watch::Sender<Option<Arc<NodeView>>>,
+    tables: watch::Sender<Arc<TableView>>,
     expiring: watch::Sender<Vec<(u16, u64)>>,
     report: watch::Receiver<Report>,
     end: watch::Sender<Option<MembershipEnd>>,
@@ -186,11 +197,19 @@ impl Membership {
     /// Starts renewing, watching and reporting for a member that has joined. Runs on the caller's executor.
     #[must_use]
     pub fn start(env: &Env, coordinators: Coordinators, joined: Joined) -> Self {
-        Self::start_for(env, coordinators, joined, None)
+        Self::start_for(env, coordinators, joined, None, &[])
     }
 
-    /// As [`Membership::start`], but the lease is renewed only while the loop of `agent` runs.
-    pub(crate) fn start_for(env: &Env, coordinators: Coordinators, joined: Joined, agent: Option<Arc<Shared>>) -> Self {
+    /// As [`Membership::start`], but the lease is renewed only while the loop of `agent` runs, and the types read `tables`.
+    pub(crate) fn start_for(
+        env: &Env,
+        coordinators: Coordinators,
+        joined: Joined,
+        agent: Option<Arc<Shared>>,
+        tables: &[TypeTables],
+    ) -> Self {
+        let table_types = tables.iter().map(|ty| ty.actor_type.clone()).collect();
+        let (tables_tx, tables) = watch::channel(Arc::default());
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
         let (view_tx, view) = watch::channel(None);
         let (expiring_tx, expiring) = watch::channel(Vec::new());
@@ -201,6 +220,7 @@ impl Membership {
         let channels = Arc::new(Channels {
             lease: lease_tx,
             view: view_tx,
+            tables: tables_tx,
             expiring: expiring_tx,
             report: report_rx,
             end: end_tx,
@@ -213,7 +233,7 @@ impl Membership {
         let (reports, reports_rx) = mpsc::channel(REPORTS_MAX);
         let tasks = vec![
             env.spawn("renew", member.clone().renew(agent)).abort_on_drop(),
-            env.spawn("watch-view", member.watch()).abort_on_drop(),
+            env.spawn("watch-view", member.watch(table_types)).abort_on_drop(),
             env.spawn("report-released", asking.clone().report(reports_rx)).abort_on_drop(),
             env.spawn("node-requests", asking.serve(requests_rx, reports)).abort_on_drop(),
         ];
@@ -222,6 +242,7 @@ impl Membership {
             incarnation: Incarnation(joined.incarnation),
             lease,
             view,
+            tables,
             expiring,
             requests,
             report,
@@ -361,7 +382,7 @@ impl Member {
         }
     }
 
-    async fn watch(self) {
+    async fn watch(self, table_types: Vec<String>) {
         let mut have: Option<Arc<NodeView>> = None;
         loop {
             let have_index = have.as_ref().map_or(0, |view| view.index);
@@ -372,13 +393,13 @@ impl Member {
                 wait_ms: millis(WATCH_WAIT),
             };
             match self.coordinators.long_poll(&request, WATCH_WAIT + WATCH_MARGIN).await {
-                Ok(NodeAnswer::View(view)) if view.index > have_index => have = Some(self.show_view(view)),
-                Ok(NodeAnswer::ViewChanged(change)) => {
-                    have = have.and_then(|view| view.changed(change)).map(|view| self.show_view(view));
-                    if have.is_none() {
-                        tracing::warn!(have_index, "directory delta does not apply; fetching the full directory");
-                    }
+                Ok(NodeAnswer::View(view)) if view.index > have_index => {
+                    have = Some(self.show_view(view, &table_types).await)
                 }
+                Ok(NodeAnswer::ViewChanged(change)) => match have.take().and_then(|view| view.changed(change)) {
+                    Some(view) => have = Some(self.show_view(view, &table_types).await),
+                    None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
+                },
                 // Usually long past; a coordinator that does not wait is not asked all the time.
                 Ok(NodeAnswer::View(_) | NodeAnswer::Unchanged { .. }) => {
                     self.env.sleep_until(asked + RETRY_AFTER).await;
@@ -398,9 +419,25 @@ impl Member {
         }
     }
 
-    /// Tells the agent of a younger view.
-    fn show_view(&self, view: NodeView) -> Arc<NodeView> {
+    /// Tells the agent of a younger view, after the tables that its sets read.
+    async fn show_view(&self, view: NodeView, table_types: &[String]) -> Arc<NodeView> {
         self.coordinators.learn(&view.coordinators);
+        let mut tables = TableView::default();
+        while view.sets.iter().any(|set| table_types.contains(&set.actor_type)) {
+            match self.report_tables(TableReport::default()).await {
+                Ok(current) => tables = current,
+                // A coordinator that does not know the request has no tables.
+                Err(Failure::Refused(refusal))
+                    if matches!(refusal.code, RefusalCode::BadRequest | RefusalCode::UpgradeRequired) => {}
+                Err(failure) => {
+                    self.fenced(&failure);
+                    self.env.sleep(RETRY_AFTER).await;
+                    continue;
+                }
+            }
+            break;
+        }
+        self.channels.tables.send_replace(Arc::new(tables));
         let view = Arc::new(view);
         self.channels.view.send_replace(Some(view.clone()));
         view
@@ -435,6 +472,13 @@ impl Member {
                         let _ = answer.send(member.report_group(group, event).await);
                     };
                     self.env.spawn("report-group", ask).detach();
+                }
+                Request::Tables { report, answer } => {
+                    let member = self.clone();
+                    let ask = async move {
+                        let _ = answer.send(member.report_tables(report).await);
+                    };
+                    self.env.spawn("tables", ask).detach();
                 }
                 Request::Session { session, answer } => {
                     let member = self.clone();
@@ -531,6 +575,18 @@ impl Member {
         match self.coordinators.call(&request, REQUEST_DEADLINE).await? {
             NodeAnswer::Group(progress) => Ok(progress),
             other => Err(Failure::Unknown { message: format!("unexpected answer to a group's report: {other:?}") }),
+        }
+    }
+
+    async fn report_tables(&self, report: TableReport) -> Result<TableView, Failure> {
+        let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
+        match self
+            .coordinators
+            .call(&NodeRequest::Tables { incarnation, report, deadline_ms }, REQUEST_DEADLINE)
+            .await?
+        {
+            NodeAnswer::Tables(tables) => Ok(tables),
+            other => Err(Failure::Unknown { message: format!("unexpected answer to a report on tables: {other:?}") }),
         }
     }
 

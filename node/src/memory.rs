@@ -15,6 +15,11 @@ pub(crate) fn default_actor_bytes(env: &Env) -> Option<u64> {
     own_bytes(env).map(|bytes| bytes / 2)
 }
 
+/// A quarter of the memory, if that is known: a switch holds two versions.
+pub(crate) fn table_bytes_max(env: &Env) -> Option<u64> {
+    own_bytes(env).map(|bytes| bytes / 4)
+}
+
 fn own_bytes(env: &Env) -> Option<u64> {
     available_bytes(|path| Some(String::from_utf8_lossy(&env.disk().read(path).ok()?).into_owned()))
 }

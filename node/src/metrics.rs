@@ -25,6 +25,7 @@ mod durability;
 mod health;
 mod key_texts;
 mod overload;
+mod tables;
 mod topics;
 mod traffic;
 
@@ -36,6 +37,7 @@ use ringfleet_gpu::cuda::capabilities::Capabilities;
 pub use self::key_texts::KeyTexts;
 use crate::config::MetricsDetail;
 use crate::shared::Snapshot;
+pub use crate::tables::TableStats;
 
 type Result<T> = std::result::Result<T, prometheus::Error>;
 
@@ -53,6 +55,7 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     overload::render(&page, &snapshot.overload)?;
     topics::render(&page, &snapshot.topics)?;
     key_texts::render(&page, &snapshot.key_texts)?;
+    tables::render(&page, &snapshot.tables)?;
     traffic::render(&page, snapshot)?;
     let mut families = page.registry.gather();
     families.extend(traffic::histograms(snapshot));

@@ -146,7 +146,7 @@ fn flatten(name: String, ty: &FieldType, offset: usize, into: &mut dyn FnMut(Fie
     }
 }
 
-fn shape(ty: &FieldType) -> Shape {
+pub(crate) fn shape(ty: &FieldType) -> Shape {
     let number = scalar(ty).unwrap_or(Scalar::U8);
     match *ty {
         FieldType::Bool => Shape::Bool,

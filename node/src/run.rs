@@ -105,6 +105,7 @@ async fn run_boxed(
     };
     let identity = load()?;
     check_identity(&config, &identity)?;
+    crate::tables::check_declarations(&types).map_err(|reason| NodeError::Tables { reason })?;
     let mut link_config = LinkConfig::for_data(config.listen.ip());
     if let Some(bytes) = options.datagram_bytes_max {
         link_config = link_config.with_mtu_bytes_max(bytes);
@@ -194,6 +195,7 @@ struct Join {
     devices: Vec<DeviceReport>,
     types: Vec<TypeReport>,
     answer: oneshot::Sender<Result<Membership, NodeError>>,
+    tables: Vec<ringfleet_proto::control::tables::TypeTables>,
 }
 
 /// What runs on the membership's thread.
@@ -284,6 +286,7 @@ impl Control {
             store: self.profile.store.clone(),
             packed_journal: self.config.versions.newest() >= ringfleet_proto::wire::PACKED_SINCE,
             types: join.types.clone(),
+            tables: join.tables.clone(),
             clock: Some(clock),
             deadline_ms: u32::try_from(JOIN_TRY.as_millis()).unwrap_or(u32::MAX),
         };
@@ -297,7 +300,7 @@ impl Control {
             let last = match answer {
                 Ok(NodeAnswer::Joined(joined)) => {
                     shared.update(|snapshot| snapshot.kept_out = None);
-                    return Ok(self.member(coordinators, joined, shared.clone()));
+                    return Ok(self.member(coordinators, joined, shared.clone(), join));
                 }
                 Ok(NodeAnswer::Clock(_)) => "the leader changed between measuring the clock and joining".to_owned(),
                 Ok(other) => format!("unexpected answer {other:?}"),
@@ -332,9 +335,9 @@ impl Control {
         }
     }
 
-    fn member(&self, coordinators: Coordinators, joined: Joined, shared: Arc<Shared>) -> Membership {
+    fn member(&self, coordinators: Coordinators, joined: Joined, shared: Arc<Shared>, join: &Join) -> Membership {
         tracing::info!(node = joined.node, incarnation = joined.incarnation, lease_ms = joined.lease_ms, "joined");
-        Membership::start_for(&self.env, coordinators, joined, Some(shared))
+        Membership::start_for(&self.env, coordinators, joined, Some(shared), &join.tables)
     }
 
     fn refused(&self, reason: String) -> NodeError {
@@ -378,7 +381,7 @@ impl Node {
                 agent = self.join() => agent?,
             };
             let (agent, losses, links) = agent;
-            let accept = self.accept(links)?;
+            let accept = self.accept(links, agent.uploads())?;
             let ended = self.run_agent(agent, losses, stop.as_mut()).await;
             // The listener must be gone before there is another one: dropping the handle would not wait for it.
             accept.abort();
@@ -461,7 +464,8 @@ impl Node {
         let stopped = || NodeError::Thread(std::io::Error::other("the membership thread has ended"));
         let devices = started.iter().map(|device| device.report.clone()).collect();
         let types = self.devices.types_of(&started);
-        self.joins.send(Join { boot, devices, types, answer }).await.map_err(|_| stopped())?;
+        let tables = crate::tables::declarations(&self.types);
+        self.joins.send(Join { boot, devices, types, tables, answer }).await.map_err(|_| stopped())?;
         let membership = answered.await.map_err(|_| stopped())??;
         let notify = Arc::new(Notify::new());
         let links_config = LinksConfig {
@@ -506,14 +510,18 @@ impl Node {
         Ok((Agent::new(parts).with_types(self.types.clone()).with_store(self.store.clone()), losses, links))
     }
 
-    fn accept(&self, links: Links) -> Result<ringfleet_env::TaskHandle, NodeError> {
+    fn accept(&self, links: Links, uploads: crate::tables::Uploads) -> Result<ringfleet_env::TaskHandle, NodeError> {
         let mut listener = self
             .endpoint
-            .listen(&[(Alpn::Data, DATA_ROLES)])
+            .listen(&[(Alpn::Data, DATA_ROLES), (Alpn::Control, RoleSet::of(&[Role::Operator]))])
             .map_err(|error| NodeError::Bind { reason: error.to_string() })?;
+        let env = self.env.clone();
         let accept = async move {
             while let Some(connection) = listener.accept().await {
-                links.accepted(connection);
+                match connection.alpn() {
+                    Alpn::Data => links.accepted(connection),
+                    Alpn::Control => env.spawn("table-uploads", uploads.clone().serve(connection)).detach(),
+                }
             }
         };
         Ok(self.env.spawn("accept", accept).abort_on_drop())

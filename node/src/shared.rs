@@ -106,6 +106,8 @@ pub struct Snapshot {
     pub topics: ringfleet_proto::node::TopicStats,
     #[doc(hidden)]
     pub key_texts: crate::metrics::KeyTexts,
+    /// The shared tables that it holds.
+    pub tables: crate::metrics::TableStats,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).

@@ -31,6 +31,8 @@ record! {
         Shard(u32),
         Migrations,
         Groups,
+        /// Not in the view: nodes read the tables after each one.
+        Tables,
     }
 }
 
@@ -88,6 +90,7 @@ impl ClusterState {
             match part {
                 Part::Coordinators => change.coordinators = Some(self.coordinator_views()),
                 Part::Migrations => change.migrations = Some(self.migration_views()),
+                Part::Tables => {}
                 Part::Groups => change.groups = Some(self.group_views()),
                 Part::Member(node) => match self.members.get(&node).filter(|member| member.is_alive()) {
                     Some(member) => change.members.push(member_view(member)),

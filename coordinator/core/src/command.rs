@@ -3,10 +3,12 @@
 use crate::groups::GroupCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
+use crate::tables::TableCommand;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_control::durability::{GroupEvent, StoreReport};
 use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_control::node::Released;
+use ringfleet_control::tables::TypeTables;
 use ringfleet_control::{ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport};
 
 record! {
@@ -58,6 +60,9 @@ record! {
             /// Whether it reads journal segments of format 2. Ignored before [`Rules::V3`].
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             packed_journal: bool,
+            /// The tables that its types read. Ignored before [`Rules::V3`].
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            tables: Vec<TypeTables>,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
         MembersLost {
@@ -143,6 +148,8 @@ record! {
         Placement(PlacementCommand),
         /// Checkpoints and recovery.
         Group(GroupCommand),
+        /// Shared tables.
+        Table(TableCommand),
     }
 }
 
@@ -198,6 +205,7 @@ impl CommandBody {
                     | GroupCommand::Move { .. }
                     | GroupCommand::Reported { event: GroupEvent::Opened { .. }, .. }
             ) | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
+                | Self::Table(_)
         );
         // Older coordinators would skip these fields, and arrive at another state.
         let has_fields_of_v3 = match self {
@@ -326,6 +334,8 @@ impl std::fmt::Display for Command {
             CommandBody::Quarantine { incarnation, offset_ms: None } => write!(f, "let {incarnation} go"),
             CommandBody::Leave { incarnation } => write!(f, "leave {incarnation}"),
             CommandBody::Group(command) => f.write_str(command.name()),
+            CommandBody::Table(TableCommand::Requested(_)) => f.write_str("a change of a table"),
+            CommandBody::Table(TableCommand::Reported { incarnation, .. }) => write!(f, "tables of {incarnation}"),
             CommandBody::Placement(command) => f.write_str(command.name()),
             CommandBody::ApplySet { document } | CommandBody::ApplySetWithPolicy { document, .. } => {
                 write!(f, "apply_set {}", document.metadata.name)

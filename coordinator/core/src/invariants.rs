@@ -35,6 +35,7 @@ impl ClusterState {
             migrations: self.migrations.clone(),
             shards_lost: self.shards_lost,
             groups: self.groups.clone(),
+            tables: self.tables.clone(),
         }
     }
 
@@ -61,6 +62,7 @@ impl ClusterState {
             migrations,
             shards_lost,
             groups,
+            tables,
         } = other;
         self.view_index == *view_index
             && self.lease_ms == *lease_ms
@@ -71,6 +73,7 @@ impl ClusterState {
             && self.migrations == *migrations
             && self.shards_lost == *shards_lost
             && self.groups == *groups
+            && self.tables == *tables
             && self.sets == *sets
             && self.members == *members
             && self.gathering == *gathering

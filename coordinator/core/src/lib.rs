@@ -22,6 +22,7 @@
 //! | `placement` | policies, cordons, drains and rebalancing |
 //! | `migrations` | the state machine of live migration (C8) |
 //! | `groups` | recovery groups: checkpoints, journal streams and recovery (C5) |
+//! | `tables` | shared tables: versions, switches, and what nodes hold |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`sessions`] | client sessions and whose they are (C11) |
 //! | [`validate`] | what a document and a report must be like |
@@ -72,6 +73,8 @@ pub mod sets;
 pub mod shards;
 pub mod snapshot;
 pub mod state;
+#[doc(hidden)]
+pub mod tables;
 pub mod validate;
 
 pub use clocks::{ClockTable, Judgement};

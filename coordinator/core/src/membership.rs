@@ -21,6 +21,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, NodeId};
 use ringfleet_control::durability::StoreReport;
 use ringfleet_control::limits::{MEMBERS_MAX, MEMBERS_VIEW_BYTES_MAX};
+use ringfleet_control::tables::TypeTables;
 use ringfleet_control::{DeviceReport, MemberView, Refusal, RefusalCode, TypeReport};
 
 record! {
@@ -95,9 +96,10 @@ impl Member {
 
 /// What a joining node can do that an earlier release cannot.
 #[derive(Clone, Copy)]
-pub(crate) struct Supports {
+pub(crate) struct Supports<'a> {
     pub(crate) large_clusters: bool,
     pub(crate) packed_journal: bool,
+    pub(crate) tables: &'a [TypeTables],
 }
 
 impl ClusterState {
@@ -112,10 +114,12 @@ impl ClusterState {
         devices: &[DeviceReport],
         types: &[TypeReport],
         store: Option<&StoreReport>,
-        Supports { large_clusters, packed_journal }: Supports,
+        Supports { large_clusters, packed_journal, tables }: Supports<'_>,
     ) -> Result<Outcome, Refusal> {
         validate::node_report(name, data_addr, http_addr, devices, types)?;
         store.map_or(Ok(()), validate::store)?;
+        let tables = Some(tables).filter(|tables| !tables.is_empty() && self.rules >= crate::rules::Rules::V3);
+        tables.map_or(Ok(()), validate::tables)?;
         let known = self.members.values().find(|member| member.name == name);
         if let Some(member) = known.filter(|member| member.is_alive()) {
             if member.boot == boot {
@@ -159,6 +163,7 @@ impl ClusterState {
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = large_clusters;
         placement.packed_journal = packed_journal && self.rules >= crate::rules::Rules::V3;
+        placement.tables.declared = tables.map(<[_]>::to_vec);
         self.members.insert(
             node,
             Member {

@@ -11,6 +11,7 @@ use crate::rules::Rules;
 use crate::sessions::Sessions;
 use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
+use crate::tables::Tables;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::{CoordinatorView, PlacementPolicy, Refusal, RefusalCode};
 use std::collections::BTreeMap;
@@ -52,6 +53,8 @@ record! {
         /// Recovery groups, by name.
         #[serde(default)]
         pub(crate) groups: BTreeMap<String, Group>,
+        #[serde(default, skip_serializing_if = "Tables::is_empty")]
+        pub(crate) tables: Tables,
     }
 }
 
@@ -77,6 +80,7 @@ impl Default for ClusterState {
             migrations: Migrations::default(),
             shards_lost: 0,
             groups: BTreeMap::new(),
+            tables: Tables::default(),
         }
     }
 }
@@ -124,8 +128,9 @@ impl ClusterState {
                 store,
                 large_clusters,
                 packed_journal,
+                tables,
             } => {
-                let supports = Supports { large_clusters: *large_clusters, packed_journal: *packed_journal };
+                let supports = Supports { large_clusters: *large_clusters, packed_journal: *packed_journal, tables };
                 self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref(), supports)
             }
             CommandBody::MembersLost { incarnations } => Ok(self.members_lost(index, incarnations)),
@@ -136,6 +141,7 @@ impl ClusterState {
             CommandBody::ApplySetWithPolicy { document, policy } => self.apply_set(index, document, policy),
             CommandBody::Placement(command) => self.execute_placement(index, command),
             CommandBody::Group(command) => self.execute_group(index, command),
+            CommandBody::Table(command) => self.execute_table(index, command),
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.scale_set(index, set, *workers, *discard_state)
             }
@@ -154,6 +160,7 @@ impl ClusterState {
         self.sweep_migrations(index);
         self.fence_groups(index);
         self.update_rollouts(index);
+        self.advance_tables(index);
         self.advance_groups(index);
         if self.group_views() != groups_before {
             self.note(index, Part::Groups);

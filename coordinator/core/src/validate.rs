@@ -8,6 +8,7 @@ use ringfleet_control::limits::{
     ADDRESS_BYTES_MAX, DEVICES_MAX, EXPIRE_AFTER_MS, FIELDS_MAX, GPU_TEXT_BYTES_MAX, GPUS_MAX, LAYOUT_BYTES_MAX,
     MESSAGES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
+use ringfleet_control::tables::{TABLES_MAX, TypeTables};
 use ringfleet_control::{
     ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
     TypeReport,
@@ -121,6 +122,17 @@ pub(crate) fn expiry(expire_after_ms: Option<u64>) -> Result<(), Refusal> {
         Some(ms) => refuse(RefusalCode::LimitExceeded, format!("spec.expire_after is {ms} ms; it must be 1s to 3650d")),
         None => Ok(()),
     }
+}
+
+pub(crate) fn tables(types: &[TypeTables]) -> Result<(), Refusal> {
+    let tables = || types.iter().flat_map(|ty| &ty.tables);
+    if tables().count() > 4 * TABLES_MAX || tables().any(|table| table.row_bytes() == 0) {
+        return refuse(
+            RefusalCode::LimitExceeded,
+            "the node declares too many tables, or one with empty rows".to_owned(),
+        );
+    }
+    tables().try_for_each(|table| name("table name", &table.name))
 }
 
 pub(crate) fn store(store: &StoreReport) -> Result<(), Refusal> {

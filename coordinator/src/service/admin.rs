@@ -19,6 +19,10 @@ impl Service {
     pub(super) async fn admin(&self, caller: &Caller, request: AdminRequest) -> Result<Said<AdminAnswer>, Failure> {
         let deadline = self.deadline(request.deadline_ms);
         let operation = request.operation;
+        if let Some(verb) = request.tables {
+            let reply = AdminReply::Tables(self.table_request(operation, *verb, deadline).await?);
+            return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
+        }
         if let AdminVerb::Apply { document } | AdminVerb::ApplyWithPolicy { document, .. } = &request.verb {
             self.check_rules(document, deadline).await?;
         }

@@ -10,6 +10,7 @@ mod admin;
 mod groups;
 mod node;
 mod placement;
+mod tables;
 mod views;
 
 pub(crate) use placement::Balancing;
@@ -94,7 +95,7 @@ impl Service {
                 }
                 Ok(MessageKind::AdminRequest) => {
                     let result = match decode::<AdminRequest>(request) {
-                        Ok(request) => match self.admit(caller, request.verb.verb()) {
+                        Ok(request) => match self.admit(caller, request.access()) {
                             Ok(()) => self.admin(caller, request).await,
                             Err(failure) => Err(failure),
                         },

@@ -43,6 +43,7 @@ impl Service {
                 types,
                 store,
                 packed_journal,
+                tables,
                 clock,
                 deadline_ms,
             } => {
@@ -83,6 +84,7 @@ impl Service {
                     store,
                     large_clusters,
                     packed_journal,
+                    tables,
                 };
                 self.join(body, deadline).await
             }
@@ -135,6 +137,9 @@ impl Service {
             }
             NodeRequest::ReportGroup { incarnation, group, event, deadline_ms } => {
                 self.group_reported(caller, incarnation, group, event, self.deadline(deadline_ms)).await
+            }
+            NodeRequest::Tables { incarnation, report, deadline_ms } => {
+                self.tables_reported(caller, incarnation, report, self.deadline(deadline_ms)).await
             }
             NodeRequest::LookupSession { incarnation, session, deadline_ms } => {
                 self.confirm(self.deadline(deadline_ms), "lookup_session").await?;

@@ -125,6 +125,7 @@ fn a_follower_that_missed_more_than_the_log_keeps_gets_a_snapshot() {
                         let request = AdminRequest {
                             move_to: None,
                             key_types: false,
+                            tables: None,
                             operation,
                             deadline_ms: 10_000,
                             verb: AdminVerb::OpenSession,
@@ -170,8 +171,14 @@ fn a_leader_that_is_cut_off_grants_no_lease_and_answers_no_read() {
         let granted = cluster.node_operate("n1", renew(joined.incarnation)).await;
         assert!(matches!(granted, Ok(NodeAnswer::Granted(_))), "{granted:?}");
         // It still believes to lead, or has heard nothing: either way it tells nobody anything.
-        let request =
-            AdminRequest { move_to: None, key_types: false, operation: 0, deadline_ms: 300, verb: AdminVerb::Status };
+        let request = AdminRequest {
+            move_to: None,
+            key_types: false,
+            tables: None,
+            operation: 0,
+            deadline_ms: 300,
+            verb: AdminVerb::Status,
+        };
         let read = cluster.ask(&old, (Role::Viewer, "v"), request).await;
         assert!(matches!(read, Err(Failure::Unavailable { .. } | Failure::NotLeader { .. })), "C1: {read:?}");
         cluster.net.cut.lock().unwrap().clear();
@@ -193,7 +200,8 @@ fn without_a_quorum_reads_and_writes_say_so_by_their_deadline() {
         }
         for verb in [AdminVerb::Status, AdminVerb::Delete { set: "a".into() }, AdminVerb::OpenSession] {
             let began_ns = env.monotonic_ns();
-            let request = AdminRequest { move_to: None, key_types: false, operation: 7, deadline_ms: 700, verb };
+            let request =
+                AdminRequest { move_to: None, key_types: false, tables: None, operation: 7, deadline_ms: 700, verb };
             let failure = cluster.ask(&leader, (Role::Operator, "op"), request).await.unwrap_err();
             assert!(matches!(&failure, Failure::Unavailable { message } if message.contains("no quorum")), "{failure}");
             assert!(elapsed_ms(&env, began_ns) < 2000, "C4: by the deadline of 700 ms");
@@ -336,7 +344,14 @@ fn roles_names_and_bytes_that_do_not_fit_are_refused() {
         assert!(service.handle(&caller, &ringfleet_coordinator::raft::ping()).await.is_empty(), "C11");
         assert_eq!(service.metrics.raft_denied.get(), 1);
         let document = ActorSet::new("a", "t");
-        let request = |verb| AdminRequest { move_to: None, key_types: false, operation: 1, deadline_ms: 1000, verb };
+        let request = |verb| AdminRequest {
+            move_to: None,
+            key_types: false,
+            tables: None,
+            operation: 1,
+            deadline_ms: 1000,
+            verb,
+        };
         let apply = || request(AdminVerb::Apply { document: document.clone() });
         for role in [Role::Viewer, Role::Client, Role::Node, Role::Coordinator] {
             assert_eq!(code(cluster.ask("c1", (role, "x"), apply()).await), RefusalCode::NotAllowed);
@@ -374,6 +389,7 @@ fn sessions_are_looked_up_by_nodes() {
         let request = AdminRequest {
             move_to: None,
             key_types: false,
+            tables: None,
             operation: 5,
             deadline_ms: 1000,
             verb: AdminVerb::OpenSession,
@@ -398,7 +414,14 @@ fn sessions_are_kept_and_closed_by_who_opened_them_and_by_nobody_else() {
                 .ask(
                     "c1",
                     (Role::Client, name),
-                    AdminRequest { move_to: None, key_types: false, operation: 0, deadline_ms: 5000, verb },
+                    AdminRequest {
+                        move_to: None,
+                        key_types: false,
+                        tables: None,
+                        operation: 0,
+                        deadline_ms: 5000,
+                        verb,
+                    },
                 )
                 .await
         };

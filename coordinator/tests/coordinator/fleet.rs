@@ -67,6 +67,7 @@ impl Caller {
         let request = AdminRequest {
             move_to: None,
             key_types: false,
+            tables: None,
             operation,
             deadline_ms: DEADLINE_MS,
             verb: AdminVerb::Apply { document },

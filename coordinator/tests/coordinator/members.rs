@@ -189,8 +189,14 @@ fn a_new_coordinator_that_hears_nothing_of_the_leader_does_not_vote() {
         cluster.boot_new("c4").await;
         cluster.net.deaf.lock().unwrap().insert("c4".into());
         for operation in [1, 2] {
-            let request =
-                AdminRequest { move_to: None, key_types: false, operation, deadline_ms: 1000, verb: add("c4") };
+            let request = AdminRequest {
+                move_to: None,
+                key_types: false,
+                tables: None,
+                operation,
+                deadline_ms: 1000,
+                verb: add("c4"),
+            };
             let added = cluster.ask(&leader, (Role::Operator, "op"), request).await;
             assert!(
                 matches!(&added, Err(Failure::Unavailable { message }) if message.contains("`c4` has not caught up")),

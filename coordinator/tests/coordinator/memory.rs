@@ -256,8 +256,14 @@ impl Cluster {
         let mut last = None;
         while self.env.now() < give_up {
             for name in self.reachable() {
-                let request =
-                    AdminRequest { move_to: None, key_types: false, operation, deadline_ms: 1000, verb: verb.clone() };
+                let request = AdminRequest {
+                    move_to: None,
+                    key_types: false,
+                    tables: None,
+                    operation,
+                    deadline_ms: 1000,
+                    verb: verb.clone(),
+                };
                 match self.ask(&name, (Role::Operator, "op"), request).await {
                     Err(Failure::NotLeader { .. } | Failure::Unavailable { .. } | Failure::Unknown { .. }) => {}
                     result => return result,
@@ -352,6 +358,7 @@ impl Cluster {
 pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
         packed_journal: true,
+        tables: Vec::new(),
         cluster: CLUSTER.into(),
         name: name.into(),
         boot,

@@ -107,6 +107,14 @@ impl Client {
         &self.env
     }
 
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    pub(crate) fn coordinators(&self) -> &Coordinators {
+        &self.coordinators
+    }
+
     /// Why nodes cannot be reached at present, one line per node: an expired certificate, say. Sessions keep redialling,
     /// so look here for the cause when an ask or a flush times out.
     #[must_use]

@@ -19,6 +19,7 @@ use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role};
 use ringfleet_proto::control::codec::exchange;
 use ringfleet_proto::control::durability::StoreReport;
+use ringfleet_proto::control::tables::{TableAnswer, TableVerb};
 use ringfleet_proto::control::{
     AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, KeyType, Refusal, RefusalCode, Verb, decode,
     encode,
@@ -151,7 +152,7 @@ impl Coordinators {
             return Err(CallError::Refused(Refusal::upgrade_required("spec.key_type")));
         }
         let limit = if has_key_texts { deadline - self.env.now() } else { limit };
-        let reply = self.request(verb, move_to, false, limit).await?;
+        let reply = self.request(AdminRequest { move_to, ..plain(verb) }, limit).await?;
         Result::<AdminAnswer, Failure>::from(reply).map_err(|failure| CallError::Local(failure.to_string()))
     }
 
@@ -168,7 +169,7 @@ impl Coordinators {
 
     /// `None` if the leader is of a release without key types.
     async fn key_types(&self, limit: Duration) -> Result<Option<Vec<(u16, KeyType)>>, CallError> {
-        match self.request(AdminVerb::Types, None, true, limit).await {
+        match self.request(AdminRequest { key_types: true, ..plain(AdminVerb::Types) }, limit).await {
             Ok(AdminReply::KeyTypes(all)) => Ok(Some(all)),
             Ok(_) => Ok(None),
             Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UpgradeRequired => Ok(None),
@@ -176,22 +177,23 @@ impl Coordinators {
         }
     }
 
-    /// Never returns [`AdminReply::Failed`].
-    async fn request(
-        &self,
-        verb: AdminVerb,
-        move_to: Option<StoreReport>,
-        key_types: bool,
-        limit: Duration,
-    ) -> Result<AdminReply, CallError> {
+    pub(crate) async fn tables(&self, verb: TableVerb, limit: Duration) -> Result<TableAnswer, CallError> {
+        match self.request(AdminRequest { tables: Some(Box::new(verb)), ..plain(AdminVerb::Types) }, limit).await? {
+            AdminReply::Tables(answer) => Ok(answer),
+            _ => Err(CallError::Refused(Refusal::upgrade_required("a shared table"))),
+        }
+    }
+
+    /// Gives the request its operation and deadline. Never returns [`AdminReply::Failed`].
+    async fn request(&self, mut request: AdminRequest, limit: Duration) -> Result<AdminReply, CallError> {
         let deadline = self.env.now() + limit;
         // A long poll is silent for as long as it was asked to wait.
-        let patience = match &verb {
+        let patience = match &request.verb {
             AdminVerb::Directory { wait_ms, .. } => TRY_LIMIT + Duration::from_millis(u64::from(*wait_ms)),
             _ => TRY_LIMIT,
         };
         let is_read = !matches!(
-            verb.verb(),
+            request.access(),
             Verb::Apply
                 | Verb::Scale
                 | Verb::Delete
@@ -203,8 +205,7 @@ impl Coordinators {
         );
         let mut operation = [0; 16];
         self.env.fill_random(&mut operation);
-        let mut request =
-            AdminRequest { operation: u128::from_le_bytes(operation), deadline_ms: 0, verb, move_to, key_types };
+        request.operation = u128::from_le_bytes(operation);
         let mut progress = Progress { may_be_executed: false, answered: false, tries: 0, last: "not tried".to_owned() };
         // Clients that know nothing yet begin at different coordinators.
         let addrs = self.addrs();
@@ -313,7 +314,7 @@ impl Coordinators {
                 self.prefetch(&answer);
                 return Try::Final(Ok(AdminReply::Answer(answer)));
             }
-            Ok(reply @ AdminReply::KeyTypes(_)) => return Try::Final(Ok(reply)),
+            Ok(reply @ (AdminReply::KeyTypes(_) | AdminReply::Tables(_))) => return Try::Final(Ok(reply)),
             Ok(AdminReply::Failed(failure)) => failure,
             Err(error) => return local(&format!("reading the answer of {addr}"), error),
         };
@@ -374,4 +375,8 @@ enum Dial {
     Failed(String),
     /// No coordinator will accept this identity, or is acceptable to it.
     Final(ConnectError),
+}
+
+fn plain(verb: AdminVerb) -> AdminRequest {
+    AdminRequest { operation: 0, deadline_ms: 0, verb, move_to: None, key_types: false, tables: None }
 }

@@ -35,6 +35,7 @@ mod session;
 mod single;
 mod streams;
 mod subscription;
+pub mod tables;
 mod unflushed;
 
 pub use batch::{Replies, ReplyRef};

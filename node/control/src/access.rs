@@ -180,6 +180,7 @@ impl NodeRequest {
             NodeRequest::ReportMigrations { .. }
             | NodeRequest::ReportFailed { .. }
             | NodeRequest::ReportProfile { .. }
+            | NodeRequest::Tables { .. }
             | NodeRequest::ReportUsage { .. } => Verb::ReportPlacement,
         }
     }

@@ -11,6 +11,7 @@ use super::migration::DrainStatus;
 use super::node::Load;
 use super::placement::{Cordon, CordonMode, Destination, MigrationInfo, MoveInfo, PlacementPolicy, is_default};
 use super::report::{DeviceReport, TypeReport};
+use super::tables::{TableAnswer, TableVerb};
 use super::view::{Directory, SetState, ShardView};
 
 wire! {
@@ -28,6 +29,17 @@ wire! {
         /// With [`AdminVerb::Types`]: reply with [`AdminReply::KeyTypes`]. An older coordinator ignores this, and has only numbers as keys.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub key_types: bool,
+        /// With [`AdminVerb::Types`]: this is asked in its place. An older coordinator lists the types.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub tables: Option<Box<TableVerb>>,
+    }
+}
+
+impl AdminRequest {
+    /// The verb whose roles may make this request.
+    #[must_use]
+    pub fn access(&self) -> super::Verb {
+        self.tables.as_ref().map_or(self.verb.verb(), |tables| tables.verb())
     }
 }
 
@@ -458,6 +470,8 @@ wire! {
         Failed(Failure),
         /// The key type of each set, by its id. The directory is released and has no room for it.
         KeyTypes(Vec<(u16, KeyType)>),
+        /// To [`AdminRequest::tables`].
+        Tables(TableAnswer),
     }
 }
 
@@ -475,7 +489,9 @@ impl From<AdminReply> for Result<AdminAnswer, Failure> {
         match reply {
             AdminReply::Answer(answer) => Ok(answer),
             AdminReply::Failed(failure) => Err(failure),
-            AdminReply::KeyTypes(_) => Err(Failure::Unknown { message: "key types were not asked for".to_owned() }),
+            AdminReply::KeyTypes(_) | AdminReply::Tables(_) => {
+                Err(Failure::Unknown { message: "the reply belongs to another request".to_owned() })
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use ringfleet_compat::control as frozen;
 fn join() -> NodeRequest {
     NodeRequest::Join {
         packed_journal: false,
+        tables: Vec::new(),
         cluster: "test".into(),
         name: "n1".into(),
         boot: u128::MAX - 3,
@@ -84,6 +85,7 @@ fn apply() -> AdminRequest {
     AdminRequest {
         move_to: None,
         key_types: false,
+        tables: None,
         operation: 1 << 100,
         deadline_ms: 1000,
         verb: AdminVerb::Apply { document: ActorSet::new("flights.carrier", "flights.carrier") },

@@ -4,6 +4,7 @@
 
 use super::document::ActorSet;
 use super::placement::PlacementPolicy;
+use super::tables::StoredTable;
 use super::view::NodeView;
 
 /// The recovery group of a durable set that names none.
@@ -137,6 +138,9 @@ wire! {
         pub parts: Vec<PartRef>,
         /// Streams that were open at the cut. Those with an id above the checkpoint's follow it whole; it covers all others.
         pub streams: Vec<StreamRef>,
+        /// The versions of the tables that its sets read when the cut began.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub tables: Vec<StoredTable>,
     }
 }
 

@@ -25,6 +25,7 @@
 //! | [`placement`] | Placement policies and requests to move shards |
 //! | [`migration`] | Phases and reports of live migration |
 //! | [`durability`] | Recovery groups, checkpoints and journal streams |
+//! | [`tables`] | Shared tables: versions, switches and uploads |
 //! | [`failure`] | Failures and refusal codes |
 //! | [`access`] | The table of roles and verbs (C11) |
 //! | [`limits`] | Bounds on names and lists (C9) |
@@ -75,6 +76,7 @@ pub mod node;
 pub mod placement;
 pub mod report;
 mod shape;
+pub mod tables;
 pub mod view;
 
 pub use access::{Role, Verb, allowed};

@@ -37,6 +37,7 @@ use super::failure::Failure;
 use super::migration::{DrainStatus, MigrationReport};
 use super::placement::{NodeProfile, Usage};
 use super::report::{DeviceReport, TypeReport};
+use super::tables::{TableReport, TableView, TypeTables};
 use super::view::NodeView;
 
 wire! {
@@ -64,6 +65,9 @@ wire! {
             /// Whether it reads journal segments of format 2.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             packed_journal: bool,
+            /// The tables that its types read.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            tables: Vec<TypeTables>,
             /// Its clock against the leader's. Absent, or against another coordinator's: the answer is a reading, and the join is to
             /// be repeated.
             clock: Option<ClockSample>,
@@ -181,6 +185,15 @@ wire! {
             group: String,
             /// What happened.
             event: GroupEvent,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// Reports on shared tables, and asks which to hold. Coordinators of release 2b89472 refuse it.
+        Tables {
+            /// Who.
+            incarnation: u64,
+            /// What it holds; may be empty.
+            report: TableReport,
             /// How long to wait for the answer.
             deadline_ms: u32,
         },
@@ -309,6 +322,8 @@ wire! {
         Draining(DrainStatus),
         /// To a report about a recovery group.
         Group(GroupProgress),
+        /// To a report on tables.
+        Tables(TableView),
     }
 }
 

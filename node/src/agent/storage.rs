@@ -4,6 +4,7 @@ use ringfleet_store::Store;
 
 use super::Agent;
 use crate::storage::Storage;
+use crate::tables::Uploads;
 
 impl Agent {
     /// Lets the agent run shards of durable sets. Call it after [`Agent::with_types`].
@@ -13,7 +14,14 @@ impl Agent {
             let parts = (self.env.clone(), store, self.types.clone());
             Storage::new(parts, member, self.shared.clone(), self.notify.clone())
         });
+        self.tables.set_sources(self.types.clone(), self.storage.as_ref().map(|storage| storage.stores().1));
         self
+    }
+
+    /// What serves uploads of tables while this incarnation lasts.
+    pub(crate) fn uploads(&self) -> Uploads {
+        let (view, requests) = (self.membership.view.clone(), self.membership.requests.clone());
+        Uploads { stores: self.storage.as_ref().map(Storage::stores), view, requests }
     }
 
     pub(super) fn take_store_results(&mut self) -> bool {

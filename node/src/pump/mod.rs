@@ -50,6 +50,7 @@ use ringfleet_gpu::{
     CodeChanges, Device,
     image::Images,
     process::{Closed, GroupDevice, Member},
+    tables::SharedTable,
 };
 use ringfleet_runs::{Bundle, Queue};
 use tokio::sync::{Notify, oneshot};
@@ -103,6 +104,8 @@ impl DeviceEvent {
 #[derive(Debug)]
 enum Order {
     Control(Control),
+    /// [`Device::put_table`].
+    Table(u64, SharedTable),
     /// [`GroupDevice::vacate`], when so many envelopes have been pushed.
     Vacate {
         member: u16,
@@ -289,6 +292,12 @@ impl Pump {
     /// Hands a control to the device, behind those handed over before.
     pub fn submit(&self, control: Control) {
         self.order(Order::Control(control));
+    }
+
+    /// Has the device load a table under this ticket.
+    pub fn load_table(&self, table: u64, data: SharedTable) {
+        self.order(Order::Table(table, data));
+        self.submit(Control::LoadTable { table });
     }
 
     /// Answers [`DeviceEvent::MemberLost`]: nothing more is handed over for its shards, and it was done with so many messages.

@@ -308,6 +308,7 @@ impl Pumping {
             (Order::Vacate { member, done, .. }, Driven::Group(group)) => {
                 self.pushed_for_lost += group.vacate(member.into(), done)
             }
+            (Order::Table(table, data), device) => device.put_table(table, data),
             (Order::Insert(member, device), Driven::Group(group)) => group.insert(member.into(), device),
             (_, Driven::Whole(_)) => unreachable!("C2: only a group has told of a member"),
         }

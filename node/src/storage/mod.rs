@@ -216,6 +216,11 @@ impl Storage {
         Self { common, incarnation, outcomes, groups: BTreeMap::new(), followers: BTreeMap::new() }
     }
 
+    /// The node's own store, and all that it has opened.
+    pub(crate) fn stores(&self) -> (Store, crate::tables::Stores) {
+        (self.common.store.clone(), self.common.stores.subscribe())
+    }
+
     /// Cancels the work that a view has made pointless. Groups in another store get no tasks, so nothing of theirs is acknowledged.
     pub(crate) fn follow(&mut self, view: &NodeView) {
         self.groups.retain(|prefix, tasks| {

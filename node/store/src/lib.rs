@@ -20,6 +20,7 @@ mod retry;
 mod scan;
 mod segment;
 mod store;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod uploads;
@@ -33,4 +34,5 @@ pub use location::Location;
 pub use part_reader::PartReader;
 pub use part_writer::PartWriter;
 pub use store::Store;
+pub use tables::TableDigest;
 pub use verify::Verified;

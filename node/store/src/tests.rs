@@ -96,7 +96,17 @@ fn records(last_seq: u64) -> Vec<JournalRecord> {
 
 fn manifest(id: u64, part: PartRef, streams: Vec<StreamRef>) -> CheckpointManifest {
     let (cluster, group, prefix) = ("test".into(), "default".into(), PREFIX.into());
-    CheckpointManifest { cluster, group, prefix, id, time_ms: id, sets: vec![], parts: vec![part], streams }
+    CheckpointManifest {
+        cluster,
+        group,
+        prefix,
+        id,
+        time_ms: id,
+        sets: vec![],
+        parts: vec![part],
+        streams,
+        tables: vec![],
+    }
 }
 
 /// One node's checkpoints, as a coordinator would commit them.

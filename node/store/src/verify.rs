@@ -60,6 +60,9 @@ impl Store {
             }
             verified.note(reader.channels().await)?;
         }
+        for table in &manifest.tables {
+            verified.note(self.read_table(&table.version, |_, _| ()).await)?;
+        }
         for stream in self.streams_after(&manifest).await? {
             let Some(end) = verified.note(self.journal_end(&stream).await)? else { continue };
             let mut segments = iter(stream.from..end).map(|at| self.read_segment(&stream, at)).buffered(READS_MAX);

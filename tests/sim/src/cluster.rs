@@ -127,6 +127,8 @@ pub struct Cluster {
     pub mutant: Option<Mutant>,
     /// Where durable sets keep their state.
     pub store: Arc<SimStore>,
+    /// How far the operator has come with the shared table.
+    pub generations: durable::tables::Generations,
     /// What is counted.
     pub counts: Counts,
     services: Mutex<BTreeMap<HostId, (u64, Weak<Service>)>>,
@@ -161,6 +163,7 @@ impl Cluster {
             versions = hosts.map(|host| (host, any_versions(&mut rng, None))).collect();
         }
         Arc::new(Self {
+            generations: Default::default(),
             store: SimStore::new(world.core.clone(), Rng::new(seed ^ 0x0057_043e, Purpose::Disk)),
             world,
             scenario,
@@ -463,7 +466,9 @@ impl Cluster {
             return self.exited(host, &error.to_string());
         }
         let types = if self.scenario.is_durable() { durable::actors::types() } else { actors::types() };
-        let types = match TypeRegistry::new(types) {
+        let reader =
+            self.scenario.has_tables().then_some(<durable::tables::Reader as ringfleet_actor::Behaviour>::DESCRIPTOR);
+        let types = match TypeRegistry::new(types.into_iter().chain(reader)) {
             Ok(types) => types,
             Err(error) => return self.violation(error.to_string()),
         };

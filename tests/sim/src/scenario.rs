@@ -58,6 +58,12 @@ impl Scenario {
         self.durability != Durability::Volatile
     }
 
+    /// Whether a third set reads a shared table, of which the operator keeps putting new versions.
+    #[must_use]
+    pub fn has_tables(&self) -> bool {
+        self.name.ends_with("-tables")
+    }
+
     /// Whether the relays have text keys, and clients keep naming new ones.
     #[must_use]
     pub fn has_text_keys(&self) -> bool {
@@ -628,6 +634,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "the same for checkpointed sets, whose actors and texts go back together",
         migrates: true,
         durability: Durability::Snapshot,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-tables",
+        about: "as journal, while shards migrate and a shared table changes; no replay meets a version that its message could not",
+        migrates: true,
         ..JOURNAL
     },
 ];

@@ -56,6 +56,9 @@ impl Operator {
         if nodes > 0 {
             self.apply_workload(&client).await;
         }
+        if self.cluster.scenario.has_tables() {
+            env.spawn("tables", crate::durable::tables::put_generations(self.cluster.clone(), client.clone())).detach();
+        }
         if self.cluster.scenario.migrates {
             env.spawn(
                 "mover",

@@ -61,6 +61,7 @@ fn node_requests() -> Vec<NodeRequest> {
     vec![
         NodeRequest::Join {
             packed_journal: true,
+            tables: Vec::new(),
             cluster: "test".into(),
             name: "n1".into(),
             boot: 7,
@@ -108,7 +109,14 @@ fn admin_requests() -> Vec<AdminRequest> {
         AdminVerb::CloseSession { session: 7 },
         AdminVerb::Status,
     ];
-    let request = |verb| AdminRequest { move_to: None, key_types: false, operation: 1 << 100, deadline_ms: 5, verb };
+    let request = |verb| AdminRequest {
+        move_to: None,
+        key_types: false,
+        tables: None,
+        operation: 1 << 100,
+        deadline_ms: 5,
+        verb,
+    };
     verbs.into_iter().map(request).collect()
 }
 

@@ -34,6 +34,7 @@ fn commands() -> Vec<Command> {
         store: None,
         large_clusters: false,
         packed_journal: false,
+        tables: Vec::new(),
         types: vec![type_report()],
     };
     let mut document = ActorSet::new("flights.carrier", "flights.carrier");

@@ -30,6 +30,7 @@ use ringfleet_control::durability::{
     CheckpointInfo, GroupEvent, GroupView, INTERVAL_MS_DEFAULT, KEEP_DEFAULT, PartRef, Recovery, RecoveryPlan,
     RestoreRequest, StoreReport, StoredSet, StreamRef,
 };
+use ringfleet_control::tables::StoredTable;
 use ringfleet_control::{Durability, Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,6 +91,8 @@ record! {
         /// Whether it goes to the store that the group moves to.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_moving: bool,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tables: Vec<StoredTable>,
     }
 }
 
@@ -136,12 +139,37 @@ record! {
         /// Whether its journal may have segments of format 2, so that only their readers may get its shards.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub(crate) packed_journal: bool,
+        /// By retained checkpoint, the names and versions of its tables.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pins: BTreeMap<u64, Vec<(String, u32)>>,
     }
 }
 
 impl Group {
     pub(crate) const fn is_recovering(&self) -> bool {
         self.recovered.is_some()
+    }
+
+    /// The last checkpoint that was committed; 0: none.
+    pub(crate) fn committed(&self) -> u64 {
+        self.checkpoints.last().map_or(0, |info| info.checkpoint.id)
+    }
+
+    /// Whether a recovery would read this set from a checkpoint.
+    pub(crate) fn stores(&self, set: u16) -> bool {
+        self.base.sets.iter().any(|&(_, stored)| stored == set)
+    }
+
+    pub(crate) fn want_cut(&mut self) {
+        self.cut_wanted = true;
+    }
+
+    /// The versions of a table that the retained checkpoints and the one in progress name.
+    pub(crate) fn pinned<'a>(&'a self, table: &'a str) -> impl Iterator<Item = u32> {
+        let retained = self.checkpoints.iter().filter_map(|info| self.pins.get(&info.checkpoint.id)).flatten();
+        let cut = self.cut.iter().flat_map(|cut| &cut.tables).map(|it| (&it.name, it.version.version));
+        let all = retained.map(|(name, version)| (name, *version)).chain(cut);
+        all.filter(move |(name, _)| *name == table).map(|(_, version)| version)
     }
 
     /// The sets that accept client messages. A set needs a checkpoint in this group's folder first: it proves that the nodes share the
@@ -207,7 +235,7 @@ impl Group {
             open: self.open(),
             cut: self.last_cut,
             cutting: self.cut.is_some(),
-            committed: self.checkpoints.last().map_or(0, |info| info.checkpoint.id),
+            committed: self.committed(),
             writers: self.base.streams.iter().filter(|stream| self.is_open_stream(stream)).cloned().collect(),
             recovery: self.recovery.clone(),
             plan: self.is_recovering().then(|| self.base.clone()),

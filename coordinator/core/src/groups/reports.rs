@@ -39,11 +39,12 @@ impl Group {
             sets: cut.sets.clone(),
             parts: uploads.iter().map(|upload| upload.part).collect(),
             streams,
+            tables: cut.tables.clone(),
         })
     }
 
     fn commit(&mut self, index: u64, manifest: CheckpointManifest, digest: u64, keep: usize) {
-        let CheckpointManifest { prefix, id, time_ms, sets, parts, streams, .. } = manifest;
+        let CheckpointManifest { prefix, id, time_ms, sets, parts, streams, tables, .. } = manifest;
         let checkpoint = CheckpointRef { prefix, id, digest, time_ms };
         let sum = |of: fn(&PartRef) -> u64| parts.iter().map(of).fold(0, u64::saturating_add);
         self.checkpoints.push(CheckpointInfo {
@@ -53,6 +54,10 @@ impl Group {
             written_bytes: sum(|part| part.written_bytes),
         });
         self.checkpoints.drain(..self.checkpoints.len().saturating_sub(keep));
+        if !tables.is_empty() {
+            self.pins.insert(id, tables.into_iter().map(|table| (table.name, table.version.version)).collect());
+        }
+        self.pins = self.pins.split_off(&self.checkpoints.first().map_or(id, |info| info.checkpoint.id));
         // No stream opens during a cut, so the manifest names all that it does not cover.
         let sets = sets.iter().map(|stored| (stored.set, stored.set)).collect();
         self.base = RecoveryPlan { checkpoint: Some(checkpoint), sets, streams };

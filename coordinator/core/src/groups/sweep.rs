@@ -138,6 +138,7 @@ impl ClusterState {
         group.cut = Some(Cut {
             sets,
             is_moving: self.can_move(group),
+            tables: self.tables_read_by(&group.sets),
             uploads: owners.shards.keys().map(|&owner| (owner, None)).collect(),
         });
         (group.last_cut, group.cut_wanted) = (index, false);

@@ -24,6 +24,8 @@ pub(crate) enum Obstacle<'a> {
     OtherStore,
     OldJournal,
     NoKeyTexts,
+    NoTable { name: &'a str, failure: Option<&'a str> },
+    OtherLoads { node: &'a str },
     TooManySets,
     Quarantined,
     Held { losses: u32 },
@@ -51,6 +53,8 @@ impl Obstacle<'_> {
             | Self::Cordoned(_)
             | Self::Quarantined
             | Self::Held { .. }
+            | Self::NoTable { .. }
+            | Self::OtherLoads { .. }
             | Self::Failed(_) => RefusalCode::TargetClosed,
             Self::NotListed
             | Self::WrongKind
@@ -87,6 +91,9 @@ impl Obstacle<'_> {
             },
             Self::OldJournal => format!("{node} cannot read the group's journal of format 2 (upgrade it)"),
             Self::NoKeyTexts => format!("{node} cannot keep the texts of keys (upgrade it)"),
+            Self::NoTable { name, failure: Some(reason) } => format!("{node} cannot load table {name}: {reason}"),
+            Self::NoTable { name, failure: None } => format!("{node} is loading table {name} (wait)"),
+            Self::OtherLoads { node } => format!("{node} is loading the set's tables (wait)"),
             Self::TooManySets => {
                 format!("the GPUs of {node} hold only the {GPU_SETS_MAX} oldest sets (upgrade it and the coordinators)")
             }
@@ -120,7 +127,7 @@ fn carries_type(set: &SetRecord, member: &Member) -> bool {
 
 impl ClusterState {
     /// What keeps new shards of the set from a device, room aside. Obstacles that evict are found first.
-    pub(crate) fn obstacle<'a>(&self, set: &SetRecord, member: &'a Member, device: u16) -> Option<Obstacle<'a>> {
+    pub(crate) fn obstacle<'a>(&'a self, set: &SetRecord, member: &'a Member, device: u16) -> Option<Obstacle<'a>> {
         let Some(report) = member.devices.get(usize::from(device)).filter(|_| member.is_up(device)) else {
             return Some(Obstacle::Down);
         };
@@ -148,6 +155,8 @@ impl ClusterState {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {
             Obstacle::Quarantined
+        } else if let Some(obstacle) = self.table_obstacle(set, member) {
+            obstacle
         } else {
             let failure =
                 member.placement.failures.iter().find(|failure| (failure.device, failure.set) == (device, set.set));

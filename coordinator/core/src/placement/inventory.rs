@@ -109,9 +109,11 @@ impl<'a> Inventory<'a> {
     pub(crate) fn of(state: &'a ClusterState) -> Self {
         let mut inventory = Self { state, devices: BTreeMap::new(), homes: BTreeMap::new() };
         for member in state.alive() {
+            let table_bytes = state.table_bytes(member);
             let devices = member.devices.iter().zip(planner::islands(&member.devices));
             for (report, island) in devices.filter(|(report, _)| member.is_up(report.index)) {
-                inventory.devices.insert((member.node, report.index), Device::empty(member, report, island));
+                let device = Device { used_bytes: table_bytes, ..Device::empty(member, report, island) };
+                inventory.devices.insert((member.node, report.index), device);
             }
         }
         for (shard, record) in state.shards() {

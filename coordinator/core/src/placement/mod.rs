@@ -24,10 +24,12 @@ mod skew;
 mod status;
 
 pub use balancer::Balancer;
+pub(crate) use eligibility::Obstacle;
 pub(crate) use inventory::Inventory;
 pub use inventory::gpu_shard_bytes;
 
 use crate::shards::Residence;
+use crate::tables::NodeTables;
 use ringfleet_abi::ShardId;
 use ringfleet_control::{
     Cordon, CordonMode, Destination, MigrationReport, MoveCause, NodeProfile, PlacementPolicy, Released,
@@ -71,6 +73,8 @@ record! {
         /// Whether it has joined under rules 3 as a reader of journal format 2.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub(crate) packed_journal: bool,
+        #[serde(default, skip_serializing_if = "NodeTables::is_empty")]
+        pub(crate) tables: NodeTables,
     }
 }
 

@@ -3,6 +3,7 @@
 mod formats;
 mod histories;
 mod moves;
+mod tables;
 mod traps;
 
 use super::fleet::{Fleet, SECOND_NS};

@@ -62,6 +62,13 @@ groups:
         annotations:
           summary: Shards have no worker
           runbook: docs/operate/runbook.md#ringfleetshardspending
+      - alert: RingfleetTableNotLoaded
+        expr: ringfleet_table_load_failing{job="ringfleet"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Table {{ $labels.table }} cannot be loaded on {{ $labels.instance }}
+          runbook: docs/operate/runbook.md#ringfleettablenotloaded
       - alert: RingfleetMigrationsFailing
         expr: sum by (job) (increase(ringfleet_coordinator_migrations_total{job="ringfleet", result="aborted"}[5m])) > 0
         for: 10m

@@ -307,6 +307,16 @@ impl NodeProto {
         self.residence.set_expiring(sets, &mut self.effects);
     }
 
+    /// From now on the handlers of a set see the table with this ticket in this slot. The devices must have been told to load it.
+    pub fn bind_table(&mut self, set: SetId, slot: u16, table: u64) {
+        self.residence.bind_table(set, slot, table, &mut self.effects);
+    }
+
+    /// Repeats the bindings of a device that has been told again to load a table.
+    pub fn bind_tables_again(&mut self, device: DeviceIndex) {
+        self.residence.tell_tables(device, None, &mut self.effects);
+    }
+
     /// Sets the memory up to which the hashed shards of each CPU device grow. Call before the first view.
     pub fn set_actor_memory(&mut self, bytes: u64) {
         self.residence.set_actor_memory(bytes);

@@ -79,6 +79,9 @@ impl NodeProto {
             | Status::Backlog { .. }
             | Status::Blocked { .. }
             | Status::DeadLetters(_)
+            | Status::TableLoaded { .. }
+            | Status::TableFailed { .. }
+            | Status::TableBound { .. }
             | Status::Stopped => {}
         }
         self.settle_routes();

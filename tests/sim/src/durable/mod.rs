@@ -3,4 +3,5 @@
 pub mod actors;
 mod keys;
 pub mod store;
+pub mod tables;
 pub mod work;

@@ -15,6 +15,7 @@ use ringfleet_store::Store;
 
 use super::actors::{Audit, Deposit, Totals};
 use super::keys::Namer;
+use super::tables::Prober;
 use crate::actors::KEYS;
 use crate::checks::Violation;
 use crate::cluster::{Cluster, SHARDS};
@@ -68,9 +69,12 @@ impl Depositor {
     pub async fn run(self, mut rng: Rng) {
         let namer = Namer { cluster: &self.cluster, env: &self.env, session: &self.session, relays: self.relays };
         let deposits = async { tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng), self.crowd()) };
-        let ((told, asked, ()), named) = tokio::join!(deposits, namer.name_all());
+        let prober = Prober { cluster: &self.cluster, env: &self.env, session: &self.session };
+        let extras = async { tokio::join!(namer.name_all(), prober.probe_all()) };
+        let ((told, asked, ()), (named, probed)) = tokio::join!(deposits, extras);
         let audits = async {
             self.audit(told?, asked?).await?;
+            prober.audit(&probed?).await?;
             namer.audit(&named?).await
         };
         if let Err(violation) = audits.await {

@@ -211,7 +211,9 @@ impl<'a> Cast<'a> {
                 NodeReply::Failed(failure) => failure,
             },
             MessageKind::AdminReply => match decode::<AdminReply>(&reply)? {
-                AdminReply::Answer(_) | AdminReply::KeyTypes(_) => return Ok(Outcome::Accepted),
+                AdminReply::Answer(_) | AdminReply::KeyTypes(_) | AdminReply::Tables(_) => {
+                    return Ok(Outcome::Accepted);
+                }
                 AdminReply::Failed(failure) => failure,
             },
             other => bail!("{other:?} is no reply"),

@@ -37,7 +37,14 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
         let mut all = Vec::new();
         for verb in verbs {
             operation += 1;
-            all.push(encode(&AdminRequest { move_to: None, key_types: false, operation, deadline_ms, verb })?);
+            all.push(encode(&AdminRequest {
+                move_to: None,
+                key_types: false,
+                tables: None,
+                operation,
+                deadline_ms,
+                verb,
+            })?);
         }
         Ok(all)
     };
@@ -116,6 +123,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
 pub fn join(name: &str, data_addr: &str, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
         packed_journal: true,
+        tables: Vec::new(),
         cluster: "test".to_owned(),
         name: name.to_owned(),
         boot: 0x5eed,

@@ -5,6 +5,7 @@ mod list;
 mod prune;
 mod restore;
 mod source;
+mod tables;
 mod verify;
 
 use clap::Subcommand;

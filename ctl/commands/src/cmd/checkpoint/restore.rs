@@ -28,6 +28,9 @@ pub struct RestoreArgs {
     /// Restore the state at the checkpoint, without the messages that were acknowledged after it.
     #[arg(long)]
     no_journal: bool,
+    /// Use the cluster's current versions of shared tables, and not the checkpoint's.
+    #[arg(long)]
+    current_tables: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -39,7 +42,9 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     let store = attach(&app.env, &args.store).await?;
     let (checkpoint, manifest) = find(&store, &attempt, &args.checkpoint).await?;
     let verified = store.verify(&checkpoint).await;
-    if let Some(error) = verified.problems.iter().find(|error| !(args.no_journal && is_in_journal(error))) {
+    let is_unused =
+        |error| (args.no_journal && is_below(error, "journal/")) || (args.current_tables && is_below(error, "tables/"));
+    if let Some(error) = verified.problems.iter().find(|error| !is_unused(error)) {
         let mut error = store_error(&attempt, error);
         error.text.push_str("; nothing was restored");
         return Err(error);
@@ -58,6 +63,9 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
         thousands(verified.actors),
         thousands(journaled)
     ));
+    if !args.current_tables {
+        super::tables::restore(app, &cluster.client, &store, &attempt, &manifest.tables).await?;
+    }
     let (mut sets, group) = (manifest.sets, args.group.clone().unwrap_or(manifest.group));
     for stored in &mut sets {
         fit(stored, &nodes).into_iter().for_each(out::say);
@@ -75,8 +83,8 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     }
 }
 
-fn is_in_journal(error: &StoreError) -> bool {
-    matches!(error, StoreError::Missing { key } | StoreError::Corrupt { key, .. } if key.starts_with("journal/"))
+fn is_below(error: &StoreError, folder: &str) -> bool {
+    matches!(error, StoreError::Missing { key } | StoreError::Corrupt { key, .. } if key.starts_with(folder))
 }
 
 /// Drops placement rules that name what this cluster does not have, and says which.

@@ -36,6 +36,8 @@ mod routes;
 mod sets;
 mod shards;
 
+use std::collections::BTreeMap;
+
 use ringfleet_abi::{Control, DeviceIndex, Envelope, Epoch, RouteTarget, SetId, ShardId, ShardIndex, WorkerIndex};
 
 use self::detours::Detours;
@@ -202,6 +204,8 @@ pub(super) struct Residence {
     actor_bytes: Option<u64>,
     /// `spec.expire_after` in milliseconds, by set.
     expiring: IdMap<u16, u64>,
+    /// The ticket of the table in each slot of a set.
+    tables: BTreeMap<(SetId, u16), u64>,
 
     /// The index of the newest view.
     view_index: u64,
@@ -237,6 +241,7 @@ impl Residence {
             actors_per_shard: config.actors_per_shard,
             actor_bytes: None,
             expiring: IdMap::default(),
+            tables: BTreeMap::new(),
             view_index: 0,
             applied_index: 0,
             sets: Vec::new(),

@@ -119,6 +119,24 @@ impl Residence {
         }
     }
 
+    /// Gives a set's handlers a table, also on devices that learn of the set later.
+    pub fn bind_table(&mut self, set: SetId, slot: u16, table: u64, effects: &mut Effects) {
+        if self.tables.insert((set, slot), table) != Some(table) {
+            for (device, _) in (0..).zip(&self.devices).filter(|(_, port)| port.knows(set)) {
+                self.submit(DeviceIndex(device), Control::BindTable { set, slot, table }, effects);
+            }
+        }
+    }
+
+    /// Repeats a device's bindings of one set, or of all.
+    pub fn tell_tables(&self, device: DeviceIndex, only: Option<SetId>, effects: &mut Effects) {
+        for (&(set, slot), &table) in &self.tables {
+            if only.map_or_else(|| self.devices[usize::from(device.0)].knows(set), |only| only == set) {
+                self.submit(device, Control::BindTable { set, slot, table }, effects);
+            }
+        }
+    }
+
     /// Tells the devices that know a set if its rules have changed.
     fn update_rules(&mut self, id: SetId, is_recovering: bool, effects: &mut Effects) {
         // C5: an actor that looks idle in its checkpoint may have messages in the journal.
@@ -168,6 +186,7 @@ impl Residence {
         if set.rules != Rules::default() {
             self.tell_rules(device, id, set.rules, effects);
         }
+        self.tell_tables(device, Some(id), effects);
         // With every set, because a device that was restarted knows neither.
         if let Some(bytes) = self.actor_bytes {
             self.submit(device, Control::ActorMemory { bytes }, effects);
@@ -189,6 +208,7 @@ impl Residence {
             is_any_gone = true;
             self.sets[at] = None;
             self.resident_of.remove_set(set);
+            self.tables.retain(|(bound, _), _| *bound != set);
             self.device_epochs.retain(|shard, _| shard.set != set);
             for device in 0..self.devices.len() as u16 {
                 self.end_holds(DeviceIndex(device), effects);

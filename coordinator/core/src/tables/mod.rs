@@ -1,0 +1,152 @@
+//! Shared tables: their versions, and which of them handlers see. See `docs/internals/tables.md`.
+//!
+//! | module | job |
+//! |---|---|
+//! | `requests` | uploads, rollbacks and deletions |
+//! | `readers` | which sets and nodes read a table, and what nodes report |
+//! | `switch` | the phases of a switch, and the expiry of versions |
+//! | `status` | what operators and nodes are told |
+
+mod readers;
+mod requests;
+mod status;
+mod switch;
+
+use crate::command::Outcome;
+use crate::state::ClusterState;
+use ringfleet_control::Refusal;
+use ringfleet_control::tables::{StoredTable, SwitchPhase, TableReport, TableVerb, TableVersion, TypeTables};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Folders that wait to be deleted. Beyond this the oldest stays in the store.
+const GARBAGE_MAX: usize = 1024;
+
+record! {
+    /// A record of the log that concerns tables.
+    #[allow(missing_docs, reason = "the fields are those of the requests")]
+    pub enum TableCommand {
+        /// An operator asks for a change.
+        Requested(TableVerb),
+        /// A node reports.
+        Reported { incarnation: u64, report: TableReport },
+    }
+}
+
+record! {
+    /// A version, under the ticket of the switch to it.
+    #[derive(Copy)]
+    struct Ticketed {
+        ticket: u64,
+        version: u32,
+    }
+}
+
+record! {
+    /// A switch in progress.
+    #[derive(Copy)]
+    struct Switch {
+        to: Ticketed,
+        phase: SwitchPhase,
+        /// The record that began the phase.
+        since: u64,
+        /// Whether the version was uploaded for this switch, and so is dropped if handlers never see it.
+        is_new: bool,
+    }
+}
+
+record! {
+    /// One table.
+    #[derive(Default)]
+    struct Table {
+        /// Oldest first.
+        versions: Vec<TableVersion>,
+        /// The highest number that a version has had.
+        last_version: u32,
+        /// What handlers see, or are changing over to.
+        current: Option<Ticketed>,
+        /// The unfinished upload, after its number.
+        upload: Option<(u64, TableVersion)>,
+        switch: Option<Switch>,
+        finished: u64,
+        refused: Option<(u64, String)>,
+    }
+}
+
+impl Table {
+    fn version(&self, number: u32) -> Option<&TableVersion> {
+        self.versions.iter().find(|version| version.version == number)
+    }
+
+    /// The version that a switch has yet to make current.
+    fn staged(&self) -> Option<Ticketed> {
+        self.switch.filter(|switch| switch.phase < SwitchPhase::Switching).map(|switch| switch.to)
+    }
+
+    /// What nodes hold.
+    fn held(&self) -> impl Iterator<Item = Ticketed> {
+        self.current.into_iter().chain(self.staged())
+    }
+}
+
+record! {
+    /// All tables.
+    #[derive(Default)]
+    pub(crate) struct Tables {
+        by_name: BTreeMap<String, Table>,
+        /// The store and folder of uploads that nothing refers to, oldest first.
+        garbage: VecDeque<(String, String)>,
+    }
+}
+
+impl Tables {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_name.is_empty() && self.garbage.is_empty()
+    }
+
+    fn discard(&mut self, versions: impl IntoIterator<Item = TableVersion>) {
+        self.garbage.extend(versions.into_iter().map(|version| (version.store, version.folder)));
+        self.garbage.drain(..self.garbage.len().saturating_sub(GARBAGE_MAX));
+    }
+}
+
+record! {
+    /// What one incarnation of a node has said about tables.
+    #[derive(Default)]
+    pub(crate) struct NodeTables {
+        /// Absent if it has joined before rules 3, or reads no table.
+        pub(crate) declared: Option<Vec<TypeTables>>,
+        /// Sets and tickets, as in [`TableReport`].
+        loaded: BTreeSet<(u16, u64)>,
+        bound: BTreeSet<(u16, u64)>,
+        failed: BTreeMap<u64, String>,
+    }
+}
+
+impl NodeTables {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl ClusterState {
+    pub(crate) fn execute_table(&mut self, index: u64, command: &TableCommand) -> Result<Outcome, Refusal> {
+        match command {
+            TableCommand::Requested(verb) => self.table_requested(index, verb).map(|()| Outcome::Requested { index }),
+            TableCommand::Reported { incarnation, report } => {
+                self.tables_reported(index, *incarnation, report);
+                Ok(Outcome::Done)
+            }
+        }
+    }
+
+    /// The current versions of the tables that these sets read: what their checkpoint pins.
+    pub(crate) fn tables_read_by(&self, sets: &[u16]) -> Vec<StoredTable> {
+        let is_read = |name: &str| sets.iter().any(|set| self.reads(&self.sets[set], name));
+        let tables = self.tables.by_name.iter().filter(|(name, _)| is_read(name));
+        tables
+            .filter_map(|(name, table)| {
+                Some(StoredTable { name: name.clone(), version: table.version(table.current?.version)?.clone() })
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,44 @@
+//! Requests about shared tables.
+
+use super::node::odd;
+use super::{Caller, Service};
+use ringfleet_control::tables::{TableAnswer, TableReport, TableVerb};
+use ringfleet_control::{Failure, NodeAnswer};
+use ringfleet_coordinator_core::tables::TableCommand;
+use ringfleet_coordinator_core::{Command, CommandBody, Outcome};
+use ringfleet_env::Instant;
+
+impl Service {
+    pub(super) async fn table_request(
+        &self,
+        operation: u128,
+        verb: TableVerb,
+        deadline: Instant,
+    ) -> Result<TableAnswer, Failure> {
+        if let TableVerb::List { name } = &verb {
+            self.confirm(deadline, "tables").await?;
+            return Ok(TableAnswer::Tables(self.group.published().state().table_infos(name.as_deref())));
+        }
+        let command = Command::operation(operation, CommandBody::Table(TableCommand::Requested(verb)));
+        match self.propose(command, deadline).await? {
+            Outcome::Requested { index } => Ok(TableAnswer::Accepted(index)),
+            other => Err(odd(&other)),
+        }
+    }
+
+    pub(super) async fn tables_reported(
+        &self,
+        caller: &Caller,
+        incarnation: u64,
+        report: TableReport,
+        deadline: Instant,
+    ) -> Result<NodeAnswer, Failure> {
+        self.confirm(deadline, "tables").await?;
+        self.own(caller, incarnation)?;
+        if self.group.published().state().is_table_news(incarnation, &report) {
+            self.propose(Command::plain(CommandBody::Table(TableCommand::Reported { incarnation, report })), deadline)
+                .await?;
+        }
+        Ok(NodeAnswer::Tables(self.group.published().state().table_view()))
+    }
+}

@@ -1,0 +1,55 @@
+//! The tables that this build's actor types read.
+
+use std::collections::BTreeMap;
+
+use ringfleet_actor::{FieldDescriptor, FieldType, TableDescriptor, TypeRegistry};
+use ringfleet_ir::floats::Format;
+use ringfleet_proto::control::TypedField;
+use ringfleet_proto::control::tables::{TableSchema, TableShape, TypeTables};
+
+/// What a node tells the coordinator.
+pub(crate) fn declarations(types: &TypeRegistry) -> Vec<TypeTables> {
+    let all = types
+        .iter()
+        .map(|ty| TypeTables { actor_type: ty.name.to_owned(), tables: ty.tables().iter().map(schema).collect() });
+    all.filter(|ty| !ty.tables.is_empty()).collect()
+}
+
+/// A node loads a table once for all its types, and devices find it by the hash of its name.
+///
+/// # Errors
+/// The first two declarations that conflict.
+pub(crate) fn check_declarations(types: &TypeRegistry) -> Result<(), String> {
+    let mut known = BTreeMap::new();
+    for (actor_type, table) in types.iter().flat_map(|ty| ty.tables().into_iter().map(|table| (ty.name, table))) {
+        let (first_type, first) = *known.entry(table.tag()).or_insert((actor_type, table));
+        if first.name() != table.name() {
+            return Err(format!("the tables `{}` and `{}` have the same hash; rename one", first.name(), table.name()));
+        }
+        if first.layout_hash() != table.layout_hash() {
+            let (name, first, second) = (table.name(), schema(&first).shape, schema(&table).shape);
+            return Err(format!("table `{name}` holds {first} for `{first_type}`, and {second} for `{actor_type}`"));
+        }
+    }
+    Ok(())
+}
+
+fn schema(table: &TableDescriptor) -> TableSchema {
+    let row = table.row();
+    let value = [FieldDescriptor { name: "value", offset: 0, ty: row }];
+    let fields = match row {
+        FieldType::Struct(_, [code]) if Format::of_field(code.name).is_some() => &value,
+        FieldType::Struct(_, fields) => fields,
+        _ => &value,
+    };
+    let typed = |field: &FieldDescriptor| TypedField {
+        name: field.name.to_owned(),
+        offset_bytes: field.offset as u16,
+        shape: crate::report::shape(&field.ty),
+    };
+    let shape = match table.features() {
+        Some(features) => TableShape::Model { features: features as u32 },
+        None => TableShape::Rows { row_bytes: row.bytes() as u32, fields: fields.iter().map(typed).collect() },
+    };
+    TableSchema::new(table.name().to_owned(), table.layout_hash(), shape)
+}

@@ -1,0 +1,83 @@
+//! Serves operators' uploads of tables, so that they need no access to the store.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringfleet_link::Connection;
+use ringfleet_proto::control::NodeView;
+use ringfleet_proto::control::tables::{TableReport, TableView, UploadCall, encode_upload_reply};
+use ringfleet_store::Store;
+use tokio::sync::{mpsc, watch};
+
+use super::{Stores, exchange};
+use crate::membership::Request;
+
+/// The listener admits only operators to it (C11).
+#[derive(Clone)]
+pub(crate) struct Uploads {
+    /// The store that the node was started with, and all that it has opened.
+    pub stores: Option<(Store, Stores)>,
+    pub view: watch::Receiver<Option<Arc<NodeView>>>,
+    pub requests: mpsc::Sender<Request>,
+}
+
+impl Uploads {
+    /// Answers calls until the connection is closed.
+    pub(crate) async fn serve(self, connection: Connection) {
+        let answer = move |request| {
+            let uploads = self.clone();
+            async move { encode_upload_reply(uploads.answer(request).await.as_deref()).into() }
+        };
+        connection.serve_calls(answer).await;
+    }
+
+    /// The store that a group has moved to, or else the node's own.
+    fn store(&self) -> Result<Store, String> {
+        let (own, opened) =
+            self.stores.as_ref().ok_or("it has no store, which tables need (start the nodes with --store)")?;
+        let view = self.view.borrow().clone();
+        let groups = view.iter().flat_map(|view| &view.groups).filter(|group| group.store != own.id());
+        Ok(groups.filter_map(|group| opened.borrow().get(&group.store).cloned()).next().unwrap_or_else(|| own.clone()))
+    }
+
+    async fn exchange(&self, report: TableReport) -> Result<TableView, String> {
+        exchange(&self.requests, report).await.ok_or("it is leaving")?.map_err(|failure| failure.to_string())
+    }
+
+    /// Returns the identity of the store.
+    async fn answer(&self, request: Bytes) -> Result<String, String> {
+        let (call, data) = UploadCall::decode(&request).ok_or("it does not understand the request")?;
+        let store = self.store()?;
+        match call {
+            UploadCall::Probe => {}
+            UploadCall::Chunk { upload, chunk } => {
+                let uploads = self.exchange(TableReport::default()).await?.uploads;
+                let found = uploads.iter().find(|(number, _)| *number == upload);
+                let (_, version) = found.ok_or("another upload of the table has begun since this one")?;
+                if chunk >= version.chunks() || data.len() as u64 != version.chunk_bytes(chunk) {
+                    return Err(format!("part {chunk} of {} bytes does not belong to the upload", data.len()));
+                }
+                store
+                    .write_table_chunk(version, chunk, request.slice_ref(data))
+                    .await
+                    .map_err(|error| error.to_string())?;
+            }
+            UploadCall::Collect => self.collect(&store).await?,
+        }
+        Ok(store.id().to_owned())
+    }
+
+    /// Deletes the uploads that nothing refers to any more. One that was never published is looked for in `store`.
+    async fn collect(&self, store: &Store) -> Result<(), String> {
+        let mut report = TableReport::default();
+        for (id, folder) in self.exchange(TableReport::default()).await?.garbage {
+            let opened = self.stores.as_ref().and_then(|(_, opened)| opened.borrow().get(&id).cloned());
+            let Some(store) = opened.or_else(|| id.is_empty().then(|| store.clone())) else { continue };
+            match store.delete_table_upload(&folder).await {
+                Ok(()) => report.collected.push(folder),
+                Err(error) => tracing::warn!(folder, %error, "an old version of a table was not deleted"),
+            }
+        }
+        self.exchange(report).await.map(drop)
+    }
+}
