@@ -1,11 +1,15 @@
 //! The parsed command line.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+#[cfg(feature = "demo")]
+use ringfleet_apps::txmon::TxmonArgs;
+use ringfleet_bench::score::ScoreArgs;
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
 use ringfleet_commands::cmd::check::CheckArgs;
 use ringfleet_commands::cmd::codegen::CodegenArgs;
 use ringfleet_commands::cmd::gateway::ServingArgs;
 use ringfleet_commands::cmd::node::TuningArgs;
+use ringfleet_commands::cmd::table::TableVerb;
 
 use crate::cmd;
 
@@ -35,14 +39,24 @@ pub(crate) enum CompilerVerb {
     Codegen(CodegenArgs),
 }
 
-/// The whole command line.
-pub(crate) fn command() -> Command {
-    CompilerVerb::augment_subcommands(Cli::command())
+// The same for those that call a cluster.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterVerb {
+    /// Put, list, roll back and delete shared tables and models.
+    #[command(subcommand)]
+    Table(TableVerb),
 }
 
-/// The flags of `get`, `status`, `gateway` and `node`, whose public variants of [`Verb`] have no room for them.
-#[derive(Clone, Copy, Debug, Default)]
+/// The whole command line.
+pub(crate) fn command() -> Command {
+    ClusterVerb::augment_subcommands(CompilerVerb::augment_subcommands(Cli::command()))
+}
+
+/// The flags of `demo`, `get`, `status`, `gateway` and `node`, whose public variants of [`Verb`] have no room for them.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Switches {
+    #[cfg(feature = "demo")]
+    pub txmon: TxmonArgs,
     pub watch: bool,
     pub check: bool,
     pub gateway: ServingArgs,
@@ -56,7 +70,16 @@ impl Switches {
         let gateway = matches.subcommand_matches("gateway").and_then(|flags| ServingArgs::from_arg_matches(flags).ok());
         let node = matches.subcommand_matches("node").and_then(|flags| TuningArgs::from_arg_matches(flags).ok());
         let (gateway, node) = (gateway.unwrap_or_default(), node.unwrap_or_default());
-        Self { watch: is_on("get", "watch"), check: is_on("status", "check"), gateway, node }
+        #[cfg(feature = "demo")]
+        let txmon = matches.subcommand_matches("demo").and_then(|flags| TxmonArgs::from_arg_matches(flags).ok());
+        Self {
+            #[cfg(feature = "demo")]
+            txmon: txmon.unwrap_or_default(),
+            watch: is_on("get", "watch"),
+            check: is_on("status", "check"),
+            gateway,
+            node,
+        }
     }
 }
 
@@ -70,6 +93,7 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
 pub enum Verb {
     /// Run a sample application on a temporary cluster, through a node crash and a leader failover, and verify the results.
     #[cfg(feature = "demo")]
+    #[command(args = TxmonArgs::flags())]
     Demo(cmd::demo::DemoArgs),
     /// Create a crate with an actor, a manifest, a unit test and a client.
     New(cmd::new::NewArgs),
@@ -82,7 +106,7 @@ pub enum Verb {
     /// Check this machine's GPU setup and suggest fixes.
     Doctor(cmd::doctor::DoctorArgs),
     /// Run benchmarks.
-    #[command(subcommand)]
+    #[command(subcommand, subcommands = [ScoreArgs::command()])]
     Bench(cmd::bench::BenchVerb),
     /// List or re-enable this machine's suspect devices.
     #[command(subcommand)]

@@ -13,7 +13,7 @@
 //! | Default feature | What it adds |
 //! |---|---|
 //! | `demo` | `ringfleet demo` and its 6 MB of data |
-//! | `parquet` | Parquet files in `load` and `export` |
+//! | `parquet` | Parquet files in `load`, `export` and `table put` |
 //! | `s3` | Checkpoints and journals in S3 |
 //! | `top` | `ringfleet top` |
 //!
@@ -26,6 +26,7 @@
 //! | [`document`] | YAML to actor sets |
 //! | [`message`], [`actor_types`] | JSON to payloads, by the descriptors of actor types |
 //! | [`out`], [`error`] | tables, JSON, YAML; one line per failure and its exit code |
+//! | [`tables`] | shared tables and models, and their import from files |
 //! | [`settings`] | settings of servers: flags override a file, which overrides defaults |
 //! | [`mod@bench`] | the benchmark rig |
 //! | [`devices`] | the devices of a node |
@@ -118,5 +119,16 @@ pub mod settings {
     pub use ringfleet_commands::settings::{
         IdentityFiles, IdentityFlags, asked_to_stop, check_dialable, cubin_cache, die_with_parent, load, missing,
         state_folder,
+    };
+}
+
+/// Shared tables and models: what the client takes and returns, and their import from files.
+pub mod tables {
+    pub use ringfleet_client::tables::{
+        NewTable, SwitchInfo, SwitchPhase, TableError, TableInfo, TableSchema, TableShape, TableVersion,
+    };
+    pub use ringfleet_tables::{
+        Activation, Error as ImportError, ImportOptions, Imported, ImportedModel, ModelOptions, import_bytes,
+        import_file, import_model,
     };
 }

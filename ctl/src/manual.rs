@@ -5,6 +5,7 @@
 #[doc = include_str!("../../docs/tutorial.md")]
 #[doc = include_str!("../../docs/develop/client.md")]
 #[doc = include_str!("../../docs/develop/keys.md")]
+#[doc = include_str!("../../docs/develop/models.md")]
 #[doc = include_str!("../../docs/develop/topics.md")]
 struct Pages;
 

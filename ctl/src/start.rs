@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
+use ringfleet_bench::score::{self, ScoreArgs};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
-use ringfleet_commands::cmd::{check, codegen, status, watch};
+use ringfleet_commands::cmd::{check, codegen, status, table, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Cli, CompilerVerb, GlobalArgs, Switches, Verb};
+use crate::args::{Cli, ClusterVerb, CompilerVerb, GlobalArgs, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult};
@@ -54,7 +55,13 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
     Ok(if matches.subcommand_name().is_some_and(CompilerVerb::has_subcommand) {
         compile(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
     } else if let Some(flags) = matches.subcommand_matches("checkpoint").and_then(|it| it.subcommand_matches("prune")) {
-        prune(GlobalArgs::from_arg_matches(matches)?, PruneArgs::from_arg_matches(flags)?)
+        let args = PruneArgs::from_arg_matches(flags)?;
+        call(GlobalArgs::from_arg_matches(matches)?, async move |app| checkpoint::prune(app, &args).await)
+    } else if matches.subcommand_name().is_some_and(ClusterVerb::has_subcommand) {
+        let ClusterVerb::Table(verb) = ClusterVerb::from_arg_matches(matches)?;
+        call(GlobalArgs::from_arg_matches(matches)?, async move |app| table::run(app, &verb).await)
+    } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("score")) {
+        bench_score(GlobalArgs::from_arg_matches(matches)?, ScoreArgs::from_arg_matches(flags)?, types)
     } else {
         execute(Cli::from_arg_matches(matches)?, Switches::of(matches), types)
     })
@@ -73,15 +80,23 @@ fn check_registry(types: &[&'static TypeDescriptor]) -> CtlResult {
     registry.map(drop).map_err(|error| CtlError::usage("reading the linked actor types", error))
 }
 
-/// `checkpoint prune`, for which the released [`Verb`] has no variant.
-fn prune(global: GlobalArgs, args: PruneArgs) -> CtlResult {
+/// Runs a command for which the released [`Verb`] has no variant, and which needs no actor types.
+fn call(global: GlobalArgs, command: impl AsyncFnOnce(&App) -> CtlResult) -> CtlResult {
     logging::start(&global, false)?;
     let run = |env: Env| async move {
         let app = App::new(Vec::new(), global, env);
-        let done = checkpoint::prune(&app, &args).await;
+        let done = command(&app).await.map_err(|error| with_connection_error(&app, error));
         app.close().await;
         done
     };
+    Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
+}
+
+/// `bench score`, for which the released [`Verb`] has no variant either.
+fn bench_score(global: GlobalArgs, args: ScoreArgs, types: Vec<&'static TypeDescriptor>) -> CtlResult {
+    check_registry(&types)?;
+    logging::start(&global, false)?;
+    let run = |env: Env| async move { score::run(&App::new(types, global, env), &args).await };
     Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
 }
 
@@ -141,7 +156,7 @@ fn check_programs(types: &[&'static TypeDescriptor]) -> CtlResult {
 async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
     match verb {
         #[cfg(feature = "demo")]
-        Verb::Demo(args) => cmd::demo::run(app, &args).await,
+        Verb::Demo(args) => ringfleet_apps::demo::run_with(app, &args, &switches.txmon).await,
         Verb::New(args) => cmd::new::run(&args),
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
         Verb::Node(args) => ringfleet_commands::cmd::node::run_with(app, args, switches.node).await,

@@ -8,8 +8,10 @@ pub mod embedding;
 pub mod faults;
 pub mod moves;
 pub mod notebook;
+pub mod scorer;
 pub mod scribe;
 pub mod streams;
+pub mod tabled;
 pub mod wallet;
 
 use ringfleet_actor::TypeDescriptor;
@@ -19,8 +21,8 @@ use ringfleet_actor::TypeDescriptor;
 pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
     types.extend(ringfleet_actor::types![actors::Stage, actors::Player, scribe::Scribe]);
-    types.extend(ringfleet_actor::types![notebook::Notebook]);
-    types.extend(ringfleet_actor::types![customer::Customer, embedding::Embedding]);
+    types.extend(ringfleet_actor::types![notebook::Notebook, tabled::Tabled]);
+    types.extend(ringfleet_actor::types![customer::Customer, embedding::Embedding, scorer::Scorer]);
     types.extend(wallet::selected());
     types
 }

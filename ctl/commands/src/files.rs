@@ -1,4 +1,4 @@
-//! What `load` and `export` share: file formats, the set's type, progress, and rows on stdout.
+//! What `load`, `export` and `table put` share: file formats, the set's type, progress, and rows on stdout.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -36,6 +36,26 @@ impl From<FileFormat> for Format {
             FileFormat::Parquet => Self::Parquet,
         }
     }
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum DecimalMark {
+    /// 1,234.5
+    Point,
+    /// 1.234,5
+    Comma,
+}
+
+impl DecimalMark {
+    pub(crate) fn symbol(self) -> char {
+        if matches!(self, Self::Comma) { ',' } else { '.' }
+    }
+}
+
+/// `FIELD=VALUE`
+pub(crate) fn assignment(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected a field, `=` and a value")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// The set of this name and its actor type.

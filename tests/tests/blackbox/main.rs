@@ -24,5 +24,7 @@ mod redeploy;
 mod released;
 mod roles;
 mod support;
+mod table_files;
+mod tables;
 mod terminal;
 mod versions;

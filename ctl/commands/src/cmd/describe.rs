@@ -63,14 +63,17 @@ async fn set(app: &App, name: &str) -> CtlResult {
     let directory = directory(&cluster).await?;
     let rows: Vec<ShardRow> = detail.shards.iter().map(|shard| ShardRow::of(shard, &directory)).collect();
     let group = groups::list(&cluster).await?.into_iter().find(|group| group.sets.iter().any(|set| set == name));
-    let recovery = group.iter().flat_map(|group| groups::properties(group, app.env.wall_ms())).collect();
+    let recovery = group.iter().flat_map(|group| groups::properties(group, app.env.wall_ms()));
+    let tables = super::table::of_set(&cluster, name).await?;
+    let more = super::table::property(&tables).into_iter().chain(recovery).collect();
     let value = json!({
         "info": detail.info, "layout": detail.layout, "builds": detail.builds, "shards": rows, "group": group,
+        "tables": tables,
     });
-    out::print(app.global.output, &value, |_| format!("{}\n{}", set_page(&detail, recovery), shards_table(&rows)))
+    out::print(app.global.output, &value, |_| format!("{}\n{}", set_page(&detail, more), shards_table(&rows)))
 }
 
-fn set_page(detail: &SetDetail, recovery: Vec<(&str, String)>) -> String {
+fn set_page(detail: &SetDetail, more: Vec<(&str, String)>) -> String {
     let (info, spec) = (&detail.info, &detail.info.document.spec);
     let word = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let nodes = if spec.placement.nodes.is_empty() { "anywhere".to_owned() } else { spec.placement.nodes.join(" ") };
@@ -106,7 +109,7 @@ fn set_page(detail: &SetDetail, recovery: Vec<(&str, String)>) -> String {
     let expiry = info.policy.expire_after_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
     lines.extend(expiry.map(|after| ("expire after", after.to_string())));
     lines.extend(super::rollout::properties(detail));
-    lines.extend(recovery);
+    lines.extend(more);
     out::properties(&lines)
 }
 

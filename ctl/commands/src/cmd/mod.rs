@@ -31,6 +31,7 @@ mod rollout;
 pub mod scale;
 pub mod status;
 pub mod subscribe;
+pub mod table;
 pub mod tell;
 #[cfg(feature = "top")]
 pub mod top;

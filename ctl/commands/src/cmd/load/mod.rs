@@ -19,7 +19,7 @@ use crate::actor_types::{self, KeyForm};
 use crate::app::App;
 use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult};
-use crate::files::{self, FileFormat, Meter, Stdout, count};
+use crate::files::{self, DecimalMark, FileFormat, Meter, Stdout, assignment, count};
 use crate::out;
 
 /// Arguments of `load`.
@@ -65,19 +65,6 @@ pub struct LoadArgs {
     /// With --dry-run: SET names an actor type of this binary, and no cluster is contacted.
     #[arg(long, requires = "dry_run")]
     linked: bool,
-}
-
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum DecimalMark {
-    /// 1,234.5
-    Point,
-    /// 1.234,5
-    Comma,
-}
-
-fn assignment(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected a field, `=` and a value")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 #[derive(Debug, Serialize)]

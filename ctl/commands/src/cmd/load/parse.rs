@@ -6,9 +6,9 @@ use ringfleet_records::read::Options;
 use ringfleet_records::{Encoder, Error, ErrorKind, Keys, Layout, Loader, Rows};
 use tokio::sync::mpsc;
 
-use super::{DecimalMark, LoadArgs};
+use super::LoadArgs;
 use crate::error::{CtlError, CtlResult, Exit};
-use crate::files::count;
+use crate::files::{DecimalMark, count};
 use crate::out;
 
 const BATCH_ROWS: usize = 4096;
@@ -55,7 +55,7 @@ impl Source {
         let options = Options {
             format: args.format.map(Into::into),
             encoding: args.encoding.clone(),
-            decimal_mark: args.decimal.map(|mark| if matches!(mark, DecimalMark::Comma) { ',' } else { '.' }),
+            decimal_mark: args.decimal.map(DecimalMark::symbol),
             verbatim: args.verbatim,
             ..Options::default()
         };
