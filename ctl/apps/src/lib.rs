@@ -6,11 +6,11 @@
 //! # Adding an application
 //!
 //! An application is an example for users, so it uses only what their crates can: `ringfleet-actor` for its actors, and
-//! `ringfleet-client` to drive them, through a session like the one that `connect` opens. It does not start processes, call the
-//! coordinators or read metrics.
+//! `ringfleet-client` to drive them, through a session like the one that `connect` opens. It may put tables, but it does not
+//! start processes, move shards or read metrics.
 //!
 //! 1. Make a folder with its actors, their manifests, a driver, and a reference: a serial computation that shares no logic with the
-//!    handlers. The actors and references of `flights`, `graph`, `txmon` and `nexmark` are in `kernels/actors` instead, because
+//!    handlers. The actors of `flights`, `graph`, `txmon` and `nexmark` are in `kernels/actors` instead, because
 //!    `ringfleet::actors` exports them.
 //! 2. Implement `driver::Application`. `run` streams the input, and `judge` compares the results with the reference.
 //! 3. Pass its actor types to `ringfleet::run` in `ctl/src/main.rs`, under the `demo` feature.
@@ -25,4 +25,4 @@ mod driver;
 pub mod flights;
 pub mod graph;
 pub mod nexmark;
-mod txmon;
+pub mod txmon;

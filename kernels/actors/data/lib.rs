@@ -6,3 +6,9 @@ pub static FLIGHTS: &[u8] = include_bytes!("nyc-flights-2013.csv.gz");
 
 /// WordNet 3.0 as a gzipped adjacency list, under the terms in `wordnet-3.0.LICENSE`.
 pub static WORDNET: &[u8] = include_bytes!("wordnet-3.0.tsv.gz");
+
+/// The two XGBoost models of `txmon`, from `txmon_models.py`. Their training data and its labels are generated.
+pub static TXMON_MODELS: [&[u8]; 2] = [include_bytes!("txmon-model-1.json"), include_bytes!("txmon-model-2.json")];
+
+/// The thresholds that `txmon` switches to, as CSV.
+pub static TXMON_RULES: &[u8] = include_bytes!("txmon-rules.csv");

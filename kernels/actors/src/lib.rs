@@ -12,6 +12,7 @@
 //! | [`flights`] | `flights.aircraft`, `flights.carrier`, `flights.airport`: a year of real flights |
 //! | [`graph`] | `graph.vertex`, `graph.block`, `graph.group`, `graph.rounds`: PageRank and components of a real graph |
 //! | [`txmon`] | `txmon.account`, `txmon.case`, `txmon.desk`: transaction monitoring |
+//! | [`txmon::v2`] | `txmon.v2.account`, `txmon.v2.case`: the same with more rules, in a table, and a model |
 //! | [`nexmark`] | `nexmark.seller`, `nexmark.lot`, `nexmark.category`, `nexmark.window`: streaming queries over auctions |
 //!
 //! Deliberately absent: I/O. Streams, files and clients belong to those who run the actors.
@@ -62,6 +63,8 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         nexmark::window::Window,
         sums::Sums,
         courier::Courier,
+        txmon::v2::account::Account,
+        txmon::v2::case::Case,
     ]
 }
 

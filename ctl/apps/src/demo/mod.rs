@@ -43,7 +43,8 @@ use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
 use crate::driver::progress::Progress;
 use crate::driver::{Application, Stage};
-use crate::{flights, graph, nexmark, txmon};
+use crate::txmon::{Txmon, TxmonArgs};
+use crate::{flights, graph, nexmark};
 
 /// How long starting the cluster may take.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -66,7 +67,7 @@ pub enum AppName {
     Flights,
     /// PageRank and connected components. Each input line is a vertex name, a tab and its successors' numbers [built in: WordNet].
     Graph,
-    /// Transaction monitoring from a CSV ledger [built in: one month of synthetic transactions].
+    /// Transaction monitoring from a CSV ledger, whose rules and model are replaced half-way [built in: one month of synthetic transactions].
     Txmon,
     /// Five NEXMark queries over generated auctions, with results by subscription.
     Nexmark,
@@ -106,11 +107,23 @@ pub struct DemoArgs {
 
 /// Runs the demonstration.
 pub async fn run(app: &App, args: &DemoArgs) -> CtlResult {
+    run_with(app, args, &TxmonArgs::default()).await
+}
+
+/// As [`run`], with the flags of `txmon`.
+pub async fn run_with(app: &App, args: &DemoArgs, txmon: &TxmonArgs) -> CtlResult {
+    if args.app != AppName::Txmon && *txmon != TxmonArgs::default() {
+        let cause = "--rules, --model, --seed and --save-features need --app txmon";
+        return Err(CtlError::usage("reading the command line", cause));
+    }
     let input = args.input.as_deref();
     match args.app {
         AppName::Flights => demonstrate(app, args, flights::Flights::open(input)?).await,
         AppName::Graph => demonstrate(app, args, graph::Graph::open(input)?).await,
-        AppName::Txmon => demonstrate(app, args, txmon::Txmon::open(input)?).await,
+        AppName::Txmon => match Txmon::open(input, txmon)? {
+            Some(txmon) => demonstrate(app, args, txmon).await,
+            None => Ok(()),
+        },
         AppName::Nexmark => demonstrate(app, args, nexmark::Nexmark::open(input)?).await,
     }
 }
@@ -185,7 +198,14 @@ async fn story<A: Application>(
     let progress = Progress::new(application.units(), A::UNIT);
     let half_way = HalfWay::default();
     let span_min = args.chaos.then_some(CHAOS_SPAN);
-    let stage = Stage { env: &app.env, session: &session, progress: &progress, half_way: &half_way, span_min };
+    let stage = Stage {
+        env: &app.env,
+        session: &session,
+        operator: &operator.client,
+        progress: &progress,
+        half_way: &half_way,
+        span_min,
+    };
     let chaos = proxies.as_ref().map(|proxies| proxies.cut_links(&app.env));
     let running = application.run(&stage);
     let (mut migrated, mut recovered) = (false, crash::Recovered::default());

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringfleet_actor::{ActorRef, Message};
+use ringfleet_actor::{ActorRef, AnyMessage};
 use ringfleet_client::Session;
 use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
@@ -33,8 +33,8 @@ pub(crate) async fn ask_all<A, M, R>(
 ) -> CtlResult<Vec<R>>
 where
     A: ringfleet_actor::Accepts<M>,
-    M: Message + Send + Sync + 'static,
-    R: Message + Send + 'static,
+    M: AnyMessage + Send + Sync + 'static,
+    R: AnyMessage + Send + 'static,
 {
     ask_each::<A, M, R>(env, session, keys.into_iter().map(|key| (key, question())).collect()).await
 }
@@ -46,8 +46,8 @@ where
 pub(crate) async fn ask_each<A, M, R>(env: &Env, session: &Session, questions: Vec<(u64, M)>) -> CtlResult<Vec<R>>
 where
     A: ringfleet_actor::Accepts<M>,
-    M: Message + Send + Sync + 'static,
-    R: Message + Send + 'static,
+    M: AnyMessage + Send + Sync + 'static,
+    R: AnyMessage + Send + 'static,
 {
     let answers = questions.iter().map(|_| None).collect();
     let todo = questions.into_iter().enumerate().map(|(at, (key, question))| (at, key, question)).collect();

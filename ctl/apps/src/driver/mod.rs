@@ -10,7 +10,7 @@ pub(crate) mod subscriber;
 
 use std::time::Duration;
 
-use ringfleet_client::Session;
+use ringfleet_client::{Client, Session};
 use ringfleet_config::error::CtlResult;
 use ringfleet_env::Env;
 
@@ -25,6 +25,8 @@ pub struct Stage<'a> {
     pub env: &'a Env,
     /// The session that tells and asks.
     pub session: &'a Session,
+    /// An operator's client, to put tables.
+    pub operator: &'a Client,
     /// Where it says how far it is.
     pub progress: &'a Progress,
     /// Where it waits for what happens half-way.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfleet_abi::SetId;
-use ringfleet_actor::Message;
+use ringfleet_actor::AnyMessage;
 use ringfleet_client::{Session, Tell};
 use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
@@ -14,18 +14,16 @@ pub(crate) const BATCH: usize = 512;
 pub(crate) const STALL_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Tells each actor its message, in order. Waits for room, not for their handling.
-pub(crate) async fn tell_batch<M: Message>(
+pub(crate) async fn tell_batch<M: AnyMessage>(
     env: &Env,
     session: &Session,
     attempt: &str,
     set: SetId,
     batch: &[(u64, M)],
 ) -> CtlResult {
-    let payloads: Vec<_> = batch.iter().map(|(key, message)| (*key, message.to_payload())).collect();
-    let tells: Vec<Tell<'_>> = payloads
-        .iter()
-        .map(|(key, payload)| Tell { set, key: *key, kind: M::KIND, payload: &payload[..size_of::<M>()] })
-        .collect();
+    let payloads: Vec<_> = batch.iter().map(|(key, message)| (*key, message.with_payload(<[u8]>::to_vec))).collect();
+    let tells: Vec<Tell<'_>> =
+        payloads.iter().map(|(key, payload)| Tell { set, key: *key, kind: M::DESCRIPTOR.kind, payload }).collect();
     match env.timeout(STALL_PATIENCE, session.tell_many(&tells)).await {
         Ok(told) => told.map_err(|error| CtlError::failed(attempt, chain(&error))),
         Err(elapsed) => {

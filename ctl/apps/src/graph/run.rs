@@ -35,7 +35,7 @@ pub(crate) struct Computed {
 
 /// Tells the edges to their vertices and computes ranks and components.
 pub(crate) async fn compute(graph: Graph, rounds: u32, stage: &Stage<'_>) -> CtlResult<Computed> {
-    let Stage { env, session, progress, half_way, span_min } = *stage;
+    let Stage { env, session, progress, half_way, span_min, .. } = *stage;
     let started = env.now();
     let set = session.set("graph.vertex").await.map_err(|error| CtlError::failed(ATTEMPT, chain(&error)))?;
     let mut batch = Vec::with_capacity(BATCH);

@@ -1,111 +1,149 @@
-//! The `txmon` application: transactions are told to their accounts, and at the close of a day accounts are swept for round trips.
+//! The `txmon` application: transactions are told to their accounts, whose rules and model are replaced half-way.
 
+mod features;
+mod generate;
+mod ledger;
+mod plan;
 mod read;
+mod report;
+mod results;
 mod run;
+mod serial;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::fs::File;
+use std::io::BufWriter;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringfleet_actors::txmon::account::{Account, AccountAsked, AccountReport};
-use ringfleet_actors::txmon::case::{ALERTS, Alert, AlertAsked, Case, places};
+use clap::{Arg, Args, Command};
+use ringfleet_actors::txmon::account::{AccountAsked, AccountReport};
+use ringfleet_actors::txmon::case::{AlertAsked, places};
 use ringfleet_actors::txmon::model::Model;
-use ringfleet_actors::txmon::tables::{AlertRow, Results};
-use ringfleet_actors::txmon::{ledger, serial};
+use ringfleet_actors::txmon::v2::account::Account;
+use ringfleet_actors::txmon::v2::case::{ALERTS, Case, RuleAlert};
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
 
+use self::ledger::{Entry, Scenario};
+use self::results::{AlertRow, Results};
 use crate::driver::ask::{ask_all, ask_each};
 use crate::driver::checks::Checks;
 use crate::driver::subscriber::Subscriber;
 use crate::driver::{Application, Stage};
 
-/// The application with its ledger.
-pub(crate) struct Txmon {
-    ledger: ledger::Ledger,
+/// The flags of `demo --app txmon`, for which the released `DemoArgs` has no room.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub struct TxmonArgs {
+    /// txmon: the thresholds to switch to half-way, as a file with one row [default: stricter ones, built in].
+    #[arg(long, value_name = "FILE")]
+    rules: Option<PathBuf>,
+    /// txmon: the XGBoost, LightGBM or safetensors model to switch to half-way [default: a larger one, built in].
+    #[arg(long, value_name = "FILE")]
+    model: Option<PathBuf>,
+    /// txmon: the seed of the built-in ledger [default: 2026].
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// txmon: only write each payment's features and label as CSV, to train a model.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["rules", "model"])]
+    save_features: Option<PathBuf>,
+}
+
+impl TxmonArgs {
+    /// The flags, to add to a command.
+    #[must_use]
+    pub fn flags() -> Vec<Arg> {
+        Self::augment_args(Command::new("demo")).get_arguments().cloned().collect()
+    }
+}
+
+/// The application with its input.
+pub(crate) struct Txmon(Scenario);
+
+/// A finished stream.
+pub(crate) struct Streamed {
+    scenario: Scenario,
+    days: u64,
+    published: Subscriber<BTreeSet<AlertRow>>,
 }
 
 impl Txmon {
-    /// Reads a ledger, or generates the one that is built in.
-    ///
-    /// # Errors
-    /// What is wrong with the file, and in which line.
-    pub(crate) fn open(path: Option<&Path>) -> CtlResult<Self> {
-        let Some(path) = path else { return Ok(Self { ledger: Model::BUILT_IN.ledger() }) };
-        Ok(Self { ledger: read::ledger(path)? })
+    /// Reads the files, or takes what is built in. `None` if the features were saved instead.
+    pub(crate) fn open(input: Option<&Path>, args: &TxmonArgs) -> CtlResult<Option<Self>> {
+        let policies = read::policies(args.rules.as_deref(), args.model.as_deref())?;
+        let ledger = match (input, args.seed) {
+            (Some(_), Some(_)) => return Err(CtlError::usage("reading the command line", "--input excludes --seed")),
+            (Some(path), None) => read::ledger(path)?,
+            (None, seed) => generate::ledger(Model { seed: seed.unwrap_or(Model::BUILT_IN.seed), ..Model::BUILT_IN }),
+        };
+        let Some(path) = &args.save_features else { return Ok(Some(Self(Scenario { ledger, policies }))) };
+        let written = File::create(path).and_then(|file| features::write(&ledger, &mut BufWriter::new(file)));
+        written.map(|()| None).map_err(|error| CtlError::failed(format!("writing {}", path.display()), error))
     }
 }
 
 impl Application for Txmon {
-    type Told = (run::Watched, Subscriber<BTreeSet<AlertRow>>);
+    type Told = Streamed;
 
-    const SETS: (&'static str, &'static str) = ("txmon.yaml", ringfleet_actors::txmon::SETS_YAML);
+    const SETS: (&'static str, &'static str) = ("txmon-v2.yaml", ringfleet_actors::txmon::v2::SETS_YAML);
     const UNIT: &'static str = "transactions";
 
     fn units(&self) -> u64 {
-        self.ledger.transactions.len() as u64
+        self.0.ledger.len() as u64
     }
 
-    async fn run(self, stage: &Stage<'_>) -> CtlResult<Self::Told> {
+    async fn run(mut self, stage: &Stage<'_>) -> CtlResult<Streamed> {
         let mut published = Subscriber::<BTreeSet<AlertRow>>::new();
-        // The publisher is the first page of the case, whose key is the account.
         published
             .follow(stage.env, stage.session, ALERTS, |rows, alert| {
-                rows.extend(AlertRow::of(alert.key as u32, &alert.message))
+                rows.insert(AlertRow::of(alert.key as u32, &alert.message));
             })
             .await?;
-        Ok((run::watch(self.ledger, stage).await?, published))
+        let days = run::stream(&mut self.0, stage).await?;
+        Ok(Streamed { scenario: self.0, days, published })
     }
 
-    fn summary((told, _): &Self::Told, took: Duration) -> String {
-        let transactions = out::thousands(told.ledger.transactions.len() as u64);
-        let (sweeps, ends) = (out::thousands(told.sweeps), out::thousands(told.ends));
-        format!(
-            "{transactions} transactions, {sweeps} sweeps with {ends} completed traces, in {:.1} s",
-            took.as_secs_f64()
-        )
+    fn summary(told: &Streamed, took: Duration) -> String {
+        let (transactions, days) = (out::thousands(told.scenario.ledger.len() as u64), out::thousands(told.days));
+        format!("{transactions} transactions and {days} day closes in {:.1} s", took.as_secs_f64())
     }
 
-    async fn judge((told, published): Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult {
-        let what = "every trace completed without message loss";
-        checks.check(what, told.stalled.is_none(), || told.stalled.clone().unwrap_or_default());
-        if told.stalled.is_some() {
-            return Ok(());
-        }
-        let results = ask(&told.ledger, stage).await?;
-        out::write_text(&out::terminal::fit_lines(results.tables(&told.ledger).to_string(), 4))?;
-        let difference = results.difference(&serial::results(&told.ledger));
-        let same = difference.is_none();
-        let what = "alerts and accounts match a serial computation";
-        checks.check(what, same, || difference.unwrap_or_default());
+    async fn judge(
+        Streamed { scenario, published, .. }: Streamed,
+        stage: &Stage<'_>,
+        checks: &mut Checks,
+    ) -> CtlResult {
+        let results = ask(&scenario.ledger, stage).await?;
+        out::write_text(&report::text(&results, &scenario))?;
+        let difference = results.difference(&serial::results(&scenario));
+        let what = "alerts, their versions and scores, and all accounts match a serial computation";
+        checks.check(what, difference.is_none(), || difference.clone().unwrap_or_default());
 
-        let filed: BTreeSet<AlertRow> = results.alerts.into_iter().collect();
+        let what = format!("the {} alerts on file are those that were published", results.alerts.len());
+        let filed = BTreeSet::from_iter(results.alerts);
         let differs = |rows: &BTreeSet<AlertRow>| {
             rows.symmetric_difference(&filed).next().map(|row| format!("only one side has {row:?}"))
         };
-        let (rows, difference) = published.settle(stage.env, differs).await;
-        let what = format!("the {} alerts that were published are those on file", rows.len());
+        let (_, difference) = published.settle(stage.env, differs).await;
         checks.check(&what, difference.is_none(), || difference.clone().unwrap_or_default());
         Ok(())
     }
 }
 
 /// Asks every account, and its case for each alert.
-async fn ask(ledger: &ledger::Ledger, stage: &Stage<'_>) -> CtlResult<Results> {
+async fn ask(ledger: &[Entry], stage: &Stage<'_>) -> CtlResult<Results> {
     let Stage { env, session, .. } = *stage;
-    let accounts = ledger.accounts();
+    let accounts = BTreeSet::from_iter(ledger.iter().flat_map(|it| [it.transaction.account(), it.transaction.payee]));
     let keys = accounts.iter().map(|account| u64::from(*account)).collect();
     let reports = ask_all::<Account, _, AccountReport>(env, session, keys, || AccountAsked {}).await?;
-    let of = |(account, report): (&u32, &AccountReport)| {
-        let account = *account;
-        places(account, report.alerts).map(move |place| (account, place)).collect::<Vec<_>>()
-    };
-    let alerts: Vec<(u32, (u64, u32))> = accounts.iter().zip(&reports).flat_map(of).collect();
-    let questions = alerts.iter().map(|(_, (page, at))| (*page, AlertAsked { at: *at })).collect();
-    let answers = ask_each::<Case, _, Alert>(env, session, questions).await?;
-    let rows = alerts.iter().zip(&answers).map(|((account, _), alert)| AlertRow::of(*account, alert));
-    let rows: Option<Vec<AlertRow>> = rows.collect();
-    let mut alerts = rows.ok_or_else(|| CtlError::failed("asking for the alerts", "an alert names an unknown rule"))?;
+    let filed = accounts.iter().zip(&reports).flat_map(|(account, report)| places(*account, report.alerts));
+    let questions: Vec<_> = filed.map(|(page, at)| (page, AlertAsked { at })).collect();
+    let answers = ask_each::<Case, _, RuleAlert>(env, session, questions.clone()).await?;
+    // The low half of a page's key is its account.
+    let mut alerts =
+        Vec::from_iter(questions.iter().zip(&answers).map(|((page, _), it)| AlertRow::of(*page as u32, it)));
     alerts.sort_unstable();
     Ok(Results { alerts, accounts: accounts.into_iter().zip(reports).collect() })
 }

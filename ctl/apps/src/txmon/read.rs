@@ -1,13 +1,18 @@
-//! A ledger from a file.
+//! The ledger, the rules and the model from files.
 
 use std::ops::Range;
 use std::path::Path;
 
-use ringfleet_actors::txmon::ledger::{Ledger, LedgerProblem, Transaction};
-use ringfleet_config::error::CtlResult;
+use ringfleet_actor::{FieldType, Plain};
+use ringfleet_actors::txmon::ledger::{LedgerProblem, Transaction};
+use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, FEATURES, Rules};
+use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_demo_data::{TXMON_MODELS, TXMON_RULES};
 use ringfleet_records::Error;
-use ringfleet_records::read::{Column, Options, Reader};
+use ringfleet_records::read::{Column, Input, Options, Reader};
+use ringfleet_tables::{ModelOptions, import_model};
 
+use super::ledger::{Entry, Policy, RULE_NAMES, country};
 use crate::driver::input::Table;
 
 /// The ledger is held in memory, so a longer one is refused.
@@ -15,31 +20,82 @@ const TRANSACTIONS_MAX: usize = 1 << 26;
 /// Unix seconds from 2001 to 2286. As milliseconds they would all fall into early 1970.
 const LIKE_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
 
+/// The default rules with the first built-in model, and what replaces them.
+pub(super) fn policies(rules_file: Option<&Path>, model_file: Option<&Path>) -> CtlResult<[Policy; 2]> {
+    let first = Policy { rules: DEFAULT_RULES, model: model(None, TXMON_MODELS[0])?, versions: (1, 1) };
+    Ok([first, Policy { rules: rules(rules_file)?, model: model(model_file, TXMON_MODELS[1])?, versions: (2, 2) }])
+}
+
+fn model(path: Option<&Path>, built_in: &[u8]) -> CtlResult<Vec<u8>> {
+    let attempt = path.map_or("reading a built-in model".to_owned(), |path| format!("reading {}", path.display()));
+    let file = path.map(std::fs::read).transpose().map_err(|error| CtlError::usage(&attempt, error))?;
+    let imported = import_model(file.as_deref().unwrap_or(built_in), FEATURES.len(), &ModelOptions::default());
+    Ok(imported.map_err(|error| CtlError::usage(&attempt, error))?.bytes().to_vec())
+}
+
+/// Reads the one row, which has a column for each field.
+fn rules(path: Option<&Path>) -> CtlResult<Rules> {
+    let FieldType::Struct(_, fields) = Rules::TYPE else { unreachable!("`Rules` is a struct") };
+    let columns: Vec<_> = fields.iter().map(|field| Column::required(field.name)).collect();
+    let mut table = match path {
+        Some(path) => Table::open(path, &columns, &Options::default())?,
+        None => Table::new(Input::from_reader(TXMON_RULES), "the built-in rules", &columns, &Options::default())?,
+    };
+    if !table.advance()? {
+        return Err(table.error("no row of thresholds in it"));
+    }
+    let mut bytes = [0; size_of::<Rules>()];
+    for (column, field) in fields.iter().enumerate() {
+        let text = table.reader.integer_text(column).map_err(|error| table.error(error))?;
+        let (value, expected) = match field.ty {
+            FieldType::F32 => (text.parse().map(f32::to_bits).ok(), "a number"),
+            _ => (text.parse().ok(), "a whole number from 0 to 4294967295"),
+        };
+        let value =
+            value.ok_or_else(|| table.row_error(format_args!("{} is `{text}`; expected {expected}", field.name)))?;
+        bytes[field.offset..][..4].copy_from_slice(&value.to_le_bytes());
+    }
+    if table.advance()? {
+        return Err(table.row_error("a second row of thresholds; expected one"));
+    }
+    Ok(Rules::from_bytes(&bytes).expect("all fields are 32-bit numbers"))
+}
+
 /// Reads a ledger. The first wrong row ends it.
-pub(crate) fn ledger(path: &Path) -> CtlResult<Ledger> {
+pub(super) fn ledger(path: &Path) -> CtlResult<Vec<Entry>> {
     let mut columns = Vec::from(["time_ms", "kind", "payer", "payee", "cents"].map(Column::required));
-    columns.push(Column::optional("label"));
+    columns.extend(["label", "country"].map(Column::optional));
     let mut table = Table::open(path, &columns, &Options::default())?;
-    let (mut ledger, mut first_place) = (Ledger::default(), None);
+    let (mut ledger, mut first_place) = (Vec::<Entry>::new(), None);
     while table.advance()? {
         let values = values(&table.reader).map_err(|error| table.error(error))?;
-        let transaction = Transaction::from_columns(values.each_ref().map(String::as_str));
-        transaction
-            .and_then(|transaction| ledger.push(transaction))
-            .map_err(|cause| table.row_error(explain(&cause)))?;
-        if ledger.transactions.len() > TRANSACTIONS_MAX {
+        let entry = entry(&values).map_err(|cause| table.row_error(explain(&cause)))?;
+        if ledger.last().is_some_and(|before| before.transaction.time_ms > entry.transaction.time_ms) {
+            return Err(table.row_error(LedgerProblem::Order));
+        }
+        if ledger.len() == TRANSACTIONS_MAX {
             return Err(table.row_error(format_args!("more than {TRANSACTIONS_MAX} transactions")));
         }
+        ledger.push(entry);
         first_place.get_or_insert(table.reader.place());
     }
     let Some(place) = first_place else { return Err(table.error(LedgerProblem::Empty)) };
-    if ledger.transactions.iter().all(|transaction| LIKE_SECONDS.contains(&transaction.time_ms)) {
-        let first = ledger.transactions[0].time_ms;
+    if ledger.iter().all(|entry| LIKE_SECONDS.contains(&entry.transaction.time_ms)) {
+        let first = ledger[0].transaction.time_ms;
         return Err(
             table.error(format_args!("{place}: time_ms is {first}, which looks like seconds; multiply by 1000"))
         );
     }
     Ok(ledger)
+}
+
+fn entry([time, kind, payer, payee, cents, label, place]: &[String; 7]) -> Result<Entry, LedgerProblem> {
+    let transaction = Transaction::from_columns([time, kind, payer, payee, cents, ""])?;
+    let rule = RULE_NAMES.iter().find(|(_, name)| name == label).map(|(rule, _)| *rule);
+    if rule.is_none() && !label.is_empty() {
+        return Err(LedgerProblem::Field { field: "label", text: label.chars().take(24).collect() });
+    }
+    Ok(Entry { transaction, country: country(place.trim()), label: rule })
 }
 
 /// Adds what a wrong value should have been.
@@ -50,7 +106,7 @@ fn explain(problem: &LedgerProblem) -> String {
             let expected = match *field {
                 "time_ms" => "whole Unix milliseconds or an ISO 8601 time",
                 "kind" => "purchase, transfer, salary or deposit",
-                "label" => "velocity, structuring, round_trip or nothing",
+                "label" => "velocity, structuring, round_trip, amount, geography, fan_in, fan_out, model or nothing",
                 "payer" | "payee" | "cents" => "a positive 32-bit number without separators",
                 _ => return problem.to_string(),
             };
@@ -61,16 +117,19 @@ fn explain(problem: &LedgerProblem) -> String {
 }
 
 /// The current row in the ledger's own spelling.
-fn values(reader: &Reader) -> Result<[String; 6], Error> {
+fn values(reader: &Reader) -> Result<[String; 7], Error> {
     let integer = |column| reader.integer_text(column).map(String::from);
     let word = |column| reader.text(column).map(|text| text.to_lowercase());
     let (kind, payer) = (word(1)?, integer(2)?);
     let payer = if payer.is_empty() && kind == "deposit" { "-".to_owned() } else { payer };
-    Ok([integer(0)?, kind, payer, integer(3)?, integer(4)?, word(5)?])
+    // An unreadable country is an unknown one: the column may be there for another purpose.
+    Ok([integer(0)?, kind, payer, integer(3)?, integer(4)?, word(5)?, word(6).unwrap_or_default()])
 }
 
 #[cfg(test)]
 mod tests {
+    use ringfleet_actors::txmon::v2::rules::Rule;
+
     use super::*;
     use crate::driver::input::with_file;
 
@@ -79,7 +138,9 @@ mod tests {
 
     #[test]
     fn a_saved_ledger_gives_the_clean_transactions_or_names_its_fault() {
-        let clean = Ledger::parse(CLEAN.as_bytes()).expect("a ledger");
+        let clean = with_file(CLEAN, ledger).expect("a ledger");
+        let read = |it: &Entry| (it.transaction.cents, it.label, it.country);
+        assert_eq!(Vec::from_iter(clean.iter().map(read)), [(420, None, 0), (975_000, Some(Rule::Structuring), 0)]);
         let saved = CLEAN.replace("420", "420.0").replace("deposit,-", "Deposit,").replace(',', ";");
         assert_eq!(with_file(format!("\u{feff}{saved}\n\n"), ledger), Ok(clean));
         let error = |text: String| with_file(text, ledger).expect_err("a bad ledger");
@@ -89,5 +150,34 @@ mod tests {
         assert!(
             error(CLEAN.replace("purchase", "\x1b")).starts_with("line 2: `\\u{1b}` is no kind; expected purchase")
         );
+    }
+
+    #[test]
+    fn countries_and_the_labels_of_all_rules_are_read() {
+        let text =
+            "time_ms,kind,payer,payee,cents,country,label\n1,transfer,1,2,3,de,fan_in\n2,purchase,1,2,3,,Model\n";
+        let entries = with_file(text, ledger).expect("a ledger");
+        let read = Vec::from_iter(entries.iter().map(|it| (it.country, it.label, it.suspect())));
+        assert_eq!(read, [(country("DE"), Some(Rule::FanIn), 2), (0, Some(Rule::Model), 1)]);
+        let error = with_file(text.replace("Model", "fraud"), ledger).expect_err("an unknown label");
+        assert!(error.starts_with("line 3: `fraud` is no label; expected velocity"), "{error}");
+    }
+
+    #[test]
+    fn a_file_of_rules_gives_its_row_or_names_its_fault() {
+        let text = str::from_utf8(TXMON_RULES).expect("text");
+        let read = |text: String| with_file(text, |path| rules(Some(path)));
+        let stricter = read(text.to_owned()).expect("rules");
+        assert_eq!((stricter.velocity_count, stricter.model_score, stricter.model_mute_ms), (10, 0.4, 86_400_000));
+        let (header, row) = text.split_once('\n').expect("two lines");
+        for (text, cause) in [
+            (format!("{header}\n"), "no row of thresholds"),
+            (format!("{text}{row}"), "line 3: a second row"),
+            (format!("{header}\n-{row}"), "line 2: velocity_window_ms is `-3600000`; expected a whole number"),
+            (text.replace("fan_in_cents", "fanin"), "no column `fan_in_cents`"),
+        ] {
+            let error = read(text).expect_err(cause);
+            assert!(error.contains(cause), "{error}");
+        }
     }
 }

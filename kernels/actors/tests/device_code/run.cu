@@ -23,6 +23,7 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
     for (u32 k = 0; k < sizeof state; k++) bytes[k] = 0xa5;
     A::init(state);
     Keep keep = {};
+    const TableEntry tables[16] = {};
     bool over = false;
     for (u32 at = 0; at < count && !over; at++) {
         Envelope message;
@@ -37,6 +38,7 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
         at += following;
         ctx.keep = &keep;
         ctx.tag = tag;
+        ctx.tables = tables;
         u32 fault = A::handle(state, message, ctx);
         if (fault == FAULT_NONE) fault = ctx.fault;
         out.word(fault);
