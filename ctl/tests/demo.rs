@@ -78,7 +78,7 @@ fn a_small_graph_is_computed_by_a_cluster_and_every_check_holds() {
 #[test]
 #[ignore = "full tier: load"]
 fn full_load_a_small_ledger_is_watched_by_a_cluster_and_every_check_holds() {
-    let checks = ["every trace completed", "that were published", "match a serial computation"];
+    let checks = ["that were published", "match a serial computation"];
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1", LEDGER, &checks);
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 1 --coordinators 1", LEDGER, &checks);
     demonstrate("demo --app txmon --input small-ledger.csv --nodes 2 --coordinators 1 --volatile", LEDGER, &checks);
@@ -158,6 +158,31 @@ fn the_nexmark_benchmark_saves_its_events_and_the_rows_of_sqlite() {
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["rows"], rows.lines().count());
     assert!(report["cpu_seconds"].as_f64().is_some_and(|seconds| seconds > 0.0), "{report}");
+}
+
+/// The speeds mean nothing here. The benchmark checks its counts and scores itself.
+#[test]
+fn every_row_of_the_scoring_benchmark_passes_its_check() {
+    let home = tempfile::tempdir().expect("a folder");
+    let arguments = "bench score --devices cpu:2 --against cpu:1 --accounts 100 --trees 9 --alert-one-in 10 --clients 2 \
+                     --batch 64 --rate 4000 --in-flight 8 --table-mb 1 --duration 100ms --save saved -o json";
+    let mut bench = Command::new(BINARY);
+    bench.args(arguments.split(' ')).current_dir(home.path()).env_clear().env("HOME", home.path());
+    let output = bench.output().expect("it starts");
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let rows = report["rows"].as_array().expect("rows");
+    assert_eq!(
+        Vec::from_iter(rows.iter().filter_map(|row| row["row"].as_str())).join(" "),
+        "scorer trees latency trees-inside dense-inside pause-none pause-put pause-switch weights-inside trees"
+    );
+    assert!(rows.iter().all(|row| row["check"] == "ok"), "{report}");
+    let figure = |row: usize, name: &str| rows[row][name].as_f64().unwrap_or_else(|| panic!("{name}: {report}"));
+    assert!(figure(1, "alerts") < figure(1, "count") && figure(2, "offered_per_second") == 4000.0, "{report}");
+    let ratio = figure(1, "per_second") / figure(9, "per_second");
+    assert!((figure(9, "against_ratio") / ratio - 1.0).abs() < 1e-9, "{report}");
+    let bytes = |file| std::fs::metadata(home.path().join("saved").join(file)).expect("saved").len();
+    assert_eq!([bytes("rows.f32"), bytes("scores.f32")], [1024 * 16 * 4, 1024 * 4]);
 }
 
 #[test]

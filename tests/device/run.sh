@@ -15,6 +15,7 @@ here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 # Name, usual seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
 table='
 doctor            2   30  ringfleet       -
+bench-score      75  240  ringfleet       -
 demo             45  180  ringfleet       -
 demo-graph       25  120  ringfleet       -
 demo-txmon       25  120  ringfleet       -
@@ -23,10 +24,10 @@ bench            20  120  ringfleet       -
 bench-ingest     40  150  ringfleet       -
 bench-ingest-copy 40 150  ringfleet       -
 test-recovery    20  120  gpus            -
-test-conformance 40  300  on_gpu          -
-test-transfer    30  300  on_gpu          -
+test-conformance 55  300  on_gpu          -
+test-transfer    10  300  on_gpu          -
 test-process     30  300  on_gpu          -
-test-kernel      60  400  on_gpu          -
+test-kernel     175  400  on_gpu          -
 test-apps        60  300  on_gpu          -
 alone-flights    30  120  ringfleet       -
 alone-graph      20  120  ringfleet       -
@@ -51,15 +52,16 @@ nvshmem-bench    40  180  ringfleet       nvshmem
 # Sets `command` to the command line of a step.
 command_of() {
     local ringfleet="$here/ringfleet" device=("$here/ringfleet" bench device --devices gpu:0)
-    local on_gpu=("$here/on_gpu" --include-ignored --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
+    local on_gpu=("$here/on_gpu" --include-ignored --nocapture --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
     local ingest=("$ringfleet" bench cluster --devices gpu:0 --rows "columns,batched-asks,latency" --clients 5 --duration 2s)
-    local node=(env "RINGFLEET_UNDER_TEST=$here/ringfleet-under-test" "$here/gpus" --ignored --test-threads 1)
+    local node=(env "RINGFLEET_UNDER_TEST=$here/ringfleet-under-test" "$here/gpus" --ignored --nocapture --test-threads 1)
     case "$1" in
     doctor) command=("$ringfleet" doctor --devices gpu:0) ;;
     demo) command=("$ringfleet" demo) ;;
     demo-*) command=("$ringfleet" demo --app "${1#demo-}") ;;
     # Every shard on the GPU.
     alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
+    bench-score) command=(python3 "$here/score.py" "$ringfleet" --devices gpu:0 --against cpu:12 --against cpu:1) ;;
     bench) command=("${device[@]}" --actors 1048576) ;;
     bench-ingest) command=("${ingest[@]}") ;;
     bench-ingest-copy) command=(env RINGFLEET_GPU_RUN_READS=copy "${ingest[@]}") ;;
@@ -126,7 +128,7 @@ build() (
     copy gpus,ringfleet-under-test test --workspace --no-run --test gpus
     copy ringfleet_cuda test --workspace --no-run --lib
     cp node/gpu/examples/cuda_bench/run.sh "$to/cuda_bench.sh"
-    cp "$here/run.sh" "$to/"
+    cp "$here/run.sh" tests/peers/score.{py,cu} "$to/"
     git describe --always --dirty >"$to/commit"
     ls -l "$to"
 )

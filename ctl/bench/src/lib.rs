@@ -16,5 +16,6 @@ pub mod migrate;
 #[cfg(feature = "demo")]
 pub mod nexmark;
 mod quic;
+pub mod score;
 mod testbed;
 mod threads;

@@ -90,9 +90,13 @@ impl Testbed {
         Ok(self.metrics().await?.iter().map(|page| page.sum(name)).sum())
     }
 
+    pub(crate) fn has_gpu(&self) -> bool {
+        self.local.nodes().any(|node| node.setting("--devices").is_some_and(|devices| devices.contains("gpu")))
+    }
+
     /// Waits until every GPU has replaced its fast-compile kernel with the optimised one.
     pub(crate) async fn wait_for_final_code(&self) -> CtlResult {
-        if !self.local.nodes().any(|node| node.setting("--devices").is_some_and(|devices| devices.contains("gpu"))) {
+        if !self.has_gpu() {
             return Ok(());
         }
         let env = &self.cluster.env;

@@ -25,6 +25,7 @@ use ringfleet_env::Env;
 use ringfleet_local::cluster::LocalConfig;
 use rows::{Kind, Place};
 use run::Run;
+pub(crate) use run::ask_all;
 
 use crate::quic;
 use crate::testbed::Testbed;
@@ -92,7 +93,7 @@ fn failed(error: impl std::error::Error) -> CtlError {
 }
 
 /// Fails unless a count is the expected one.
-fn check(what: &str, found: u64, expected: u64) -> CtlResult {
+pub(crate) fn check(what: &str, found: u64, expected: u64) -> CtlResult {
     if found == expected {
         return Ok(());
     }

@@ -65,7 +65,7 @@ impl Run<'_> {
 }
 
 /// The replies of the keys `0..actors`, in order.
-pub(super) async fn ask_all<M: AnyMessage, R: AnyMessage>(
+pub(crate) async fn ask_all<M: AnyMessage, R: AnyMessage>(
     session: &Session,
     set: &str,
     actors: u64,
