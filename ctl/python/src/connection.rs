@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyCapsule, PyFloat, PyInt, PyString};
-use ringfleet_client::{AskError, WhenSlow};
+use ringfleet_client::{AskError, Client, WhenSlow};
 use ringfleet_config::by_name::{NamedSet, check_topic, explain};
 use ringfleet_config::connect::ConnectOptions;
 use ringfleet_config::keys;
@@ -19,7 +19,7 @@ use crate::error::{Kind, Result};
 use crate::pending::{Output, Pending, env};
 use crate::subscription::Subscription;
 use crate::values::{Fields, ShownKey, seconds, simplify, to_json};
-use crate::{arrow, bulk};
+use crate::{arrow, bulk, tables};
 
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,11 +49,15 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub async fn set(&self, name: &str, timeout: Duration) -> Result<NamedSet> {
+    pub fn client(&self) -> Result<&Client> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(Kind::Refused.because("the connection is closed"));
         }
-        Ok(NamedSet::find(self.session.client(), &self.session, name, timeout).await?)
+        Ok(self.session.client())
+    }
+
+    pub async fn set(&self, name: &str, timeout: Duration) -> Result<NamedSet> {
+        Ok(NamedSet::find(self.client()?, &self.session, name, timeout).await?)
     }
 
     /// Gives up only when nothing was acknowledged for a whole timeout.
@@ -248,6 +252,56 @@ impl Connection {
     fn export(&self, set: String) -> Pending {
         let cluster = self.0.clone();
         Pending::new(async move { bulk::Exporter::start(&cluster, &set).await.map(Output::of) })
+    }
+
+    fn tables(&self) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move {
+            let all = cluster.client()?.tables(cluster.timeout).await?;
+            Ok(Output::of(all.iter().map(tables::table_json).collect::<Vec<_>>()))
+        })
+    }
+
+    fn table(&self, name: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move {
+            let table = cluster.client()?.table(&name, cluster.timeout).await?;
+            Ok(Output::of(tables::table_json(&table)))
+        })
+    }
+
+    fn table_columns(&self, name: String, names: Vec<String>) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { tables::used_columns(&cluster, &name, &names).await.map(Output::of) })
+    }
+
+    fn put_table(
+        &self,
+        name: String,
+        source: &Bound<'_, PyAny>,
+        note: String,
+        activation: Option<&str>,
+        output: Option<&str>,
+    ) -> PyResult<Pending> {
+        let (cluster, source, options) =
+            (self.0.clone(), tables::Source::new(source)?, tables::options(activation, output)?);
+        Ok(Pending::new(async move { tables::put(&cluster, &name, source, note, options).await.map(Output::of) }))
+    }
+
+    fn rollback_table(&self, name: String, version: Option<u32>) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move {
+            let version = cluster.client()?.rollback_table(&name, version, cluster.timeout).await?;
+            Ok(Output::of(tables::version_json(&version).to_string()))
+        })
+    }
+
+    fn delete_table(&self, name: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move {
+            cluster.client()?.delete_table(&name, cluster.timeout).await?;
+            Ok(Output::none())
+        })
     }
 
     fn close(&self, flush: bool) -> Pending {

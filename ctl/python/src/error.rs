@@ -3,7 +3,8 @@
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 use ringfleet_abi::Verdict;
-use ringfleet_client::{AskError, KeyError, RefusedReason, StreamError, TellError};
+use ringfleet_client::tables::TableError;
+use ringfleet_client::{AskError, CallError, KeyError, RefusedReason, StreamError, TellError};
 use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::{CtlError, Exit};
 
@@ -79,6 +80,18 @@ impl From<KeyError> for Error {
 impl From<StreamError> for Error {
     fn from(error: StreamError) -> Self {
         Kind::Stream.because(error)
+    }
+}
+
+impl From<TableError> for Error {
+    fn from(error: TableError) -> Self {
+        match error {
+            TableError::Unknown { .. } | TableError::Invalid(_) => Kind::Invalid,
+            TableError::Call(CallError::Unknown { .. }) => Kind::UnknownOutcome,
+            TableError::Call(_) | TableError::Upload(_) | TableError::Refused(_) => Kind::Refused,
+            _ => Kind::UnknownOutcome,
+        }
+        .because(error)
     }
 }
 

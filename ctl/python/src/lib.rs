@@ -9,6 +9,7 @@ mod connection;
 mod error;
 mod pending;
 mod subscription;
+mod tables;
 mod values;
 
 use pyo3::prelude::*;

@@ -18,6 +18,7 @@ from ._errors import (
     UnknownOutcomeError,
 )
 from ._native import __version__
+from ._tables import TableInfo, TableSwitch, TableVersion
 from ._types import ArrowStream, Gap, Published, Reply, State, Table
 
 __all__ = [
@@ -36,6 +37,9 @@ __all__ = [
     "StreamError",
     "Subscription",
     "Table",
+    "TableInfo",
+    "TableSwitch",
+    "TableVersion",
     "UnknownOutcomeError",
     "__version__",
     "aio",

@@ -8,6 +8,15 @@ from typing import final
 
 from . import _native
 from ._convert import arrow_stream, column_names
+from ._tables import (
+    Activation,
+    TableInfo,
+    TableVersion,
+    as_file,
+    default_note,
+    table_info,
+    table_version,
+)
 from ._types import (
     ArrowStream,
     Fields,
@@ -97,6 +106,43 @@ class Connection:
         exporter = self._native.export(set).wait()
         while batch := exporter.read(False).wait():
             yield Table(batch)
+
+    def put_table(
+        self,
+        name: str,
+        data: object,
+        *,
+        note: str | None = None,
+        activation: Activation | None = None,
+        output_activation: Activation | None = None,
+    ) -> TableVersion:
+        """Uploads a new version of a shared table or model, and waits until handlers see it.
+
+        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost
+        or LightGBM. The activations are those of a dense network.
+        """
+        source: object = as_file(data)
+        if source is None:
+            names = column_names(data)
+            source = arrow_stream(data, None if names is None else self._native.table_columns(name, names).wait())
+        note = default_note(data) if note is None else note
+        return table_version(*self._native.put_table(name, source, note, activation, output_activation).wait())
+
+    def tables(self) -> list[TableInfo]:
+        """Returns the shared tables that exist or that actor types declare."""
+        return [table_info(table) for table in self._native.tables().wait()]
+
+    def table(self, name: str) -> TableInfo:
+        """Returns one shared table."""
+        return table_info(self._native.table(name).wait())
+
+    def rollback_table(self, name: str, version: int | None = None) -> TableVersion:
+        """Switches to a retained version, by default the one before the current, and waits until handlers see it."""
+        return table_version(self._native.rollback_table(name, version).wait())
+
+    def delete_table(self, name: str) -> None:
+        """Deletes a shared table that no set reads, with all its versions."""
+        self._native.delete_table(name).wait()
 
     def close(self) -> None:
         """Flushes and disconnects."""

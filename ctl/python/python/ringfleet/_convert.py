@@ -23,7 +23,7 @@ _NANOS = {
 }
 
 
-def _is_a(value: object, module: str, name: str) -> bool:
+def is_a(value: object, module: str, name: str) -> bool:
     return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
@@ -57,7 +57,7 @@ def field(value: Any) -> object:
         return _numpy_time(value)
     if hasattr(value, "tolist"):
         return value.tolist()
-    if _is_a(value, "pandas", "Period"):
+    if is_a(value, "pandas", "Period"):
         return value.start_time
     if isinstance(value, date):
         # pandas' missing time is the only one that differs from itself.
@@ -85,11 +85,11 @@ def key(value: Any) -> object:
 
 def column_names(table: Any) -> list[str] | None:
     """The columns that `arrow_stream` can choose from, or None if the table comes only as a whole."""
-    if _is_a(table, "pandas", "DataFrame"):
+    if is_a(table, "pandas", "DataFrame"):
         return [name for name, _ in _pandas_columns(table)]
-    if _is_a(table, "polars", "DataFrame"):
+    if is_a(table, "polars", "DataFrame"):
         return list(table.columns)
-    if _is_a(table, "pyarrow", "Table") or _is_a(table, "pyarrow", "RecordBatch"):
+    if is_a(table, "pyarrow", "Table") or is_a(table, "pyarrow", "RecordBatch"):
         return list(table.schema.names)
     if not hasattr(table, "__arrow_c_stream__"):
         raise InvalidError(f"expected a PyArrow table, or a pandas or Polars DataFrame, not {type(table).__name__}")
@@ -100,9 +100,9 @@ def arrow_stream(table: Any, used: list[int] | None) -> object:
     """The Arrow stream of the columns at these positions. The others may be of types that Arrow does not have."""
     if used is None:
         return table.__arrow_c_stream__()
-    if _is_a(table, "pandas", "DataFrame"):
+    if is_a(table, "pandas", "DataFrame"):
         return _from_pandas(table, used).__arrow_c_stream__()
-    if _is_a(table, "polars", "DataFrame"):
+    if is_a(table, "polars", "DataFrame"):
         return _from_polars(table, used).__arrow_c_stream__()
     return table.select(used).__arrow_c_stream__()
 
@@ -113,7 +113,7 @@ def _pandas_columns(frame: Any) -> list[tuple[str, Any]]:
     for level, name in enumerate(frame.index.names):
         if name is not None and name not in frame.columns:
             columns.append((str(name), frame.index.get_level_values(level)))
-        elif not _is_a(frame.index, "pandas", "RangeIndex"):
+        elif not is_a(frame.index, "pandas", "RangeIndex"):
             columns.append((f"__index_level_{level}__", frame.index.get_level_values(level)))
     return columns
 
@@ -125,7 +125,7 @@ def _from_pandas(frame: Any, used: list[int]) -> Any:
     arrays = []
     for name, column in (columns[at] for at in used):
         # In a NumPy float column NaN is a value. Elsewhere it stands for a missing one.
-        is_float = _is_a(column.dtype, "numpy", "dtype") and column.dtype.kind == "f"
+        is_float = is_a(column.dtype, "numpy", "dtype") and column.dtype.kind == "f"
         try:
             arrays.append(pyarrow.array(column, from_pandas=not is_float))
         except (pyarrow.ArrowException, OverflowError) as error:

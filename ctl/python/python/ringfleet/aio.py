@@ -6,12 +6,22 @@ async with await ringfleet.aio.connect() as cluster:
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from os import PathLike
 from typing import TypeVar, final
 
 from . import _native
 from ._convert import arrow_stream, column_names
+from ._tables import (
+    Activation,
+    TableInfo,
+    TableVersion,
+    as_file,
+    default_note,
+    table_info,
+    table_version,
+)
 from ._types import (
     ArrowStream,
     Fields,
@@ -112,6 +122,43 @@ class Connection:
         exporter = await _run(self._native.export(set))
         while batch := await _run(exporter.read(False)):
             yield Table(batch)
+
+    async def put_table(
+        self,
+        name: str,
+        data: object,
+        *,
+        note: str | None = None,
+        activation: Activation | None = None,
+        output_activation: Activation | None = None,
+    ) -> TableVersion:
+        """Uploads a new version of a shared table or model, and waits until handlers see it.
+
+        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost
+        or LightGBM. The activations are those of a dense network.
+        """
+        source: object = await asyncio.to_thread(as_file, data)
+        if source is None:
+            names = column_names(data)
+            source = arrow_stream(data, None if names is None else await _run(self._native.table_columns(name, names)))
+        note = default_note(data) if note is None else note
+        return table_version(*await _run(self._native.put_table(name, source, note, activation, output_activation)))
+
+    async def tables(self) -> list[TableInfo]:
+        """Returns the shared tables that exist or that actor types declare."""
+        return [table_info(table) for table in await _run(self._native.tables())]
+
+    async def table(self, name: str) -> TableInfo:
+        """Returns one shared table."""
+        return table_info(await _run(self._native.table(name)))
+
+    async def rollback_table(self, name: str, version: int | None = None) -> TableVersion:
+        """Switches to a retained version, by default the one before the current, and waits until handlers see it."""
+        return table_version(await _run(self._native.rollback_table(name, version)))
+
+    async def delete_table(self, name: str) -> None:
+        """Deletes a shared table that no set reads, with all its versions."""
+        await _run(self._native.delete_table(name))
 
     async def close(self) -> None:
         """Flushes and disconnects."""

@@ -1,0 +1,147 @@
+//! Shared tables. Results cross to Python as JSON, from which `_tables.py` makes its classes.
+
+use std::path::PathBuf;
+
+use arrow_array::RecordBatchReader;
+use arrow_array::ffi_stream::RecordBatchStreamReader;
+use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedBytes;
+use pyo3::types::PyCapsule;
+use ringfleet_client::tables::{NewTable, TableInfo, TableSchema, TableShape, TableVersion};
+use ringfleet_records::arrow::BatchEncoder;
+use ringfleet_records::{Encoder, Layout, Rows, floats};
+use ringfleet_tables::{ImportOptions, Imported, import_bytes, import_file};
+use serde_json::{Value, json};
+
+use crate::arrow;
+use crate::connection::Cluster;
+use crate::error::{Error, Kind, Result};
+use crate::pending::env;
+
+/// Rows that are encoded at a time.
+const CHUNK_ROWS: usize = 4096;
+
+/// What `put_table` was given.
+pub enum Source {
+    Path(PathBuf),
+    /// The content of a file.
+    Bytes(PyBackedBytes),
+    Stream(RecordBatchStreamReader),
+}
+
+impl Source {
+    pub fn new(source: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(match (source.cast::<PyCapsule>(), source.extract::<PyBackedBytes>()) {
+            (Ok(capsule), _) => Self::Stream(arrow::import(capsule)?),
+            (_, Ok(bytes)) => Self::Bytes(bytes),
+            _ => Self::Path(source.extract()?),
+        })
+    }
+
+    fn import(self, schema: &TableSchema, options: &ImportOptions) -> Result<Encoded> {
+        match self {
+            Self::Path(path) => {
+                let imported = import_file(&path, schema, options);
+                imported.map(Encoded::File).map_err(|error| invalid(format!("{}: {error}", path.display())))
+            }
+            Self::Bytes(bytes) => import_bytes(&bytes, schema, options).map(Encoded::File).map_err(invalid),
+            Self::Stream(_) if *options != ImportOptions::default() => Err(invalid("rows take no activation")),
+            Self::Stream(reader) => encode(reader, schema).map(Encoded::Rows),
+        }
+    }
+}
+
+enum Encoded {
+    File(Imported),
+    Rows(Vec<u8>),
+}
+
+fn invalid(cause: impl ToString) -> Error {
+    Kind::Invalid.because(cause)
+}
+
+pub fn options(activation: Option<&str>, output: Option<&str>) -> Result<ImportOptions> {
+    let mut options = ImportOptions::default();
+    options.model.activation = activation.map(str::parse).transpose().map_err(invalid)?;
+    options.model.output = output.map(str::parse).transpose().map_err(invalid)?;
+    Ok(options)
+}
+
+async fn schema(cluster: &Cluster, name: &str) -> Result<TableSchema> {
+    let schema = cluster.client()?.table(name, cluster.timeout).await?.schema;
+    schema.ok_or_else(|| Kind::Refused.because(format!("no live node has an actor type that declares table `{name}`")))
+}
+
+fn encoder(schema: &TableSchema) -> Result<Encoder> {
+    match &schema.shape {
+        TableShape::Rows { row_bytes, fields } => {
+            Encoder::without_key(&Layout::of_row(fields, *row_bytes as usize)).map_err(invalid)
+        }
+        other => Err(invalid(format!("table `{}` is a {other}, and takes no rows", schema.name))),
+    }
+}
+
+fn encode(reader: RecordBatchStreamReader, schema: &TableSchema) -> Result<Vec<u8>> {
+    let mut encoder = BatchEncoder::of(encoder(schema)?, &reader.schema()).map_err(invalid)?;
+    let (mut bytes, mut rows) = (Vec::new(), Rows::new());
+    for batch in reader {
+        let batch = batch.map_err(invalid)?;
+        for start in (0..batch.num_rows()).step_by(CHUNK_ROWS) {
+            rows.clear();
+            encoder
+                .encode(&batch.slice(start, CHUNK_ROWS.min(batch.num_rows() - start)), &mut rows)
+                .map_err(invalid)?;
+            bytes.extend_from_slice(rows.payloads());
+        }
+    }
+    Ok(bytes)
+}
+
+/// The positions among `names` of the columns that the table may use.
+pub async fn used_columns(cluster: &Cluster, name: &str, names: &[String]) -> Result<Vec<usize>> {
+    BatchEncoder::columns_of(&encoder(&schema(cluster, name).await?)?, names).map_err(invalid)
+}
+
+/// The new version, and warnings.
+pub async fn put(
+    cluster: &Cluster,
+    name: &str,
+    source: Source,
+    note: String,
+    options: ImportOptions,
+) -> Result<(String, Vec<String>)> {
+    let schema = schema(cluster, name).await?;
+    let (encoded, schema) = env().run_blocking(move || (source.import(&schema, &options), schema)).await;
+    let encoded = encoded?;
+    let (bytes, warnings) = match &encoded {
+        Encoded::File(imported) => (imported.bytes(), imported.warnings().to_vec()),
+        Encoded::Rows(bytes) => (&bytes[..], Vec::new()),
+    };
+    let version = cluster.client()?.put_table(NewTable::bytes(&schema, bytes).note(note), cluster.timeout).await?;
+    Ok((version_json(&version).to_string(), warnings))
+}
+
+pub fn version_json(version: &TableVersion) -> Value {
+    let TableVersion { version, digest, bytes, note, time_ms, .. } = version;
+    json!({ "version": version, "digest": digest, "bytes": bytes, "note": note, "time_ms": time_ms })
+}
+
+pub fn table_json(table: &TableInfo) -> String {
+    let (mut fields, mut row_bytes, mut features) = (None, None, None);
+    match table.schema.as_ref().map(|schema| &schema.shape) {
+        Some(TableShape::Rows { row_bytes: bytes, fields: typed }) => {
+            let typed = Layout::flattened(typed).into_iter().map(|field| (field.name, floats::type_name(&field.shape)));
+            (fields, row_bytes) = (Some(typed.collect::<Vec<_>>()), Some(*bytes));
+        }
+        Some(TableShape::Model { features: count }) => features = Some(*count),
+        _ => {}
+    }
+    let switch = table.switch.as_ref();
+    let switch = switch.map(|it| json!({ "version": it.version, "phase": it.phase, "waiting_for": it.waiting_for }));
+    let versions: Vec<Value> = table.versions.iter().map(version_json).collect();
+    let value = json!({
+        "name": table.name, "version": table.version, "fields": fields, "row_bytes": row_bytes, "features": features,
+        "versions": versions, "pinned": table.pinned, "sets": table.sets, "switch": switch, "problems": table.problems,
+    });
+    value.to_string()
+}
