@@ -185,7 +185,8 @@ async fn story<A: Application>(
     let mut operator = Cluster::of(&app.env, &cluster.context(Role::Operator), CALL_PATIENCE)?;
     for mut located in document::parse(A::SETS.0, A::SETS.1)? {
         located.set.spec.durability = if args.volatile { Durability::Volatile } else { Durability::Journal };
-        operator.deadline = app.env.now() + CALL_PATIENCE;
+        // A GPU compiles the set's type first.
+        operator.deadline = app.env.now() + START_PATIENCE;
         let name = located.set.metadata.name.clone();
         apply::apply(&operator, located.set, &located.place, true).await?;
         out::say(format_args!("applied {name}"));
