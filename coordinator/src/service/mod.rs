@@ -97,6 +97,10 @@ impl Service {
                     let result = match decode::<AdminRequest>(request) {
                         Ok(request) => match self.admit(caller, request.access()) {
                             Ok(()) => self.admin(caller, request).await,
+                            Err(_) if request.tables.is_some() && request.access() != Verb::Types => {
+                                let message = format!("{} `{}` may not change tables", caller.role, caller.name);
+                                Err(Failure::refused(RefusalCode::NotAllowed, message))
+                            }
                             Err(failure) => Err(failure),
                         },
                         Err(e) => Err(Failure::refused(RefusalCode::BadRequest, e.to_string())),

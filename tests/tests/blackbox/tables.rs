@@ -115,7 +115,7 @@ fn wrong_data_is_refused_a_lost_version_is_repaired_and_a_deleted_table_leaves_n
         ensure!(ask_all(&cluster.session().await?, &AddRow { row: 0 }).await? == (5, 1, 0));
 
         ensure!(client.delete_table("test.numbers", PATIENCE).await.is_err() && objects(&tables).len() == 2);
-        ensure!(ctl(&cluster, "delete set s --yes --deadline 1m").await?.0 == 0);
+        ensure!(ctl(&cluster, "delete s --deadline 1m").await?.0 == 0);
         client.delete_table("test.numbers", PATIENCE).await?;
         ensure!(objects(&tables).is_empty());
         cluster.stop().await

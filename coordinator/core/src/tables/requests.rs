@@ -23,6 +23,9 @@ impl ClusterState {
     }
 
     fn no_table<T>(&self, name: &str) -> Result<T, Refusal> {
+        if self.declared_tables().any(|(_, schema)| schema.name == name) {
+            return refuse(format!("table `{name}` has no version yet"));
+        }
         let name: String = name.escape_debug().take(100).collect();
         let known = list(self.tables.by_name.keys().map(String::as_str).collect());
         refuse(format!("there is no table `{name}`; known tables: {known}"))
