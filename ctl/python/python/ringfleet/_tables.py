@@ -123,7 +123,7 @@ def _write_array(file: Any, value: Any, label: str) -> None:
     if is_a(value, "torch", "Tensor"):
         value = value.detach().cpu()
         value = value.float() if value.is_floating_point() and value.element_size() < 4 else value
-    if is_a(value, "numpy.ma", "MaskedArray") and numpy.ma.is_masked(value):
+    if is_a(value, "numpy.ma", "MaskedArray") and value.mask.any():
         raise InvalidError(f"{label} has masked values; call `filled` first")
     try:
         array = numpy.asarray(value)
