@@ -118,8 +118,8 @@ impl ClusterState {
     ) -> Result<Outcome, Refusal> {
         validate::node_report(name, data_addr, http_addr, devices, types)?;
         store.map_or(Ok(()), validate::store)?;
-        let tables = Some(tables).filter(|tables| !tables.is_empty() && self.rules >= crate::rules::Rules::V3);
-        tables.map_or(Ok(()), validate::tables)?;
+        let tables = if self.rules >= crate::rules::Rules::V3 { tables } else { &[] };
+        validate::tables(tables)?;
         let known = self.members.values().find(|member| member.name == name);
         if let Some(member) = known.filter(|member| member.is_alive()) {
             if member.boot == boot {
@@ -163,7 +163,6 @@ impl ClusterState {
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = large_clusters;
         placement.packed_journal = packed_journal && self.rules >= crate::rules::Rules::V3;
-        placement.tables.declared = tables.map(<[_]>::to_vec);
         self.members.insert(
             node,
             Member {
@@ -182,6 +181,7 @@ impl ClusterState {
                 placement,
             },
         );
+        self.declare_tables(types, tables);
         self.note(index, Part::Member(node));
         self.gather(index);
         self.place_pending(index);

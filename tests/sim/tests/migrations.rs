@@ -7,7 +7,8 @@ use ringfleet_sim::scenario::by_name;
 use ringfleet_sim::{Depth, Plan, run};
 
 #[test]
-fn short_runs_migrate_shards_and_keep_the_contract() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_short_runs_migrate_shards_and_keep_the_contract() {
     for (name, seconds) in [("migrations", 2), ("migration-faults", 4), ("migration-chaos", 3)] {
         let scenario = by_name(name).expect("the scenario exists");
         let plan = Plan { seed: 1, scenario, depth: Depth::T1, seconds, mutant: None, trace: None, every_step: false };

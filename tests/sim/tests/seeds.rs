@@ -73,7 +73,8 @@ fn a_cluster_keeps_the_contract_whatever_goes_wrong() {
 /// Found by `--scenario moves --seed 1`: a shard that was scaled away began again on a node whose clock was a few milliseconds
 /// behind, and its actors' stamps went back (C6). The release of a shard is reported late since.
 #[test]
-fn seed_1_stamps_went_back_when_a_shard_was_moved() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_seed_1_stamps_went_back_when_a_shard_was_moved() {
     let report = run(&plan("moves", 1, 15)).expect("no trace is written");
     assert_eq!(report.violation, None);
 }
@@ -116,7 +117,8 @@ fn full_seeds_nodes_and_clients_of_two_versions_work_together_while_nodes_are_up
 }
 
 #[test]
-fn over_lanes_two_runs_of_a_seed_are_the_same_and_two_seeds_are_not() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_over_lanes_two_runs_of_a_seed_are_the_same_and_two_seeds_are_not() {
     for scenario in ["peace", "cluster"] {
         let [one, other, third] = [1, 1, 2].map(|seed| passes(&at_t1(scenario, seed, 5)));
         assert_eq!(one.hash, other.hash);
@@ -172,7 +174,8 @@ fn seed_74_a_coordinator_that_has_just_begun_has_no_other_past() {
 /// Found by `--scenario wrong-clock --depth t1`: a node whose clock was behind threw tells away for their stamps. By that clock its lease
 /// seemed over, so the client dropped what said so, and took the acknowledgements (C3).
 #[test]
-fn seeds_1_and_6_tells_that_a_node_with_a_slow_clock_refused_were_lost_without_a_word() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_seeds_1_and_6_tells_that_a_node_with_a_slow_clock_refused_were_lost_without_a_word() {
     for seed in [1, 6] {
         passes(&at_t1("wrong-clock", seed, 60));
     }

@@ -139,7 +139,8 @@ fn devices_that_are_killed_under_load_each_count_as_lost_and_the_sum_is_exact_af
 }
 
 #[test]
-fn a_device_that_is_killed_under_load_costs_the_others_of_its_node_nothing_and_comes_back() {
+#[ignore = "full tier: load"]
+fn full_load_a_device_that_is_killed_under_load_costs_the_others_of_its_node_nothing_and_comes_back() {
     const SHARDS: u16 = 12;
     run(async |env| -> Result<()> {
         let cluster = TestCluster::start(&env, BINARY, |config| {

@@ -8,7 +8,8 @@ use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use crate::support::{BINARY, run};
 
 #[test]
-fn tiny_rings_and_cycles_overflow_in_order_and_drop_nothing() {
+#[ignore = "full tier: load"]
+fn full_load_tiny_rings_and_cycles_overflow_in_order_and_drop_nothing() {
     run(async |env| -> Result<()> {
         let small = [
             "--ring-slots",

@@ -52,8 +52,13 @@ fn a_replay_meets_the_versions_that_its_messages_met_and_a_restore_brings_its_ow
         let mut old = TestCluster::start(&env, BINARY, sharing(store.path(), 2)).await?;
         // More than one object, and before any set reads it.
         ensure!(put(&old, &Vec::from_iter(0..600_000)).await? == 1);
-        apply(&old, "s", "test.tabled", json!({ "durability": "journal", "recovery": { "interval_ms": 3_600_000 } }))
-            .await?;
+        apply(
+            &old,
+            "s",
+            "test.tabled",
+            json!({ "durability": "journal", "recovery": { "interval_ms": 3_600_000, "keep": 20 } }),
+        )
+        .await?;
         let session = old.session().await?;
         ensure!(ask_all(&session, &AddRow { row: 599_999 }).await? == (599_999, 1, 0));
         ensure!(put(&old, &[1]).await? == 2);
@@ -73,6 +78,9 @@ fn a_replay_meets_the_versions_that_its_messages_met_and_a_restore_brings_its_ow
         let store = store.path().display();
         let listed: Vec<Value> =
             serde_json::from_str(&ctl(&new, &format!("-o json checkpoint list --store {store}")).await?.1)?;
+        let oldest = listed.first().and_then(|it| it["checkpoint"].as_str()).context("a checkpoint")?;
+        let (code, said) = ctl(&new, &format!("checkpoint restore {oldest} --store {store}")).await?;
+        ensure!(code == 3 && said.contains("test.numbers was switched after it"), "{code}: {said}");
         let newest = listed.last().and_then(|it| it["checkpoint"].as_str()).context("a checkpoint")?;
         let (code, said) = ctl(&new, &format!("checkpoint restore {newest} --store {store} --deadline 1m")).await?;
         ensure!(code == 0 && said.contains("version 2 is current"), "{said}");

@@ -124,7 +124,7 @@ fn a_killed_gpu_costs_its_peer_nothing_and_comes_back() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
-fn a_node_holds_on_two_emulated_gpus() {
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_node_holds_on_two_emulated_gpus() {
     emulated::run(2, module_path!(), &["a_killed_gpu_costs_its_peer_nothing_and_comes_back"]);
 }

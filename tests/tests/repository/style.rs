@@ -30,10 +30,12 @@ fn occurrences(tokens: &[Token], pattern: &[&str]) -> Vec<usize> {
 
 /// The lines at which `name` of the module `module` is named, by path or in a `use` list.
 fn uses_of(tokens: &[Token], module: &str, name: &str) -> Vec<usize> {
-    let mut lines = occurrences(tokens, &[module, ":", ":", name]);
-    for (at, window) in tokens.windows(4).enumerate() {
+    let mut lines = Vec::new();
+    for (at, window) in tokens.windows(4).enumerate().filter(|(_, window)| window[0].text == module) {
         let texts: Vec<_> = window.iter().map(|token| token.text.as_str()).collect();
-        if texts == [module, ":", ":", "{"] {
+        if texts == [module, ":", ":", name] {
+            lines.push(window[0].line);
+        } else if texts == [module, ":", ":", "{"] {
             let list = tokens[at + 4..].iter().take_while(|token| token.text != "}");
             lines.extend(list.filter(|token| token.text == name).map(|token| token.line));
         }

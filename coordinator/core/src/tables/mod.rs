@@ -113,11 +113,11 @@ record! {
     /// What one incarnation of a node has said about tables.
     #[derive(Default)]
     pub(crate) struct NodeTables {
-        /// Absent if it has joined before rules 3, or reads no table.
-        pub(crate) declared: Option<Vec<TypeTables>>,
+        declared: Vec<TypeTables>,
         /// Sets and tickets, as in [`TableReport`].
         loaded: BTreeSet<(u16, u64)>,
         bound: BTreeSet<(u16, u64)>,
+        /// By ticket, until it is reported as loaded. A device that restarts may lose room for one that was.
         failed: BTreeMap<u64, String>,
     }
 }

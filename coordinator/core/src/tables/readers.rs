@@ -3,27 +3,40 @@
 use super::{NodeTables, Table};
 use crate::membership::Member;
 use crate::placement::Obstacle;
-use crate::sets::SetRecord;
+use crate::sets::{SetRecord, allows};
+use crate::shards::ShardRecord;
 use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId};
-use ringfleet_control::tables::{TableReport, TableSchema};
-use std::collections::BTreeSet;
+use ringfleet_control::TypeReport;
+use ringfleet_control::tables::{TableReport, TableSchema, TypeTables};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Characters of a node's text that are kept.
 const REASON_CHARS_MAX: usize = 300;
 
-impl ClusterState {
-    /// The tables that a node's build of a type reads. For a node that has joined before rules 3, another with that code speaks.
-    fn declared<'a>(&'a self, member: &'a Member, actor_type: &str) -> &'a [TableSchema] {
-        let code = |member: &Member| member.actor_type(actor_type).map(|report| report.code_hash);
-        let twins = self.members().filter(|other| code(other) == code(member));
-        let declared =
-            std::iter::once(member).chain(twins).find_map(|member| member.placement.tables.declared.as_ref());
-        declared.into_iter().flatten().find(|ty| ty.actor_type == actor_type).map_or(&[], |ty| &ty.tables)
+impl Member {
+    /// The tables that its build of a type reads.
+    fn declared(&self, actor_type: &str) -> &[TableSchema] {
+        self.placement.tables.declared.iter().find(|ty| ty.actor_type == actor_type).map_or(&[], |ty| &ty.tables)
     }
 
-    fn schema_on<'a>(&'a self, member: &'a Member, set: &SetRecord, name: &str) -> Option<&'a TableSchema> {
-        self.declared(member, &set.document.spec.actor_type).iter().find(|table| table.name == name)
+    fn schema_for(&self, set: &SetRecord, name: &str) -> Option<&TableSchema> {
+        self.declared(&set.document.spec.actor_type).iter().find(|table| table.name == name)
+    }
+}
+
+impl ClusterState {
+    /// Records what a joining node declares, also for nodes with the same code that have joined before rules 3.
+    pub(crate) fn declare_tables(&mut self, types: &[TypeReport], tables: &[TypeTables]) {
+        for ty in tables {
+            let code = types.iter().find(|report| report.name == ty.actor_type).map(|report| report.code_hash);
+            for member in self.members.values_mut().filter(|member| member.is_alive()) {
+                let is_twin = member.actor_type(&ty.actor_type).is_some_and(|report| Some(report.code_hash) == code);
+                if is_twin && member.declared(&ty.actor_type).is_empty() {
+                    member.placement.tables.declared.push(ty.clone());
+                }
+            }
+        }
     }
 
     /// Whether a build of the set's type reads the table. While no live node has the type, those that are gone count.
@@ -31,12 +44,14 @@ impl ClusterState {
         let actor_type = &set.document.spec.actor_type;
         let is_carried = self.alive().any(|member| member.actor_type(actor_type).is_some());
         let members = self.members().filter(|member| member.is_alive() || !is_carried);
-        let mut types = members.flat_map(|member| member.placement.tables.declared.iter().flatten());
+        let mut types = members.flat_map(|member| member.placement.tables.declared.iter());
         types.any(|ty| ty.actor_type == *actor_type && ty.tables.iter().any(|table| table.name == name))
     }
 
     pub(super) fn readers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a SetRecord> {
-        self.sets().filter(move |set| self.reads(set, name))
+        let mut by_type = BTreeMap::new();
+        self.sets()
+            .filter(move |&set| *by_type.entry(&set.document.spec.actor_type).or_insert_with(|| self.reads(set, name)))
     }
 
     /// Each reading set with each live node that runs it or is about to.
@@ -44,16 +59,18 @@ impl ClusterState {
         self.readers(name).flat_map(move |set| {
             let owners = self.shards_of(SetId(set.set)).filter_map(|(_, shard)| shard.owner);
             let migrations = self.migrations.active.values().filter(|it| it.plan.shard_id().set.0 == set.set);
-            let nodes: BTreeSet<u64> =
-                owners.chain(migrations.map(|it| it.plan.target)).map(|it| it.incarnation).collect();
-            let members = nodes.into_iter().filter_map(|incarnation| self.live(Incarnation(incarnation)));
-            members.filter(move |member| self.schema_on(member, set, name).is_some()).map(move |member| (set, member))
+            let nodes: BTreeSet<_> =
+                owners.chain(migrations.map(|it| it.plan.target)).map(|it| (it.node, it.incarnation)).collect();
+            let members = nodes.into_iter().filter_map(|(node, incarnation)| {
+                self.members.get(&node).filter(|member| member.is_alive() && member.incarnation == incarnation)
+            });
+            members.filter(move |member| member.schema_for(set, name).is_some()).map(move |member| (set, member))
         })
     }
 
     /// What a new version must hold: what running actors expect, or else what the node that joined last does.
     pub(super) fn table_schema<'a>(&'a self, name: &'a str) -> Option<&'a TableSchema> {
-        self.participants(name).find_map(|(set, member)| self.schema_on(member, set, name)).or_else(|| {
+        self.participants(name).find_map(|(set, member)| member.schema_for(set, name)).or_else(|| {
             let declared = self.declared_tables().filter(|(_, schema)| schema.name == name);
             declared.max_by_key(|(member, _)| member.incarnation).map(|(_, schema)| schema)
         })
@@ -61,7 +78,7 @@ impl ClusterState {
 
     pub(super) fn declared_tables(&self) -> impl Iterator<Item = (&Member, &TableSchema)> {
         self.alive().flat_map(|member| {
-            let types = member.placement.tables.declared.iter().flatten();
+            let types = member.placement.tables.declared.iter();
             types.flat_map(|ty| &ty.tables).map(move |schema| (member, schema))
         })
     }
@@ -69,7 +86,7 @@ impl ClusterState {
     /// The tables that a node holds for a set.
     fn tables_on<'a>(&'a self, member: &'a Member, set: &SetRecord) -> impl Iterator<Item = (&'a String, &'a Table)> {
         let declared =
-            if self.tables.by_name.is_empty() { &[] } else { self.declared(member, &set.document.spec.actor_type) };
+            if self.tables.by_name.is_empty() { &[] } else { member.declared(&set.document.spec.actor_type) };
         declared.iter().filter_map(|schema| self.tables.by_name.get_key_value(&schema.name))
     }
 
@@ -83,15 +100,22 @@ impl ClusterState {
         })
     }
 
-    /// A node gets shards only once it holds their tables. A set without any resident shard waits for all nodes that are loading, or
-    /// the first to finish would get all its shards.
+    /// A node gets shards only once it holds their tables. When a set is new, or all its nodes have restarted, it waits for every node
+    /// that is loading, or the first to finish would get all its shards. A failover does not wait.
     pub(crate) fn table_obstacle<'a>(&'a self, set: &SetRecord, member: &'a Member) -> Option<Obstacle<'a>> {
         self.tables_on(member, set).next()?;
         self.missing_table(member, set).or_else(|| {
-            let mut missing = self.alive().filter_map(|other| Some((other, self.missing_table(other, set)?)));
-            let (other, _) =
-                missing.find(|(_, obstacle)| matches!(obstacle, Obstacle::NoTable { failure: None, .. }))?;
-            self.resident(SetId(set.set)).next().is_none().then_some(Obstacle::OtherLoads { node: &other.name })
+            let has_run = |(_, shard): (_, &ShardRecord)| {
+                shard.owner.is_some() || (shard.epoch > 0 && shard.since_index > member.incarnation)
+            };
+            if self.shards_of(SetId(set.set)).any(has_run) {
+                return None;
+            }
+            let is_loading = |other: &&Member| {
+                matches!(self.missing_table(other, set), Some(Obstacle::NoTable { failure: None, .. }))
+                    && allows(&set.document.spec.placement, other)
+            };
+            self.alive().find(is_loading).map(|other| Obstacle::OtherLoads { node: &other.name })
         })
     }
 
@@ -100,8 +124,7 @@ impl ClusterState {
         if self.tables.by_name.is_empty() {
             return 0;
         }
-        let tables: std::collections::BTreeMap<_, _> =
-            self.sets().flat_map(|set| self.tables_on(member, set)).collect();
+        let tables: BTreeMap<_, _> = self.sets().flat_map(|set| self.tables_on(member, set)).collect();
         let versions = tables.values().flat_map(|table| table.held().filter_map(|held| table.version(held.version)));
         versions.map(|version| version.bytes).sum()
     }
@@ -117,7 +140,8 @@ impl ClusterState {
         };
         // The first reason stays, so that a text that changes at every attempt does not fill the log.
         let failed = report.failed.iter().map(|(ticket, reason)| (*ticket, shown(reason))).chain(known.failed.clone());
-        let is_failing = |ticket: &u64| tickets.contains(ticket) && loaded.iter().all(|(_, loaded)| loaded != ticket);
+        let is_failing =
+            |ticket: &u64| tickets.contains(ticket) && report.loaded.iter().all(|(_, loaded)| loaded != ticket);
         NodeTables {
             declared: known.declared.clone(),
             bound: known.bound.iter().chain(&report.bound).copied().filter(is_live).collect(),

@@ -80,7 +80,7 @@ impl ClusterState {
             self.begin_switch(index, name, wanted, false);
             return Ok(());
         }
-        if version.version == 0 || table.version(version.version).is_some() {
+        if !(1..=u32::MAX / 2).contains(&version.version) || table.version(version.version).is_some() {
             version.version = table.last_version.saturating_add(1);
         }
         let number = version.version;

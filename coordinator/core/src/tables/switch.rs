@@ -36,7 +36,8 @@ impl ClusterState {
         if matches!(switch.phase, SwitchPhase::CheckpointBefore | SwitchPhase::CheckpointAfter) {
             let groups =
                 self.reading_groups(name).into_iter().filter(|group| self.groups[group].committed() < switch.since);
-            awaited.extend(groups.map(|group| format!("a checkpoint of group {group}")));
+            let step = |group: &str| if self.groups[group].is_recovering() { "the recovery" } else { "a checkpoint" };
+            awaited.extend(groups.map(|group| format!("{} of group {group}", step(&group))));
         }
         awaited
     }
@@ -73,9 +74,12 @@ impl ClusterState {
                 self.note(index, Part::Tables);
             }
             Some(_) => {
-                for group in self.reading_groups(name) {
-                    self.groups.entry(group).or_default().want_cut();
-                }
+                // Also a group whose first checkpoint is under way: it is awaited once that commits.
+                let groups: Vec<_> = self.readers(name).filter_map(|set| set.group().map(str::to_owned)).collect();
+                self.groups
+                    .iter_mut()
+                    .filter(|(name, _)| groups.contains(name))
+                    .for_each(|(_, group)| group.want_cut());
             }
         }
         next.is_some()

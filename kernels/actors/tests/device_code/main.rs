@@ -35,7 +35,8 @@ fn shipped_actors_do_the_same_natively_as_programs_and_as_device_code() {
 
 /// Random messages fail the actors of `graph` early: these are the messages of a whole computation, with a hub of several blocks.
 #[test]
-fn the_graph_actors_do_the_same_natively_as_programs_and_as_device_code_in_a_whole_computation() {
+#[ignore = "full tier: macros"]
+fn full_macros_the_graph_actors_do_the_same_natively_as_programs_and_as_device_code_in_a_whole_computation() {
     let types = ringfleet_actors::types();
     let streams = graph::streams(&types);
     let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
@@ -122,7 +123,8 @@ fn the_generator_of_device_code_gives_the_known_answers_of_random123() {
 
 /// Random messages seldom make an alert: these are a month of transactions, with launderers of every pattern.
 #[test]
-fn the_txmon_actors_do_the_same_natively_as_programs_and_as_device_code_in_a_whole_month() {
+#[ignore = "full tier: macros"]
+fn full_macros_the_txmon_actors_do_the_same_natively_as_programs_and_as_device_code_in_a_whole_month() {
     let types = ringfleet_actors::types();
     let streams = txmon::streams(&types);
     let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
@@ -242,7 +244,8 @@ fn a_state_with_the_number_of_no_variant_is_refused_by_programs_and_device_code(
 
 /// Doubles of all sizes and kinds, and none of their bits may differ.
 #[test]
-fn transcendental_functions_do_the_same_natively_as_programs_and_as_device_code() {
+#[ignore = "full tier: macros"]
+fn full_macros_transcendental_functions_do_the_same_natively_as_programs_and_as_device_code() {
     let types = math::types();
     let streams = math::streams(4_000);
     let (handled, failed) = compare_streams("math", &types, &streams);

@@ -382,7 +382,8 @@ mod tests {
     }
 
     #[test]
-    fn small_histories_are_judged_as_by_stateright_and_by_trying_every_order() {
+    #[ignore = "full tier: seeds"]
+    fn full_seeds_small_histories_are_judged_as_by_stateright_and_by_trying_every_order() {
         let mut good = 0;
         for seed in 0..4_000 {
             let mut rng = Rng::new(seed, Purpose::Work);

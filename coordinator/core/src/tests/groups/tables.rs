@@ -144,6 +144,33 @@ fn only_nodes_with_the_current_version_get_shards() {
 }
 
 #[test]
+fn a_failover_does_not_wait_for_a_node_that_is_loading() {
+    let mut fleet = Fleet::reading(1);
+    fleet.cluster.create(document("s", TYPES[0], 2));
+    fleet.join_reader(2);
+    fleet.put(1, &[1, 2]);
+    fleet.join_reader(3);
+    fleet.cluster.lose(fleet.incarnation(1));
+    assert_eq!(fleet.nodes_of("s"), [2]);
+}
+
+#[test]
+fn a_node_that_has_joined_under_older_rules_takes_part_after_its_twin_is_gone() {
+    let mut fleet = Fleet::of([]);
+    fleet.join_reader(1);
+    fleet.cluster.create(document("s", TYPES[0], 2));
+    fleet.cluster.plain(CommandBody::SetRules { rules: crate::Rules::V3 });
+    fleet.join_reader(2);
+    fleet.cluster.lose(fleet.incarnation(2));
+    let ticket = fleet.publish(1, 8);
+    assert_eq!(fleet.table().switch.unwrap().waiting_for, ["node n1"]);
+
+    fleet.follow_tables(&[1]);
+    fleet.report_tables(1, TableReport { failed: vec![(ticket, "no room".into())], ..TableReport::default() });
+    assert_eq!(fleet.table().problems, ["node n1 cannot load version 1: no room"], "after a restart of its device");
+}
+
+#[test]
 fn the_target_of_a_migration_takes_part_in_a_switch() {
     let mut fleet = Fleet::reading(1);
     fleet.cluster.create(document("s", TYPES[0], 2));

@@ -64,6 +64,9 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
         thousands(journaled)
     ));
     if !args.current_tables {
+        if journaled > 0 {
+            super::tables::check_journal(&store, &attempt, &manifest).await?;
+        }
         super::tables::restore(app, &cluster.client, &store, &attempt, &manifest.tables).await?;
     }
     let (mut sets, group) = (manifest.sets, args.group.clone().unwrap_or(manifest.group));

@@ -2,13 +2,29 @@
 
 use ringfleet_client::Client;
 use ringfleet_client::tables::{NewTable, TableError};
+use ringfleet_proto::control::durability::CheckpointManifest;
 use ringfleet_proto::control::tables::StoredTable;
 use ringfleet_store::Store;
 
-use super::source::store_error;
+use super::source::{find, store_error};
 use crate::app::App;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
+
+/// The journal goes on to the end, so it must not hold input that was sent after a switch had finished.
+pub(super) async fn check_journal(store: &Store, attempt: &str, manifest: &CheckpointManifest) -> CtlResult {
+    let (newest, last) = find(store, attempt, &manifest.prefix).await?;
+    let is_kept = |new: &&StoredTable| {
+        manifest.tables.iter().any(|old| (&old.name, &old.version.digest) == (&new.name, &new.version.digest))
+    };
+    let Some(StoredTable { name, .. }) = last.tables.iter().find(|new| !is_kept(new)) else { return Ok(()) };
+    let newest = newest.id;
+    let cause = format!(
+        "table {name} was switched after it, so its journal would replay under the wrong version; restore checkpoint {newest}, or give \
+         --no-journal or --current-tables"
+    );
+    Err(CtlError::refused(attempt, cause))
+}
 
 /// Changes no table unless all can be changed without affecting a running set.
 pub(super) async fn restore(

@@ -262,7 +262,11 @@ impl Device {
                 self.flushing = Some((version, ends));
             }
             Control::Pause | Control::Resume | Control::Stop | Control::Budget { .. } | Control::Shed { .. } => {}
-            Control::Configure { .. } | Control::ActorMemory { .. } => {}
+            Control::Configure { .. }
+            | Control::LoadTable { .. }
+            | Control::BindTable { .. }
+            | Control::DropTable { .. }
+            | Control::ActorMemory { .. } => {}
         }
     }
 

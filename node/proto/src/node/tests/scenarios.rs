@@ -70,7 +70,8 @@ fn refusing_devices_lose_reorder_and_duplicate_nothing() {
 }
 
 #[test]
-fn devices_that_are_lost_and_come_back_cost_their_peers_nothing() {
+#[ignore = "full tier: load"]
+fn full_load_devices_that_are_lost_and_come_back_cost_their_peers_nothing() {
     let mut lost = 0;
     for seed in seeds(20) {
         let shape = Shape { devices: 2, ..Shape::SMALL };
