@@ -1,7 +1,7 @@
 //! `sums`: keyed sums with uniform or Zipf keys, with or without a combiner. It detects any lost, duplicated or misdelivered add.
 //!
 //! A fixed number of *chains* is in flight. Each step of a chain sends [`ADDS_PER_STEP`] adds, and moves on to a uniformly chosen actor.
-//! The driver uses the messages of [`bank`](crate::bank) and talks to actor 0 only:
+//! The driver uses the messages of [`bank`] and talks to actor 0 only:
 //!
 //! 1. tell [`Open`], and wait for an audit;
 //! 2. tell [`StartSums`];
