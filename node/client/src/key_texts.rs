@@ -73,14 +73,33 @@ impl KeyError {
 /// The texts of a call's keys.
 pub(crate) type Outcome = Result<Vec<Option<String>>, KeyError>;
 
+/// Texts in one buffer.
+#[derive(Debug, Default)]
+pub(crate) struct Texts {
+    joined: String,
+    ends: Vec<usize>,
+}
+
+impl Texts {
+    fn push(&mut self, text: &str) {
+        self.joined.push_str(text);
+        self.ends.push(self.joined.len());
+    }
+
+    pub(crate) fn get(&self, position: usize) -> &str {
+        &self.joined[position.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[position]]
+    }
+}
+
 /// Keys that the driver is to name or to look up.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) set: SetId,
-    pub(crate) is_naming: bool,
     pub(crate) keys: Vec<ActorKey>,
-    /// One for each key: given for naming, and filled in by a lookup.
-    pub(crate) texts: Vec<Option<String>>,
+    /// The text of each key. Without them the call is a lookup.
+    pub(crate) names: Option<Texts>,
+    /// What a lookup has found for each key.
+    pub(crate) found: Vec<Option<String>>,
     /// Closed when the caller stops waiting.
     pub(crate) done: oneshot::Sender<Outcome>,
 }
@@ -125,7 +144,7 @@ impl Session {
         let route = self.shared.lock().route(set)?;
         let mut keys = Vec::with_capacity(texts.len());
         for chunk in texts.chunks(CALL_KEYS_MAX) {
-            let (mut positions, mut new_texts) = (Vec::new(), Vec::new());
+            let (mut positions, mut names) = (Vec::new(), Texts::default());
             let read = {
                 let recent = self.shared.recent();
                 chunk.iter().try_for_each(|text| {
@@ -136,13 +155,13 @@ impl Session {
                     keys.push(read.key);
                     if !read.is_hash && !recent.has(shard, read.key, &read.text) {
                         positions.push(position);
-                        new_texts.push(Some(read.text.into_owned()));
+                        names.push(&read.text);
                     }
                     Ok::<(), KeyError>(())
                 })
             };
             if !positions.is_empty() {
-                let mut done = self.start_call(set, true, positions.iter().map(|&at| keys[at]).collect(), new_texts);
+                let mut done = self.start_call(set, positions.iter().map(|&at| keys[at]).collect(), Some(names));
                 match self.finish_call(&mut done, deadline).await {
                     Err(KeyError::Collision { position, text, .. }) => {
                         let position = positions[position];
@@ -212,23 +231,18 @@ impl Session {
     async fn look_up(&self, set: SetId, keys: &[ActorKey], deadline: Instant) -> Outcome {
         let mut texts = Vec::with_capacity(keys.len());
         for keys in keys.chunks(CALL_KEYS_MAX) {
-            let mut done = self.start_call(set, false, keys.to_vec(), vec![None; keys.len()]);
+            let mut done = self.start_call(set, keys.to_vec(), None);
             texts.append(&mut self.finish_call(&mut done, deadline).await?);
         }
         Ok(texts)
     }
 
-    fn start_call(
-        &self,
-        set: SetId,
-        is_naming: bool,
-        keys: Vec<ActorKey>,
-        texts: Vec<Option<String>>,
-    ) -> oneshot::Receiver<Outcome> {
+    fn start_call(&self, set: SetId, keys: Vec<ActorKey>, names: Option<Texts>) -> oneshot::Receiver<Outcome> {
         let (done, outcome) = oneshot::channel();
+        let found = vec![None; if names.is_some() { 0 } else { keys.len() }];
         let mut state = self.shared.lock();
         if state.ended.is_none() {
-            state.key_calls.push(Call { set, is_naming, keys, texts, done });
+            state.key_calls.push(Call { set, keys, names, found, done });
         }
         drop(state);
         self.shared.work.notify_one();
@@ -276,7 +290,7 @@ impl Publishers {
             return Ok(Vec::new());
         }
         self.pending.take_if(|(of, asked, _)| (*of, &asked[..]) != (set, keys));
-        let start = || (set, keys.to_vec(), session.start_call(set, false, keys.to_vec(), vec![None; keys.len()]));
+        let start = || (set, keys.to_vec(), session.start_call(set, keys.to_vec(), None));
         session.finish_call(&mut self.pending.get_or_insert_with(start).2, deadline).await
     }
 }

@@ -141,6 +141,12 @@ impl Dictionary {
         Some(self.entries.get(&slot(key))?.text(&self.list))
     }
 
+    /// Brings the entry and the text of a key into the cache. In a short loop over many keys, the cache misses overlap.
+    #[inline]
+    pub fn prefetch(&self, key: ActorKey) {
+        std::hint::black_box(self.entries.get(&slot(key)).and_then(|entry| self.list.get(entry.offset()).copied()));
+    }
+
     /// Looks for a text, whose hash is `key`. Finding it counts as a use.
     pub fn touch(&mut self, key: ActorKey, text: &[u8]) -> Found {
         match self.entries.get_mut(&slot(key)) {

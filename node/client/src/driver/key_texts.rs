@@ -215,7 +215,7 @@ impl Driver {
             if let Err(error) = self.send_unsent(now, directory, id, &mut open) {
                 let _ = open.call.done.send(Err(error));
             } else if open.unanswered == 0 {
-                let _ = open.call.done.send(open.error.map_or(Ok(open.call.texts), Err));
+                let _ = open.call.done.send(open.error.map_or(Ok(open.call.found), Err));
             } else {
                 if !open.unsent.is_empty() || !open.postponed.is_empty() {
                     self.key_texts.retry_at.get_or_insert(now + RETRY_AFTER);
@@ -226,7 +226,7 @@ impl Driver {
     }
 
     fn send_unsent(&mut self, now: Instant, directory: &Directory, id: u64, open: &mut Open) -> Result<(), KeyError> {
-        let Open { call: Call { set, is_naming, keys, texts, .. }, unsent, .. } = open;
+        let Open { call: Call { set, keys, names, .. }, unsent, .. } = open;
         let (set, mut by_node) = (*set, BTreeMap::<(Incarnation, u64), Vec<(usize, u64)>>::new());
         // Of two texts with one hash, the earlier is to win.
         unsent.sort_unstable();
@@ -254,12 +254,12 @@ impl Driver {
                 }
                 let mut body = Vec::new();
                 for &(position, _) in part {
-                    match &texts[position] {
-                        Some(text) if *is_naming => push_text(&mut body, text.as_bytes()),
-                        _ => body.extend(keys[position].to_le_bytes()),
+                    match names {
+                        Some(names) => push_text(&mut body, names.get(position).as_bytes()),
+                        None => body.extend(keys[position].to_le_bytes()),
                     }
                 }
-                self.send_request(now, (node, set), *is_naming, &body, About::Call(id, part.to_vec()));
+                self.send_request(now, (node, set), names.is_some(), &body, About::Call(id, part.to_vec()));
             }
         }
         Ok(())
@@ -276,7 +276,7 @@ impl Driver {
         let sent = self.key_texts.requests.get(&response.id()).filter(|sent| Some(sent.link) == link);
         let fits = sent.is_some_and(|sent| match (&sent.about, &response) {
             (About::Call(id, keys), _) => {
-                let is_naming = self.key_texts.calls.get(id).map(|open| open.call.is_naming);
+                let is_naming = self.key_texts.calls.get(id).map(|open| open.call.names.is_some());
                 match &response {
                     Response::Named { .. } => is_naming != Some(false),
                     Response::Texts { found, .. } => is_naming != Some(true) && found.len() == keys.len(),
@@ -316,7 +316,7 @@ impl Driver {
         let mut refused = refused.iter().peekable();
         for (at, &(position, epoch)) in keys.iter().enumerate() {
             let refusal = refused.next_if(|(of, _)| usize::from(*of) == at).map(|&(_, refusal)| refusal);
-            let (key, text) = (open.call.keys[position], open.call.texts[position].as_deref().unwrap_or_default());
+            let (key, text) = (open.call.keys[position], open.call.names.as_ref().map_or("", |all| all.get(position)));
             let shard = self.shard_of(sent.set, key);
             let place = shard.and_then(|shard| self.place_of(&directory, shard));
             // The answer of a place that the shard has left since says nothing about the present one.
@@ -364,7 +364,7 @@ fn looked_up(keys: &[(usize, u64)], found: &[Lookup<'_>], open: &mut Open) {
                 continue;
             }
             Lookup::Unnamed => {}
-            Lookup::Text(text) => open.call.texts[position] = Some(text.to_owned()),
+            Lookup::Text(text) => open.call.found[position] = Some(text.to_owned()),
         }
         open.unanswered -= 1;
     }

@@ -217,8 +217,7 @@ impl NodeProto {
         let mut frame = self.effects.spare_frame();
         match request {
             Request::Name { id, set, is_renewal, list, .. } => {
-                let refusal = |(text, position)| Some((position, self.name_key(set, text, is_renewal)?));
-                Response::Named { id, refused: texts(list).zip(0..).filter_map(refusal).collect() }.encode(&mut frame);
+                Response::Named { id, refused: self.name_keys(set, list, is_renewal) }.encode(&mut frame);
             }
             Request::Lookup { id, set, keys: wanted } => {
                 Response::Texts { id, found: keys(wanted).map(|key| self.look_up(set, key)).collect() }
@@ -228,17 +227,26 @@ impl NodeProto {
         self.effects.answer(link, frame);
     }
 
+    /// Returns the positions of the texts that are refused.
+    ///
     /// During a migration or a recovery the dictionary here may not be the one that counts, so the client must ask again. The text is
     /// kept all the same: a message that follows it may be accepted before then.
-    fn name_key(&mut self, set: SetId, text: &[u8], is_renewal: bool) -> Option<Refusal> {
-        let key = fnv1a64(text);
-        let Some(place) = self.own_shard(set, key) else { return Some(Refusal::Retry) };
-        let refusal = self.dictionaries.name(place, key, text, is_renewal, self.now.mono_ns);
-        if self.migrations.controls(place.0) || self.durable.is_recovering(set) {
-            Some(Refusal::Retry)
-        } else {
-            refusal
+    fn name_keys(&mut self, set: SetId, list: &[u8], is_renewal: bool) -> Vec<(u16, Refusal)> {
+        let keys: Vec<_> = texts(list).map(fnv1a64).map(|key| (key, self.own_shard(set, key))).collect();
+        let dictionary =
+            |&(key, place): &(ActorKey, Option<(ShardId, Epoch)>)| Some((key, self.dictionaries.of(place?.0)?));
+        let lookups: Vec<_> = keys.iter().filter_map(dictionary).collect();
+        lookups.into_iter().for_each(|(key, dictionary)| dictionary.prefetch(key));
+
+        let (is_recovering, mut refused) = (self.durable.is_recovering(set), Vec::new());
+        for ((text, (key, place)), position) in texts(list).zip(keys).zip(0..) {
+            let refusal = place.map_or(Some(Refusal::Retry), |place| {
+                let refusal = self.dictionaries.name(place, key, text, is_renewal, self.now.mono_ns);
+                if is_recovering || self.migrations.controls(place.0) { Some(Refusal::Retry) } else { refusal }
+            });
+            refused.extend(refusal.map(|refusal| (position, refusal)));
         }
+        refused
     }
 
     fn look_up(&self, set: SetId, key: ActorKey) -> Lookup<'_> {

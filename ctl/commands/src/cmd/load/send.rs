@@ -5,11 +5,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use ringfleet_abi::SetId;
-use ringfleet_client::{Counters, FailedTell, Session, Tell};
+use ringfleet_client::{Counters, FailedTell, KeyError, Session, Tell};
 use ringfleet_config::keys;
-use ringfleet_env::Env;
+use ringfleet_env::{Env, Instant};
+use tokio::sync::mpsc;
 
-use super::parse::Batches;
+use super::parse::{Batch, Batches};
 use crate::actor_types::key_error;
 use crate::error::{CtlError, CtlResult, Exit, chain};
 use crate::files::{Meter, count};
@@ -18,6 +19,18 @@ use crate::settings::asked_to_stop;
 
 /// The timeout of a wait that lasts for as long as acknowledgements arrive.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Keys that were named this long ago are named again before their rows are sent. The client allows 10 s.
+const NAMES_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A batch whose keys the cluster knows.
+struct Named {
+    batch: Batch,
+    /// How many rows may be sent.
+    rows: usize,
+    /// Why the next one may not.
+    refusal: Option<KeyError>,
+    at: Instant,
+}
 
 pub(super) struct Sender<'a> {
     pub env: &'a Env,
@@ -71,13 +84,48 @@ impl Sender<'_> {
         }
     }
 
+    /// The keys of later batches are named while the rows of earlier ones are sent.
     async fn tell_all(&self, mut batches: Batches, meter: &mut Meter, failed: &mut Option<FailedTell>) -> CtlResult {
-        while let Some(batch) = batches.next().await? {
+        let (queue, named) = mpsc::channel(1);
+        let naming = async move {
+            while let Some(batch) = batches.next().await.transpose() {
+                let named = async { self.name(batch?).await }.await;
+                let is_last = !named.as_ref().is_ok_and(|named| named.refusal.is_none());
+                if queue.send(named).await.is_err() || is_last {
+                    break;
+                }
+            }
+            drop(queue);
+            std::future::pending().await
+        };
+        tokio::select! {
+            ended = self.tell_named(named, meter, failed) => ended,
+            never = naming => never,
+        }
+    }
+
+    async fn name(&self, batch: Batch) -> CtlResult<Named> {
+        let naming =
+            async { Ok::<_, Infallible>(keys::name_rows(self.session, self.set, &batch.rows, UNLIMITED).await) };
+        let (rows, refusal) = self.while_acknowledged(naming).await?;
+        Ok(Named { batch, rows, refusal, at: self.env.now() })
+    }
+
+    async fn tell_named(
+        &self,
+        mut queue: mpsc::Receiver<CtlResult<Named>>,
+        meter: &mut Meter,
+        failed: &mut Option<FailedTell>,
+    ) -> CtlResult {
+        while let Some(mut named) = queue.recv().await.transpose()? {
+            // A refusal stands, because no later batch follows it.
+            if named.at + NAMES_AGE_MAX < self.env.now() {
+                let again = self.name(named.batch).await?;
+                named = if again.rows < named.rows { again } else { Named { batch: again.batch, ..named } };
+            }
+            let Named { batch, rows, refusal, .. } = named;
             let tell = |(key, payload)| Tell { set: self.set, key, kind: self.kind, payload };
-            let naming =
-                async { Ok::<_, Infallible>(keys::name_rows(self.session, self.set, &batch.rows, UNLIMITED).await) };
-            let (named, refusal) = self.while_acknowledged(naming).await?;
-            let tells: Vec<Tell<'_>> = batch.rows.iter().take(named).map(tell).collect();
+            let tells: Vec<Tell<'_>> = batch.rows.iter().take(rows).map(tell).collect();
             self.while_acknowledged(self.session.tell_many(&tells)).await?;
             if let Some(error) = refusal {
                 return Err(key_error("naming a key", &error));
