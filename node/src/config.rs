@@ -69,6 +69,9 @@ pub struct NodeOptions {
     pub journal_interval: Duration,
     /// The memory for the texts of keys. `None`: a quarter of the machine's memory or of the cgroup's limit.
     pub key_text_memory_bytes: Option<u64>,
+    /// For tests: the size of the pieces in which migrating shards are captured.
+    #[doc(hidden)]
+    pub migration_piece_bytes: Option<u32>,
 }
 
 /// The store of a node. All nodes of a recovery group must share one.

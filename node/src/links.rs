@@ -36,7 +36,7 @@ use ringfleet_link::{
 use ringfleet_proto::{
     Lane, LinkId, PeerIdentity,
     control::{Failure, NodeView, RefusalCode, Verb, allowed},
-    wire::{self, Frame, Hello, Versions, streams::STREAMS_SINCE},
+    wire::{self, Frame, Hello, Versions, streams::STREAMS_SINCE, transfer::PIECES_SINCE},
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -70,7 +70,7 @@ const _: () = assert!(
 pub enum LinkEvent {
     /// A link is up.
     Up(Box<Link>),
-    /// A frame of the answers lane.
+    /// A frame of the answers lane or the bulk lane.
     Answers(LinkId, Bytes),
     /// The link is down; nothing follows from it.
     Down(LinkId, String),
@@ -92,7 +92,8 @@ pub struct Link {
     /// Data frames that have arrived.
     pub data: mpsc::Receiver<Bytes>,
     connection: Connection,
-    writers: [Arc<WriteQueue>; 2],
+    /// By lane. On a link without a bulk lane, that is the writer of answers.
+    writers: [Arc<WriteQueue>; 3],
     _tasks: Vec<TaskHandle>,
 }
 
@@ -350,7 +351,7 @@ impl Links {
         let lanes = connection.open_lanes(HANDSHAKE_LIMIT).await.map_err(|error| error.to_string());
         let shaken = match lanes {
             Ok(lanes) => {
-                let shake = self.greet(lanes, PeerIdentity::Node { node, incarnation });
+                let shake = self.greet(&connection, lanes, PeerIdentity::Node { node, incarnation });
                 let limited = inner.env.timeout(HANDSHAKE_LIMIT, shake).await;
                 limited.unwrap_or_else(|_| Err("handshake timed out".to_owned()))
             }
@@ -374,7 +375,12 @@ impl Links {
     }
 
     /// The dialler's side of the handshake: says hello and checks that the answer comes from whom it wanted.
-    async fn greet(&self, mut lanes: Lanes, wanted: PeerIdentity) -> Result<(Lanes, u16), String> {
+    async fn greet(
+        &self,
+        connection: &Connection,
+        mut lanes: Lanes,
+        wanted: PeerIdentity,
+    ) -> Result<(Lanes, u16), String> {
         let mut bytes = Vec::new();
         wire::encode_hello(&self.hello(), &mut bytes);
         lanes.answers_out.send(&bytes).await.map_err(|error| error.to_string())?;
@@ -382,7 +388,11 @@ impl Links {
         if theirs.identity != wanted {
             return Err(format!("wanted {wanted:?}, there is {:?}", theirs.identity));
         }
-        Ok((lanes, self.agree(&theirs)?))
+        let version = self.agree(&theirs)?;
+        if version >= PIECES_SINCE {
+            connection.open_bulk_lane(&mut lanes, HANDSHAKE_LIMIT).await.map_err(|error| error.to_string())?;
+        }
+        Ok((lanes, version))
     }
 
     async fn accept(&self, connection: &Connection) -> Result<(), String> {
@@ -404,6 +414,9 @@ impl Links {
             let mut bytes = Vec::new();
             wire::encode_hello(&self.hello().picking(version), &mut bytes);
             lanes.answers_out.send(&bytes).await.map_err(|error| error.to_string())?;
+            if version >= PIECES_SINCE && matches!(theirs.identity, PeerIdentity::Node { .. }) {
+                connection.accept_bulk_lane(&mut lanes, HANDSHAKE_LIMIT).await.map_err(|error| error.to_string())?;
+            }
             Ok::<_, String>((theirs.identity, version, slot))
         };
         let (peer, version, slot) = env.timeout_at(deadline, shake).await.map_err(late)??;
@@ -525,8 +538,10 @@ impl Links {
         };
         let version = if is_on(Mutant::VersionIgnored) { self.inner.versions.newest() } else { version };
         let (data_tx, data) = mpsc::channel(DATA_FRAMES_AHEAD);
-        let writers = [Arc::new(WriteQueue::default()), Arc::new(WriteQueue::default())];
-        let StripedLanes { data_out, data_in, answers_out, answers_in, stripes } = lanes;
+        let StripedLanes { data_out, data_in, answers_out, answers_in, bulk, stripes } = lanes;
+        let answers = Arc::new(WriteQueue::default());
+        let writers = [Arc::default(), answers.clone(), if bulk.is_some() { Arc::default() } else { answers }];
+        let carry_bulk = self.clone().carry_bulk(id, bulk, writers[Lane::Bulk as usize].clone());
         let (up, may_begin) = oneshot::channel::<()>();
         let read = self.clone().read(id, data_in, answers_in, data_tx);
         let write_data = writers[Lane::Data as usize].clone().write(data_out);
@@ -545,6 +560,7 @@ impl Links {
                     why = read => why,
                     why = write_data => why,
                     why = write_answers => why,
+                    why = carry_bulk => why,
                     why = connection.closed() => why.to_string(),
                 };
                 connection.close(ringfleet_link::code::NORMAL, &why);
@@ -565,7 +581,7 @@ impl Links {
         self,
         id: LinkId,
         mut data_in: StripedReceiver,
-        mut answers_in: StripedReceiver,
+        answers_in: StripedReceiver,
         data: mpsc::Sender<Bytes>,
     ) -> String {
         let agent = self.inner.agent.clone();
@@ -583,23 +599,40 @@ impl Links {
                 }
             }
         };
-        let read_answers = async {
-            loop {
-                match answers_in.recv().await {
-                    Ok(Some(frame)) => {
-                        if !self.tell(LinkEvent::Answers(id, frame)).await {
-                            return "the loop has ended".to_owned();
-                        }
-                    }
-                    Ok(None) => return "the peer closed the acknowledgement stream".to_owned(),
-                    Err(error) => return error.to_string(),
-                }
-            }
-        };
         tokio::select! {
             biased;
             why = read_data => why,
-            why = read_answers => why,
+            why = self.read_answers(id, answers_in) => why,
+        }
+    }
+
+    /// Passes on a lane whose frames the loop always takes, until it breaks; says why.
+    async fn read_answers(&self, id: LinkId, mut lane: StripedReceiver) -> String {
+        loop {
+            match lane.recv().await {
+                Ok(Some(frame)) => {
+                    if !self.tell(LinkEvent::Answers(id, frame)).await {
+                        return "the loop has ended".to_owned();
+                    }
+                }
+                Ok(None) => return "the peer closed the acknowledgement stream".to_owned(),
+                Err(error) => return error.to_string(),
+            }
+        }
+    }
+
+    /// Reads and writes the bulk lane, if there is one, until it breaks; says why.
+    async fn carry_bulk(
+        self,
+        id: LinkId,
+        lane: Option<(StripedSender, StripedReceiver)>,
+        queue: Arc<WriteQueue>,
+    ) -> String {
+        let Some((out, inn)) = lane else { return std::future::pending().await };
+        tokio::select! {
+            biased;
+            why = self.read_answers(id, inn) => why,
+            why = queue.write(out) => why,
         }
     }
 }

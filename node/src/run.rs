@@ -166,6 +166,7 @@ async fn run_boxed(
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
         journal_interval: options.journal_interval,
         actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
+        migration_piece_bytes: options.migration_piece_bytes,
         key_text_bytes: options.key_text_memory_bytes.unwrap_or_else(|| crate::memory::default_queue_bytes(&env)),
     };
     let outcome = node.incarnations(stop).await;
@@ -368,6 +369,7 @@ struct Node {
     journal_interval: Duration,
     /// Of each CPU device.
     actor_bytes: Option<u64>,
+    migration_piece_bytes: Option<u32>,
     key_text_bytes: u64,
 }
 
@@ -495,6 +497,9 @@ impl Node {
             proto.set_actor_memory(bytes);
         }
         proto.set_key_text_memory(self.key_text_bytes);
+        if let Some(bytes) = self.migration_piece_bytes {
+            proto.set_migration_piece_bytes(bytes);
+        }
         // The time of the join was not the loop's.
         self.shared.turned(self.env.monotonic_ns());
         self.shared.update(|snapshot| {

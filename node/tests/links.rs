@@ -133,17 +133,35 @@ fn frames_of_each_lane_arrive_in_order_and_the_end_is_told() {
 }
 
 #[test]
+fn an_answer_overtakes_the_chunks_that_were_sent_before_it() {
+    const CHUNKS: usize = 256;
+    run(2, async |env| {
+        let cluster = Cluster::new(&env);
+        let (mut one, mut two) = (Node::start(&env, &cluster, 1), Node::start(&env, &cluster, 2));
+        one.links.dial(NodeId(2), incarnation(2), two.addr());
+        let (near, _far) = (one.up(&env).await, two.up(&env).await);
+        assert!((0..CHUNKS).all(|_| near.send(Lane::Bulk, vec![0; 64 << 10])));
+        assert!(near.send(Lane::Answers, vec![1; 8]));
+        let mut chunks_before = 0;
+        while !matches!(two.event(&env).await, LinkEvent::Answers(_, frame) if frame.len() == 8) {
+            chunks_before += 1;
+        }
+        assert!(chunks_before < CHUNKS, "it came last");
+    });
+}
+
+#[test]
 fn a_frame_above_the_limit_of_the_protocol_ends_its_link() {
     run(2, async |env| {
         let cluster = Cluster::new(&env);
         let (mut one, mut two) = (Node::start(&env, &cluster, 1), Node::start(&env, &cluster, 2));
-        for lane in [Lane::Data, Lane::Answers] {
+        for lane in [Lane::Data, Lane::Answers, Lane::Bulk] {
             one.links.dial(NodeId(2), incarnation(2), two.addr());
             let (near, mut far) = (one.up(&env).await, two.up(&env).await);
             assert!(near.send(lane, vec![0; FRAME_BYTES_MAX]));
             let largest = match lane {
                 Lane::Data => env.timeout(LONG, far.data.recv()).await.expect("in time").expect("the link is up"),
-                Lane::Answers => match two.event(&env).await {
+                Lane::Answers | Lane::Bulk => match two.event(&env).await {
                     LinkEvent::Answers(_, frame) => frame,
                     other => panic!("{other:?}"),
                 },
@@ -199,7 +217,9 @@ async fn say(env: &Env, dialler: &Endpoint, to: &Node, identity: PeerIdentity) -
     let connection = dialler.connect(addr, Alpn::Data, Expect::role(Role::Node), LONG).await.expect("admitted");
     let mut lanes = connection.open_lanes(LONG).await.expect("lanes");
     let mut hello = Vec::new();
-    wire::encode_hello(&Hello::new(Versions::ALL, identity, 0), &mut hello);
+    // Without a bulk lane the handshake ends with the answer.
+    let versions = Versions::up_to(wire::transfer::PIECES_SINCE - 1).expect("an older version");
+    wire::encode_hello(&Hello::new(versions, identity, 0), &mut hello);
     lanes.answers_out.send(&hello).await.expect("sent");
     let answer = env.timeout(LONG, lanes.answers_in.recv()).await.expect("in time");
     let refused = match answer {

@@ -197,6 +197,15 @@ pub enum Control {
         /// Its residence.
         epoch: Epoch,
     },
+    /// A capture in pieces. The first of these controls closes the shard, and each is answered like a capture, with the next piece of the
+    /// image. [`Control::Restore`] takes the pieces in their order. A device that cannot do that makes an ordinary capture.
+    #[doc(hidden)]
+    CapturePiece {
+        shard: ShardId,
+        epoch: Epoch,
+        /// About the size of the piece.
+        bytes: u32,
+    },
     /// A capture for a move within a group of GPUs: the records go by peer copy into a staging slot, and the image only refers to them.
     /// A device that cannot do that makes an ordinary capture.
     #[doc(hidden)]
@@ -385,6 +394,8 @@ closed_list! {
         BindTable = 20, "bind_table";
         /// [`Control::DropTable`].
         DropTable = 21, "drop_table";
+        /// A capture in pieces.
+        CapturePiece = 22, "capture_piece";
     }
 }
 
@@ -427,6 +438,7 @@ impl Control {
             Control::Assign { .. } => ControlOp::Assign,
             Control::Release { .. } => ControlOp::Release,
             Control::Capture { .. } => ControlOp::Capture,
+            Control::CapturePiece { .. } => ControlOp::CapturePiece,
             Control::Stage { .. } => ControlOp::Stage,
             Control::Snapshot { .. } => ControlOp::Snapshot,
             Control::Restore { .. } => ControlOp::Restore,
@@ -495,6 +507,11 @@ impl Control {
                 word.set = shard.set.0;
                 word.small = [shard.index.0, worker.0];
                 word.words[0] = epoch.0;
+            }
+            Control::CapturePiece { shard, epoch, bytes } => {
+                word.set = shard.set.0;
+                word.small[0] = shard.index.0;
+                word.words[..2].copy_from_slice(&[epoch.0, bytes.into()]);
             }
             Control::Stage { shard, epoch, peer, slot, token } => {
                 word.set = shard.set.0;
@@ -566,6 +583,11 @@ impl Control {
             ControlOp::Release => Control::Release { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
             ControlOp::Capture => Control::Capture { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
             ControlOp::Snapshot => Control::Snapshot { shard: shard_of(word)?, epoch: Epoch(word.words[0]) },
+            ControlOp::CapturePiece => Control::CapturePiece {
+                shard: shard_of(word)?,
+                epoch: Epoch(word.words[0]),
+                bytes: word.words[1] as u32,
+            },
             ControlOp::Stage => Control::Stage {
                 shard: shard_of(word)?,
                 epoch: Epoch(word.words[0]),
@@ -648,7 +670,7 @@ fn peer_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 28] {
+    fn all() -> [Control; 29] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -681,6 +703,7 @@ mod tests {
             Control::Restore { shard, epoch: Epoch(3), digest: u64::MAX },
             Control::Budget { messages: u64::MAX, timers: 7, pause_timers: true },
             Control::Shed { set: SetId(3) },
+            Control::CapturePiece { shard, epoch: Epoch(2), bytes: u32::MAX },
             Control::Stage { shard, epoch: Epoch(4), peer: WorkerIndex(9), slot: 3, token: u64::MAX },
             Control::Snapshot { shard, epoch: Epoch(5) },
             Control::Configure { set: SetId(3), expire_after_ms: u64::MAX, is_recovering: true },

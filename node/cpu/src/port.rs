@@ -300,6 +300,7 @@ impl Port {
             }
             Control::Capture { shard, epoch }
             | Control::Snapshot { shard, epoch }
+            | Control::CapturePiece { shard, epoch, .. }
             | Control::Stage { shard, epoch, .. }
             | Control::Restore { shard, epoch, .. } => match self.owner(shard) {
                 Some(&Owner::Owned { worker, .. }) => self.tell(worker, control),

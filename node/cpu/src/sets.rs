@@ -10,7 +10,8 @@ use ringfleet_actor::{TableData, TypeDescriptor};
 pub(crate) use ringfleet_device::shard_map::ShardMap;
 
 use crate::arena::{SlotArena, SlotLayout};
-use crate::shard::Shard;
+use crate::image::PendingTimer;
+use crate::shard::{Cursor, Shard};
 use crate::sync::{AtomicU64, Mutex, Ordering, PoisonError};
 use crate::worker::Charge;
 
@@ -70,6 +71,8 @@ pub(crate) struct SetEntry {
     pub(crate) closed: BTreeMap<ShardIndex, Epoch>,
     /// The memory that those had, so that they can always take their actors back.
     pub(crate) reserved: BTreeMap<ShardIndex, Charge>,
+    /// The actors of those that are leaving or arriving in pieces.
+    pub(crate) in_transit: BTreeMap<ShardIndex, InTransit>,
     /// How many shards are open or closed.
     pub(crate) resident: u16,
     /// Written by this worker alone, read by anyone.
@@ -77,7 +80,21 @@ pub(crate) struct SetEntry {
     pub(crate) tag: u32,
 }
 
+/// The actors of a closed shard, between two pieces of its image. No message, timer or sweep reaches them.
+#[derive(Debug)]
+pub(crate) struct InTransit {
+    pub(crate) actors: Shard,
+    pub(crate) next_piece: u32,
+    /// Of a capture: the next slot, and the timers for the last piece.
+    pub(crate) leaving: Option<(Cursor, Vec<PendingTimer>)>,
+}
+
 impl SetEntry {
+    /// Frees the slots of a closed shard, whose memory stays reserved.
+    pub(crate) fn dissolve(&mut self, index: ShardIndex, actors: Shard) {
+        self.reserved.insert(index, actors.dissolve(&mut self.arena));
+    }
+
     /// A shard of this set without actors.
     pub(crate) fn empty_shard(&self, index: ShardIndex, epoch: Epoch, charge: Charge) -> Shard {
         match self.map.range(index) {
@@ -194,6 +211,7 @@ impl SetTable {
             local: (0..new.shards).map(|_| None).collect(),
             closed: BTreeMap::new(),
             reserved: BTreeMap::new(),
+            in_transit: BTreeMap::new(),
             resident: 0,
             count: counts.lock().unwrap_or_else(PoisonError::into_inner).entry(new.set.0).or_default().clone(),
             tag: new.tag,

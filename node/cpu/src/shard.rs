@@ -144,6 +144,13 @@ impl Shard {
 
     /// The next actor of a walk that is active and has not failed.
     pub(crate) fn next_active(&self, layout: &SlotLayout, cursor: &mut Cursor) -> Option<SlotRef> {
+        // SAFETY: as in `has_key`.
+        std::iter::from_fn(|| self.next_live(layout, cursor)).find(|slot| !unsafe { slot.header.as_ref() }.has_failed())
+    }
+
+    /// The same, with the actors that have failed.
+    #[inline]
+    pub(crate) fn next_live(&self, layout: &SlotLayout, cursor: &mut Cursor) -> Option<SlotRef> {
         while cursor.next < cursor.end {
             let index = cursor.next as u32;
             let Some(slot) = self.slot(layout, index) else {
@@ -152,12 +159,16 @@ impl Shard {
             };
             cursor.next += 1;
             // SAFETY: as in `has_key`.
-            let header = unsafe { slot.header.as_ref() };
-            if header.is_live() && !header.has_failed() {
+            if unsafe { slot.header.as_ref() }.is_live() {
                 return Some(slot);
             }
         }
         None
+    }
+
+    /// Whether its slots are in the order of their keys.
+    pub(crate) fn is_dense(&self) -> bool {
+        matches!(self.places, Places::Dense { .. })
     }
 
     fn has_key(&self, layout: &SlotLayout, index: u32, key: ActorKey) -> bool {

@@ -276,7 +276,7 @@ impl CudaEngine {
     pub fn advance(&mut self) -> Result<(), CudaError> {
         let now_ns = self.clock.monotonic_ns();
         self.flow.step(&self.resident, &mut self.tables, now_ns)?;
-        self.resizer.step(&self.resident, &mut self.tables, self.transfers.under_way(), now_ns)?;
+        self.resizer.step(&self.resident, &mut self.tables, &self.transfers.under_way(), now_ns)?;
         self.transfers.step(&self.resident, &mut self.tables, &*self.clock)?;
         let (arena, copy) = (&self.resident.memory.arena, &self.resident.copy);
         self.tables.upload_piece(|offset, piece| arena.write(offset, piece, copy))?;

@@ -51,6 +51,7 @@ pub mod engine;
 mod fitness;
 mod flow;
 mod nvml;
+mod pieces;
 mod pool;
 mod ranges;
 mod records;

@@ -19,7 +19,7 @@ use ringfleet_kernels::layout::MovedTimer;
 
 use super::error::CudaError;
 use super::kernel::Resident;
-use ringfleet_device::image::{Actor, Builder, Contents, Image, PendingTimer, Schema};
+use ringfleet_device::image::{Actor, Builder, Contents, Image, PendingTimer, Piece, Schema};
 
 // As in `device/keys.cuh`; a test compares them.
 const RECORD_STOPPED: u64 = 1 << 62;
@@ -125,6 +125,8 @@ pub(super) struct Reader {
     records: Records,
     next: usize,
     image: Builder,
+    /// Pieces of the image that have been taken.
+    pieces: u32,
     timers: Vec<MovedTimer>,
     /// Device time of the capture.
     now_ms: u64,
@@ -137,7 +139,7 @@ impl Reader {
     pub(super) fn new(records: Records, mut timers: Vec<MovedTimer>, now_ms: u64) -> Self {
         timers.sort_unstable_by_key(|timer| (timer.due_ms, timer.number));
         let generations = timers.iter().map(|timer| (envelope_of(timer).to_key, None)).collect();
-        Self { records, next: 0, image: Builder::new(records.schema), timers, now_ms, generations }
+        Self { records, next: 0, image: Builder::new(records.schema), pieces: 0, timers, now_ms, generations }
     }
 
     /// Reads one piece; says whether it was the last.
@@ -181,15 +183,30 @@ impl Reader {
         }
     }
 
-    /// Behind the last piece.
-    pub(super) fn finish(self) -> Image {
+    /// The actors that have been read, as a piece of the image, if they fill half of `bytes`.
+    pub(super) fn take_piece(&mut self, bytes: u32) -> Option<Image> {
+        if self.image.actors() < self.records.schema.actors_per_piece(bytes / 2) {
+            return None;
+        }
+        let piece = self.next_piece(false);
+        Some(self.image.take_piece(piece, &[]))
+    }
+
+    fn next_piece(&mut self, is_last: bool) -> Piece {
+        self.pieces += 1;
+        Piece { number: self.pieces - 1, is_last, is_ascending: !self.records.is_hashed() }
+    }
+
+    /// The image, or its last piece, when all records have been read.
+    pub(super) fn finish(mut self) -> Image {
+        let piece = self.next_piece(true);
         let pending = |timer: &MovedTimer| {
             let kept = envelope_of(timer);
             let is_orphan = self.generations[&kept.to_key] != Some(kept.from_key);
             let told = Envelope { bits: kept.bits & !FIRED, ..kept };
             PendingTimer::new(told, timer.due_ms.saturating_sub(self.now_ms), is_orphan)
         };
-        self.image.finish(&self.timers.iter().map(pending).collect::<Vec<_>>())
+        self.image.take_piece(piece, &self.timers.iter().map(pending).collect::<Vec<_>>())
     }
 }
 
@@ -197,11 +214,20 @@ fn envelope_of(timer: &MovedTimer) -> Envelope {
     bytemuck::cast(timer.envelope)
 }
 
-/// Writes all records of a shard from an image.
+/// What the earlier pieces of a dense shard's image have filled.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Written {
+    records: usize,
+    actors: u32,
+}
+
+/// Writes the records of a shard from an image, or those up to the last key of a piece.
 #[derive(Debug)]
 pub(super) struct Writer {
     records: Records,
     next: usize,
+    end: usize,
+    actors_before: u32,
     contents: Contents,
     /// Record and number of each actor, by record.
     places: Vec<(u32, u32)>,
@@ -221,15 +247,35 @@ impl Writer {
             }
         };
         match places {
-            Some(places) => Ok(Self { records, next: 0, contents, places }),
+            Some::<Vec<(u32, u32)>>(places) => {
+                let behind_last = places.last().map_or(0, |&(place, _)| place as usize + 1);
+                let end = if contents.piece().is_last { records.count() } else { behind_last };
+                Ok(Self { records, next: 0, end, actors_before: 0, contents, places })
+            }
             None => Err(contents),
         }
+    }
+
+    /// Continues where earlier pieces ended. `None` if its keys are not above theirs.
+    pub(super) fn behind(self, before: Written) -> Option<Self> {
+        let is_above = self.places.first().is_none_or(|&(place, _)| place as usize >= before.records);
+        let end = self.end.max(before.records);
+        is_above.then_some(Self { next: before.records, end, actors_before: before.actors, ..self })
+    }
+
+    /// If more pieces follow: how many this completes, and what they have filled.
+    pub(super) fn unfinished(&self) -> Option<(u32, Written)> {
+        let piece = self.contents.piece();
+        (!piece.is_last).then(|| (piece.number + 1, Written { records: self.end, actors: self.actors() }))
     }
 
     /// Writes one piece; says whether it was the last.
     pub(super) fn step(&mut self, gpu: &Resident) -> Result<bool, CudaError> {
         let records = self.records;
-        let piece = records.piece(self.next);
+        if self.next == self.end {
+            return Ok(true);
+        }
+        let piece = self.next..records.piece(self.next).end.min(self.end);
         if let Some(mut key_words) = records.key_words(gpu, &piece)? {
             // Free places have dormant records already, and take their stamp from the table's head.
             for &(place, _) in &self.places[self.numbers_in(&piece)] {
@@ -241,7 +287,7 @@ impl Writer {
             self.write(gpu, piece.clone())?;
         }
         self.next = piece.end;
-        Ok(piece.end == records.count())
+        Ok(piece.end == self.end)
     }
 
     /// The part of `places` that lies in a range of records.
@@ -279,7 +325,7 @@ impl Writer {
     }
 
     pub(super) fn actors(&self) -> u32 {
-        self.places.len() as u32
+        self.actors_before + self.places.len() as u32
     }
 
     /// The timers, as a worker takes them.

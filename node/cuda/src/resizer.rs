@@ -23,12 +23,12 @@ pub(crate) struct Resizer {
 }
 
 impl Resizer {
-    /// `busy` is in a transfer. The caller announces the tables afterwards.
+    /// `busy` are in transfers. The caller announces the tables afterwards.
     pub(crate) fn step(
         &mut self,
         gpu: &Resident,
         tables: &mut Tables,
-        busy: Option<ShardId>,
+        busy: &[ShardId],
         now_ns: u64,
     ) -> Result<(), CudaError> {
         let (memory, copy) = (&gpu.memory, &gpu.copy);

@@ -238,6 +238,7 @@ impl Tables {
             }
             Control::Capture { .. }
             | Control::Snapshot { .. }
+            | Control::CapturePiece { .. }
             | Control::Stage { .. }
             | Control::Restore { .. }
             | Control::Lease { .. }

@@ -6,6 +6,7 @@
 //!   restore:  check image ── CLOSE (worker: if it has no actors) ── write records ── GIVE (worker: set timers, open) ── Restored
 //! ```
 //!
+//! A capture or a restore in [pieces](super::pieces) answers between two reads or writes, and goes on with the next control.
 //! A hashed shard whose table does not suit the image gets another after the CLOSE: REPLACE (worker: empty it).
 //!
 //! The worker's part is `device/transfer.cuh`. Records are touched only while their shard is closed or its worker frozen, so by nobody else. A release of a shard
@@ -21,6 +22,7 @@ use ringfleet_kernels::layout::{MovedTimer, Transfer, TransferOp};
 
 use super::error::CudaError;
 use super::kernel::Resident;
+use super::pieces::{Arrival, Pieces};
 use super::port;
 use super::records::{Reader, Records, Writer};
 use super::staging;
@@ -37,6 +39,8 @@ const PLACES_PER_ACTOR_MAX: u64 = 32;
 enum Stage {
     /// Not begun; with the image of a restore.
     New(Option<Image>),
+    /// Not begun; the next piece of a capture, of about so many bytes.
+    NewPiece(u32),
     /// Not begun; a capture by peer copy.
     NewStaged {
         peer: WorkerIndex,
@@ -52,8 +56,9 @@ enum Stage {
     Freezing,
     Copying(Reader),
     Thawing(Reader),
-    Taking,
-    Reading(Reader),
+    /// With the bytes of a piece, if the capture is in pieces.
+    Taking(Option<u32>),
+    Reading(Reader, Option<u32>),
     Closing(Contents),
     /// The shard is closed, and may need another table.
     Sizing(Contents),
@@ -68,7 +73,7 @@ enum Stage {
 
 impl Stage {
     fn has_begun(&self) -> bool {
-        !matches!(self, Self::New(_) | Self::NewStaged { .. } | Self::NewSnapshot)
+        !matches!(self, Self::New(_) | Self::NewPiece(_) | Self::NewStaged { .. } | Self::NewSnapshot)
     }
 }
 
@@ -87,6 +92,7 @@ pub struct Transfers {
     /// Layout hash and bytes of the state, by type.
     states: Vec<(u64, usize)>,
     jobs: VecDeque<Job>,
+    pieces: Pieces,
     /// The version of the tables at which the last order is carried out, until that has been seen.
     ordered: Option<u32>,
     answers: VecDeque<Status>,
@@ -95,7 +101,14 @@ pub struct Transfers {
 impl Transfers {
     pub(super) fn new(types: &[DeviceType]) -> Self {
         let states = types.iter().map(|ty| (ty.layout_hash, ty.state_bytes as usize)).collect();
-        Self { images: Images::default(), states, jobs: VecDeque::new(), ordered: None, answers: VecDeque::new() }
+        Self {
+            images: Images::default(),
+            states,
+            jobs: VecDeque::new(),
+            pieces: Pieces::default(),
+            ordered: None,
+            answers: VecDeque::new(),
+        }
     }
 
     /// Takes a control; what is no matter of transfers is passed on to the tables.
@@ -103,6 +116,7 @@ impl Transfers {
         let (shard, epoch, stage) = match control {
             Control::Capture { shard, epoch } => (shard, epoch, Stage::New(None)),
             Control::Snapshot { shard, epoch } => (shard, epoch, Stage::NewSnapshot),
+            Control::CapturePiece { shard, epoch, bytes } => (shard, epoch, Stage::NewPiece(bytes)),
             Control::Stage { shard, epoch, peer, slot, token } => {
                 (shard, epoch, Stage::NewStaged { peer, slot: slot.into(), token })
             }
@@ -110,7 +124,9 @@ impl Transfers {
                 Ok(image) => (shard, epoch, Stage::New(Some(image))),
                 Err(why) => (shard, epoch, Stage::Answer(Status::TransferFailed { shard, epoch, why })),
             },
-            Control::Release { shard, epoch } if self.jobs.iter().any(|job| job.shard == shard) => {
+            Control::Release { shard, epoch }
+                if self.jobs.iter().map(|job| job.shard).chain(self.pieces.shards()).any(|busy| busy == shard) =>
+            {
                 (shard, epoch, Stage::Release)
             }
             _ => return tables.submit(control),
@@ -126,12 +142,14 @@ impl Transfers {
     pub(super) fn is_copying(&self) -> bool {
         self.jobs
             .front()
-            .is_some_and(|job| matches!(job.stage, Stage::Reading(_) | Stage::Copying(_) | Stage::Writing(_)))
+            .is_some_and(|job| matches!(job.stage, Stage::Reading(..) | Stage::Copying(_) | Stage::Writing(_)))
     }
 
-    /// The shard whose table must stay as it is.
-    pub(super) fn under_way(&self) -> Option<ShardId> {
-        self.jobs.front().filter(|job| job.stage.has_begun()).map(|job| job.shard)
+    /// The shards whose tables must stay as they are.
+    pub(super) fn under_way(&self) -> Vec<ShardId> {
+        // A job that continues a shard's pieces takes them over when it begins.
+        let begun = self.jobs.front().filter(|job| job.stage.has_begun()).map(|job| job.shard);
+        self.pieces.shards().chain(begun).collect()
     }
 
     pub(super) fn poll_answer(&mut self) -> Option<Status> {
@@ -144,7 +162,12 @@ impl Transfers {
         let (shard, epoch) = (job.shard, job.epoch);
         let has_adopted = |site: &Site, version| reached(port::tables_seen(&gpu.memory, site.worker), version);
         let stage = match (job.stage, tables.site(shard, epoch)) {
-            (Stage::Release, _) if tables.submit(Control::Release { shard, epoch }).is_ok() => return Ok(()),
+            (Stage::Release, site) if tables.submit(Control::Release { shard, epoch }).is_ok() => {
+                if site.is_some() {
+                    self.pieces.forget(shard);
+                }
+                return Ok(());
+            }
             (stage @ (Stage::Release | Stage::Answer(_)), _) => stage,
             (_, None) => Stage::Answer(Status::TransferFailed { shard, epoch, why: TransferError::NotResident }),
             // A worker that has not adopted the assignment would empty the shard behind the transfer.
@@ -193,7 +216,11 @@ impl Transfers {
             Ok::<_, CudaError>(next)
         };
         Ok(match stage {
-            Stage::New(None) => order(tables, TransferOp::Take, Transfer::default(), &[], Stage::Taking)?,
+            Stage::New(None) => order(tables, TransferOp::Take, Transfer::default(), &[], Stage::Taking(None))?,
+            Stage::NewPiece(bytes) => match self.pieces.resume_reading(shard) {
+                Some(reader) => Stage::Reading(reader, Some(bytes)),
+                None => order(tables, TransferOp::Take, Transfer::default(), &[], Stage::Taking(Some(bytes)))?,
+            },
             Stage::NewStaged { peer, slot, token } => {
                 let peer = u32::from(peer.0) / gpu.geometry.workers;
                 match staging::copy_order(&gpu.geometry, &records, slot, token).filter(|_| peer < gpu.geometry.devices)
@@ -209,7 +236,9 @@ impl Transfers {
                 }
             }
             Stage::NewSnapshot => order(tables, TransferOp::Freeze, Transfer::default(), &[], Stage::Freezing)?,
-            Stage::Taking | Stage::Staging { .. } | Stage::Freezing if done == 0 => failed(TransferError::NotResident),
+            Stage::Taking(_) | Stage::Staging { .. } | Stage::Freezing if done == 0 => {
+                failed(TransferError::NotResident)
+            }
             Stage::Freezing => Stage::Copying(Reader::new(records, Vec::new(), 0)),
             Stage::Copying(mut reader) => {
                 if !reader.step(gpu)? {
@@ -219,12 +248,16 @@ impl Transfers {
             }
             Stage::Thawing(reader) => captured(reader.finish()),
             Stage::Staging { slot } => captured(staging::image(&records, slot, &outcome[0], read_timers(gpu, timers)?)),
-            Stage::Taking => Stage::Reading(Reader::new(records, read_timers(gpu, timers)?, now_ms)),
-            Stage::Reading(mut reader) => {
-                if !reader.step(gpu)? {
-                    return Ok(Stage::Reading(reader));
+            Stage::Taking(bytes) => Stage::Reading(Reader::new(records, read_timers(gpu, timers)?, now_ms), bytes),
+            Stage::Reading(mut reader, bytes) => {
+                if reader.step(gpu)? {
+                    return Ok(captured(reader.finish()));
                 }
-                captured(reader.finish())
+                let Some(piece) = bytes.and_then(|bytes| reader.take_piece(bytes)) else {
+                    return Ok(Stage::Reading(reader, bytes));
+                };
+                self.pieces.pause_reading(shard, reader);
+                captured(piece)
             }
             Stage::New(Some(image)) if let Some(staged) = image.staged() => {
                 match staging::open(gpu, &records, shard.set, &image, staged)? {
@@ -234,8 +267,18 @@ impl Transfers {
                     Err(why) => failed(why),
                 }
             }
-            Stage::New(Some(image)) => match image.open(&schema, clock.wall_ms()) {
-                Ok(contents) => order(tables, TransferOp::Close, Transfer::default(), &[], Stage::Closing(contents))?,
+            Stage::New(Some(image)) => match self.pieces.receive(shard, image, &schema, clock.wall_ms()) {
+                Ok(Arrival::First(contents)) => {
+                    order(tables, TransferOp::Close, Transfer::default(), &[], Stage::Closing(contents))?
+                }
+                Ok(Arrival::Next(contents, _)) if contents.timers().len() > gpu.memory.pool.worker_timers => {
+                    failed(TransferError::NoRoom)
+                }
+                Ok(Arrival::Next(contents, before)) => {
+                    let writer = Writer::new(records, contents).ok().and_then(|writer| writer.behind(before));
+                    writer.map_or_else(|| failed(TransferError::Damaged), Stage::Writing)
+                }
+                Ok(Arrival::Kept) => Stage::Answer(Status::Restored { shard, epoch }),
                 Err(why) => failed(why),
             },
             Stage::Closing(_) | Stage::ClosingForStaged(_) if done == 0 => failed(TransferError::NotEmpty),
@@ -268,6 +311,10 @@ impl Transfers {
             Stage::Writing(mut writer) => {
                 if !writer.step(gpu)? {
                     return Ok(Stage::Writing(writer));
+                }
+                if let Some((pieces, so_far)) = writer.unfinished() {
+                    self.pieces.pause_writing(shard, pieces, so_far);
+                    return Ok(Stage::Answer(Status::Restored { shard, epoch }));
                 }
                 let details = Transfer { actors: writer.actors(), ..Transfer::default() };
                 order(tables, TransferOp::Give, details, &writer.timers(shard.set), Stage::Giving)?

@@ -39,6 +39,7 @@
 
 mod convert;
 mod migration;
+mod pieces;
 #[doc(hidden)]
 pub mod staged;
 mod stamps;
@@ -50,7 +51,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytemuck::{Pod, Zeroable, bytes_of, cast_slice, pod_read_unaligned};
 use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, STATE_ALIGN, STATE_BYTES_MAX};
 use ringfleet_abi::{ActorKey, Envelope, Failure, Flags, Hlc, KeySpace, SetId, ShardId, ShardIndex, TransferError};
+use ringfleet_runs::image_buffers;
 use twox_hash::XxHash64;
+
+pub use self::pieces::Piece;
 
 /// Magic and version of the format.
 const MAGIC: [u8; 8] = *b"RFSHARD1";
@@ -82,6 +86,7 @@ impl Schema {
     }
 
     /// Bytes of a state in an image: whole words of 16 bytes, one at least.
+    #[inline]
     #[must_use]
     pub fn state_bytes(&self) -> usize {
         self.state_bytes as usize
@@ -131,12 +136,14 @@ impl Actor {
     pub const FAILED: u64 = 1 << 63;
 
     /// Its last stamp (C6).
+    #[inline]
     #[must_use]
     pub fn hlc(&self) -> u64 {
         self.stamp & !Self::FAILED
     }
 
     /// Why and where it failed, if it has. Both are 0 in an image of version 1.
+    #[inline]
     #[must_use]
     pub fn failure(&self) -> Option<Failure> {
         (self.stamp & Self::FAILED != 0).then(|| Failure::unpack(self.window))
@@ -207,24 +214,58 @@ impl Builder {
         self.states.resize(self.actors.len() * self.schema.state_bytes(), 0);
     }
 
+    /// Actors pushed since the last piece was taken.
+    #[must_use]
+    pub fn actors(&self) -> usize {
+        self.actors.len()
+    }
+
     /// The image, with these timers in the order of firing.
     #[must_use]
     pub fn finish(mut self, timers: &[PendingTimer]) -> Image {
-        self.actors.sort_unstable_by_key(|(actor, _)| actor.key);
-        let Self { schema, floor, actors, states } = self;
-        let magic = if actors.iter().any(|(actor, _)| actor.failure().is_some()) { MAGIC_WITH_FAILURES } else { MAGIC };
-        let head = Head { magic, schema, floor, actors: actors.len() as u32, timers: timers.len() as u32 };
-        let mut bytes = Vec::with_capacity(head.states_at() + states.len() + DIGEST_BYTES);
-        bytes.extend_from_slice(bytes_of(&head));
-        for (actor, _) in &actors {
-            bytes.extend_from_slice(bytes_of(actor));
-        }
-        bytes.extend_from_slice(cast_slice(timers));
-        for (_, number) in &actors {
-            bytes.extend_from_slice(&states[number * schema.state_bytes()..][..schema.state_bytes()]);
-        }
-        seal(bytes)
+        self.take_piece(Piece::WHOLE, timers)
     }
+
+    /// Takes the actors out, as a piece. The floor stays.
+    #[must_use]
+    pub fn take_piece(&mut self, piece: Piece, timers: &[PendingTimer]) -> Image {
+        self.actors.sort_unstable_by_key(|(actor, _)| actor.key);
+        let bytes = self.schema.state_bytes();
+        let actors = self.actors.iter().map(|&(actor, number)| (actor, &self.states[number * bytes..][..bytes]));
+        let image = assemble(self.schema, self.floor, piece, actors, timers);
+        self.actors.clear();
+        self.states.clear();
+        image
+    }
+}
+
+/// An image or a piece of actors that are in the order of their keys. States are filled up with zeroes to [`Schema::state_bytes`].
+pub fn assemble<'a>(
+    schema: Schema,
+    floor: u64,
+    piece: Piece,
+    actors: impl ExactSizeIterator<Item = (Actor, &'a [u8])> + Clone,
+    timers: &[PendingTimer],
+) -> Image {
+    let mut head = Head { magic: MAGIC, schema, floor, actors: actors.len() as u32, timers: timers.len() as u32 };
+    let length = head.states_at() + actors.len() * schema.state_bytes() + DIGEST_BYTES;
+    let mut bytes = if piece.is_whole() { Vec::new() } else { image_buffers::take(length) };
+    bytes.reserve_exact(length);
+    bytes.extend_from_slice(bytes_of(&head));
+    for (actor, _) in actors.clone() {
+        if actor.failure().is_some() {
+            head.magic = MAGIC_WITH_FAILURES;
+        }
+        bytes.extend_from_slice(bytes_of(&actor));
+    }
+    bytes[..MAGIC.len()].copy_from_slice(&if piece.is_whole() { head.magic } else { piece.magic() });
+    bytes.extend_from_slice(cast_slice(timers));
+    for (_, state) in actors {
+        let end = bytes.len() + schema.state_bytes();
+        bytes.extend_from_slice(state);
+        bytes.resize(end, 0);
+    }
+    seal(bytes)
 }
 
 fn seal(mut bytes: Vec<u8>) -> Image {
@@ -233,10 +274,12 @@ fn seal(mut bytes: Vec<u8>) -> Image {
 }
 
 impl Head {
+    #[inline]
     fn timers_at(&self) -> usize {
         size_of::<Head>() + self.actors as usize * size_of::<Actor>()
     }
 
+    #[inline]
     fn states_at(&self) -> usize {
         self.timers_at() + self.timers as usize * size_of::<PendingTimer>()
     }
@@ -286,32 +329,49 @@ impl Image {
     /// # Errors
     /// `Damaged`, `Mismatch` or `StampAhead`.
     pub fn open(self, schema: &Schema, wall_ms: u64) -> Result<Contents, TransferError> {
+        let contents = self.open_piece(schema, wall_ms)?;
+        if contents.piece().is_whole() { Ok(contents) } else { Err(TransferError::Mismatch) }
+    }
+
+    /// [`Image::open`] that also takes a [`Piece`].
+    ///
+    /// # Errors
+    /// `Damaged`, `Mismatch` or `StampAhead`.
+    pub fn open_piece(self, schema: &Schema, wall_ms: u64) -> Result<Contents, TransferError> {
         let (body, _) = self.0.split_last_chunk::<DIGEST_BYTES>().ok_or(TransferError::Damaged)?;
         let head: Head = pod_read_unaligned(body.get(..size_of::<Head>()).ok_or(TransferError::Damaged)?);
         if XxHash64::oneshot(0, body) != self.digest() {
             return Err(TransferError::Damaged);
         }
-        if ![MAGIC, MAGIC_WITH_FAILURES].contains(&head.magic) || head.schema != *schema {
+        let is_known = [MAGIC, MAGIC_WITH_FAILURES].contains(&head.magic) || Piece::of_magic(head.magic).is_some();
+        if !is_known || head.schema != *schema {
             return Err(TransferError::Mismatch);
         }
         if body.len() != head.states_at() + head.actors as usize * schema.state_bytes() {
             return Err(TransferError::Damaged);
         }
         let contents = Contents { image: self, head };
-        let actors = || contents.actors().map(|(actor, _)| actor);
-        let told = || contents.timers().map(|timer| timer.envelope(SetId(1)));
-        let is_sound = actors().is_sorted_by(|one, next| one.key < next.key)
-            && actors().all(|actor| schema.has(actor.key) && actor.hlc() != 0)
-            && told().all(|envelope| schema.has(envelope.to_key) && is_message(&envelope));
-        if !is_sound {
+        let (mut is_sound, mut are_windows_sound) = (head.timers == 0 || contents.piece().is_last, true);
+        let (mut before, mut newest) = (None, head.floor);
+        for (actor, _) in contents.actors() {
+            // The keys of a dense shard are a range, so its first and last stand for all.
+            let is_checked = schema.key_count == 0 || before.is_none();
+            is_sound &= before < Some(actor.key) && actor.hlc() != 0 && (!is_checked || schema.has(actor.key));
+            // A window of restarts begins at a stamp of its actor.
+            are_windows_sound &= actor.failure().is_some() || Hlc(actor.window).wall_ms() <= Hlc(actor.hlc()).wall_ms();
+            (before, newest) = (Some(actor.key), newest.max(actor.hlc()));
+        }
+        for envelope in contents.timers().map(|timer| timer.envelope(SetId(1))) {
+            is_sound &= schema.has(envelope.to_key) && is_message(&envelope);
+            newest = newest.max(envelope.hlc);
+        }
+        if !is_sound || before.is_some_and(|last| !schema.has(last)) {
             return Err(TransferError::Damaged);
         }
-        let stamps = actors().map(|actor| actor.hlc()).chain(told().map(|envelope| envelope.hlc));
-        if Hlc(stamps.fold(head.floor, u64::max)).wall_ms() > wall_ms.saturating_add(HLC_AHEAD_MS_MAX) {
+        if Hlc(newest).wall_ms() > wall_ms.saturating_add(HLC_AHEAD_MS_MAX) {
             return Err(TransferError::StampAhead);
         }
-        // A window of restarts begins at a stamp of its actor.
-        if actors().any(|actor| actor.failure().is_none() && Hlc(actor.window).wall_ms() > Hlc(actor.hlc()).wall_ms()) {
+        if !are_windows_sound {
             return Err(TransferError::Damaged);
         }
         Ok(contents)
@@ -336,6 +396,12 @@ impl Contents {
         self.head.floor
     }
 
+    /// Which piece of its shard it is.
+    #[must_use]
+    pub fn piece(&self) -> Piece {
+        Piece::of_magic(self.head.magic).unwrap_or(Piece::WHOLE)
+    }
+
     /// The actors with their states, by key.
     pub fn actors(&self) -> impl ExactSizeIterator<Item = (Actor, &[u8])> {
         (0..self.head.actors).map(|number| self.actor(number))
@@ -345,6 +411,7 @@ impl Contents {
     ///
     /// # Panics
     /// If there are not so many.
+    #[inline]
     #[must_use]
     pub fn actor(&self, number: u32) -> (Actor, &[u8]) {
         assert!(number < self.head.actors, "C9: beyond the actors of an image");

@@ -16,7 +16,7 @@ use ringfleet_abi::{
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::{Handles, TypeDescriptor};
 use ringfleet_env::{Clock, SystemClock};
-use ringfleet_gpu::image::{Builder, Image, PendingTimer, Schema};
+use ringfleet_gpu::image::{Actor, Builder, Image, PendingTimer, Piece, Schema};
 use ringfleet_gpu::process::device::TRANSFERS_MAX;
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, Transfers};
 
@@ -223,6 +223,12 @@ impl Rig {
         Ok(self.device.images().take(self.shard).filter(|image| image.digest() == digest).expect("its image"))
     }
 
+    fn capture_piece(&mut self) -> Image {
+        let control = Control::CapturePiece { shard: self.shard, epoch: self.epoch, bytes: 16 << 10 };
+        self.transfer(&[control]).expect("a piece");
+        self.device.images().take(self.shard).expect("its image")
+    }
+
     fn restore(&mut self, image: &Image) -> Result<(), TransferError> {
         self.device.images().put(self.shard, image.clone());
         let outcome =
@@ -303,6 +309,72 @@ fn actors_that_go_from_device_to_device_do_what_those_do_that_stay() {
             image = rig.capture().expect("captured");
             rig.counts("no actors", |total| total.actors_now == 0);
             assert_eq!(rig.sum(keys[0]), Err(Verdict::NotResident), "C2: nobody is activated in a closed shard");
+        }
+    }
+}
+
+/// The target takes each piece before the source has given the next, and the source's other shard answers in between.
+#[test]
+fn a_shard_that_moves_in_pieces_arrives_as_its_whole_image_would() {
+    let dense = (KeySpace::Dense { count: 60_000 }, (30_000..60_000).step_by(13).collect::<Vec<u64>>());
+    let of_second_shard = |key: &u64| KeySpace::Hashed.shard_of(2, *key) == Some(ShardIndex(1));
+    let hashed = (KeySpace::Hashed, (0..4_000).chain([u64::MAX - 1, u64::MAX]).filter(of_second_shard).collect());
+    for (space, keys) in [dense, hashed] {
+        let neighbour = (0..).find(|key| space.shard_of(2, *key) == Some(ShardIndex(0))).expect("a key");
+        let mut rigs = rigs(space, 2);
+        let mut source = Rig::new(threads(), SetId(9), space, 2);
+        rigs.push(Rig::new(threads(), SetId(8), space, 2));
+        for (round, mut target) in rigs.into_iter().enumerate() {
+            live(&mut source, &keys, round);
+            source.tell(&keys[500..503], &Later { digit: 1, delay_ms: HOUR_MS });
+            let whole = source.capture().expect("captured");
+            source.restore(&whole).expect("restored");
+            let mut pieces = 0;
+            loop {
+                let piece = source.capture_piece();
+                assert_eq!((piece.piece().number, source.sum(neighbour)), (pieces, Ok(0)));
+                assert_eq!(source.sum(keys[0]), Err(Verdict::NotResident), "C2: the source is closed");
+                target.restore(&piece).expect("a piece is taken");
+                pieces += 1;
+                if piece.piece().is_last {
+                    break;
+                }
+            }
+            assert!(pieces > 1, "{space:?}, round {round}");
+            let arrived = target.capture().expect("captured");
+            let timeless = |image: &Image| image.clone().with_timer_delays(|_| 0);
+            assert_eq!(timeless(&arrived), timeless(&whole), "C8: {space:?}, round {round}");
+            target.restore(&arrived).expect("restored");
+            source = target;
+        }
+    }
+}
+
+#[test]
+fn pieces_out_of_order_or_with_one_key_twice_are_refused_and_the_shard_starts_over() {
+    for (space, shards) in [(FEW, 2), (KeySpace::Hashed, 1)] {
+        for mut rig in rigs(space, shards) {
+            let schema = rig.schema;
+            let piece = |number, is_last, key: u64| {
+                let mut builder = Builder::new(schema);
+                builder.push(Actor { key, stamp: 5, drawn: 0, window: 0 }, &key.to_le_bytes());
+                builder.take_piece(Piece { number, is_last, is_ascending: space == FEW }, &[])
+            };
+            for wrong in [piece(2, true, 6), piece(1, true, 4)] {
+                assert_eq!(
+                    [&piece(0, false, 4), &wrong].map(|it| rig.restore(it)),
+                    [Ok(()), Err(TransferError::Damaged)]
+                );
+                assert_eq!(
+                    rig.restore(&piece(1, true, 6)),
+                    Err(TransferError::Damaged),
+                    "the first piece is forgotten"
+                );
+            }
+            for piece in [piece(0, false, 4), piece(0, false, 5), piece(1, true, 6)] {
+                rig.restore(&piece).expect("restored");
+            }
+            assert_eq!([4, 5, 6].map(|key| rig.sum(key)), [Ok(0), Ok(5), Ok(6)], "{space:?}");
         }
     }
 }
@@ -515,6 +587,8 @@ fn full_emulator_transfers_hold_on_two_emulated_gpus() {
         module_path!(),
         &[
             "a_shard_that_moves_while_it_works_keeps_the_order_of_every_pair",
+            "a_shard_that_moves_in_pieces_arrives_as_its_whole_image_would",
+            "pieces_out_of_order_or_with_one_key_twice_are_refused_and_the_shard_starts_over",
             "a_peer_copy_keeps_actors_and_timers_and_restores_on_either_gpu",
             "actors_of_a_released_shard_are_not_counted_any_more",
             "actors_that_go_from_device_to_device_do_what_those_do_that_stay",

@@ -137,6 +137,14 @@ impl FrameSender {
         Self { stream, tail: BytesMut::new(), growth_bytes: 0, pieces: Vec::new(), next: 0, queued_bytes: 0 }
     }
 
+    /// Lets its bytes leave before those of the connection's other streams.
+    pub(crate) fn prefer(&self) {
+        if let Sink::Quic(stream) = &self.stream {
+            // It fails only for a stream that has ended, which the next write reports.
+            let _ = stream.set_priority(1);
+        }
+    }
+
     /// Puts a frame into the queue without sending it. Many frames, then one [`FrameSender::flush`],
     /// is the fast way. The caller bounds the queue by [`FrameSender::queued_bytes`].
     pub fn queue(&mut self, frame: &[u8]) -> Result<(), FrameError> {

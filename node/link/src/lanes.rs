@@ -1,4 +1,4 @@
-//! Lanes: the two ordered streams of a data connection.
+//! Lanes: the ordered streams of a data connection.
 //!
 //! A receiver that has no room stops reading the data lane and the transport then stops the sender, while acknowledgements and
 //! replies still flow on the answers lane: were both on one stream, two nodes with full buffers would wait for each other's
@@ -7,6 +7,8 @@
 //! The dialler opens both streams and names each in its first frame, one byte; so the listener need not guess which of two
 //! streams, whose first packets may overtake each other, is which. What the first frames after that mean (a `Hello` each way, on
 //! the answers lane) is decided above (`ringfleet-proto`).
+//!
+//! Two nodes add a *bulk lane* after their handshake, for migrating shards. Answers then leave first, and the other two lanes share the rest.
 
 use std::time::Duration;
 
@@ -16,8 +18,10 @@ use crate::{CloseReason, Connection, FrameError, FrameReceiver, FrameSender, LAN
 const NAME_DATA: &[u8] = &[0xD0];
 /// The name of the answers lane in its first frame.
 const NAME_ANSWERS: &[u8] = &[0xA0];
+/// The name of the bulk lane in its first frame.
+const NAME_BULK: &[u8] = &[0xB0];
 
-/// Both lanes of one side of a data connection.
+/// The lanes of one side of a data connection.
 #[derive(Debug)]
 pub struct Lanes {
     /// Messages, this side to the other.
@@ -28,6 +32,15 @@ pub struct Lanes {
     pub answers_out: FrameSender,
     /// Acknowledgements and replies, the other side to this.
     pub answers_in: FrameReceiver,
+    /// Large transfers in both directions, if the two sides have added that lane.
+    pub bulk: Option<(FrameSender, FrameReceiver)>,
+}
+
+impl Lanes {
+    fn add_bulk(&mut self, out: FrameSender, inn: FrameReceiver) {
+        self.answers_out.prefer();
+        self.bulk = Some((out, inn));
+    }
 }
 
 /// Why a connection has no lanes.
@@ -67,6 +80,7 @@ impl Connection {
                 data_in: data_in.at_most(LANE_FRAME_BYTES_MAX),
                 answers_out,
                 answers_in: answers_in.at_most(LANE_FRAME_BYTES_MAX),
+                bulk: None,
             })
         };
         self.env().timeout(limit, open).await.map_err(|_| LanesError::Deadline { limit })?
@@ -92,10 +106,41 @@ impl Connection {
             }
             match (data, answers) {
                 (Some((data_out, data_in)), Some((answers_out, answers_in))) => {
-                    Ok(Lanes { data_out, data_in, answers_out, answers_in })
+                    Ok(Lanes { data_out, data_in, answers_out, answers_in, bulk: None })
                 }
                 _ => Err(LanesError::NotLanes),
             }
+        };
+        self.env().timeout(limit, accept).await.map_err(|_| LanesError::Deadline { limit })?
+    }
+
+    /// Adds the bulk lane, on the side that has dialled.
+    ///
+    /// # Errors
+    /// [`LanesError`]; the connection is of no use then.
+    pub async fn open_bulk_lane(&self, lanes: &mut Lanes, limit: Duration) -> Result<(), LanesError> {
+        let open = async {
+            let (mut out, inn) = self.open_stream().await?;
+            out.send(NAME_BULK).await?;
+            lanes.add_bulk(out, inn.at_most(LANE_FRAME_BYTES_MAX));
+            Ok(())
+        };
+        self.env().timeout(limit, open).await.map_err(|_| LanesError::Deadline { limit })?
+    }
+
+    /// Takes the bulk lane that the other side opens, on the side that has listened.
+    ///
+    /// # Errors
+    /// [`LanesError`]; the connection is of no use then.
+    pub async fn accept_bulk_lane(&self, lanes: &mut Lanes, limit: Duration) -> Result<(), LanesError> {
+        let accept = async {
+            let (out, inn) = self.accept_stream().await?;
+            let mut inn = inn.at_most(LANE_FRAME_BYTES_MAX);
+            if inn.recv().await?.as_deref() != Some(NAME_BULK) {
+                return Err(LanesError::NotLanes);
+            }
+            lanes.add_bulk(out, inn);
+            Ok(())
         };
         self.env().timeout(limit, accept).await.map_err(|_| LanesError::Deadline { limit })?
     }

@@ -34,7 +34,7 @@ use ringfleet_env::Env;
 
 use self::bundle::Bundle;
 pub use self::lanes::{StripedReceiver, StripedSender};
-use crate::{Alpn, Connection, Endpoint, Expect, Lanes};
+use crate::{Alpn, Connection, Endpoint, Expect, Lanes, code};
 
 /// Large frames that a lane carries before its link gets more connections. Short-lived and quiet links never pay for the handshakes.
 const LARGE_FRAMES_BEFORE: u64 = 32;
@@ -113,7 +113,7 @@ impl StripeCounters {
     }
 }
 
-/// Both lanes of one side of a link. Frames of one byte are reserved for pointers.
+/// The lanes of one side of a link. Frames of one byte are reserved for pointers.
 #[derive(Debug)]
 pub struct StripedLanes {
     /// Messages, this side to the other.
@@ -124,6 +124,8 @@ pub struct StripedLanes {
     pub answers_out: StripedSender,
     /// Acknowledgements and replies, the other side to this.
     pub answers_in: StripedReceiver,
+    /// Large transfers in both directions, if the link has that lane.
+    pub bulk: Option<(StripedSender, StripedReceiver)>,
     /// Keep it for as long as the lanes are used.
     pub stripes: Stripes,
 }
@@ -142,6 +144,9 @@ impl StripedLanes {
             data_in: StripedReceiver::new(lanes.data_in, bundle(), bundle::DATA),
             answers_out: StripedSender::new(lanes.answers_out, bundle(), bundle::ANSWERS),
             answers_in: StripedReceiver::new(lanes.answers_in, bundle(), bundle::ANSWERS),
+            bulk: lanes.bulk.map(|(out, inn)| {
+                (StripedSender::new(out, bundle(), bundle::BULK), StripedReceiver::new(inn, bundle(), bundle::BULK))
+            }),
             stripes,
         }
     }
@@ -184,14 +189,15 @@ impl Striper {
         self.tickets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn bundle(&self, first: &Connection) -> Option<Arc<Bundle>> {
-        (self.striping.connections > 1).then(|| Bundle::new(first.clone(), self.striping, self.counters.clone()))
+    fn bundle(&self, first: &Connection, lanes: &Lanes) -> Option<Arc<Bundle>> {
+        let bundle = || Bundle::new(first.clone(), self.striping, lanes.bulk.is_some(), self.counters.clone());
+        (self.striping.connections > 1).then(bundle)
     }
 
     /// Takes over the lanes of a link that this side has dialled, after its handshake.
     #[must_use]
     pub fn dialled(&self, first: &Connection, lanes: Lanes) -> StripedLanes {
-        let Some(bundle) = self.bundle(first) else { return StripedLanes::plain(lanes) };
+        let Some(bundle) = self.bundle(first, &lanes) else { return StripedLanes::plain(lanes) };
         let widen = widen(self.endpoint.clone(), bundle.clone());
         bundle.keep(first.env().spawn("stripes-dial", widen));
         StripedLanes::over(lanes, Stripes { bundle: Some(bundle), ticket: None })
@@ -200,7 +206,7 @@ impl Striper {
     /// Takes over the lanes of a link that this side has accepted, after its handshake.
     #[must_use]
     pub fn accepted(&self, first: &Connection, lanes: Lanes) -> StripedLanes {
-        let Some(bundle) = self.bundle(first) else { return StripedLanes::plain(lanes) };
+        let Some(bundle) = self.bundle(first, &lanes) else { return StripedLanes::plain(lanes) };
         let mut ticket = Ticket::default();
         first.env().fill_random(&mut ticket);
         self.tickets().insert(ticket, bundle.clone());
@@ -227,6 +233,13 @@ impl Striper {
         let inbound = bundle.expect(stripe)?;
         let joined = connection.env().timeout(JOIN_TIMEOUT, lanes.answers_out.send(JOINED)).await;
         joined.map_err(|_| "timed out joining a link")?.map_err(|error| error.to_string())?;
+        if bundle.has_bulk
+            && let Err(error) = connection.accept_bulk_lane(&mut lanes, JOIN_TIMEOUT).await
+        {
+            // The dialler may already point to this stripe.
+            bundle.first.close(code::NORMAL, &format!("connection {stripe} of the link: {error}"));
+            return Err(error.to_string());
+        }
         bundle.start(stripe, connection.clone(), lanes, inbound)
     }
 }
@@ -281,6 +294,9 @@ async fn open_stripe(endpoint: &Endpoint, bundle: &Bundle, stripe: u8, ticket: &
     let reply = connection.env().timeout(JOIN_TIMEOUT, join).await.map_err(|_| "timed out joining a link")?;
     if reply.map_err(|error| error.to_string())?.as_deref() != Some(JOINED) {
         return Err("unexpected reply to a request to join a link".to_owned());
+    }
+    if bundle.has_bulk {
+        connection.open_bulk_lane(&mut lanes, JOIN_TIMEOUT).await.map_err(|error| error.to_string())?;
     }
     bundle.start(stripe, connection, lanes, inbound)
 }

@@ -538,6 +538,7 @@ impl Device for ProcessDevice {
             }
             Control::Capture { shard, .. }
             | Control::Snapshot { shard, .. }
+            | Control::CapturePiece { shard, .. }
             | Control::Stage { shard, .. }
             | Control::Restore { shard, .. } => {
                 if self.transfers.contains(&shard) || self.transfers.len() >= TRANSFERS_MAX {

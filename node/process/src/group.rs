@@ -346,6 +346,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             },
             Control::Capture { shard, epoch }
             | Control::Snapshot { shard, epoch }
+            | Control::CapturePiece { shard, epoch, .. }
             | Control::Stage { shard, epoch, .. }
             | Control::Restore { shard, epoch, .. } => self.transfer(control, shard, epoch),
             // Members would not agree: those that own none of its shards would forget it.

@@ -8,9 +8,11 @@
 //! side copies more than [`SLOTS_AT_ONCE`] before it looks after its other work.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::rings::{Broken, Receiver, Ring, Sender, Word};
 use ringfleet_device::image::Image;
+use ringfleet_runs::image_buffers;
 
 const SLOT_BYTES: usize = size_of::<Word>();
 /// 256 KiB.
@@ -49,7 +51,8 @@ impl ImageSender {
             }
             self.sent += 1;
             if self.sent == 2 + bytes.len().div_ceil(SLOT_BYTES) {
-                self.waiting.pop_front();
+                let sent = self.waiting.pop_front().and_then(|(_, image)| Arc::into_inner(image.into_shared()));
+                sent.into_iter().for_each(image_buffers::give);
                 self.sent = 0;
             }
         }
@@ -84,6 +87,7 @@ impl ImageReceiver {
                 (None, _) => self.word = Some(slot),
                 (_, None) => {
                     let length = usize::try_from(slot[0]).map_err(|_| Broken)?;
+                    self.bytes = image_buffers::take(length);
                     self.bytes.try_reserve_exact(length).map_err(|_| Broken)?;
                     self.length = Some(length);
                 }

@@ -56,10 +56,14 @@ pub const HOLD_PAUSE_MS_FIRST: u64 = 50;
 /// The longest pause between two holds.
 pub const HOLD_PAUSE_MS_MAX: u64 = 5_000;
 
+/// About the bytes of a migrating shard that a device captures or restores at a time. Such a piece stays in the CPU's cache.
+pub(crate) const TRANSFER_PIECE_BYTES: u32 = 1 << 20;
 /// Bytes of a migrating shard in one frame.
 pub(crate) const TRANSFER_CHUNK_BYTES: usize = 64 << 10;
 /// Unacknowledged bytes of all shards that a node is sending, plus at most one chunk each.
 pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
+/// The same on a bulk lane, where no acknowledgement of a message waits behind them.
+pub(crate) const BULK_WINDOW_BYTES: usize = 8 << 20;
 /// How long the source of a migration waits without progress before it asks for an abort.
 pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
 /// Interval between attempts to restore a shard that this node owns and its device refused.

@@ -14,7 +14,7 @@ impl fmt::Display for LinkId {
     }
 }
 
-/// The two ordered byte streams that a data connection has per direction.
+/// The ordered byte streams that a data connection has per direction.
 ///
 /// A receiver that has no room stops reading `Data` and the transport then stops the sender, while acknowledgements and
 /// replies still flow: were both on one stream, two nodes with full buffers would wait for each other's acknowledgements.
@@ -24,6 +24,8 @@ pub enum Lane {
     Data,
     /// Everything else.
     Answers,
+    /// Chunks of migrating shards, which answers overtake. They are received like answers.
+    Bulk,
 }
 
 /// Who sends messages: the owner of channels and of their sequences (C3).

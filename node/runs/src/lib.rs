@@ -11,6 +11,7 @@
 mod buffer;
 mod bundle;
 mod columns;
+pub mod image_buffers;
 mod keys;
 mod queue;
 mod run;

@@ -16,7 +16,13 @@ pub(super) fn collect_image(proto: &mut NodeProto, pump: &Pump, status: Status) 
         Status::Captured { shard, .. } => {
             let image = pump.images().take(shard).unwrap_or_default();
             let (actors, timers) = image.counts();
-            proto.handle_captured(pump.index(), shard, ShardImage { bytes: image.into_shared(), actors, timers });
+            let is_last = image.piece().is_last;
+            let image = ShardImage { bytes: image.into_shared(), actors, timers };
+            if is_last {
+                proto.handle_captured(pump.index(), shard, image);
+            } else {
+                proto.handle_captured_piece(shard, image);
+            }
         }
         Status::Restored { shard, .. } | Status::TransferFailed { shard, .. } => drop(pump.images().take(shard)),
         _ => {}

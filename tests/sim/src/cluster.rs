@@ -498,6 +498,9 @@ impl Cluster {
         let mut options = ringfleet_node::NodeOptions::default();
         options.queue_memory_bytes = Some(self.scenario.queue_budget() * ringfleet_abi::limits::ENVELOPE_BYTES as u64);
         options.striping = Some(self.striping_of(host));
+        // Shards are small here, so most hosts get pieces of a few actors.
+        options.migration_piece_bytes =
+            [Some(200), None, Some(500)][(self.seed.wrapping_add(host.0.into()) % 3) as usize];
         if self.scenario.is_durable() {
             options.store = Some(StoreOptions { backend: self.store.backend(host), location: "simulated".to_owned() });
         }

@@ -164,7 +164,8 @@ fn transfers_of_migrating_shards() {
     }
     .encode();
     let mut seeds = [Vec::new(), Vec::new()];
-    Transfer::Chunk { id: 1, offset: 0, total: trailer.len() as u64, bytes: &trailer }.encode(&mut seeds[0]);
+    Transfer::Chunk { id: 1, offset: 0, total: trailer.len() as u64, is_last: true, bytes: &trailer }
+        .encode(&mut seeds[0]);
     Transfer::Received { id: 1, bytes: 7 }.encode(&mut seeds[1]);
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);

@@ -3,7 +3,8 @@
 use ringfleet_abi::{Control, ControlWord, DeadReason, Envelope, Epoch, Failure, SetId, ShardId, Status, WorkerIndex};
 
 use super::{Charge, Core, Worker};
-use crate::sets::NewSet;
+use crate::sets::{InTransit, NewSet};
+use crate::shard::Shard;
 
 /// Status slots that one control may need, and that failures of actors leave free.
 const STATUS_RESERVE: u32 = 4;
@@ -41,8 +42,10 @@ impl Worker {
             Control::Release { shard, epoch } => self.core.release(shard, epoch),
             Control::Capture { shard, epoch }
             | Control::Snapshot { shard, epoch }
+            | Control::CapturePiece { shard, epoch, .. }
             | Control::Stage { shard, epoch, .. } => {
                 let image = match control {
+                    Control::CapturePiece { bytes, .. } => self.core.capture_piece(shard, epoch, bytes),
                     Control::Snapshot { .. } => self.core.copy_actors(shard, epoch).map(|image| image.finish(&[])),
                     _ => self.core.capture(shard, epoch),
                 };
@@ -126,6 +129,9 @@ impl Core {
             && entry.closed.get(&shard.index) == Some(&epoch)
         {
             entry.closed.remove(&shard.index);
+            if let Some(InTransit { actors, .. }) = entry.in_transit.remove(&shard.index) {
+                entry.dissolve(shard.index, actors);
+            }
             entry.reserved.remove(&shard.index);
             entry.resident -= 1;
             if entry.resident == 0 {
@@ -137,16 +143,20 @@ impl Core {
 
     /// Drops the actors and timers of a shard that is open at this epoch. It stays resident.
     pub(super) fn close(&mut self, shard: ShardId, epoch: Epoch) {
-        if let Some(entry) = self.sets.get_mut(shard.set.0)
-            && let Some(place) = entry.local.get_mut(shard.index.0 as usize)
-            && let Some(resident) = place.take_if(|resident| resident.epoch == epoch)
-        {
-            entry.closed.insert(shard.index, epoch);
-            self.out.counters.actors_now -= u64::from(resident.live);
-            entry.count_actors(-i64::from(resident.live));
-            entry.reserved.insert(shard.index, resident.dissolve(&mut entry.arena));
-            self.timers.take_shard(shard.pack(), |timer| self.out.dead(&timer.envelope, DeadReason::ActorGone));
+        if let Some((actors, entry)) = self.detach(shard, epoch).zip(self.sets.get_mut(shard.set.0)) {
+            entry.dissolve(shard.index, actors);
         }
+    }
+
+    /// [`Core::close`] that returns the actors.
+    pub(super) fn detach(&mut self, shard: ShardId, epoch: Epoch) -> Option<Shard> {
+        let entry = self.sets.get_mut(shard.set.0)?;
+        let resident = entry.local.get_mut(shard.index.0 as usize)?.take_if(|resident| resident.epoch == epoch)?;
+        entry.closed.insert(shard.index, epoch);
+        self.out.counters.actors_now -= u64::from(resident.live);
+        entry.count_actors(-i64::from(resident.live));
+        self.timers.take_shard(shard.pack(), |timer| self.out.dead(&timer.envelope, DeadReason::ActorGone));
+        Some(*resident)
     }
 
     /// Answers a control; there is room.

@@ -1,4 +1,4 @@
-//! Capture and restore in a thread (C6, C7, C8): each is done at once, between two batches.
+//! Capture and restore in a thread (C6, C7, C8): an image, or one piece of it, between two batches.
 #![allow(unsafe_code)]
 
 use ringfleet_abi::{Draws, Epoch, ShardId, TransferError};
@@ -6,9 +6,10 @@ use ringfleet_actor::TypeDescriptor;
 
 use super::execute::state_of;
 use super::{Charge, Core, NS_PER_MS};
-use crate::image::{Actor, Builder, Contents, Image, PendingTimer, Schema};
-use crate::sets::SetEntry;
-use crate::shard::{Shard, ShardFull};
+use crate::arena::SlotRef;
+use crate::image::{Actor, Builder, Contents, Image, PendingTimer, Piece, Schema, assemble};
+use crate::sets::{InTransit, SetEntry};
+use crate::shard::Shard;
 use crate::timers::Timer;
 
 impl Core {
@@ -28,6 +29,38 @@ impl Core {
         Ok(image.finish(&timers))
     }
 
+    /// Closes the shard if it is open, and gives the next piece of what was in it.
+    pub(super) fn capture_piece(&mut self, shard: ShardId, epoch: Epoch, bytes: u32) -> Result<Image, TransferError> {
+        let (ty, schema) = self.schema_of(shard, epoch).ok_or(TransferError::NotResident)?;
+        let is_open = self.sets.get(shard.set.0).is_some_and(|entry| entry.local[usize::from(shard.index.0)].is_some());
+        let timers = is_open.then(|| self.capture_timers(shard));
+        let closed = self.detach(shard, epoch).zip(timers);
+        let entry = self.sets.get_mut(shard.set.0).ok_or(TransferError::NotResident)?;
+        let layout = *entry.arena.layout();
+        if let Some((actors, timers)) = closed {
+            let leaving = Some((actors.cursor(&layout), timers));
+            entry.in_transit.insert(shard.index, InTransit { actors, next_piece: 0, leaving });
+        }
+        let Some(InTransit { actors, next_piece, leaving: Some((cursor, timers)) }) =
+            entry.in_transit.get_mut(&shard.index)
+        else {
+            return Err(TransferError::NotResident);
+        };
+        let slots = std::iter::from_fn(|| actors.next_live(&layout, cursor));
+        // SAFETY: slots of a closed shard of this worker, laid out for `ty`.
+        let saved = |slot| unsafe { (saved_actor(slot), &*state_of(slot, ty)) };
+        let mut taken: Vec<(Actor, &[u8])> = slots.take(schema.actors_per_piece(bytes)).map(saved).collect();
+        taken.sort_unstable_by_key(|(actor, _)| actor.key);
+        let is_last = actors.next_live(&layout, &mut { *cursor }).is_none();
+        let piece = Piece { number: *next_piece, is_last, is_ascending: actors.is_dense() };
+        let image = assemble(schema, actors.floor, piece, taken.iter().copied(), if is_last { timers } else { &[] });
+        *next_piece += 1;
+        if is_last && let Some(InTransit { actors, .. }) = entry.in_transit.remove(&shard.index) {
+            entry.dissolve(shard.index, actors);
+        }
+        Ok(image)
+    }
+
     /// Begins an image with the actors of an open shard.
     pub(super) fn copy_actors(&self, shard: ShardId, epoch: Epoch) -> Result<Builder, TransferError> {
         let (ty, schema) = self.schema_of(shard, epoch).ok_or(TransferError::NotResident)?;
@@ -37,10 +70,10 @@ impl Core {
         image.raise_floor(open.floor);
         for slot in open.slots(entry.arena.layout()) {
             // SAFETY: a slot of a resident shard of this worker, laid out for `ty`; no handler runs.
-            let (header, keep, state) = unsafe { (slot.header.as_ref(), slot.keep.as_ref(), state_of(slot, ty)) };
-            if header.is_live() {
-                let stamp = header.hlc() | if header.has_failed() { Actor::FAILED } else { 0 };
-                image.push(Actor { key: header.key, stamp, drawn: keep.draws.drawn, window: keep.window }, state);
+            unsafe {
+                if slot.header.as_ref().is_live() {
+                    image.push(saved_actor(slot), state_of(slot, ty));
+                }
             }
         }
         Ok(image)
@@ -62,7 +95,7 @@ impl Core {
         fired.iter().chain(&waiting).map(pending).collect()
     }
 
-    /// Opens a shard that has no actors with those of the image.
+    /// Opens a shard that has no actors with those of the image. A piece before the last leaves it closed, and a failure drops all pieces.
     pub(super) fn restore(
         &mut self,
         shard: ShardId,
@@ -72,20 +105,35 @@ impl Core {
     ) -> Result<(), TransferError> {
         let at = usize::from(shard.index.0);
         let (ty, schema) = self.schema_of(shard, epoch).ok_or(TransferError::NotResident)?;
-        let contents = image.open(&schema, wall_ms)?;
-        if self.sets.get(shard.set.0).and_then(|entry| entry.local[at].as_ref()).is_some_and(|open| open.live > 0) {
-            return Err(TransferError::NotEmpty);
-        }
-        self.close(shard, epoch);
-        let fits =
-            self.has_room_for_timers(shard.set.0, contents.timers().len() as u64, contents.actors().count() as u64);
+        let contents = image.open_piece(&schema, wall_ms);
         let entry = self.sets.get_mut(shard.set.0).ok_or(TransferError::NotResident)?;
-        self.residences += 1;
-        let charge = entry.reserved.remove(&shard.index).unwrap_or_else(|| Charge::new(&self.account));
-        let mut open = entry.empty_shard(shard.index, epoch, charge).residence(self.residences);
-        if !fits || fill(&mut open, entry, ty, &contents).is_err() {
-            entry.reserved.insert(shard.index, open.dissolve(&mut entry.arena));
-            return Err(TransferError::NoRoom);
+        let number = contents.as_ref().ok().map(|contents| contents.piece().number);
+        let begun = match entry.in_transit.remove(&shard.index) {
+            Some(InTransit { actors, next_piece, leaving: None }) if number == Some(next_piece) => Some(actors),
+            other => {
+                other.into_iter().for_each(|other| entry.dissolve(shard.index, other.actors));
+                None
+            }
+        };
+        let contents = contents?;
+        let piece = contents.piece();
+        let mut open = match begun {
+            Some(actors) => actors,
+            None if piece.number == 0 => self.begin_restore(shard, epoch)?,
+            None => return Err(TransferError::Damaged),
+        };
+        let actors = u64::from(open.live) + contents.actors().len() as u64;
+        let fits = !piece.is_last || self.has_room_for_timers(shard.set.0, contents.timers().len() as u64, actors);
+        let entry = self.sets.get_mut(shard.set.0).ok_or(TransferError::NotResident)?;
+        if let Err(why) = if fits { fill(&mut open, entry, ty, &contents) } else { Err(TransferError::NoRoom) } {
+            entry.dissolve(shard.index, open);
+            return Err(why);
+        }
+        if !piece.is_last {
+            entry
+                .in_transit
+                .insert(shard.index, InTransit { actors: open, next_piece: piece.number + 1, leaving: None });
+            return Ok(());
         }
         for timer in contents.timers() {
             let envelope = timer.envelope(shard.set);
@@ -102,14 +150,54 @@ impl Core {
         entry.local[at] = Some(Box::new(open));
         Ok(())
     }
+
+    /// Closes a shard that has no actors, and returns its next residence with the memory that it has reserved.
+    fn begin_restore(&mut self, shard: ShardId, epoch: Epoch) -> Result<Shard, TransferError> {
+        let open = self.sets.get(shard.set.0).and_then(|entry| entry.local[usize::from(shard.index.0)].as_ref());
+        if open.is_some_and(|open| open.live > 0) {
+            return Err(TransferError::NotEmpty);
+        }
+        self.close(shard, epoch);
+        let entry = self.sets.get_mut(shard.set.0).ok_or(TransferError::NotResident)?;
+        self.residences += 1;
+        let charge = entry.reserved.remove(&shard.index).unwrap_or_else(|| Charge::new(&self.account));
+        Ok(entry.empty_shard(shard.index, epoch, charge).residence(self.residences))
+    }
 }
 
-/// Gives an empty shard the actors of an image.
-fn fill(shard: &mut Shard, entry: &mut SetEntry, ty: &TypeDescriptor, contents: &Contents) -> Result<(), ShardFull> {
-    shard.reserve(entry.arena.layout(), contents.actors().len() as u64)?;
-    shard.floor = contents.floor();
+/// What an image keeps of an actor beside its state.
+///
+/// # Safety
+/// The slot is one of this worker's, and no handler runs.
+unsafe fn saved_actor(slot: SlotRef) -> Actor {
+    // SAFETY: the caller's.
+    let (header, keep) = unsafe { (slot.header.as_ref(), slot.keep.as_ref()) };
+    let stamp = header.hlc() | if header.has_failed() { Actor::FAILED } else { 0 };
+    Actor { key: header.key, stamp, drawn: keep.draws.drawn, window: keep.window }
+}
+
+/// Adds the actors of an image, or of its next piece, to a closed shard.
+fn fill(
+    shard: &mut Shard,
+    entry: &mut SetEntry,
+    ty: &TypeDescriptor,
+    contents: &Contents,
+) -> Result<(), TransferError> {
+    let (layout, piece) = (*entry.arena.layout(), contents.piece());
+    // Earlier pieces only raise the charge: lowering it would give away what the later ones have reserved.
+    if piece.is_last {
+        shard
+            .reserve(&layout, u64::from(shard.live) + contents.actors().len() as u64)
+            .map_err(|_| TransferError::NoRoom)?;
+    }
+    shard.floor = shard.floor.max(contents.floor());
     for (actor, saved) in contents.actors() {
-        let slot = shard.insert(&mut entry.arena, actor.key)?;
+        // SAFETY: a slot of this shard.
+        let is_taken = |slot: SlotRef| unsafe { slot.header.as_ref() }.is_live();
+        if piece.number > 0 && shard.locate(&layout, actor.key).is_some_and(is_taken) {
+            return Err(TransferError::Damaged);
+        }
+        let slot = shard.insert(&mut entry.arena, actor.key).map_err(|_| TransferError::NoRoom)?;
         // SAFETY: a new slot, laid out for `ty`, to which nothing else refers.
         let (header, keep, state) =
             unsafe { (&mut *slot.header.as_ptr(), &mut *slot.keep.as_ptr(), state_of(slot, ty)) };

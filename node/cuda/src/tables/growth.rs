@@ -59,14 +59,14 @@ impl Tables {
         self.resizing.offers.contains_key(&shard)
     }
 
-    /// Answers the shards that have asked for larger tables; `requests` is by index. `busy` is in a transfer. Returns whether some request
+    /// Answers the shards that have asked for larger tables; `requests` is by index. `busy` are in transfers. Returns whether some request
     /// must be looked at again.
-    pub(crate) fn answer_requests(&mut self, requests: &[Growth], busy: Option<ShardId>) -> bool {
+    pub(crate) fn answer_requests(&mut self, requests: &[Growth], busy: &[ShardId]) -> bool {
         let has_asked = |index: u32| requests.get(index as usize).is_some_and(|growth| growth.pending != 0);
         let asking: Vec<_> = self.hashed_shards().filter(|&(_, index, _)| has_asked(index)).collect();
         let mut is_any_left = false;
         for (shard, _, capacity) in asking {
-            if self.has_offer(shard) || busy == Some(shard) {
+            if self.has_offer(shard) || busy.contains(&shard) {
                 is_any_left = true;
             } else if !capacity.checked_mul(2).is_some_and(|capacity| self.offer(shard, capacity)) {
                 if self.is_freeing() {
@@ -125,12 +125,12 @@ impl Tables {
     }
 
     /// Offers smaller tables to shards that most of their actors have left; `live` is by index.
-    pub(crate) fn shrink(&mut self, live: &[u32], busy: Option<ShardId>) {
+    pub(crate) fn shrink(&mut self, live: &[u32], busy: &[ShardId]) {
         let recent = std::mem::take(&mut self.resizing.recent);
         let smaller = |(shard, index, capacity): (ShardId, u32, u32)| {
             let actors = *live.get(index as usize)?;
             let is_sparse = capacity > FIRST_PLACES && u64::from(actors) * SPARSE <= u64::from(capacity);
-            let is_at_rest = !recent.contains(&shard) && !self.has_offer(shard) && busy != Some(shard);
+            let is_at_rest = !recent.contains(&shard) && !self.has_offer(shard) && !busy.contains(&shard);
             (is_sparse && is_at_rest).then(|| (shard, (4 * actors).next_power_of_two().max(FIRST_PLACES)))
         };
         let sparse: Vec<_> = self.hashed_shards().filter_map(smaller).collect();
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_request_is_denied_once_nothing_is_being_freed_and_until_there_is_room() {
         let mut tables = two_shards();
-        assert!(tables.answer_requests(&[ASKED; 2], None));
+        assert!(tables.answer_requests(&[ASKED; 2], &[]));
         assert_eq!(adopt(&mut tables), [(0, 128, true)]);
         assert_eq!(tables.offers_seen(|_| tables.version() - 2), []);
         assert_eq!(tables.offers_seen(|_| tables.version()), [(shard(0), 0)]);
@@ -256,8 +256,8 @@ mod tests {
         assert_eq!(tables.site(shard(0), EPOCH).map(|site| site.capacity), Some(128));
 
         let second = [Growth::default(), ASKED];
-        assert!(tables.answer_requests(&second, Some(shard(1))), "it is in a transfer");
-        assert!(!tables.answer_requests(&second, None));
+        assert!(tables.answer_requests(&second, &[shard(1)]), "it is in a transfer");
+        assert!(!tables.answer_requests(&second, &[]));
         tables.reconsider();
         assert_eq!(adopt(&mut tables), [(1, 0, false)]);
         release(&mut tables, 0);
@@ -270,7 +270,7 @@ mod tests {
         for (worker, may_grow) in [(0, false), (u32::MAX, true)] {
             let mut tables = two_shards();
             let free = tables.arena.largest();
-            tables.answer_requests(&[ASKED], None);
+            tables.answer_requests(&[ASKED], &[]);
             adopt(&mut tables);
             tables.settle_offer(shard(0), &entry(Extent { base: 0, capacity: 64 }, worker));
             assert_eq!((adopt(&mut tables), tables.arena.largest()), (vec![(0, 0, may_grow)], free));
@@ -280,11 +280,11 @@ mod tests {
     #[test]
     fn a_sparse_table_shrinks_after_a_rest_and_a_release_frees_both_tables() {
         let mut tables = two_shards();
-        tables.answer_requests(&[ASKED], None);
+        tables.answer_requests(&[ASKED], &[]);
         accept(&mut tables, 0);
         adopt(&mut tables);
         for (live, told) in [(8, vec![]), (9, vec![]), (8, vec![(0, 64, true)])] {
-            tables.shrink(&[live, 0], None);
+            tables.shrink(&[live, 0], &[]);
             assert_eq!(adopt(&mut tables), told);
         }
         (0..2).for_each(|index| release(&mut tables, index));

@@ -20,7 +20,7 @@ impl Image {
     pub fn converted(&self, layout_hash: u64, initial: &[u8], fields: &[(Range<usize>, usize)]) -> Option<Self> {
         let old = self.unchecked_head().filter(|head| u16::try_from(head.schema.state_bytes).is_ok())?;
         // The device that restores the result checks the timestamps.
-        let contents = self.clone().open(&old.schema, u64::MAX).ok()?;
+        let contents = self.clone().open_piece(&old.schema, u64::MAX).ok()?;
         let mut state = initial.to_vec();
         state.resize(initial.len().max(1).next_multiple_of(STATE_ALIGN), 0);
         let head = Head { schema: Schema { layout_hash, state_bytes: state.len() as u64, ..old.schema }, ..old };

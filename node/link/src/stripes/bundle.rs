@@ -14,17 +14,20 @@ use crate::{Connection, FrameReceiver, FrameSender, Lanes, code};
 
 pub(super) const DATA: usize = 0;
 pub(super) const ANSWERS: usize = 1;
+pub(super) const BULK: usize = 2;
 
 /// Frames of one lane that wait for a stripe in each direction (C9). A sender passes a full stripe over, and a reader waits.
 const FRAMES_AHEAD: usize = 4;
 
 /// By lane.
-type Senders = [mpsc::Sender<Bytes>; 2];
+type Senders = [mpsc::Sender<Bytes>; 3];
 
 #[derive(Debug)]
 pub(super) struct Bundle {
     pub(super) first: Connection,
     pub(super) striping: Striping,
+    /// Whether the first connection has a bulk lane. Then each stripe has one.
+    pub(super) has_bulk: bool,
     /// A lane has carried enough to be worth more connections.
     pub(super) busy: Notify,
     counters: Arc<StripeCounters>,
@@ -54,8 +57,13 @@ impl State {
 }
 
 impl Bundle {
-    pub(super) fn new(first: Connection, striping: Striping, counters: Arc<StripeCounters>) -> Arc<Self> {
-        Arc::new(Self { first, striping, busy: Notify::new(), counters, state: Mutex::default() })
+    pub(super) fn new(
+        first: Connection,
+        striping: Striping,
+        has_bulk: bool,
+        counters: Arc<StripeCounters>,
+    ) -> Arc<Self> {
+        Arc::new(Self { first, striping, has_bulk, busy: Notify::new(), counters, state: Mutex::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -80,7 +88,7 @@ impl Bundle {
         }
         let mut state = self.lock();
         state.check_free(stripe)?;
-        Ok([DATA, ANSWERS].map(|lane| {
+        Ok([DATA, ANSWERS, BULK].map(|lane| {
             let (sender, receiver) = mpsc::channel(FRAMES_AHEAD);
             state.inbound.insert((lane, stripe), receiver);
             sender
@@ -97,16 +105,26 @@ impl Bundle {
     ) -> Result<(), String> {
         let mut state = self.lock();
         state.check_free(stripe)?;
-        let ((data, data_queue), (answers, answers_queue)) = (mpsc::channel(FRAMES_AHEAD), mpsc::channel(FRAMES_AHEAD));
+        let [(data, data_queue), (answers, answers_queue), (bulk, bulk_queue)] =
+            [(); 3].map(|()| mpsc::channel(FRAMES_AHEAD));
         let (first, open) = (self.first.clone(), Open::new(self.counters.clone()));
         let carry = async move {
             let counters = &*open.0;
+            let carry_bulk = async {
+                let Some((out, inn)) = lanes.bulk else { return std::future::pending().await };
+                tokio::select! {
+                    biased;
+                    why = write(out, bulk_queue) => why,
+                    why = read(inn, &inbound[BULK], counters) => why,
+                }
+            };
             let why = tokio::select! {
                 biased;
                 why = write(lanes.answers_out, answers_queue) => why,
                 why = write(lanes.data_out, data_queue) => why,
                 why = read(lanes.answers_in, &inbound[ANSWERS], counters) => why,
                 why = read(lanes.data_in, &inbound[DATA], counters) => why,
+                why = carry_bulk => why,
                 why = connection.closed() => why.to_string(),
                 why = first.closed() => why.to_string(),
             };
@@ -120,7 +138,7 @@ impl Bundle {
             drop(open);
         };
         state.tasks.push(self.first.env().spawn("stripe", carry).abort_on_drop());
-        state.outbound.push((stripe, [data, answers]));
+        state.outbound.push((stripe, [data, answers, bulk]));
         Ok(())
     }
 

@@ -48,6 +48,18 @@ impl NodeProto {
         }
     }
 
+    /// A device answered [`ringfleet_abi::Control::CapturePiece`] with a piece that is not the last.
+    #[doc(hidden)]
+    pub fn handle_captured_piece(&mut self, shard: ShardId, piece: ShardImage) {
+        self.with_migrations(|migrations, cx| migrations.handle_captured_piece(shard, piece, cx));
+    }
+
+    /// Sets the size of the pieces in which migrating shards are captured.
+    #[doc(hidden)]
+    pub fn set_migration_piece_bytes(&mut self, bytes: u32) {
+        self.migrations.piece_bytes = Some(bytes);
+    }
+
     /// Returns whether anything changed.
     pub(super) fn advance_migrations(&mut self) -> bool {
         if self.migrations.is_empty() {

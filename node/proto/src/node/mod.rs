@@ -422,7 +422,7 @@ impl NodeProto {
         let Some(link) = self.links.get(id) else { return Err(ProtocolError::UnknownLink) };
         let peer = link.peer;
         if let Some(transfer) = Transfer::decode(link.version, bytes)? {
-            let (Lane::Answers, Source::Node(from)) = (lane, peer.source()) else {
+            let (Lane::Answers | Lane::Bulk, Source::Node(from)) = (lane, peer.source()) else {
                 return Err(ProtocolError::WrongLane);
             };
             self.now = now;

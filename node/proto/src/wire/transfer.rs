@@ -1,14 +1,14 @@
-//! Frames that carry a migrating shard between two nodes (version 3, answers lane).
+//! Frames that carry a migrating shard between two nodes (version 3). Chunks take the bulk lane, where a link has one.
 //!
 //! ```text
-//!   Chunk     kind, 0, 0 | migration | offset | total | bytes
+//!   Chunk     kind, 1 if more pieces follow, 0 | migration | offset | total | bytes
 //!   Received  kind, 0, 0 | migration | bytes received so far
 //!
-//!   the chunks in order:  image | key texts | filters | messages | four counts | XXH64 of all that follows the image
+//!   the chunks in order:  pieces of the image, if any | its last piece | key texts | filters | messages | four counts | XXH64 of all that follows the image
 //!   key texts:            their list | its length (8) | how much of it is logged (8)
 //! ```
 //! The image has its own checksum, which the target's device verifies. Key texts are there only if the count of filters has its top bit
-//! set, which a node before version 5 refuses as corrupt.
+//! set, which a node before version 5 refuses as corrupt. Such a node gets an image in one piece.
 
 use bytemuck::{cast_slice, pod_read_unaligned};
 use ringfleet_abi::Envelope;
@@ -21,6 +21,8 @@ use crate::peer::Source;
 
 /// The first version of the data protocol with these frames.
 pub const TRANSFER_SINCE: u16 = 3;
+/// The first version in which images come in pieces, and links between nodes have a bulk lane.
+pub const PIECES_SINCE: u16 = 5;
 
 const KIND_CHUNK: u16 = 16;
 const KIND_RECEIVED: u16 = 17;
@@ -39,8 +41,10 @@ pub enum Transfer<'a> {
         id: u64,
         /// Position of the first byte.
         offset: u64,
-        /// Length of the whole transfer.
+        /// Where its piece ends. The last piece ends with the trailer.
         total: u64,
+        /// Whether that is the last piece.
+        is_last: bool,
         /// The part.
         bytes: &'a [u8],
     },
@@ -67,7 +71,12 @@ impl<'a> Transfer<'a> {
                 if total.saturating_sub(offset) < bytes.len() as u64 {
                     return Err(WireError::Field { kind: "transfer", field: "offset" });
                 }
-                Ok(Some(Self::Chunk { id: u64_at(frame, 8), offset, total, bytes }))
+                let is_last = match u16_at(frame, 2) {
+                    0 => true,
+                    1 if version >= PIECES_SINCE => false,
+                    _ => return Err(WireError::Field { kind: "transfer", field: "piece" }),
+                };
+                Ok(Some(Self::Chunk { id: u64_at(frame, 8), offset, total, is_last, bytes }))
             }
             KIND_RECEIVED if frame.len() == RECEIVED_BYTES => {
                 Ok(Some(Self::Received { id: u64_at(frame, 8), bytes: u64_at(frame, 16) }))
@@ -80,8 +89,8 @@ impl<'a> Transfer<'a> {
     /// Appends the frame to `buffer`.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         match *self {
-            Self::Chunk { id, offset, total, bytes } => {
-                begin(buffer, KIND_CHUNK, 0, 0);
+            Self::Chunk { id, offset, total, is_last, bytes } => {
+                begin(buffer, KIND_CHUNK, (!is_last).into(), 0);
                 buffer.extend_from_slice(cast_slice(&[id, offset, total]));
                 buffer.extend_from_slice(bytes);
             }
@@ -111,7 +120,7 @@ pub struct Trailer {
     pub filters: Vec<FilterState>,
     /// Messages that its actors sent and no receiver accepted, in order per receiver.
     pub messages: Vec<Envelope>,
-    /// Actors in the image.
+    /// Actors in all pieces of the image.
     pub actors: u32,
     /// Timers in the image.
     pub timers: u32,
@@ -211,12 +220,21 @@ mod tests {
 
     #[test]
     fn a_chunk_is_refused_past_the_end_and_on_an_old_connection() {
-        let chunk = Transfer::Chunk { id: 1, offset: 7, total: 10, bytes: b"abc" };
+        let chunk = Transfer::Chunk { id: 1, offset: 7, total: 10, is_last: true, bytes: b"abc" };
         let mut frame = Vec::new();
         chunk.encode(&mut frame);
         assert_eq!(Transfer::decode(3, &frame), Ok(Some(chunk)));
         assert_eq!(Transfer::decode(2, &frame), Err(WireError::TooNew { kind: KIND_CHUNK, version: 2 }));
         frame.push(0);
         assert_eq!(Transfer::decode(3, &frame), Err(WireError::Field { kind: "transfer", field: "offset" }));
+    }
+
+    #[test]
+    fn only_version_5_has_pieces() {
+        let chunk = Transfer::Chunk { id: 1, offset: 7, total: 10, is_last: false, bytes: b"abc" };
+        let mut frame = Vec::new();
+        chunk.encode(&mut frame);
+        assert_eq!(Transfer::decode(5, &frame), Ok(Some(chunk)));
+        assert_eq!(Transfer::decode(4, &frame), Err(WireError::Field { kind: "transfer", field: "piece" }));
     }
 }

@@ -91,7 +91,10 @@ impl Data<'_, '_> {
     ) -> Result<()> {
         let (endpoint, connection) = self.connect(name).await??;
         let mut lanes = connection.open_lanes(PATIENCE).await?;
-        // The node may have closed before the second of these is sent.
+        // The node may have closed before these are sent.
+        if matches!(claimed, PeerIdentity::Node { .. }) {
+            let _ = connection.open_bulk_lane(&mut lanes, PATIENCE).await;
+        }
         let _ = self.send(&mut lanes, claimed, source, flags).await;
         let env = &self.cast.cluster.env;
         let closed = env.timeout(PATIENCE, connection.closed()).await.context("the node let it in")?;
@@ -144,6 +147,7 @@ impl Data<'_, '_> {
         let incarnation = Incarnation(joined.incarnation);
         let (endpoint, connection) = self.connect(UNDERSTUDY).await??;
         let mut lanes = connection.open_lanes(PATIENCE).await?;
+        connection.open_bulk_lane(&mut lanes, PATIENCE).await?;
         let claimed = PeerIdentity::Node { node: NodeId(joined.node), incarnation };
         self.send(&mut lanes, claimed, Source::Node(incarnation), Flags::default()).await?;
         let env = self.cast.cluster.env.clone();

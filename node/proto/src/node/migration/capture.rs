@@ -3,9 +3,11 @@
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Control, Envelope, WorkerIndex};
 
-use super::{Context, Migration, Step};
+use super::transfer::Upload;
+use super::{Context, Migration, ShardImage, Step};
 use crate::control::migration::{MigrationEvent, MigrationPhase};
 use crate::node::residence::{Resident, State};
+use crate::wire::transfer::PIECES_SINCE;
 
 /// Smaller images are not reported: the report extends the coordinator's timeout, but delays those behind it.
 const REPORTED_BYTES_MIN: u64 = 16 << 20;
@@ -23,10 +25,11 @@ impl Migration {
             cx.effects.extend(self.fail("the shard is not running on the source".to_owned(), false));
             return None;
         };
-        let is_reachable = self.is_target || self.link_to_target(cx.links).is_some();
-        if !is_reachable || resident.state != State::Live || resident.epoch.0 != self.view.epoch {
+        let link = self.link_to_target(cx.links);
+        if !self.is_target && link.is_none() || resident.state != State::Live || resident.epoch.0 != self.view.epoch {
             return None;
         }
+        self.piece_bytes.take_if(|_| link.is_some_and(|link| cx.links.version_of(link) < PIECES_SINCE));
         self.times.paused = Some(cx.now.mono_ns);
         Some(Step::Pausing(cx.residence.pause(slot, resident, cx.effects)))
     }
@@ -42,8 +45,18 @@ impl Migration {
         if self.failed || !is_drained {
             return None;
         }
-        self.submit_capture(resident, cx);
+        self.upload = (!self.is_target).then(Upload::default);
+        self.submit_capture(resident, self.piece_bytes, cx);
         Some(Step::Capturing)
+    }
+
+    /// A piece may leave before the flush, because the target does nothing with it that counts until it has the last one.
+    pub(super) fn continue_capture(&mut self, piece: ShardImage, cx: &mut Context<'_>) {
+        self.upload.iter_mut().for_each(|upload| upload.push_piece(piece.bytes.clone()));
+        self.pieces.push(piece);
+        if let Some((_, resident)) = cx.residence.resident(self.shard()) {
+            self.submit_capture(resident, self.piece_bytes, cx);
+        }
     }
 
     /// The target's worker, if it is on another member of the source's group.
@@ -54,11 +67,14 @@ impl Migration {
         (is_peer && cx.residence.device_of(source.device.into())? == device).then_some(worker)
     }
 
-    pub(super) fn submit_capture(&self, resident: Resident, cx: &mut Context<'_>) {
+    pub(super) fn submit_capture(&self, resident: Resident, piece_bytes: Option<u32>, cx: &mut Context<'_>) {
         let (shard, epoch) = (resident.shard, resident.device_epoch);
-        let control = match self.slot.zip(self.peer_of(cx)) {
-            Some((slot, peer)) => Control::Stage { shard, epoch, peer, slot, token: self.view.id },
-            None => Control::Capture { shard, epoch },
+        let control = match (self.slot.zip(self.peer_of(cx)), piece_bytes) {
+            (Some((slot, peer)), _) if self.pieces.is_empty() => {
+                Control::Stage { shard, epoch, peer, slot, token: self.view.id }
+            }
+            (_, Some(bytes)) => Control::CapturePiece { shard, epoch, bytes },
+            (_, None) => Control::Capture { shard, epoch },
         };
         cx.residence.submit(resident.device, control, cx.effects);
     }
@@ -92,13 +108,11 @@ impl Migration {
         }
         self.marks.clear();
         self.times.captured = Some(cx.now.mono_ns);
-        let bytes = (self.image.as_ref()?.bytes.len() + cx.dictionaries.list(shard).len()) as u64;
+        let bytes = self.image_bytes() + cx.dictionaries.list(shard).len() as u64;
         if bytes >= REPORTED_BYTES_MIN {
             cx.effects.push(self.report(MigrationEvent::Captured { bytes }));
         }
-        if !self.is_target {
-            self.begin_upload(cx);
-        }
+        self.complete_upload(cx);
         Some(Step::Empty)
     }
 

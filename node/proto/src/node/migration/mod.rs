@@ -7,6 +7,9 @@
 //!                                 ^----- Releasing <-------------' | ^--- Unloading <--'
 //!                                                                  '----> Starting ----------> Finished
 //! ```
+//! An image comes in pieces. The source sends each as soon as it is captured, and the target loads it (`LoadingPiece`, then `Empty` again).
+//! The last piece has the timers, and leaves only after the recall.
+//!
 //! The source starts at `Serving` and a remote target at `Absent`. After the capture both run the same code, which moves the node's copy
 //! of the shard towards a goal that follows from the view alone. So commit, abort and moves within a node need no separate paths.
 
@@ -20,6 +23,7 @@ use std::sync::Arc;
 use ringfleet_abi::control::STAGING_SLOTS;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Envelope, LostReason, ShardId, Status, TransferError};
+use ringfleet_runs::image_buffers;
 
 use self::transfer::Upload;
 use super::dead_letters::DeadLetterLog;
@@ -33,7 +37,7 @@ use crate::control::NodeView;
 use crate::control::migration::{MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 use crate::inbound::Inbound;
 use crate::ledger::Ledger;
-use crate::limits::{MIGRATION_RETRY_MS, MIGRATION_STALL_MS};
+use crate::limits::{MIGRATION_RETRY_MS, MIGRATION_STALL_MS, TRANSFER_PIECE_BYTES};
 use crate::now::{NS_PER_MS, Now};
 use crate::outbound::{Mark, Outbound};
 use crate::peer::Source;
@@ -83,8 +87,9 @@ enum Step {
     /// On no device of this node.
     Absent,
     Assigning,
-    /// Resident without actors.
+    /// Resident without actors, or closed with the first pieces of its image.
     Empty,
+    LoadingPiece,
     Loading,
     /// Resident with its actors and parked timers. No message can reach it.
     Loaded,
@@ -114,6 +119,13 @@ struct Migration {
     is_source: bool,
     is_target: bool,
     step: Step,
+    /// The pieces of the image before its last.
+    pieces: Vec<ShardImage>,
+    /// How many of them the device has restored.
+    pieces_loaded: usize,
+    /// The size of the pieces to capture; `None` for a target that takes only whole images.
+    piece_bytes: Option<u32>,
+    /// The last piece, with the count of all actors.
     image: Option<ShardImage>,
     /// Messages that the shard sent and that travel with it.
     messages: VecDeque<Envelope>,
@@ -126,7 +138,9 @@ struct Migration {
     /// The staging slot of a move between two members of a group.
     slot: Option<u8>,
     upload: Option<Upload>,
+    /// What has arrived of the next piece, and the bytes of the pieces before it.
     download: Vec<u8>,
+    downloaded: usize,
     prepared: bool,
     failed: bool,
     /// When a device that refused the shard may be asked again.
@@ -146,6 +160,9 @@ impl Migration {
             is_source,
             is_target: view.target.incarnation == incarnation,
             step: if is_source { Step::Serving } else { Step::Absent },
+            pieces: Vec::new(),
+            pieces_loaded: 0,
+            piece_bytes: None,
             image: None,
             messages: VecDeque::new(),
             in_custody: is_source,
@@ -154,6 +171,7 @@ impl Migration {
             slot: None,
             upload: None,
             download: Vec::new(),
+            downloaded: 0,
             prepared: false,
             failed: false,
             retry_ns: None,
@@ -174,6 +192,10 @@ impl Migration {
 
     fn timers(&self) -> u64 {
         self.image.as_ref().map_or(0, |image| image.timers.into())
+    }
+
+    fn image_bytes(&self) -> u64 {
+        self.pieces.iter().chain(&self.image).map(|piece| piece.bytes.len() as u64).sum()
     }
 
     /// Messages and timers that travel with the shard.
@@ -217,9 +239,13 @@ impl Migration {
             Step::Absent | Step::Empty | Step::Loaded => self.pursue_goal(cx),
             // The image is dropped when the device confirms the restore.
             Step::Starting if self.image.is_none() => self.open(cx),
-            Step::Assigning | Step::Loading | Step::Unloading | Step::Starting | Step::Releasing | Step::Finished => {
-                None
-            }
+            Step::Assigning
+            | Step::LoadingPiece
+            | Step::Loading
+            | Step::Unloading
+            | Step::Starting
+            | Step::Releasing
+            | Step::Finished => None,
         }
     }
 
@@ -230,6 +256,7 @@ impl Migration {
             Step::Serving => "the shard is not running or the target is unreachable",
             Step::Pausing(_) | Step::Flushing(_) => "the source's device did not drain its queues",
             Step::Recalling => "a receiver did not acknowledge the shard's messages",
+            Step::Capturing => return,
             _ if self.upload.is_some() => "the target did not acknowledge the image",
             _ => return,
         };
@@ -262,8 +289,10 @@ impl Migration {
         if self.in_custody {
             cx.ledger.lost[LostReason::ShardRestarted as usize] += self.carried();
         }
-        // Frees the buffers. The entry stays until the view drops it, so that it is not started again.
+        // The entry stays until the view drops it, so that it is not started again.
+        let pieces = std::mem::take(&mut self.pieces).into_iter().chain(self.image.take());
         *self = Migration { step: Step::Finished, ..Migration::new(self.view, 0, 0) };
+        pieces.filter_map(|piece| Arc::into_inner(piece.bytes)).for_each(image_buffers::give);
     }
 
     /// Lets a paused shard take messages.
@@ -300,6 +329,8 @@ pub(super) struct Context<'a> {
 pub(super) struct Migrations {
     /// Oldest first.
     all: Vec<Migration>,
+    /// In place of [`TRANSFER_PIECE_BYTES`].
+    pub piece_bytes: Option<u32>,
 }
 
 impl Migrations {
@@ -314,10 +345,19 @@ impl Migrations {
             Step::Capturing => {
                 cx.ledger.timers_captured += u64::from(image.timers);
                 cx.residence.account_mut(device).timers_captured += u64::from(image.timers);
-                migration.image = Some(image);
+                let actors = migration.pieces.iter().map(|piece| piece.actors).fold(image.actors, u32::saturating_add);
+                migration.image = Some(ShardImage { actors, ..image });
             }
             Step::Unloading => migration.step = Step::Empty,
             _ => {}
+        }
+    }
+
+    /// The same for a piece that is not the last.
+    pub fn handle_captured_piece(&mut self, shard: ShardId, piece: ShardImage, cx: &mut Context<'_>) {
+        let migration = self.all.iter_mut().find(|migration| migration.controls(shard));
+        if let Some(migration) = migration.filter(|migration| migration.step == Step::Capturing) {
+            migration.continue_capture(piece, cx);
         }
     }
 
@@ -326,9 +366,11 @@ impl Migrations {
         for entry in &view.migrations {
             let is_ours = entry.source.incarnation == own || entry.target.incarnation == own;
             if is_ours && self.all.iter().all(|migration| migration.view.id != entry.id) {
-                self.all.push(Migration::new(*entry, own, now.mono_ns));
+                let piece_bytes = Some(self.piece_bytes.unwrap_or(TRANSFER_PIECE_BYTES));
+                self.all.push(Migration { piece_bytes, ..Migration::new(*entry, own, now.mono_ns) });
             }
         }
+        let was_busy = !self.all.is_empty();
         self.all.retain_mut(|migration| {
             let entry = view.migrations.iter().find(|entry| entry.id == migration.view.id);
             // An entry disappears before we report only if our device was lost.
@@ -344,6 +386,9 @@ impl Migrations {
             }
             entry.is_some() || migration.step != Step::Finished
         });
+        if was_busy && self.all.is_empty() {
+            image_buffers::release();
+        }
     }
 
     /// Takes every step that is possible now. If there was one, returns the shards whose migration has finished.
@@ -396,6 +441,8 @@ impl Migrations {
         let Some(migration) = self.all.iter_mut().find(|migration| migration.controls(shard)) else {
             return false;
         };
+        let is_piece = (migration.step, matches!(status, Status::Restored { .. })) == (Step::LoadingPiece, true);
+        migration.pieces_loaded = if is_piece { migration.pieces_loaded + 1 } else { 0 };
         migration.step = match (migration.step, status) {
             (Step::Assigning, Status::Assigned { .. }) | (Step::Unloading, Status::TransferFailed { .. }) => {
                 Step::Empty
@@ -405,6 +452,7 @@ impl Migrations {
                 Step::Absent
             }
             (Step::Releasing, Status::Released { .. }) => Step::Absent,
+            (Step::LoadingPiece, Status::Restored { .. }) => Step::Empty,
             (Step::Loading, Status::Restored { .. }) => Step::Loaded,
             (Step::Starting, Status::Restored { .. }) => {
                 cx.ledger.timers_restored += migration.timers();
@@ -412,12 +460,13 @@ impl Migrations {
                 migration.image = None;
                 Step::Starting
             }
-            (Step::Loading | Step::Starting, Status::TransferFailed { why, .. }) => {
+            (Step::LoadingPiece | Step::Loading | Step::Starting, Status::TransferFailed { why, .. }) => {
                 cx.effects.extend(migration.device_refused(cx.now, explain(why), why == TransferError::NoRoom));
                 Step::Empty
             }
             (Step::Capturing, Status::TransferFailed { why, .. }) => {
                 cx.effects.extend(migration.fail(format!("the capture failed: {}", explain(why)), false));
+                migration.pieces.clear();
                 Step::Pausing(0)
             }
             (step, _) => step,

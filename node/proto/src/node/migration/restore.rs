@@ -92,23 +92,27 @@ impl Migration {
     }
 
     fn unload(&self, resident: Resident, cx: &mut Context<'_>) -> Step {
-        self.submit_capture(resident, cx);
+        self.submit_capture(resident, None, cx);
         Step::Unloading
     }
 
     fn reserve(&mut self, resident: Resident, cx: &mut Context<'_>) -> Option<Step> {
-        let Some(image) = &self.image else {
+        if self.image.is_none() && self.pieces.is_empty() {
             return if cx.residence.has_current_routes(resident.device) { self.report_prepared(cx) } else { None };
-        };
+        }
         // The source takes its timer slots back in case of an abort.
-        let wants_room = self.is_target || image.timers > 0 && self.retry_ns.is_none();
-        if self.step == Step::Empty && wants_room {
+        let wants_room = self.step == Step::Empty && (self.is_target || self.timers() > 0 && self.retry_ns.is_none());
+        if wants_room && self.restore_piece(resident, cx) {
+            return Some(Step::LoadingPiece);
+        }
+        let image = self.image.as_ref()?;
+        if wants_room {
             self.restore(resident, RestoreTimers::Parked, cx);
             return Some(Step::Loading);
         }
         if self.is_target && self.times.loaded.is_none() {
             self.times.loaded = Some(cx.now.mono_ns);
-            let event = MigrationEvent::Loaded { bytes: image.bytes.len() as u64, actors: image.actors.into() };
+            let event = MigrationEvent::Loaded { bytes: self.image_bytes(), actors: image.actors.into() };
             cx.effects.push(self.report(event));
         }
         None
@@ -136,9 +140,19 @@ impl Migration {
         if !self.is_due(cx.now, rounded_ns.max(self.retry_ns.unwrap_or(0))) {
             return None;
         }
+        if self.restore_piece(resident, cx) {
+            return Some(Step::LoadingPiece);
+        }
         let elapsed_ms = u32::try_from(cx.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS).unwrap_or(u32::MAX);
         self.restore(resident, RestoreTimers::Running { elapsed_ms }, cx);
         Some(Step::Starting)
+    }
+
+    /// Gives the device the next piece before the last, if there is one.
+    fn restore_piece(&self, resident: Resident, cx: &mut Context<'_>) -> bool {
+        let Some(piece) = self.pieces.get(self.pieces_loaded).cloned() else { return false };
+        cx.residence.restore_image(resident.shard, piece, RestoreTimers::Parked, cx.effects);
+        true
     }
 
     fn restore(&self, resident: Resident, timers: RestoreTimers, cx: &mut Context<'_>) {

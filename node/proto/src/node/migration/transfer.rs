@@ -3,20 +3,24 @@
 use std::sync::Arc;
 
 use ringfleet_abi::{Epoch, Incarnation};
+use ringfleet_runs::image_buffers;
 
 use super::{Context, Migration, Migrations, ShardImage, Step};
+use crate::action::Action;
 use crate::dictionary::Dictionary;
-use crate::limits::{TRANSFER_CHUNK_BYTES, TRANSFER_WINDOW_BYTES};
+use crate::limits::{BULK_WINDOW_BYTES, TRANSFER_CHUNK_BYTES, TRANSFER_WINDOW_BYTES};
 use crate::node::effects::Effects;
 use crate::node::links::Links;
-use crate::peer::LinkId;
-use crate::wire::transfer::{TRANSFER_SINCE, Trailer, Transfer};
+use crate::peer::{Lane, LinkId};
+use crate::wire::transfer::{PIECES_SINCE, TRANSFER_SINCE, Trailer, Transfer};
 
 /// An unfinished transfer at the source.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Upload {
-    image: Arc<Vec<u8>>,
-    trailer: Vec<u8>,
+    /// Each with the position of its end: the pieces so far, and finally the last piece and the trailer.
+    parts: Vec<(usize, Arc<Vec<u8>>)>,
+    /// Where the last piece begins, once it is there.
+    last_at: Option<usize>,
     /// The link that carries the unacknowledged chunks.
     link: Option<LinkId>,
     sent: usize,
@@ -24,16 +28,26 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    fn total(&self) -> usize {
-        self.image.len() + self.trailer.len()
+    pub(super) fn push_piece(&mut self, bytes: Arc<Vec<u8>>) {
+        self.parts.push((self.available() + bytes.len(), bytes));
     }
 
-    fn next_chunk(&self) -> &[u8] {
-        let rest = match self.sent.checked_sub(self.image.len()) {
-            Some(offset) => &self.trailer[offset..],
-            None => &self.image[self.sent..],
-        };
-        &rest[..rest.len().min(TRANSFER_CHUNK_BYTES)]
+    fn available(&self) -> usize {
+        self.parts.last().map_or(0, |(end, _)| *end)
+    }
+
+    fn is_done(&self) -> bool {
+        self.last_at.is_some() && self.acknowledged == self.available()
+    }
+
+    /// `None` if all that is available has been sent.
+    fn next_chunk(&self, id: u64) -> Option<(Transfer<'_>, usize)> {
+        let (end, part) = self.parts.get(self.parts.partition_point(|(end, _)| *end <= self.sent))?;
+        let rest = &part[part.len() - (end - self.sent)..];
+        let bytes = &rest[..rest.len().min(TRANSFER_CHUNK_BYTES)];
+        let is_last = self.last_at.is_some_and(|last_at| self.sent >= last_at);
+        let total = if is_last { self.available() } else { *end } as u64;
+        Some((Transfer::Chunk { id, offset: self.sent as u64, total, is_last, bytes }, bytes.len()))
     }
 }
 
@@ -43,24 +57,45 @@ impl Migration {
         links.to_node(self.view.target.incarnation).filter(|&link| links.version_of(link) >= TRANSFER_SINCE)
     }
 
-    pub(super) fn begin_upload(&mut self, cx: &Context<'_>) {
-        let Some(ShardImage { bytes: image, actors, timers }) = self.image.clone() else { return };
+    /// Adds the last piece and the trailer.
+    pub(super) fn complete_upload(&mut self, cx: &Context<'_>) {
+        let Some((ShardImage { bytes: image, actors, timers }, mut upload)) =
+            self.image.clone().zip(self.upload.take())
+        else {
+            return;
+        };
         let (filters, messages) = (cx.inbound.export(self.shard()), self.messages.clone().into());
         let key_texts = cx.dictionaries.list(self.shard()).to_vec();
         let logged_bytes = cx.dictionaries.of(self.shard()).map_or(0, Dictionary::logged_bytes);
         let trailer = Trailer { filters, messages, actors, timers, key_texts, logged_bytes }.encode();
-        self.upload = Some(Upload { image, trailer, link: None, sent: 0, acknowledged: 0 });
+        upload.last_at = Some(upload.available());
+        [image, Arc::new(trailer)].into_iter().for_each(|part| upload.push_piece(part));
+        self.upload = Some(upload);
     }
 
     /// The error is the reason to abort, and whether it is a lack of room.
-    fn receive_chunk(&mut self, total: usize, chunk: &[u8], cx: &mut Context<'_>) -> Result<(), (String, bool)> {
-        let reserved = self.download.try_reserve_exact(total - self.download.len());
-        reserved.map_err(|_| (format!("the target has no host memory for an image of {total} bytes"), true))?;
+    fn receive_chunk(
+        &mut self,
+        (end, is_last): (usize, bool),
+        chunk: &[u8],
+        cx: &mut Context<'_>,
+    ) -> Result<(), (String, bool)> {
+        let length = end - self.downloaded;
+        if self.download.is_empty() {
+            self.download = image_buffers::take(length);
+        }
+        let reserved = self.download.try_reserve_exact(length - self.download.len());
+        reserved.map_err(|_| (format!("the target has no host memory for an image of {end} bytes"), true))?;
         self.download.extend_from_slice(chunk);
-        if self.download.len() < total {
+        if self.download.len() < length {
             return Ok(());
         }
         let mut bytes = std::mem::take(&mut self.download);
+        self.downloaded = end;
+        if !is_last {
+            self.pieces.push(ShardImage { bytes: Arc::new(bytes), actors: 0, timers: 0 });
+            return Ok(());
+        }
         let (Trailer { filters, messages, actors, timers, key_texts, logged_bytes }, image_len) =
             Trailer::decode(&bytes).map_err(|error| (format!("the transfer is corrupt: {error}"), false))?;
         // Before the commit, so that even the first refusal tells a sender exactly what was handled.
@@ -78,7 +113,8 @@ impl Migration {
 }
 
 impl Migrations {
-    /// Uploads share one window, which bounds how long acknowledgements of messages wait behind chunks. Each may always send one chunk.
+    /// Uploads share one window. Without a bulk lane it bounds how long acknowledgements of messages wait behind chunks. Each upload may
+    /// always send one chunk.
     pub(super) fn send_chunks(&mut self, cx: &mut Context<'_>) {
         let uploads = self.all.iter().filter(|migration| migration.upload.is_some()).count();
         for migration in &mut self.all {
@@ -89,10 +125,13 @@ impl Migrations {
             if upload.link.replace(link) != Some(link) {
                 upload.sent = upload.acknowledged;
             }
-            while upload.sent < upload.total().min(upload.acknowledged + TRANSFER_WINDOW_BYTES / uploads) {
-                let (offset, total, bytes) = (upload.sent as u64, upload.total() as u64, upload.next_chunk());
-                send(link, Transfer::Chunk { id: migration.view.id, offset, total, bytes }, cx.effects);
-                upload.sent += bytes.len();
+            let window =
+                if cx.links.version_of(link) >= PIECES_SINCE { BULK_WINDOW_BYTES } else { TRANSFER_WINDOW_BYTES };
+            while upload.sent < upload.acknowledged + window / uploads
+                && let Some((chunk, length)) = upload.next_chunk(migration.view.id)
+            {
+                send(link, Lane::Bulk, chunk, cx.effects);
+                upload.sent += length;
             }
         }
     }
@@ -102,24 +141,26 @@ impl Migrations {
         let (Transfer::Chunk { id, .. } | Transfer::Received { id, .. }) = transfer;
         let migration = self.all.iter_mut().find(|migration| migration.view.id == id);
         match (migration.filter(|migration| !migration.failed && !migration.view.phase.is_decided()), transfer) {
-            (Some(migration), Transfer::Chunk { offset, total, bytes, .. })
+            (Some(migration), Transfer::Chunk { offset, total, is_last, bytes, .. })
                 if migration.view.source.incarnation == peer.0 =>
             {
-                let is_next = migration.image.is_none() && offset == migration.download.len() as u64;
-                if is_next && migration.step == Step::Empty {
-                    let failure = migration.receive_chunk(total as usize, bytes, cx).err();
+                let received = |migration: &Migration| (migration.downloaded + migration.download.len()) as u64;
+                let is_next = migration.image.is_none() && offset == received(migration);
+                if is_next && matches!(migration.step, Step::Empty | Step::LoadingPiece) {
+                    let failure = migration.receive_chunk((total as usize, is_last), bytes, cx).err();
                     cx.effects.extend(failure.and_then(|(reason, no_room)| migration.fail(reason, no_room)));
                 }
-                let bytes = if migration.image.is_some() { total } else { migration.download.len() as u64 };
-                send(link, Transfer::Received { id, bytes }, cx.effects);
+                if !migration.failed {
+                    send(link, Lane::Answers, Transfer::Received { id, bytes: received(migration) }, cx.effects);
+                }
             }
             (Some(migration), Transfer::Received { bytes, .. }) if migration.view.target.incarnation == peer.0 => {
                 if let Some(upload) = &mut migration.upload {
-                    upload.acknowledged = (bytes as usize).clamp(upload.acknowledged, upload.total());
+                    upload.acknowledged = (bytes as usize).clamp(upload.acknowledged, upload.available());
                     upload.sent = upload.sent.max(upload.acknowledged);
                     migration.progress_ns = cx.now.mono_ns;
                 }
-                if migration.upload.take_if(|upload| upload.acknowledged == upload.total()).is_some() {
+                if migration.upload.take_if(|upload| upload.is_done()).is_some() {
                     migration.times.sent = Some(cx.now.mono_ns);
                 }
             }
@@ -128,8 +169,8 @@ impl Migrations {
     }
 }
 
-fn send(link: LinkId, transfer: Transfer<'_>, effects: &mut Effects) {
+fn send(link: LinkId, lane: Lane, transfer: Transfer<'_>, effects: &mut Effects) {
     let mut frame = effects.spare_frame();
     transfer.encode(&mut frame);
-    effects.answer(link, frame);
+    effects.push(Action::Send { link, lane, frame });
 }

@@ -125,6 +125,12 @@ pub struct Device {
     given_timers: HashSet<u32>,
     pub snapshots: u64,
     pub images: Vec<(ShardId, ShardImage)>,
+    /// The pieces before the last of each capture in pieces. They hold only their numbers.
+    pub pieces_per_capture: u64,
+    pub pieces: Vec<(ShardId, ShardImage)>,
+    /// How many of them each shard has given, and taken.
+    pub pieces_given: HashMap<u32, u64>,
+    pub pieces_taken: HashMap<u32, u64>,
     pub no_room_percent: u64,
     /// Its workers do nothing before this time.
     pub hangs_until_ns: u64,
@@ -164,6 +170,10 @@ impl Device {
             given_timers: HashSet::new(),
             snapshots: 0,
             images: Vec::new(),
+            pieces_per_capture: 2,
+            pieces: Vec::new(),
+            pieces_given: HashMap::new(),
+            pieces_taken: HashMap::new(),
             no_room_percent: 0,
             hangs_until_ns: 0,
             fixed_receivers: false,
@@ -233,6 +243,7 @@ impl Device {
             Control::Release { shard, .. }
             | Control::Capture { shard, .. }
             | Control::Snapshot { shard, .. }
+            | Control::CapturePiece { shard, .. }
             | Control::Stage { shard, .. }
             | Control::Restore { shard, .. } => {
                 let owner = self.workers.iter_mut().find(|worker| {
@@ -277,7 +288,8 @@ impl Device {
 
     /// The state of a shard is its lineage and the sequence numbers of its actors. Odd shards claim timers; the first needs several chunks.
     fn capture(&mut self, shard: ShardId, checker: &Checker) -> ShardImage {
-        let mut rows = vec![[self.lineages[&shard.pack()], 0, 0]; if shard.index.0 == 0 { 10_000 } else { 1 }];
+        let pieces = self.pieces_given.remove(&shard.pack()).unwrap_or(0);
+        let mut rows = vec![[self.lineages[&shard.pack()], pieces, 0]; if shard.index.0 == 0 { 10_000 } else { 1 }];
         rows.extend(self.sequences.extract_if(|(me, _), _| is_in(*me, shard)).map(|((me, to), seq)| [me, to, seq]));
         let handled = checker.last.iter().filter(|((_, target), _)| Checker::is_of(*target, shard));
         rows.extend(handled.map(|(&(sender, target), &seq)| [sender, target | HANDLED, seq]));
@@ -291,7 +303,15 @@ impl Device {
 
     fn load(&mut self, shard: ShardId, checker: &mut Checker) {
         let (image, timers) = self.restoring.remove(&shard.pack()).expect("an image");
+        let taken = self.pieces_taken.remove(&shard.pack()).unwrap_or(0);
+        if let Ok(number) = image.bytes[..].try_into().map(u64::from_le_bytes) {
+            assert!(number == 0 || number == taken, "C8: piece {number} of {shard} comes after {taken}");
+            self.pieces_taken.insert(shard.pack(), number + 1);
+            self.closed.insert(shard.pack());
+            return;
+        }
         let rows: Vec<[u64; 3]> = image.bytes.chunks(24).map(bytemuck::pod_read_unaligned).collect();
+        assert_eq!(rows[0][1], taken, "C8: pieces of {shard} are missing");
         self.lineages.insert(shard.pack(), rows[0][0]);
         let of_kind = |kind| rows.iter().filter(move |row| row[2] > 0 && row[1] & HANDLED == kind);
         self.sequences.retain(|(me, _), _| !is_in(*me, shard));
@@ -401,7 +421,16 @@ impl Device {
 
     fn carry_out(&mut self, at: usize, control: Control, rng: &mut Rng, checker: &mut Checker) {
         match control {
-            Control::Capture { shard, .. } | Control::Stage { shard, .. } => {
+            Control::CapturePiece { shard, .. }
+                if *self.pieces_given.entry(shard.pack()).or_default() < self.pieces_per_capture =>
+            {
+                let number = self.pieces_given[&shard.pack()];
+                self.pieces_given.insert(shard.pack(), number + 1);
+                self.closed.insert(shard.pack());
+                let bytes = number.to_le_bytes().to_vec().into();
+                self.pieces.push((shard, ShardImage { bytes, actors: 1, timers: 0 }));
+            }
+            Control::Capture { shard, .. } | Control::CapturePiece { shard, .. } | Control::Stage { shard, .. } => {
                 let image = self.capture(shard, checker);
                 self.images.push((shard, image));
             }
@@ -415,6 +444,7 @@ impl Device {
                 self.images.push((shard, image));
             }
             Control::Restore { shard, epoch, .. } if rng.percent(self.no_room_percent) => {
+                self.pieces_taken.remove(&shard.pack());
                 self.statuses.push_back(Status::TransferFailed { shard, epoch, why: TransferError::NoRoom });
             }
             Control::Restore { shard, epoch, .. } => {
@@ -437,6 +467,7 @@ impl Device {
                 assert!(!left, "C8: {shard} is released with ingress waiting");
                 self.workers[at].shards.remove(&shard.pack());
                 self.workers[at].gates.remove(&shard.pack());
+                self.pieces_taken.remove(&shard.pack());
                 self.statuses.push_back(Status::Released { shard, epoch });
             }
             _ => {}

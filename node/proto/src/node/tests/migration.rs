@@ -10,12 +10,15 @@ use crate::control::migration::{Location, MigrationEvent, MigrationPhase, Migrat
 use crate::control::view::{ShardState, ShardView};
 use crate::limits::{HOLD_PAUSE_MS_MAX, MIGRATION_STALL_MS};
 use crate::now::NS_PER_MS;
+use crate::wire::PROTOCOL_MAX;
+use crate::wire::transfer::PIECES_SINCE;
 
 /// The coordinator's memory of migrations.
 #[derive(Debug, Default)]
 pub struct Migrations {
     /// Whether nodes connect with a version that can migrate.
     pub enabled: bool,
+    pub version: u16,
     /// Ends that have reported: the migration, and whether it is the source.
     done: BTreeSet<(u64, bool)>,
     committed: u64,
@@ -26,7 +29,7 @@ pub struct Migrations {
 impl Net {
     pub fn with_migrations(seed: u64, faults: Faults) -> Self {
         let mut net = Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults);
-        net.migrations.enabled = true;
+        (net.migrations.enabled, net.migrations.version) = (true, PROTOCOL_MAX);
         net.nodes
             .iter_mut()
             .flat_map(|node| &mut node.devices)
@@ -223,4 +226,30 @@ fn a_source_that_cannot_reach_its_target_gives_up_and_resumes() {
     assert_eq!(net.migrations.failures, ["no progress for 10 s: the target did not acknowledge the image"]);
     load(&mut net, 500, 30);
     net.assert_lossless(1);
+}
+
+/// Moves a shard whose capture takes 300 pieces. Returns the most that the target had loaded while the source still captured.
+fn pieces_loaded_during_the_capture(version: u16) -> u64 {
+    let mut net = Net::with_migrations(1, Faults::NONE);
+    net.migrations.version = version;
+    net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.pieces_per_capture = 300);
+    load(&mut net, 500, 30);
+    net.settle();
+    let (source, mut most) = (net.view.shards[0].node as usize - 1, 0);
+    net.migrate(0, (source + 1) % 3);
+    while net.migrations.committed == 0 {
+        net.step();
+        let devices = || net.nodes.iter().flat_map(|node| &node.devices);
+        if devices().any(|device| !device.pieces_given.is_empty()) {
+            most = devices().flat_map(|device| device.pieces_taken.values().copied()).fold(most, u64::max);
+        }
+    }
+    net.assert_lossless(1);
+    most
+}
+
+#[test]
+fn the_target_loads_while_the_source_captures_unless_it_is_too_old_for_pieces() {
+    assert!(pieces_loaded_during_the_capture(PIECES_SINCE) > 100);
+    assert_eq!(pieces_loaded_during_the_capture(PIECES_SINCE - 1), 0);
 }

@@ -83,7 +83,7 @@ struct Wire {
     /// When each end notices that the link is gone.
     notice_ns: [u64; 2],
     /// [end that receives][lane]
-    pipes: [[Pipe; 2]; 2],
+    pipes: [[Pipe; 3]; 2],
 }
 
 pub struct Node {
@@ -671,7 +671,7 @@ impl Net {
         };
         let incarnation = Incarnation(self.nodes[node].incarnation);
         let migrates = self.migrations.enabled && matches!(from, End::Node(_));
-        let version = if migrates { PROTOCOL_MAX } else { self.version(wire) };
+        let version = if migrates { self.migrations.version } else { self.version(wire) };
         self.nodes[node].proto.link_up(now, Self::link_id(wire, 1), identity, version);
         match from {
             End::Node(at) => {
@@ -706,7 +706,7 @@ impl Net {
                     }
                     continue;
                 }
-                for lane in [Lane::Data, Lane::Answers] {
+                for lane in [Lane::Data, Lane::Answers, Lane::Bulk] {
                     self.receive(at, end, of, lane);
                 }
             }
@@ -804,6 +804,7 @@ impl Net {
             assert_eq!(node.proto.ledger.lost, lost, "C3: a worker sends to egress what it can send directly");
             // What was published before a flush, or before something was done, comes first.
             if device.egress_len() == 0 {
+                device.pieces.drain(..).for_each(|(shard, piece)| node.proto.handle_captured_piece(shard, piece));
                 device.images.drain(..).for_each(|(shard, image)| node.proto.handle_captured(index, shard, image));
                 while let Some(status) = device.poll_status() {
                     node.proto.handle_status(now, index, status);
