@@ -15,6 +15,8 @@ use crate::session::Session;
 
 /// Keys that the driver gets at a time.
 const CALL_KEYS_MAX: usize = 16 << 10;
+/// Texts that are looked for among the recent ones together, so that their cache misses overlap.
+const LOOKUPS_AT_ONCE: usize = 256;
 /// Characters of a key that an error quotes.
 const QUOTED_CHARS_MAX: usize = 64;
 
@@ -145,21 +147,26 @@ impl Session {
         let mut keys = Vec::with_capacity(texts.len());
         for chunk in texts.chunks(CALL_KEYS_MAX) {
             let (mut positions, mut names) = (Vec::new(), Texts::default());
-            let read = {
-                let recent = self.shared.recent();
-                chunk.iter().try_for_each(|text| {
+            let read = chunk.chunks(LOOKUPS_AT_ONCE).try_for_each(|texts| {
+                let (recent, mut lookups) = (self.shared.recent(), Vec::with_capacity(texts.len()));
+                let read = texts.iter().try_for_each(|text| {
                     let (position, text) = (keys.len(), text.as_ref());
                     let invalid = |cause| KeyError::Invalid { position, text: text.to_owned(), cause };
                     let read = key_type.read(text).map_err(invalid)?;
                     let shard = ShardId::new(set, route.keys.shard_of(route.shards, read.key).unwrap_or_default());
                     keys.push(read.key);
-                    if !read.is_hash && !recent.has(shard, read.key, &read.text) {
+                    lookups.extend((!read.is_hash).then(|| (position, read, recent.open(shard))));
+                    Ok::<(), KeyError>(())
+                });
+                lookups.iter().for_each(|(_, read, known)| known.iter().for_each(|known| known.prefetch(read.key)));
+                for (position, read, known) in lookups {
+                    if known.and_then(|known| known.text(read.key)) != Some(read.text.as_bytes()) {
                         positions.push(position);
                         names.push(&read.text);
                     }
-                    Ok::<(), KeyError>(())
-                })
-            };
+                }
+                read
+            });
             if !positions.is_empty() {
                 let mut done = self.start_call(set, positions.iter().map(|&at| keys[at]).collect(), Some(names));
                 match self.finish_call(&mut done, deadline).await {

@@ -15,8 +15,8 @@ use ringfleet_proto::map::IdMap;
 pub(crate) const TURN_EVERY: Duration = Duration::from_millis(KEY_TEXT_LEASE_MS / 3);
 /// A turn renews a generation of this age. The next turn may come too close to the end of its lease.
 const RENEW_AFTER: Duration = Duration::from_millis(KEY_TEXT_LEASE_MS / 2);
-/// So many new texts cause a turn, which bounds the memory (C9).
-const TURN_TEXTS: usize = 128 << 10;
+/// New texts of this much memory cause a turn, which bounds it (C9). That is 116,000 of the longest texts, or 700,000 of 15 bytes.
+const TURN_BYTES: usize = 32 << 20;
 
 /// Where a shard's messages go. Whenever this changes, the texts must go there before them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl OfShard {
 pub(crate) struct RecentTexts {
     /// By packed shard id.
     shards: IdMap<u32, OfShard>,
-    added: usize,
+    added_bytes: usize,
 }
 
 impl RecentTexts {
@@ -70,13 +70,13 @@ impl RecentTexts {
     }
 
     pub(crate) fn wants_turn(&self) -> bool {
-        self.added >= TURN_TEXTS
+        self.added_bytes >= TURN_BYTES
     }
 
-    /// Whether the text was named since the last turn.
-    pub(crate) fn has(&self, shard: ShardId, key: ActorKey, text: &str) -> bool {
-        let last = self.shards.get(&shard.pack()).and_then(|of| of.generations.last());
-        last.is_some_and(|last| last.is_open && last.texts.text(key) == Some(text.as_bytes()))
+    /// The texts of a shard that were named since the last turn.
+    pub(crate) fn open(&self, shard: ShardId) -> Option<&Dictionary> {
+        let last = self.shards.get(&shard.pack())?.generations.last()?;
+        last.is_open.then_some(&last.texts)
     }
 
     /// The shard's present `place` has accepted a text that was sent at `sent_at`.
@@ -88,9 +88,10 @@ impl RecentTexts {
         }
         if let Some(open) = generations.last_mut() {
             open.sent_at = open.sent_at.min(sent_at);
+            let before = open.texts.bytes();
             open.texts.add(key, text.as_bytes());
+            self.added_bytes += open.texts.bytes() - before;
         }
-        self.added += 1;
     }
 
     /// Makes the next use of a key's text ask the cluster.
@@ -117,7 +118,7 @@ impl RecentTexts {
         channel: impl Fn(ShardId) -> std::ops::Range<u64>,
     ) -> Vec<Renewal> {
         let mut renewals = Vec::new();
-        self.added = 0;
+        self.added_bytes = 0;
         self.shards.retain(|&shard, of| {
             let waiting = channel(ShardId::unpack(shard));
             of.generations.retain_mut(|generation| {
@@ -152,10 +153,10 @@ mod tests {
     #[test]
     fn a_text_is_renewed_within_its_lease_until_the_messages_behind_it_are_acknowledged() {
         let (mut recent, shard) = named();
-        assert!(recent.has(shard, 7, "a") && !recent.has(shard, 7, "b"));
+        assert_eq!(recent.open(shard).and_then(|texts| texts.text(7)), Some(&b"a"[..]));
         let renewed = [1, 2, 3, 4].map(|turn| recent.turn(after(turn), false, |_| 3..5 + u64::from(turn)).len());
         assert_eq!(renewed, [0, 1, 0, 1]);
-        assert!(!recent.has(shard, 7, "a"));
+        assert!(recent.open(shard).is_none());
         recent.turn(after(5), false, |_| 6..20);
         assert!(!recent.is_empty(), "the message at 6 came before the second turn");
         recent.turn(after(6), false, |_| 7..20);
@@ -169,6 +170,17 @@ mod tests {
             let renewed = [1, 2].map(|turn| recent.turn(after(turn), is_stalled, |_| 0..0).len());
             assert_eq!((renewed, recent.is_empty()), ([0, usize::from(is_stalled)], !is_stalled));
         }
+    }
+
+    #[test]
+    fn more_than_100_000_of_the_longest_texts_fit_between_two_turns() {
+        let (mut recent, shard) = named();
+        let (text, mut count) = ("x".repeat(256), 0);
+        while !recent.wants_turn() {
+            count += 1;
+            recent.add((shard, PLACE), 100 + count, &text, Instant::ZERO);
+        }
+        assert_eq!(count / 1000, 116);
     }
 
     #[test]
