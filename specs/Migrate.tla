@@ -4,6 +4,8 @@
      Prepare -> Pause -> Flush -> Capture -> Recall -> Load -> Commit (Raft, epoch + 1) -> Requeue -> Open
         \------------------------- Abort (Raft) -----------/-> Resume
 
+   The image comes in two pieces. The actors leave at the capture, and the target may load them at once. The rest leaves after the recall.
+
    Sender X is a channel: numbered frames that may be lost, duplicated and reordered, and that X keeps until they are handled.
    Sender W is a worker beside the source. It writes to a ring and keeps nothing. After the flush it uses a channel, like X.
    Receiver B gets one message for each message of X. It lives on the target's device, the hardest case: the source reaches it
@@ -19,7 +21,7 @@ CONSTANTS NX, NW,      \* messages of X and of W
           Mutant
 
 Is(m) == Mutant = m
-None == [x |-> 0, w |-> 0, acc |-> 0, out |-> <<>>, there |-> FALSE]
+None == [x |-> 0, w |-> 0, acc |-> 0, out |-> <<>>, first |-> FALSE, there |-> FALSE]
 \* a: attempt; x, w: handled of each sender; acc: X's duplicate filter; q: unread; out: sent to B and not accepted.
 Node(st, a) == [up |-> TRUE, st |-> st, a |-> a, ended |-> 0, x |-> 0, w |-> 0, acc |-> 0, q |-> <<>>, out |-> <<>>]
 
@@ -58,10 +60,12 @@ TargetLost == ~t.up /\ log.st \in {"moving", "committed"} /\ Log(IF log.st = "mo
 Source(new) == s.up /\ s' = new /\ UNCHANGED <<log, t, coord, others>>
 Pause(a) == a \in prepared /\ a > s.ended /\ s.st = "serving" /\ Source([s EXCEPT !.st = "pausing", !.a = a])
 Flush == s.st = "pausing" /\ Source([s EXCEPT !.st = "flushed"])
-Capture == s.st = "flushed" /\ (s.q = <<>> \/ Is("unread_not_captured")) /\ Source([s EXCEPT !.st = "captured"])
+Capture == /\ s.up /\ s.st = "flushed" /\ (s.q = <<>> \/ Is("unread_not_captured"))
+           /\ snap' = [snap EXCEPT ![s.a] = [None EXCEPT !.x = s.x, !.w = s.w, !.first = TRUE]]
+           /\ s' = [s EXCEPT !.st = "captured"] /\ UNCHANGED <<log, t, prepared, loaded, others>>
 \* What B has accepted is waited for. The rest travels with the shard; the source keeps a copy for an abort.
 Recall == /\ s.up /\ s.st = "captured" /\ (b.S = <<>> \/ Is("accepted_not_awaited"))
-          /\ snap' = [snap EXCEPT ![s.a] = [x |-> s.x, w |-> s.w, there |-> TRUE,
+          /\ snap' = [snap EXCEPT ![s.a] = [x |-> @.x, w |-> @.w, first |-> TRUE, there |-> TRUE,
                                             acc |-> IF Is("filter_not_captured") THEN 0 ELSE s.acc,
                                             out |-> IF Is("sent_not_carried") THEN <<>> ELSE s.out]]
           /\ s' = [s EXCEPT !.st = "sent"] /\ UNCHANGED <<log, t, prepared, loaded, others>>
@@ -73,10 +77,13 @@ Release == s.st = "sent" /\ log.st = "committed" /\ Source([s EXCEPT !.st = "rel
 
 (* The target. *)
 Target(new) == t.up /\ t' = new /\ UNCHANGED <<log, s, snap, others>>
-Prepare(a) == /\ a <= log.a /\ a > t.a /\ t.st \in {"idle", "prepared", "loaded"}
+Prepare(a) == /\ a <= log.a /\ a > t.a /\ t.st \in {"idle", "prepared", "partial", "loaded"}
               /\ Target(Node("prepared", a)) /\ prepared' = prepared \cup {a} /\ UNCHANGED loaded
-Load(a) == /\ t.st = "prepared" /\ snap[a].there /\ (a = t.a \/ Is("stale_snapshot"))
-           /\ Target([t EXCEPT !.st = "loaded", !.x = snap[a].x, !.w = snap[a].w, !.acc = snap[a].acc, !.out = snap[a].out])
+LoadPiece(a) == /\ t.st = "prepared" /\ snap[a].first /\ (a = t.a \/ Is("stale_snapshot"))
+                /\ Target([t EXCEPT !.st = "partial", !.x = snap[a].x, !.w = snap[a].w])
+                /\ loaded' = (IF Is("loaded_after_first_piece") THEN loaded \cup {t.a} ELSE loaded) /\ UNCHANGED prepared
+Load(a) == /\ t.st = "partial" /\ snap[a].there /\ a = t.a
+           /\ Target([t EXCEPT !.st = "loaded", !.acc = snap[a].acc, !.out = snap[a].out])
            /\ loaded' = loaded \cup {t.a} /\ UNCHANGED prepared
 Requeue == /\ t.st = "loaded" /\ t.a = log.a /\ (log.st = "committed" \/ Is("activate_before_commit"))
            /\ Target([t EXCEPT !.st = "requeued"]) /\ UNCHANGED coord
@@ -131,7 +138,7 @@ Coordinate == Begin \/ Commit \/ Abort \/ SourceLost \/ TargetLost \/ NewTarget
 Work == Flush \/ Capture \/ Recall \/ Release \/ Requeue \/ Open \/ SourceHandles \/ TargetHandles \/ BAccepts \/ BHandles
 Learns == (s.up /\ XLearns(s.x)) \/ (TargetExecutes /\ XLearns(t.x))
 Next == \/ Coordinate \/ Work \/ WSends \/ XRoutes \/ Learns \/ Crash
-        \/ \E a \in 1..Attempts : Pause(a) \/ Resume(a) \/ Prepare(a) \/ Load(a)
+        \/ \E a \in 1..Attempts : Pause(a) \/ Resume(a) \/ Prepare(a) \/ LoadPiece(a) \/ Load(a)
         \/ \E n \in 1..NX : XSends(n)
         \/ \E f \in frames : XArrives(f) \/ Lose(f)
 \* The log's outcome is repeated, migrations have a deadline, workers work, senders retry. No phase is obliged to succeed.
@@ -146,7 +153,7 @@ OfW(items) == Cardinality({i \in DOMAIN items : items[i][1] = "w"})
 Owner == IF log.st = "committed" THEN t ELSE s
 TypeOK == /\ log.a \in 0..Attempts /\ log.st \in {"idle", "moving", "committed", "aborted", "lost"}
           /\ s.st \in {"serving", "pausing", "flushed", "captured", "sent", "released"}
-          /\ t.st \in {"idle", "prepared", "loaded", "requeued", "active"}
+          /\ t.st \in {"idle", "prepared", "partial", "loaded", "requeued", "active"}
 C2_OneEffectiveIncarnation == /\ SourceExecutes => log.st # "committed"
                               /\ TargetExecutes => log.st \in {"committed", "lost"}
 C3_InOrderOnce == bad = {}

@@ -59,7 +59,7 @@ pub const HOLD_PAUSE_MS_MAX: u64 = 5_000;
 /// About the bytes of a migrating shard that a device captures or restores at a time. Such a piece stays in the CPU's cache.
 pub(crate) const TRANSFER_PIECE_BYTES: u32 = 1 << 20;
 /// Bytes of a migrating shard in one frame.
-pub(crate) const TRANSFER_CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const TRANSFER_CHUNK_BYTES: usize = 208 << 10;
 /// Unacknowledged bytes of all shards that a node is sending, plus at most one chunk each.
 pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
 /// The same on a bulk lane, where no acknowledgement of a message waits behind them.

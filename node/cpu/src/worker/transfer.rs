@@ -47,13 +47,17 @@ impl Core {
             return Err(TransferError::NotResident);
         };
         let slots = std::iter::from_fn(|| actors.next_live(&layout, cursor));
-        // SAFETY: slots of a closed shard of this worker, laid out for `ty`.
-        let saved = |slot| unsafe { (saved_actor(slot), &*state_of(slot, ty)) };
-        let mut taken: Vec<(Actor, &[u8])> = slots.take(schema.actors_per_piece(bytes)).map(saved).collect();
-        taken.sort_unstable_by_key(|(actor, _)| actor.key);
+        let mut taken = Vec::with_capacity(schema.actors_per_piece(bytes).min(actors.live as usize));
+        taken.extend(slots.take(schema.actors_per_piece(bytes)));
+        if !actors.is_dense() {
+            // SAFETY: slots of a closed shard of this worker.
+            taken.sort_unstable_by_key(|slot| unsafe { slot.header.as_ref() }.key);
+        }
+        // SAFETY: the same, and they are laid out for `ty`.
+        let saved = taken.iter().map(|&slot| unsafe { (saved_actor(slot), &*state_of(slot, ty)) });
         let is_last = actors.next_live(&layout, &mut { *cursor }).is_none();
         let piece = Piece { number: *next_piece, is_last, is_ascending: actors.is_dense() };
-        let image = assemble(schema, actors.floor, piece, taken.iter().copied(), if is_last { timers } else { &[] });
+        let image = assemble(schema, actors.floor, piece, saved, if is_last { timers } else { &[] });
         *next_piece += 1;
         if is_last && let Some(InTransit { actors, .. }) = entry.in_transit.remove(&shard.index) {
             entry.dissolve(shard.index, actors);
@@ -169,7 +173,8 @@ impl Core {
 ///
 /// # Safety
 /// The slot is one of this worker's, and no handler runs.
-unsafe fn saved_actor(slot: SlotRef) -> Actor {
+#[inline]
+pub(super) unsafe fn saved_actor(slot: SlotRef) -> Actor {
     // SAFETY: the caller's.
     let (header, keep) = unsafe { (slot.header.as_ref(), slot.keep.as_ref()) };
     let stamp = header.hlc() | if header.has_failed() { Actor::FAILED } else { 0 };
