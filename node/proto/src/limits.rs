@@ -62,8 +62,6 @@ pub(crate) const TRANSFER_PIECE_BYTES: u32 = 1 << 20;
 pub(crate) const TRANSFER_CHUNK_BYTES: usize = 208 << 10;
 /// Unacknowledged bytes of all shards that a node is sending, plus at most one chunk each.
 pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
-/// The same on a bulk lane, where no acknowledgement of a message waits behind them.
-pub(crate) const BULK_WINDOW_BYTES: usize = 8 << 20;
 /// How long the source of a migration waits without progress before it asks for an abort.
 pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
 /// Interval between attempts to restore a shard that this node owns and its device refused.

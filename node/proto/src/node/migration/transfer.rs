@@ -8,11 +8,11 @@ use ringfleet_runs::image_buffers;
 use super::{Context, Migration, Migrations, ShardImage, Step};
 use crate::action::Action;
 use crate::dictionary::Dictionary;
-use crate::limits::{BULK_WINDOW_BYTES, TRANSFER_CHUNK_BYTES, TRANSFER_WINDOW_BYTES};
+use crate::limits::{TRANSFER_CHUNK_BYTES, TRANSFER_WINDOW_BYTES};
 use crate::node::effects::Effects;
 use crate::node::links::Links;
 use crate::peer::{Lane, LinkId};
-use crate::wire::transfer::{PIECES_SINCE, TRANSFER_SINCE, Trailer, Transfer};
+use crate::wire::transfer::{TRANSFER_SINCE, Trailer, Transfer};
 
 /// An unfinished transfer at the source.
 #[derive(Debug, Default)]
@@ -113,10 +113,10 @@ impl Migration {
 }
 
 impl Migrations {
-    /// Uploads share one window. Without a bulk lane it bounds how long acknowledgements of messages wait behind chunks. Each upload may
-    /// always send one chunk.
+    /// Uploads share one window, the oldest first, so that its shard runs again soonest. Each may always send one chunk.
     pub(super) fn send_chunks(&mut self, cx: &mut Context<'_>) {
-        let uploads = self.all.iter().filter(|migration| migration.upload.is_some()).count();
+        let uploads = self.all.iter().filter_map(|migration| migration.upload.as_ref());
+        let mut unacknowledged: usize = uploads.map(|upload| upload.sent - upload.acknowledged).sum();
         for migration in &mut self.all {
             migration.upload.take_if(|_| migration.failed || migration.view.phase.is_decided());
             let (Some(link), Some(upload)) = (migration.link_to_target(cx.links), &mut migration.upload) else {
@@ -125,13 +125,12 @@ impl Migrations {
             if upload.link.replace(link) != Some(link) {
                 upload.sent = upload.acknowledged;
             }
-            let window =
-                if cx.links.version_of(link) >= PIECES_SINCE { BULK_WINDOW_BYTES } else { TRANSFER_WINDOW_BYTES };
-            while upload.sent < upload.acknowledged + window / uploads
+            while (unacknowledged < TRANSFER_WINDOW_BYTES || upload.sent == upload.acknowledged)
                 && let Some((chunk, length)) = upload.next_chunk(migration.view.id)
             {
                 send(link, Lane::Bulk, chunk, cx.effects);
                 upload.sent += length;
+                unacknowledged += length;
             }
         }
     }
