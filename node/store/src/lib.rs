@@ -32,7 +32,7 @@ pub use error::StoreError;
 pub use journal::JournalWriter;
 pub use location::Location;
 pub use part_reader::PartReader;
-pub use part_writer::PartWriter;
+pub use part_writer::{ImageSource, PartWriter};
 pub use store::Store;
 pub use tables::TableDigest;
 pub use verify::Verified;

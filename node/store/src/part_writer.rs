@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytemuck::cast_slice;
-use futures_util::{StreamExt, stream};
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream};
 use ringfleet_abi::ShardId;
-use ringfleet_env::Env;
+use ringfleet_env::{BoxFuture, Env};
 use ringfleet_proto::control::durability::PartRef;
 use ringfleet_proto::durable::{Part, ShardCut};
+use ringfleet_proto::node::ShardImage;
 
-use crate::delta::{self, Chunk, Stored};
+use crate::delta::{Chunk, Chunker, Stored};
 use crate::index::{Blob, ChannelEntry, Index, ShardEntry};
 use crate::uploads::{Uploads, Window};
 use crate::{Store, StoreError, frame, keys};
@@ -21,11 +23,24 @@ const PACK_BYTES: usize = 8 << 20;
 const PACK_USE_MIN: (usize, usize) = (1, 4);
 /// A full checkpoint follows this many deltas, so that an object that rots is not referenced for ever.
 const DELTAS_MAX: u32 = 100;
-/// Images that are split into chunks at once, so that uploads do not wait for the next one.
+/// Images that are read and split into chunks at once, so that uploads do not wait for the next one.
 const SPLITS_MAX: usize = 2;
 
 /// A checkpoint and a pack's number within it.
 type PackId = (u64, u32);
+
+/// Where the images of a part come from. The writer reads two ahead, keeps each until its packs are stored, and may ask for one twice.
+pub trait ImageSource: Sync {
+    /// The image of one of the part's shards.
+    fn image<'a>(&'a self, cut: &'a ShardCut) -> BoxFuture<'a, Result<ShardImage, StoreError>>;
+}
+
+/// A part that has its images.
+impl ImageSource for Part {
+    fn image<'a>(&'a self, cut: &'a ShardCut) -> BoxFuture<'a, Result<ShardImage, StoreError>> {
+        Box::pin(async move { Ok(ShardImage { bytes: cut.image.clone(), actors: cut.actors, timers: 0 }) })
+    }
+}
 
 /// The byte strings of a shard. Each has its own deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +81,7 @@ impl Written {
 pub struct PartWriter {
     /// The last committed part and the last one written.
     written: Vec<Written>,
+    chunker: Option<Arc<Chunker>>,
     window: Window,
     pack_bytes: usize,
     lost_pack: Option<String>,
@@ -79,7 +95,7 @@ impl Default for PartWriter {
 
 impl PartWriter {
     pub(crate) fn with_pack_bytes(pack_bytes: usize) -> Self {
-        Self { written: Vec::new(), window: Window::default(), pack_bytes, lost_pack: None }
+        Self { written: Vec::new(), chunker: None, window: Window::default(), pack_bytes, lost_pack: None }
     }
 
     /// A pack of the committed checkpoint that the last call to [`PartWriter::write`] found missing.
@@ -102,6 +118,23 @@ impl PartWriter {
         committed: u64,
         part: &Part,
     ) -> Result<PartRef, StoreError> {
+        self.write_from(store, prefix, checkpoint, committed, part, part).await
+    }
+
+    /// [`PartWriter::write`] with the images of another source.
+    ///
+    /// # Errors
+    /// The same, and those of the source.
+    pub async fn write_from(
+        &mut self,
+        store: &Store,
+        prefix: &str,
+        checkpoint: u64,
+        committed: u64,
+        part: &Part,
+        images: &dyn ImageSource,
+    ) -> Result<PartRef, StoreError> {
+        let chunker = &*self.chunker.get_or_insert_with(|| Arc::new(Chunker::new(&store.env)));
         let incarnation = part.incarnation;
         // Retention may delete what any other checkpoint refers to.
         self.written
@@ -109,31 +142,34 @@ impl PartWriter {
         let mut parent = self.written.first().filter(|parent| parent.deltas < DELTAS_MAX);
         let mut packs = Packs {
             env: &store.env,
+            chunker,
             uploads: Uploads::new(store, &mut self.window),
             prefix,
             checkpoint,
             incarnation,
             pack_bytes: self.pack_bytes,
-            buffer: Vec::new(),
+            blobs: Vec::new(),
+            filled: 0,
             sizes: Vec::new(),
+            shard_sizes: BTreeMap::new(),
         };
         let (in_flight, channels) = in_flight(part);
         let in_flight_bytes = in_flight.len();
 
-        let mut shards = packs.add_shards(part, parent).await?;
-        let in_flight = packs.add(split(&store.env, Arc::new(in_flight)).await, None).await?.content;
+        let mut shards = packs.add_shards(part, images, parent).await?;
+        let in_flight = packs.add(split(&store.env, chunker, Arc::new(in_flight), None).await, None).await?.content;
         packs.finish().await?;
         // After the upload, which may be long. Packs of a second pass get new numbers.
         self.lost_pack = store.first_missing(&format!("{}/{prefix}", keys::DATA), packs.reused(&shards)).await?;
         if self.lost_pack.is_some() {
             parent = None;
-            shards = packs.add_shards(part, None).await?;
+            shards = packs.add_shards(part, images, None).await?;
             packs.finish().await?;
         }
 
         let entry = |cut: &ShardCut| ShardEntry {
             shard: cut.shard.into(),
-            actors: cut.actors,
+            actors: packs.shard_sizes[&cut.shard].0,
             filters: cut.filters.iter().map(|&filter| filter.into()).collect(),
             image: shards[&(cut.shard, Piece::Image)].content.clone(),
             key_texts: shards.get(&(cut.shard, Piece::KeyTexts)).map(|stored| stored.content.clone()),
@@ -165,9 +201,8 @@ impl PartWriter {
         Ok(PartRef {
             incarnation,
             digest,
-            actors: part.shards.iter().map(|cut| u64::from(cut.actors)).sum(),
-            bytes: (part.shards.iter().map(|cut| cut.image.len() + cut.key_texts.len()).sum::<usize>()
-                + in_flight_bytes) as u64,
+            actors: packs.shard_sizes.values().map(|&(actors, _)| u64::from(actors)).sum(),
+            bytes: (packs.shard_sizes.values().map(|&(_, bytes)| bytes).sum::<usize>() + in_flight_bytes) as u64,
             written_bytes: (packs.sizes.iter().sum::<usize>() + object.len()) as u64,
         })
     }
@@ -190,46 +225,91 @@ fn in_flight(part: &Part) -> (Vec<u8>, Vec<ChannelEntry>) {
 
 /// An image and its chunks.
 struct Split {
-    image: Arc<Vec<u8>>,
+    image: Bytes,
     chunks: Vec<Chunk>,
     checksum: u64,
+    is_rewritten: bool,
 }
 
-async fn split(env: &Env, image: Arc<Vec<u8>>) -> Split {
-    env.run_blocking(move || Split { chunks: delta::chunks(&image), checksum: frame::checksum(&image), image }).await
+struct Shared(Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// `before` is what the last checkpoint has of it.
+async fn split(env: &Env, chunker: &Arc<Chunker>, image: Arc<Vec<u8>>, before: Option<&Stored>) -> Split {
+    let image = Bytes::from_owner(Shared(image));
+    let chunks_by = |method: fn(&Chunker, &[u8]) -> Vec<Chunk>| {
+        let (chunker, image) = (chunker.clone(), image.clone());
+        env.run_blocking(move || method(&chunker, &image))
+    };
+    let is_rewritten = |chunks: &[Chunk]| before.is_some_and(|before| !before.has_any(chunks));
+    let mut samples = None;
+    if before.is_some_and(|before| before.wants_samples_of(&image)) {
+        samples = Some(chunks_by(Chunker::samples).await).filter(|samples| is_rewritten(samples));
+    }
+    let chunks = match samples {
+        Some(samples) => samples,
+        None => chunks_by(Chunker::chunks).await,
+    };
+    let whole = image.clone();
+    let checksum = env.run_blocking(move || frame::checksum(&whole)).await;
+    Split { is_rewritten: is_rewritten(&chunks), image, chunks, checksum }
 }
 
 /// The packs of one part. Small shards share a pack and large ones span several.
 struct Packs<'a> {
     env: &'a Env,
+    chunker: &'a Arc<Chunker>,
     uploads: Uploads<'a>,
     prefix: &'a str,
     checkpoint: u64,
     incarnation: u64,
     pack_bytes: usize,
-    buffer: Vec<u8>,
+    /// The blobs of the next pack, and its size so far.
+    blobs: Vec<Bytes>,
+    filled: usize,
     /// Of the packs whose upload has begun.
     sizes: Vec<usize>,
+    /// The actors and bytes of each shard that was added.
+    shard_sizes: BTreeMap<ShardId, (u32, usize)>,
 }
 
 impl Packs<'_> {
-    async fn add_shards(&mut self, part: &Part, parent: Option<&Written>) -> Result<Pieces, StoreError> {
+    async fn add_shards(
+        &mut self,
+        part: &Part,
+        images: &dyn ImageSource,
+        parent: Option<&Written>,
+    ) -> Result<Pieces, StoreError> {
         let sparse = parent.map(Written::sparse_packs).unwrap_or_default();
-        let (env, mut shards) = (self.env, BTreeMap::new());
-        let mut pieces = Vec::new();
-        for cut in &part.shards {
-            pieces.push(((cut.shard, Piece::Image), cut.image.clone()));
-            if !cut.key_texts.is_empty() {
-                pieces.push(((cut.shard, Piece::KeyTexts), cut.key_texts.clone()));
+        let (env, chunker, mut shards) = (self.env, self.chunker, BTreeMap::new());
+        let before = move |shard: ShardId, piece: Piece| parent?.shards.get(&(shard, piece));
+        let fetch = |at: usize| {
+            let cut = &part.shards[at];
+            async move {
+                let ShardImage { bytes, actors, .. } = images.image(cut).await?;
+                let mut splits =
+                    vec![(Piece::Image, split(env, chunker, bytes, before(cut.shard, Piece::Image)).await)];
+                if !cut.key_texts.is_empty() {
+                    let before = before(cut.shard, Piece::KeyTexts);
+                    splits.push((Piece::KeyTexts, split(env, chunker, cut.key_texts.clone(), before).await));
+                }
+                Ok::<_, StoreError>((cut.shard, actors, splits))
             }
-        }
-        let splits = stream::iter(pieces).map(|(piece, bytes)| async move { (piece, split(env, bytes).await) });
-        let mut splits = splits.buffered(SPLITS_MAX);
-        while let Some((piece, split)) = splits.next().await {
-            let base = parent.and_then(|parent| parent.shards.get(&piece));
-            let base = base
-                .filter(|base| base.content.blobs.iter().all(|blob| !sparse.contains(&(blob.checkpoint, blob.pack))));
-            shards.insert(piece, self.add(split, base).await?);
+            .boxed()
+        };
+        let mut fetched = stream::iter(0..part.shards.len()).map(fetch).buffered(SPLITS_MAX).boxed();
+        while let Some((shard, actors, splits)) = fetched.next().await.transpose()? {
+            self.shard_sizes.insert(shard, (actors, splits.iter().map(|(_, split)| split.image.len()).sum()));
+            for (piece, split) in splits {
+                let is_dense = |blob: &Blob| !sparse.contains(&(blob.checkpoint, blob.pack));
+                let base = before(shard, piece).filter(|base| base.content.blobs.iter().all(is_dense));
+                shards.insert((shard, piece), self.add(split, base).await?);
+            }
         }
         Ok(shards)
     }
@@ -241,50 +321,53 @@ impl Packs<'_> {
         earlier.map(|blob| keys::pack(self.prefix, blob.checkpoint, self.incarnation, blob.pack)).collect()
     }
 
-    /// Adds the chunks of an image that `base` lacks.
+    /// Adds the chunks of an image that `base` lacks. An image that is written whole is not copied. The chunks of a delta are, so that a
+    /// few of them do not keep their image in memory.
     async fn add(&mut self, split: Split, base: Option<&Stored>) -> Result<Stored, StoreError> {
-        let Split { image, chunks, checksum } = split;
-        let base = base.filter(|base| base.is_good_base(&chunks));
+        let Split { image, chunks, checksum, is_rewritten } = split;
+        let base = base.filter(|base| !is_rewritten && base.is_good_base(&chunks));
         let mut stored = Stored::default();
-        stored.content.checksum = checksum;
-        // The blob that is growing at the end of the buffer.
-        let mut open = None;
-        for chunk in &chunks {
+        (stored.content.checksum, stored.is_rewritten) = (checksum, is_rewritten);
+        // The blob that is growing at the end of the pack, and the ranges of the image that it has.
+        let (mut open, mut ranges) = (None, Vec::new());
+        for (at, chunk) in chunks.iter().enumerate() {
             if let Some((&blob, offset)) = base.and_then(|base| base.find(chunk)) {
                 let blob = stored.add_blob(blob);
                 stored.push(chunk, blob, offset);
-                continue;
+            } else {
+                let (pack, end) = (self.sizes.len() as u32, self.filled as u32);
+                let empty = Blob { checkpoint: self.checkpoint, pack, offset: end, bytes: 0, checksum: 0 };
+                let blob = *open.get_or_insert_with(|| stored.add_blob(empty));
+                stored.push(chunk, blob, end - stored.content.blobs[blob as usize].offset);
+                ranges.push(chunk.range.clone());
+                self.filled += chunk.range.len();
             }
-            let (pack, end) = (self.sizes.len() as u32, self.buffer.len() as u32);
-            let empty = Blob { checkpoint: self.checkpoint, pack, offset: end, bytes: 0, checksum: 0 };
-            let blob = *open.get_or_insert_with(|| stored.add_blob(empty));
-            stored.push(chunk, blob, end - stored.content.blobs[blob as usize].offset);
-            self.buffer.extend_from_slice(&image[chunk.range.clone()]);
-            if self.buffer.len() >= self.pack_bytes {
-                self.close(&mut stored, open.take());
+            let is_full = self.filled >= self.pack_bytes;
+            if let Some(blob) = open.take_if(|_| is_full || at + 1 == chunks.len()) {
+                let bytes = match base {
+                    None => image.slice(ranges[0].start..chunk.range.end),
+                    Some(_) => Vec::from_iter(ranges.iter().map(|range| &image[range.clone()])).concat().into(),
+                };
+                let blob = &mut stored.content.blobs[blob as usize];
+                blob.bytes = bytes.len() as u32;
+                blob.checksum = if bytes.len() == image.len() { checksum } else { frame::checksum(&bytes) };
+                self.blobs.push(bytes);
+                ranges.clear();
+            }
+            if is_full {
                 self.upload().await?;
             }
         }
-        self.close(&mut stored, open);
         Ok(stored)
     }
 
-    fn close(&self, stored: &mut Stored, open: Option<u32>) {
-        if let Some(blob) = open.map(|blob| &mut stored.content.blobs[blob as usize]) {
-            let bytes = &self.buffer[blob.offset as usize..];
-            (blob.bytes, blob.checksum) = (bytes.len() as u32, frame::checksum(bytes));
-        }
-    }
-
     async fn upload(&mut self) -> Result<(), StoreError> {
-        if self.buffer.is_empty() {
+        if self.blobs.is_empty() {
             return Ok(());
         }
         let key = keys::pack(self.prefix, self.checkpoint, self.incarnation, self.sizes.len() as u32);
-        self.sizes.push(self.buffer.len());
-        // Without its spare capacity, which can be as large as the pack.
-        let pack = std::mem::take(&mut self.buffer).into_boxed_slice();
-        self.uploads.start(key, pack.into()).await
+        self.sizes.push(std::mem::take(&mut self.filled));
+        self.uploads.start(key, std::mem::take(&mut self.blobs)).await
     }
 
     /// Returns when all that was added is in the store.

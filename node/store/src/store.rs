@@ -127,6 +127,11 @@ impl Store {
         self.request(("write", key), None, || self.backend.put(key, bytes.clone(), PutMode::Overwrite)).await.map(drop)
     }
 
+    /// [`Store::put`] of several byte strings as one object.
+    pub(crate) async fn put_joined(&self, key: &str, parts: &[Bytes]) -> Result<(), StoreError> {
+        self.request(("write", key), None, || self.backend.put_joined(key, parts)).await.map(drop)
+    }
+
     /// Writes an object unless it exists. Returns whether it did; if not, the object may be that of an attempt whose answer was lost.
     pub(crate) async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, StoreError> {
         let send = || self.backend.put(key, bytes.clone(), PutMode::Create);

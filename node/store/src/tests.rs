@@ -19,6 +19,7 @@ use ringfleet_env::Env;
 use ringfleet_proto::Source;
 use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, PartRef, StreamRef};
 use ringfleet_proto::durable::{ChannelCut, JournalRecord, Part, ShardCut};
+use ringfleet_proto::node::ShardImage;
 use ringfleet_proto::wire::transfer::FilterState;
 
 use crate::*;
@@ -140,6 +141,44 @@ async fn read(store: &Store, checkpoint: &CheckpointRef) -> Result<Part, StoreEr
         channels: reader.channels().await?,
         types: reader.types().to_vec(),
     })
+}
+
+#[test]
+fn a_shard_that_changes_everywhere_is_only_sampled_and_gets_deltas_again_when_it_rests() {
+    run(async |_, store, _| {
+        let (mut group, mut shares) = (Group::default(), Vec::new());
+        for (id, seed) in (10..).zip([1, 2, 2, 3, 4, 4, 4]) {
+            let part = part(&[noise(seed, 1 << 20)]);
+            let written = group.checkpoint(&store, id, &part).await;
+            assert_eq!(read(&store, group.committed.last().unwrap()).await.unwrap(), part);
+            shares.push((10 * written.written_bytes + (1 << 19)) >> 20);
+        }
+        // In tenths of the image. One rewrite costs nothing more. After two, only the samples are known.
+        assert_eq!(shares, [10, 10, 0, 10, 10, 10, 0]);
+    });
+}
+
+#[test]
+fn a_writer_takes_images_from_their_source_and_fails_with_it() {
+    struct Source(Vec<Vec<u8>>);
+    impl crate::ImageSource for Source {
+        fn image<'a>(&'a self, cut: &'a ShardCut) -> ringfleet_env::BoxFuture<'a, Result<ShardImage, StoreError>> {
+            let bytes = self.0.get(usize::from(cut.shard.index.0)).ok_or(StoreError::Unusable("gone".to_owned()));
+            Box::pin(async move { Ok(ShardImage { bytes: bytes?.clone().into(), actors: 5, timers: 0 }) })
+        }
+    }
+    run(async |_, store, _| {
+        let (images, empty) = (vec![noise(1, 5000), noise(2, 300)], part(&[vec![], vec![]]));
+        let write = async |id, images: &[Vec<u8>]| {
+            PartWriter::default().write_from(&store, PREFIX, id, 0, &empty, &Source(images.into())).await
+        };
+        assert_eq!(write(9, &images[..1]).await, Err(StoreError::Unusable("gone".to_owned())));
+        let written = write(10, &images).await.unwrap();
+        assert_eq!(written.actors, 10);
+        let digest = store.write_manifest(&manifest(10, written, Vec::new())).await.unwrap();
+        let read = read(&store, &CheckpointRef { prefix: PREFIX.into(), id: 10, digest, time_ms: 10 }).await.unwrap();
+        assert_eq!(Vec::from_iter(read.shards.iter().map(|cut| cut.image.to_vec())), images);
+    });
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl<'a> Uploads<'a> {
     }
 
     /// Waits for room in the window and begins an upload. An error is that of an earlier one.
-    pub(crate) async fn start(&mut self, key: String, bytes: Bytes) -> Result<(), StoreError> {
+    pub(crate) async fn start(&mut self, key: String, parts: Vec<Bytes>) -> Result<(), StoreError> {
         while self.running.len() >= self.window.0 {
             self.wait_for_one().await?;
         }
@@ -56,7 +56,7 @@ impl<'a> Uploads<'a> {
         let slot = outcome.clone();
         let upload = async move {
             let began = store.env.now();
-            let result = store.put(&key, bytes).await;
+            let result = store.put_joined(&key, &parts).await;
             slot.get_or_init(|| (result, store.env.now().saturating_since(began)));
         };
         let task = self.store.env.spawn("pack-upload", upload).abort_on_drop();

@@ -70,6 +70,14 @@ impl Backend for Folder {
         })
     }
 
+    fn put_joined<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            self.check_identity().await?;
+            self.synced.put_joined(key, parts).await?;
+            self.check_identity().await
+        })
+    }
+
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes> {
         Box::pin(async move {
             let read = self.synced.get(key, range).await;

@@ -54,6 +54,11 @@ pub trait Backend: Send + Sync + Debug {
     /// Writes an object atomically. On success it is durable.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()>;
 
+    /// [`Backend::put`] that replaces the object with these byte strings, one after another. By default they are joined first.
+    fn put_joined<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
+        self.put(key, parts.concat().into(), PutMode::Overwrite)
+    }
+
     /// Reads an object, or the part of `range` that it has. Fails with [`io::ErrorKind::NotFound`] if there is none.
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes>;
 

@@ -68,6 +68,13 @@ impl Backend for Objects {
         })
     }
 
+    fn put_joined<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            let written = self.store.put(&path(key)?, parts.iter().cloned().collect()).await;
+            written.map(drop).map_err(|error| self.convert(&error))
+        })
+    }
+
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes> {
         Box::pin(async move {
             let path = path(key)?;
