@@ -140,6 +140,21 @@ CLUSTER = Board(
             },
         ),
         Panel(
+            "Checkpoint pause and read-out",
+            "s",
+            "Of the last checkpoint, on the slowest node. Actors run during the read-out.",
+            {
+                "{{group}} pause": "max by (group) (@node_checkpoint_pause_seconds)",
+                "{{group}} read-out": "max by (group) (@node_checkpoint_read_out_seconds)",
+            },
+        ),
+        Panel(
+            "Checkpoint method",
+            "short",
+            "Cuts in the last five minutes. A drain pauses for longer; the node logs why it could not make a shadow.",
+            by("group, method", "increase(@node_checkpoint_cuts_total[5m])"),
+        ),
+        Panel(
             "Recoveries and failed checkpoints",
             "short",
             "In the last five minutes.",

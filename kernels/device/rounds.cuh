@@ -3,8 +3,8 @@
 #include "bell_lanes.cuh"
 #include "frame.cuh"
 #include "run.cuh"
+#include "shadow.cuh"
 #include "shed.cuh"
-#include "transfer.cuh"
 
 // A worker of any device of the node: where its side of a ring lies. Rings and the tails of what is sent to a worker lie in the
 // memory of its device, heads of what it has sent too: each side polls its own memory, and writes the other's, over NVLink if
@@ -370,6 +370,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
             marker.bits = (RINGFLEET_FLAG_MARKER | RINGFLEET_FLAG_CONTROL) << RINGFLEET_FLAGS_SHIFT;
             send_control(p, s, me, ring, marker);
         }
+    follow_shadow_order(p, s, me, heads_of(p, me));
     if (t == 0) s.later_count = 0;
     // The host may build on the new state of this worker once it reads this.
     if (t == 0) {

@@ -118,7 +118,7 @@ struct Shared {
     u32 timers_extra, timers_paused; // from the host's budget
     u32 overflow_live;               // in all overflow queues
     u32 shed_order;                  // the last that was carried out
-    u32 frozen;                      // the host is copying records (transfer.cuh)
+    u32 frozen;                      // not 0: it handles nothing (transfer.cuh)
     u32 scratch;                     // for steps between batches
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
     u32 expiry_shard, expiry_next;   // the search for idle actors: a place in `shards`, or NONE between two passes; the next record there

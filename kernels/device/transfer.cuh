@@ -12,6 +12,9 @@
 #include "growth.cuh"
 #include "timers.cuh"
 
+// The bits of `Shared::frozen`: the host is copying a shard's records; the device is halted for a shadow (shadow.cuh).
+static constexpr u32 LENT_TO_HOST = 1, HALTED = 2;
+
 RF_FN MovedTimer *timers_of(Transfer &transfer) { return reinterpret_cast<MovedTimer *>(&transfer + 1); }
 
 // In no order: the host sorts them.
@@ -88,7 +91,8 @@ RF_FN u32 carry_out(const Params &p, Shared &s, u32 me, Transfer &transfer, u32 
     u32 *owner = &reinterpret_cast<ShardEntry *>(p.shards)[transfer.shard].worker;
     u32 *live = reinterpret_cast<u32 *>(p.live) + transfer.shard;
     if (op == TRANSFER_FREEZE || op == TRANSFER_THAW) {
-        transfer.done = s.frozen = op == TRANSFER_FREEZE && load_relaxed(owner) == me;
+        transfer.done = op == TRANSFER_FREEZE && load_relaxed(owner) == me;
+        s.frozen = (s.frozen & HALTED) | (transfer.done ? LENT_TO_HOST : 0);
         return op;
     }
     if (op == TRANSFER_REPLACE) return op;

@@ -64,6 +64,8 @@ macro_rules! device_structs {
                 text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
             }
             text.push_str(&format!("static constexpr u32 RUN_HASHED = {RUN_HASHED}, RUN_CLIENT = {RUN_CLIENT};\n"));
+            text.push_str(&format!("static constexpr u32 SHADOW_HALT = {SHADOW_HALT}, SHADOW_COPY = {SHADOW_COPY};\n"));
+            text.push_str(&format!("static constexpr u32 SHADOW_TASKS_AT = {SHADOW_TASKS_AT};\n"));
             text
         }
     };
@@ -187,6 +189,10 @@ device_structs! {
         timer_pages_max: u32,
         /// Must be 0.
         pool_spare: [u32; 3],
+        /// The order of a shadow, then a [`ShadowTask`] for each worker, then a [`ShadowReport`] of each.
+        shadow: u64,
+        /// Must be 0.
+        shadow_spare: u64,
         /// The columns of the runs in the host's ring, in pinned memory: as many bytes as that ring has.
         host_runs: u64,
         /// Where the copy engine puts the same bytes; 0 if it is not used.
@@ -395,6 +401,50 @@ device_structs! {
         unused: u64,
     }
 
+    /// What one worker copies into a shadow (`device/shadow.cuh`). Offsets are bytes from the arena's begin.
+    struct ShadowTask align(128) {
+        /// Its [`ShadowShard`]s.
+        shards_at: u64,
+        /// Room for a [`MovedTimer`] of each of its timers.
+        timers_at: u64,
+        /// Room for the slots that it has in flight.
+        messages_at: u64,
+        /// How many shards.
+        shards: u32,
+        /// How many timers have room.
+        timers: u32,
+        /// How many slots have room.
+        messages: u32,
+        /// Must be 0.
+        spare: [u32; 23],
+    }
+
+    /// A shard of a [`ShadowTask`].
+    struct ShadowShard align(16) {
+        /// `base << 32 | capacity` of its copy.
+        table: u64,
+        /// `route_base` + shard.
+        index: u32,
+        /// Not 0: its active actors are packed.
+        is_hashed: u32,
+    }
+
+    /// What a worker has made of the last order of a shadow.
+    struct ShadowReport align(128) {
+        /// Device time of its copy.
+        now_ms: u64,
+        /// That order.
+        order: u32,
+        /// Not 0: it has halted with everything published, or its copy is whole.
+        is_done: u32,
+        /// Its timers.
+        timers: u32,
+        /// Its slots in flight; at a halt, an upper bound.
+        messages: u32,
+        /// Must be 0.
+        spare: [u32; 26],
+    }
+
     /// A timer on its way out of a worker or into one.
     struct MovedTimer align(16) {
         /// Its message, as a worker keeps it (`device/timers.cuh`).
@@ -490,6 +540,13 @@ device_structs! {
 pub const RUN_HASHED: u16 = 1;
 /// In [`RunSlot::checks`]: the messages are a client's.
 pub const RUN_CLIENT: u16 = 2;
+
+/// The order in [`Params::shadow`] to halt; 0 lets workers run.
+pub const SHADOW_HALT: u32 = 1;
+/// The order to stay halted, and to carry out the [`ShadowTask`] once.
+pub const SHADOW_COPY: u32 = 2;
+/// The offset of the tasks behind that order.
+pub const SHADOW_TASKS_AT: u32 = 128;
 
 /// What a [`Transfer`] orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

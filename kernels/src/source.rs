@@ -125,6 +125,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "run.cuh",
     "send.cuh",
     "send_long.cuh",
+    "shadow.cuh",
     "shards.cuh",
     "shared.cuh",
     "shed.cuh",

@@ -464,6 +464,8 @@ impl Agent {
                     self.returns.lose(known_as, closed.device);
                 }
                 DeviceEvent::Status(status) if self.tables.handle_status(device, status) => {}
+                DeviceEvent::Status(status)
+                    if self.storage.as_mut().is_some_and(|it| it.handle_status(device, pump.images(), status)) => {}
                 DeviceEvent::Status(status) if streams::collect_snapshot(&mut self.proto, pump, status) => {}
                 DeviceEvent::Status(status) => {
                     tracing::trace!(%device, ?status, "device");

@@ -67,6 +67,8 @@ pub struct NodeOptions {
     pub datagram_bytes_max: Option<u16>,
     /// The least time between the starts of two journal writes of a recovery group. Acknowledgements wait up to that much longer.
     pub journal_interval: Duration,
+    /// Whether every checkpoint drains the devices and copies shards to host memory, instead of trying a copy inside each device first.
+    pub checkpoints_drain: bool,
     /// The memory for the texts of keys. `None`: a quarter of the machine's memory or of the cgroup's limit.
     pub key_text_memory_bytes: Option<u64>,
     /// For tests: the size of the pieces in which migrating shards are captured.

@@ -165,6 +165,7 @@ async fn run_boxed(
         store,
         drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
         journal_interval: options.journal_interval,
+        checkpoints_drain: options.checkpoints_drain,
         actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
         migration_piece_bytes: options.migration_piece_bytes,
         key_text_bytes: options.key_text_memory_bytes.unwrap_or_else(|| crate::memory::default_queue_bytes(&env)),
@@ -367,6 +368,7 @@ struct Node {
     store: Option<Store>,
     drain_timeout: Duration,
     journal_interval: Duration,
+    checkpoints_drain: bool,
     /// Of each CPU device.
     actor_bytes: Option<u64>,
     migration_piece_bytes: Option<u32>,
@@ -493,6 +495,7 @@ impl Node {
         );
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
         proto.set_journal_interval(self.journal_interval);
+        proto.set_shadows(!self.checkpoints_drain);
         if let Some(bytes) = self.actor_bytes {
             proto.set_actor_memory(bytes);
         }

@@ -13,8 +13,8 @@ use std::{
 };
 
 use ringfleet_abi::{
-    ActorId, Control, DeviceIndex, Envelope, Epoch, Flags, KeySpace, RestartMode, SessionId, SetId, ShardId,
-    ShardIndex, Status, WorkerCounters, WorkerIndex,
+    ActorId, Control, DeviceIndex, Envelope, Epoch, Flags, KeySpace, RestartMode, SessionId, SetId, ShadowStep,
+    ShardId, ShardIndex, Status, WorkerCounters, WorkerIndex,
 };
 use ringfleet_actor::{Behaviour as _, Message as _};
 use ringfleet_actors::counter::{self, Counter};
@@ -36,6 +36,7 @@ struct Script {
     done: u64,
     stopped: bool,
     statuses: VecDeque<Status>,
+    is_halted: bool,
     taken: Vec<Envelope>,
     refuse_ingress: bool,
     /// Gives as much egress at a time as there is room for, not one envelope.
@@ -91,6 +92,18 @@ impl Device for Scripted {
         if !self.obeys {
             return Err(Full);
         }
+        if let Control::Shadow { ticket, step } = control {
+            self.script.is_halted = step == ShadowStep::Halt;
+            self.script.statuses.extend(self.script.is_halted.then_some(Status::Shadow {
+                ticket,
+                step,
+                is_done: true,
+            }));
+        }
+        assert!(
+            !(self.script.is_halted && matches!(control, Control::RouteCommit { .. })),
+            "it would never be flushed"
+        );
         if let Control::RouteCommit { version } = control {
             self.script.statuses.push_back(Status::RouteFlushed { version });
         }
@@ -244,6 +257,34 @@ fn what_was_sent_before_a_flush_is_seen_before_it_counts_as_flushed() {
     assert!(
         matches!(&events[..], [DeviceEvent::Egress(batch), DeviceEvent::Status(Status::RouteFlushed { version: 1 })] if batch[0].to_key == 7),
         "C3: {events:?}"
+    );
+    assert_eq!(stop(running.pump), ringfleet_env::TaskEnd::Completed);
+}
+
+#[test]
+fn a_halt_is_answered_behind_its_egress_and_other_controls_wait_until_the_device_proceeds() {
+    // The last message is published in the instant after the egress was found empty.
+    let mut polls_halted = 0;
+    let running = start(Box::new(move |script| {
+        polls_halted += u32::from(script.is_halted);
+        (script.is_halted && polls_halted == 2).then(|| envelope(7))
+    }));
+    let mut events = Vec::new();
+    let mut wait_for = |count: usize| {
+        running.wait("events", || {
+            running.pump.take_events(usize::MAX, &mut events);
+            events.len() >= count
+        });
+    };
+    running.pump.submit(Control::Shadow { ticket: 1, step: ShadowStep::Halt });
+    running.pump.submit(Control::RouteCommit { version: 5 });
+    wait_for(2);
+    running.pump.submit(Control::Shadow { ticket: 1, step: ShadowStep::Proceed });
+    wait_for(3);
+    use DeviceEvent::{Egress, Status as Said};
+    assert!(
+        matches!(&events[..], [Egress(_), Said(Status::Shadow { .. }), Said(Status::RouteFlushed { version: 5 })]),
+        "{events:?}"
     );
     assert_eq!(stop(running.pump), ringfleet_env::TaskEnd::Completed);
 }

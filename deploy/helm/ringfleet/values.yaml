@@ -57,6 +57,8 @@ node:
   drainSeconds: 120
   # The least time between two journal writes: fewer requests to the store, later acknowledgements.
   journalIntervalMs: 0
+  # shadow: checkpoints copy inside the device, which runs on. drain: they copy to host memory while it is paused.
+  checkpointMethod: shadow
   # Memory up to which hashed shards on CPU workers grow; 0 is half of the pod's memory limit, or of the machine's memory.
   actorMemoryMiB: 0
   # Refuses further actors of a shard; with 0 only memory does.

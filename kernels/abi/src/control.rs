@@ -14,6 +14,7 @@ use crate::ids::{Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
 use crate::keyspace::KeySpace;
 use crate::limits::{RESTARTS_MAX, RESTARTS_UNLIMITED, WORKERS_MAX};
 use crate::reason::closed_list;
+use crate::shadow::ShadowStep;
 
 /// One control as it lies in a ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
@@ -313,6 +314,13 @@ pub enum Control {
         /// The ticket.
         table: u64,
     },
+    /// A step of a [shadow](crate::shadow).
+    Shadow {
+        /// Names the shadow, and is never used for another.
+        ticket: u64,
+        /// The step.
+        step: ShadowStep,
+    },
 }
 
 /// A control word that this version does not understand.
@@ -351,6 +359,7 @@ closed_list! {
     /// | actor_memory | | | bytes |
     /// | load_table, drop_table | | | table |
     /// | bind_table | set | slot | table |
+    /// | shadow | set | shard, step | ticket |
     ControlOp {
         /// [`Control::AddSet`].
         AddSet = 1, "add_set";
@@ -396,6 +405,8 @@ closed_list! {
         DropTable = 21, "drop_table";
         /// A capture in pieces.
         CapturePiece = 22, "capture_piece";
+        /// [`Control::Shadow`].
+        Shadow = 23, "shadow";
     }
 }
 
@@ -455,6 +466,7 @@ impl Control {
             Control::LoadTable { .. } => ControlOp::LoadTable,
             Control::BindTable { .. } => ControlOp::BindTable,
             Control::DropTable { .. } => ControlOp::DropTable,
+            Control::Shadow { .. } => ControlOp::Shadow,
         }
     }
 
@@ -552,6 +564,10 @@ impl Control {
                 word.small[0] = slot;
                 word.words[0] = table;
             }
+            Control::Shadow { ticket, step } => {
+                (word.set, word.small) = step.encode();
+                word.words[0] = ticket;
+            }
             Control::RouteCommit { version } => word.words[0] = version,
             Control::Lease { deadline_ns } => word.words[0] = deadline_ns,
             Control::Pause | Control::Resume | Control::Stop => {}
@@ -627,6 +643,9 @@ impl Control {
                 table: table_of(word)?,
             },
             ControlOp::DropTable => Control::DropTable { table: table_of(word)? },
+            ControlOp::Shadow => {
+                Control::Shadow { ticket: word.words[0], step: ShadowStep::parse(word.set, word.small)? }
+            }
         })
     }
 }
@@ -670,7 +689,7 @@ fn peer_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 29] {
+    fn all() -> [Control; 30] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -711,6 +730,7 @@ mod tests {
             Control::LoadTable { table: u64::MAX },
             Control::BindTable { set: SetId(3), slot: TABLE_SLOTS - 1, table: 7 },
             Control::DropTable { table: 7 },
+            Control::Shadow { ticket: 8, step: ShadowStep::Read(Some(shard)) },
         ]
     }
 

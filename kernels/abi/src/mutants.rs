@@ -111,6 +111,8 @@ pub enum Mutant {
     CheckpointOmitsChannels,
     /// A writer whose journal stream was sealed goes on acknowledging.
     ZombieWriter,
+    /// A checkpoint leaves out the messages that were in a device when its shadow was made.
+    ShadowOmitsMessages,
 }
 
 impl Mutant {
@@ -168,6 +170,7 @@ impl Mutant {
         Self::JournalAckEarly,
         Self::CheckpointOmitsChannels,
         Self::ZombieWriter,
+        Self::ShadowOmitsMessages,
     ];
 }
 

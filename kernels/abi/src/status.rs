@@ -7,6 +7,7 @@ use crate::ids::{ActorId, Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
 use crate::limits::{ENVELOPE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::operation::Failure;
 use crate::reason::{DeadReason, closed_list};
+use crate::shadow::ShadowStep;
 
 /// An event of a device. Bounded: when nobody polls, events that can be derived again are merged, never lost silently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +142,15 @@ pub enum Status {
         /// The ticket.
         table: u64,
     },
+    /// Answers a step of a [shadow](crate::shadow). What a read has given is there to be taken, also if it has failed.
+    Shadow {
+        /// The ticket.
+        ticket: u64,
+        /// The step.
+        step: ShadowStep,
+        /// False if it has failed.
+        is_done: bool,
+    },
 }
 
 /// Dead letters of one set and reason, with one sample. `kind` and `hlc` are both 0 if there is no sample.
@@ -253,6 +263,7 @@ closed_list! {
     /// | dead_letters | set | reason and length << 8, kind | count, key, timestamp, payload |
     /// | table_loaded, table_failed | | | table |
     /// | table_bound | set | slot | table |
+    /// | shadow | set | shard, step | ticket, is done |
     StatusOp {
         /// [`Status::Started`].
         Started = 1, "started";
@@ -298,6 +309,8 @@ closed_list! {
         TableFailed = 21, "table_failed";
         /// [`Status::TableBound`].
         TableBound = 22, "table_bound";
+        /// [`Status::Shadow`].
+        Shadow = 23, "shadow";
     }
 }
 
@@ -373,6 +386,10 @@ impl Status {
             Status::TableBound { set, slot, table } => {
                 StatusWord { set: set.0, ..plain(StatusOp::TableBound, slot, table) }
             }
+            Status::Shadow { ticket, step, is_done } => {
+                let (set, small) = step.encode();
+                StatusWord { op: StatusOp::Shadow.code(), set, small, words: [ticket, is_done.into(), 0, 0, 0, 0, 0] }
+            }
         }
     }
 
@@ -419,6 +436,10 @@ impl Status {
             StatusOp::TableLoaded => Status::TableLoaded { table: value },
             StatusOp::TableFailed => Status::TableFailed { table: value },
             StatusOp::TableBound => Status::TableBound { set: SetId(word.set), slot: first, table: value },
+            StatusOp::Shadow => {
+                let step = ShadowStep::parse(word.set, word.small)?;
+                Status::Shadow { ticket: value, step, is_done: word.words[1] != 0 }
+            }
         })
     }
 }
@@ -560,6 +581,7 @@ mod tests {
             Status::TableLoaded { table: 21 },
             Status::TableFailed { table: 22 },
             Status::TableBound { set: SetId(23), slot: 3, table: u64::MAX },
+            Status::Shadow { ticket: 24, step: ShadowStep::Halt, is_done: true },
         ];
         assert_eq!(all.len(), StatusOp::COUNT);
         for status in all {

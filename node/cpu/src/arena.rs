@@ -129,7 +129,7 @@ impl SlotLayout {
     }
 
     /// All slots of a block.
-    pub(crate) fn slots_in(&self, block: NonNull<u8>) -> impl Iterator<Item = SlotRef> {
+    pub(crate) fn slots_in(&self, block: NonNull<u8>) -> impl Iterator<Item = SlotRef> + Clone {
         (0..1 << self.shift).map(move |index| self.slot_in(block, index))
     }
 

@@ -263,6 +263,7 @@ fn build(
         workers: (0..workers).map(|_| WorkerPage::default()).collect(),
         driver: Parker::default(),
         images: Images::default(),
+        spare_images: Default::default(),
         grant: Default::default(),
         quota: Arc::default(),
     });

@@ -181,6 +181,14 @@ impl Overflow {
         self.queues.retain(|queue| queue.len() > 0);
     }
 
+    /// Visits every envelope, each set's in order.
+    pub(crate) fn for_each(&mut self, mut visit: impl FnMut(&Envelope)) {
+        for queue in &mut self.queues {
+            let paged = queue.pages.iter_mut().flat_map(|page| page.slots().iter()).take(queue.end).skip(queue.start);
+            queue.head.iter().chain(paged).for_each(&mut visit);
+        }
+    }
+
     /// Puts a barrier behind everything that is queued, in place of an earlier one.
     pub(crate) fn set_barrier(&mut self) {
         self.queues.iter_mut().for_each(|queue| queue.before_barrier = queue.len());

@@ -20,8 +20,8 @@ use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 
 use ringfleet_abi::{
-    Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShardId, Status, StatusWord, TransferError,
-    WorkerCounters, WorkerIndex,
+    Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShadowStep, ShardId, Status, StatusWord,
+    TransferError, WorkerCounters, WorkerIndex,
 };
 use ringfleet_actor::TableData;
 use ringfleet_runs::{Bundle, Part, Queue, Run};
@@ -32,7 +32,7 @@ use crate::parker::publish_fence;
 use crate::pass::Pass;
 use crate::sets::{SetCount, ShardMap};
 use crate::sync::AtomicU64;
-use crate::worker::{DevicePage, HostTables, phase, run_marker};
+use crate::worker::{DevicePage, HostShadows, HostTables, phase, run_marker};
 
 /// Events made by the port itself that wait to be polled; at the bound, controls are refused.
 const EVENTS_MAX: usize = 4096;
@@ -107,6 +107,7 @@ pub(crate) struct Port {
     sets: Vec<Option<HostSet>>,
     types: usize,
     tables: HostTables,
+    shadows: HostShadows,
     events: VecDeque<Status>,
     pass: Pass,
     /// What is left in each worker's egress of what was there when the pass came to it.
@@ -134,6 +135,7 @@ impl Port {
             sets: Vec::new(),
             types,
             tables: HostTables::default(),
+            shadows: HostShadows::default(),
             events: VecDeque::from([started]),
             pass: Pass::over(workers),
             left: vec![None; workers],
@@ -283,6 +285,13 @@ impl Port {
                 (0..self.workers()).for_each(|worker| _ = self.tell(worker, control));
                 Ok(())
             }
+            Control::Shadow { ticket, step } => {
+                if step == ShadowStep::Halt || step.is_for_halted() {
+                    self.broadcast(control)?;
+                }
+                self.events.extend(self.shadows.submitted(ticket, step, &self.page));
+                Ok(())
+            }
             Control::Assign { shard, epoch, worker } => self.assign(shard, epoch, worker),
             Control::Release { shard, epoch } => self.release(shard, epoch),
             Control::LoadTable { table } => {
@@ -342,12 +351,18 @@ impl Port {
         if let Some(bound) = self.tables.poll(&self.page.workers) {
             return Some(bound);
         }
-        for ends in &mut self.ends {
-            let Some(envelope) = ends.status.pop() else { continue };
-            let word: StatusWord = bytemuck::cast(envelope);
-            let status = Status::decode(&word).expect("a worker of this build encodes its statuses");
-            self.follow(&status);
-            return Some(status);
+        for worker in 0..self.ends.len() {
+            while let Some(envelope) = self.ends[worker].status.pop() {
+                let word: StatusWord = bytemuck::cast(envelope);
+                let status = Status::decode(&word).expect("a worker of this build encodes its statuses");
+                let Status::Shadow { ticket, step, .. } = status else {
+                    self.follow(&status);
+                    return Some(status);
+                };
+                if let Some(answer) = self.shadows.answered(worker, ticket, step, &self.page) {
+                    return Some(answer);
+                }
+            }
         }
         self.poll_derived()
     }
@@ -507,6 +522,7 @@ impl Port {
     fn follow(&mut self, status: &Status) {
         match *status {
             Status::Released { shard, epoch } => {
+                self.shadows.released(shard, &self.page);
                 if let Some(Owner::Leaving { epoch: leaving, .. }) = self.owner(shard)
                     && *leaving == epoch
                 {

@@ -128,7 +128,7 @@ impl Shard {
     }
 
     /// All slots, also vacant ones.
-    pub(crate) fn slots(&self, layout: &SlotLayout) -> impl Iterator<Item = SlotRef> {
+    pub(crate) fn slots(&self, layout: &SlotLayout) -> impl Iterator<Item = SlotRef> + Clone {
         self.blocks.iter().flatten().flat_map(|block| layout.slots_in(*block))
     }
 

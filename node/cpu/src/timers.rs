@@ -186,6 +186,13 @@ impl TimerWheel {
         }
     }
 
+    /// All timers; those of equal times in the order they were set.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Timer> {
+        let at = move |node: u32| (node != NIL).then(|| &self.nodes[node as usize]);
+        let queue = move |queue: &Queue| std::iter::successors(at(queue.first), move |node| at(node.next));
+        self.queues.iter().flatten().flat_map(queue).map(Node::timer)
+    }
+
     /// Takes the timers of a shard out; those of equal times in the order they were set.
     pub(crate) fn take_shard(&mut self, shard: u32, mut take: impl FnMut(Timer)) {
         for level in 0..LEVELS {

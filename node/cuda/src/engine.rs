@@ -21,6 +21,7 @@ use super::flow::{Budget, Flow};
 use super::kernel::Resident;
 use super::memory_map::Capacity;
 use super::resizer::Resizer;
+use super::shadow::Shadows;
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
 use super::{peers, port};
@@ -46,6 +47,7 @@ pub struct CudaEngine {
     pub(crate) code: Code,
     flow: Flow,
     resizer: Resizer,
+    shadows: Shadows,
     /// The position up to which the copy engine has copied runs.
     pub(crate) runs_copied: u64,
     /// How often its code was changed while it ran.
@@ -84,8 +86,10 @@ impl CudaEngine {
         tables.load(code.loaded());
         tables.set_absent(resident.memory.params.absent);
         let transfers = Transfers::new(types);
+        let shadows = Shadows::new(types, transfers.images.clone());
         let (flow, resizer, changes) = (Flow::default(), Resizer::default(), CodeChanges::default());
-        let mut engine = Self { tables, transfers, code, flow, resizer, runs_copied: 0, changes, clock, resident };
+        let mut engine =
+            Self { tables, transfers, code, flow, resizer, shadows, runs_copied: 0, changes, clock, resident };
         engine.announce()?;
         engine.resident.launch()?;
         engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;
@@ -117,7 +121,7 @@ impl CudaEngine {
 
     /// Whether the next [`CudaEngine::advance`] copies records or part of a shared table.
     pub fn is_copying(&self) -> bool {
-        self.transfers.is_copying() || self.tables.is_uploading()
+        self.transfers.is_copying() || self.tables.is_uploading() || self.shadows.is_busy()
     }
 
     /// Takes a control that changes tables, or a capture or restore.
@@ -134,6 +138,7 @@ impl CudaEngine {
                 self.flow.set_budget(Budget { messages, timers, pause_timers });
                 return Ok(());
             }
+            Control::Shadow { ticket, step } => return self.shadows.submit(ticket, step, &mut self.tables),
             Control::Shed { set } => {
                 self.flow.shed(set);
                 return Ok(());
@@ -150,6 +155,10 @@ impl CudaEngine {
     /// The outer one is the driver's: nothing runs any more. The inner one says whose code could not be made: their sets will not be resident
     /// here, and the old kernel goes on.
     pub fn poll_code(&mut self) -> Result<Option<Result<String, CudaError>>, CudaError> {
+        if self.shadows.is_halting() {
+            // A swap would lengthen the checkpoint's pause.
+            return Ok(None);
+        }
         let Made { types, cubin, hurried } = match self.code.take() {
             None => {
                 if !self.code.is_awaited() {
@@ -274,6 +283,10 @@ impl CudaEngine {
 
     /// Carries on with the controls that were taken.
     pub fn advance(&mut self) -> Result<(), CudaError> {
+        self.shadows.step(&self.resident, &mut self.tables)?;
+        if self.shadows.is_halting() {
+            return self.announce();
+        }
         let now_ns = self.clock.monotonic_ns();
         self.flow.step(&self.resident, &mut self.tables, now_ns)?;
         self.resizer.step(&self.resident, &mut self.tables, &self.transfers.under_way(), now_ns)?;
@@ -353,7 +366,8 @@ impl CudaEngine {
 
     /// The next thing that the workers have carried out.
     pub fn poll_tables(&mut self) -> Option<Status> {
-        if let Some(answer) = self.transfers.poll_answer().or_else(|| self.flow.poll_status()) {
+        let answer = self.shadows.poll_answer().or_else(|| self.transfers.poll_answer());
+        if let Some(answer) = answer.or_else(|| self.flow.poll_status()) {
             return Some(answer);
         }
         let memory = &self.resident.memory;

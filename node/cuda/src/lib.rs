@@ -14,6 +14,7 @@
 //! | [`peers`] | GPUs that send to each other |
 //! | `tables`, `ranges` | sets, shards, routes, shared tables and memory as the host keeps them: no driver call, tested without a GPU |
 //! | `transfer`, `records` | capture and restore, beside the running kernel |
+//! | `shadow` | copies of running shards for checkpoints |
 //! | `resizer` | grows and shrinks the tables of hashed shards |
 //! | `run_copies` | brings packed runs to the router with the copy engine |
 //! | `pool`, `flow`, `dead_letters` | memory for overflow and timers; its budget; reports of dead letters |
@@ -57,6 +58,7 @@ mod ranges;
 mod records;
 mod resizer;
 mod run_copies;
+mod shadow;
 mod staging;
 #[cfg(test)]
 pub(crate) mod stand_in;

@@ -15,7 +15,7 @@ use ringfleet_kernels::layout::{
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
 use super::error::CudaError;
 use super::pool::Pool;
-use super::{run_copies, staging};
+use super::{run_copies, shadow, staging};
 use ringfleet_device::host_memory::{HostMemory, HostPart};
 use ringfleet_device::shm::shared::SharedMap;
 
@@ -87,6 +87,8 @@ pub struct MemoryMap {
     pub profile: DeviceMemory,
     /// A step of a capture or a restore, with its timers.
     pub transfer: DeviceMemory,
+    /// The order of a shadow, with the workers' tasks and reports.
+    pub(crate) shadow: DeviceMemory,
     /// The page that the router fills.
     pub device_page: DeviceMemory,
     /// Words between host and device.
@@ -178,6 +180,7 @@ impl MemoryMap {
         let profile = device(workers * 64)?;
         let pool = Pool::new(gpu, geometry, capacity.arena_bytes)?;
         let transfer = device(size_of::<Transfer>() + pool.worker_timers * size_of::<MovedTimer>())?;
+        let shadow = device(shadow::page_bytes(workers))?;
         let device_page = device(size_of::<DevicePage>())?;
         let [host_page, host_ingress, host_dest, host_runs, egress] = match shared {
             Some(map) => {
@@ -229,6 +232,7 @@ impl MemoryMap {
             host_page: host_page.address(),
             profile: profile.address(),
             transfer: transfer.address(),
+            shadow: shadow.address(),
             routes_len: capacity.shards,
             host_ingress_slots: capacity.host_ingress_slots,
             ..pool.params
@@ -252,6 +256,7 @@ impl MemoryMap {
             counters,
             profile,
             transfer,
+            shadow,
             device_page,
             host_page,
             host_ingress,

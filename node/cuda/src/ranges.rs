@@ -26,6 +26,17 @@ impl Ranges {
         Some(at)
     }
 
+    /// The end of the last free part that is long enough: what is given back soon leaves no hole between parts that stay.
+    pub(crate) fn take_last(&mut self, length: u64) -> Option<u64> {
+        let (&at, free) = self.free.iter_mut().rfind(|(_, free)| length > 0 && **free >= length)?;
+        *free -= length;
+        let rest = *free;
+        if rest == 0 {
+            self.free.remove(&at);
+        }
+        Some(at + rest)
+    }
+
     /// [`Ranges::take`] for the successor of a part that ends at `end` and will be given back. It keeps clear of that part, so that no hole is
     /// left before it: a table that doubles never fits the holes of its predecessors.
     pub(crate) fn take_successor(&mut self, length: u64, end: u64) -> Option<u64> {

@@ -39,11 +39,7 @@ impl Resizer {
             memory.growth.read(0, &mut requests, copy)?;
             self.is_any_left = tables.answer_requests(&requests, busy);
         }
-        for (shard, index) in tables.offers_seen(|worker| port::tables_seen(memory, worker)) {
-            let mut entry = [ShardEntry::default()];
-            memory.shards.read(index as usize * size_of::<ShardEntry>(), &mut entry, copy)?;
-            tables.settle_offer(shard, &entry[0]);
-        }
+        settle_offers(gpu, tables)?;
         if now_ns >= self.reconsider_ns {
             self.reconsider_ns = now_ns + RECONSIDER_NS;
             tables.reconsider();
@@ -58,4 +54,14 @@ impl Resizer {
         }
         Ok(())
     }
+}
+
+/// Finds out which shards have moved into the tables that they were offered.
+pub(crate) fn settle_offers(gpu: &Resident, tables: &mut Tables) -> Result<(), CudaError> {
+    for (shard, index) in tables.offers_seen(|worker| port::tables_seen(&gpu.memory, worker)) {
+        let mut entry = [ShardEntry::default()];
+        gpu.memory.shards.read(index as usize * size_of::<ShardEntry>(), &mut entry, &gpu.copy)?;
+        tables.settle_offer(shard, &entry[0]);
+    }
+    Ok(())
 }

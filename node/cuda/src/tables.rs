@@ -19,6 +19,7 @@
 //! hold is written to the table in use, at once; and, while no kernel runs, that routes to an absent device lead to egress.
 
 mod growth;
+mod lending;
 mod shared;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,6 +34,7 @@ use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX, SHAR
 use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
 
 use self::growth::{Resizing, first_places};
+use self::lending::Loans;
 pub(crate) use self::shared::Bound;
 use self::shared::{Placed, SharedTables};
 use super::ranges::Ranges;
@@ -153,6 +155,7 @@ pub(crate) struct Tables {
     absent: u32,
     indices: Ranges,
     arena: Ranges,
+    loans: Loans,
     resizing: Resizing,
     shared: SharedTables,
     /// Each worker's shards, counted by set.
@@ -184,6 +187,7 @@ impl Tables {
             absent: 0,
             indices: Ranges::new(u64::from(shards)),
             arena: Ranges::new(arena_units),
+            loans: Loans::default(),
             resizing: Resizing::default(),
             shared: SharedTables::default(),
             owned: vec![BTreeMap::new(); workers as usize],
@@ -240,6 +244,7 @@ impl Tables {
             | Control::Snapshot { .. }
             | Control::CapturePiece { .. }
             | Control::Stage { .. }
+            | Control::Shadow { .. }
             | Control::Restore { .. }
             | Control::Lease { .. }
             | Control::Pause
@@ -603,7 +608,7 @@ impl Tables {
         }) else {
             return Ok(());
         };
-        let Some(base) = self.arena.take(units) else {
+        let Some(base) = self.loans.reclaim_for(&mut self.arena, |arena| arena.take(units)) else {
             self.events.push_back(failed);
             return Ok(());
         };

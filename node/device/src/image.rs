@@ -41,6 +41,8 @@ mod convert;
 mod migration;
 mod pieces;
 #[doc(hidden)]
+pub mod shadow;
+#[doc(hidden)]
 pub mod staged;
 mod stamps;
 
@@ -433,7 +435,7 @@ impl Contents {
 /// Where a device and its driver hand images to each other: one for each shard at most (C9). A capture puts one here and a restore reads it;
 /// only the driver takes it away, so a restore that fails loses nothing. A clone is the same place.
 #[derive(Clone, Debug, Default)]
-pub struct Images(Arc<Mutex<BTreeMap<ShardId, Image>>>);
+pub struct Images(Arc<Mutex<BTreeMap<ShardId, Image>>>, Arc<Mutex<shadow::Reads>>);
 
 impl Images {
     /// In place of the one that the shard had.

@@ -16,7 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_abi::limits::WORKERS_MAX;
-use ringfleet_abi::{Control, Envelope, LAYOUT_HASH, SetId, ShardId, Status, StatusWord, WorkerCounters, WorkerIndex};
+use ringfleet_abi::{
+    Control, Envelope, LAYOUT_HASH, SetId, ShadowStep, ShardId, Status, StatusWord, WorkerCounters, WorkerIndex,
+};
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
@@ -199,6 +201,8 @@ pub struct ProcessDevice {
     /// Shards of which a capture or a restore has not been answered. The next of one waits for that ([`Full`]): images pass by rings of their own,
     /// and each side has one place for a shard's.
     transfers: BTreeSet<ShardId>,
+    /// Reads of shadows that have not been answered, by ticket and shard.
+    reads: BTreeSet<(u64, Option<ShardId>)>,
     /// Whether part of an image has moved since [`Device::take_transfers`].
     has_carried: bool,
     /// Shared tables that the process gets with their load, by ticket.
@@ -254,6 +258,7 @@ impl ProcessDevice {
             to_restore: ImageSender::new(map.to_restore()),
             captured: ImageReceiver::new(map.captured()),
             transfers: BTreeSet::new(),
+            reads: BTreeSet::new(),
             has_carried: false,
             tables: BTreeMap::new(),
             routing: Routing::new(shape.workers),
@@ -355,6 +360,10 @@ impl ProcessDevice {
         }
     }
 
+    fn awaits_images(&self) -> bool {
+        !(self.transfers.is_empty() && self.reads.is_empty() || self.is_lost())
+    }
+
     /// Carries images on, both ways; tells a capture when its image is whole.
     fn carry_images(&mut self) -> Result<Option<Status>, Broken> {
         let (has_sent, received) = (self.to_restore.poll()?, self.captured.received());
@@ -364,6 +373,12 @@ impl ProcessDevice {
         match Status::decode(&bytemuck::cast(word)) {
             Ok(status @ Status::Captured { shard, .. }) if self.transfers.remove(&shard) => {
                 self.images.put(shard, image);
+                Ok(Some(status))
+            }
+            Ok(status @ Status::Shadow { ticket, step: ShadowStep::Read(shard), .. })
+                if self.reads.remove(&(ticket, shard)) =>
+            {
+                self.images.put_read(ticket, shard, image.into());
                 Ok(Some(status))
             }
             _ => Err(Broken),
@@ -553,6 +568,13 @@ impl Device for ProcessDevice {
                 }
                 self.transfers.insert(shard);
             }
+            Control::Shadow { ticket, step: ShadowStep::Read(shard) } => {
+                if self.reads.contains(&(ticket, shard)) || self.reads.len() >= TRANSFERS_MAX {
+                    return Err(Full);
+                }
+                self.send(control)?;
+                self.reads.insert((ticket, shard));
+            }
             Control::LoadTable { table } => self.load_table(table)?,
             Control::DropTable { table } => {
                 self.send(control)?;
@@ -576,7 +598,7 @@ impl Device for ProcessDevice {
             }
             return Some(status);
         }
-        if !self.transfers.is_empty() && !self.is_lost() {
+        if self.awaits_images() {
             match self.carry_images() {
                 Ok(None) => {}
                 Ok(captured) => return captured,
@@ -635,10 +657,10 @@ impl Device for ProcessDevice {
     fn take_transfers(&mut self) -> Transfers {
         if std::mem::take(&mut self.has_carried) {
             Transfers::Moving
-        } else if self.transfers.is_empty() || self.is_lost() {
-            Transfers::Idle
-        } else {
+        } else if self.awaits_images() {
             Transfers::Waiting
+        } else {
+            Transfers::Idle
         }
     }
 

@@ -5,12 +5,13 @@
 //! control before is carried out before an envelope behind it; a worker's verdicts are in its egress ring before `ingress_done` counts
 //! their messages (C3, C4); nothing is published past the lease (C2).
 
+use std::collections::VecDeque;
 use std::mem::offset_of;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ringfleet_abi::{Control, Envelope, Status, WorkerIndex};
+use ringfleet_abi::{Control, Envelope, ShadowStep, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::layout::HostPage;
 
@@ -70,13 +71,13 @@ pub(crate) struct CpuEngine {
     stopping: bool,
     batch: Vec<Envelope>,
     lost: Option<WorkerIndex>,
-    /// The last routes that the device has flushed.
-    flushed: u64,
-    /// For each worker whose egress is being carried: what it was done with, and the last flushed routes, when that began.
+    /// Statuses that promise egress, and wait until that is in the shared memory.
+    barriers: VecDeque<Status>,
+    /// For each worker whose egress is being carried: what it was done with, and how many barriers there had been, when that began.
     noted: Vec<Option<(u64, u64)>>,
-    /// For each worker the last flushed routes before which it sent nothing that is not in the shared memory.
+    /// For each worker, the barriers before which it sent nothing that is not in the shared memory.
     carried: Vec<u64>,
-    /// The last of which the agent was told.
+    /// The barriers that the agent was told.
     told: u64,
     /// When to look at the workers again.
     check_at_ns: u64,
@@ -94,7 +95,7 @@ impl CpuEngine {
             stopping: false,
             batch: vec![Envelope::default(); BATCH],
             lost: None,
-            flushed: 0,
+            barriers: VecDeque::new(),
             noted: vec![None; workers],
             carried: vec![0; workers],
             told: 0,
@@ -137,7 +138,8 @@ impl CpuEngine {
     fn carry_egress(&mut self, worker: WorkerIndex) -> Result<bool, Broken> {
         let w = usize::from(worker.0);
         // Before the taking: every verdict that this number counts, and all that went by the old routes, is in the worker's egress by now.
-        let (done, flushed) = *self.noted[w].get_or_insert_with(|| (self.device.ingress_done(worker), self.flushed));
+        let barriers = self.told + self.barriers.len() as u64;
+        let (done, barriers) = *self.noted[w].get_or_insert_with(|| (self.device.ingress_done(worker), barriers));
         let mut moved = false;
         loop {
             let mut room = 0;
@@ -156,7 +158,7 @@ impl CpuEngine {
             }
         }
         self.noted[w] = None;
-        moved |= std::mem::replace(&mut self.carried[w], flushed) != flushed;
+        moved |= std::mem::replace(&mut self.carried[w], barriers) != barriers;
         Ok(show_done(&*self.map, worker, done) || moved)
     }
 }
@@ -167,15 +169,17 @@ impl Engine for CpuEngine {
     }
 
     fn poll_status(&mut self) -> Option<Status> {
-        if let Some(version) = self.carried.iter().copied().min().filter(|version| *version > self.told) {
-            self.told = version;
-            return Some(Status::RouteFlushed { version });
+        if self.carried.iter().all(|&carried| carried > self.told) {
+            self.told += 1;
+            return self.barriers.pop_front();
         }
         loop {
             let status = self.device.poll_status()?;
             match status {
                 // C3: what was sent before is in the device's egress now, and in the shared memory after the next carrying.
-                Status::RouteFlushed { version } => self.flushed = version,
+                Status::RouteFlushed { .. } | Status::Shadow { step: ShadowStep::Halt, .. } => {
+                    self.barriers.push_back(status);
+                }
                 // The agent derives these from the lease that it writes.
                 Status::Fenced | Status::Unfenced | Status::Started { .. } => {}
                 Status::WorkerLost { worker } => {

@@ -29,6 +29,7 @@
 mod account;
 mod budget;
 pub mod members;
+mod shadows;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,6 +49,7 @@ use self::account::{Account, Estate};
 use self::budget::Budgets;
 pub use self::members::Closed;
 use self::members::{Joining, Known, Lost};
+use self::shadows::GroupShadows;
 use self::tables::GroupTables;
 use super::child::{Launch, LaunchError};
 use super::device::{GpuConfig, ProcessDevice, Wanted, begin_member};
@@ -186,6 +188,7 @@ pub struct GroupDevice<M: ?Sized> {
     known: Known,
     budgets: Budgets,
     tables: GroupTables,
+    shadows: GroupShadows,
     /// Workers of each member.
     each: u16,
     routing: Routing,
@@ -235,6 +238,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             known: Known::default(),
             budgets: Budgets::default(),
             tables: GroupTables::default(),
+            shadows: GroupShadows::default(),
             each,
             routing: Routing::new(workers),
             images: Images::default(),
@@ -430,6 +434,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
     fn give_to_all(&mut self, control: Control) -> bool {
         if self.given.is_none() {
             self.tables.note(control, self.members.len());
+            self.shadows.note(control, self.members.iter().map(Option::is_some));
         }
         let given = self.given.get_or_insert(0);
         while let Some(member) = self.members.get_mut(*given) {
@@ -483,6 +488,10 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             Status::TableLoaded { .. } | Status::TableFailed { .. } | Status::TableBound { .. } => {
                 self.note_table_answer(member, status);
                 return self.poll_table_answer();
+            }
+            Status::Shadow { ticket, step, is_done } => {
+                self.note_shadow_answer(member, ticket, step, is_done);
+                return self.poll_shadow_answer();
             }
             Status::DeadLetters(_)
             | Status::Restored { .. }
@@ -671,7 +680,7 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
             }
         }
         // The one that was waited for may have been removed.
-        self.poll_table_answer().or_else(|| self.merged())
+        self.poll_table_answer().or_else(|| self.poll_shadow_answer()).or_else(|| self.merged())
     }
 
     /// Of all members that were at the worker's place; `ingress_done` begins anew with each.

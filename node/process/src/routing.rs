@@ -4,7 +4,7 @@
 //! that is given an envelope of a shard that it does not own answers or dead-letters it, so a copy that is behind costs nothing but that
 //! answer; drivers push to a shard after its `Assigned` anyway.
 
-use ringfleet_abi::{Control, Envelope, Epoch, SetId, ShardId, Status, WorkerIndex};
+use ringfleet_abi::{Control, Envelope, Epoch, SetId, ShadowStep, ShardId, Status, WorkerIndex};
 
 use ringfleet_device::shard_map::ShardMap;
 
@@ -114,8 +114,8 @@ impl Routing {
                 true
             }
             Status::RouteFlushed { version } => version <= self.committed,
-            // It comes with its image, by another ring.
-            Status::Captured { .. } => false,
+            // They come with an image, by another ring.
+            Status::Captured { .. } | Status::Shadow { step: ShadowStep::Read(_), .. } => false,
             _ => true,
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
-use ringfleet_abi::{Control, ControlWord, Status};
+use ringfleet_abi::{Control, ControlWord, ShadowStep, Status};
 use ringfleet_actor::{TableDescriptor, TypeDescriptor};
 use ringfleet_env::Clock;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -426,9 +426,12 @@ impl<E: Engine> Service<'_, E> {
                 Status::Captured { shard, .. }
                 | Status::Restored { shard, .. }
                 | Status::TransferFailed { shard, .. } => self.engine.images().take(shard),
+                Status::Shadow { ticket, step: ShadowStep::Read(shard), .. } => {
+                    Some(self.engine.images().take_read(ticket, shard).map(|read| read.finish()).unwrap_or_default())
+                }
                 _ => None,
             };
-            if let (Status::Captured { .. }, Some(image)) = (status, image) {
+            if let (Status::Captured { .. } | Status::Shadow { .. }, Some(image)) = (status, image) {
                 self.captured.waiting.push_back((word, image));
             } else {
                 let sent = self.status.push(&word).map_err(broken)?;

@@ -2,9 +2,11 @@
 
 mod replay;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringfleet_abi::{Envelope, ShardId};
+use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::{DeviceIndex, Envelope, KeySpace, SetId, ShardId};
 use ringfleet_runs::Queue;
 
 pub(crate) use self::replay::Replay;
@@ -101,8 +103,49 @@ pub struct PartUpload {
     pub time_ms: u64,
     /// The first segment of this node's journal that the part does not cover.
     pub segment: u64,
-    /// The part, without its types.
+    /// The part, without its types. Its channels are in `packed` until [`PartUpload::unpack`].
     pub part: Part,
+    /// Each channel with its messages, whose runs are shared with the channel: expanding them would lengthen the pause.
+    pub packed: Vec<(ChannelCut, Queue)>,
+    /// Where the part's images and further messages are, if it has none.
+    pub shadow: Option<ShadowCut>,
+}
+
+impl PartUpload {
+    /// Gives the part its channels.
+    pub fn unpack(&mut self) {
+        let unpack = |(cut, queue): (ChannelCut, Queue)| ChannelCut { envelopes: queue.iter().collect(), ..cut };
+        self.part.channels.extend(self.packed.drain(..).map(unpack));
+    }
+}
+
+/// A cut whose shards are in a [shadow](ringfleet_abi::shadow). See [`crate::NodeProto::read_shadow`].
+#[derive(Debug)]
+pub struct ShadowCut {
+    /// Names the shadow.
+    pub ticket: u64,
+    /// The device of each shard.
+    pub homes: BTreeMap<ShardId, DeviceIndex>,
+    /// The keys and the number of shards of each set.
+    pub sets: BTreeMap<SetId, (KeySpace, u16)>,
+}
+
+impl ShadowCut {
+    /// The messages of one device's shadow as channels; `None` if they are malformed. They belong behind the node's own channels, because
+    /// a direct route opens only when the way through the agent is empty (C3).
+    #[must_use]
+    pub fn channels_of(&self, messages: &[u8]) -> Option<Vec<ChannelCut>> {
+        let mut by_shard = BTreeMap::<ShardId, Vec<Envelope>>::new();
+        for slot in messages.chunks(size_of::<Envelope>()).filter(|_| !is_on(Mutant::ShadowOmitsMessages)) {
+            let slot: Envelope = bytemuck::try_pod_read_unaligned(slot).ok()?;
+            let (keys, shards) = self.sets.get(&SetId(slot.to_set))?;
+            let shard = ShardId::new(SetId(slot.to_set), keys.shard_of(*shards, slot.to_key)?);
+            by_shard.entry(shard).or_default().push(slot);
+        }
+        // They never had sequence numbers, and no duplicate filter reaches this one.
+        let channel = |(shard, envelopes)| ChannelCut { shard, generation: 0, first_seq: u64::MAX, envelopes };
+        Some(by_shard.into_iter().map(channel).collect())
+    }
 }
 
 /// What the store has of one shard. Only `shard` has today's set id; the rest has the checkpoint's.

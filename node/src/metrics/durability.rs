@@ -24,6 +24,10 @@ pub(super) fn render(page: &Page, groups: &BTreeMap<String, GroupMetrics>) -> Re
     }
     let parts = page.counter("ringfleet_node_checkpoints_total", "Parts of checkpoints", &["group", "outcome"])?;
     let pause = page.float_gauge("ringfleet_node_checkpoint_pause_seconds", "The last checkpoint's pause", label)?;
+    let cuts =
+        page.counter("ringfleet_node_checkpoint_cuts_total", "Cuts, by how they were made", &["group", "method"])?;
+    let read_out =
+        page.float_gauge("ringfleet_node_checkpoint_read_out_seconds", "Time to read the last shadow", label)?;
     let writing =
         page.float_counter("ringfleet_node_journal_write_seconds_total", "Time spent writing segments", label)?;
     let pending = page.gauge("ringfleet_node_journal_pending_bytes", "Journal that is not durable yet", label)?;
@@ -31,6 +35,9 @@ pub(super) fn render(page: &Page, groups: &BTreeMap<String, GroupMetrics>) -> Re
         parts.with_label_values(&[group, "stored"]).inc_by(metrics.checkpoints_stored);
         parts.with_label_values(&[group, "failed"]).inc_by(metrics.checkpoints_failed);
         pause.with_label_values(&[group]).set(metrics.pause_ns as f64 / 1e9);
+        cuts.with_label_values(&[group, "shadow"]).inc_by(metrics.cuts_shadowed);
+        cuts.with_label_values(&[group, "drain"]).inc_by(metrics.cuts_drained);
+        read_out.with_label_values(&[group]).set(metrics.read_out_ns as f64 / 1e9);
         writing.with_label_values(&[group]).inc_by(metrics.journal_write_ns as f64 / 1e9);
         pending.with_label_values(&[group]).set(gauge(metrics.pending_bytes));
     }

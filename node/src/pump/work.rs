@@ -10,7 +10,7 @@ use std::{
 };
 
 use ringfleet_abi::backoff::Backoff;
-use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
+use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, ShadowStep, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{
     CodeChanges, Device, Transfers,
@@ -42,6 +42,8 @@ const SLEEP_BUSY_MAX: Duration = Duration::from_micros(200);
 const SLEEP_IDLE_MAX: Duration = Duration::from_millis(2);
 /// A polled device: how long after an ask the pump does not sleep while messages are outstanding.
 const POLL_FOR_ASK: Duration = Duration::from_millis(1);
+/// A polled device: how long after each step of a halt the pump does not sleep.
+const POLL_FOR_HALT: Duration = Duration::from_millis(3);
 /// A pump that never sleeps refreshes the counters once in so many rounds.
 const COUNTERS_EVERY_ROUNDS: u32 = 256;
 
@@ -108,6 +110,11 @@ pub(super) struct Pumping {
     flushing: Option<u64>,
     /// Routes that have been flushed since.
     flushed: Option<u64>,
+    /// The same two for the answer to a halt, which promises egress as a flush does.
+    halting: Option<Status>,
+    halted: Option<Status>,
+    /// The device was told to halt, and not yet to proceed.
+    is_halted: bool,
     /// The agent has left more ingress than could be taken over.
     behind: bool,
     /// When a device that was asked to stop is dropped.
@@ -142,6 +149,9 @@ impl Pumping {
             passing: false,
             flushing: None,
             flushed: None,
+            halting: None,
+            halted: None,
+            is_halted: false,
             behind: false,
             stop_by: None,
             ended: false,
@@ -244,11 +254,12 @@ impl Pumping {
             return Next::Now;
         }
         let outstanding = self.pushed - self.pushed_for_lost != self.done_told.iter().sum::<u64>();
-        if outstanding && now < self.poll_until {
+        if (outstanding || self.is_halted) && now < self.poll_until {
             return Next::Now;
         }
         self.refresh_counters();
-        let longest = if outstanding || transfers == Transfers::Waiting { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
+        let is_awaited = outstanding || self.is_halted || transfers == Transfers::Waiting;
+        let longest = if is_awaited { SLEEP_BUSY_MAX } else { SLEEP_IDLE_MAX };
         let sleep = self.sleep;
         self.sleep = Backoff::new(SLEEP_FIRST, longest).after(sleep);
         Next::At(now + sleep)
@@ -283,17 +294,33 @@ impl Pumping {
             }
         }
         let waiting = self.orders.len();
-        let mut full = false;
+        let (mut full, mut is_step_left) = (false, false);
         for _ in 0..waiting {
             let Some(order) = self.orders.pop_front() else { break };
             // C10: a lease passes those for which there is no room, as that may come only under the lease: it takes workers that act to flush routes.
             // The same goes for memory.
-            let waits = full
-                && !matches!(
-                    order,
-                    Order::Control(Control::Lease { .. } | Control::Budget { .. } | Control::Shed { .. })
-                );
+            let (waits, step) = match order {
+                Order::Control(
+                    Control::Lease { .. } | Control::Budget { .. } | Control::Shed { .. } | Control::Stop,
+                ) => (false, None),
+                // A halted device gets nothing else, which could wait for its workers in front of the order to proceed.
+                Order::Control(Control::Shadow { step, .. }) if self.is_halted && step.is_for_halted() => {
+                    (is_step_left, Some(step))
+                }
+                Order::Control(Control::Shadow { step, .. }) => (full || self.is_halted, Some(step)),
+                _ => (full || self.is_halted, None),
+            };
             let left = if waits { Some(order) } else { self.carry_out(order) };
+            match (step, &left) {
+                (Some(step), Some(_)) => is_step_left |= step.is_for_halted(),
+                (Some(step), None) => {
+                    self.is_halted = matches!(step, ShadowStep::Halt | ShadowStep::Include(_) | ShadowStep::Copy);
+                    if self.is_halted && self.env.has_threads() {
+                        self.poll_until = now + POLL_FOR_HALT;
+                    }
+                }
+                (None, _) => {}
+            }
             full |= left.is_some();
             self.orders.extend(left);
         }
@@ -380,6 +407,7 @@ impl Pumping {
                 *read = self.device.ingress_done(WorkerIndex(worker as u16));
             }
             self.flushing = self.flushed.take();
+            self.halting = self.halted.take();
         }
     }
 
@@ -393,10 +421,11 @@ impl Pumping {
         let mut progress = taken.envelopes > 0;
         if taken.is_all && !self.device.egress_is_behind() {
             self.passing = false;
-            if self.flushing.is_some() || self.done_told != self.done_read {
+            if self.flushing.is_some() || self.halting.is_some() || self.done_told != self.done_read {
                 let flushed = self.flushing.take().map(|version| DeviceEvent::Status(Status::RouteFlushed { version }));
                 let mut from = lock(&self.shared.from_device);
                 from.events.extend(flushed);
+                from.events.extend(self.halting.take().map(DeviceEvent::Status));
                 for (worker, (told, &total)) in self.done_told.iter_mut().zip(&self.done_read).enumerate() {
                     if std::mem::replace(told, total) != total {
                         from.events.push_back(DeviceEvent::IngressDone { worker: WorkerIndex(worker as u16), total });
@@ -413,6 +442,7 @@ impl Pumping {
             progress = true;
             match status {
                 Status::RouteFlushed { version } => self.flushed = self.flushed.max(Some(version)),
+                Status::Shadow { step: ShadowStep::Halt, .. } => self.halted = Some(status),
                 Status::Backlog { .. } | Status::Blocked { .. } | Status::DeadLetters(_) => {
                     lock(&self.shared.from_device).urgent.push(status)
                 }

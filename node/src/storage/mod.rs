@@ -6,6 +6,7 @@ mod journal;
 mod load;
 mod moves;
 mod scan;
+mod shadow;
 mod stamps;
 mod upload;
 
@@ -15,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ringfleet_abi::{DeviceIndex, Status};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
+use ringfleet_gpu::image::Images;
 use ringfleet_proto::NodeProto;
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::durability::{GroupEvent, GroupView, StreamRef};
@@ -59,6 +62,9 @@ pub struct GroupMetrics {
     pub checkpoints_failed: u64,
     pub checkpoint_bytes: u64,
     pub pause_ns: u64,
+    pub cuts_shadowed: u64,
+    pub cuts_drained: u64,
+    pub read_out_ns: u64,
     pub journal_messages: u64,
     pub journal_segments: u64,
     pub journal_write_ns: u64,
@@ -85,6 +91,7 @@ enum Outcome {
         prefix: String,
         checkpoint: u64,
     },
+    Shadow(shadow::Request),
 }
 
 /// What all tasks of an incarnation share.
@@ -98,7 +105,7 @@ struct Common {
     types: TypeRegistry,
     requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
-    /// Each task has at most one outcome waiting.
+    /// Each task has at most a few outcomes waiting.
     outcomes: mpsc::UnboundedSender<Outcome>,
     agent: Arc<Notify>,
 }
@@ -197,6 +204,7 @@ pub(crate) struct Storage {
     common: Arc<Common>,
     incarnation: u64,
     outcomes: mpsc::UnboundedReceiver<Outcome>,
+    reads: shadow::Reads,
     /// By prefix.
     groups: BTreeMap<String, Tasks>,
     /// By prefix, the group's store, and whether this node has that.
@@ -213,7 +221,8 @@ impl Storage {
         let (sender, outcomes) = mpsc::unbounded_channel();
         let stores = watch::Sender::new([(store.id().to_owned(), store.clone())].into());
         let common = Arc::new(Common { env, store, stores, types, requests, shared, outcomes: sender, agent });
-        Self { common, incarnation, outcomes, groups: BTreeMap::new(), followers: BTreeMap::new() }
+        let reads = shadow::Reads::default();
+        Self { common, incarnation, outcomes, reads, groups: BTreeMap::new(), followers: BTreeMap::new() }
     }
 
     /// The node's own store, and all that it has opened.
@@ -264,6 +273,7 @@ impl Storage {
                     proto.handle_appended(&stream, bytes);
                 }
                 Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
+                Outcome::Shadow(request) => self.reads.handle_request(request, proto),
                 Outcome::Moving { prefix, checkpoint } => {
                     if self.groups.get(&prefix).is_some_and(|tasks| tasks.context.cannot_write()) {
                         proto.skip_journal(&prefix, checkpoint);
@@ -272,6 +282,11 @@ impl Storage {
             }
         }
         progress
+    }
+
+    /// Passes what a device has read of a shadow to its upload. Returns false for any other status.
+    pub(crate) fn handle_status(&mut self, device: DeviceIndex, images: &Images, status: Status) -> bool {
+        self.reads.handle_status(device, images, status)
     }
 
     /// Starts a job that the protocol made under `view`.

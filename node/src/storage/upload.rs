@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent, PartRef};
 use ringfleet_proto::durable::PartUpload;
-use ringfleet_store::{PartWriter, Store, StoreError};
+use ringfleet_store::{ImageSource, PartWriter, Store, StoreError};
 use tokio::sync::Mutex;
 
 use super::context::{Attempts, Context, Source};
+use super::shadow::ShadowReader;
 use crate::report::type_report;
 
 /// How long a failing request is repeated. Retrying spares the group another pause, but migrations wait meanwhile.
@@ -34,16 +35,32 @@ impl Uploader {
             upload.part.shards.iter().filter_map(|cut| Some(type_names.get(&cut.shard.set.0)?.as_str())).collect();
         upload.part.types = context.common.types.iter().filter(|ty| used.contains(ty.name)).map(type_report).collect();
         let checkpoint = upload.checkpoint;
-        if let Err(error) = self.store(&context, upload).await {
+        let shadow = upload.shadow.take().map(|cut| ShadowReader::new(&context, cut));
+        context.count(|it| *if shadow.is_some() { &mut it.cuts_shadowed } else { &mut it.cuts_drained } += 1);
+        if let Err(error) = self.store(&context, upload, shadow).await {
             let reason = error.to_string();
-            context.count(|metrics| metrics.errors += 1);
+            // A shadow that cannot be read is no fault of the store.
+            context.count(|metrics| metrics.errors += u64::from(!matches!(error, StoreError::Unusable(_))));
             context.note_failed(checkpoint, &reason);
             context.report(GroupEvent::Failed { checkpoint, reason }).await;
         }
     }
 
-    async fn store(&self, context: &Arc<Context>, mut upload: PartUpload) -> Result<(), StoreError> {
+    async fn store(
+        &self,
+        context: &Arc<Context>,
+        mut upload: PartUpload,
+        shadow: Option<ShadowReader>,
+    ) -> Result<(), StoreError> {
         let PartUpload { checkpoint, time_ms, segment, .. } = upload;
+        let unpack = move || {
+            upload.unpack();
+            upload
+        };
+        let mut upload = context.common.env.run_blocking(unpack).await;
+        if let Some(shadow) = &shadow {
+            upload.part = shadow.add_messages(upload.part).await?;
+        }
         let is_quiet = upload.part.channels.iter().all(|channel| channel.envelopes.is_empty());
         let new_store = new_store(context, checkpoint).await;
         let is_moved = new_store.is_some();
@@ -52,7 +69,7 @@ impl Uploader {
             upload.committed = 0;
         }
         let store = context.retrying(new_store.as_ref().unwrap_or(&context.common.store), Source::Upload, RETRY_FOR);
-        let part = self.write_part(context, &store, upload).await?;
+        let part = self.write_part(context, &store, upload, shadow).await?;
         tracing::debug!(group = context.group, checkpoint, part.actors, part.written_bytes, "checkpoint part stored");
         context.count(|metrics| {
             metrics.checkpoints_stored += 1;
@@ -69,11 +86,21 @@ impl Uploader {
         Ok(())
     }
 
-    /// Takes the images, so that their memory is free as soon as they are stored.
-    async fn write_part(&self, context: &Context, store: &Store, upload: PartUpload) -> Result<PartRef, StoreError> {
+    /// Takes the images or the shadow, so that their memory is free as soon as they are stored.
+    async fn write_part(
+        &self,
+        context: &Context,
+        store: &Store,
+        upload: PartUpload,
+        shadow: Option<ShadowReader>,
+    ) -> Result<PartRef, StoreError> {
         let PartUpload { prefix, checkpoint, committed, part, .. } = upload;
         let (mut writer, _problem) = (self.writer.lock().await, Attempts::new(context, Source::Upload));
-        let part = writer.write(store, &prefix, checkpoint, committed, &part).await?;
+        let images: &dyn ImageSource = match &shadow {
+            Some(shadow) => shadow,
+            None => &part,
+        };
+        let part = writer.write_from(store, &prefix, checkpoint, committed, &part, images).await?;
         if let Some(object) = writer.lost_pack() {
             context.note_vanished(object);
         }

@@ -501,6 +501,7 @@ impl Cluster {
         // Shards are small here, so most hosts get pieces of a few actors.
         options.migration_piece_bytes =
             [Some(200), None, Some(500)][(self.seed.wrapping_add(host.0.into()) % 3) as usize];
+        options.checkpoints_drain = self.seed.wrapping_add(host.0.into()) % 4 == 3;
         if self.scenario.is_durable() {
             options.store = Some(StoreOptions { backend: self.store.backend(host), location: "simulated".to_owned() });
         }

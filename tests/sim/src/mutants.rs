@@ -122,6 +122,7 @@ pub const MUTANTS: &[Entry] = &[
     at_t1(code(Code::JournalAckEarly, "journal-ack-early", "C5", "journal", 30, 5)),
     at_t1(code(Code::CheckpointOmitsChannels, "checkpoint-omits-channels", "C5", "snapshot-devices", 30, 5)),
     at_t1(code(Code::ZombieWriter, "zombie-writer", "C5", "journal-zombies", 30, 5)),
+    at_t1(code(Code::ShadowOmitsMessages, "shadow-omits-messages", "C5", "snapshot-devices", 30, 10)),
 ];
 
 impl Mutant {

@@ -54,6 +54,7 @@ fn control_words() {
         Control::LoadTable { table: 10 },
         Control::BindTable { set: SetId(1), slot: 2, table: 10 },
         Control::DropTable { table: 10 },
+        Control::Shadow { ticket: 11, step: ringfleet_abi::ShadowStep::Read(Some(shard)) },
     ]);
     let seeds: Vec<Vec<u8>> = controls.iter().map(|control| bytemuck::bytes_of(&control.encode()).to_vec()).collect();
     fuzz!(|plan| {
@@ -87,6 +88,7 @@ fn status_words() {
         Status::Blocked { worker },
         Status::TableLoaded { table: 10 },
         Status::TableFailed { table: 10 },
+        Status::Shadow { ticket: 11, step: ringfleet_abi::ShadowStep::Copy, is_done: true },
         Status::TableBound { set: SetId(1), slot: 2, table: 10 },
         Status::DeadLetters(DeadLetters::of(&Envelope::gate_marker(shard), DeadReason::BadMessage, 10)),
     ];

@@ -169,6 +169,9 @@ pub struct TuningArgs {
     /// Start a journal write at most this often, up to 1s: fewer writes, later acknowledgements. Not in the file [default: 0s].
     #[arg(long, value_name = "TIME", value_parser = journal_interval)]
     journal_interval: Option<Duration>,
+    /// How checkpoints copy shards. Not in the file [default: shadow].
+    #[arg(long, value_name = "METHOD", env = "RINGFLEET_CHECKPOINT_METHOD")]
+    checkpoint_method: Option<CheckpointMethod>,
     /// Memory up to which hashed shards on CPU devices grow, in MiB. Not in the file
     /// [default: half of the machine's memory or of the cgroup's limit].
     #[arg(long, value_name = "MIB")]
@@ -176,6 +179,14 @@ pub struct TuningArgs {
     /// Memory for the texts of keys; beyond it new keys are refused. Not in the file [default: a quarter of the memory].
     #[arg(long, value_name = "MIB")]
     key_memory_mib: Option<std::num::NonZeroU32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum CheckpointMethod {
+    /// Inside the device, which runs on while the copy is read; by a drain where there is no room.
+    Shadow,
+    /// To host memory, while the device is drained and paused.
+    Drain,
 }
 
 impl TuningArgs {
@@ -203,6 +214,7 @@ pub async fn run_with(app: &App, args: NodeArgs, tuning: TuningArgs) -> CtlResul
     }
     let (config, mut options) = config(app, args).await?;
     options.journal_interval = tuning.journal_interval.unwrap_or_default();
+    options.checkpoints_drain = tuning.checkpoint_method == Some(CheckpointMethod::Drain);
     options.actor_memory_bytes = tuning.actor_memory_mib.map(|mib| u64::from(mib.get()) << 20);
     options.key_text_memory_bytes = tuning.key_memory_mib.map(|mib| u64::from(mib.get()) << 20);
     if let Some(finding) = crate::udp_buffers::check() {

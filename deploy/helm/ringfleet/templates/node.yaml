@@ -30,6 +30,7 @@
   "--cubin-cache=/var/lib/ringfleet/cubin"
 }}
 {{- with $values.journalIntervalMs }}{{ $args = append $args (print "--journal-interval=" . "ms") }}{{ end }}
+{{- if ne (default "shadow" $values.checkpointMethod) "shadow" }}{{ $args = append $args (print "--checkpoint-method=" $values.checkpointMethod) }}{{ end }}
 {{- with $values.actorMemoryMiB }}{{ $args = append $args (print "--actor-memory-mib=" (int64 .)) }}{{ end }}
 {{- with $values.actorsPerShard }}{{ $args = append $args (print "--actors-per-shard=" (int64 .)) }}{{ end }}
 {{- with $values.keyMemoryMiB }}{{ $args = append $args (print "--key-memory-mib=" (int64 .)) }}{{ end }}

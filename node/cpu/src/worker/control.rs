@@ -76,6 +76,7 @@ impl Worker {
             Control::BindTable { set, .. } => self.bind_table(set),
             // The port keeps the tickets.
             Control::LoadTable { .. } | Control::DropTable { .. } => {}
+            Control::Shadow { ticket, step } => self.take_shadow_step(ticket, step),
             Control::Shed { set } => self.shed(set),
             Control::Pause => self.paused = true,
             Control::Resume => self.paused = false,
@@ -84,7 +85,7 @@ impl Worker {
     }
 
     /// It has taken its time: the lease, and timers that are set in this round, go by the time behind it.
-    fn answer_transfer(&mut self, answer: Status) {
+    pub(super) fn answer_transfer(&mut self, answer: Status) {
         self.core.now_ns = self.clock.monotonic_ns();
         self.core.report(answer);
     }

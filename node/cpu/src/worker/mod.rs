@@ -59,6 +59,7 @@ mod operation;
 mod quota;
 mod round;
 mod runs;
+mod shadow;
 mod tables;
 mod transfer;
 
@@ -76,6 +77,8 @@ use self::expiry::Expiry;
 use self::quota::Account;
 pub(crate) use self::quota::{Charge, Quota};
 pub(crate) use self::runs::{Intake, Packer, run_marker};
+pub(crate) use self::shadow::HostShadows;
+use self::shadow::{Copied, Halt, SpareImages};
 pub(crate) use self::tables::HostTables;
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
@@ -86,7 +89,7 @@ use crate::overflow::{Overflow, Pages};
 use crate::parker::Parker;
 use crate::sets::{LANE_HOLD, LANE_NONE, LaneIndex, SetCounts, SetTable};
 use crate::shard::Cursor;
-use crate::sync::{AtomicBool, AtomicU32, AtomicU64};
+use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex};
 use crate::timers::{Timer, TimerWheel};
 
 /// What a worker is doing, as others see it.
@@ -116,6 +119,8 @@ pub(crate) struct WorkerPage {
     pub(crate) rounds: AtomicU64,
     /// Actors by set.
     pub(crate) sets: SetCounts,
+    /// Its parts of shadows, by ticket, until the port has seen its answer.
+    copied: Mutex<BTreeMap<u64, Copied>>,
 }
 
 /// What host and workers of a device share beside the rings.
@@ -131,6 +136,7 @@ pub(crate) struct DevicePage {
     /// Where the device's driver sleeps.
     pub(crate) driver: Parker,
     pub(crate) images: Images,
+    pub(crate) spare_images: SpareImages,
     pub(crate) grant: Grant,
     pub(crate) quota: Arc<Quota>,
 }
@@ -188,6 +194,7 @@ pub(crate) struct Worker {
     lease_seen_ns: u64,
     running: bool,
     paused: bool,
+    halt: Option<Halt>,
     ended: bool,
     /// Something happened that the counters page does not show yet.
     counters_changed: bool,
@@ -409,6 +416,7 @@ impl Worker {
             lease_seen_ns: 0,
             running: false,
             paused: false,
+            halt: None,
             ended: false,
             counters_changed: true,
             last_round_ns: now_ns,

@@ -59,8 +59,11 @@ impl Worker {
             return if controls { Round::Worked } else { Round::Idle { until_ns: u64::MAX } };
         }
         self.unfence();
-        if self.paused {
+        if self.is_standing() {
             return if controls { Round::Worked } else { Round::Idle { until_ns: self.lease_seen_ns } };
+        }
+        if let Some(round) = self.halting_round(now_ns) {
+            return round;
         }
         let wall = Hlc::from_wall_ms(self.clock.wall_ms()).0;
         self.core.now_hlc = self.core.now_hlc.max(wall);
@@ -197,12 +200,17 @@ impl Worker {
             && !others.iter().any(|lane| lane.is_unpublished())
     }
 
-    fn is_unpublished(&self) -> bool {
+    /// Whether it is paused, or halted for a shadow.
+    fn is_standing(&self) -> bool {
+        self.paused || self.halt.as_ref().is_some_and(|halt| halt.is_answered)
+    }
+
+    pub(super) fn is_unpublished(&self) -> bool {
         self.counters_changed || self.core.out.lanes.iter().any(|lane| lane.is_unpublished())
     }
 
     /// Shows what the round did, unless the lease has ended meanwhile.
-    fn publish(&mut self, taken: u32, started_ns: u64) -> bool {
+    pub(super) fn publish(&mut self, taken: u32, started_ns: u64) -> bool {
         self.counters_changed = true;
         let counters = &mut self.core.out.counters;
         let now_ns = self.clock.monotonic_ns();
@@ -314,11 +322,11 @@ impl Worker {
         if page.stop.load(Ordering::Acquire)
             || page.lease_ns.load(Ordering::Acquire) != self.lease_seen_ns
             || self.control.poll() > 0
-            || (self.running && !self.paused && self.has_new_grant())
+            || (self.running && !self.is_standing() && self.has_new_grant())
         {
             return true;
         }
-        if !self.running || self.paused || self.quota(From::Actors) == 0 {
+        if !self.running || self.is_standing() || self.quota(From::Actors) == 0 {
             return false;
         }
         self.intake.fill();

@@ -37,7 +37,7 @@ impl Tables {
     pub(crate) fn begin_resize(&mut self, shard: ShardId, capacity: u32) -> Option<u64> {
         let (set, Owner::Owned { extent, .. }) = (self.set(shard.set)?, self.owner(shard)?) else { return None };
         let (units, end) = (set.units(capacity), extent.base + set.units(extent.capacity));
-        let base = self.arena.take_successor(units, end)?;
+        let base = self.loans.reclaim_for(&mut self.arena, |arena| arena.take_successor(units, end))?;
         let before = self.resizing.next.insert(shard, Extent { base, capacity });
         assert!(before.is_none(), "C9: a shard moves into one table at a time");
         Some(base << 32 | u64::from(capacity))

@@ -198,7 +198,8 @@ impl Tables {
             let Load::NeedsMemory(data) = &ticket.load else { continue };
             let data = data.clone();
             let units = (data.data().bytes().len() as u64).div_ceil(RECORD_UNIT_BYTES.into());
-            if let Some(base) = if units == 0 { Some(0) } else { self.arena.take(units) } {
+            let mut take = || self.loans.reclaim_for(&mut self.arena, |arena| arena.take(units));
+            if let Some(base) = if units == 0 { Some(0) } else { take() } {
                 ticket.placed.offset = base * u64::from(RECORD_UNIT_BYTES);
                 (ticket.units, ticket.load) = (units, Load::Uploading(data, 0));
             } else if !self.is_freeing() {

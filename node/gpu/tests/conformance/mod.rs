@@ -9,6 +9,7 @@ mod growth;
 mod readers;
 mod rig;
 mod runs;
+mod shadow;
 mod tables;
 
 use std::collections::BTreeMap;

@@ -170,6 +170,11 @@ impl Rig {
     /// All that was sent to the host so far.
     pub fn egress(&mut self) -> Vec<Envelope> {
         self.commit_routes();
+        self.published()
+    }
+
+    /// All that can be polled now.
+    pub fn published(&mut self) -> Vec<Envelope> {
         while self.take_egress(&mut [Envelope::default(); 7]) {}
         std::mem::take(&mut self.out)
     }

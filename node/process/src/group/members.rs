@@ -110,6 +110,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
         let _ = device.submit(Control::Stop);
         self.accounts[member].close(&*device, &mut self.estate);
         self.forget_budget(member);
+        self.shadows.forget_member(member);
         self.fenced[member] = false;
         self.joining.take_if(|joining| joining.member == member);
         self.lost.push(Lost { member, device, vacated: false });

@@ -516,6 +516,25 @@ fn bound(slot: u16, table: u64) -> Status {
 }
 
 #[test]
+fn a_step_of_a_shadow_is_answered_when_all_members_have_and_fails_with_any_of_them() {
+    use ringfleet_abi::ShadowStep::{Copy, Halt, Proceed, Read};
+    let (mut group, answer) = (deployed(), |step, is_done| Status::Shadow { ticket: 1, step, is_done });
+    for (step, first_is_done) in [(Halt, true), (Copy, false)] {
+        group.submit(Control::Shadow { ticket: 1, step }).expect("room");
+        assert_eq!(says(&mut group, 1, answer(step, first_is_done)), None);
+        assert_eq!(says(&mut group, 0, answer(step, true)), Some(answer(step, first_is_done)));
+    }
+    [Halt, Proceed].into_iter().for_each(|step| group.submit(Control::Shadow { ticket: 1, step }).expect("room"));
+    assert_eq!([0, 1].map(|member| says(&mut group, member, answer(Halt, true))), [None; 2], "it was cancelled");
+
+    let read = Read(Some(shard(4)));
+    group.submit(Control::Shadow { ticket: 1, step: read }).expect("room");
+    assert_eq!(says(&mut group, 0, answer(read, true)), None);
+    assert_eq!(group.remove(WorkerIndex(EACH)), Some(1));
+    assert_eq!(group.poll_status(), Some(answer(read, false)));
+}
+
+#[test]
 fn a_load_or_bind_is_answered_when_all_members_have_and_no_answer_counts_for_a_later_attempt() {
     let mut group = deployed();
     let (loaded, failed) = (Status::TableLoaded { table: 1 }, Status::TableFailed { table: 1 });

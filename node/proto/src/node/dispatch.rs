@@ -163,6 +163,24 @@ impl NodeProto {
         self.durable.set_timerless_types(state_bytes);
     }
 
+    /// Lets cuts try a [shadow](ringfleet_abi::shadow) first. The shell must then read the shadows that [`Job::Upload`] names.
+    #[doc(hidden)]
+    pub fn set_shadows(&mut self, are_used: bool) {
+        self.durable.set_shadows(are_used);
+    }
+
+    /// Asks a device for a shard's image in a shadow, or for its messages. The shell takes the answer. False if the shadow is gone.
+    #[doc(hidden)]
+    pub fn read_shadow(&mut self, ticket: u64, device: DeviceIndex, shard: Option<ShardId>) -> bool {
+        self.with_durable(|durable, cx| durable.read_shadow(ticket, device, shard, cx))
+    }
+
+    /// The shell has read all that it wants of a shadow.
+    #[doc(hidden)]
+    pub fn drop_shadow(&mut self, ticket: u64) {
+        self.with_durable(|durable, cx| durable.drop_shadow(ticket, cx));
+    }
+
     /// The state of each group, by name.
     #[doc(hidden)]
     pub fn group_stats(&self) -> impl Iterator<Item = (&str, GroupStats)> {

@@ -127,6 +127,7 @@ impl NodeProto {
         self.flow.reset_workers(device, workers);
         self.give_up_pending(member, LostReason::ShardRestarted);
         self.topics.note_loss();
+        self.durable.lose_shadows_on(device);
         // A migration keeps the filters of its shard, which may yet resume on another device.
         let is_gone = |(_, resident): (u32, Resident)| resident.member == member && resident.state != State::Paused;
         self.inbound.forget_shards(|shard| self.residence.resident(shard).is_some_and(is_gone));

@@ -82,6 +82,7 @@ impl NodeProto {
             | Status::TableLoaded { .. }
             | Status::TableFailed { .. }
             | Status::TableBound { .. }
+            | Status::Shadow { .. }
             | Status::Stopped => {}
         }
         self.settle_routes();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringfleet_abi::{LostReason, SetId, ShardId};
+use ringfleet_runs::Queue;
 
 use super::Outbound;
 use super::channel::Gate;
@@ -34,14 +35,12 @@ impl Outbound {
     }
 
     /// A copy of all messages to these sets that are not acknowledged as handled.
-    pub(crate) fn unacknowledged(&self, sets: &[u16]) -> Vec<ChannelCut> {
+    pub(crate) fn unacknowledged(&self, sets: &[u16]) -> Vec<(ChannelCut, Queue)> {
         let channels = self.channels.iter().filter(|channel| channel.len() > 0 && sets.contains(&channel.shard.set.0));
         channels
-            .map(|channel| ChannelCut {
-                shard: channel.shard,
-                generation: channel.generation,
-                first_seq: channel.base,
-                envelopes: channel.unacked.iter().collect(),
+            .map(|channel| {
+                let (shard, generation, first_seq) = (channel.shard, channel.generation, channel.base);
+                (ChannelCut { shard, generation, first_seq, envelopes: Vec::new() }, channel.unacked.clone())
             })
             .collect()
     }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod kills;
+mod methods;
 mod minio;
 mod room;
 mod s3_settings;

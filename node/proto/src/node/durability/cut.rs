@@ -3,14 +3,17 @@
 //! From the view that shows a cut until the part is recorded, the node neither accepts messages for the group nor sends any to it.
 //! Afterwards it refuses nodes whose frames carry an older view. So a message that is handled before its receiver's cut was sent
 //! before its sender's, and one that is handled later was still in the sender's channel, or not yet sent, at the sender's.
+//!
+//! The devices give their part as a [`shadow`](super::shadow). Where that fails, the node drains them and takes each shard's image.
 
 use ringfleet_abi::ShardId;
 use ringfleet_abi::mutants::{Mutant, is_on};
 
 use super::paused::Step;
+use super::shadow::Next;
 use super::{Context, Durable, Group, Phase};
 use crate::control::durability::GroupEvent;
-use crate::durable::{Job, Part, PartUpload, ShardCut};
+use crate::durable::{Job, Part, PartUpload, ShadowCut, ShardCut};
 use crate::node::migration::explain;
 use crate::node::residence::State;
 use crate::now::{NS_PER_MS, Now};
@@ -50,7 +53,9 @@ impl Group {
     fn abandon_cut(&mut self) -> Option<Phase> {
         self.cut = None;
         match &mut self.phase {
-            Phase::Waiting | Phase::Capturing => Some(Phase::Resuming(Vec::new())),
+            Phase::Waiting | Phase::Settling(_) | Phase::Shadowing(_) | Phase::Capturing => {
+                Some(Phase::Resuming(Vec::new()))
+            }
             // Messages that now come through the agent must not overtake those still in rings.
             Phase::Draining(flush) | Phase::Flushing(flush) => Some(Phase::Resuming(std::mem::take(flush))),
             _ => None,
@@ -71,8 +76,8 @@ impl Durable {
         if group.has_lost_messages {
             return Err("messages of the group were lost, and it has not rolled back yet".to_owned());
         }
-        if matches!(group.phase, Phase::Waiting) {
-            return self.pause_group(group, cut, cx);
+        if matches!(group.phase, Phase::Waiting | Phase::Settling(_) | Phase::Shadowing(_)) {
+            return self.cut_running(group, cut, cx);
         }
         let (mut is_drained, mut is_captured) = (true, true);
         for &shard in &group.shards {
@@ -92,7 +97,7 @@ impl Durable {
             }
             Phase::Capturing if is_captured => Phase::Flushing(cx.flush_devices_of(&group.shards)),
             Phase::Flushing(flush) if cx.is_flushed(flush) => {
-                self.record(group, cut, cx);
+                self.record(group, cut, None, cx);
                 Phase::Resuming(Vec::new())
             }
             _ if self.has_passed(cx.now, cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
@@ -102,39 +107,70 @@ impl Durable {
         }))
     }
 
-    fn pause_group(&mut self, group: &mut Group, cut: Cut, cx: &mut Context<'_>) -> Result<Option<Phase>, String> {
+    /// The steps during which the shards stay in service.
+    fn cut_running(&mut self, group: &mut Group, cut: Cut, cx: &mut Context<'_>) -> Result<Option<Phase>, String> {
         let is_running = |shard: ShardId| {
             let epoch = cx.residence.placed(shard).map(|placed| placed.epoch);
             cx.residence.resident(shard).is_some_and(|(_, it)| it.state == State::Live && Some(it.epoch) == epoch)
         };
         if let Some(&shard) = group.shards.iter().find(|&&shard| !is_running(shard)) {
+            if !matches!(group.phase, Phase::Waiting) {
+                return Err(format!("the device of shard {shard} was lost"));
+            }
             let wait_ms = if group.view.open.is_empty() { CUT_TIMEOUT_MS } else { START_WAIT_MS };
             let is_late = self.has_passed(cx.now, cut.began_ns + wait_ms * NS_PER_MS);
             return if is_late { Err(format!("shard {shard} is not running yet")) } else { Ok(None) };
         }
-        group.shards.iter().for_each(|&shard| self.pause_shard(shard, cx));
-        Ok(Some(Phase::Draining(cx.flush_devices_of(&group.shards))))
+        let next = match group.phase {
+            Phase::Settling(since_ns) => self.settle(group, since_ns, cx),
+            Phase::Shadowing(since_ns) => self.follow_shadow(group, since_ns, cx),
+            _ if self.uses_shadows => Next::Enter(Phase::Settling(cx.now.mono_ns)),
+            _ => Next::Drain("shadows are off"),
+        };
+        Ok(Some(match next {
+            Next::Wait if self.has_passed(cx.now, cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
+                return Err(format!("a device did not copy its shards within {} s", CUT_TIMEOUT_MS / 1000));
+            }
+            Next::Wait => return Ok(None),
+            Next::Enter(phase) => phase,
+            Next::Record(shadow) => {
+                self.record(group, cut, Some(shadow), cx);
+                Phase::Resuming(Vec::new())
+            }
+            Next::Drain(reason) => {
+                if self.uses_shadows {
+                    tracing::info!(group = group.view.name, reason, "this checkpoint drains the devices");
+                }
+                group.shards.iter().for_each(|&shard| self.pause_shard(shard, cx));
+                Phase::Draining(cx.flush_devices_of(&group.shards))
+            }
+        }))
     }
 
-    /// Every shard is captured, and all that they sent is in the channels.
-    fn record(&mut self, group: &mut Group, cut: Cut, cx: &mut Context<'_>) {
+    /// Every shard is captured or in the shadow, and all that they sent before is in the channels or in the shadow.
+    fn record(&mut self, group: &mut Group, cut: Cut, shadow: Option<ShadowCut>, cx: &mut Context<'_>) {
         let mut filters = cx.inbound.accepted_filters(&group.view.sets);
         let shard_cut = |&shard: &ShardId| {
-            let image = self.paused.get(&shard)?.image.as_ref()?;
+            let (image, actors) = match shadow {
+                Some(_) => Default::default(),
+                None => self.paused.get(&shard)?.image.as_ref().map(|image| (image.bytes.clone(), image.actors))?,
+            };
             let filters = filters.remove(&shard).unwrap_or_default();
             let key_texts = cx.dictionaries.list(shard);
-            Some(ShardCut { shard, image: image.bytes.clone(), actors: image.actors, filters, key_texts })
+            Some(ShardCut { shard, image, actors, filters, key_texts })
         };
         let shards = group.shards.iter().filter_map(shard_cut).collect();
         let omits = is_on(Mutant::CheckpointOmitsChannels);
-        let channels = if omits { Vec::new() } else { cx.outbound.unacknowledged(&group.view.sets) };
+        let packed = if omits { Vec::new() } else { cx.outbound.unacknowledged(&group.view.sets) };
         group.upload = Some(Box::new(PartUpload {
             prefix: group.view.prefix.clone(),
             checkpoint: cut.id,
             committed: cut.committed,
             time_ms: cut.time_ms,
             segment: group.journal.cut(),
-            part: Part { incarnation: cx.residence.incarnation(), shards, channels, types: Vec::new() },
+            part: Part { incarnation: cx.residence.incarnation(), shards, ..Part::default() },
+            packed,
+            shadow,
         }));
         (group.cut, group.paused_ns) = (None, Some(cut.began_ns));
     }

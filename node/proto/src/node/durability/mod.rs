@@ -1,7 +1,8 @@
 //! Checkpoints, the journal and recovery on a node (C5). The protocol is explained in `docs/internals/durability.md`.
 //!
 //! ```text
-//!   `cut`        Running -> Waiting -> Draining -> Capturing -> Flushing -> Resuming -> Running
+//!   `shadow`     Running -> Waiting -> Settling -> Shadowing -> Resuming -> Running
+//!   `cut`        Waiting, Settling or Shadowing -> Draining -> Capturing -> Flushing -> Resuming -> Running
 //!   `recovery`   any -> Stopping -> Restoring -> Replaying -> Finishing -> Running
 //! ```
 //! The shell owns the store: it takes [`Job`]s from [`crate::NodeProto::poll_job`] and reports their outcomes.
@@ -11,6 +12,7 @@ mod journal;
 mod paused;
 mod recovery;
 mod replies;
+mod shadow;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,6 +23,7 @@ use self::journal::Journal;
 use self::paused::Paused;
 use self::recovery::Recovery;
 use self::replies::Unclaimed;
+use self::shadow::Shadow;
 use super::acks::answer_busy;
 use super::effects::Effects;
 use super::flow::Flow;
@@ -51,6 +54,10 @@ enum Phase {
     Running,
     /// A cut waits until every shard is running.
     Waiting,
+    /// Workers finish what was accepted for the group; since then.
+    Settling(u64),
+    /// The devices halt and copy; since then.
+    Shadowing(u64),
     /// Workers finish the messages in their rings and queues.
     Draining(Flush),
     Capturing,
@@ -147,16 +154,18 @@ impl Context<'_> {
         self.replier.reply(reply, self.effects)
     }
 
-    /// Asks the devices of these shards for a flush.
-    fn flush_devices_of(&mut self, shards: &[ShardId]) -> Flush {
+    fn devices_of(&self, shards: &[ShardId]) -> Vec<DeviceIndex> {
         let mut devices: Vec<u16> =
             shards.iter().filter_map(|&shard| Some(self.residence.resident(shard)?.1.device.0)).collect();
         devices.sort_unstable();
         devices.dedup();
-        devices
-            .into_iter()
-            .map(|device| (DeviceIndex(device), self.residence.request_flush(DeviceIndex(device), self.effects)))
-            .collect()
+        devices.into_iter().map(DeviceIndex).collect()
+    }
+
+    /// Asks the devices of these shards for a flush.
+    fn flush_devices_of(&mut self, shards: &[ShardId]) -> Flush {
+        let devices = self.devices_of(shards).into_iter();
+        devices.map(|device| (device, self.residence.request_flush(device, self.effects))).collect()
     }
 
     fn is_flushed(&self, flush: &Flush) -> bool {
@@ -178,6 +187,10 @@ pub(super) struct Durable {
     /// By set id; shorter if the last sets are volatile.
     sets: Vec<SetRole>,
     paused: BTreeMap<ShardId, Paused>,
+    /// Whether a cut tries a shadow first.
+    uses_shadows: bool,
+    shadows: Vec<Shadow>,
+    last_ticket: u64,
     /// By type index: the size of its state, if its handlers never set a timer.
     timerless_types: Vec<Option<usize>>,
     /// How many actors each shard had in its last image.
@@ -236,7 +249,7 @@ impl Durable {
     /// Begins a round of steps, in which each wait sets its deadline again. Returns false if there is nothing to advance.
     pub fn begin_round(&mut self) -> bool {
         self.wake_ns = None;
-        !(self.groups.is_empty() && self.paused.is_empty())
+        !(self.groups.is_empty() && self.paused.is_empty() && self.shadows.is_empty())
     }
 
     /// Adopts the groups of a view. Runs before any message is sent or accepted under that view, which makes cuts consistent.
@@ -328,13 +341,19 @@ impl Durable {
             invited |= self.invite_refused(group, cx);
         }
         self.groups = groups;
+        self.tidy_shadows(cx);
         Advanced { has_new_phase: progress, has_answers: invited }
     }
 
     fn next_phase(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         match group.phase {
             Phase::Running => group.cut.is_some().then_some(Phase::Waiting),
-            Phase::Waiting | Phase::Draining(_) | Phase::Capturing | Phase::Flushing(_) => self.advance_cut(group, cx),
+            Phase::Waiting
+            | Phase::Settling(_)
+            | Phase::Shadowing(_)
+            | Phase::Draining(_)
+            | Phase::Capturing
+            | Phase::Flushing(_) => self.advance_cut(group, cx),
             Phase::Resuming(_) => self.resume(group, cx),
             Phase::Stopping(_) => self.stop_group(group, cx),
             Phase::Restoring => self.restore_group(group, cx),
@@ -413,6 +432,7 @@ impl Durable {
         let lost = self.in_custody();
         self.groups.iter_mut().for_each(|group| group.journal = Journal::default());
         self.paused.clear();
+        self.shadows.clear();
         lost
     }
 }

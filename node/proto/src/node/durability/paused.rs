@@ -202,8 +202,12 @@ impl Durable {
         None
     }
 
-    /// Handles a device's answer about a paused shard. Returns false for any other status.
+    /// Handles a device's answer about a paused shard or a shadow. Returns false for any other status.
     pub fn handle_status(&mut self, device: DeviceIndex, status: Status, cx: &mut Context<'_>) -> bool {
+        if let Status::Shadow { ticket, step, is_done } = status {
+            self.shadow_answered(device, ticket, step, is_done);
+            return true;
+        }
         let (Status::Assigned { shard, epoch, .. }
         | Status::AssignFailed { shard, epoch }
         | Status::Restored { shard, epoch }

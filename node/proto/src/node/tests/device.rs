@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ringfleet_abi::DeviceIndex;
 use ringfleet_abi::{
-    ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShardId, Status, TransferError,
-    Verdict, VerdictBody, WorkerIndex,
+    ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShadowStep, ShardId, Status,
+    TransferError, Verdict, VerdictBody, WorkerIndex,
 };
 use ringfleet_runs::{Destination, Sorter};
 
@@ -124,6 +124,15 @@ pub struct Device {
     /// Shards that were restored with timers.
     given_timers: HashSet<u32>,
     pub snapshots: u64,
+    /// The ticket of a halt, and whether that is answered.
+    halt: Option<(u64, bool)>,
+    /// The controls that the pump holds back meanwhile.
+    deferred: Vec<Control>,
+    included: Vec<SetId>,
+    /// By ticket: the images, and the messages.
+    pub shadows: BTreeMap<u64, (BTreeMap<ShardId, ShardImage>, Vec<Envelope>)>,
+    is_copy_wanted: bool,
+    pub no_room_for_shadow_percent: u64,
     pub images: Vec<(ShardId, ShardImage)>,
     /// The pieces before the last of each capture in pieces. They hold only their numbers.
     pub pieces_per_capture: u64,
@@ -169,6 +178,12 @@ impl Device {
             closed: HashSet::new(),
             given_timers: HashSet::new(),
             snapshots: 0,
+            halt: None,
+            deferred: Vec::new(),
+            included: Vec::new(),
+            shadows: BTreeMap::new(),
+            is_copy_wanted: false,
+            no_room_for_shadow_percent: 0,
             images: Vec::new(),
             pieces_per_capture: 2,
             pieces: Vec::new(),
@@ -226,6 +241,20 @@ impl Device {
     pub fn submit(&mut self, control: Control) {
         match control {
             Control::Lease { deadline_ns } => self.lease_ns = deadline_ns,
+            Control::Shadow { ticket, step } if self.halt.is_none() || step.is_for_halted() => match step {
+                ShadowStep::Halt => (self.halt, self.included) = (Some((ticket, false)), Vec::new()),
+                ShadowStep::Include(set) => self.included.push(set),
+                ShadowStep::Copy => self.is_copy_wanted = true,
+                ShadowStep::Proceed => {
+                    (self.halt, self.is_copy_wanted) = (None, false);
+                    std::mem::take(&mut self.deferred).into_iter().for_each(|control| self.submit(control));
+                }
+                // The store of these tests looks at the shadows itself.
+                ShadowStep::Read(_) => {}
+                ShadowStep::Drop => _ = self.shadows.remove(&ticket),
+            },
+            Control::Shadow { .. } => self.deferred.push(control),
+            _ if self.halt.is_some() => self.deferred.push(control),
             Control::AddSet { set, keys, shards, .. } => {
                 self.sets.insert(set.0, (keys, shards));
             }
@@ -392,6 +421,9 @@ impl Device {
         if now_ns >= self.lease_ns || now_ns < self.hangs_until_ns {
             return;
         }
+        if self.halt.is_some_and(|(_, is_answered)| is_answered || rng.percent(50)) {
+            return self.step_halted(rng, checker);
+        }
         for at in 0..self.workers.len() {
             while rng.percent(60) {
                 let Some(control) = self.workers[at].controls.pop_front() else { break };
@@ -417,6 +449,30 @@ impl Device {
         if let Some((version, _)) = self.flushing.take_if(|(_, ends)| is_past(ends)) {
             self.statuses.push_back(Status::RouteFlushed { version });
         }
+    }
+
+    fn step_halted(&mut self, rng: &mut Rng, checker: &Checker) {
+        let Some((ticket, is_answered)) = self.halt else { return };
+        if !is_answered {
+            self.halt = Some((ticket, true));
+            self.statuses.push_back(Status::Shadow { ticket, step: ShadowStep::Halt, is_done: true });
+        } else if std::mem::take(&mut self.is_copy_wanted) {
+            let is_done = !rng.percent(self.no_room_for_shadow_percent);
+            let shadow = is_done.then(|| (ticket, self.copy_included(checker)));
+            self.shadows.extend(shadow);
+            self.statuses.push_back(Status::Shadow { ticket, step: ShadowStep::Copy, is_done });
+        }
+    }
+
+    fn copy_included(&mut self, checker: &Checker) -> (BTreeMap<ShardId, ShardImage>, Vec<Envelope>) {
+        let waiting = self.workers.iter().flat_map(|worker| &worker.ring).chain(&self.held);
+        let messages = waiting.filter(|message| self.included.contains(&SetId(message.to_set))).copied().collect();
+        let here = self.workers.iter().flat_map(|worker| worker.shards.keys()).map(|&shard| ShardId::unpack(shard));
+        let shards: Vec<_> = here.filter(|shard| self.included.contains(&shard.set)).collect();
+        let (sequences, closed) = (self.sequences.clone(), self.closed.clone());
+        let images = shards.into_iter().map(|shard| (shard, self.capture(shard, checker))).collect();
+        (self.sequences, self.closed) = (sequences, closed);
+        (images, messages)
     }
 
     fn carry_out(&mut self, at: usize, control: Control, rng: &mut Rng, checker: &mut Checker) {

@@ -47,6 +47,11 @@ pub struct Groups {
     recovered_shards: usize,
     checkpoints: u64,
     in_flight_recorded: usize,
+    /// Parts that came from shadows and from drains, and the messages in those shadows.
+    shadowed: u64,
+    drained: u64,
+    in_shadows: usize,
+    failures: Vec<String>,
     recoveries: u64,
     replayed: u64,
     sealed: u64,
@@ -57,7 +62,41 @@ pub struct Groups {
 impl Net {
     /// A network whose sets form one group, with its first checkpoint taken.
     fn durable(seed: u64, durability: Durability, faults: Faults) -> Self {
-        Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults).with_group(&SETS, durability)
+        let mut net = Self::new(seed, Shape { devices: 2, ..Shape::SMALL }, faults);
+        net.nodes.iter_mut().for_each(|node| node.proto.set_shadows(true));
+        net.deny_shadows(20);
+        net.with_group(&SETS, durability)
+    }
+
+    fn deny_shadows(&mut self, percent: u64) {
+        let devices = self.nodes.iter_mut().flat_map(|node| &mut node.devices);
+        devices.for_each(|device| device.no_room_for_shadow_percent = percent);
+    }
+
+    fn shadows(&self) -> usize {
+        self.nodes.iter().flat_map(|node| &node.devices).map(|device| device.shadows.len()).sum()
+    }
+
+    /// Completes a part from its shadow. `None` if that is gone.
+    fn read_out(&mut self, at: usize, mut upload: PartUpload) -> Option<PartUpload> {
+        upload.unpack();
+        let Some(shadow) = upload.shadow.take() else {
+            self.groups.drained += 1;
+            return Some(upload);
+        };
+        let node = &mut self.nodes[at];
+        for device in BTreeSet::from_iter(shadow.homes.values().copied()) {
+            let copy = node.devices[usize::from(device.0)].shadows.get(&shadow.ticket);
+            let (images, messages) = copy.filter(|_| node.proto.read_shadow(shadow.ticket, device, None))?;
+            for cut in upload.part.shards.iter_mut().filter(|cut| shadow.homes[&cut.shard] == device) {
+                cut.image = images[&cut.shard].bytes.clone();
+            }
+            upload.part.channels.extend(shadow.channels_of(bytemuck::cast_slice(messages)).expect("well-formed"));
+            self.groups.in_shadows += messages.len();
+        }
+        node.proto.drop_shadow(shadow.ticket);
+        self.groups.shadowed += 1;
+        Some(upload)
     }
 
     fn with_group(mut self, sets: &[u16], durability: Durability) -> Self {
@@ -138,8 +177,11 @@ impl Net {
     fn checkpoint(&mut self) {
         let before = self.groups.checkpoints;
         self.run_until(|net| {
-            net.begin_cut();
-            net.groups.checkpoints > before
+            let is_done = net.groups.checkpoints > before;
+            if !is_done {
+                net.begin_cut();
+            }
+            is_done
         });
     }
 
@@ -168,6 +210,9 @@ impl Net {
 
     fn reported(&mut self, event: GroupEvent) {
         let current = self.view.groups[0].plan.as_ref().and(self.view.groups[0].recovery.as_ref()).map(|it| it.id);
+        if let GroupEvent::Failed { reason, .. } = &event {
+            self.groups.failures.push(reason.clone());
+        }
         match event {
             GroupEvent::Failed { checkpoint, .. } if checkpoint == self.group().cut => self.group().cutting = false,
             GroupEvent::Recovered { recovery, shards, replayed, .. } if Some(recovery) == current => {
@@ -225,7 +270,7 @@ impl Net {
                     stream.segments.extend((!stream.is_sealed).then_some(records));
                     self.nodes[at].proto.handle_appended(&name, (!stream.is_sealed).then_some(1000));
                 }
-                Job::Upload(upload) => self.uploaded(*upload),
+                Job::Upload(upload) => self.read_out(at, *upload).into_iter().for_each(|it| self.uploaded(it)),
                 Job::Load { prefix, recovery, plan, shards } => {
                     let shards = shards.into_iter().map(|shard| self.stored(&plan, shard)).collect();
                     self.nodes[at].proto.handle_loaded(&prefix, recovery, shards);
@@ -280,9 +325,12 @@ fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
         let mut net = Net::durable(seed, Durability::Journal, faults);
         net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.no_room_percent = 2);
         net.work(6_000);
+        // Migrations may have kept every cut waiting so far.
+        (0..10).for_each(|_| net.work(if net.groups.checkpoints > 2 { 0 } else { 2_000 }));
         net.assert_exactly_once(seed);
         net.assert_conserved();
-        assert!(net.groups.checkpoints > 2 && net.groups.in_flight_recorded > 0, "seed {seed}");
+        let Groups { checkpoints, in_flight_recorded, failures, .. } = &net.groups;
+        assert!(*checkpoints > 2 && *in_flight_recorded > 0, "seed {seed}: {checkpoints} checkpoints, {failures:?}");
         assert_eq!(net.lost(), 0, "seed {seed}");
     }
 }
@@ -333,6 +381,7 @@ fn a_journal_interval_makes_fewer_segments_and_loses_nothing_in_a_crash() {
 fn shards_of_a_type_without_timers_stay_on_their_device_unless_a_migration_brought_timers() {
     for seed in seeds(3) {
         let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });
+        net.deny_shadows(100);
         // The images of odd shards have a timer, and a device checks that it does not get a snapshot in their place.
         net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![Some(16)]));
         net.work(3_000);
@@ -366,6 +415,63 @@ fn a_snapshot_taken_amid_cyclic_traffic_finishes_every_chain_once() {
         net.run_until(|net| net.groups.recoveries == 1 && net.is_quiet());
         assert_eq!((net.checker.gaps, net.checker.effects()), (0, 100 * 101), "seed {seed}");
     }
+}
+
+#[test]
+fn a_shadow_has_the_messages_between_workers_and_no_route_changes_for_it() {
+    for seed in seeds(4) {
+        let mut net = Net::durable(seed, Durability::Snapshot, Faults::NONE);
+        net.deny_shadows(0);
+        net.run_until(|net| net.nodes.iter().all(|node| node.proto.shards_detoured() == 0));
+        // Neighbouring keys share a device, so these chains mostly stay in its rings.
+        net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.fixed_receivers = true);
+        (0..100).for_each(|_| assert!(net.tell(0, 400, false)));
+        net.run_until(|net| net.clients[0].handled == 100);
+        let (drained, checkpoints) = (net.groups.drained, net.groups.checkpoints);
+        net.begin_cut();
+        net.run_until(|net| {
+            assert!(net.nodes.iter().all(|node| node.proto.shards_detoured() == 0), "seed {seed}");
+            net.groups.checkpoints > checkpoints && net.shadows() == 0
+        });
+        assert!(net.groups.drained == drained && net.groups.in_shadows > 0, "seed {seed}");
+        net.kill(1);
+        net.run_until(|net| net.groups.recoveries == 1 && net.is_quiet());
+        assert_eq!((net.checker.gaps, net.checker.effects()), (0, 100 * 401), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_cut_drains_a_device_that_has_no_room_or_does_not_halt() {
+    for (no_room_percent, hang_ms) in [(100, 0), (0, 400)] {
+        let mut net = Net::durable(2, Durability::Journal, Faults::NONE);
+        net.deny_shadows(no_room_percent);
+        (0..50).for_each(|_| assert!(net.tell(0, HOPS, false)));
+        net.run_until(|net| net.is_quiet());
+        let (wakes_ns, before) = (net.now_ns + hang_ms * NS_PER_MS, (net.groups.shadowed, net.groups.failures.len()));
+        net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.hangs_until_ns = wakes_ns);
+        net.checkpoint();
+        assert_eq!((net.groups.shadowed, net.groups.failures.len(), net.shadows()), (before.0, before.1, 0));
+        net.kill(1);
+        net.assert_exactly_once(2);
+    }
+}
+
+#[test]
+fn a_device_that_is_lost_before_its_shadow_is_read_fails_the_checkpoint() {
+    let mut net = Net::durable(4, Durability::Journal, Faults::NONE);
+    net.deny_shadows(0);
+    (0..50).for_each(|_| assert!(net.tell(0, HOPS, false)));
+    net.run_until(|net| net.is_quiet());
+    let committed = net.group().committed;
+    net.groups.is_store_down = true;
+    net.begin_cut();
+    net.run_until(|net| net.groups.jobs.iter().any(|(_, at, job)| *at == 0 && matches!(job, Job::Upload(_))));
+    net.lose_device(0, 0);
+    net.groups.is_store_down = false;
+    net.run_until(|net| net.groups.recoveries == 1);
+    assert!(net.groups.failures.iter().any(|reason| reason == "a device was lost before its copy was read"));
+    assert_eq!((net.group().committed, net.shadows()), (committed, 0));
+    net.assert_exactly_once(4);
 }
 
 #[test]
