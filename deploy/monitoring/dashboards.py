@@ -231,6 +231,12 @@ SET = Board(
         Panel("Incoming messages", "mps", "From clients and other nodes.", by("from", rate("@set_received_total"))),
         Panel("Load shed", "mps", "Dropped for lack of queue memory.", by("set", rate("@set_shed_total"))),
         Panel("Backpressure", "short", "1 while clients wait.", {"{{set}}": "max by (set) (@set_backpressure)"}),
+        Panel(
+            "Hottest key",
+            "mps",
+            "Of the busiest actor. `ringfleet describe set` names it.",
+            {"{{set}}": "max by (set) (@set_hottest_key_messages_per_second)"},
+        ),
     ],
     ("set", "ringfleet_set_shed_total"),
 )

@@ -13,10 +13,11 @@
 #pragma once
 #include "send_long.cuh"
 
-#if RF_COMBINE_SLOTS
-
 // Four bits for each 32-bit word of the payload: kernels/abi/src/combine.rs.
 static constexpr u32 MERGE_MASK = 3, MERGE_SUM = 1, MERGE_MIN = 2, MERGE_SIGNED = 4, MERGE_WIDE = 8;
+
+#if RF_COMBINE_SLOTS
+
 // The low bits of an entry's state; the others are its target's mark. 0: only marked.
 static constexpr u32 PHASE_MASK = 3, CLAIMED = 1, OPEN = 2;
 static constexpr u32 CLAIM_POLLS = 64; // for an entry that is being claimed; then the message is sent unmerged
@@ -173,8 +174,8 @@ template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgo
     }
 }
 
-// After send_long() of a send of type A.
-template <class A> RF_FN void bar_after_long(const Params &p, Shared &s, u32 me, Outgoing &o, u32 own_set, const SetEntry &own) {
+// After a send of type A has got its position without place_for().
+template <class A> RF_FN void bar_after_unmerged(const Params &p, Shared &s, u32 me, Outgoing &o, u32 own_set, const SetEntry &own) {
     if constexpr (A::COMBINES) {
         const Envelope &e = o.envelope;
         if (is_broadcast(e.bits)) return bar(s, e.from_key, EVERY_ENTRY);
@@ -205,7 +206,7 @@ RF_FN void start_combining(Shared &s) {
 template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgoing &o, u32 own_set, const SetEntry &own, Tally &tally) {
     return place_of(p, s, me, o, own_set, own, tally);
 }
-template <class A> RF_FN void bar_after_long(const Params &, Shared &, u32, Outgoing &, u32, const SetEntry &) {}
+template <class A> RF_FN void bar_after_unmerged(const Params &, Shared &, u32, Outgoing &, u32, const SetEntry &) {}
 RF_FN void send_combined(const Params &, Shared &, u32, Team) {}
 RF_FN void start_combining(Shared &) {}
 

@@ -100,6 +100,7 @@ template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
     u32 site = 0;   // of the fault
     u32 timers = 0; // of the sends
     bool stopped = false, replied = false;
+    bool is_dry = false; // sends are only counted (predict.cuh)
     Outgoing out[MAX > 0 ? MAX : 1];
 
     RF_FN Ctx(const Envelope &incoming, u64 stamp) : message(incoming), hlc(stamp) {
@@ -176,6 +177,7 @@ template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
         }
         Outgoing &o = out[MAX == 1 ? 0 : sends];
         sends++;
+        if (is_dry) return;
         flags |= flags_of(message) & RINGFLEET_FLAG_TRACE;
         o.how = how;
         o.detail = detail;

@@ -85,7 +85,7 @@ RF_SLOW void rank_batch(const Params &p, Shared &s, u32 me, Team team) {
 // the others: one lane per bucket, in their order.
 //
 // Where some actors got many messages in the last batch, this one is ranked before anything is handled: then those of such an actor begin
-// in pass 0, beside all others, and not behind them. A warp handles them (hot.cuh); where many actors are hot, or of other types, a thread.
+// in pass 0, beside all others, and not behind them. A warp handles them (hot.cuh), or else a thread.
 RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
     Tally tally = {};
     const bool hot = s.hot != 0 && !team.is_alone();
@@ -168,6 +168,7 @@ RF_FN void add_round(Shared &s) {
     c[RF_COUNTER(handled)] += s.handled;
     c[RF_COUNTER(sent)] += s.sent;
     c[RF_COUNTER(batches)]++;
+    s.unsampled += s.batch;
     c[RF_COUNTER(batch_sizes) + min(31 - __clz(s.batch), RINGFLEET_BATCH_BUCKETS - 1)]++;
     c[RF_COUNTER(busy_ns)] += s.ended_ns - s.round_began_ns;
     s.timers_take = 0;

@@ -1,180 +1,131 @@
 // The warp path for hot actors: those with many messages in one batch (C3).
 //
-// One actor's messages must run in sequence, and a single GPU thread is slow. So a warp takes the actor. Each lane loads one message and
-// does the work that needs no state. Only the state updates run serially: each in its message's lane, which passes the state to the next.
-// The lanes then compute the sends and reserve their ring positions in parallel.
+// One actor's messages must run in sequence, and a single GPU thread is slow. So a warp takes the actor, in steps of up to 32 messages:
 //
-// The path stops at a failure, a timer, a stop or a control message. It stores the state as the previous message left it, and the
-// single-thread path (run.cuh) continues with that message and all later ones.
+//   1. Predict the record that each message will find (predict.cuh), or fold a run of messages into one (fold.cuh).
+//   2. Run the handlers on those records, each in its own lane.
+//   3. Accept the lanes up to the first that did not find what the lane before it left, and send what they sent (send_together.cuh).
+//
+// The path ends at a fault, a stop, an ask without an answer, a long message or a broadcast. The record is then as the message before left
+// it, and the single-thread path (run.cuh) continues with that message and all later ones of the batch.
 #pragma once
-#include "run.cuh"
+#include "fold.cuh"
+#include "predict.cuh"
+#include "send_together.cuh"
+
+// A build for which somebody waits defines this as 0, because the path compiles each handler twice more.
+#ifndef RF_HOT
+#define RF_HOT 1
+#endif
+
+// A hot actor, and its messages in this batch.
+struct HotActor {
+    u32 record, set_index;
+    Members members;
+};
 
 // Generated from the list of types (kernels/src/source.rs): whether a type has a run_together(), and a call of it.
 RF_FN bool runs_together(u32 type_index);
-RF_FN u32 dispatch_together(const Params &p, Shared &s, u32 me, u32 bucket, u32 set_index, const SetEntry &set);
+RF_FN u32 dispatch_together(const Params &p, Shared &s, u32 me, const HotActor &actor, const SetEntry &set);
 
-// The record of an actor in registers.
-template <class State> struct Record {
-    static constexpr u32 WORDS = sizeof(State) / 16;
-    union {
-        uint4 words[WORDS + 1];
-        struct {
-            RecordHeader header;
-            State state;
-        };
-    };
-
-    RF_FN Record() {
-#pragma unroll
-        for (u32 w = 0; w <= WORDS; w++) words[w] = make_uint4(0, 0, 0, 0);
-    }
-    RF_FN void load(const Params &p, u32 record) {
-        const uint4 *at = reinterpret_cast<const uint4 *>(record_address(p, record));
-#pragma unroll
-        for (u32 w = 0; w <= WORDS; w++) words[w] = at[w];
-    }
-    RF_FN void store(const Params &p, u32 record) const {
-        uint4 *at = reinterpret_cast<uint4 *>(record_address(p, record));
-#pragma unroll
-        for (u32 w = 0; w <= WORDS; w++) at[w] = words[w];
-    }
-    // What `lane` has there.
-    RF_FN void take(const Record &there, u32 lane) {
-#pragma unroll
-        for (u32 w = 0; w <= WORDS; w++) {
-            words[w].x = __shfl_sync(~0u, there.words[w].x, lane);
-            words[w].y = __shfl_sync(~0u, there.words[w].y, lane);
-            words[w].z = __shfl_sync(~0u, there.words[w].z, lane);
-            words[w].w = __shfl_sync(~0u, there.words[w].w, lane);
-        }
-    }
-};
-
-// The next messages of a bucket from `from` on, in their order, one for each lane: up to 32. One warp.
-RF_FN u32 next_of_bucket(const Shared &s, u32 bucket, u32 &from) {
-    const u32 lane = threadIdx.x & 31, end = s.batch;
-    u32 mine = NONE16, found = 0;
-#pragma unroll 1
-    while (from < end && found < 32) {
-        const u32 flags = from + lane < end ? s.bucket[from + lane] : NONE16;
-        u32 lanes = __ballot_sync(~0u, flags != NONE16 && (flags & BUCKET_MASK) == bucket), next = from + 32;
-        for (; lanes != 0 && found < 32; found++) {
-            const u32 at = from + __ffs(lanes) - 1;
-            if (lane == found) mine = at;
-            lanes &= lanes - 1;
-            if (found == 31) next = at + 1;
-        }
-        from = next;
-    }
-    return mine;
+// Whether a message would reach its handler on the single-thread path, and has one slot.
+RF_FN bool is_plain_message(const Head &h, const RecordHeader &header) {
+    if (slots_of(h.bits) != 1) return false;
+    if (!(h.bits >> RINGFLEET_FLAGS_SHIFT & FLAG_FIRED)) return true;
+    return TIMER_SENDS != 0 && !is_dormant(header.hlc) && h.from_key == header.generation;
 }
 
-// The stamp of a handling.
-RF_FN u64 stamp_of(const RecordHeader &header, u64 least) {
-#if RF_HLC
-    return hlc_after(header.hlc & HLC_MAX, least, 0);
-#else
+// Folds the members from `done` on into `m` of lane 0, and returns how many. 1: too few merge, or none.
+template <class A> RF_FN u32 fold_if_worthwhile(const Shared &s, const Members &members, u32 done, u32 first, Envelope &m, u32 &tries) {
+    stage_load(s, first, m);
+    // The front of the batch has timers and copies of broadcasts.
+    const u32 combiner = first >= s.timers_take && flags_of(m) == 0 ? A::handled_combiner_of(m.kind) : 0;
+    const u32 parts = combiner != 0 ? fold_members(s, members, done, combiner, m) : 1;
+    // A fold takes a whole step.
+    if (parts >= min(members.count - done, A::PREDICTS ? 32u : 4u)) return parts;
+    if (combiner != 0 || !A::PREDICTS) tries--;
     return 1;
-#endif
 }
 
-// Handles the messages of a bucket. One warp. Returns the first that is left, or NONE16.
-//
-// Each lane finds the record as the lane before left it in `after` (lane 0 in that of the last), so it still has what its message found when
-// all have had their turn. Only then is it worked out what they sent, by all at the same time: the handlers run twice, and the first time, one
-// after the other, the compiler leaves out whatever changes neither the state nor whether they fail.
-template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u32 bucket, u32 set_index, const SetEntry &set) {
-    typedef Record<typename A::State> R;
-    const u32 lane = threadIdx.x & 31, lane_before = (lane - 1) & 31;
-    R after;
-    u32 record = NO_RECORD, from = 0, left = NONE16, keeper = 31;
-    bool changed = false;
+// Message `j` needs nothing more from the passes of handle_batch().
+RF_FN void retire(Shared &s, u32 j, u32 place) {
+    s.record[j] = place;
+    s.bucket[j] |= ASIDE;
+}
+
+static constexpr u32 FOLD_TRIES = 4; // that fail, for one actor in one batch
+
+// Handles the messages of an actor, and returns how many. One warp. Without A::PREDICTS it only folds, and the first lane alone has the record.
+template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, const HotActor &actor, const SetEntry &set) {
+    const Members &members = actor.members;
+    uint4 *const memory = reinterpret_cast<uint4 *>(record_address(p, actor.record));
+    const u32 lane = lane_id();
+    Forecast forecast;
     Tally tally = {};
+    u32 done = 0, fold_tries = A::FOLDS ? FOLD_TRIES : 0;
 #pragma unroll 1
-    while (left == NONE16) {
-        const u32 mine = next_of_bucket(s, bucket, from);
-        if (__all_sync(~0u, mine == NONE16)) break;
-        Envelope m = {};
-        u32 wanted = NO_RECORD;
-        bool plain = false;
-        if (mine != NONE16) {
-            stage_load(s, mine, m);
-            wanted = s.record[mine];
-            plain = !(s.bucket[mine] & ASIDE) && m.to_set == set_index && !(flags_of(m) & FLAG_FIRED) && slots_of(m.bits) == 1;
+    while (done < members.count && (A::PREDICTS || fold_tries != 0)) {
+        Record<A> record;
+        if (A::PREDICTS || lane == 0) record.load(memory);
+        const RecordHeader header = A::PREDICTS ? record.header : *reinterpret_cast<const RecordHeader *>(memory);
+        const u32 mine = members.nth(done + lane), strange = __ballot_sync(~0u, !is_plain_message(head_of(s, mine), header));
+        u32 count = min(min(members.count - done, A::PREDICTS ? 32u : 1u), first_lane(strange));
+        if (count == 0 || header.hlc & RECORD_FAILED) break;
+        const bool dormant = is_dormant(header.hlc);
+        if (dormant) A::init(record.state);
+        record.header.hlc = header.hlc & HLC_MAX;
+
+        Envelope m;
+        u32 parts = 1;
+        if constexpr (A::FOLDS)
+            if (fold_tries != 0) parts = fold_if_worthwhile<A>(s, members, done, __shfl_sync(~0u, mine, 0), m, fold_tries);
+        if (parts > 1) {
+            count = 1;
+        } else {
+            if constexpr (A::PREDICTS) predict<A>(p, s, set, record, mine, count, forecast);
+            load_for_handler(s, mine, m);
         }
-        const u32 others = ~__ballot_sync(~0u, plain), end = others == 0 ? 32 : __ffs(others) - 1;
-        // A bucket may hold several actors.
-        const u32 before = __shfl_up_sync(~0u, wanted, 1);
-        const u32 changes = __ballot_sync(~0u, wanted != (lane == 0 ? record : before));
-        const bool asks = m.from_set == RINGFLEET_SET_CLIENT && flags_of(m) & RINGFLEET_FLAG_ASK;
-        const u64 least = max(m.hlc, s.now_hlc);
-        R found;
-        u32 turn = 0;
-        bool dormant = false;
-#pragma unroll 1
-        for (; turn < end; turn++) {
-            const u32 last = (turn - 1) & 31;
-            if (changes >> turn & 1) {
-                if (changed && lane == last) after.store(p, record);
-                __syncwarp(); // another lane may load it again
-                changed = false;
-                record = __shfl_sync(~0u, wanted, turn);
-                bool failed = false;
-                if (lane == last) {
-                    after.load(p, record);
-                    failed = after.header.hlc & RECORD_FAILED;
-                    dormant = is_dormant(after.header.hlc);
-                    if (dormant) A::init(after.state);
-                }
-                if (__any_sync(~0u, failed)) break;
-                dormant = __shfl_sync(~0u, dormant, last);
-            }
-            found.take(after, lane_before);
-            bool fails = false;
-            if (lane == turn) {
-                after = found;
-                const u64 hlc = stamp_of(found.header, least);
-                Ctx<A::MAX_SENDS> ctx(m, hlc);
-                give_tables(p, s, set, ctx);
-                const u32 fault = A::handle(after.state, m, ctx);
-                fails = (fault | ctx.fault | ctx.timers) != 0 || ctx.stopped || (asks && !ctx.replied);
-                after.header.hlc = hlc + ctx.sends;
-                if (dormant && !fails) count_activation(p, s, set, m.to_key);
-            }
-            if (__any_sync(~0u, fails)) break;
-            dormant = false;
-            changed = true;
+
+        Record<A> found;
+        if constexpr (A::PREDICTS) found = record;
+        typename A::Context ctx(m, 0);
+        bool ends = false;
+        if (lane < count) {
+            const bool asks = m.from_set == RINGFLEET_SET_CLIENT && flags_of(m) & RINGFLEET_FLAG_ASK;
+            ends = handle_on<A>(p, s, set, record, m, ctx) != FAULT_NONE || ctx.stopped || (asks && !ctx.replied) || !sends_are_plain<A>(ctx);
         }
-        keeper = (turn - 1) & 31;
-        Ctx<A::MAX_SENDS> ctx(m, stamp_of(found.header, least));
-        give_tables(p, s, set, ctx);
-        const bool handled = lane < turn;
-        if (handled) A::handle(found.state, m, ctx);
-        const bool sends = ctx.sends != 0;
-        const u32 lanes = __ballot_sync(~0u, sends);
-        u32 place = NONE;
-        if (sends) {
-            Outgoing &out = ctx.out[0];
-            const u32 ring = ring_of(p, s, out, set_index, set);
-            const u32 same = __match_any_sync(lanes, ring), first = __ffs(same) - 1;
-            if (ring >= NO_RECORD) {
-                const Envelope copy = out.envelope;
-                dead_letter(p, s, copy.to_set, ring - NO_RECORD, copy);
-            } else {
-                u32 position = lane == first ? atomicAdd(&s.out_tail[ring], __popc(same)) : 0;
-                position = __shfl_sync(same, position, first) + __popc(same & ((1u << lane) - 1));
-                place = place_at(p, s, me, ring, position);
-                count_place(s, ring, place, tally);
-                stage_store(s, mine, out.envelope);
-            }
+        u32 exact = count;
+        if constexpr (A::PREDICTS) {
+            const u32 wrong = mispredicted(found, record), first_wrong = first_lane(__ballot_sync(~0u, wrong != 0));
+            exact = min(count, first_wrong);
+            if (forecast.guesses(count)) forecast.learn(exact < count ? __shfl_sync(~0u, wrong, exact) : 0);
         }
-        if (handled) s.record[mine] = place;
+        u32 handled = min(exact, first_lane(__ballot_sync(~0u, ends)));
+        __syncwarp(); // all have read the record and the messages
+        if (TIMER_SENDS != 0) handled = set_timers_together<A>(p, s, me, ctx, handled, header.generation);
+        if (handled == 0 && parts > 1) {
+            fold_tries = 0;
+            continue;
+        }
+
+        if (lane + 1 == handled) {
+            record.store(memory);
+            if (dormant) count_activation(p, s, set, m.to_key);
+        }
+        const u32 sends = lane < handled ? ctx.sends : 0;
+        const u32 place = send_together<A>(p, s, me, ctx, sends, mine, actor.set_index, set, tally);
+        if (lane < handled) retire(s, mine, place);
         tally.handled += handled;
         tally.sent += sends;
-        if (turn < 32) left = __shfl_sync(~0u, mine, turn);
+        if (A::FOLDS && parts > 1) {
+            members.visit_own(done + 1, done + parts, [&](u32 j) { return retire(s, j, NONE), true; });
+            if (lane == 0) ::count(s, RF_COUNTER(merged), parts - 1);
+            fold_tries = FOLD_TRIES;
+        }
+        done += handled + parts - 1;
+        __syncwarp(); // the next step reads the record
+        if (handled < exact) break;
     }
-    if (changed && lane == keeper) after.store(p, record);
-    tally.handled = __reduce_add_sync(~0u, tally.handled);
     tally.sent = __reduce_add_sync(~0u, tally.sent);
     tally.to_rings = __reduce_add_sync(~0u, tally.to_rings);
     if (lane == 0) {
@@ -183,51 +134,53 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, u3
         atomicAdd(&s.sent, tally.sent);
         atomicAdd(&s.to_rings, tally.to_rings);
     }
-    return left;
+    return done;
 }
 
-// With more hot buckets than that, threads that handle one each do more at a time than warps.
-static constexpr u32 HOT_TOGETHER = THREADS / 64;
-
-// Whether a bucket has many messages that are to be handled together. All of them find the same.
+// Whether a bucket is for a warp. All its messages find the same.
+//
+// Threads handle all buckets at once, and warps take turns. So the more buckets were long in the last batch, the longer this one must be.
 RF_FN bool is_hot(const Shared &s, u32 bucket) {
-    if (s.hot > HOT_TOGETHER) return false;
-    const u32 last = s.bucket_head[bucket];
+    const u32 last = s.bucket_head[bucket], many = max(MANY, s.hot / 2);
     u32 at = last;
 #pragma unroll 1
-    for (u32 n = 0; n < MANY && at != NONE16; n++) at = s.next[at];
-    return at != NONE16 && runs_together(set_of(s, head_of(s, last).to_set)->type_index);
+    for (u32 n = 0; n < many && at != NONE16; n++) at = s.next[at];
+    return RF_HOT && at != NONE16 && runs_together(set_of(s, head_of(s, last).to_set)->type_index);
 }
 
-// Puts what is left of a bucket into its order, for the ordinary way. One warp.
-RF_SLOW void link_left(Shared &s, u32 bucket, u32 left) {
-    const u32 lane = threadIdx.x & 31;
-    u32 last = NONE16;
-    for (u32 from = left; from < s.batch;) {
-        const u32 mine = next_of_bucket(s, bucket, from), after = __shfl_down_sync(~0u, mine, 1);
-        if (mine != NONE16) s.after[mine] = lane == 31 ? NONE16 : (u16)after;
-        __syncwarp(); // the next of lane 31 is known one round later
-        if (lane == 0 && last != NONE16) s.after[last] = (u16)mine;
-        last = __shfl_sync(~0u, mine, 31);
+// Puts what is left of a bucket into its order, for pass 1 of handle_batch(). One warp.
+RF_FN void link_left(Shared &s, const Members &left) {
+#pragma unroll 1
+    for (u32 from = 0; from < left.count; from += 31) {
+        const u32 n = from + lane_id(), j = left.nth(n), after = __shfl_down_sync(~0u, j, 1);
+        if (n < left.count && lane_id() < 31) s.after[j] = n + 1 < left.count ? (u16)after : NONE16;
+        if (n == 0) s.later[atomicAdd(&s.later_count, 1)] = (u16)j;
+    }
+}
+
+static constexpr u32 ACTORS_OF_BUCKET = 3; // that a warp tries
+
+// Handles a bucket actor by actor, beginning with that of message `j`. Nearly always it has no other. One warp.
+RF_FN void run_bucket(const Params &p, Shared &s, u32 me, u32 j) {
+    const u32 bucket = s.bucket[j] & BUCKET_MASK;
+#pragma unroll 1
+    for (u32 turn = 1;; turn++) {
+        if (!(s.bucket[j] & ASIDE)) {
+            const HotActor actor = {s.record[j], head_of(s, j).to_set, members_of(s, bucket, s.record[j])};
+            const u32 done = dispatch_together(p, s, me, actor, *set_of(s, actor.set_index));
+            if (done == actor.members.count && !actor.members.has_others) return;
+        }
+        const Members left = members_of(s, bucket, NO_RECORD);
+        if (left.count <= MANY || turn == ACTORS_OF_BUCKET) return link_left(s, left);
+        j = left.nth(left.count * turn / ACTORS_OF_BUCKET);
     }
 }
 
 // Handles the hot buckets, a warp each; a message of each lies at the end of `later`. What is left of them comes to its beginning.
 RF_FN void run_hot(const Params &p, Shared &s, u32 me, Team team) {
 #pragma unroll 1
-    for (u32 k = threadIdx.x >> 5; k < s.hot_buckets; k += team.warps()) {
-        const u32 j = s.later[BATCH - 1 - k], bucket = s.bucket[j] & BUCKET_MASK, set_index = head_of(s, j).to_set;
-        __syncwarp(); // all have read of the message before its place is used
-        const u32 left = dispatch_together(p, s, me, bucket, set_index, *set_of(s, set_index));
-        if (left == NONE16) continue;
-        link_left(s, bucket, left);
-        if ((threadIdx.x & 31) == 0) {
-            s.later[atomicAdd(&s.later_count, 1)] = (u16)left;
-            // What is not plain is seldom alone: in the next batch a thread begins with it, and does not wait for pass 1.
-            atomicAdd(&s.hot_next, HOT_TOGETHER);
-        }
-    }
+    for (u32 k = threadIdx.x >> 5; RF_HOT && k < s.hot_buckets; k += team.warps()) run_bucket(p, s, me, s.later[BATCH - 1 - k]);
 }
 
 // The threads, the first of the block, that have a hot bucket and leave the rest of pass 0 to the others.
-RF_FN u32 busy_threads(const Shared &s) { return s.hot_buckets <= HOT_TOGETHER ? s.hot_buckets * 32 : 0; }
+RF_FN u32 busy_threads(const Shared &s) { return s.hot_buckets <= WARPS / 2 ? s.hot_buckets * 32 : 0; }

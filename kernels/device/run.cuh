@@ -272,7 +272,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
                     const u64 *rest = nullptr;
                     if constexpr (A::SLOTS > 1) rest = ctx.rest_out[k];
                     send_long(p, s, me, out, rest, set_index, set);
-                    bar_after_long<A>(p, s, me, out, set_index, set);
+                    bar_after_unmerged<A>(p, s, me, out, set_index, set);
                     continue;
                 }
             }

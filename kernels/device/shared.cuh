@@ -21,11 +21,8 @@ static constexpr u32 IS_WAITING = NO_RECORD + 0xfd; // for a place in its shard'
 static constexpr u32 SCAN_WARPS = (INBOUND + 31) / 32; // warps that look at inbound rings, a lane per ring
 #if RF_COMBINE_SLOTS
 static constexpr u32 COMBINE_SLOTS = RF_COMBINE_SLOTS; // entries of the table of combine.cuh, a power of two
-static constexpr u32 COUNTERS = sizeof(WorkerCounters) / 8;
-#else
-static constexpr u32 COUNTERS = offsetof(WorkerCounters, merged) / 8;
-static_assert(sizeof(WorkerCounters) == (COUNTERS + 1) * 8, "only `merged` is left out");
 #endif
+static constexpr u32 COUNTERS = sizeof(WorkerCounters) / 8;
 
 // What a worker knows by heart of the tables in device memory; read again when their version changes, between two batches, so
 // that a batch sees one state of them.
@@ -37,7 +34,7 @@ static_assert(RF_SHARDS_MAX < SHARDS_KNOWN, "probing ends at an empty place");
 
 // In `bucket`, beside the bucket's number, when a message has been ranked.
 static constexpr u32 BUCKET_MASK = 0x1fff;
-static constexpr u32 ASIDE = 0x2000;     // it is not run
+static constexpr u32 ASIDE = 0x2000;     // it is not run, or has been by a warp (hot.cuh)
 static constexpr u32 FIRST_OF_MANY = 0x4000;
 static constexpr u32 NOT_FIRST = 0x8000; // of its bucket
 static_assert(BUCKETS - 1 <= BUCKET_MASK, "bucket numbers and flags share 16 bits");
@@ -137,6 +134,8 @@ struct Shared {
     // Of all sets of the device: the highest id, the longest probe for an id, the most shards, and the end of their routes.
     u32 set_newest, set_probes, shards_most, routes_end;
     u32 sets_cached;
+    u32 unsampled; // slots taken since the last key sample (sample.cuh)
+    u64 sample_ns; // when the next is due
 };
 
 static_assert(sizeof(Shared) <= RF_SHARED_BYTES, "Geometry::shared_bytes is an upper bound");

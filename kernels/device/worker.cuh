@@ -13,6 +13,7 @@
 #pragma once
 #include "alone.cuh"
 #include "peers.cuh"
+#include "sample.cuh"
 
 // Words that a worker keeps from one launch to the next: spill, timers, then these. Whatever has been taken, handled or promised stays so,
 // published or not: a kernel may end while its lease is over.
@@ -95,7 +96,8 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.expiry_shard = NONE;
         s.pass_ms = 0;
         s.crowded = s.spill_link = s.left_dirty = s.rounds = s.hot = s.hot_next = 0;
-        s.batch = 0;
+        s.batch = s.unsampled = 0;
+        s.sample_ns = 0;
         s.now_ns = s.roomy_ns = timer_ns();
         for (u32 i = 0; i < 8; i++) s.phase[i] = 0;
     }
@@ -310,6 +312,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         }
         RF_PHASE(2);
         if (METERED) frame_batch(s, team);
+        sample_key(p, s, me);
 #pragma unroll 1
         while (true) {
             resolve_batch(p, s, team);

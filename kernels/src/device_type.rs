@@ -45,6 +45,13 @@ pub struct DeviceType {
 /// Declares the function that gives the combiner of a kind, or 0.
 const COMBINER_OF: &str = "RF_FN u32 rf_combiner_of(u32 kind)";
 
+/// The same for the kinds that a type handles.
+const HANDLED_COMBINER_OF: &str = "RF_FN u32 rf_handled_combiner_of(u32 kind)";
+/// In the text of a type that is kept off the warp path.
+const NO_HOT_PATH: &str = "static constexpr bool NO_HOT_PATH = true;\n";
+/// The largest state that a lane keeps in registers, beside a predicted one.
+const PREDICTED_STATE_BYTES_MAX: u32 = 128;
+
 /// Bytes before the state in a record.
 pub const RECORD_HEADER_BYTES: u32 = 16;
 /// Bytes behind the state in a record of a type that draws, or of a set that counts restarts.
@@ -96,17 +103,27 @@ impl DeviceType {
         Record { units: bytes.div_ceil(RECORD_UNIT_BYTES), keeps }
     }
 
-    /// Whether a warp may handle many messages of an actor together (`device/hot.cuh`): a lane has to keep the state, and what one handling has
-    /// sent, in registers.
-    pub(crate) fn runs_together(&self) -> bool {
-        self.max_sends <= 1
-            && self.state_bytes <= 64
-            && !self.draws
-            && self.message_slots() == 1
-            && !self.may_broadcast()
-            && !self.combines()
-            // Handlers run twice there.
-            && !self.text.contains("rf_score(")
+    /// Whether a warp takes an actor with many messages in a batch (`device/hot.cuh`).
+    #[must_use]
+    pub fn runs_together(&self) -> bool {
+        (self.predicts() || self.folds()) && !self.text.contains(NO_HOT_PATH)
+    }
+
+    /// Whether such a warp runs handlers side by side (`device/predict.cuh`).
+    fn predicts(&self) -> bool {
+        self.state_bytes <= PREDICTED_STATE_BYTES_MAX && self.message_slots() == 1
+    }
+
+    /// Whether it merges messages first (`device/fold.cuh`).
+    fn folds(&self) -> bool {
+        self.text.contains(HANDLED_COMBINER_OF)
+    }
+
+    /// Leaves each actor to a single thread, however many messages it gets.
+    #[must_use]
+    pub fn without_hot_path(mut self) -> Self {
+        self.text.push_str(NO_HOT_PATH);
+        self
     }
 
     /// Whether the type reads shared tables, as its text declares.
@@ -116,9 +133,19 @@ impl DeviceType {
 
     /// Lets the kernel merge the messages of these kinds that the type sends (`device/combine.cuh`).
     #[must_use]
-    pub fn with_combiners(mut self, combiners: &[(u16, Combiner)]) -> Self {
+    pub fn with_combiners(self, combiners: &[(u16, Combiner)]) -> Self {
+        self.with_lookup(COMBINER_OF, combiners)
+    }
+
+    /// Lets the kernel merge the messages of these kinds that a hot actor of the type gets (`device/fold.cuh`).
+    #[must_use]
+    pub fn with_handled_combiners(self, combiners: &[(u16, Combiner)]) -> Self {
+        self.with_lookup(HANDLED_COMBINER_OF, combiners)
+    }
+
+    fn with_lookup(mut self, function: &str, combiners: &[(u16, Combiner)]) -> Self {
         if !combiners.is_empty() {
-            let _ = write!(self.text, "{COMBINER_OF} {{\n    return ");
+            let _ = write!(self.text, "{function} {{\n    return ");
             for (kind, combiner) in combiners {
                 let _ = write!(self.text, "kind == {kind} ? {:#x}u : ", combiner.bits());
             }
@@ -185,11 +212,18 @@ impl DeviceType {
         } else {
             "static constexpr bool COMBINES = false;"
         };
+        let hot = format!(
+            "static constexpr bool DRAWS = {}, PREDICTS = {}, FOLDS = {};\n    RF_FN static u32 handled_combiner_of(u32 kind) {{ return {}; }}",
+            self.draws,
+            self.predicts(),
+            self.folds(),
+            if self.folds() { "rf_handled_combiner_of(kind)" } else { "0" }
+        );
         let _ = writeln!(
             out,
             "struct Type {{\n    typedef {namespace}::State State;\n    static constexpr u32 MAX_SENDS = {namespace}::MAX_SENDS;\n    \
              static constexpr u32 SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    typedef Ctx<MAX_SENDS, SLOTS> Context;\n    \
-             {combiner}\n    \
+             {combiner}\n    {hot}\n    \
              RF_FN static void init(State &state) {{ {namespace}::init(state); }}\n    RF_FN static u32 handle(State &state, const Envelope \
              &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
              sizeof(State) == {} && MAX_SENDS == {}, \"descriptor and text agree\");\n}} // namespace {namespace}\n",

@@ -64,6 +64,7 @@ macro_rules! device_structs {
                 text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
             }
             text.push_str(&format!("static constexpr u32 RUN_HASHED = {RUN_HASHED}, RUN_CLIENT = {RUN_CLIENT};\n"));
+            text.push_str(&format!("static constexpr u32 KEY_SAMPLES = {KEY_SAMPLES}, KEY_SAMPLE_SHIFT = {KEY_SAMPLE_SHIFT};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_HALT = {SHADOW_HALT}, SHADOW_COPY = {SHADOW_COPY};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_TASKS_AT = {SHADOW_TASKS_AT};\n"));
             text
@@ -77,6 +78,11 @@ fn field_text<T: Field>(name: &str) -> String {
         count => format!("    {} {name}[{count}];\n", T::C),
     }
 }
+
+/// A worker samples one key in 2 to the power of this many nanoseconds.
+pub const KEY_SAMPLE_SHIFT: u32 = 22;
+/// Samples that a worker keeps: those of a little more than a second.
+pub const KEY_SAMPLES: usize = 256;
 
 const WORKERS: usize = WORKERS_MAX as usize;
 const DEVICES: usize = DEVICES_MAX as usize;
@@ -188,7 +194,9 @@ device_structs! {
         /// Pages that the timers of one worker may use.
         timer_pages_max: u32,
         /// Must be 0.
-        pool_spare: [u32; 3],
+        pool_spare: u32,
+        /// [`KEY_SAMPLES`] of [`KeySample`] for each worker.
+        key_samples: u64,
         /// The order of a shadow, then a [`ShadowTask`] for each worker, then a [`ShadowReport`] of each.
         shadow: u64,
         /// Must be 0.
@@ -281,6 +289,18 @@ device_structs! {
         free_slot: u32,
         /// Padding.
         spare: u32,
+    }
+
+    /// One message that a worker has taken (`device/sample.cuh`).
+    struct KeySample align(16) {
+        /// Of its actor.
+        key: u64,
+        /// Slots that the worker took since the sample before.
+        messages: u32,
+        /// Of its actor; 0 if the slot began no message for one.
+        set: u16,
+        /// Differs from that of the sample which was in this place before.
+        lap: u16,
     }
 
     /// The dead letters of one set and reason.

@@ -102,6 +102,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "ctx.cuh",
     "dead_letters.cuh",
     "expand.cuh",
+    "fold.cuh",
     "frame.cuh",
     "growth.cuh",
     "handle.cuh",
@@ -110,12 +111,14 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "jobs.cuh",
     "kernel.cuh",
     "keys.cuh",
+    "members.cuh",
     "memory.cuh",
     "ops.cuh",
     "overflow.cuh",
     "pack.cuh",
     "peers.cuh",
     "pool.cuh",
+    "predict.cuh",
     "resolve.cuh",
     "restarts.cuh",
     "ring.cuh",
@@ -123,8 +126,10 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "rounds.cuh",
     "router.cuh",
     "run.cuh",
+    "sample.cuh",
     "send.cuh",
     "send_long.cuh",
+    "send_together.cuh",
     "shadow.cuh",
     "shards.cuh",
     "shared.cuh",
@@ -209,7 +214,7 @@ impl Unit {
     /// The same for when somebody waits: compiled in a third of the time, to code that runs slower.
     #[must_use]
     pub fn in_a_hurry(mut self) -> Self {
-        self.options.push(IN_A_HURRY.into());
+        self.options.extend([IN_A_HURRY.into(), "-DRF_HOT=0".into()]);
         self
     }
 
@@ -311,17 +316,14 @@ fn types_text(types: &[DeviceType]) -> String {
         let _ = writeln!(text, "    case {index}: return true;");
     }
     text.push_str(
-        "    default: return false;\n    }\n}\nRF_FN u32 dispatch_together(const Params &p, Shared &s, u32 me, u32 bucket, u32 set_index,\n    \
+        "    default: return false;\n    }\n}\nRF_FN u32 dispatch_together(const Params &p, Shared &s, u32 me, const HotActor &actor,\n    \
          const SetEntry &set) {\n    switch (set.type_index) {\n",
     );
     for index in together() {
         let namespace = DeviceType::namespace(index);
-        let _ = writeln!(
-            text,
-            "    case {index}: return run_together<{namespace}::Type>(p, s, me, bucket, set_index, set);"
-        );
+        let _ = writeln!(text, "    case {index}: return run_together<{namespace}::Type>(p, s, me, actor, set);");
     }
-    text.push_str("    default: return NONE16; // not called\n    }\n}\n");
+    text.push_str("    default: return 0;\n    }\n}\n");
     text.push_str("RF_FN TypeFacts facts_of(u32 type_index) {\n    switch (type_index) {\n");
     for (index, ty) in types.iter().enumerate() {
         let _ = writeln!(

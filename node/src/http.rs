@@ -75,6 +75,7 @@ impl HealthPort {
             .route("/readyz", get(readyz))
             .route("/metrics", get(metrics))
             .route("/deadletters", get(dead_letters))
+            .route("/hotkeys", get(hot_keys))
             .with_state(shared);
         if let Err(error) = axum::serve(listener, router).await {
             tracing::error!(%error, "health port has failed");
@@ -115,6 +116,11 @@ async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri) -> impl IntoRespon
 
 async fn dead_letters(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
     let rows = serde_json::json!(crate::overload::dead_letters(&shared.snapshot()));
+    ([(CONTENT_TYPE, "application/json")], rows.to_string())
+}
+
+async fn hot_keys(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
+    let rows = serde_json::json!(crate::hot_keys::rows(&shared.snapshot().telemetry));
     ([(CONTENT_TYPE, "application/json")], rows.to_string())
 }
 

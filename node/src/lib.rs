@@ -34,6 +34,8 @@ pub mod error;
 pub mod faults;
 #[doc(hidden)]
 pub mod gpu_identity;
+#[doc(hidden)]
+pub mod hot_keys;
 pub mod http;
 pub mod keeper;
 mod known;

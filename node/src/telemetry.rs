@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ringfleet_abi::{SetId, WorkerCounters};
 use ringfleet_env::Instant;
+use ringfleet_gpu::hot_keys::HotKey;
 use ringfleet_proto::{
     NodeProto,
     control::NodeView,
@@ -24,6 +25,8 @@ pub struct Telemetry {
     /// By the device's position in the configuration.
     pub(crate) devices: BTreeMap<usize, DeviceTelemetry>,
     pub(crate) runs: RunStats,
+    /// By the agent's device.
+    pub(crate) hot_keys: BTreeMap<usize, Vec<HotKey>>,
     view_index: u64,
     window_end: Instant,
 }
@@ -78,6 +81,7 @@ impl Telemetry {
                 device.queue_delay.merge(&delay);
             }
         }
+        self.hot_keys.insert(at, pump.map(Pump::hot_keys).unwrap_or_default());
         let Some(pump) = pump else {
             return self.sets.values_mut().for_each(|set| _ = set.last_handled.remove(&at));
         };
@@ -119,6 +123,7 @@ impl Telemetry {
     /// The incarnation has ended: gauges fall to zero, and the next devices count from zero.
     pub(crate) fn reset_devices(&mut self) {
         self.runs.buffer_bytes = 0;
+        self.hot_keys.clear();
         self.sets.values_mut().for_each(|set| set.last_handled.clear());
         for device in self.devices.values_mut() {
             *device = DeviceTelemetry { queue_delay: device.queue_delay.clone(), ..DeviceTelemetry::default() };

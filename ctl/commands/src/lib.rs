@@ -20,6 +20,7 @@ mod gpu_probe;
 pub mod groups;
 mod health;
 mod hex_fields;
+mod hot_keys;
 pub mod http;
 pub mod message;
 pub mod metrics;

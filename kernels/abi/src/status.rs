@@ -504,7 +504,7 @@ pub struct WorkerCounters {
     pub actor_bytes_now: u64,
     /// Batches by size.
     pub batch_sizes: [u64; BATCH_BUCKETS],
-    /// Sent messages that a combiner merged into another. It is the last field: a kernel without combiners leaves it out.
+    /// Messages that a combiner merged into another, at their sender or their receiver.
     pub merged: u64,
 }
 

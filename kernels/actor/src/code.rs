@@ -99,6 +99,14 @@ impl TypeDescriptor {
         kinds.into_iter().filter_map(|kind| Some((kind, combine::of_kind(&declared, kind)?))).collect()
     }
 
+    /// The kinds that the type handles and that merge, each with its combiner.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handled_combiners(&self) -> Vec<(u16, Combiner)> {
+        let declared: Vec<Declared> = origins(&self.source());
+        self.kinds.iter().filter_map(|it| Some((it.kind, combine::of_kind(&declared, it.kind)?))).collect()
+    }
+
     /// The topics that the handlers publish to, each with the kind of its message.
     #[must_use]
     pub fn topics(&self) -> Vec<(&'static str, u16)> {

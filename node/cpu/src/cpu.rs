@@ -13,6 +13,7 @@ use ringfleet_abi::limits::RING_SLOTS_MIN;
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::tables::SharedTable;
 use ringfleet_env::{Clock, Env, TaskHandle};
 use ringfleet_runs::{Bundle, Queue, Run};
@@ -229,6 +230,10 @@ macro_rules! through_the_port {
 
             fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
                 self.port.sum_by_set(|count| &count.handled)
+            }
+
+            fn hot_keys(&self) -> Vec<HotKey> {
+                self.port.hot_keys.keys()
             }
 
             fn check_workers(&mut self, now_ns: u64) {

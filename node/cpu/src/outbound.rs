@@ -42,7 +42,7 @@ pub(crate) struct Lane {
     pub(crate) spill: Overflow,
     /// A marker that waits for the spill's barrier.
     marker: Option<Envelope>,
-    /// Positions of spilled verdicts, oldest first (egress only).
+    /// For each spilled verdict, the lowest position of it and those behind it (egress only).
     verdicts: VecDeque<u64>,
 }
 
@@ -66,6 +66,8 @@ impl Lane {
         if envelope.is_control()
             && let Some((_, body)) = envelope.as_verdict()
         {
+            // A message that was put off for merging gets its verdict after later ones.
+            self.verdicts.iter_mut().rev().take_while(|it| **it > body.position).for_each(|it| *it = body.position);
             self.verdicts.push_back(body.position);
         }
         self.spill.push(envelope, pages);

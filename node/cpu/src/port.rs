@@ -24,6 +24,7 @@ use ringfleet_abi::{
     TransferError, WorkerCounters, WorkerIndex,
 };
 use ringfleet_actor::TableData;
+use ringfleet_device::hot_keys::HotKeyWindow;
 use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 use crate::device::Full;
@@ -117,6 +118,7 @@ pub(crate) struct Port {
     lost: Vec<bool>,
     watched: Vec<Watched>,
     looked_ns: u64,
+    pub(crate) hot_keys: HotKeyWindow,
     stall_ns: u64,
     stopped: bool,
     /// Whether workers were told to sort their egress.
@@ -144,6 +146,7 @@ impl Port {
             lost: vec![false; workers],
             watched: vec![Watched::default(); workers],
             looked_ns: 0,
+            hot_keys: HotKeyWindow::default(),
             stall_ns,
             stopped: false,
             is_sorted: false,
@@ -392,6 +395,9 @@ impl Port {
     /// C9: a round ends. A worker that is neither asleep nor at its end, and begins no round, is stuck in one, or its thread does not
     /// run.
     pub(crate) fn check_workers(&mut self, now_ns: u64) {
+        if self.hot_keys.is_over(now_ns) {
+            self.hot_keys.close(now_ns, self.page.workers.iter().map(|worker| worker.key_samples.take()));
+        }
         let since_ns = now_ns.saturating_sub(std::mem::replace(&mut self.looked_ns, now_ns)).min(STUCK_STEP_NS_MAX);
         for (at, (page, watched)) in self.page.workers.iter().zip(&mut self.watched).enumerate() {
             let worker = WorkerIndex(at as u16);

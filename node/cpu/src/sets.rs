@@ -53,6 +53,8 @@ pub(crate) struct SetEntry {
     pub(crate) map: ShardMap,
     /// The type that runs here; `None` if this device only routes to the set.
     pub(crate) ty: Option<&'static TypeDescriptor>,
+    /// The kinds that merge when a hot actor gets them.
+    pub(crate) combiners: Box<[(u16, ringfleet_abi::Combiner)]>,
     /// The shared tables that its handlers see.
     pub(crate) tables: Vec<TableData>,
     pub(crate) restart: RestartBudget,
@@ -200,6 +202,7 @@ impl SetTable {
         self.entries[at] = Some(Box::new(SetEntry {
             map: ShardMap::new(new.keys, new.shards),
             ty: new.ty,
+            combiners: new.ty.map(crate::worker::combiners_of).unwrap_or_default(),
             tables: Vec::new(),
             restart: new.restart.budget(),
             actors_per_shard: new.actors_per_shard,

@@ -22,6 +22,7 @@ use super::lease::Lease;
 use super::memory_map::Capacity;
 use super::port::{self, EgressPort, IngressPort};
 use ringfleet_device::device::{CodeChanges, Device, Full};
+use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::runs::RunPort;
 use ringfleet_device::tables::SharedTable;
@@ -229,6 +230,10 @@ impl Device for CudaDevice {
 
     fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
         self.engine.handled_by_set().unwrap_or_default()
+    }
+
+    fn hot_keys(&self) -> Vec<HotKey> {
+        self.engine.hot_keys()
     }
 
     fn code_changes(&self) -> CodeChanges {

@@ -26,6 +26,7 @@ use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
 use super::{peers, port};
 use ringfleet_device::device::{CodeChanges, Full};
+use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::shm::shared::SharedMap;
 use ringfleet_device::tables::SharedTable;
 
@@ -362,6 +363,12 @@ impl CudaEngine {
         let mut counts = vec![0_u64; handled.bytes() / 8];
         handled.read(0, &mut counts, &self.resident.copy)?;
         Ok(self.tables.set_slots().map(|(set, slot)| (set, counts[slot])).collect())
+    }
+
+    /// The actors that got the most messages in the last second.
+    #[must_use]
+    pub fn hot_keys(&self) -> Vec<HotKey> {
+        self.flow.hot_keys.keys()
     }
 
     /// The next thing that the workers have carried out.

@@ -11,6 +11,7 @@ use ringfleet_kernels::layout::PoolHeader;
 
 use super::dead_letters::DeadLetterReader;
 use super::error::CudaError;
+use super::hot_keys::HotKeyReader;
 use super::kernel::Resident;
 use super::pool::{PAGE_TIMERS, SET_IDS};
 use super::port;
@@ -45,6 +46,7 @@ pub(crate) struct Flow {
     stalled_ns: Option<u64>,
     backlog: BTreeMap<SetId, u64>,
     dead_letters: DeadLetterReader,
+    pub(crate) hot_keys: HotKeyReader,
     events: VecDeque<Status>,
 }
 
@@ -74,6 +76,7 @@ impl Flow {
                 self.backlog.clear();
             }
         }
+        self.hot_keys.step(gpu, now_ns)?;
         self.write_limits(gpu)?;
         self.order_shed(gpu, tables)
     }

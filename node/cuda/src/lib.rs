@@ -51,6 +51,7 @@ mod dead_letters;
 pub mod engine;
 mod fitness;
 mod flow;
+mod hot_keys;
 mod nvml;
 mod pieces;
 mod pool;

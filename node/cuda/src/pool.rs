@@ -6,7 +6,7 @@ use ringfleet_abi::DeadReason;
 use ringfleet_abi::limits::OVERFLOW_DEFAULT;
 use ringfleet_kernels::Geometry;
 use ringfleet_kernels::geometry::{POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX};
-use ringfleet_kernels::layout::{DeadLetterCell, OverflowQueue, Params, PoolHeader, Timer};
+use ringfleet_kernels::layout::{DeadLetterCell, KEY_SAMPLES, KeySample, OverflowQueue, Params, PoolHeader, Timer};
 
 use super::driver::{DeviceMemory, Gpu, Stream};
 use super::error::CudaError;
@@ -28,6 +28,7 @@ pub(crate) struct Pool {
     pub(crate) backlog: DeviceMemory,
     pub(crate) dead_letters: DeviceMemory,
     pub(crate) handled: DeviceMemory,
+    pub(crate) key_samples: DeviceMemory,
     /// The most timers that one worker can hold, fixed slots included.
     pub(crate) worker_timers: usize,
     /// The pool's part of the launch parameters.
@@ -53,6 +54,7 @@ impl Pool {
         let backlog = device(SET_IDS * 4)?;
         let dead_letters = device(DEAD_LETTER_CELLS * size_of::<DeadLetterCell>())?;
         let handled = device(SETS_PER_DEVICE_MAX as usize * 8)?;
+        let key_samples = device(workers * KEY_SAMPLES * size_of::<KeySample>())?;
         let limits = PoolHeader { message_limit: OVERFLOW_DEFAULT as u32, ..PoolHeader::default() };
         header.write(0, &[limits], &Stream::new(gpu)?)?;
         let params = Params {
@@ -64,6 +66,7 @@ impl Pool {
             timer_pages: timer_pages.address(),
             dead_letters: dead_letters.address(),
             handled: handled.address(),
+            key_samples: key_samples.address(),
             pool_pages,
             pool_pages_usable: pool_pages - pool_pages / 16,
             pool_pages_queued: pool_pages - pool_pages / 8,
@@ -73,6 +76,6 @@ impl Pool {
         };
         let worker_timers = (geometry.timer_slots + timer_pages_max * PAGE_TIMERS) as usize;
         let rest = [pages, links, queues, timer_pages];
-        Ok(Self { header, backlog, dead_letters, handled, worker_timers, params, _rest: rest })
+        Ok(Self { header, backlog, dead_letters, handled, key_samples, worker_timers, params, _rest: rest })
     }
 }

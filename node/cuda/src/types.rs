@@ -5,15 +5,31 @@ use ringfleet_kernels::DeviceType;
 
 use super::error::CudaError;
 
+const HOT_PATH_VARIABLE: &str = "RINGFLEET_GPU_HOT_PATH";
+
+fn wants_hot_path() -> Result<bool, CudaError> {
+    match std::env::var_os(HOT_PATH_VARIABLE) {
+        None => Ok(true),
+        Some(value) if value == "on" || value == "off" => Ok(value == "on"),
+        Some(value) => Err(CudaError::Setting {
+            variable: HOT_PATH_VARIABLE,
+            value: value.display().to_string(),
+            allowed: "on or off",
+        }),
+    }
+}
+
 /// The device code of a type.
 ///
 /// # Errors
-/// [`CudaError::NoDeviceCode`] with the file and line of what cannot be translated.
+/// [`CudaError::NoDeviceCode`] with the file and line of what cannot be translated, or [`CudaError::Setting`].
 pub fn device_type(ty: &TypeDescriptor) -> Result<DeviceType, CudaError> {
     let made = ty.program().and_then(|program| {
         let code = ringfleet_ir::cuda::device_code(&program)?;
-        Ok(DeviceType { layout_hash: ty.layout_hash, ..code.into() }.with_combiners(&ty.combiners(&program)))
+        let made = DeviceType { layout_hash: ty.layout_hash, ..code.into() };
+        Ok(made.with_combiners(&ty.combiners(&program)).with_handled_combiners(&ty.handled_combiners()))
     });
+    let made = if wants_hot_path()? { made } else { made.map(DeviceType::without_hot_path) };
     made.map_err(|error| CudaError::NoDeviceCode {
         name: ty.name,
         at: format!("{}:{}", ty.code.file, error.line),

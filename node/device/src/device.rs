@@ -40,6 +40,7 @@ use std::task::Waker;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_runs::{Bundle, Part, Queue};
 
+use crate::hot_keys::HotKey;
 use crate::image::Images;
 use crate::tables::SharedTable;
 
@@ -180,6 +181,12 @@ pub trait Device: Send {
     /// Messages handled since the device started, by set; empty for a device that does not count them by set.
     fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
         BTreeMap::new()
+    }
+
+    /// The actors that got the most messages in about the last second, hottest first. It needs calls of [`Device::check_workers`].
+    #[doc(hidden)]
+    fn hot_keys(&self) -> Vec<HotKey> {
+        Vec::new()
     }
 
     /// How often the code that runs the actors was changed while they ran, and for how long they stood still for it, since the device started.

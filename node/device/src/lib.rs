@@ -9,6 +9,8 @@ pub mod device;
 #[doc(hidden)]
 pub mod helper;
 pub mod host_memory;
+#[doc(hidden)]
+pub mod hot_keys;
 pub mod image;
 #[doc(hidden)]
 pub mod pass;

@@ -34,6 +34,7 @@ use super::shape::Shape;
 use super::shared::SharedMap;
 use ringfleet_device::config::CpuDeviceConfig;
 use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
+use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::lease::Lease;
 use ringfleet_device::shm::port::{self, EgressPort, IngressPort};
@@ -682,6 +683,11 @@ impl Device for ProcessDevice {
     fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
         self.map.ask_counters();
         if self.is_distrusted() { BTreeMap::new() } else { self.map.read_handled() }
+    }
+
+    fn hot_keys(&self) -> Vec<HotKey> {
+        self.map.ask_counters();
+        if self.is_distrusted() { Vec::new() } else { self.map.read_hot_keys() }
     }
 
     fn code_changes(&self) -> CodeChanges {

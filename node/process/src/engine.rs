@@ -228,6 +228,7 @@ impl Engine for CpuEngine {
             self.map.write_counters(worker, &self.device.counters(worker));
         }
         self.map.write_handled(&self.device.handled_by_set());
+        self.map.write_hot_keys(&self.device.hot_keys());
         self.map.write_actors(&self.device.actors_by_set());
     }
 

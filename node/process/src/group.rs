@@ -57,6 +57,7 @@ use super::handshake::PeerAnswer;
 use super::hub::Hub;
 use super::routing::{Residence, Routing};
 use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
+use ringfleet_device::hot_keys::{HotKey, hottest};
 use ringfleet_device::image::Images;
 use ringfleet_device::pass::Pass;
 use ringfleet_device::tables::SharedTable;
@@ -720,6 +721,10 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
 
     fn handled_by_set(&self) -> BTreeMap<SetId, u64> {
         sum_by_set(self.members().flat_map(Device::handled_by_set))
+    }
+
+    fn hot_keys(&self) -> Vec<HotKey> {
+        hottest(self.members().flat_map(Device::hot_keys))
     }
 
     fn code_changes(&self) -> CodeChanges {

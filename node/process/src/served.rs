@@ -177,6 +177,7 @@ impl Engine for GpuEngine {
         }
         let handled = self.engine.handled_by_set().map(|handled| self.map.write_handled(&handled));
         self.note(handled);
+        self.map.write_hot_keys(&self.engine.hot_keys());
         self.map.write_changes(&self.engine.changes);
     }
 

@@ -11,7 +11,11 @@ pub(super) fn render(page: &Page, snapshot: &Snapshot) -> Result<()> {
     let received =
         page.counter("ringfleet_set_received_total", "Messages that the agent accepted for a set", &["set", "from"])?;
     let handled = page.counter("ringfleet_set_handled_total", "Messages handled by the actors of a set", &["set"])?;
-    for set in snapshot.telemetry.sets.values() {
+    let help = "Estimated message rate of a set's hottest actor in the last second; 0 if none stands out";
+    let hottest = page.gauge("ringfleet_set_hottest_key_messages_per_second", help, &["set"])?;
+    for (id, set) in &snapshot.telemetry.sets {
+        let keys = snapshot.telemetry.hot_keys.values().flatten().filter(|key| key.set == *id);
+        hottest.with_label_values(&[&set.name]).set(keys.map(|key| key.per_second.into()).max().unwrap_or(0));
         received.with_label_values(&[set.name.as_str(), "client"]).inc_by(set.traffic.from_clients);
         received.with_label_values(&[set.name.as_str(), "node"]).inc_by(set.traffic.from_nodes);
         handled.with_label_values(&[&set.name]).inc_by(set.handled);

@@ -46,6 +46,7 @@ use std::{
 
 use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant, TaskEnd};
+use ringfleet_gpu::hot_keys::HotKey;
 use ringfleet_gpu::{
     CodeChanges, Device,
     image::Images,
@@ -146,6 +147,7 @@ struct Shared {
     counters: Mutex<Vec<WorkerCounters>>,
     actors: Mutex<BTreeMap<SetId, u64>>,
     handled: Mutex<BTreeMap<SetId, u64>>,
+    hot_keys: Mutex<Vec<HotKey>>,
     changes: Mutex<Vec<CodeChanges>>,
     /// Set by the agent with every hand-over, so that a pump about to sleep looks again.
     work_waits: AtomicBool,
@@ -225,6 +227,7 @@ impl Pump {
             counters: Mutex::new(vec![WorkerCounters::default(); usize::from(workers)]),
             actors: Mutex::default(),
             handled: Mutex::default(),
+            hot_keys: Mutex::default(),
             changes: Mutex::default(),
             work_waits: AtomicBool::new(false),
             asked: AtomicBool::new(false),
@@ -364,6 +367,11 @@ impl Pump {
             Runs::InTurns(pumping) => pumping.handled_by_set(),
             Runs::AsThread(_) => lock(&self.shared.handled).clone(),
         }
+    }
+
+    /// The actors that got the most messages in the last second.
+    pub(crate) fn hot_keys(&self) -> Vec<HotKey> {
+        lock(&self.shared.hot_keys).clone()
     }
 
     /// Changes of the device's code since it started, by member.

@@ -224,6 +224,7 @@ impl Pumping {
         if self.check_at <= now {
             self.check_at = now + LOOK_EVERY;
             self.device.check_workers(now.as_ns());
+            *lock(&self.shared.hot_keys) = self.device.hot_keys();
         }
         let mut progress = self.take_orders(now);
         progress |= self.exchange();

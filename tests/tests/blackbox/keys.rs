@@ -140,6 +140,43 @@ fn a_publisher_shows_its_uuid_and_a_full_node_refuses_only_new_keys() {
     });
 }
 
+#[test]
+fn describe_set_and_top_name_the_hottest_key() {
+    run(async |env| -> Result<()> {
+        let cluster = TestCluster::start(&env, BINARY, |config| {
+            smallest(config);
+            config.devices = vec!["process:cpu:2".to_owned()];
+        })
+        .await?;
+        apply(&cluster, "visits", "counter", json!({ "key_type": "text" })).await?;
+        let session = cluster.session().await?;
+        let set = session.set("visits").await?;
+        let key = session.name_key(set, "alice", PATIENCE).await?;
+        let hex = format!("{key:#018x}");
+        let load = async {
+            while session.tell(set, key, Add::KIND, &1_i64.to_le_bytes()).await.is_ok() {
+                env.sleep(std::time::Duration::from_millis(2)).await;
+            }
+        };
+        let looks = async {
+            for (args, expected) in [
+                ("describe set visits", "alice (".to_owned()),
+                ("describe set visits -o json", format!(r#""key_hex": "{hex}""#)),
+                ("describe set visits --context viewer", format!("{hex} (")),
+                ("top --once --interval 250ms", "\nalice ".to_owned()),
+            ] {
+                cluster.until(args, async || Ok(exits(&cluster, 0, args).await?.contains(&expected))).await?;
+            }
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            () = load => anyhow::bail!("a tell was refused"),
+            looked = looks => looked?,
+        }
+        cluster.stop().await
+    });
+}
+
 /// Names 40 new keys and tells each.
 async fn activate(session: &Session, set: &str, prefix: &str, all: &mut BTreeSet<String>) -> Result<()> {
     let (set, texts): (_, Vec<String>) =

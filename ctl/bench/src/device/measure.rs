@@ -116,6 +116,7 @@ pub fn run(rig: &mut Rig, plan: &Plan, rows: &mut Vec<Row>, mut note: impl FnMut
         note(load.what);
         rows.push(throughput(rig, load, plan.others, plan)?);
     }
+    super::skew::run(rig, plan, rows, &mut note)?;
     for &percent in &plan.remote_percents {
         note(&format!("{percent} % remote"));
         rows.push(remote(rig, percent, plan)?);

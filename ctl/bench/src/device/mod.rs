@@ -3,6 +3,7 @@
 
 mod measure;
 mod rig;
+mod skew;
 
 pub use measure::{Plan, run};
 pub use rig::{BenchError, Rig};

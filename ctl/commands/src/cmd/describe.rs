@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use ringfleet_proto::control::document::{FailurePolicy, OnFailure, SetSpec};
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Keys, Load, NodeState, Restart, SetDetail};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Keys, Load, MemberView, NodeState, Restart, SetDetail};
 use serde_json::json;
 
 use crate::app::{App, unexpected};
@@ -12,6 +12,7 @@ use crate::cmd::migrate::show;
 use crate::cmd::status::failed_shards;
 use crate::error::CtlResult;
 use crate::groups;
+use crate::hot_keys::HotKeys;
 use crate::out::{self, thousands};
 use crate::query::{ShardRow, directory};
 
@@ -65,10 +66,12 @@ async fn set(app: &App, name: &str) -> CtlResult {
     let group = groups::list(&cluster).await?.into_iter().find(|group| group.sets.iter().any(|set| set == name));
     let recovery = group.iter().flat_map(|group| groups::properties(group, app.env.wall_ms()));
     let tables = super::table::of_set(&cluster, name).await?;
-    let more = super::table::property(&tables).into_iter().chain(recovery).collect();
+    let owns = |member: &MemberView| detail.shards.iter().any(|shard| shard.incarnation == member.incarnation);
+    let hot = HotKeys::read(&cluster, &directory, Some(name), owns, &[]).await;
+    let more = super::table::property(&tables).into_iter().chain(recovery).chain([hot.property()]).collect();
     let value = json!({
         "info": detail.info, "layout": detail.layout, "builds": detail.builds, "shards": rows, "group": group,
-        "tables": tables,
+        "tables": tables, "hot_keys": hot.keys, "hot_keys_missing_nodes": hot.missing,
     });
     out::print(app.global.output, &value, |_| format!("{}\n{}", set_page(&detail, more), shards_table(&rows)))
 }

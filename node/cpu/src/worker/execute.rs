@@ -42,9 +42,11 @@ pub(super) struct Staged {
     slot: Option<SlotRef>,
     ty: Option<&'static TypeDescriptor>,
     is_gate_open: bool,
+    /// Its type handles messages that merge.
+    folds: bool,
 }
 
-const NOTHING: Staged = Staged { slot: None, ty: None, is_gate_open: false };
+pub(super) const NOTHING: Staged = Staged { slot: None, ty: None, is_gate_open: false, folds: false };
 
 /// Hints the processor to fetch a line that will be written.
 #[inline(always)]
@@ -82,6 +84,7 @@ impl Core {
     ) -> u32 {
         let mut taken = 0;
         self.has_closed_gate = false;
+        self.folds.begin(is_ingress.then_some(self.ingress_taken));
         let mut staged = [NOTHING; AHEAD as usize];
         for at in 0..count.min(2 * AHEAD) {
             self.stage_table(input.peek_ref(at));
@@ -107,8 +110,15 @@ impl Core {
             }
             let envelope = input.peek_ref(at);
             if is_compound(envelope) {
+                if self.folds.any() {
+                    self.close_folds(input);
+                }
                 let Some(slots) = self.take_compound(input, at, is_ingress, found) else { break };
                 taken += slots;
+            } else if (found.folds | self.folds.any())
+                && self.put_off(input, at, !is_ingress || self.is_surely_admitted(envelope, found))
+            {
+                taken += 1;
             } else if is_on(Mutant::BatchReordered) && (at ^ 1) < count && !is_compound(input.peek_ref(at ^ 1)) {
                 take(self, input.peek_ref(at ^ 1), NOTHING);
                 taken += 1;
@@ -120,6 +130,10 @@ impl Core {
                 break;
             }
         }
+        if self.folds.any() {
+            self.close_folds(input);
+        }
+        self.sampler.note(input, taken, self.now_ns);
         input.release(taken);
         self.credit_handled(self.credited.0);
         taken
@@ -175,7 +189,8 @@ impl Core {
         {
             prefetch(slot.header.as_ptr());
             prefetch(slot.state.as_ptr());
-            return Staged { slot: Some(slot), ty: entry.ty, is_gate_open: !shard.gate_closed };
+            let folds = !entry.combiners.is_empty();
+            return Staged { slot: Some(slot), ty: entry.ty, is_gate_open: !shard.gate_closed, folds };
         }
         NOTHING
     }
@@ -219,11 +234,14 @@ impl Core {
         let origin = self.next_origin(envelope);
         if envelope.is_control() {
             self.open_gate(envelope);
-        } else if (staged.is_gate_open & !self.has_closed_gate & (envelope.hlc <= self.hlc_max))
-            || self.admit(envelope, origin)
-        {
+        } else if self.is_surely_admitted(envelope, staged) || self.admit(envelope, origin) {
             self.deliver(envelope, &[], staged, origin);
         }
+    }
+
+    #[inline(always)]
+    fn is_surely_admitted(&self, envelope: &Envelope, staged: Staged) -> bool {
+        staged.is_gate_open & !self.has_closed_gate & (envelope.hlc <= self.hlc_max)
     }
 
     /// Takes the slots of this message off the ingress.
@@ -391,7 +409,7 @@ impl Core {
         true
     }
 
-    fn timers_sent(&self) -> u32 {
+    pub(super) fn timers_sent(&self) -> u32 {
         self.sends.iter().filter(|(target, _)| matches!(target, Target::Timer { .. })).count() as u32
     }
 

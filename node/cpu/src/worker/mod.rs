@@ -55,10 +55,12 @@ mod compound;
 mod control;
 mod execute;
 mod expiry;
+mod fold;
 mod operation;
 mod quota;
 mod round;
 mod runs;
+mod sample;
 mod shadow;
 mod tables;
 mod transfer;
@@ -74,6 +76,9 @@ use ringfleet_env::Clock;
 use self::budget::{Budget, Grant};
 use self::combine::CombineBuffer;
 use self::expiry::Expiry;
+use self::fold::Folds;
+pub(crate) use self::fold::combiners_of;
+use self::sample::{KeySamples, Sampler};
 use self::quota::Account;
 pub(crate) use self::quota::{Charge, Quota};
 pub(crate) use self::runs::{Intake, Packer, run_marker};
@@ -119,6 +124,7 @@ pub(crate) struct WorkerPage {
     pub(crate) rounds: AtomicU64,
     /// Actors by set.
     pub(crate) sets: SetCounts,
+    pub(crate) key_samples: KeySamples,
     /// Its parts of shadows, by ticket, until the port has seen its answer.
     copied: Mutex<BTreeMap<u64, Copied>>,
 }
@@ -240,6 +246,8 @@ struct Core {
     now_ns: u64,
     /// The set of the last handler, and the messages that it has not been credited with yet.
     credited: (u16, u64),
+    folds: Folds,
+    sampler: Sampler,
     /// A gate has closed since the messages at hand were staged.
     has_closed_gate: bool,
     /// The input that is being read.
@@ -391,6 +399,8 @@ impl Worker {
             hlc_max: 0,
             now_ns,
             credited: (0, 0),
+            folds: Folds::default(),
+            sampler: Sampler::new(page.workers[usize::from(index)].key_samples.clone()),
             has_closed_gate: false,
             source: 0,
             expansions: BTreeMap::new(),

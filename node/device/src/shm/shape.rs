@@ -145,8 +145,8 @@ impl Shape {
         let to_restore = next(256 + slots(IMAGE_SLOTS));
         let captured = next(256 + slots(IMAGE_SLOTS));
         let counters = next(workers * COUNTERS_STRIDE as usize);
-        // Two tables by set: actors, then handled messages.
-        let actors = next(2 * SETS_COUNTED * 8);
+        // Two tables by set: actors, then handled messages. Behind them two words for each hot key.
+        let actors = next(2 * (SETS_COUNTED + crate::hot_keys::HOT_KEYS_MAX) * 8);
         let dest = next(self.host_ingress_slots as usize * 4);
         let ingress = next(slots(self.host_ingress_slots));
         let runs = next(slots(self.host_ingress_slots));

@@ -8,6 +8,7 @@ use std::mem::offset_of;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::ptr::NonNull;
 
+use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{SetId, WorkerCounters, WorkerIndex};
 use ringfleet_kernels::geometry::COUNTERS_STRIDE;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, fstat, ftruncate, memfd_create};
@@ -18,6 +19,7 @@ use super::shape::{IMAGE_SLOTS, Part, Parts, SETS_COUNTED, Shape};
 use super::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::device::CodeChanges;
 use crate::host_memory::{HostMemory, HostPart};
+use crate::hot_keys::{HOT_KEYS_MAX, HotKey};
 
 /// The seals: no smaller (or a read could fault), no larger, no other seals.
 const SEALS: SealFlags = SealFlags::SHRINK.union(SealFlags::GROW).union(SealFlags::SEAL);
@@ -273,6 +275,31 @@ impl SharedMap {
         entries.map(|entry| (SetId((entry >> ACTORS_BITS) as u16), entry & ((1 << ACTORS_BITS) - 1))).collect()
     }
 
+    /// The words of each hot key: the key, then its set, 16 bits of its hash and its rate.
+    fn hot_key_words(&self) -> impl Iterator<Item = [&AtomicU64; 2]> {
+        (0..HOT_KEYS_MAX).map(|at| [0, 1].map(|word| self.actors(2 * (SETS_COUNTED + at) + word)))
+    }
+
+    /// Device process: the hottest keys.
+    #[doc(hidden)]
+    pub fn write_hot_keys(&self, keys: &[HotKey]) {
+        let rest = |it: &HotKey| u64::from(it.set.0) << 48 | (mix64(it.key) & 0xffff) << 32 | u64::from(it.per_second);
+        let entries = keys.iter().map(|it| [it.key, rest(it)]).chain([[0; 2]]);
+        for (words, entry) in self.hot_key_words().zip(entries) {
+            words.into_iter().zip(entry).for_each(|(word, value)| word.store(value, Ordering::Relaxed));
+        }
+    }
+
+    /// Agent: the last copy of the hottest keys, without an entry that is half written.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_hot_keys(&self) -> Vec<HotKey> {
+        let entries = self.hot_key_words().map(|words| words.map(|word| word.load(Ordering::Relaxed)));
+        let whole =
+            entries.take_while(|[_, rest]| *rest != 0).filter(|[key, rest]| mix64(*key) as u16 == (rest >> 32) as u16);
+        whole.map(|[key, rest]| HotKey::new(SetId((rest >> 48) as u16), key, rest as u32)).collect()
+    }
+
     /// Device process: changes of its code.
     #[doc(hidden)]
     pub fn write_changes(&self, changes: &CodeChanges) {
@@ -345,6 +372,11 @@ mod tests {
         let many: BTreeMap<_, _> = (1..=600).map(|set| (SetId(set), u64::from(set))).collect();
         theirs.write_handled(&actors(&[(7, (1 << 48) + 9)]));
         theirs.write_actors(&many);
+        for count in [HOT_KEYS_MAX as u64, 1, 0] {
+            let keys: Vec<_> = (0..count).map(|at| HotKey::new(SetId(3), !at, u32::MAX - at as u32)).collect();
+            theirs.write_hot_keys(&keys);
+            assert_eq!(ours.read_hot_keys(), keys);
+        }
         assert_eq!(ours.read_handled(), actors(&[(7, 9)]));
         assert_eq!(ours.read_actors().len(), SETS_COUNTED, "no more than there is room for");
         let changes = CodeChanges { count: 3, standstill_ns: 1 << 40, hurried: true };

@@ -257,16 +257,15 @@ fn messages_for_the_agent_merge_only_within_their_senders_shard() {
 }
 
 #[test]
-fn client_messages_answers_publishes_timers_and_traced_messages_never_merge() {
+fn asks_answers_publishes_timers_and_traced_messages_never_merge() {
     for mut rig in rigs() {
         let set = deploy(&mut rig);
         let (script, one) = (|step| Script { to: SENDERS, steps: [step; 3] }, Counts { of: [1, 0, 0] });
         assert_eq!(rig.run(&set.ask(0, 1, &script(REPLY)), 1).len(), 3);
         assert_eq!(rig.run(&set.tell(0, &script(PUBLISH)), 1).len(), 3);
         assert_eq!(rig.run(&set.tell(0, &script(TIMER)), 4), []);
-        assert_eq!(rig.run(&set.tell(0, &one).repeat(3), 3), []);
-        let asks: Vec<Envelope> = (1..=3).flat_map(|number| set.ask(0, number, &one)).collect();
-        assert_eq!(rig.run(&asks, 3).len(), 3, "each ask is told that there is no reply");
+        let asks: Vec<Envelope> = (1..=30).flat_map(|number| set.ask(0, number, &one)).collect();
+        assert_eq!(rig.run(&asks, 30).len(), 30, "each ask is told that there is no reply");
         let mut traced = set.tell(0, &script(0));
         traced[0].set_flags(Flags::TRACE);
         assert_eq!(rig.run(&traced, 1).len(), 3);
@@ -304,7 +303,7 @@ fn full_emulator_combiners_on_one_and_two_gpus() {
         "merged_messages_carry_every_value_and_the_latest_timestamp_and_never_overflow",
         "a_merged_message_neither_overtakes_nor_is_overtaken_by_another_of_its_sender",
         "messages_for_the_agent_merge_only_within_their_senders_shard",
-        "client_messages_answers_publishes_timers_and_traced_messages_never_merge",
+        "asks_answers_publishes_timers_and_traced_messages_never_merge",
         "zipf_sums_are_exact_and_a_combiner_merges_a_large_part_of_them",
     ];
     for gpus in [1, 2] {

@@ -6,6 +6,7 @@ mod actors;
 mod combine;
 mod fleet;
 mod growth;
+mod hot;
 mod readers;
 mod rig;
 mod runs;
@@ -43,7 +44,10 @@ fn types() -> Vec<&'static TypeDescriptor> {
         ringfleet_actors::sums::Sums,
         Sender,
         readers::Reader,
-        readers::Scorer
+        readers::Scorer,
+        hot::Hub,
+        hot::Meter,
+        hot::LargeMeter
     ]
 }
 

@@ -65,14 +65,16 @@ pub struct Rig {
     pub pushed: u64,
     /// Of the shards that are captured and restored.
     pub epoch: Epoch,
+    /// Of the sets that are added.
+    pub restart: RestartMode,
     out: Vec<Envelope>,
     version: u64,
 }
 
 impl Rig {
     pub fn new(device: Box<dyn Device>) -> Self {
-        let mut rig =
-            Self { device, statuses: Vec::new(), drains: true, pushed: 0, epoch: EPOCH, out: Vec::new(), version: 0 };
+        let (statuses, out, restart) = (Vec::new(), Vec::new(), RestartMode::Stop);
+        let mut rig = Self { device, statuses, drains: true, pushed: 0, epoch: EPOCH, restart, out, version: 0 };
         rig.submit(Control::Lease { deadline_ns: SystemClock.monotonic_ns() + 3_600_000_000_000 });
         rig
     }
@@ -81,7 +83,7 @@ impl Rig {
     pub fn add(&mut self, name: &str, keys: KeySpace, shards: u16, actors_per_shard: u32) -> Set {
         let index = super::types().iter().position(|ty| ty.name == name).expect("a type") as u16;
         let (set, tag) = (Set { id: SetId(index + 1), keys, shards }, fnv1a32(name.as_bytes()));
-        let (type_index, restart) = (Some(index), RestartMode::Stop);
+        let (type_index, restart) = (Some(index), self.restart);
         self.submit(Control::AddSet { set: set.id, tag, type_index, keys, shards, actors_per_shard, restart });
         set
     }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::rates::{Selection, Window};
 use super::sample::Sample;
 use crate::health::Health;
+use crate::hot_keys::HotKey;
 
 const ASK_BUCKETS: &str = "ringfleet_ask_duration_seconds_bucket";
 const SET_HANDLED: &str = "ringfleet_set_handled_total";
@@ -21,6 +22,7 @@ pub(crate) struct Report {
     pub devices: Vec<Row>,
     pub sets: Vec<Row>,
     pub migrations: Vec<MigrationInfo>,
+    pub hot_keys: Vec<HotKey>,
     /// Why the metrics of some nodes are missing.
     pub scrape_errors: Vec<String>,
 }
@@ -52,6 +54,7 @@ impl Report {
             health: now.state.health(),
             cluster: placed(now, now.state.status.cluster.clone(), workers(&Selection::new(&all)), |_, _, _| true),
             migrations: now.migrations.clone(),
+            hot_keys: now.hot_keys.clone(),
             ..Self::default()
         };
         for node in now.state.live_nodes() {

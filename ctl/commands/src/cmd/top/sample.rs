@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use ringfleet_client::CallError;
 use ringfleet_env::Instant;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MigrationInfo, NodeInfo, RefusalCode};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, MigrationInfo, NodeInfo, RefusalCode};
 
 use crate::app::{Cluster, call_error, unexpected};
 use crate::error::CtlResult;
 use crate::health::ClusterState;
+use crate::hot_keys::{HotKey, HotKeys};
 use crate::http;
 use crate::metrics::Metrics;
 use crate::query;
@@ -20,6 +21,7 @@ use crate::query;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Concurrent scrapes, well below the usual limit on open files.
 const SCRAPES_MAX: usize = 256;
+const HOTTEST_KEY: &str = "ringfleet_set_hottest_key_messages_per_second";
 
 pub(crate) struct Scrape {
     pub at: Instant,
@@ -32,6 +34,7 @@ pub(crate) struct Sample {
     pub migrations: Vec<MigrationInfo>,
     /// By incarnation, so that counters are never compared across a restart.
     pub scrapes: BTreeMap<u64, CtlResult<Scrape>>,
+    pub hot_keys: Vec<HotKey>,
 }
 
 impl Sample {
@@ -45,8 +48,14 @@ impl Sample {
         };
         let migrations = migrations(cluster).await?;
         let scrapes = state.live_nodes().map(|node| scrape(cluster, node));
-        let scrapes = stream::iter(scrapes).buffer_unordered(SCRAPES_MAX).collect().await;
-        Ok(Self { state, directory, migrations, scrapes })
+        let scrapes: BTreeMap<_, _> = stream::iter(scrapes).buffer_unordered(SCRAPES_MAX).collect().await;
+        let has_hot_keys = |member: &MemberView| {
+            let scrape = scrapes.get(&member.incarnation).and_then(|scrape| scrape.as_ref().ok());
+            scrape.is_some_and(|scrape| scrape.metrics.named(HOTTEST_KEY).any(|sample| sample.value > 0.0))
+        };
+        let known = previous.map_or(&[][..], |previous| &previous.hot_keys);
+        let hot_keys = HotKeys::read(cluster, &directory, None, has_hot_keys, known).await.keys;
+        Ok(Self { state, directory, migrations, scrapes, hot_keys })
     }
 
     pub(crate) fn scrape(&self, incarnation: u64) -> Option<&Scrape> {

@@ -13,7 +13,7 @@ use super::report::Report;
 use super::tables::{self, Order, Section};
 use crate::error::CtlResult;
 
-const TABS: [&str; 5] = ["1 All", "2 Nodes", "3 Devices", "4 Sets", "5 Migrations"];
+const TABS: [&str; 6] = ["1 All", "2 Nodes", "3 Devices", "4 Sets", "5 Migrations", "6 Keys"];
 const FIGURE_WIDTH: u16 = 6;
 /// On a narrow terminal, figures are dropped from the right to leave names this much.
 const NAME_WIDTH_MIN: u16 = 10;
@@ -44,7 +44,7 @@ impl Screen {
 
     pub(crate) fn press(&mut self, key: KeyCode) {
         match key {
-            KeyCode::Char(digit @ '1'..='5') => self.open(digit as usize - '1' as usize),
+            KeyCode::Char(digit @ '1'..='6') => self.open(digit as usize - '1' as usize),
             KeyCode::Tab | KeyCode::Right => self.open(self.tab + 1),
             KeyCode::BackTab | KeyCode::Left => self.open(self.tab + TABS.len() - 1),
             KeyCode::Char('s') => (self.order, self.scroll) = (self.order.next(), 0),
@@ -92,13 +92,15 @@ impl Screen {
             return draw_section(frame, body, section, self.scroll);
         }
         // Lines are dealt out in turn, so that a long section cannot hide the others. Spare ones become gaps.
-        let mut heights = [0; 4];
+        let sections = &sections[..sections.len() - usize::from(self.report.hot_keys.is_empty())];
+        let mut heights = vec![0; sections.len()];
         let wanted = |at: usize| sections[at].rows.len().max(1) + 1;
-        let turns = (0..usize::from(body.height)).flat_map(|line| (0..4).filter(move |&at| line < wanted(at)));
+        let turns =
+            (0..usize::from(body.height)).flat_map(|line| (0..sections.len()).filter(move |&at| line < wanted(at)));
         turns.take(body.height.into()).for_each(|at| heights[at] += 1);
-        let gap = u16::from(heights.iter().sum::<u16>() + 3 <= body.height);
-        let areas: [Rect; 4] = Layout::vertical(heights.map(Constraint::Length)).spacing(gap).areas(body);
-        sections.iter().zip(areas).for_each(|(section, area)| draw_section(frame, area, section, 0));
+        let gap = u16::from(heights.iter().sum::<u16>() + (heights.len() as u16) <= body.height + 1);
+        let areas = Layout::vertical(heights.into_iter().map(Constraint::Length)).spacing(gap).split(body);
+        sections.iter().zip(areas.iter()).for_each(|(section, area)| draw_section(frame, *area, section, 0));
     }
 }
 
@@ -171,6 +173,20 @@ mod tests {
         for part in ["produ…et-node-000", "QMEM", "+59 more", "gpu-004", "set-001", "PAUSE", "5 Migrations", "s Sort"]
         {
             assert!(text.contains(part), "{part}\n{text}");
+        }
+    }
+
+    #[test]
+    fn hot_keys_get_a_section_while_there_are_any() {
+        let mut screen = large_cluster();
+        assert!(!draw(&mut screen, 80, 24).contains("HOT KEY"));
+        let key = ringfleet_records::Key { text: Some("alice".into()), hash: 1 };
+        let (set, node) = ("set-001".into(), "n1".into());
+        screen.report.hot_keys.push(crate::hot_keys::HotKey { set, key, node, messages_per_second: 2_500_000 });
+        for tab in ['1', '6'] {
+            screen.press(KeyCode::Char(tab));
+            let text = draw(&mut screen, 80, 24);
+            assert!(text.lines().any(|line| line.starts_with("alice") && line.contains("2.5M")), "{text}");
         }
     }
 

@@ -4,10 +4,11 @@ use ringfleet_proto::control::MigrationInfo;
 
 use super::report::{Report, Row};
 use crate::cmd::migrate::show;
+use crate::hot_keys::HotKey;
 use crate::out::Table;
 
-/// `get migrations` lists the rest.
-const PLAIN_MIGRATIONS_MAX: usize = 10;
+/// Of migrations and of hot keys; `get migrations` and `describe set` list the rest.
+const PLAIN_ROWS_MAX: usize = 10;
 
 /// A heading, and how to fill the cell below it.
 type Column = (&'static str, fn(&Row) -> Option<String>);
@@ -64,8 +65,8 @@ pub(crate) struct Section {
     pub rows: Vec<Vec<String>>,
 }
 
-/// Nodes, devices, sets and migrations.
-pub(crate) fn sections(report: &Report, order: Order) -> [Section; 4] {
+/// Nodes, devices, sets, migrations and hot keys.
+pub(crate) fn sections(report: &Report, order: Order) -> [Section; 5] {
     let section = |title, rows: &[Row], columns: [Column; 9]| {
         let mut rows: Vec<&Row> = rows.iter().collect();
         rows.sort_by(|a, b| order.figure(b).total_cmp(&order.figure(a)).then_with(|| a.name.cmp(&b.name)));
@@ -80,6 +81,10 @@ pub(crate) fn sections(report: &Report, order: Order) -> [Section; 4] {
         let (name, phase) = (format!("{}/{}", shard.set, shard.index), show::phase(info).to_string());
         vec![name, shard.from.to_string(), shard.to.to_string(), phase, count(stats.bytes as f64), pause]
     };
+    let hot_key = |hot: &HotKey| {
+        let (set, node) = (hot.set.escape_debug().to_string(), hot.node.clone());
+        vec![hot.key.to_string(), set, node, count(hot.messages_per_second as f64)]
+    };
     [
         section("NODE", &report.nodes, [SHARDS, MOVING, ACTORS, RATE, DEAD, QUEUED, SKEW, DELAY, MEMORY]),
         section("DEVICE", &report.devices, [SHARDS, MOVING, ACTORS, RATE, DEAD, QUEUED, SKEW, DELAY, BUSY]),
@@ -88,6 +93,11 @@ pub(crate) fn sections(report: &Report, order: Order) -> [Section; 4] {
             headings: vec!["MIGRATION", "FROM", "TO", "PHASE", "BYTES", "PAUSE"],
             text_columns: 4,
             rows: report.migrations.iter().map(migration).collect(),
+        },
+        Section {
+            headings: vec!["HOT KEY", "SET", "NODE", "MSG/S"],
+            text_columns: 3,
+            rows: report.hot_keys.iter().map(hot_key).collect(),
         },
     ]
 }
@@ -108,9 +118,10 @@ pub(crate) fn plain(report: &Report) -> String {
     let mut lines = vec![format!("{}: {}", report.cluster.name, report.health), totals(report)];
     lines.extend(report.scrape_errors.iter().map(|error| error.replace(char::is_control, " ")));
     let mut text = lines.join("\n") + "\n";
-    let [nodes, devices, sets, mut migrations] = sections(report, Order::Name);
-    migrations.rows.truncate(PLAIN_MIGRATIONS_MAX);
-    for section in [nodes, devices, sets, migrations].into_iter().filter(|section| !section.rows.is_empty()) {
+    let [nodes, devices, sets, mut migrations, mut hot_keys] = sections(report, Order::Name);
+    migrations.rows.truncate(PLAIN_ROWS_MAX);
+    hot_keys.rows.truncate(PLAIN_ROWS_MAX);
+    for section in [nodes, devices, sets, migrations, hot_keys].into_iter().filter(|section| !section.rows.is_empty()) {
         let mut table = Table::new(&section.headings);
         section.rows.into_iter().for_each(|row| table.row(row));
         text = text + "\n" + &table.render();
