@@ -20,7 +20,7 @@ use crate::device::{self, Plan, Rig, Row};
 /// The verbs of `bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchVerb {
-    /// Benchmark one device: throughput, latency, ingress and egress, capture and restore.
+    /// Benchmark one device: throughput, latency, ingress and egress, capture and restore, copies between GPUs.
     Device(DeviceArgs),
     /// Measure checked rates and open-loop latency through real clients and nodes, on temporary local clusters.
     Cluster(crate::cluster::ClusterArgs),
@@ -110,6 +110,15 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
     };
     let (chosen, gpu) = args.devices.for_bench(&defaults).ok_or("no device was named")?;
     let gpus = if let DeviceConfig::Group { members, .. } = &chosen { members.len() as u16 } else { 1 };
+    // Before a kernel occupies the GPUs.
+    let mut rows = match gpu {
+        Some(first) => {
+            let others = args.devices.gpus().into_iter().filter(|other| *other != first);
+            let gpus: Vec<u32> = std::iter::once(first).chain(others).collect();
+            device::peer_rows(&gpus, &*clock).map_err(|error| error.to_string())?
+        }
+        None => Vec::new(),
+    };
     let (device, name, driver_version, wanted): (Box<dyn Device>, _, _, _) = match chosen {
         DeviceConfig::Cpu(config) => {
             let device = CpuDevice::start(&config, &table, clock.clone()).map_err(|error| chain(&error))?;
@@ -154,7 +163,6 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
         plan = plan.lasting(millis);
     }
     let mut rig = Rig::new(device, types, clock.clone());
-    let mut rows = Vec::new();
     let measured = device::run(
         &mut rig,
         &plan,
@@ -179,7 +187,7 @@ fn launches(gpu: u32, clock: &dyn Clock, rows: &mut Vec<Row>) -> Result<(), Stri
 }
 
 fn table(outcome: &Outcome) -> String {
-    let mut table = Table::new(&["WHAT", "ACTORS", "COUNT", "MSG/S", "P50 US", "P99 US", "CHECK"]);
+    let mut table = Table::new(&["WHAT", "ACTORS", "COUNT", "MSG/S", "GB/S", "P50 US", "P99 US", "CHECK"]);
     let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.2}"));
     for row in &outcome.rows {
         table.row([
@@ -187,6 +195,7 @@ fn table(outcome: &Outcome) -> String {
             row.actors.map_or_else(|| "-".to_owned(), thousands),
             thousands(row.count),
             row.per_second.map_or_else(|| "-".to_owned(), |rate| format!("{:.2} M", rate / 1e6)),
+            cell(row.bytes_per_second.map(|rate| rate / 1e9)),
             cell(row.p50_us),
             cell(row.p99_us),
             row.check.clone(),

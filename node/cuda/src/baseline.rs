@@ -1,4 +1,5 @@
 //! What users do without a persistent kernel: launch one and wait for its end. Measured beside the device, in the same run.
+//! Also the rate of copies between two GPUs, which bounds that of a shard's move.
 #![allow(unsafe_code)]
 
 use std::ptr;
@@ -7,7 +8,7 @@ use ringfleet_env::Clock;
 use ringfleet_kernels::{Arch, Unit};
 
 use super::compile::compile;
-use super::driver::{Gpu, Module, Stream, check};
+use super::driver::{DeviceMemory, Gpu, Module, Stream, check};
 use super::error::CudaError;
 use super::sys;
 
@@ -54,6 +55,57 @@ pub fn measure(ordinal: u32, clock: &dyn Clock) -> Result<Times, CudaError> {
     let graph = Graph::capture(&stream, &launch)?;
     let graph_us = timed(&|| graph.launch(&stream))?;
     Ok(Times { launch_us, graph_us })
+}
+
+/// Copies of one size from one GPU to another.
+#[derive(Clone, Debug)]
+pub struct PeerCopies {
+    /// Of each copy.
+    pub bytes: usize,
+    /// Microseconds of each copy that was waited for alone.
+    pub alone_us: Vec<f64>,
+    /// Of as many copies back to back.
+    pub bytes_per_second: f64,
+    /// Whether the target then held the source's bytes.
+    pub arrived: bool,
+}
+
+/// Measures copies between the GPUs of these ordinals. Each of `sizes` is a multiple of 8 bytes, and a number of copies.
+/// `None` if the first GPU cannot reach the second: the driver would copy through host memory.
+///
+/// # Errors
+/// Whatever is missing; the driver's.
+pub fn peer_copies(
+    [from, to]: [u32; 2],
+    sizes: &[(usize, usize)],
+    clock: &dyn Clock,
+) -> Result<Option<Vec<PeerCopies>>, CudaError> {
+    let (from, to) = (Gpu::open(from)?, Gpu::open(to)?);
+    if !from.peers()?.contains(&to.uuid) {
+        return Ok(None);
+    }
+    from.reach(&to)?;
+    to.reach(&from)?;
+    let (stream, target_stream) = (Stream::new(&from)?, Stream::new(&to)?);
+    let measure = |&(bytes, count): &(usize, usize)| {
+        let (source, target) = (DeviceMemory::new(&from, bytes)?, DeviceMemory::new(&to, bytes)?);
+        let sent: Vec<u64> = (1..=bytes as u64 / 8).collect();
+        source.write(0, &sent, &stream)?;
+        let time_ns = |copies: usize| {
+            let began_ns = clock.monotonic_ns();
+            (0..copies).try_for_each(|_| source.copy_to_peer(&target, bytes, &stream))?;
+            stream.synchronize()?;
+            Ok::<_, CudaError>((clock.monotonic_ns() - began_ns).max(1) as f64)
+        };
+        // To warm up.
+        time_ns(count.div_ceil(10))?;
+        let alone_us = (0..count).map(|_| Ok(time_ns(1)? / 1e3)).collect::<Result<_, CudaError>>()?;
+        let bytes_per_second = (bytes * count) as f64 * 1e9 / time_ns(count)?;
+        let mut came = vec![0_u64; sent.len()];
+        target.read(0, &mut came, &target_stream)?;
+        Ok(PeerCopies { bytes, alone_us, bytes_per_second, arrived: came == sent })
+    };
+    sizes.iter().map(measure).collect::<Result<_, _>>().map(Some)
 }
 
 /// A graph that can be launched.

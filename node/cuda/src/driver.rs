@@ -433,6 +433,15 @@ impl DeviceMemory {
         check("cuMemcpyHtoDAsync", unsafe { sys::cuMemcpyHtoDAsync_v2(to, from, bytes, stream.stream) })
     }
 
+    /// Queues a copy of the first `bytes` to the memory of another GPU. The caller keeps both until the stream is idle.
+    pub(crate) fn copy_to_peer(&self, to: &Self, bytes: usize, stream: &Stream) -> Result<(), CudaError> {
+        assert!(bytes <= self.bytes.min(to.bytes), "C9: a copy beyond the end of device memory");
+        // SAFETY: both ranges were checked, and each context is retained by its memory.
+        check("cuMemcpyPeerAsync", unsafe {
+            sys::cuMemcpyPeerAsync(to.address, to.gpu.context, self.address, self.gpu.context, bytes, stream.stream)
+        })
+    }
+
     /// Copies from `offset` into `data` and waits for the copy.
     ///
     /// # Errors

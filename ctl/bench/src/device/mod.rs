@@ -2,14 +2,19 @@
 //! the workers' own counters.
 
 mod measure;
+mod peers;
 mod rig;
 mod skew;
 
 pub use measure::{Plan, run};
+pub use peers::peer_rows;
 pub use rig::{BenchError, Rig};
 use serde::Serialize;
 
 use crate::latency::Latencies;
+
+/// Begins the check of a row that this machine cannot measure.
+const SKIPPED: &str = "skipped";
 
 /// One line of the result.
 #[derive(Clone, Debug, Serialize)]
@@ -22,11 +27,13 @@ pub struct Row {
     pub count: u64,
     /// Messages a second.
     pub per_second: Option<f64>,
+    /// Of copies.
+    pub bytes_per_second: Option<f64>,
     /// Microseconds that half of them took at most; of a hop, the mean.
     pub p50_us: Option<f64>,
     /// Microseconds that 99 of 100 took at most.
     pub p99_us: Option<f64>,
-    /// `ok`, or what does not add up.
+    /// `ok`, why it was skipped, or what does not add up.
     pub check: String,
 }
 
@@ -34,12 +41,11 @@ impl Row {
     /// Whether it adds up.
     #[must_use]
     pub fn is_ok(&self) -> bool {
-        self.check == "ok"
+        self.check == "ok" || self.check.starts_with(SKIPPED)
     }
 
     fn rate(what: &str, actors: u64, count: u64, per_second: f64, check: String) -> Self {
-        let per_second = Some(per_second);
-        Self { what: what.into(), actors: Some(actors), count, per_second, p50_us: None, p99_us: None, check }
+        Self { count, per_second: Some(per_second), ..Self::times(what, Some(actors), Vec::new(), check) }
     }
 
     /// Of times in microseconds, in any order.
@@ -48,7 +54,8 @@ impl Row {
         let mut latencies = Latencies::new();
         times_us.iter().for_each(|&time_us| latencies.record_us(time_us));
         let (p50_us, p99_us) = (latencies.quantile_us(0.5), latencies.quantile_us(0.99));
-        Self { what: what.into(), actors, count: times_us.len() as u64, per_second: None, p50_us, p99_us, check }
+        let count = times_us.len() as u64;
+        Self { what: what.into(), actors, count, per_second: None, bytes_per_second: None, p50_us, p99_us, check }
     }
 }
 
