@@ -4,9 +4,11 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, 
 #[cfg(feature = "demo")]
 use ringfleet_apps::txmon::TxmonArgs;
 use ringfleet_bench::score::ScoreArgs;
+use ringfleet_bench::start::StartArgs;
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
 use ringfleet_commands::cmd::check::CheckArgs;
 use ringfleet_commands::cmd::codegen::CodegenArgs;
+use ringfleet_commands::cmd::compile::CompileArgs;
 use ringfleet_commands::cmd::gateway::ServingArgs;
 use ringfleet_commands::cmd::node::TuningArgs;
 use ringfleet_commands::cmd::table::TableVerb;
@@ -37,6 +39,8 @@ pub(crate) enum CompilerVerb {
     Check(CheckArgs),
     /// Write the CUDA source of actor types to files.
     Codegen(CodegenArgs),
+    /// Build the kernels that GPUs start with, so that nodes never wait for the compiler.
+    Compile(CompileArgs),
 }
 
 // The same for those that call a cluster.
@@ -106,7 +110,7 @@ pub enum Verb {
     /// Check this machine's GPU setup and suggest fixes.
     Doctor(cmd::doctor::DoctorArgs),
     /// Run benchmarks.
-    #[command(subcommand, subcommands = [ScoreArgs::command()])]
+    #[command(subcommand, subcommands = [ScoreArgs::command(), StartArgs::command()])]
     Bench(cmd::bench::BenchVerb),
     /// List or re-enable this machine's suspect devices.
     #[command(subcommand)]

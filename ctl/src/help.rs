@@ -9,7 +9,7 @@ use crate::error::{CtlError, Exit};
 /// Headings and their commands. A build without a feature lacks some of them.
 const GROUPS: [(&str, &str); 8] = [
     ("Get started", "demo new dev doctor"),
-    ("Compile for GPUs", "check codegen"),
+    ("Compile for GPUs", "check codegen compile"),
     ("Manage actor sets", "apply scale delete restart checkpoint table"),
     ("Send and receive", "tell ask broadcast subscribe load export"),
     ("Inspect", "status top get describe actor"),

@@ -6,9 +6,10 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_bench::score::{self, ScoreArgs};
+use ringfleet_bench::start::{self, StartArgs};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
-use ringfleet_commands::cmd::{check, codegen, status, table, watch};
+use ringfleet_commands::cmd::{check, codegen, compile, status, table, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -53,7 +54,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 /// The outcome of the command, or why it cannot be read.
 fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<CtlResult, clap::Error> {
     Ok(if matches.subcommand_name().is_some_and(CompilerVerb::has_subcommand) {
-        compile(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
+        run_compiler(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
     } else if let Some(flags) = matches.subcommand_matches("checkpoint").and_then(|it| it.subcommand_matches("prune")) {
         let args = PruneArgs::from_arg_matches(flags)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| checkpoint::prune(app, &args).await)
@@ -61,17 +62,22 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
         let ClusterVerb::Table(verb) = ClusterVerb::from_arg_matches(matches)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| table::run(app, &verb).await)
     } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("score")) {
-        bench_score(GlobalArgs::from_arg_matches(matches)?, ScoreArgs::from_arg_matches(flags)?, types)
+        let args = ScoreArgs::from_arg_matches(flags)?;
+        bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| score::run(app, &args).await)
+    } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("start")) {
+        let args = StartArgs::from_arg_matches(flags)?;
+        bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| start::run(app, &args).await)
     } else {
         execute(Cli::from_arg_matches(matches)?, Switches::of(matches), types)
     })
 }
 
-fn compile(global: &GlobalArgs, verb: &CompilerVerb, types: &[&'static TypeDescriptor]) -> CtlResult {
+fn run_compiler(global: &GlobalArgs, verb: &CompilerVerb, types: &[&'static TypeDescriptor]) -> CtlResult {
     check_registry(types)?;
     match verb {
         CompilerVerb::Check(args) => check::run(types, global.output, args),
         CompilerVerb::Codegen(args) => codegen::run(types, global.output, args),
+        CompilerVerb::Compile(args) => check_programs(types).and_then(|()| compile::run(types, global.output, args)),
     }
 }
 
@@ -92,11 +98,15 @@ fn call(global: GlobalArgs, command: impl AsyncFnOnce(&App) -> CtlResult) -> Ctl
     Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
 }
 
-/// `bench score`, for which the released [`Verb`] has no variant either.
-fn bench_score(global: GlobalArgs, args: ScoreArgs, types: Vec<&'static TypeDescriptor>) -> CtlResult {
+/// Runs a benchmark for which the released [`Verb`] has no variant either.
+fn bench(
+    global: GlobalArgs,
+    types: Vec<&'static TypeDescriptor>,
+    command: impl AsyncFnOnce(&App) -> CtlResult,
+) -> CtlResult {
     check_registry(&types)?;
     logging::start(&global, false)?;
-    let run = |env: Env| async move { score::run(&App::new(types, global, env), &args).await };
+    let run = |env: Env| async move { command(&App::new(types, global, env)).await };
     Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
 }
 

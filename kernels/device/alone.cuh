@@ -51,7 +51,7 @@ RF_FN bool is_plain(const Shared &s) {
            !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
 }
 
-static constexpr u32 LANE_RINGS = (INBOUND + 31) / 32; // of a lane: ring k * 32 + lane
+static constexpr u32 LANE_RINGS = (RINGS_CAP + 31) / 32; // of a lane: ring k * 32 + lane
 static constexpr u32 PAGE_LOOK = 16;                   // polls between two looks at the page and the time
 static constexpr u32 IDLE_POLLS = 16;                  // without a find, count as one round of bounded mode
 

@@ -18,7 +18,7 @@
 #include "rounds.cuh"
 
 static constexpr u32 FAR_AHEAD = 1u << 30;
-static_assert(RING_SLOTS < FAR_AHEAD, "a sender gets no further without credit");
+static_assert(RINGFLEET_RING_SLOTS_MAX < FAR_AHEAD, "a sender gets no further without credit");
 // Where a ring begins anew: just before positions wrap, so that every test of a return meets that.
 static constexpr u32 FIRST_POSITION = 0u - 1000;
 

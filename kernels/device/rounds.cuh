@@ -201,7 +201,7 @@ RF_FN const char *inbound_base(const Params &p, u32 me, u32 ring) {
 // A warp per ring copies the batch to shared memory; all copies are under way before the first is waited for. Lane l knows
 // the l-th ring of its warp, so rings with nothing to take cost nothing.
 RF_FN void stage_batch(const Params &p, Shared &s, u32 me) {
-    constexpr u32 EACH = (INBOUND + WARPS - 1) / WARPS;
+    constexpr u32 EACH = (RINGS_CAP + WARPS - 1) / WARPS;
     const u32 lane = threadIdx.x & 31, warp = threadIdx.x >> 5;
     for (u32 first = 0; first < EACH; first += 32) {
         const u32 mine = (first + lane) * WARPS + warp;

@@ -19,7 +19,7 @@ static constexpr u32 CARRY_LOADS = 8; // that a carrier has under way, 16 bytes 
 static constexpr u32 CARRY = CARRIERS * CARRY_LOADS / 4; // envelopes at once
 static constexpr u32 RELAY_PAUSE_NS = 200;
 static constexpr u32 BAR_CARRY = 1, BAR_CARRIERS = 2;
-static constexpr u32 RUNS_FITTING = (RF_SHARED_BYTES - 12 * WORKERS - 64) / 70; // in `RouterShared`
+static constexpr u32 RUNS_FITTING = (RF_SHARED_BYTES - 12 * WORKERS_CAP - 64) / 70; // in `RouterShared`
 static constexpr u32 RUNS_AT_ONCE = CARRY < RUNS_FITTING ? CARRY : RUNS_FITTING;
 
 struct RouterShared {
@@ -27,9 +27,9 @@ struct RouterShared {
     u32 run_dest[RUNS_AT_ONCE];
     u16 run_places[RUNS_AT_ONCE]; // the first `run_count` of them
     u32 run_count;
-    u32 tail[WORKERS]; // of each worker's ingress ring
-    u32 added[WORKERS];
-    u32 egress_head[WORKERS];
+    u32 tail[WORKERS_CAP]; // of each worker's ingress ring
+    u32 added[WORKERS_CAP];
+    u32 egress_head[WORKERS_CAP];
     u32 from, count; // what the carriers carry
     u32 stop;        // read behind a barrier only
 };

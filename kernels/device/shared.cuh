@@ -18,7 +18,7 @@ static constexpr u32 IS_CONTROL = NO_RECORD + 0xff; // a marker, not a message
 static constexpr u32 IS_PART = NO_RECORD + 0xfe;    // a later slot of a long message
 static constexpr u32 IS_WAITING = NO_RECORD + 0xfd; // for a place in its shard's table: it stays in its ring
 
-static constexpr u32 SCAN_WARPS = (INBOUND + 31) / 32; // warps that look at inbound rings, a lane per ring
+static constexpr u32 SCAN_WARPS = (RINGS_CAP + 31) / 32; // warps that look at inbound rings, a lane per ring
 #if RF_COMBINE_SLOTS
 static constexpr u32 COMBINE_SLOTS = RF_COMBINE_SLOTS; // entries of the table of combine.cuh, a power of two
 #endif
@@ -80,17 +80,17 @@ struct Shared {
 #endif
     KnownShard shards[SHARDS_KNOWN];
     u16 routes[ROUTES_KNOWN];
-    u32 in_head[INBOUND];     // consumed
-    u32 in_take[INBOUND];     // of this batch
-    u32 in_from[INBOUND];     // where they lie in the batch
-    u32 in_published[INBOUND];
-    u32 out_tail[SPILL_RINGS]; // virtual
-    u32 out_head[SPILL_RINGS]; // as polled
-    u32 out_published[OUTBOUND];
-    u32 out_waiting[SPILL_RINGS]; // in the spill
-    u32 out_linked[SPILL_RINGS];  // of these, in pages
-    u32 out_overflow[SPILL_RINGS]; // in the overflow queue, before those in the spill
-    u64 out_base[OUTBOUND];   // slots of the ring
+    u32 in_head[RINGS_CAP];     // consumed
+    u32 in_take[RINGS_CAP];     // of this batch
+    u32 in_from[RINGS_CAP];     // where they lie in the batch
+    u32 in_published[RINGS_CAP];
+    u32 out_tail[RINGS_CAP + 1]; // virtual
+    u32 out_head[RINGS_CAP + 1]; // as polled
+    u32 out_published[RINGS_CAP];
+    u32 out_waiting[RINGS_CAP + 1]; // in the spill
+    u32 out_linked[RINGS_CAP + 1];  // of these, in pages
+    u32 out_overflow[RINGS_CAP + 1]; // in the overflow queue, before those in the spill
+    u64 out_base[RINGS_CAP];   // slots of the ring
     u64 counters[COUNTERS];
     u32 counts[COUNTERS]; // since they were last added up
     u64 now_hlc, limit_hlc, lease_ns, wall_offset_ns, now_ns, round_began_ns, roomy_ns, ingress_told;
@@ -120,7 +120,7 @@ struct Shared {
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
     u32 expiry_shard, expiry_next;   // the search for idle actors: a place in `shards`, or NONE between two passes; the next record there
     u32 recovering[SETS_KNOWN / 32]; // a bit for each place in `sets`
-    u32 markers, markers_of[DEVICES]; // route markers sent less those received, signed: in all, and by device of a group
+    u32 markers, markers_of[DEVICES_CAP]; // route markers sent less those received, signed: in all, and by device of a group
     u32 noted_tail, flush_tail; // of the egress
     u32 out_exported, sorts_egress; // the end of the egress that is in host memory; whether the host takes bundles (pack.cuh)
     u32 flush_due; // the version of the routes of which every marker is there, until that is told; 0: none

@@ -19,9 +19,14 @@
 // published or not: a kernel may end while its lease is over.
 static constexpr u32 SAVE_GATES = 7, SAVE_MARKERS = 8, SAVE_ABSENT = 9, SAVE_FLUSH_TAIL = 10, SAVE_FLUSH_DUE = 11, SAVE_TABLES = 12,
                      SAVE_PAGES = 13, SAVE_HELD = 14, SAVE_SHED = 17, SAVE_OVERFLOW = 18, SAVE_FROZEN = 19, SAVE_JOB = 20;
-static constexpr u32 SAVE_TAILS = 23, SAVE_HEADS = SAVE_TAILS + OUTBOUND, SAVE_WAITING = SAVE_HEADS + INBOUND, SAVE_CLOSED = SAVE_WAITING + OUTBOUND;
-static constexpr u32 SAVE_MARKERS_OF = SAVE_CLOSED + RF_SHARDS_MAX;
-static_assert(SAVE_MARKERS_OF + DEVICES <= RF_SAVE_WORDS, "what is kept has room");
+static constexpr u32 SAVE_TAILS = 23;
+#define SAVE_HEADS (SAVE_TAILS + OUTBOUND)
+#define SAVE_WAITING (SAVE_HEADS + INBOUND)
+#define SAVE_CLOSED (SAVE_WAITING + OUTBOUND)
+#define SAVE_MARKERS_OF (SAVE_CLOSED + RF_SHARDS_MAX)
+#ifndef RF_PEERS_CAP
+static_assert(SAVE_MARKERS_OF + DEVICES <= SAVE_WORDS, "what is kept has room");
+#endif
 
 // One thread. Only a broadcast that has begun is kept: batches find other jobs again. One from a device that was lost is lost with it.
 RF_FN void resume_job(const Params &p, Shared &s, const u32 *save) {
@@ -35,7 +40,7 @@ RF_FN void resume_job(const Params &p, Shared &s, const u32 *save) {
 }
 
 RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
-    const u32 *save = reinterpret_cast<const u32 *>(p.saves) + me * RF_SAVE_WORDS;
+    const u32 *save = reinterpret_cast<const u32 *>(p.saves) + me * SAVE_WORDS;
     const bool again = save[0] != 0;
 #pragma unroll 1
     for (u32 i = threadIdx.x; i < BUCKETS; i += THREADS) s.bucket_head[i] = NONE;
@@ -120,7 +125,7 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
 }
 
 RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
-    u32 *save = reinterpret_cast<u32 *>(p.saves) + me * RF_SAVE_WORDS;
+    u32 *save = reinterpret_cast<u32 *>(p.saves) + me * SAVE_WORDS;
     if (DEVICES > 1) count_given(p, s, 1);
     link_spill(p, s, me);
     for (u32 i = threadIdx.x; i < SPILL_RINGS; i += THREADS) queue_of(p, me, i).saved_messages = s.out_overflow[i];
@@ -162,8 +167,8 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
     }
 }
 
-static constexpr u32 OTHERS = INBOUND - 1; // rings that take turns
-static constexpr u32 STEP = OTHERS > 37 ? 37 : OTHERS > 1 ? 1 : 0;
+#define OTHERS (INBOUND - 1) // rings that take turns
+#define STEP (OTHERS > 37 ? 37u : OTHERS > 1 ? 1u : 0u)
 
 // Free slots of the spill as new work sees them: eviction makes room only for what actors send.
 RF_FN u32 free_for_new_work(const Shared &s) { return s.spill_free - min(s.spill_free, s.overflow_live); }

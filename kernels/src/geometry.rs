@@ -71,12 +71,29 @@ impl Geometry {
     /// That leaves every multiprocessor of eight A100, H100, H200 or B200 in use.
     #[must_use]
     pub const fn for_capability(self, capability: (u32, u32)) -> Self {
-        let shared_kib = match capability {
-            (9 | 10, _) => 227,
-            (8, 0) => 163,
-            _ => 99,
-        };
-        self.with_peers_at_most((shared_kib << 10) / 4 / RING_SHARED_BYTES)
+        self.with_peers_at_most(peers_max(capability))
+    }
+
+    /// The bounds of a portable kernel: the largest group of this compute capability, with a batch that fits its shared memory.
+    #[must_use]
+    pub const fn portable(capability: (u32, u32)) -> Self {
+        let workers = peers_max(capability).div_ceil(DEVICES_MAX);
+        let largest = Self::for_multiprocessors(workers + 1).with_devices(DEVICES_MAX);
+        largest.fit_shared_memory(shared_bytes_of(capability)).expect("rings take only a quarter of it")
+    }
+
+    /// Whether a portable kernel with these bounds can run on the memory of a device of that geometry.
+    #[must_use]
+    pub fn covers(&self, device: &Self) -> bool {
+        // It reads the first three at run time. The last two size shared memory only.
+        let Self { devices, workers, ring_slots, batch, buckets, .. } = *self;
+        device.peers() <= self.peers() && Self { devices, workers, ring_slots, batch, buckets, ..*device } == *self
+    }
+
+    /// What a portable kernel reads at run time: `Sizes` in `device/config.cuh`.
+    #[must_use]
+    pub const fn sizes(&self) -> [u32; 5] {
+        [self.workers, self.devices, self.ring_slots, self.spill_pages(), self.save_words()]
     }
 
     /// Reduces the workers until all devices together have at most `peers`, and each at most [`WORKERS_MAX`].
@@ -218,6 +235,20 @@ impl Geometry {
 /// Shared memory that a worker needs for the positions of its two rings with another.
 const RING_SHARED_BYTES: u32 = 48;
 
+/// The shared memory that a block may use on GPUs of this compute capability.
+const fn shared_bytes_of(capability: (u32, u32)) -> u32 {
+    match capability {
+        (9 | 10, _) => 227 << 10,
+        (8, 0) => 163 << 10,
+        _ => 99 << 10,
+    }
+}
+
+/// The most workers of a group of such GPUs.
+const fn peers_max(capability: (u32, u32)) -> u32 {
+    shared_bytes_of(capability) / 4 / RING_SHARED_BYTES
+}
+
 /// Devices of one node that send to each other. A node with more refuses to start them.
 pub const DEVICES_MAX: u32 = 8;
 /// Spilled positions in a page.
@@ -281,5 +312,19 @@ mod tests {
         assert!(Geometry { workers: 256, devices: 8, ..good }.check().is_err());
         assert_eq!((Geometry::for_group(132, 1), Geometry::for_group(132, 2)), (good, good.with_devices(2)));
         assert!(Geometry { spill_slots: 1, ..good }.check().is_err());
+    }
+
+    #[test]
+    fn the_portable_bounds_cover_every_gpu_and_group_of_their_capability() {
+        for capability in [(8, 0), (8, 6), (9, 0), (10, 0), (12, 0)] {
+            let bounds = Geometry::portable(capability);
+            assert!(bounds.check().is_ok() && bounds.shared_bytes() <= shared_bytes_of(capability), "{bounds:?}");
+            for (multiprocessors, devices) in (1..600).flat_map(|count| (1..=DEVICES_MAX).map(move |n| (count, n))) {
+                let device = Geometry::for_group(multiprocessors, devices).for_capability(capability);
+                assert!(bounds.covers(&device), "{bounds:?} {device:?}");
+            }
+            assert!(!bounds.covers(&Geometry { workers: bounds.workers + 1, ..bounds }));
+            assert!(!bounds.covers(&Geometry { spill_slots: 8192, ..bounds }));
+        }
     }
 }

@@ -76,6 +76,8 @@ pub const SEED_KERNEL: &str = "ringfleet_seed";
 pub const LAYOUT_HASH_SYMBOL: &str = "ringfleet_layout_hash";
 /// A `Params` in the module, which the kernel finds its memory by: written before each launch.
 pub const PARAMS_SYMBOL: &str = "ringfleet_params";
+/// [`Geometry::sizes`] in the module of a portable kernel, and of no other: written before each launch.
+pub const SIZES_SYMBOL: &str = "ringfleet_sizes";
 /// A u32 in the module: dynamic shared memory of a block.
 pub const SHARED_BYTES_SYMBOL: &str = "ringfleet_shared_bytes";
 
@@ -88,6 +90,10 @@ macro_rules! device_files {
 
 /// Tells NVRTC to compile several times as fast, and not to care how fast the code is.
 const IN_A_HURRY: &str = "-Ofc=max";
+/// Such a build inlines nothing, so its functions can be compiled on several threads.
+const ON_THREADS: &str = "--split-compile=8";
+/// The options that a portable kernel lacks. Device code that needs one of them as a constant does not compile there.
+const READ_AT_RUN_TIME: [&str; 4] = ["-DRF_WORKERS=", "-DRF_RING_SLOTS=", "-DRF_SPILL_PAGES=", "-DRF_SAVE_WORDS="];
 
 /// The files of `device/`, by name.
 pub const FILES: &[(&str, &str)] = &device_files![
@@ -175,6 +181,19 @@ impl Unit {
         Ok(Self { main, headers, options: options(geometry, arch.option(), variant, types) })
     }
 
+    /// The unit of a portable kernel, which runs on every GPU and in every group of an architecture: see [`Geometry::portable`]. It runs only
+    /// until the device has built its own, so it is not optimised.
+    ///
+    /// # Errors
+    /// A type that does not fit.
+    pub fn portable(arch: Arch, types: &[DeviceType]) -> Result<Self, GeometryError> {
+        let bounds = Geometry::portable((arch.major, arch.minor));
+        let mut unit = Self::new(&bounds, arch, Variant::default(), types)?.in_a_hurry();
+        unit.options.retain(|option| !READ_AT_RUN_TIME.iter().any(|name| option.starts_with(name)));
+        unit.options.push(format!("-DRF_PEERS_CAP={}", bounds.peers()));
+        Ok(unit)
+    }
+
     /// The unit in which nothing is but these types, each called by a kernel of its own, `handle_INDEX`: what shows whether their text compiles, to
     /// PTX of a virtual architecture and hardly optimised, in a fraction of the time that a device's kernel takes with them.
     ///
@@ -214,11 +233,12 @@ impl Unit {
     /// The same for when somebody waits: compiled in a third of the time, to code that runs slower.
     #[must_use]
     pub fn in_a_hurry(mut self) -> Self {
-        self.options.extend([IN_A_HURRY.into(), "-DRF_HOT=0".into()]);
+        self.options.retain(|option| option != "-lineinfo");
+        self.options.extend([IN_A_HURRY, ON_THREADS, "-DRF_HOT=0"].map(String::from));
         self
     }
 
-    /// Changes with anything that the cubin depends on but the compiler and the driver, whose versions belong in the name too.
+    /// Changes with anything that the cubin depends on but the version of the compiler.
     #[must_use]
     pub fn cache_key(&self) -> u64 {
         let mut all = self.main.clone();
@@ -388,6 +408,19 @@ mod tests {
             };
             assert_eq!(sizes(&[]), [batch, 0, geometry.shared_bytes()].map(Some));
             assert_eq!(sizes(&[(1, combiner)]), [batch - slots, slots, geometry.shared_bytes()].map(Some));
+        }
+    }
+
+    /// A new option that depends on the GPU has to become a field of `Sizes`.
+    #[test]
+    fn a_portable_kernel_has_no_option_that_the_memory_of_a_device_could_contradict() {
+        let portable = Unit::portable(Arch { major: 9, minor: 0 }, &shipped()).expect("possible").options;
+        let own = ["-DRF_DEVICES=", "-DRF_PEERS_CAP=", "-DRF_BATCH=", "-DRF_BUCKETS=", "-DRF_SHARED_BYTES="];
+        for geometry in [Geometry::for_group(4, 1), Geometry::for_group(114, 2), Geometry::for_group(132, 8)] {
+            let exact = unit(geometry).in_a_hurry().options;
+            for option in portable.iter().filter(|option| !exact.contains(option)) {
+                assert!(own.iter().any(|name| option.starts_with(name)), "{option} for {geometry:?}");
+            }
         }
     }
 

@@ -28,6 +28,7 @@ use std::time::Duration;
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::cuda::capabilities::Capabilities;
+use ringfleet_gpu::cuda::start::StartKernel;
 use ringfleet_gpu::process::backoff::{Faults, PAUSE_MAX, Verdict};
 use ringfleet_gpu::process::{
     GroupDevice, GroupPlace, Kind, Launch, LaunchError, Member, ProcessDevice, Wanted, Witness, start_group,
@@ -74,6 +75,7 @@ pub struct StartedDevice {
     reaches: Vec<BTreeMap<String, Option<u16>>>,
     /// Those of each of its GPUs, by UUID. Empty if it joins as lost.
     pub(crate) capabilities: BTreeMap<String, Capabilities>,
+    pub(crate) start_kernels: BTreeMap<String, StartKernel>,
 }
 
 /// What the page of metrics shows.
@@ -89,6 +91,8 @@ pub struct DeviceHealth {
     pub left_out: BTreeSet<String>,
     /// The capabilities of the GPUs that have run in this incarnation, by UUID.
     pub capabilities: BTreeMap<String, Capabilities>,
+    /// How each of them got its first kernel when it last started.
+    pub start_kernels: BTreeMap<String, StartKernel>,
 }
 
 /// A device of this incarnation.
@@ -105,6 +109,7 @@ pub(crate) struct Running {
     pub(crate) told: Told,
     /// Those of each of its GPUs when it last started, by UUID.
     pub(crate) capabilities: BTreeMap<String, Capabilities>,
+    pub(crate) start_kernels: BTreeMap<String, StartKernel>,
 }
 
 /// What protocol and coordinators rely on: sizes, and the types that the device cannot run.
@@ -125,6 +130,7 @@ impl StartedDevice {
             cannot,
             reaches,
             capabilities: BTreeMap::new(),
+            start_kernels: BTreeMap::new(),
         }
     }
 
@@ -225,6 +231,7 @@ impl Devices {
                         predecessor: None,
                         told: device.told(),
                         capabilities: device.capabilities.clone(),
+                        start_kernels: device.start_kernels.clone(),
                     });
                     started.push(device);
                 }
@@ -445,6 +452,7 @@ impl Devices {
         health.up = up.map(|process| process.name.clone()).collect();
         health.left_out.clone_from(&self.left_out);
         health.capabilities = self.running.iter().flat_map(|running| running.capabilities.clone()).collect();
+        health.start_kernels = self.running.iter().flat_map(|running| running.start_kernels.clone()).collect();
         health
     }
 }
@@ -479,6 +487,7 @@ impl Starter {
             cannot,
             reaches,
             capabilities: BTreeMap::new(),
+            start_kernels: BTreeMap::new(),
         })
     }
 
@@ -539,6 +548,8 @@ impl Starter {
         let facts = || members.iter().map(ProcessDevice::facts).filter(|facts| facts.kind == Kind::Gpu);
         let (gpus, reaches) = (facts().map(report::gpu).collect(), facts().map(report::reaches).collect());
         let capabilities = facts().map(|facts| (facts.uuid.clone(), facts.capabilities.clone())).collect();
+        let start_kernel = |member: &ProcessDevice| Some((member.facts().uuid.clone(), member.start_kernel()?));
+        let start_kernels = members.iter().filter_map(start_kernel).collect();
         let memory_bytes = members.iter().map(ProcessDevice::arena_bytes).sum();
         let ingress_capacity = members[0].ingress_slots();
         let workers = members.iter().map(Device::workers).sum();
@@ -550,7 +561,11 @@ impl Starter {
         let report = DeviceReport { index: device_index(index).0, kind, workers, memory_bytes, gpus };
         let proto = ProtoDevice { workers, members: 1, ingress_capacity, sets_max: kind.sets_max() };
         let device = Some(device);
-        (StartedDevice { device, group, report, proto, may_be_lost: true, cannot, reaches, capabilities }, seen)
+        let may_be_lost = true;
+        (
+            StartedDevice { device, group, report, proto, may_be_lost, cannot, reaches, capabilities, start_kernels },
+            seen,
+        )
     }
 }
 

@@ -77,7 +77,7 @@ enum Done {
     /// Nothing is left of a lost device.
     Ended(DeviceIndex),
     /// It was started again, from this time on, or was not.
-    Started(DeviceIndex, Instant, Result<Started, (usize, LaunchError)>),
+    Started(DeviceIndex, Instant, Result<Box<Started>, (usize, LaunchError)>),
 }
 
 impl Devices {
@@ -99,7 +99,7 @@ impl Devices {
                         due.insert(index, self.next_try(index));
                     }
                     Done::Started(index, _, Ok(started)) => {
-                        let back = self.take_back(index, started);
+                        let back = self.take_back(index, *started);
                         // There is room, and an agent that has ended needs no devices.
                         let _ = losses.back.try_send(back);
                         losses.agent.notify_one();
@@ -157,7 +157,7 @@ impl Devices {
             let started = starter.start_processes(&processes, usize::from(index.0)).await;
             // They were one device before.
             let started = started.and_then(|mut devices| devices.pop().ok_or((0, LaunchError::Confused)));
-            if let Err(unheard) = tell.send(Done::Started(index, began, started)).await {
+            if let Err(unheard) = tell.send(Done::Started(index, began, started.map(Box::new))).await {
                 // Dropping a device waits for its end.
                 starter.env.run_blocking(move || drop(unheard)).await;
             }
@@ -176,6 +176,7 @@ impl Devices {
             return Back::Changed(index);
         }
         running.capabilities = device.capabilities;
+        running.start_kernels = device.start_kernels;
         let Some(device) = device.device else { return Back::Changed(index) };
         running.seen = seen;
         Back::Here(index, device)

@@ -145,6 +145,11 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
     for (uuid, capabilities) in &snapshot.device_health.capabilities {
         gpu_info.with_label_values(&[std::slice::from_ref(uuid), &capabilities.to_labels()].concat()).set(1);
     }
+    let help = "Time that a GPU took to find or build its first kernel, and to load it";
+    let start_kernel = page.float_gauge("ringfleet_gpu_start_kernel_seconds", help, &["uuid", "source"])?;
+    for (uuid, kernel) in &snapshot.device_health.start_kernels {
+        start_kernel.with_label_values(&[uuid.as_str(), kernel.source.as_str()]).set(kernel.took_ms as f64 / 1e3);
+    }
     let changes = page.counter("ringfleet_device_code_changes_total", "Kernel hot swaps", &["device"])?;
     let standstill = page.counter(
         "ringfleet_device_code_standstill_ns_total",
@@ -417,6 +422,18 @@ mod tests {
         let page = render(&snapshot).expect("a page");
         let line = "ringfleet_gpu_info{clusters=\"true\",confidential_computing=\"\",formats=\"F16 BF16\",\
                     launch_control=\"false\",nvlink_generation=\"4.0\",uuid=\"GPU-a\"} 1";
+        assert!(page.lines().any(|shown| shown == line), "{page}");
+    }
+
+    #[test]
+    fn a_gpu_says_where_its_first_kernel_came_from() {
+        use ringfleet_gpu::cuda::start::{Source, StartKernel};
+
+        let mut snapshot = Snapshot::default();
+        let kernel = StartKernel { source: Source::Prebuilt, took_ms: 250 };
+        snapshot.device_health.start_kernels.insert("GPU-a".into(), kernel);
+        let page = render(&snapshot).expect("a page");
+        let line = "ringfleet_gpu_start_kernel_seconds{source=\"prebuilt\",uuid=\"GPU-a\"} 0.25";
         assert!(page.lines().any(|shown| shown == line), "{page}");
     }
 

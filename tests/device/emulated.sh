@@ -10,6 +10,7 @@ mkdir -p "$folder"
 cp "$sources"/{gpu.h,memory.cuh} "$folder/"
 c++ -std=gnu++17 -O1 -fPIC -shared -pthread -o "$folder/libcuda.so" "$sources/library.cpp"
 cp "$folder/libcuda.so" "$folder/libnvrtc.so.13"
+cp "$folder/libcuda.so" "$folder/libnvshmem_host.so.3"
 # What was compiled by another emulator is not found there.
 rm -rf "$folder/tmp"
 mkdir "$folder/tmp"

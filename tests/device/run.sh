@@ -21,6 +21,9 @@ demo-graph       25  120  ringfleet       -
 demo-txmon       25  120  ringfleet       -
 demo-nexmark     25  120  ringfleet       -
 bench            20  120  ringfleet       -
+bench-start      60  240  ringfleet       -
+test-start       15  120  on_gpu          -
+nvshmem-alone     5   60  on_gpu          library
 bench-ingest     40  150  ringfleet       -
 bench-ingest-copy 40 150  ringfleet       -
 test-recovery    20  120  gpus            -
@@ -63,15 +66,18 @@ command_of() {
     alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
     bench-score) command=(python3 "$here/score.py" "$ringfleet" --devices gpu:0 --against cpu:12 --against cpu:1) ;;
     bench) command=("${device[@]}" --actors 1048576) ;;
+    bench-start) command=("$ringfleet" bench start --devices gpu:0) ;;
     bench-ingest) command=("${ingest[@]}") ;;
     bench-ingest-copy) command=(env RINGFLEET_GPU_RUN_READS=copy "${ingest[@]}") ;;
     test-recovery) command=("${node[@]}" a_killed_device_process) ;;
     test-conformance) command=("${on_gpu[@]}" conformance:: failures::) ;;
-    test-transfer) command=("${on_gpu[@]}" transfer:: --skip a_peer_copy) ;;
+    test-transfer) command=("${on_gpu[@]}" transfer:: --skip a_peer_copy --skip nvshmem) ;;
     test-process) command=("${on_gpu[@]}" cuda_process::) ;;
+    test-start) command=("${on_gpu[@]}" cuda_start::) ;;
+    nvshmem-alone) command=("${on_gpu[@]}" one_process_puts) ;;
     test-apps) command=("${on_gpu[@]}" cuda_flights:: cuda_graph:: cuda_txmon::) ;;
     # Whatever no other step runs.
-    test-kernel) command=("${on_gpu[@]}" --skip={conformance,failures,transfer,cuda_{process,flights,graph,txmon,group}}::) ;;
+    test-kernel) command=("${on_gpu[@]}" --skip={conformance,failures,transfer,cuda_{process,start,nvshmem,flights,graph,txmon,group}}::) ;;
     test-migration) command=("${node[@]}" a_gpu_node) ;;
     bench-durability) command=("$ringfleet" bench durability --nodes 1 --devices gpu:0 --duration 4s --interval 2s) ;;
     bench-cluster)
@@ -145,9 +151,9 @@ PYTHON
 lacks() {
     if [[ ! -x "$here/$1" ]]; then
         echo "$1 was not built"
-    elif [[ "$2" != - ]] && ((gpus < 2)); then
+    elif [[ "$2" != - && "$2" != library ]] && ((gpus < 2)); then
         echo "it needs two GPUs"
-    elif [[ "$2" == nvshmem && -z "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] &&
+    elif [[ ("$2" == nvshmem || "$2" == library) && -z "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] &&
         ! timeout 30 "$here/ringfleet" doctor --devices "$all" --fabric nvshmem >"$out/nvshmem-doctor.txt" 2>&1; then
         echo "NVSHMEM is not usable"
     fi

@@ -17,5 +17,6 @@ pub mod migrate;
 pub mod nexmark;
 mod quic;
 pub mod score;
+pub mod start;
 mod testbed;
 mod threads;

@@ -1,4 +1,4 @@
-//! What `check` and `codegen` share: the actor types and GPU architectures to generate code for.
+//! What `check`, `codegen` and `compile` share: the actor types and GPU architectures to generate code for.
 
 use clap::{Args, ValueEnum};
 use ringfleet_actor::TypeDescriptor;
@@ -44,6 +44,11 @@ impl Target {
             Self::Sm120 => (12, 0, 188, 99),
         };
         (Arch { major, minor }, multiprocessors, shared_kib)
+    }
+
+    pub(crate) fn capability(self) -> (u32, u32) {
+        let (Arch { major, minor }, ..) = self.gpu();
+        (major, minor)
     }
 
     pub(crate) fn geometry(self) -> Geometry {

@@ -1,14 +1,14 @@
 //! Which actor types the running kernel has code for.
 //!
-//! Types share the registers and the instruction cache of one kernel, so each type that is there costs the others: a kernel with six
-//! types handled little more than half of the messages of one with the only type that was in use. So a kernel has the types of the sets that
-//! are deployed, and no others. When a set of another type comes, the code of all types that are in use then is compiled on a thread
-//! while the old kernel runs, and the kernels change places between two batches ([`super::engine::CudaEngine::poll_code`]). Until
-//! then its shards are not assigned. Sets that come together are made together; if that fails, each is made with what runs alone, so
-//! that one whose code cannot be made takes no other with it.
+//! Types share the registers and the instruction cache of one kernel: with six types it handled little more than half of the messages of
+//! one with the only type in use. So the final kernel has the types of the deployed sets and no others. It is optimised on a thread while
+//! a slower kernel runs, and the two change places between two batches ([`super::engine::CudaEngine::poll_code`]).
 //!
-//! NVRTC takes 4 to 6 s for the types of an application. Nobody waits for that: code that nobody has compiled before is compiled in a hurry
-//! first, which takes a third of the time, and then again while it runs ([`Code::improve`]).
+//! The slower kernel is the one that the device [started](crate::start) with, which has all types. A set of a type that the final kernel
+//! lacks brings it back, so nothing waits for the compiler.
+//!
+//! Without such a kernel, the shards of a new type wait for a fast-compile build. Types that come together are built together. If that
+//! fails, each is built alone with those that run, so that one whose code cannot be made takes no other with it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -22,24 +22,27 @@ use super::driver::Gpu;
 use super::error::CudaError;
 use super::kernel::unit_of;
 
-/// A cubin, and whether it was compiled in a hurry.
-type Compiled = (Vec<u8>, bool);
+/// How long further types may join a build that shards wait for.
+const COLLECT_NS: u64 = 50_000_000;
+/// The same for an optimised build, which nobody waits for: the sets of one manifest come one after another.
+const SETTLE_NS: u64 = 300_000_000;
 
 /// Code that is being made.
 #[derive(Debug)]
 struct Making {
     types: Vec<u16>,
-    /// It replaces code with the same types: nobody waits for it.
+    /// It replaces slower code of these types: nobody waits for it.
     improves: bool,
-    thread: JoinHandle<Result<Compiled, CudaError>>,
+    thread: JoinHandle<Result<Made, CudaError>>,
 }
 
 /// Code that is ready.
+#[derive(Debug)]
 pub(crate) struct Made {
     /// Its types, in its order.
     pub(crate) types: Vec<u16>,
     /// For the driver.
-    pub(crate) cubin: Vec<u8>,
+    pub(crate) cubin: Arc<[u8]>,
     /// Whether it was compiled in a hurry.
     pub(crate) hurried: bool,
 }
@@ -56,6 +59,7 @@ pub(crate) struct NotMade {
 pub(crate) struct Place<'a> {
     pub(crate) gpu: &'a Arc<Gpu>,
     pub(crate) geometry: &'a Geometry,
+    pub(crate) now_ns: u64,
 }
 
 /// The types of a device, and which of them its kernel has.
@@ -63,14 +67,20 @@ pub(crate) struct Place<'a> {
 pub(crate) struct Code {
     types: Vec<DeviceType>,
     loaded: Vec<u16>,
+    /// The cubin that the device started with.
+    of_all_types: Option<Arc<[u8]>>,
     broken: BTreeSet<u16>,
     /// Those that are made alone, because making them with others has failed.
     alone: BTreeSet<u16>,
     making: Option<Making>,
-    /// What is loaded was compiled in a hurry, and nothing better has been tried yet.
-    improvable: bool,
+    /// What is loaded was compiled in a hurry.
+    hurried: bool,
+    /// The types whose optimised build has failed. It is not tried again.
+    unimproved: Option<Vec<u16>>,
+    /// Since when a build is called for that has not begun.
+    called_ns: Option<u64>,
     /// An improvement that was not waited for. What it makes is found in the cache; the next one begins when it has ended.
-    left: Option<JoinHandle<Result<Compiled, CudaError>>>,
+    left: Option<JoinHandle<Result<Made, CudaError>>>,
     cache: PathBuf,
 }
 
@@ -80,13 +90,22 @@ impl Code {
         Self {
             types: types.to_vec(),
             loaded: (0..loaded as u16).collect(),
+            of_all_types: None,
             broken: BTreeSet::new(),
             alone: BTreeSet::new(),
             making: None,
-            improvable: false,
+            hurried: false,
+            unimproved: None,
+            called_ns: None,
             left: None,
             cache,
         }
+    }
+
+    /// The kernel of a [`crate::start::Start`].
+    pub(crate) fn started(types: &[DeviceType], of_all_types: Option<Arc<[u8]>>, cache: PathBuf) -> Self {
+        let hurried = of_all_types.is_some();
+        Self { of_all_types, hurried, ..Self::new(types, if hurried { types.len() } else { 0 }, cache) }
     }
 
     /// The types that the kernel has, in its order.
@@ -94,55 +113,70 @@ impl Code {
         &self.loaded
     }
 
-    /// Whether a type is there or could be; if it is not there, it is begun to be made, beside those that run and others that are in use,
-    /// or will be next. `false`: its code could not be made.
+    /// Whether a type is there or could be. If it is not there, code is made with it, those that run, and others that are in use. The caller
+    /// asks again until it is there. `false`: its code could not be made.
     pub(crate) fn want(&mut self, ty: u16, in_use: &BTreeSet<u16>, running: &BTreeSet<u16>, place: &Place<'_>) -> bool {
         if self.broken.contains(&ty) || usize::from(ty) >= self.types.len() {
             return false;
         }
-        if !self.loaded.contains(&ty) && !self.is_awaited() {
-            self.leave_improvement();
+        if !self.loaded.contains(&ty)
+            && !self.is_awaited()
+            && (self.of_all_types.is_some() || self.is_due(place.now_ns, COLLECT_NS))
+        {
+            // Nobody waits for an improvement when there is something to wait for.
+            self.left = self.making.take().map(|making| making.thread).or(self.left.take());
             let types = self.together(ty, in_use, running);
             self.make(types, false, place);
         }
         true
     }
 
-    /// Compiles the loaded code again if that was done in a hurry, once.
-    pub(crate) fn improve(&mut self, place: &Place<'_>) {
-        if self.may_improve() {
-            self.improvable = false;
-            self.make(self.loaded.clone(), true, place);
+    /// Optimises the types that run, if the loaded code is not optimised. Returns whether faster code is being made, or will be.
+    pub(crate) fn improve(&mut self, running: impl FnOnce() -> BTreeSet<u16>, place: &Place<'_>) -> bool {
+        let Some(types) = self.improvement(running) else {
+            self.called_ns = None;
+            return false;
+        };
+        if self.is_idle() && self.is_due(place.now_ns, SETTLE_NS) {
+            self.make(types, true, place);
         }
+        true
     }
 
-    fn may_improve(&self) -> bool {
-        self.improvable && self.left.as_ref().is_none_or(JoinHandle::is_finished)
+    /// The types of the code that should replace the loaded one.
+    fn improvement(&self, running: impl FnOnce() -> BTreeSet<u16>) -> Option<Vec<u16>> {
+        let types: Vec<u16> = self.hurried.then(running)?.into_iter().collect();
+        (!types.is_empty() && self.unimproved.as_ref() != Some(&types)).then_some(types)
     }
 
-    /// Nobody waits for an improvement when there is something to wait for. What is loaded is still to be improved: perhaps it stays.
-    fn leave_improvement(&mut self) {
-        if let Some(making) = self.making.take() {
-            self.left = Some(making.thread);
-            self.improvable = true;
-        }
+    fn is_idle(&self) -> bool {
+        self.making.is_none() && self.left.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Whether a build has been called for long enough.
+    fn is_due(&mut self, now_ns: u64, delay_ns: u64) -> bool {
+        now_ns.saturating_sub(*self.called_ns.get_or_insert(now_ns)) >= delay_ns
     }
 
     fn make(&mut self, types: Vec<u16>, improves: bool, place: &Place<'_>) {
         let code: Vec<DeviceType> = types.iter().map(|ty| self.types[usize::from(*ty)].clone()).collect();
         let (gpu, geometry, cache) = (place.gpu.clone(), *place.geometry, self.cache.clone());
+        let (chosen, all, of_all_types) = (types.clone(), 0..self.types.len() as u16, self.of_all_types.clone());
         let compiling = Compiling::begin();
         let make = move || {
             let _compiling = compiling;
             let unit = unit_of(&gpu, &geometry, Variant::default(), &code)?;
-            if improves {
-                return Ok((compile_cached(&unit, &cache, gpu.driver_version)?, false));
-            }
-            match compiled_before(&unit, &cache, gpu.driver_version)? {
-                Some(cubin) => Ok((cubin, false)),
-                None => Ok((compile_cached(&unit.in_a_hurry(), &cache, gpu.driver_version)?, true)),
-            }
+            let optimised =
+                if improves { Some(compile_cached(&unit, &cache)?) } else { compiled_before(&unit, &cache)? };
+            Ok(match (optimised, of_all_types) {
+                (Some(cubin), _) => Made { types: chosen, cubin: cubin.into(), hurried: false },
+                (None, Some(cubin)) => Made { types: all.collect(), cubin, hurried: true },
+                (None, None) => {
+                    Made { types: chosen, cubin: compile_cached(&unit.in_a_hurry(), &cache)?.into(), hurried: true }
+                }
+            })
         };
+        self.called_ns = None;
         self.making = Some(Making { types, improves, thread: std::thread::spawn(make) });
     }
 
@@ -156,11 +190,6 @@ impl Code {
     /// Whether code is being made that somebody waits for.
     pub(crate) fn is_awaited(&self) -> bool {
         self.making.as_ref().is_some_and(|making| !making.improves)
-    }
-
-    /// Whether faster code than what is loaded is being made, or will be.
-    pub(crate) fn is_hurried(&self) -> bool {
-        self.improvable || self.making.as_ref().is_some_and(|making| making.improves)
     }
 
     /// What is made with a type.
@@ -180,7 +209,7 @@ impl Code {
         }
         let Making { types, improves, thread } = self.making.take()?;
         let error = match thread.join() {
-            Ok(Ok((cubin, hurried))) => return Some(Ok(Made { types, cubin, hurried })),
+            Ok(Ok(made)) => return Some(Ok(made)),
             Ok(Err(error)) => error,
             Err(_) => CudaError::Compile { log: "the compiler thread panicked".into() },
         };
@@ -192,6 +221,12 @@ impl Code {
     /// given up.
     pub(crate) fn fail(&mut self, types: &[u16]) -> Vec<u16> {
         let new: Vec<u16> = types.iter().copied().filter(|ty| !self.loaded.contains(ty)).collect();
+        if new.is_empty() {
+            self.unimproved = Some(types.to_vec());
+        } else if types.len() == self.types.len() && self.of_all_types.take().is_some() {
+            // The start kernel did not load again, which is no type's fault.
+            return Vec::new();
+        }
         if let [one] = new[..] {
             self.alone.remove(&one);
             self.broken.insert(one);
@@ -205,7 +240,7 @@ impl Code {
     pub(crate) fn set_loaded(&mut self, types: Vec<u16>, hurried: bool) {
         self.alone.retain(|ty| !types.contains(ty));
         self.loaded = types;
-        self.improvable = hurried;
+        self.hurried = hurried;
     }
 
     /// Their names.
@@ -233,24 +268,48 @@ mod tests {
         assert!(code.alone.is_empty());
     }
 
+    fn started() -> Code {
+        Code::started(&ringfleet_kernels::shipped(), Some(Arc::from([])), PathBuf::new())
+    }
+
     #[test]
-    fn an_improvement_that_was_left_is_made_up_for_and_none_runs_beside_it() {
-        let mut code = Code::new(&ringfleet_kernels::shipped(), 1, PathBuf::new());
+    fn only_the_types_that_run_are_optimised_and_a_failure_is_not_repeated() {
+        let mut code = started();
+        let improvement = |code: &Code, running: &[u16]| code.improvement(|| running.iter().copied().collect());
+        assert_eq!(code.loaded().len(), code.types.len());
+        assert_eq!((improvement(&code, &[]), improvement(&code, &[2, 1])), (None, Some(vec![1, 2])));
+        assert!(code.fail(&[1, 2]).is_empty(), "their slower code runs on");
+        assert_eq!((improvement(&code, &[1, 2]), improvement(&code, &[1])), (None, Some(vec![1])));
+        code.set_loaded(vec![1], false);
+        assert_eq!(improvement(&code, &[1]), None);
+    }
+
+    #[test]
+    fn a_start_kernel_that_does_not_load_again_is_dropped_and_no_type_with_it() {
+        let mut code = started();
+        let all = code.loaded().to_vec();
+        code.set_loaded(all[1..].to_vec(), false);
+        assert!(code.fail(&all).is_empty() && code.of_all_types.is_none() && code.broken.is_empty());
+    }
+
+    #[test]
+    fn no_improvement_runs_beside_one_that_was_left() {
+        let mut code = started();
         let (end, ended) = std::sync::mpsc::channel::<()>();
-        let thread = std::thread::spawn(move || {
+        code.left = Some(std::thread::spawn(move || {
             let _ = ended.recv();
-            Ok((Vec::new(), false))
-        });
-        code.making = Some(Making { types: vec![0], improves: true, thread });
-        assert!(code.is_hurried() && !code.is_awaited() && !code.may_improve());
-        code.leave_improvement();
-        assert!(code.is_hurried() && code.making.is_none());
-        assert!(!code.may_improve(), "the one that was left still runs");
+            Err(CudaError::Compile { log: String::new() })
+        }));
+        assert!(!code.is_idle());
         drop(end);
-        while !code.may_improve() {
+        while !code.is_idle() {
             std::thread::yield_now();
         }
-        code.set_loaded(vec![0, 1], false);
-        assert!(!code.is_hurried() && !code.may_improve());
+    }
+
+    #[test]
+    fn the_delay_of_a_build_counts_from_the_first_call_for_it() {
+        let mut code = started();
+        assert_eq!([100, 149, 150].map(|now_ns| code.is_due(now_ns, 50)), [false, false, true]);
     }
 }

@@ -2,9 +2,11 @@
 #![allow(unsafe_code)]
 
 use std::ffi::CString;
-use std::path::Path;
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
 use std::ptr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_kernels::Unit;
@@ -209,7 +211,7 @@ fn sealed(cubin: &[u8]) -> Vec<u8> {
 }
 
 /// The cubin of a kept file, unless the file is cut short or damaged.
-fn unsealed(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn unsealed(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     let length = bytes.len().checked_sub(16)?;
     let seal = bytes.split_off(length);
     let right = &seal[..8] == SEAL_MARK && seal[8..] == fnv1a64(&bytes).to_le_bytes();
@@ -220,45 +222,86 @@ fn kept(file: &Path) -> Option<Vec<u8>> {
     std::fs::read(file).ok().and_then(unsealed)
 }
 
+/// Writes beside the file and renames, so that nobody reads half of it.
+pub(crate) fn write_sealed(file: &Path, cubin: &[u8]) -> std::io::Result<()> {
+    let part = file.with_extension(format!("{}.part", std::process::id()));
+    let written = std::fs::write(&part, sealed(cubin)).and_then(|()| std::fs::rename(&part, file));
+    if written.is_err() {
+        // A full disk is not filled further.
+        let _ = std::fs::remove_file(&part);
+    }
+    written
+}
+
+/// How often, and how many times, a process looks whether another has finished the same build. Then it builds too.
+const TURN_LOOK: Duration = Duration::from_millis(20);
+const TURN_LOOKS_MAX: u32 = 3000;
+
+/// Held while a file of the cache is built, so that the GPUs of a node build it once.
+struct Turn {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Turn {
+    /// Takes the turn, or waits until its holder is done. `None` then, and where there are no locks.
+    fn take_or_wait(file: &Path) -> Option<Self> {
+        let path = file.with_extension("lock");
+        let lock = File::create(&path).ok()?;
+        if !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+            return Some(Self { path, _lock: lock });
+        }
+        for _ in 0..TURN_LOOKS_MAX {
+            std::thread::park_timeout(TURN_LOOK);
+            if lock.try_lock_shared().is_ok() {
+                break;
+            }
+        }
+        None
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
 /// What `file` holds, or what `make` makes, kept there for the next time. A file that is damaged is made anew. A folder that cannot be
 /// read or written costs time, nothing else.
 fn cached<E>(file: &Path, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Vec<u8>, E> {
     if let Some(cubin) = kept(file) {
         return Ok(cubin);
     }
-    let cubin = make()?;
-    // Written beside and renamed, so that nobody ever reads half a file.
-    let part = file.with_extension(format!("{}.part", std::process::id()));
-    let folder = file.parent().unwrap_or(Path::new("."));
-    if std::fs::create_dir_all(folder).is_ok() {
-        let kept = std::fs::write(&part, sealed(&cubin)).and_then(|()| std::fs::rename(&part, file));
-        if kept.is_err() {
-            // A full disk is not filled further.
-            let _ = std::fs::remove_file(&part);
-        }
+    let _ = std::fs::create_dir_all(file.parent().unwrap_or(Path::new(".")));
+    let _turn = Turn::take_or_wait(file);
+    if let Some(cubin) = kept(file) {
+        return Ok(cubin);
     }
+    let cubin = make()?;
+    let _ = write_sealed(file, &cubin);
     Ok(cubin)
 }
 
-/// The cubin of the unit: from `folder` if it has been compiled before by this NVRTC for this driver, else compiled and kept there.
+/// The cubin of the unit: from `folder` if this NVRTC has compiled it before, else compiled and kept there.
 ///
 /// # Errors
 /// Those of [`compile`].
-pub fn compile_cached(unit: &Unit, folder: &Path, driver_version: u32) -> Result<Vec<u8>, CudaError> {
-    cached(&folder.join(file_name(unit, nvrtc_version()?, driver_version)), || compile(unit))
+pub fn compile_cached(unit: &Unit, folder: &Path) -> Result<Vec<u8>, CudaError> {
+    cached(&folder.join(file_name(unit, nvrtc_version()?)), || compile(unit))
 }
 
 /// The cubin of the unit if [`compile_cached`] would not have to compile it.
 ///
 /// # Errors
 /// [`CudaError::Missing`] without NVRTC, whose version belongs to the name.
-pub fn compiled_before(unit: &Unit, folder: &Path, driver_version: u32) -> Result<Option<Vec<u8>>, CudaError> {
-    Ok(kept(&folder.join(file_name(unit, nvrtc_version()?, driver_version))))
+pub fn compiled_before(unit: &Unit, folder: &Path) -> Result<Option<Vec<u8>>, CudaError> {
+    Ok(kept(&folder.join(file_name(unit, nvrtc_version()?))))
 }
 
-/// Sources and options are in the unit's key.
-fn file_name(unit: &Unit, (major, minor): (u32, u32), driver_version: u32) -> String {
-    format!("{:016x}-{major}.{minor}-{driver_version}.cubin", unit.cache_key())
+/// Sources and options are in the unit's key. The driver has no part in a build, so the cache outlives its upgrades.
+fn file_name(unit: &Unit, (major, minor): (u32, u32)) -> String {
+    format!("{:016x}-{major}.{minor}.cubin", unit.cache_key())
 }
 
 #[cfg(test)]
@@ -300,6 +343,32 @@ mod tests {
         let failed: Result<Vec<u8>, &str> = cached(&file, || Err("no compiler"));
         assert_eq!(failed, Err("no compiler"));
         assert!(!file.exists(), "a failure is not kept");
+        std::fs::remove_dir(&folder).expect("nothing is left");
+    }
+
+    #[test]
+    fn a_build_that_another_has_begun_is_waited_for() {
+        let folder = std::env::temp_dir().join(format!("ringfleet-cubin-turn-test-{}", std::process::id()));
+        let file = folder.join("x.cubin");
+        std::thread::scope(|scope| {
+            let mut second = None;
+            let first = cached(&file, || {
+                let waiter = second.insert(scope.spawn(|| made(&file, "second")));
+                // Until it has opened the lock too, or has wrongly gone on.
+                let is_lock = |entry: &std::fs::DirEntry| {
+                    std::fs::read_link(entry.path()).is_ok_and(|to| to.ends_with(Path::new("x.lock")))
+                };
+                while !waiter.is_finished()
+                    && std::fs::read_dir("/proc/self/fd").expect("there").flatten().filter(is_lock).count() < 2
+                {
+                    std::thread::yield_now();
+                }
+                Ok::<_, Infallible>(cubin("first"))
+            });
+            assert_eq!(first, Ok(cubin("first")));
+            assert_eq!(second.expect("started").join().expect("it ends"), cubin("first"));
+        });
+        std::fs::remove_dir_all(&folder).expect("removed");
     }
 
     #[test]
@@ -313,20 +382,19 @@ mod tests {
     }
 
     #[test]
-    fn the_name_changes_with_source_options_compiler_and_driver() {
+    fn the_name_changes_with_source_options_and_compiler() {
         let unit = |geometry: &Geometry, major| {
             Unit::new(geometry, Arch { major, minor: 0 }, Variant::default(), &ringfleet_kernels::shipped())
                 .expect("possible")
         };
         let geometry = Geometry::for_multiprocessors(132);
-        let base = file_name(&unit(&geometry, 9), (13, 0), 13000);
+        let base = file_name(&unit(&geometry, 9), (13, 0));
         let others = [
-            file_name(&unit(&geometry, 10), (13, 0), 13000),
-            file_name(&unit(&Geometry { batch: 1024, ..geometry }, 9), (13, 0), 13000),
-            file_name(&unit(&geometry, 9), (13, 1), 13000),
-            file_name(&unit(&geometry, 9), (13, 0), 13010),
+            file_name(&unit(&geometry, 10), (13, 0)),
+            file_name(&unit(&Geometry { batch: 1024, ..geometry }, 9), (13, 0)),
+            file_name(&unit(&geometry, 9), (13, 1)),
         ];
         assert!(!others.contains(&base), "{base} {others:?}");
-        assert_eq!(file_name(&unit(&geometry, 9), (13, 0), 13000), base);
+        assert_eq!(file_name(&unit(&geometry, 9), (13, 0)), base);
     }
 }

@@ -16,7 +16,7 @@ use ringfleet_kernels::geometry::COUNTERS_STRIDE;
 use ringfleet_kernels::{DeviceType, Geometry};
 
 use super::driver::Gpu;
-use super::engine::CudaEngine;
+use super::engine::{CudaEngine, Owner};
 use super::error::CudaError;
 use super::lease::Lease;
 use super::memory_map::Capacity;
@@ -83,7 +83,7 @@ impl CudaDevice {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, CudaError> {
         let workers = geometry.workers as u16;
-        let engine = CudaEngine::start(gpu, geometry, types, loaded, capacity, cache, clock.clone(), None)?;
+        let engine = CudaEngine::start(gpu, geometry, types, capacity, cache, clock.clone(), Owner::Driver { loaded })?;
         let slots = IngressPort::new(&geometry, capacity.host_ingress_slots);
         // SAFETY: the engine owns the memory, and lives as long as the port.
         #[allow(unsafe_code)]

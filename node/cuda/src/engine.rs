@@ -22,6 +22,7 @@ use super::kernel::Resident;
 use super::memory_map::Capacity;
 use super::resizer::Resizer;
 use super::shadow::Shadows;
+use super::start::{self, StartKernel};
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
 use super::{peers, port};
@@ -37,6 +38,16 @@ const ANSWER_MS_MAX: u64 = 5_000;
 pub struct Host<'a> {
     pub map: &'a Arc<SharedMap>,
     pub connect: &'a mut dyn FnMut(&mut Resident) -> Result<(), CudaError>,
+    /// Is told of each kernel that it could not start with.
+    pub warn: &'a mut dyn FnMut(String),
+}
+
+/// Who runs an engine.
+pub enum Owner<'a> {
+    /// A device process. The first kernel has all types if it can ([`start`]).
+    Process(Host<'a>),
+    /// Whoever drives it. The first kernel is optimised, and has the first so many types.
+    Driver { loaded: usize },
 }
 
 /// A kernel that runs. Dropping it ends it.
@@ -53,44 +64,61 @@ pub struct CudaEngine {
     pub(crate) runs_copied: u64,
     /// How often its code was changed while it ran.
     pub changes: CodeChanges,
+    /// How a device process got its first kernel.
+    pub start_kernel: Option<StartKernel>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl CudaEngine {
-    /// Compiles the first `loaded` of the types, launches the kernel and waits for its first sign of life. It does nothing before the first
-    /// lease. The code of the others is made when a set wants it ([`CudaEngine::want`]).
-    #[allow(clippy::too_many_arguments)] // What a device is made of.
+    /// Launches the first kernel and waits for its first sign of life. It does nothing before the first lease. The code of types that it
+    /// lacks is made when a set wants it ([`CudaEngine::want`]).
     pub fn start(
         gpu: Arc<Gpu>,
         geometry: Geometry,
         types: &[DeviceType],
-        loaded: usize,
         capacity: &Capacity,
         cache: &Path,
         clock: Arc<dyn Clock>,
-        host: Option<Host<'_>>,
+        owner: Owner<'_>,
     ) -> Result<Self, CudaError> {
         if capacity.arena_bytes > ARENA_BYTES_MAX {
             return Err(CudaError::Arena { what: "the arena", needed: capacity.arena_bytes, left: ARENA_BYTES_MAX });
         }
         let units = capacity.arena_bytes / u64::from(RECORD_UNIT_BYTES);
-        let map = host.as_ref().map(|host| host.map);
-        let loaded_types = &types[..loaded];
-        let mut resident =
-            Resident::with_shared(gpu, geometry, Variant::default(), loaded_types, capacity, cache, map)?;
-        if let Some(host) = host {
-            (host.connect)(&mut resident)?;
-        }
+        let (resident, code, start_kernel) = match owner {
+            Owner::Driver { loaded } => {
+                let resident = Resident::new(gpu, geometry, Variant::default(), &types[..loaded], capacity, cache)?;
+                (resident, Code::new(types, loaded, cache.to_owned()), None)
+            }
+            Owner::Process(host) => {
+                geometry.check()?;
+                let geometry = gpu.fitness.fit(geometry)?;
+                let start = start::load(&gpu, &geometry, types, cache, &*clock, host.warn)?;
+                let mut resident = Resident::of_loaded(gpu, geometry, start.loaded, capacity, Some(host.map))?;
+                (host.connect)(&mut resident)?;
+                (resident, Code::started(types, start.of_all_types, cache.to_owned()), Some(start.kernel))
+            }
+        };
         let records = types.iter().map(|ty| [ty.record(false), ty.record(true)]).collect();
         let mut tables = Tables::new(geometry.workers as u16, records, capacity.shards, units);
-        let code = Code::new(types, loaded, cache.to_owned());
         tables.load(code.loaded());
         tables.set_absent(resident.memory.params.absent);
         let transfers = Transfers::new(types);
         let shadows = Shadows::new(types, transfers.images.clone());
         let (flow, resizer, changes) = (Flow::default(), Resizer::default(), CodeChanges::default());
-        let mut engine =
-            Self { tables, transfers, code, flow, resizer, shadows, runs_copied: 0, changes, clock, resident };
+        let mut engine = Self {
+            tables,
+            transfers,
+            code,
+            flow,
+            resizer,
+            shadows,
+            runs_copied: 0,
+            changes,
+            start_kernel,
+            clock,
+            resident,
+        };
         engine.announce()?;
         engine.resident.launch()?;
         engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;
@@ -112,7 +140,12 @@ impl CudaEngine {
     /// Whether the kernel has the code of a type; if not, it is made, and [`CudaEngine::poll_code`] brings it in.
     fn want(&mut self, ty: u16) -> bool {
         let (in_use, running) = (self.tables.types_in_use(), self.tables.types_running());
-        self.code.want(ty, &in_use, &running, &place_of(&self.resident))
+        self.code.want(ty, &in_use, &running, &place_of(&self.resident, &*self.clock))
+    }
+
+    fn improve(&mut self) {
+        let place = place_of(&self.resident, &*self.clock);
+        self.changes.hurried = self.code.improve(|| self.tables.types_running(), &place);
     }
 
     /// See [`ringfleet_device::Device::put_table`].
@@ -166,9 +199,8 @@ impl CudaEngine {
                     match self.tables.wanted() {
                         // Also those that came while others were made.
                         Some(ty) => _ = self.want(ty),
-                        None => self.code.improve(&place_of(&self.resident)),
+                        None => self.improve(),
                     }
-                    self.changes.hurried = self.code.is_hurried();
                 }
                 return Ok(None);
             }
@@ -198,7 +230,7 @@ impl CudaEngine {
         self.changes.count += u64::from(replaced.is_ok());
         // Also where the new code did not load: the old one stood still for it.
         self.changes.standstill_ns += paused_ns;
-        self.changes.hurried = self.code.is_hurried();
+        self.changes.hurried = hurried;
         if let Err(error) = replaced {
             return Ok(Some(Err(error)));
         }
@@ -396,8 +428,8 @@ fn given_at(peer: u32) -> usize {
     offset_of!(DevicePage, given) + peer as usize * size_of::<u64>()
 }
 
-fn place_of(resident: &Resident) -> Place<'_> {
-    Place { gpu: &resident.gpu, geometry: &resident.geometry }
+fn place_of<'a>(resident: &'a Resident, clock: &dyn Clock) -> Place<'a> {
+    Place { gpu: &resident.gpu, geometry: &resident.geometry, now_ns: clock.monotonic_ns() }
 }
 
 impl Drop for CudaEngine {

@@ -33,6 +33,11 @@ impl Fitness {
         })
     }
 
+    /// The shared memory that a block may use.
+    pub(crate) fn shared_bytes(self) -> u32 {
+        self.shared_bytes
+    }
+
     /// The geometry with a batch that fits this GPU.
     pub(crate) fn fit(self, geometry: Geometry) -> Result<Geometry, CudaError> {
         geometry.fit_shared_memory(self.shared_bytes).ok_or_else(|| {

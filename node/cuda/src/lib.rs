@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`driver`] | every call of the driver, behind values that free what they hold |
 //! | [`compile`] | NVRTC, and the cache of cubins |
+//! | [`start`], [`prebuilt`] | the kernel that a device process starts with; those built ahead of time |
 //! | [`memory_map`] | all memory of a device, allocated before the launch |
 //! | [`port`] | the host's ends of the rings |
 //! | [`kernel`] | load, launch |
@@ -24,7 +25,7 @@
 //! | [`nvshmem`] | the other way to the same: a heap that NVSHMEM makes |
 //! | [`capabilities`] | what a GPU offers beyond what the kernel needs |
 //! | `nvml` | NVLinks and confidential computing |
-//! | [`baseline`] | what a launch costs without all this |
+//! | [`baseline`] | what a launch costs without all this; copies between GPUs |
 //! | `engine` | a running kernel with its tables |
 //! | `code` | which actor types that kernel has |
 //! | [`device`] | [`CudaDevice`]: `trait Device`, in one process |
@@ -43,6 +44,8 @@ pub mod look;
 pub mod memory_map;
 pub mod nvshmem;
 pub mod peers;
+pub mod prebuilt;
+pub mod start;
 pub mod types;
 
 mod code;

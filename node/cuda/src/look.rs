@@ -99,10 +99,7 @@ pub fn diagnose(asked: &Asked) -> Result<Report, CudaError> {
     let seen = look();
     let mut report = judge(&seen, asked);
     for gpu in &seen.gpus {
-        let mut device = 0;
-        // SAFETY: a pointer to a local.
-        check("cuDeviceGet", unsafe { sys::cuDeviceGet(&raw mut device, gpu.ordinal as i32) })?;
-        Fitness::of(device)?.judge(gpu.ordinal, gpu.multiprocessors, asked, &mut report);
+        fitness_of(gpu.ordinal)?.judge(gpu.ordinal, gpu.multiprocessors, asked, &mut report);
     }
     if let Some(file) = nvrtc_file()
         && let Some(finding) = report.findings.iter_mut().find(|finding| finding.what == "nvrtc")
@@ -110,6 +107,14 @@ pub fn diagnose(asked: &Asked) -> Result<Report, CudaError> {
         finding.seen += &format!(", {file}");
     }
     Ok(report)
+}
+
+/// Of a GPU that [`look`] has seen.
+pub(crate) fn fitness_of(ordinal: u32) -> Result<Fitness, CudaError> {
+    let mut device = 0;
+    // SAFETY: a pointer to a local.
+    check("cuDeviceGet", unsafe { sys::cuDeviceGet(&raw mut device, ordinal as i32) })?;
+    Fitness::of(device)
 }
 
 pub(super) fn open_any(names: &[&str]) -> Result<Library, String> {

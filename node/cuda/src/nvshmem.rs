@@ -2,14 +2,15 @@
 //! parts by addresses for plain loads and stores.
 //!
 //! The library is loaded at run time, by [`LIBRARY_VARIABLE`] or where the loader looks. No device code of NVSHMEM is used: kernels write the
-//! addresses that [`Heap::part_of`] gives exactly as they write memory that was mapped from a descriptor.
+//! addresses that [`Heap::part_of`] gives exactly as they write memory that was mapped from a descriptor. The host moves shards with
+//! [`Heap::put`] (`staging.rs`).
 //!
 //! ```text
 //!   PE 0                                    PE 1
 //!     unique_id ── over our own channel ──>                a listening socket of PE 0, on this machine only
 //!     join ───────────────────────────────── join          all wait for all
-//!     malloc, zero, barrier                  malloc, zero, barrier
-//!     part_of(1)                             part_of(0)    and nothing of NVSHMEM is called any more
+//!     malloc, zero, check                    malloc, zero, check
+//!     part_of(1)                             part_of(0)    from the launch on, only put, fence and quiet are called
 //! ```
 //!
 //! * **Layouts.** The structs are those of the headers of 3.4.5 (`bootstrap_device_host/nvshmem_uniqueid.h`,
@@ -29,6 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use libloading::os::unix::{Library, RTLD_LOCAL, RTLD_NOW};
 
+use super::driver::{DeviceMemory, Stream};
 use super::error::CudaError;
 
 /// The variable that names the host library, or its folder.
@@ -37,6 +39,23 @@ pub const LIBRARY_VARIABLE: &str = "RINGFLEET_NVSHMEM";
 pub const VERSION_MIN: (u32, u32) = (3, 4);
 /// The names under which the library is looked for.
 const NAMES: &[&str] = &["libnvshmem_host.so.3", "libnvshmem_host.so"];
+/// What is called after the version has been checked. A library that lacks one is refused when it is loaded.
+const FUNCTIONS: [&str; 12] = [
+    "nvshmemx_get_uniqueid",
+    "nvshmemx_set_attr_uniqueid_args",
+    "nvshmemx_hostlib_init_attr",
+    "nvshmem_my_pe",
+    "nvshmem_n_pes",
+    "nvshmem_malloc",
+    "nvshmem_ptr",
+    "nvshmem_putmem",
+    "nvshmem_getmem",
+    "nvshmem_fence",
+    "nvshmem_quiet",
+    "nvshmem_barrier_all",
+];
+/// The bytes of a heap that [`Heap::check`] uses.
+pub const CHECK_BYTES: u64 = 32;
 /// `NVSHMEMX_INIT_WITH_UNIQUEID`.
 const INIT_WITH_UNIQUEID: c_uint = 1 << 3;
 /// What the heap is larger than what is taken from it: NVSHMEM keeps its own words there, too.
@@ -193,7 +212,10 @@ pub struct Nvshmem {
 #[derive(Debug)]
 pub struct Heap {
     nvshmem: Nvshmem,
-    base: *mut c_void,
+    base: u64,
+    bytes: u64,
+    pe: u32,
+    pes: u32,
 }
 
 impl Nvshmem {
@@ -239,6 +261,9 @@ impl Nvshmem {
             return Err(failed(format!(
                 "it is version {major}.{minor}.{patch}; {wanted}.{least} or a later {wanted}.x is needed"
             )));
+        }
+        for name in FUNCTIONS {
+            nvshmem.function::<unsafe extern "C" fn()>(name)?;
         }
         Ok(nvshmem)
     }
@@ -298,7 +323,7 @@ impl Nvshmem {
             if base.is_null() {
                 return Err(failed(format!("its heap has no {bytes} bytes")));
             }
-            Ok(Heap { nvshmem: self, base })
+            Ok(Heap { nvshmem: self, base: base as u64, bytes, pe, pes })
         }
     }
 }
@@ -307,7 +332,7 @@ impl Heap {
     /// The address of this process's own part.
     #[must_use]
     pub fn own(&self) -> u64 {
-        self.base as u64
+        self.base
     }
 
     /// The address at which this GPU reaches the part of another PE.
@@ -318,22 +343,96 @@ impl Heap {
         type Ptr = unsafe extern "C" fn(*const c_void, c_int) -> *mut c_void;
         let ptr = self.nvshmem.function::<Ptr>("nvshmem_ptr")?;
         // SAFETY: declared so in the header; the address is of the heap.
-        let address = unsafe { ptr(self.base, pe as c_int) };
+        let address = unsafe { ptr(self.base as *const c_void, pe as c_int) };
         if address.is_null() {
             return Err(failed(format!("plain stores do not reach the memory of PE {pe}")));
         }
         Ok(address as u64)
     }
 
-    /// Waits until all PEs are here. Only while no kernel of ours runs.
+    /// Copies `bytes` from offset `from` of this PE's part to offset `to` of another's. They may arrive at any time until [`Heap::quiet`].
+    /// A copy engine moves them, so a kernel may be running. The GPU's context is current.
+    ///
+    /// # Errors
+    /// [`CudaError::Nvshmem`], if there is no such PE or range.
+    pub fn put(&self, pe: u32, to: u64, from: u64, bytes: u64) -> Result<(), CudaError> {
+        self.copy("nvshmem_putmem", pe, to, from, bytes)
+    }
+
+    /// Copies `bytes` from offset `from` of another PE's part to offset `to` of this one's, and waits for them. Otherwise as [`Heap::put`].
+    ///
+    /// # Errors
+    /// [`CudaError::Nvshmem`], if there is no such PE or range.
+    pub fn get(&self, pe: u32, to: u64, from: u64, bytes: u64) -> Result<(), CudaError> {
+        self.copy("nvshmem_getmem", pe, to, from, bytes)
+    }
+
+    fn copy(&self, name: &str, pe: u32, to: u64, from: u64, bytes: u64) -> Result<(), CudaError> {
+        type Transfer = unsafe extern "C" fn(*mut c_void, *const c_void, usize, c_int);
+        // The library checks neither.
+        if pe >= self.pes || to.max(from).saturating_add(bytes) > self.bytes {
+            return Err(failed(format!("{name} of {bytes} bytes from {from} to {to} with PE {pe} leaves the heap")));
+        }
+        let copy = self.nvshmem.function::<Transfer>(name)?;
+        // SAFETY: both are declared so in `host/nvshmem_api.h`, and both ranges lie in the heap.
+        unsafe {
+            copy((self.base + to) as *mut c_void, (self.base + from) as *const c_void, bytes as usize, pe as c_int)
+        };
+        Ok(())
+    }
+
+    /// Earlier puts to a PE arrive before later ones.
+    ///
+    /// # Errors
+    /// [`CudaError::Nvshmem`], if the library does not have it.
+    pub fn fence(&self) -> Result<(), CudaError> {
+        self.call("nvshmem_fence")
+    }
+
+    /// Waits until all earlier puts have arrived.
+    ///
+    /// # Errors
+    /// [`CudaError::Nvshmem`], if the library does not have it.
+    pub fn quiet(&self) -> Result<(), CudaError> {
+        self.call("nvshmem_quiet")
+    }
+
+    /// Waits until all PEs are here, and their puts have arrived. It launches a kernel, so only while none of ours runs.
     ///
     /// # Errors
     /// [`CudaError::Nvshmem`], if the library does not have it.
     pub fn barrier(&self) -> Result<(), CudaError> {
-        type Barrier = unsafe extern "C" fn();
-        let barrier = self.nvshmem.function::<Barrier>("nvshmem_barrier_all")?;
+        self.call("nvshmem_barrier_all")
+    }
+
+    fn call(&self, name: &str) -> Result<(), CudaError> {
+        let function = self.nvshmem.function::<unsafe extern "C" fn()>(name)?;
         // SAFETY: takes and gives nothing.
-        unsafe { barrier() };
+        unsafe { function() };
+        Ok(())
+    }
+
+    /// Shows that data gets through, since puts and gets return no errors: each PE puts two words to the next, in order, and gets one back.
+    /// `own` is this PE's part, of which [`CHECK_BYTES`] from `at` are overwritten. All PEs call this together, as they would a barrier.
+    ///
+    /// # Errors
+    /// [`CudaError::Nvshmem`] with what arrived instead; the driver's.
+    pub fn check(&self, own: &DeviceMemory, at: u64, stream: &Stream) -> Result<(), CudaError> {
+        let (next, previous) = ((self.pe + 1) % self.pes, (self.pe + self.pes - 1) % self.pes);
+        let marks = |pe: u32| [u64::from(pe) + 1, !u64::from(pe)];
+        let ([first, last], [inbox, fetched]) = ([at, at + 8], [at + 16, at + 24]);
+        own.write(at as usize, &marks(self.pe), stream)?;
+        self.barrier()?;
+        self.put(next, inbox, first, 8)?;
+        self.fence()?;
+        self.put(next, inbox, last, 8)?;
+        self.barrier()?;
+        self.get(next, fetched, inbox, 8)?;
+        let (mut seen, expected) = ([0_u64; 2], [marks(previous)[1], marks(self.pe)[1]]);
+        own.read(inbox as usize, &mut seen, stream)?;
+        if seen != expected {
+            return Err(failed(format!("puts and gets do not work: PE {} has {seen:x?}, not {expected:x?}", self.pe)));
+        }
         Ok(())
     }
 }
@@ -363,6 +462,26 @@ mod tests {
         assert_eq!(heap.part_of(0).expect("the other's"), heap.own() + 0x1000);
         let error = heap.part_of(2).expect_err("there is none").to_string();
         assert_eq!(error, "NVSHMEM: plain stores do not reach the memory of PE 2");
+    }
+
+    #[test]
+    fn puts_and_gets_name_the_target_first_and_stay_in_the_heap() {
+        let nvshmem = stand_in("nvshmem_copies", "");
+        let id = nvshmem.unique_id().expect("an id");
+        let heap = nvshmem.join(&id, 1, 2, 4096).expect("joined");
+        // SAFETY: the stand-in's heaps are host memory, 4,096 bytes each, which only this thread uses.
+        let word = |address: u64| unsafe { (address as *const u64).read_unaligned() };
+        // SAFETY: as above.
+        unsafe { (heap.own() as *mut u64).write_unaligned(7) };
+        heap.put(0, 4088, 0, 8).and_then(|()| heap.fence()).and_then(|()| heap.quiet()).expect("put");
+        assert_eq!((word(heap.part_of(0).expect("mapped") + 4088), word(heap.own() + 4088)), (7, 0));
+        heap.get(0, 16, 4088, 8).expect("got");
+        assert_eq!(word(heap.own() + 16), 7);
+        for (pe, to, from, bytes) in [(2, 0, 0, 8), (0, 4089, 0, 8), (0, 0, 4089, 8), (0, 1, 1, u64::MAX)] {
+            for refused in [heap.put(pe, to, from, bytes), heap.get(pe, to, from, bytes)] {
+                assert!(refused.expect_err("refused").to_string().ends_with("leaves the heap"));
+            }
+        }
     }
 
     #[test]
@@ -403,6 +522,9 @@ mod tests {
                 }
             }
         }
+        let text = format!("#define nvshmem_fence renamed\n{}", include_str!("stand_in/nvshmem.c"));
+        let error = Nvshmem::load_from(&[stand_in::library("nvshmem_lacks", &text)]).expect_err("incomplete");
+        assert_eq!(error.to_string(), "NVSHMEM: the library has no `nvshmem_fence`");
         let other = stand_in::library("not_nvshmem", "int unrelated(void) { return 0; }");
         let error = Nvshmem::load_from(&[other]).expect_err("another library").to_string();
         assert!(error.contains("does not say its version"), "{error}");
@@ -418,7 +540,7 @@ mod tests {
         assert_eq!(candidates(None)[0], PathBuf::from("libnvshmem_host.so.3"));
     }
 
-    /// What is installed, where something is. Joining needs GPUs (`tests/cuda_group.rs`).
+    /// What is installed, where something is. Joining needs GPUs (`node/gpu/tests/cuda_nvshmem.rs`).
     #[test]
     #[ignore = "needs NVSHMEM"]
     fn the_installed_library_gives_an_id() {

@@ -9,7 +9,10 @@ use super::driver::DeviceMemory;
 use super::error::CudaError;
 use super::kernel::Resident;
 use super::memory_map::fabric_parts;
-use super::nvshmem::{Nvshmem, UniqueId};
+use super::nvshmem::{CHECK_BYTES, Nvshmem, UniqueId};
+
+/// How shards move within an NVSHMEM heap: `put` (the default), or `stores` of the worker, as in other groups.
+const MOVES_VARIABLE: &str = "RINGFLEET_NVSHMEM_MOVES";
 
 /// Connects devices before any of them is launched. Device i of `residents` is device i of the node: its worker w is peer
 /// i · workers + w in route tables.
@@ -84,7 +87,16 @@ pub fn join_heap(
     tell: impl FnOnce(Option<UniqueId>) -> Result<UniqueId, CudaError>,
 ) -> Result<(), CudaError> {
     let (geometry, gpu) = (resident.geometry, resident.gpu.clone());
-    let bytes = fabric_parts(&geometry).bytes;
+    let moves_by_put = match &*std::env::var_os(MOVES_VARIABLE).unwrap_or_default().to_string_lossy() {
+        "" | "put" => true,
+        "stores" => false,
+        other => {
+            let allowed = "`put` or `stores`";
+            return Err(CudaError::Setting { variable: MOVES_VARIABLE, value: other.to_owned(), allowed });
+        }
+    };
+    let check_at = fabric_parts(&geometry).bytes;
+    let bytes = check_at + CHECK_BYTES;
     let nvshmem = Nvshmem::load()?;
     let id = tell(if device == 0 { Some(nvshmem.unique_id()?) } else { None })?;
     gpu.make_current()?;
@@ -95,8 +107,9 @@ pub fn join_heap(
     for peer in (0..geometry.devices).filter(|peer| *peer != device) {
         place(resident, peer, heap.part_of(peer)?);
     }
-    // Whoever comes first into the next loop writes into memory that its owner has zeroed.
-    heap.barrier()?;
+    // Its barriers also see to it that whoever is launched first writes into memory that its owner has zeroed.
+    heap.check(&resident.memory.fabric, check_at, &resident.copy)?;
+    resident.heap = moves_by_put.then_some(heap);
     gpu.make_current()
 }
 

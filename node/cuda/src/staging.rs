@@ -2,6 +2,8 @@
 //!
 //! The source's worker copies the records into the same slot of both GPUs (`device/transfer.cuh`). So the target can restore after the source
 //! is lost, and the source after the target is lost. A slot begins with a token, which is written last.
+//!
+//! In an NVSHMEM heap the worker fills only its own GPU's slot and goes on. The host then [`put`]s that to the target.
 
 use ringfleet_abi::control::STAGING_SLOTS;
 use ringfleet_abi::{Envelope, SetId, TransferError};
@@ -41,6 +43,22 @@ pub(crate) fn copy_order(geometry: &Geometry, records: &Records, slot: u32, toke
         token,
         ..Transfer::default()
     })
+}
+
+/// The other GPU that the worker of a staged capture copies to: none, as its own number, if the host does that.
+pub(crate) fn worker_target(gpu: &Resident, peer: u32) -> u32 {
+    if gpu.heap.is_some() { gpu.memory.params.device } else { peer }
+}
+
+/// Copies the slot that a worker has filled to the same slot of `peer`, unless the worker has.
+pub(crate) fn put(gpu: &Resident, peer: u32, filled: &Transfer) -> Result<(), CudaError> {
+    let Some(heap) = gpu.heap.as_ref().filter(|_| peer != gpu.memory.params.device) else { return Ok(()) };
+    gpu.gpu.make_current()?;
+    heap.put(peer, filled.staged_at, filled.staged_at, filled.copy_bytes)?;
+    heap.fence()?;
+    heap.put(peer, filled.token_at, filled.token_at, size_of_val(&filled.token) as u64)?;
+    // The image is handed out next, and may be restored at once.
+    heap.quiet()
 }
 
 /// The image of a shard that a worker has copied into a slot.

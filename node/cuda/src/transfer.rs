@@ -49,6 +49,7 @@ enum Stage {
     },
     Staging {
         slot: u32,
+        peer: u32,
     },
     ClosingForStaged(staging::Restore),
     /// Not begun; a snapshot.
@@ -228,9 +229,9 @@ impl Transfers {
                     Some(copy) => order(
                         tables,
                         TransferOp::Take,
-                        Transfer { peer: peer.into(), ..copy },
+                        Transfer { peer: staging::worker_target(gpu, peer).into(), ..copy },
                         &[],
-                        Stage::Staging { slot },
+                        Stage::Staging { slot, peer },
                     )?,
                     None => Stage::New(None),
                 }
@@ -247,7 +248,10 @@ impl Transfers {
                 order(tables, TransferOp::Thaw, Transfer::default(), &[], Stage::Thawing(reader))?
             }
             Stage::Thawing(reader) => captured(reader.finish()),
-            Stage::Staging { slot } => captured(staging::image(&records, slot, &outcome[0], read_timers(gpu, timers)?)),
+            Stage::Staging { slot, peer } => {
+                staging::put(gpu, peer, &outcome[0])?;
+                captured(staging::image(&records, slot, &outcome[0], read_timers(gpu, timers)?))
+            }
             Stage::Taking(bytes) => Stage::Reading(Reader::new(records, read_timers(gpu, timers)?, now_ms), bytes),
             Stage::Reading(mut reader, bytes) => {
                 if reader.step(gpu)? {

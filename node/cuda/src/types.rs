@@ -7,7 +7,8 @@ use super::error::CudaError;
 
 const HOT_PATH_VARIABLE: &str = "RINGFLEET_GPU_HOT_PATH";
 
-fn wants_hot_path() -> Result<bool, CudaError> {
+/// Whether the environment leaves the warp path on. A device asks when it starts, so that a wrong value is not taken for a type without code.
+pub(crate) fn wants_hot_path() -> Result<bool, CudaError> {
     match std::env::var_os(HOT_PATH_VARIABLE) {
         None => Ok(true),
         Some(value) if value == "on" || value == "off" => Ok(value == "on"),
@@ -35,6 +36,12 @@ pub fn device_type(ty: &TypeDescriptor) -> Result<DeviceType, CudaError> {
         at: format!("{}:{}", ty.code.file, error.line),
         text: error.text,
     })
+}
+
+/// The code of those types that have any, in their order: what a device process has.
+#[must_use]
+pub fn runnable(types: impl IntoIterator<Item = &'static TypeDescriptor>) -> Vec<DeviceType> {
+    types.into_iter().filter_map(|ty| device_type(ty).ok()).collect()
 }
 
 /// The device code of these types, in their order: the n-th is type number n of the device.

@@ -322,9 +322,11 @@ fn every_message_comes_in_the_order_of_its_pair(fabric: GroupFabric) {
         (device.actors_by_set() == BTreeMap::from([(SET, u64::from(actors))])).then_some(())
     });
     wait(&mut device, "handled by set", |device| (device.handled_by_set()[&SET] == total.handled).then_some(()));
-    let changes = device.code_changes();
+    let changes = wait(&mut device, "each to swap its optimised kernel in", |device| {
+        device.total();
+        Some(device.code_changes()).filter(|changes| changes.count >= 2 && changes.standstill_ns > 0)
+    });
     println!("code: {changes:?}");
-    assert!(changes.count >= 2 && changes.standstill_ns > 0, "each of them took the players in while it ran");
     submit(&mut device, Control::Stop);
     await_statuses(&mut device, "the end", 1, |status| *status == Status::Stopped);
 }
@@ -551,6 +553,12 @@ fn full_emulator_groups_hold_on_two_emulated_gpus() {
             "actors_on_two_gpus_get_every_message_in_the_order_of_each_pair",
         ],
     );
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_groups_hold_over_nvshmem() {
+    emulated::run(2, module_path!(), &["actors_on_two_gpus_over_nvshmem_get_every_message_in_the_order_of_each_pair"]);
 }
 
 #[test]

@@ -21,6 +21,7 @@ use ringfleet_actors::hop::Step;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
 use ringfleet_gpu::cuda::port;
+use ringfleet_gpu::cuda::start::Source;
 use ringfleet_gpu::process::{GpuConfig, Launch, ProcessDevice, Role, Wanted, serve};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -153,14 +154,16 @@ fn code_that_nobody_has_compiled_before_is_compiled_in_a_hurry_and_then_again() 
             (changes.count == count && changes.hurried == hurried).then_some(())
         });
     };
+    let source = |device: &ProcessDevice| device.start_kernel().map(|kernel| kernel.source);
     let mut device = start();
+    assert_eq!(source(&device), Some(Source::Built));
     deploy(&mut device, "echo", 0);
-    fresh(&mut device, 1, true);
     ask_all(&mut device);
-    fresh(&mut device, 2, false);
+    fresh(&mut device, 1, false);
     ask_all(&mut device);
     drop(device);
     let mut again = start();
+    assert_eq!(source(&again), Some(Source::Cached));
     deploy(&mut again, "echo", 0);
     ask_all(&mut again);
     fresh(&mut again, 1, false);

@@ -8,7 +8,9 @@ mod cuda;
 mod cuda_flights;
 mod cuda_graph;
 mod cuda_group;
+mod cuda_nvshmem;
 mod cuda_process;
+mod cuda_start;
 mod cuda_txmon;
 #[path = "common/rig.rs"]
 mod device_rig;

@@ -17,6 +17,7 @@ use ringfleet_actor::prelude::*;
 use ringfleet_actor::{Handles, TypeDescriptor};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::image::{Actor, Builder, Image, PendingTimer, Piece, Schema};
+use ringfleet_gpu::process::GroupFabric;
 use ringfleet_gpu::process::device::TRANSFERS_MAX;
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, Transfers};
 
@@ -432,10 +433,38 @@ fn timers_move_in_their_order_and_fire_once_for_the_life_that_set_them() {
 #[test]
 #[ignore = "needs two GPUs"]
 fn a_peer_copy_keeps_actors_and_timers_and_restores_on_either_gpu() {
+    peer_copies_keep_everything(GroupFabric::Vmm);
+}
+
+#[test]
+#[ignore = "needs two GPUs and NVSHMEM"]
+fn a_move_over_nvshmem_keeps_actors_and_timers_and_restores_on_either_gpu() {
+    peer_copies_keep_everything(GroupFabric::Nvshmem);
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_shards_move_over_nvshmem_by_put_and_fence() {
+    let log = std::env::temp_dir().join(format!("ringfleet-nvshmem-log-{}", std::process::id()));
+    let test = ["a_move_over_nvshmem_keeps_actors_and_timers_and_restores_on_either_gpu"];
+    for (way, moves) in [("put", 6), ("stores", 0)] {
+        let variables = [("RINGFLEET_EMULATED_LOG", log.to_str().expect("text")), ("RINGFLEET_NVSHMEM_MOVES", way)];
+        emulated::run_with(2, 4, &variables, module_path!(), &test);
+        let text = std::fs::read_to_string(&log).expect("a log");
+        std::fs::remove_file(&log).expect("removed");
+        let calls: Vec<&str> = text.lines().filter(|line| !line.starts_with("compile")).collect();
+        let is_move = |calls: &&[&str]| calls[0].starts_with("put ") && calls[0] != "put 8";
+        let found: Vec<_> = calls.windows(3).filter(is_move).collect();
+        assert!(found.len() == moves && found.iter().all(|calls| calls[1..] == ["fence", "put 8"]), "{text}");
+    }
+}
+
+fn peer_copies_keep_everything(fabric: GroupFabric) {
     let keys: Vec<u64> = (1_000..1_200).collect();
     for (space, shards) in [(KeySpace::Dense { count: 2_000 }, 2), (KeySpace::Hashed, 1)] {
         let mut home = Rig::new(threads(), SetId(9), space, shards);
-        let mut rig = Rig::new(devices().pop().expect("the group"), SetId(1), space, shards);
+        let group = every_device::start_over(fabric, module_path!(), &types(), THREADS).pop().expect("the group");
+        let mut rig = Rig::new(group, SetId(1), space, shards);
         let (shard, far, near) = (rig.shard, WorkerIndex(rig.device.workers() - 1), WorkerIndex(0));
         let mut first = None;
         // The second move is aborted, and the last reuses the first one's slot.

@@ -20,6 +20,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_cuda::start::StartKernel;
 use ringfleet_env::Clock;
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, socketpair};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
@@ -142,6 +143,7 @@ pub(crate) struct Shaken {
     pub(crate) map: Arc<SharedMap>,
     /// What others of its group map; it is kept for those that come later.
     pub(crate) fabric: Option<Fabric>,
+    pub(crate) start_kernel: Option<StartKernel>,
 }
 
 /// What the thread hands over when the process of this id is ready.
@@ -295,8 +297,12 @@ fn shake_hands(
             send(socket.as_fd(), &packet, Some(fabric.file.as_fd())).map_err(&telling)?;
         }
     }
-    match next()? {
-        (Packet::Ready, _) => Ok(Shaken { hello, plan, map: Arc::new(map), fabric }),
+    let (start_kernel, last) = match next()?.0 {
+        Packet::Kernel(kernel) => (Some(kernel), next()?.0),
+        other => (None, other),
+    };
+    match last {
+        Packet::Ready => Ok(Shaken { hello, plan, map: Arc::new(map), fabric, start_kernel }),
         _ => Err(LaunchError::Confused),
     }
 }

@@ -20,6 +20,7 @@ use ringfleet_abi::{
     Control, Envelope, LAYOUT_HASH, SetId, ShadowStep, ShardId, Status, StatusWord, WorkerCounters, WorkerIndex,
 };
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_cuda::start::StartKernel;
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
 
@@ -192,6 +193,7 @@ pub struct ProcessDevice {
     held: Held,
     map: Arc<SharedMap>,
     hello: Hello,
+    start_kernel: Option<StartKernel>,
     ingress: RunPort,
     egress: EgressPort,
     control: Sender,
@@ -242,7 +244,7 @@ impl ProcessDevice {
     }
 
     pub(crate) fn new(ready: Ready, clock: Arc<dyn Clock>) -> Self {
-        let Shaken { hello, plan, map, fabric } = ready.shaken;
+        let Shaken { hello, plan, map, fabric, start_kernel } = ready.shaken;
         let shape = *map.shape();
         let geometry = shape.geometry();
         // SAFETY: this value keeps the map, and only the agent writes that part.
@@ -251,6 +253,7 @@ impl ProcessDevice {
         Self {
             held: ready.held,
             hello,
+            start_kernel,
             ingress,
             egress: EgressPort::new(&geometry),
             control: Sender::new(map.control()),
@@ -286,6 +289,12 @@ impl ProcessDevice {
     #[must_use]
     pub fn facts(&self) -> &Facts {
         &self.hello.facts
+    }
+
+    /// How a GPU got its first kernel.
+    #[must_use]
+    pub fn start_kernel(&self) -> Option<StartKernel> {
+        self.start_kernel
     }
 
     /// Names of the types that this device runs.

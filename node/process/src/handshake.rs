@@ -8,6 +8,7 @@
 //!                                             <-   peer: the same of another device, for each   (only in a group, `vmm`)
 //!     id: by which the others find the first      ->                                            (only the first of a group, `nvshmem`)
 //!                                             <-   id: of the first, to the others              (only in a group, `nvshmem`)
+//!     kernel: where the first one came from       ->                                            (only a GPU)
 //!     ready  (or: fault, in words)            ->   traffic begins, in shared memory
 //!     ...
 //!                                             <-   table: a shared table as a descriptor, before the control that loads it
@@ -29,6 +30,7 @@ use ringfleet_abi::LAYOUT_HASH;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_cuda::capabilities::Capabilities;
+use ringfleet_cuda::start::StartKernel;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -40,7 +42,7 @@ use super::shape::Shape;
 use ringfleet_device::config::CpuDeviceConfig;
 
 /// The version of this conversation.
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 /// The longest packet, in bytes: room for the types of a large build.
 const PACKET_BYTES_MAX: usize = 128 << 10;
 
@@ -228,6 +230,7 @@ pub(crate) enum Packet {
     Table(TableFile),
     /// NVSHMEM's unique id of the first device of the group, in hexadecimal digits.
     Id(String),
+    Kernel(StartKernel),
     Ready,
     Fault(String),
 }
@@ -466,6 +469,7 @@ pub(crate) mod tests {
             Packet::Answer(PeerAnswer::Closed { given: -7 }),
             Packet::Id("00ff".into()),
             Packet::Table(TableFile { ticket: 7, name: "a.b".into(), layout_hash: 1 << 60, version: 2 }),
+            Packet::Kernel(StartKernel { source: ringfleet_cuda::start::Source::Prebuilt, took_ms: 70 }),
             Packet::Ready,
             Packet::Fault("an illegal address".into()),
         ];

@@ -201,8 +201,15 @@ fn serve_device(
                 GroupFabric::Vmm => join(resident, socket, device, returns, &*timer),
                 GroupFabric::Nvshmem => join_heap(resident, socket, device, &*timer),
             };
-            let host = Host { map: &map, connect: &mut connect };
+            if fabric == GroupFabric::Nvshmem && devices > 1 {
+                nvshmem_environment(fabric_parts(&geometry).bytes);
+            }
+            let mut warn = |warning| log(format_args!("warning: {warning}"));
+            let host = Host { map: &map, connect: &mut connect, warn: &mut warn };
             let engine = GpuEngine::start(gpu, geometry, types, &capacity, cache, clock, host).map_err(wrong)?;
+            if let Some(kernel) = engine.start_kernel() {
+                send(socket.as_fd(), &Packet::Kernel(kernel), None).map_err(ServeError::Agent)?;
+            }
             run(engine, types, &map, socket)
         }
     }
@@ -254,7 +261,6 @@ fn join_heap(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn
     if resident.geometry.devices == 1 {
         return Ok(());
     }
-    nvshmem_environment(fabric_parts(&resident.geometry).bytes);
     peers::join_heap(resident, device, |own| {
         let wrong = |error: io::Error| CudaError::Fabric(error.to_string());
         if let Some(id) = own {
@@ -273,7 +279,7 @@ fn join_heap(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn
 
 #[allow(unsafe_code)]
 fn nvshmem_environment(bytes: u64) {
-    // SAFETY: a device process has no thread of its own but this one before its device runs: its runtime is the calling thread (`threads` in
+    // SAFETY: a device process has no thread of its own but this one before it compiles: its runtime is the calling thread (`threads` in
     // ctl/src/start.rs). Those of the driver have read what they want to know when it was initialised.
     unsafe { nvshmem::set_environment(bytes) };
 }

@@ -16,10 +16,11 @@ use crate::engine::Engine;
 use crate::handshake::{Facts, Kind, PeerAnswer};
 use crate::shared::SharedMap;
 use ringfleet_cuda::driver::Gpu;
-use ringfleet_cuda::engine::{CudaEngine, Host};
+use ringfleet_cuda::engine::{CudaEngine, Host, Owner};
 use ringfleet_cuda::error::CudaError;
 use ringfleet_cuda::look::nvlinks_to;
 use ringfleet_cuda::memory_map::Capacity;
+use ringfleet_cuda::start::StartKernel;
 use ringfleet_cuda::types::device_type;
 use ringfleet_device::device::Full;
 use ringfleet_device::image::Images;
@@ -83,7 +84,7 @@ impl GpuEngine {
             built.push(text.is_some().then_some(code.len() as u16));
             code.extend(text);
         }
-        let engine = CudaEngine::start(gpu, geometry, &code, 0, capacity, cache, clock, Some(host))?;
+        let engine = CudaEngine::start(gpu, geometry, &code, capacity, cache, clock, Owner::Process(host))?;
         let words = vec![0; usize::from(engine.workers()) * (COUNTERS_STRIDE as usize / 8)];
         Ok(Self { engine, map, built, words, stopping: false, stopped: false, failed: None, said: None })
     }
@@ -97,6 +98,11 @@ impl GpuEngine {
         let fits = if devices > 1 { geometry.workers <= own.workers } else { geometry.workers == own.workers };
         let fits = fits && shape.ingress_slots == geometry.ingress_slots && shape.egress_slots == geometry.egress_slots;
         (fits && geometry.check().is_ok() && devices == geometry.devices).then_some(geometry)
+    }
+
+    /// How it got its first kernel.
+    pub(crate) fn start_kernel(&self) -> Option<StartKernel> {
+        self.engine.start_kernel
     }
 
     /// Code that has been made, changed tables, and transfers.

@@ -70,6 +70,15 @@ fn full_load_every_row_is_measured_by_default() {
 }
 
 #[test]
+fn a_start_without_a_gpu_is_measured_and_says_what_needs_one() {
+    let output = Command::new(BINARY).args("bench start --devices cpu:1 -o json".split(' ')).output().unwrap();
+    let rows = rows(&output);
+    assert!(output.status.success() && names(&rows) == "cpu", "{output:?}");
+    assert!(rows[0]["first_answer_seconds"].as_f64() > rows[0]["ready_seconds"].as_f64(), "{rows:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("need a GPU"), "{output:?}");
+}
+
+#[test]
 fn bad_devices_are_refused_before_anything_is_measured() {
     for (arguments, cause) in [
         ("--devices tpu", "`tpu` is not one of"),

@@ -1,8 +1,11 @@
 //! `ringfleet doctor`: what this machine has for GPUs, what is missing, and how to get it.
 
 use clap::Args;
+use ringfleet_actor::TypeRegistry;
 use ringfleet_gpu::cuda::doctor::{Asked, Report, State};
 use ringfleet_gpu::cuda::look::diagnose;
+use ringfleet_gpu::cuda::prebuilt;
+use ringfleet_gpu::cuda::types::runnable;
 
 use crate::app::App;
 use crate::devices::{DeviceList, Fabric};
@@ -23,7 +26,10 @@ pub struct DoctorArgs {
 /// Carries the verb out.
 pub fn run(app: &App, args: &DoctorArgs) -> CtlResult {
     let asked = Asked { gpus: args.devices.gpus(), nvshmem: args.fabric == Fabric::Nvshmem };
-    let mut report = diagnose(&asked).map_err(|error| CtlError::failed("checking this machine", error))?;
+    let failed = |error| CtlError::failed("checking this machine", error);
+    let mut report = diagnose(&asked).map_err(failed)?;
+    let types = || runnable(TypeRegistry::new(app.types.iter().copied()).unwrap_or_default().iter());
+    prebuilt::judge(&mut report, &prebuilt::folder(), types).map_err(failed)?;
     report.findings.extend(crate::udp_buffers::check());
     out::print(app.global.output, &report, table)?;
     if report.is_well() {

@@ -8,6 +8,7 @@ pub mod ca;
 pub mod check;
 pub mod checkpoint;
 pub mod codegen;
+pub mod compile;
 pub mod config;
 pub mod coordinator;
 pub mod coordinators;

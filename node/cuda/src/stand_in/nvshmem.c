@@ -50,7 +50,8 @@ enum { WRONG = 42, INIT_WITH_UNIQUEID = 1 << 3 };
 #define VERSION_OF(type) ((1 << 16) + (int)sizeof(type))
 
 static int rank = -1, nranks = -1;
-static char heap[4096];
+/* That of this PE, and behind it that of any other. */
+static char heaps[2][4096];
 
 void nvshmemx_vendor_get_version_info(int* major, int* minor, int* patch) {
     *major = MAJOR;
@@ -84,9 +85,14 @@ int nvshmemx_hostlib_init_attr(unsigned int flags, nvshmemx_init_attr_t* attr) {
 int nvshmem_my_pe(void) { return rank; }
 int nvshmem_n_pes(void) { return PES; }
 void nvshmem_barrier_all(void) {}
-void* nvshmem_malloc(size_t bytes) { return nranks > 0 && bytes <= sizeof heap ? heap : NULL; }
+void* nvshmem_malloc(size_t bytes) { return nranks > 0 && bytes <= sizeof heaps[0] ? heaps[0] : NULL; }
 
 void* nvshmem_ptr(const void* dest, int pe) {
     if (pe < 0 || pe >= nranks) return NULL;
     return (char*)dest + (pe == rank ? 0 : 0x1000);
 }
+
+void nvshmem_putmem(void* dest, const void* source, size_t bytes, int pe) { memmove(nvshmem_ptr(dest, pe), source, bytes); }
+void nvshmem_getmem(void* dest, const void* source, size_t bytes, int pe) { memmove(dest, nvshmem_ptr(source, pe), bytes); }
+void nvshmem_fence(void) {}
+void nvshmem_quiet(void) {}

@@ -12,9 +12,10 @@ use ringfleet_abi::hash::fnv1a64;
 /// How many GPUs are emulated, in the processes that have some.
 const GPUS: &str = "RINGFLEET_EMULATED_GPUS";
 
-const FILES: [(&str, &str); 3] = [
+const FILES: [(&str, &str); 4] = [
     ("gpu.h", include_str!("../emulator/gpu.h")),
     ("memory.cuh", include_str!("../emulator/memory.cuh")),
+    ("nvshmem.h", include_str!("../emulator/nvshmem.h")),
     ("library.cpp", include_str!("../emulator/library.cpp")),
 ];
 
@@ -50,6 +51,7 @@ pub fn run_with(gpus: u32, multiprocessors: u32, variables: &[(&str, &str)], mod
         .env("XDG_CACHE_HOME", &folder)
         .env(GPUS, gpus.to_string())
         .env("RINGFLEET_EMULATED_MULTIPROCESSORS", multiprocessors.to_string())
+        .env_remove("RINGFLEET_NVSHMEM")
         .envs(variables.iter().copied())
         .env("RINGFLEET_REQUIRE_GPU", "1")
         .env("RINGFLEET_REQUIRE_GPUS", gpus.to_string())
@@ -81,7 +83,7 @@ fn library() -> PathBuf {
         .output();
     match output {
         Ok(output) if output.status.success() => {
-            for copy in [compiler, unversioned] {
+            for copy in [compiler, folder.join("libnvshmem_host.so.3"), unversioned] {
                 std::fs::copy(&driver, copy).expect("the folder is writable");
             }
             folder

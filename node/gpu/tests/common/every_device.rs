@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::cuda::look::look;
-use ringfleet_gpu::process::{GpuConfig, GroupDevice, ProcessDevice, Role, Wanted, serve, start_group};
+use ringfleet_gpu::process::{GpuConfig, GroupDevice, GroupFabric, ProcessDevice, Role, Wanted, serve, start_group};
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 
 use crate::common::processes::{PART, launch};
@@ -28,6 +28,16 @@ pub fn serve_if_started(types: &[&'static TypeDescriptor]) {
 
 /// `module` is the caller's `module_path!()`.
 pub fn start(module: &str, types: &[&'static TypeDescriptor], cpu: CpuDeviceConfig) -> Vec<Box<dyn Device>> {
+    start_over(GroupFabric::Vmm, module, types, cpu)
+}
+
+/// The same with the fabric of the two GPUs.
+pub fn start_over(
+    fabric: GroupFabric,
+    module: &str,
+    types: &[&'static TypeDescriptor],
+    cpu: CpuDeviceConfig,
+) -> Vec<Box<dyn Device>> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let launch = |part: &str| {
         let mut launch = launch(module, part, Duration::from_secs(90));
@@ -37,7 +47,7 @@ pub fn start(module: &str, types: &[&'static TypeDescriptor], cpu: CpuDeviceConf
     let process = |part, wanted| ProcessDevice::start(launch(part), &wanted, types, clock.clone()).expect("a device");
     let threads = CpuDevice::start(&cpu, types, clock.clone()).expect("a device");
     let mut devices: Vec<Box<dyn Device>> = vec![Box::new(threads), Box::new(process("threads", Wanted::Cpu(cpu)))];
-    let (seen, config) = (look(), GpuConfig { arena_bytes: Some(ARENA_BYTES), ..GpuConfig::DEFAULT });
+    let (seen, config) = (look(), GpuConfig { arena_bytes: Some(ARENA_BYTES), fabric, ..GpuConfig::DEFAULT });
     match (&seen.gpus[..], &seen.nvrtc) {
         ([one, other, ..], Ok(_)) if one.peers.contains(&other.uuid) => {
             let members = start_group(["0", "1"].map(launch).into(), &config, types, &clock).expect("a group");

@@ -1,4 +1,4 @@
-// libcuda.so and libnvrtc.so in one, whose GPUs are CPUs: as much of both as Ringfleet calls. A "cubin" is a library for the CPU, made by the
+// libcuda.so, libnvrtc.so and NVSHMEM (nvshmem.h) in one, whose GPUs are CPUs: as much of each as Ringfleet calls. A "cubin" is a library for the CPU, made by the
 // C++ compiler from the same device code with gpu.h in CUDA's place.
 #include <atomic>
 #include <condition_variable>
@@ -7,6 +7,7 @@
 #include <cstring>
 #include <dlfcn.h>
 #include <fstream>
+#include <functional>
 #include <iterator>
 #include <link.h>
 #include <map>
@@ -53,6 +54,22 @@ Text read(const Text &path) {
 }
 
 void write(const Text &path, const Text &text) { std::ofstream(path, std::ios::binary) << text; }
+
+// Appends a line to the file in RINGFLEET_EMULATED_LOG, by which tests count the calls of all processes.
+void log_call(const Text &line) {
+    if (const char *log = std::getenv("RINGFLEET_EMULATED_LOG")) std::ofstream(log, std::ios::app) << line + "\n";
+}
+
+// Logs a build. If there is a file LOG.allowed, the n-th build waits until that holds a number of at least n.
+void await_turn(bool in_a_hurry) {
+    const char *log = std::getenv("RINGFLEET_EMULATED_LOG");
+    if (log == nullptr) return;
+    log_call(in_a_hurry ? "compile fast" : "compile optimised");
+    const Text lines = read(log), gate = log + Text(".allowed");
+    int builds = 0;
+    for (size_t at = 0; (at = lines.find("compile ", at)) != Text::npos; at++) builds++;
+    while (access(gate.c_str(), F_OK) == 0 && std::atoi(read(gate).c_str()) < builds) usleep(10000);
+}
 
 // Where this library lies, and gpu.h beside it.
 Text folder() {
@@ -131,6 +148,8 @@ struct Stream {
     std::mutex lock;
     std::condition_variable changed;
     bool running = false;
+    // The launches of the graph that is being captured.
+    std::vector<std::function<void(Stream *)>> *graph = nullptr;
 
     void wait() {
         std::unique_lock<std::mutex> held(lock);
@@ -160,6 +179,8 @@ int map(Address *to, size_t bytes, int access) {
 
 } // namespace
 
+#include "nvshmem.h"
+
 extern "C" {
 
 int nvrtcVersion(int *major, int *minor) {
@@ -174,6 +195,7 @@ int nvrtcCreateProgram(Program **to, const char *main, const char *, int count, 
 }
 int nvrtcCompileProgram(Program *program, int count, const char *const *options) {
     Text into = (std::getenv("TMPDIR") ? std::getenv("TMPDIR") : Text("/tmp")) + "/device-code-XXXXXX", passed = " -O1";
+    await_turn(std::set<Text>(options, options + count).count("-Ofc=max") != 0);
     if (mkdtemp(into.data()) == nullptr) return 1;
     for (int at = 0; at < count; at++)
         if (std::strncmp(options[at], "-D", 2) == 0) passed += Text(" ") + options[at];
@@ -365,6 +387,9 @@ int cuMemcpyHtoDAsync_v2(Address to, const void *from, size_t bytes, Stream *str
     std::memcpy((void *)to, from, bytes);
     return OK;
 }
+int cuMemcpyPeerAsync(Address to, void *, Address from, void *, size_t bytes, Stream *stream) {
+    return cuMemcpyHtoDAsync_v2(to, (const void *)from, bytes, stream);
+}
 
 int cuStreamCreate(Stream **stream, unsigned) {
     *stream = new Stream;
@@ -386,6 +411,7 @@ int cuStreamQuery(Stream *stream) {
 
 int cuModuleLoadData(void **module, const void *image) {
     const ElfW(Ehdr) *head = (const ElfW(Ehdr) *)image;
+    if (head->e_machine != EM_X86_64) return BAD_IMAGE;
     const size_t bytes = head->e_shoff + (size_t)head->e_shentsize * head->e_shnum;
     const int file = memfd_create("device-code", MFD_CLOEXEC);
     if (file < 0 || ::write(file, image, bytes) != (ssize_t)bytes) return NO_MEMORY;
@@ -416,6 +442,11 @@ int cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int, si
 }
 int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsigned threads, unsigned, unsigned,
                    unsigned, Stream *stream, void **arguments, void **) {
+    if (stream->graph != nullptr) {
+        // Only of kernels without arguments.
+        stream->graph->push_back([=](Stream *on) { cuLaunchKernel(function, blocks, 1, 1, threads, 1, 1, 0, on, nullptr, nullptr); });
+        return OK;
+    }
     stream->wait();
     stream->set(true);
     std::thread([=, function = *function, kernel = function->pack(arguments)] {
@@ -433,5 +464,29 @@ int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsi
     }).detach();
     return OK;
 }
+
+typedef std::vector<std::function<void(Stream *)>> Graph;
+int cuStreamBeginCapture_v2(Stream *stream, int) {
+    stream->graph = new Graph;
+    return OK;
+}
+int cuStreamEndCapture(Stream *stream, Graph **graph) {
+    *graph = stream->graph;
+    stream->graph = nullptr;
+    return OK;
+}
+int cuGraphInstantiateWithFlags(Graph **to, Graph *graph, Address) {
+    *to = new Graph(*graph);
+    return OK;
+}
+int cuGraphLaunch(Graph *graph, Stream *stream) {
+    for (const auto &launch : *graph) launch(stream);
+    return OK;
+}
+int cuGraphDestroy(Graph *graph) {
+    delete graph;
+    return OK;
+}
+int cuGraphExecDestroy(Graph *graph) { return cuGraphDestroy(graph); }
 
 } // extern "C"

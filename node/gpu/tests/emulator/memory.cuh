@@ -40,7 +40,11 @@ RF_FN void store_peer(u32 *p, u32 v) { emulated_store(p, v); }
 RF_FN void fence_peer() { fence_gpu(); }
 // Of a worker that waits at its bell. It leaves the processor to those with work, compilers among them.
 RF_FN uint4 load_peer_16(const void *p) {
-    const timespec pause = {0, RF_WORKERS > 32 ? 80000000 : 500000};
+#if RF_WORKERS > 32
+    const timespec pause = {0, 80000000};
+#else
+    const timespec pause = {0, 500000};
+#endif
     if (threadIdx.x == 0 && ++emulator::block->idle > 8) nanosleep(&pause, nullptr);
     return __ldcv((const uint4 *)p);
 }

@@ -39,7 +39,7 @@ type Job<'a> = (Option<&'a DeviceType>, Target);
 /// Compiles the types and prints the report.
 pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CheckArgs) -> CtlResult {
     let (types, targets) = (args.selection.types(linked)?, args.selection.targets());
-    let (major, minor) = nvrtc_version().map_err(no_compiler)?;
+    let (major, minor) = nvrtc_version().map_err(|error| no_compiler(ATTEMPT, error))?;
     let subjects = types.iter().map(Some).chain(args.kernel.then_some(None));
     let jobs: Vec<Job<'_>> = subjects.flat_map(|ty| targets.iter().map(move |target| (ty, *target))).collect();
     let mut report = Report { nvrtc: format!("{major}.{minor}"), types: Vec::new(), kernels: Vec::new() };
@@ -65,15 +65,15 @@ fn compile((ty, target): Job<'_>, types: &[DeviceType]) -> CtlResult<Resources> 
     measure(&unit).map_err(|error| CtlError::failed(format!("compiling {name} for {target}"), error))
 }
 
-fn no_compiler(error: CudaError) -> CtlError {
-    let CudaError::Missing { .. } = error else { return CtlError::failed(ATTEMPT, error) };
+pub(crate) fn no_compiler(attempt: &str, error: CudaError) -> CtlError {
+    let CudaError::Missing { .. } = error else { return CtlError::failed(attempt, error) };
     let cause = "NVRTC (libnvrtc.so.13) was not found; install the CUDA 13 toolkit, or run \
                  `pip install 'nvidia-cuda-nvrtc==13.*'` and add its nvidia/cu13/lib folder to LD_LIBRARY_PATH";
-    CtlError::failed(ATTEMPT, cause)
+    CtlError::failed(attempt, cause)
 }
 
 /// The results of `work`, in the order of `jobs`.
-fn in_parallel<J: Sync, R: Send>(jobs: &[J], work: impl Fn(&J) -> R + Sync) -> Vec<R> {
+pub(crate) fn in_parallel<J: Sync, R: Send>(jobs: &[J], work: impl Fn(&J) -> R + Sync) -> Vec<R> {
     let mut results: Vec<Option<R>> = jobs.iter().map(|_| None).collect();
     let queue = Mutex::new(jobs.iter().zip(&mut results));
     let next = || queue.lock().ok()?.next();
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_missing_compiler_is_named_with_a_way_to_install_it() {
-        let error = no_compiler(CudaError::Missing { library: "libnvrtc.so", hint: "" }).to_string();
+        let error = no_compiler(ATTEMPT, CudaError::Missing { library: "libnvrtc.so", hint: "" }).to_string();
         assert!(error.contains("libnvrtc.so.13") && error.contains("pip install"), "{error}");
     }
 

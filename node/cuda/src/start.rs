@@ -1,0 +1,140 @@
+//! The kernel that a device process starts with. It has all actor types, so that no set waits for the compiler ([`crate::code`]).
+//!
+//! It is the first of these that loads: a [`prebuilt`] one, a fast-compile build of all types, and a kernel without types.
+
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use ringfleet_env::Clock;
+use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
+use serde::{Deserialize, Serialize};
+
+use crate::compile::{Compiling, compile_cached, compiled_before};
+use crate::driver::Gpu;
+use crate::error::CudaError;
+use crate::kernel::{Loaded, unit_of};
+use crate::prebuilt::{self, Target};
+
+const MODE_VARIABLE: &str = "RINGFLEET_GPU_START";
+/// Half of the time that an agent gives a GPU to start. A build that takes longer goes on in the background, into the cache.
+const BUILD_LIMIT: Duration = Duration::from_secs(45);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    All,
+    /// As `All`, but a build at the start is portable too. For testing such kernels.
+    Portable,
+    Empty,
+}
+
+impl Mode {
+    fn of_environment() -> Result<Self, CudaError> {
+        match &*std::env::var_os(MODE_VARIABLE).unwrap_or_default().to_string_lossy() {
+            "" | "all" => Ok(Self::All),
+            "portable" => Ok(Self::Portable),
+            "empty" => Ok(Self::Empty),
+            other => {
+                let allowed = "`all`, `portable` or `empty`";
+                Err(CudaError::Setting { variable: MODE_VARIABLE, value: other.to_owned(), allowed })
+            }
+        }
+    }
+}
+
+/// Where a GPU's first kernel came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Source {
+    /// From `ringfleet compile`.
+    Prebuilt,
+    /// From the cache of an earlier start.
+    Cached,
+    /// It was compiled at this start.
+    Built,
+    /// It has no actor types, so the first set of each waits for the compiler.
+    Empty,
+}
+
+impl Source {
+    /// The value of the metric's label.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Prebuilt => "prebuilt",
+            Self::Cached => "cached",
+            Self::Built => "built",
+            Self::Empty => "empty",
+        }
+    }
+}
+
+/// How a GPU got its first kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartKernel {
+    /// Where it came from.
+    pub source: Source,
+    /// The time to find or build it, and to load it.
+    pub took_ms: u64,
+}
+
+/// A first kernel, loaded.
+pub(crate) struct Start {
+    pub(crate) loaded: Loaded,
+    /// Its cubin, if it has all types.
+    pub(crate) of_all_types: Option<Arc<[u8]>>,
+    pub(crate) kernel: StartKernel,
+}
+
+/// Loads the first kernel. `warn` is told of each better one that could not be used.
+pub(crate) fn load(
+    gpu: &Arc<Gpu>,
+    geometry: &Geometry,
+    types: &[DeviceType],
+    cache: &Path,
+    clock: &dyn Clock,
+    warn: &mut dyn FnMut(String),
+) -> Result<Start, CudaError> {
+    let (mode, began_ns) = (Mode::of_environment()?, clock.monotonic_ns());
+    let start = |cubin: Vec<u8>, source| {
+        let loaded = Loaded::new(gpu, geometry, &cubin)?;
+        let kernel = StartKernel { source, took_ms: clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000 };
+        Ok::<_, CudaError>(Start { loaded, of_all_types: (source != Source::Empty).then(|| cubin.into()), kernel })
+    };
+    if mode != Mode::Empty && !types.is_empty() {
+        let target =
+            Target { capability: gpu.capability, shared_bytes: gpu.fitness.shared_bytes(), geometry: *geometry };
+        for (file, cubin) in prebuilt::candidates(&prebuilt::folder(), target, types) {
+            match cubin.and_then(|cubin| start(cubin, Source::Prebuilt).map_err(|error| error.to_string())) {
+                Ok(start) => return Ok(start),
+                Err(why) => warn(format!("the prebuilt kernel {} is ignored: {why}", file.display())),
+            }
+        }
+        let (major, minor) = gpu.capability;
+        let unit = match mode {
+            Mode::Portable => Unit::portable(Arch { major, minor }, types).map_err(CudaError::from),
+            _ => unit_of(gpu, geometry, Variant::default(), types).map(Unit::in_a_hurry),
+        };
+        match unit.and_then(|unit| build(unit, cache)).and_then(|(cubin, source)| start(cubin, source)) {
+            Ok(start) => return Ok(start),
+            // The build below would fail in the same way.
+            Err(error @ CudaError::Missing { .. }) => return Err(error),
+            Err(error) => warn(format!("starting without actor types, which are compiled when needed: {error}")),
+        }
+    }
+    start(compile_cached(&unit_of(gpu, geometry, Variant::default(), &[])?.in_a_hurry(), cache)?, Source::Empty)
+}
+
+fn build(unit: Unit, cache: &Path) -> Result<(Vec<u8>, Source), CudaError> {
+    if let Some(cubin) = compiled_before(&unit, cache)? {
+        return Ok((cubin, Source::Cached));
+    }
+    let (cache, compiling, (done, outcome)) = (cache.to_owned(), Compiling::begin(), mpsc::channel());
+    std::thread::spawn(move || {
+        let _compiling = compiling;
+        // Nobody listens after the limit.
+        let _ = done.send(compile_cached(&unit, &cache));
+    });
+    let late = CudaError::Late { what: "compile", millis: BUILD_LIMIT.as_secs() * 1000 };
+    Ok((outcome.recv_timeout(BUILD_LIMIT).map_err(|_| late)??, Source::Built))
+}
