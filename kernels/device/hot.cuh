@@ -98,7 +98,7 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, co
         if constexpr (A::PREDICTS) {
             const u32 wrong = mispredicted(found, record), first_wrong = first_lane(__ballot_sync(~0u, wrong != 0));
             exact = min(count, first_wrong);
-            if (forecast.guesses(count)) forecast.learn(exact < count ? __shfl_sync(~0u, wrong, exact) : 0);
+            forecast.learn(exact < count ? __shfl_sync(~0u, wrong, exact) : 0);
         }
         u32 handled = min(exact, first_lane(__ballot_sync(~0u, ends)));
         __syncwarp(); // all have read the record and the messages

@@ -53,14 +53,15 @@ RF_FN u32 handle_on(const Params &p, const Shared &s, const SetEntry &set, Recor
 
 // How one actor's records are predicted within a batch.
 struct Forecast {
-    static constexpr u32 MISS = 2, MISSES_MAX = 2 * MISS; // each hit takes 1 off
-    static constexpr u32 GUESS_MIN = 5;                   // fewer messages are faster one by one
+    // Each other step takes 1 off. So one miss is forgiven, and after two a guess is tried again within 8 steps.
+    static constexpr u32 MISS = 8;
+    static constexpr u32 GUESS_MIN = 5; // fewer messages are faster one by one
 
     u32 overwritten = 0; // a bit for each of `Record::numbers` that handlers seem to set, and not to add to
     u32 misses = 0;
 
-    RF_FN bool guesses(u32 count) const { return misses < MISSES_MAX && count >= GUESS_MIN; }
-    // `wrong`: the numbers that differed in the first wrong lane.
+    RF_FN bool guesses(u32 count) const { return misses <= MISS && count >= GUESS_MIN; }
+    // After each step. `wrong`: the numbers that differed in its first wrong lane, or 0.
     RF_FN void learn(u32 wrong) {
         overwritten ^= wrong;
         misses = wrong != 0 ? misses + MISS : misses - (misses != 0);

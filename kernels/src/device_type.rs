@@ -104,8 +104,7 @@ impl DeviceType {
     }
 
     /// Whether a warp takes an actor with many messages in a batch (`device/hot.cuh`).
-    #[must_use]
-    pub fn runs_together(&self) -> bool {
+    pub(crate) fn runs_together(&self) -> bool {
         (self.predicts() || self.folds()) && !self.text.contains(NO_HOT_PATH)
     }
 

@@ -196,6 +196,7 @@ impl MemoryMap {
                 PinnedMemory::new(gpu, workers * geometry.egress_slots as usize * slot)?,
             ],
         };
+        super::types::wants_hot_path()?;
         let copied_runs = run_copies::is_wanted()?.then(|| device(host_runs.part().bytes())).transpose()?;
         let staged_egress = device(workers * geometry.egress_slots as usize * slot)?;
         let params = Params {
