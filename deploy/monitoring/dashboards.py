@@ -190,6 +190,18 @@ NODE = Board(
             "New text keys are refused at 100%.",
             by("instance", "@key_text_bytes / @key_text_budget_bytes"),
         ),
+        Panel(
+            "GPUs by capabilities",
+            "short",
+            "Their narrow floats and NVLink generation.",
+            by("formats, nvlink_generation", "@gpu_info"),
+        ),
+        Panel(
+            "Time to a GPU's first kernel",
+            "s",
+            "At its last start. Any source but prebuilt or cached has waited for the compiler.",
+            {"{{instance}} {{source}}": "max by (instance, source) (@gpu_start_kernel_seconds)"},
+        ),
         Panel("Table versions", "short", "What handlers see.", by("instance, table", "@table_version")),
         Panel("Table memory", "bytes", "On the host, and again on each GPU.", by("instance, table", "@table_bytes")),
         Panel("Tables that fail to load", "short", "1 while one does.", by("instance, table", "@table_load_failing")),

@@ -62,7 +62,11 @@ eventually prints 3 nodes_alive
 ctl apply -f "$here/../tests/sets.yaml"
 ctl apply -f - <<END
 {apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: durable}, spec: {type: counter, shards: 6, durability: journal}}
+---
+{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: txmon.v2.account}, spec: {type: txmon.v2.account, shards: 3}}
 END
+# Nodes export the series of a table only while a set reads it.
+ctl table put txmon.rules "$here/../../kernels/actors/data/txmon-rules.csv"
 
 step "load, asks and migrations"
 "$ringfleet" --config context.yaml --context test bench bank --duration 45s --in-flight 256 &

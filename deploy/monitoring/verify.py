@@ -42,9 +42,11 @@ def main() -> int:
     parser.add_argument("url", help="such as http://127.0.0.1:9090")
     parser.add_argument("--job", default="ringfleet")
     parser.add_argument("--gateway", action="store_true", help="also check the queries about gateways")
+    parser.add_argument("--gpus", action="store_true", help="also check the queries about GPUs")
     args = parser.parse_args()
     values = VARIABLES | {"$job": args.job}
-    wanted = (text for text in expressions() if args.gateway or "ringfleet_gateway_" not in text)
+    optional = {"ringfleet_gateway_": args.gateway, "ringfleet_gpu_": args.gpus}
+    wanted = (text for text in expressions() if all(is_on or name not in text for name, is_on in optional.items()))
     queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in wanted})
     try:
         problems = [f"{cause}: {query}" for query in queries if (cause := problem(args.url.rstrip("/"), query))]
