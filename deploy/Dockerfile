@@ -5,7 +5,7 @@
 #   your actors:    docker build -f deploy/Dockerfile --build-arg BINARIES=app --build-context crate=../my-actors .
 #   built binaries: docker build -f deploy/Dockerfile --build-arg BINARIES=prebuilt FOLDER
 
-# BASE needs /bin/sh and a glibc at least as new as that of RUST.
+# BASE needs /bin/sh and a glibc at least as new as that of RUST, and for NVSHMEM libstdc++.
 ARG BASE=docker.io/library/debian:bookworm-slim
 ARG RUST=docker.io/library/rust:1.95-bookworm
 ARG PYTHON=docker.io/library/python:3.13-slim-bookworm
@@ -47,6 +47,23 @@ RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-cuda
         /wheel/*.dist-info/licenses/* /nvrtc \
     && rm -r /wheel
 
+# Of NVSHMEM only the host library and its bootstrap over sockets: the GPUs of a group are in one machine.
+FROM ${PYTHON} AS nvshmem
+ARG NVSHMEM_VERSION=3.4.5
+RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-nvshmem-cu13==${NVSHMEM_VERSION}" \
+    && mkdir /nvshmem \
+    && mv /wheel/nvidia/nvshmem/lib/libnvshmem_host.so.* /wheel/nvidia/nvshmem/lib/nvshmem_bootstrap_uid.so.* \
+        /wheel/*.dist-info/licenses/* /nvshmem \
+    && rm -r /wheel
+
+# The kernels that GPUs start with. Building them needs no GPU.
+FROM ${BASE} AS kernels
+# As in `ringfleet compile --arch`; empty for all.
+ARG ARCHS=
+COPY --from=nvrtc /nvrtc/ /opt/nvrtc/
+COPY --from=binaries /out/bin/ringfleet /usr/local/bin/
+RUN LD_LIBRARY_PATH=/opt/nvrtc RINGFLEET_KERNELS=/kernels /usr/local/bin/ringfleet compile ${ARCHS:+--arch "${ARCHS}"}
+
 FROM ${ROOTS} AS roots
 
 FROM ${BASE} AS runtime
@@ -62,8 +79,11 @@ CMD ["--help"]
 
 FROM runtime AS cuda
 COPY --from=nvrtc /nvrtc/ /opt/nvrtc/
+COPY --from=nvshmem /nvshmem/ /opt/nvshmem/
+COPY --from=kernels /kernels/ /opt/ringfleet/kernels/
+ENV RINGFLEET_KERNELS=/opt/ringfleet/kernels
 # NVIDIA_VISIBLE_DEVICES stays unset: `all` would expose every GPU of the host to pods that request none.
-ENV LD_LIBRARY_PATH=/opt/nvrtc:/usr/local/nvidia/lib64 NVIDIA_DRIVER_CAPABILITIES=compute,utility
+ENV LD_LIBRARY_PATH=/opt/nvrtc:/opt/nvshmem:/usr/local/nvidia/lib64 NVIDIA_DRIVER_CAPABILITIES=compute,utility
 COPY --from=binaries /out/bin/ /usr/local/bin/
 
 FROM runtime AS cpu

@@ -52,6 +52,7 @@ done
 to_json <"$scratch/all.yaml" >"$scratch/all.json"
 prints '{"memory":"64Gi","nvidia.com/gpu":2}' rendered StatefulSet node "$container.resources.limits"
 prints --devices=gpu:0,1 rendered StatefulSet node "$container.args[] | select(startswith(\"--devices\"))"
+prints --fabric=nvshmem rendered StatefulSet node "$container.args[] | select(startswith(\"--fabric\"))"
 prints --store=s3://backups/prod rendered StatefulSet node "$container.args[] | select(startswith(\"--store\"))"
 prints s3-keys rendered Deployment ctl "$container.env[] | select(.name == \"AWS_ACCESS_KEY_ID\").valueFrom.secretKeyRef.name"
 render --set store.claim=shared >"$scratch/claim.yaml"
@@ -64,7 +65,7 @@ prints 5 rendered ConfigMap monitoring '.data | map(fromjson) | length'
 
 step "the chart refuses nonsense"
 for setting in image.repository= image.repository=ringfleet:1 coordinator.replicas=2 coordinator.leaseMs=5 \
-    node.replicas=0 node.replica=3 node.gpus=9 node.gpus=all node.drainSeconds=0 node.persistence.size=2GB \
+    node.replicas=0 node.replica=3 node.gpus=9 node.gpus=all node.fabric=nccl node.drainSeconds=0 node.persistence.size=2GB \
     node.resources.limits.memory=lots 'node.resources.limits.nvidia\.com/gpu=1' clusterName=Prod log.format=xml \
     store.url=/folder store.url=s3://no-secret store.endpoint=minio:9000 node.serviceAccount.name=No \
     tls.provider=none tls.provider=cert-manager tls.trustedCa=ca.crt tls.days=1 monitoring.podMonitor.interval=5; do

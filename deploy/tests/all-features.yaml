@@ -10,6 +10,7 @@ coordinator:
 node:
   image: example.com/actors:2
   gpus: 2
+  fabric: nvshmem
   runtimeClassName: nvidia
   persistence: {enabled: false}
   resources: {limits: {memory: 64Gi}}

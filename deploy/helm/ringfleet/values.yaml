@@ -51,6 +51,8 @@ node:
   image: ""
   # GPUs per pod; they need the CUDA image. With 0, actors run on cpuWorkers threads.
   gpus: 0
+  # How the GPUs of a pod share memory: vmm, nvshmem or none.
+  fabric: vmm
   cpuWorkers: 2
   runtimeClassName: ""
   # Time for a terminating pod to move its actors to other nodes.

@@ -29,6 +29,7 @@
   "--state=/var/lib/ringfleet/state"
   "--cubin-cache=/var/lib/ringfleet/cubin"
 }}
+{{- if ne (default "vmm" $values.fabric) "vmm" }}{{ $args = append $args (print "--fabric=" $values.fabric) }}{{ end }}
 {{- with $values.journalIntervalMs }}{{ $args = append $args (print "--journal-interval=" . "ms") }}{{ end }}
 {{- if ne (default "shadow" $values.checkpointMethod) "shadow" }}{{ $args = append $args (print "--checkpoint-method=" $values.checkpointMethod) }}{{ end }}
 {{- with $values.actorMemoryMiB }}{{ $args = append $args (print "--actor-memory-mib=" (int64 .)) }}{{ end }}
