@@ -161,6 +161,13 @@ impl Net {
         self.groups.recovered_shards = 0;
     }
 
+    fn order_rollback(&mut self) {
+        self.view.index += 1;
+        self.roll_back();
+        self.groups.placed = self.placement();
+        self.spread_view();
+    }
+
     fn is_idle(&mut self) -> bool {
         !self.group().cutting && self.group().plan.is_none()
     }
@@ -305,6 +312,14 @@ impl Net {
         }
     }
 
+    /// [`Net::work`] that begins with a cut amid traffic. Once its migrations overlap, it may never come to one by itself.
+    fn cut_and_work(&mut self, steps: u64) {
+        self.run_until(|net| net.is_idle() && net.view.migrations.is_empty());
+        (0..20).for_each(|_| _ = self.tell(0, HOPS, false));
+        self.begin_cut();
+        self.work(steps);
+    }
+
     fn sum_of_clients(&self, of: impl Fn(&super::net::Client) -> u64) -> u64 {
         self.clients.iter().map(of).sum()
     }
@@ -324,9 +339,7 @@ fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
         let faults = Faults { cut_once_in: 300, refuse_percent: 1, ..Faults::NONE };
         let mut net = Net::durable(seed, Durability::Journal, faults);
         net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.no_room_percent = 2);
-        net.work(6_000);
-        // Migrations may have kept every cut waiting so far.
-        (0..10).for_each(|_| net.work(if net.groups.checkpoints > 2 { 0 } else { 2_000 }));
+        (0..3).for_each(|_| net.cut_and_work(2_000));
         net.assert_exactly_once(seed);
         net.assert_conserved();
         let Groups { checkpoints, in_flight_recorded, failures, .. } = &net.groups;
@@ -352,10 +365,7 @@ fn a_recovery_that_has_dropped_an_actors_message_does_not_finish_and_starts_over
         net.groups.messages_lost > 0 || net.groups.recoveries > 0
     });
     assert_eq!((net.groups.messages_lost, net.groups.recoveries), (1, 0));
-    net.view.index += 1;
-    net.roll_back();
-    net.groups.placed = net.placement();
-    net.spread_view();
+    net.order_rollback();
     net.assert_exactly_once(3);
 }
 
@@ -384,7 +394,7 @@ fn shards_of_a_type_without_timers_stay_on_their_device_unless_a_migration_broug
         net.deny_shadows(100);
         // The images of odd shards have a timer, and a device checks that it does not get a snapshot in their place.
         net.nodes.iter_mut().for_each(|node| node.proto.set_timerless_types(vec![Some(16)]));
-        net.work(3_000);
+        net.cut_and_work(3_000);
         net.kill(1);
         net.work(3_000);
         net.assert_exactly_once(seed);
@@ -420,23 +430,22 @@ fn a_snapshot_taken_amid_cyclic_traffic_finishes_every_chain_once() {
 #[test]
 fn a_shadow_has_the_messages_between_workers_and_no_route_changes_for_it() {
     for seed in seeds(4) {
-        let mut net = Net::durable(seed, Durability::Snapshot, Faults::NONE);
-        net.deny_shadows(0);
-        net.run_until(|net| net.nodes.iter().all(|node| node.proto.shards_detoured() == 0));
-        // Neighbouring keys share a device, so these chains mostly stay in its rings.
-        net.nodes.iter_mut().flat_map(|node| &mut node.devices).for_each(|device| device.fixed_receivers = true);
-        (0..100).for_each(|_| assert!(net.tell(0, 400, false)));
+        // With one device, every message between actors stays in its rings.
+        let mut net = Net::new(seed, Shape { nodes: 1, ..Shape::SMALL }, Faults::NONE);
+        net.nodes[0].proto.set_shadows(true);
+        let mut net = net.with_group(&SETS, Durability::Snapshot);
+        (0..100).for_each(|_| assert!(net.tell(0, 100, false)));
         net.run_until(|net| net.clients[0].handled == 100);
-        let (drained, checkpoints) = (net.groups.drained, net.groups.checkpoints);
         net.begin_cut();
         net.run_until(|net| {
-            assert!(net.nodes.iter().all(|node| node.proto.shards_detoured() == 0), "seed {seed}");
-            net.groups.checkpoints > checkpoints && net.shadows() == 0
+            assert_eq!(net.nodes[0].proto.shards_detoured(), 0, "seed {seed}");
+            net.groups.checkpoints == 2 && net.shadows() == 0
         });
-        assert!(net.groups.drained == drained && net.groups.in_shadows > 0, "seed {seed}");
-        net.kill(1);
+        assert_eq!(net.groups.drained, 0, "seed {seed}");
+        assert!(net.groups.in_shadows > 0, "seed {seed}");
+        net.order_rollback();
         net.run_until(|net| net.groups.recoveries == 1 && net.is_quiet());
-        assert_eq!((net.checker.gaps, net.checker.effects()), (0, 100 * 401), "seed {seed}");
+        assert_eq!((net.checker.gaps, net.checker.effects()), (0, 100 * 101), "seed {seed}");
     }
 }
 
