@@ -187,7 +187,7 @@ fn launches(gpu: u32, clock: &dyn Clock, rows: &mut Vec<Row>) -> Result<(), Stri
 }
 
 fn table(outcome: &Outcome) -> String {
-    let mut table = Table::new(&["WHAT", "ACTORS", "COUNT", "MSG/S", "GB/S", "P50 US", "P99 US", "CHECK"]);
+    let mut table = Table::new(&["WHAT", "ACTORS", "COUNT", "MSG/S", "P50 US", "P99 US", "CHECK"]);
     let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.2}"));
     for row in &outcome.rows {
         table.row([
@@ -195,7 +195,6 @@ fn table(outcome: &Outcome) -> String {
             row.actors.map_or_else(|| "-".to_owned(), thousands),
             thousands(row.count),
             row.per_second.map_or_else(|| "-".to_owned(), |rate| format!("{:.2} M", rate / 1e6)),
-            cell(row.bytes_per_second.map(|rate| rate / 1e9)),
             cell(row.p50_us),
             cell(row.p99_us),
             row.check.clone(),

@@ -27,8 +27,6 @@ pub struct Row {
     pub count: u64,
     /// Messages a second.
     pub per_second: Option<f64>,
-    /// Of copies.
-    pub bytes_per_second: Option<f64>,
     /// Microseconds that half of them took at most; of a hop, the mean.
     pub p50_us: Option<f64>,
     /// Microseconds that 99 of 100 took at most.
@@ -55,7 +53,7 @@ impl Row {
         times_us.iter().for_each(|&time_us| latencies.record_us(time_us));
         let (p50_us, p99_us) = (latencies.quantile_us(0.5), latencies.quantile_us(0.99));
         let count = times_us.len() as u64;
-        Self { what: what.into(), actors, count, per_second: None, bytes_per_second: None, p50_us, p99_us, check }
+        Self { what: what.into(), actors, count, per_second: None, p50_us, p99_us, check }
     }
 }
 

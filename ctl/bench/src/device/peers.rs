@@ -20,10 +20,11 @@ pub fn peer_rows(gpus: &[u32], clock: &dyn Clock) -> Result<Vec<Row>, CudaError>
     let Some(measured) = peer_copies([from, to], &SIZES.map(|(_, bytes, count)| (bytes, count)), clock)? else {
         return skipped(&format!("GPU {from} has no peer access to GPU {to}"));
     };
-    let rows = SIZES.iter().zip(measured).map(|((size, ..), copies)| {
+    let rows = SIZES.iter().zip(measured).map(|(&(size, bytes, _), copies)| {
         let check = if copies.arrived { "ok" } else { "other bytes arrived" };
-        let row = Row::times(&format!("peer copy, {size}"), None, copies.alone_us, check.into());
-        Row { bytes_per_second: Some(copies.bytes_per_second), ..row }
+        let what = format!("peer copy, {size}: {:.1} GB/s", copies.bytes_per_second / 1e9);
+        let row = Row::times(&what, None, copies.alone_us, check.into());
+        Row { per_second: Some(copies.bytes_per_second / bytes as f64), ..row }
     });
     Ok(rows.collect())
 }
@@ -38,6 +39,6 @@ mod tests {
     fn with_one_gpu_the_row_says_that_it_needs_two_and_is_no_failure() {
         let rows = peer_rows(&[0], &SystemClock).expect("no GPU is opened");
         let [row] = &rows[..] else { panic!("{rows:?}") };
-        assert!(row.is_ok() && row.check.contains("needs two GPUs") && row.bytes_per_second.is_none(), "{row:?}");
+        assert!(row.is_ok() && row.check.contains("needs two GPUs") && row.per_second.is_none(), "{row:?}");
     }
 }
