@@ -722,7 +722,6 @@ mod tests {
             Control::Restore { shard, epoch: Epoch(3), digest: u64::MAX },
             Control::Budget { messages: u64::MAX, timers: 7, pause_timers: true },
             Control::Shed { set: SetId(3) },
-            Control::CapturePiece { shard, epoch: Epoch(2), bytes: u32::MAX },
             Control::Stage { shard, epoch: Epoch(4), peer: WorkerIndex(9), slot: 3, token: u64::MAX },
             Control::Snapshot { shard, epoch: Epoch(5) },
             Control::Configure { set: SetId(3), expire_after_ms: u64::MAX, is_recovering: true },
@@ -730,6 +729,7 @@ mod tests {
             Control::LoadTable { table: u64::MAX },
             Control::BindTable { set: SetId(3), slot: TABLE_SLOTS - 1, table: 7 },
             Control::DropTable { table: 7 },
+            Control::CapturePiece { shard, epoch: Epoch(2), bytes: u32::MAX },
             Control::Shadow { ticket: 8, step: ShadowStep::Read(Some(shard)) },
         ]
     }
