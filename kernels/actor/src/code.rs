@@ -159,7 +159,7 @@ impl TypeDescriptor {
                 });
                 facts.sent.extend(found.filter(|found| !self.sends.iter().any(|known| known.name == found.name)));
             }
-            facts.may_broadcast = program.calls("broadcast");
+            facts.may_broadcast = program.calls("broadcast") || program.calls("__broadcast_members");
             facts.may_set_timers = program.calls("after");
             let tags = program.table_tags();
             facts.tables.retain(|table| tags.contains(&table.tag()));

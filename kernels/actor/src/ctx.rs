@@ -167,6 +167,20 @@ impl<'a> Ctx<'a> {
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
     }
 
+    /// For generated code: tells an actor of this actor's own set.
+    #[doc(hidden)]
+    #[inline]
+    pub fn __tell_member<M: AnyMessage>(&mut self, key: ActorKey, message: &M) -> Result<(), Fault> {
+        self.send(Target::Tag(self.draws.get().tag), ActorId::new(SetId::NONE, key), message, Flags::NONE)
+    }
+
+    /// For generated code: broadcasts to this actor's own set.
+    #[doc(hidden)]
+    #[inline]
+    pub fn __broadcast_members<M: AnyMessage>(&mut self, message: &M) -> Result<(), Fault> {
+        self.send(Target::Tag(self.draws.get().tag), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
+    }
+
     /// Sets a timer, which sends a message of at most 32 bytes to this actor after `delay_ms`.
     ///
     /// # Errors

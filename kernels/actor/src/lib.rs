@@ -49,6 +49,7 @@
 //! | [`plain`](mod@plain), [`message`](mod@message), [`actor`](mod@actor) | the traits that the macros implement |
 //! | [`bounded`] | strings and vectors with a fixed capacity |
 //! | [`ctx`], [`address`], [`sends`] | a handler's context, its destinations, and the buffer of its sends |
+//! | [`reduction`] | reductions and barriers over a set |
 //! | [`table`] | shared tables and models |
 //! | [`descriptor`] | runtime descriptions of types |
 //! | [`floats`] | `F16`, `BF16`, and the FP8, FP6 and FP4 formats |
@@ -77,6 +78,7 @@ pub mod math;
 pub mod message;
 pub mod ops;
 pub mod plain;
+pub mod reduction;
 pub mod sends;
 pub mod table;
 pub mod testing;
@@ -123,4 +125,5 @@ macro_rules! types {
 #[doc = include_str!("../../../docs/develop/types.md")]
 #[doc = include_str!("../../../docs/develop/patterns.md")]
 #[doc = include_str!("../../../docs/develop/examples.md")]
+#[doc = include_str!("../../../docs/develop/reductions.md")]
 pub struct LanguagePage;

@@ -295,6 +295,23 @@ pub static CALLS: &[Call] = &[
         device: "",
         run: |_, _| Ok([0; 2]),
     },
+    // Reductions send within the actor's own set, whatever its name.
+    Call {
+        name: "__tell_member",
+        params: &[Kind::Int(Int::U64), Kind::Message],
+        gives: Kind::Unit,
+        faults: true,
+        device: "rf_ctx.tell(rf_ctx.tag, $0, $message);",
+        run: |it, x| it.send(Sent::Tag(it.draws.tag), ActorId::new(SetId::NONE, x[0]), Flags::NONE),
+    },
+    Call {
+        name: "__broadcast_members",
+        params: &[Kind::Message],
+        gives: Kind::Unit,
+        faults: true,
+        device: "rf_ctx.broadcast(rf_ctx.tag, $message);",
+        run: |it, _| it.send(Sent::Tag(it.draws.tag), ActorId::new(SetId::NONE, 0), Flags::BROADCAST),
+    },
 ];
 
 /// The calls that `ctx.table(..).len()` and `ctx.table(..)[index]` become. They are not methods of `Ctx`.
@@ -311,7 +328,7 @@ impl Call {
     /// Whether handlers call it by its name.
     #[must_use]
     pub fn is_method(&self) -> bool {
-        ![TABLE_LEN, TABLE_ROW].contains(&self.name)
+        ![TABLE_LEN, TABLE_ROW].contains(&self.name) && !self.name.starts_with("__")
     }
 
     /// Whether it sends a message.

@@ -153,6 +153,7 @@ fn layout_of(owner: Owner, field: &Ident, ty: &Type) -> Result<Option<Layout>> {
             };
             match (name.as_str(), &arguments[..]) {
                 ("bool", _) => return Ok(Some(BYTE)),
+                ("Reduction", [_]) => return Ok(None),
                 ("BoundedString", _) => return bounded(Some(BYTE)),
                 ("BoundedVec", [GenericArgument::Type(element), _]) => {
                     return bounded(layout_of(owner, field, element)?);

@@ -20,6 +20,7 @@
 //! | `tree` | the backend for everything else: names resolved, as bytes |
 //! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout and padding |
 //! | `combine` | `#[combine]` on the fields of a message |
+//! | `reduction` | `#[reduction]` and `#[completes]`: reductions over a set, written out in the subset |
 //! | `recovery` | stand-ins for rejected items, so that one mistake gives one error |
 //! | `enums` | `#[plain]` on enums |
 //! | `text` | hashes of source text |
@@ -46,6 +47,7 @@ mod native;
 mod paths;
 mod patterns;
 mod recovery;
+mod reduction;
 mod structs;
 mod text;
 mod tree;
@@ -107,9 +109,18 @@ pub fn actor(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// loop burns fuel. All these functions are private to the handlers: in the emitted code their signatures differ.
 #[proc_macro_attribute]
 pub fn handlers(attr: TokenStream, item: TokenStream) -> TokenStream {
-    handlers::handlers(attr.into(), item.clone().into())
+    reduction::handlers(attr.into(), item.clone().into())
         .unwrap_or_else(|error| recovery::handlers(item.into(), error))
         .into()
+}
+
+/// Makes a struct the value of a reduction over a set, and a message. It has at most 480 bytes.
+///
+/// Each field names its operator: `#[reduce(sum)]`, `min`, `max`, `and`, `or` or `xor`. Alternatively, `#[reduction(merge = f)]` names an
+/// associative `#[device_fn] fn f(left: &mut T, right: &T)`. An actor takes part through a field of type `Reduction<T>`.
+#[proc_macro_attribute]
+pub fn reduction(attr: TokenStream, item: TokenStream) -> TokenStream {
+    reduction::value(attr.into(), item.into()).into()
 }
 
 /// Makes a free function one that handlers call, on every device.

@@ -517,7 +517,8 @@ impl Lowering<'_> {
         if **name == "default" {
             return refuse(function, "name the type, as in `Point::default()`");
         }
-        if segments.iter().any(|segment| is_type(segment)) {
+        // `#[reduction]` gives its struct this `#[device_fn]`.
+        if segments.iter().any(|segment| is_type(segment)) && **name != "__merge" {
             let instead = match self.known.is_free {
                 true => format!("write a free `fn {name}(..)` with `#[device_fn]`"),
                 false => format!(
