@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
 use ringfleet_actor::{FieldDescriptor, FieldType, KindDescriptor, TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::process::Facts;
 use ringfleet_ir::floats::Format;
 use ringfleet_proto::control::limits::GPU_TEXT_BYTES_MAX;
 use ringfleet_proto::control::{
-    FieldReport, GpuReport, LinkReport, MessageReport, Scalar, Shape, TopicReport, TypeReport, TypedField,
+    FieldReport, GpuReport, LargeField, LinkReport, MessageReport, Scalar, Shape, TopicReport, TypeReport, TypedField,
 };
 
 /// The report of a GPU, without its links.
@@ -55,7 +56,9 @@ pub fn types(registry: &TypeRegistry) -> Vec<TypeReport> {
 #[must_use]
 pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
     let layout: Vec<String> = ty.state.iter().map(|field| format!("{}: {}", field.name, field.ty)).collect();
-    let (sent, state) = (ty.sent_messages(), fields(ty.state));
+    let is_large = ty.state_bytes > STATE_BYTES_MAX;
+    let small_state = if is_large { &[] } else { ty.state };
+    let (sent, state) = (ty.sent_messages(), fields(small_state));
     let (mut enums, mut shapes) = (BTreeMap::new(), BTreeMap::new());
     let mut describe = |prefix: &str, descriptors| {
         leaves(descriptors, &mut |field, ty| {
@@ -68,13 +71,13 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
             }
         });
     };
-    describe("", ty.state);
+    describe("", small_state);
     // A handled message has the last word over a sent one of the same name.
-    sent.iter().chain(ty.kinds).for_each(|kind| describe(&format!("{}::", kind.name), kind.fields));
+    sent.iter().chain(ty.kinds).for_each(|kind| describe(&format!("{}::", kind.name), small_fields(kind)));
     let described: usize = state.iter().map(|field| TypedField::from(field).shape.bytes()).sum();
     // A descriptor without code was written by hand, and may just omit fields.
-    let padding_bytes = if ty.code.tree.is_empty() { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
-    TypeReport {
+    let padding_bytes = if ty.code.tree.is_empty() || is_large { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
+    let mut report = TypeReport {
         name: ty.name.to_owned(),
         width: ty.width.to_string(),
         code_hash: ty.code_hash(),
@@ -90,15 +93,53 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
         padding_bytes,
         topics: ty.topics().into_iter().map(|(name, kind)| TopicReport { name: name.to_owned(), kind }).collect(),
         files: ty.source_files().into_iter().map(str::to_owned).collect(),
+    };
+    if is_large {
+        report.set_large_fields(None, ty.state_bytes, large_fields(ty.state));
     }
+    for kind in sent.iter().chain(ty.kinds).filter(|kind| kind.bytes > MESSAGE_BYTES_MAX) {
+        report.set_large_fields(Some(kind.name), kind.bytes, large_fields(kind.fields));
+    }
+    report
 }
 
 fn message(kind: &KindDescriptor) -> MessageReport {
     MessageReport {
         name: kind.name.to_owned(),
         kind: kind.kind,
-        payload_bytes: kind.bytes as u16,
-        fields: fields(kind.fields),
+        payload_bytes: kind.bytes.try_into().unwrap_or(u16::MAX),
+        fields: fields(small_fields(kind)),
+    }
+}
+
+/// None of a bulk message.
+fn small_fields(kind: &KindDescriptor) -> &'static [FieldDescriptor] {
+    if kind.bytes > MESSAGE_BYTES_MAX { &[] } else { kind.fields }
+}
+
+fn large_fields(descriptors: &[FieldDescriptor]) -> Vec<LargeField> {
+    let mut flat = Vec::new();
+    descriptors.iter().for_each(|field| flatten_large(field.name.to_owned(), &field.ty, field.offset, &mut flat));
+    flat
+}
+
+/// An array stays whole, unless its elements are too large for a [`Shape`].
+fn flatten_large(name: String, ty: &FieldType, offset: usize, into: &mut Vec<LargeField>) {
+    let (mut element, mut lengths) = (ty, Vec::new());
+    while let FieldType::Array(inner, len) = element {
+        lengths.push(*len);
+        element = inner;
+    }
+    match ty {
+        FieldType::Struct(_, inner) if !matches!(inner, [code] if Format::of_field(code.name).is_some()) => {
+            for field in *inner {
+                flatten_large(format!("{name}.{}", field.name), &field.ty, offset + field.offset, into);
+            }
+        }
+        FieldType::Array(inner, len) if element.bytes() > u16::MAX.into() => {
+            (0..*len).for_each(|at| flatten_large(format!("{name}.{at}"), inner, offset + at * inner.bytes(), into));
+        }
+        _ => into.push(LargeField::new(name, offset, lengths, shape(element))),
     }
 }
 

@@ -278,6 +278,8 @@ impl Control {
     ) -> Result<Membership, NodeError> {
         let config = &self.config;
         let data_addr = config.advertise.clone().unwrap_or_else(|| self.data.to_string());
+        let is_current = config.versions.newest() >= ringfleet_proto::wire::PACKED_SINCE;
+        let types = |wide| join.types.iter().filter(|ty| ty.is_wide() == wide).cloned().collect();
         let request = |clock| NodeRequest::Join {
             cluster: config.cluster.clone(),
             name: config.name.clone(),
@@ -286,8 +288,9 @@ impl Control {
             http_addr: http_addr(&data_addr, self.http),
             devices: join.devices.clone(),
             store: self.profile.store.clone(),
-            packed_journal: self.config.versions.newest() >= ringfleet_proto::wire::PACKED_SINCE,
-            types: join.types.clone(),
+            packed_journal: is_current,
+            types: types(false),
+            wide_types: types(true),
             tables: join.tables.clone(),
             clock: Some(clock),
             deadline_ms: u32::try_from(JOIN_TRY.as_millis()).unwrap_or(u32::MAX),
@@ -493,6 +496,8 @@ impl Node {
         proto.set_timerless_types(
             self.types.iter().map(|ty| (!ty.may_set_timers()).then_some(ty.state_bytes)).collect(),
         );
+        let longest = self.types.iter().map(|ty| ty.kinds.iter().map(|kind| kind.bytes).max().unwrap_or(0));
+        proto.set_longest_messages(longest.collect());
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);
         proto.set_journal_interval(self.journal_interval);
         proto.set_shadows(!self.checkpoints_drain);

@@ -63,6 +63,9 @@ record! {
             /// The tables that its types read. Ignored before [`Rules::V3`].
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             tables: Vec<TypeTables>,
+            /// Its wide actor types. Ignored before [`Rules::V3`], and without `packed_journal`.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            wide_types: Vec<TypeReport>,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
         MembersLost {

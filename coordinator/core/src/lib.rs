@@ -31,6 +31,7 @@
 //! | [`leases`] | the leader's memory of leases; no part of the log |
 //! | [`clocks`] | the leader's memory of clocks; no part of the log (C6) |
 //! | `rollout` | which builds of its actor type may run a set |
+//! | `wide` | what sets of wide actor types need of the cluster |
 //! | [`rules`] | versions of what a record means |
 //! | [`snapshot`] | the state as bytes |
 //! | [`invariants`] | what holds after every record |
@@ -76,6 +77,7 @@ pub mod state;
 #[doc(hidden)]
 pub mod tables;
 pub mod validate;
+mod wide;
 
 pub use clocks::{ClockTable, Judgement};
 pub use command::{Command, CommandBody, CommandError, Outcome};

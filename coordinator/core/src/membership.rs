@@ -100,6 +100,7 @@ pub(crate) struct Supports<'a> {
     pub(crate) large_clusters: bool,
     pub(crate) packed_journal: bool,
     pub(crate) tables: &'a [TypeTables],
+    pub(crate) wide_types: &'a [TypeReport],
 }
 
 impl ClusterState {
@@ -114,9 +115,15 @@ impl ClusterState {
         devices: &[DeviceReport],
         types: &[TypeReport],
         store: Option<&StoreReport>,
-        Supports { large_clusters, packed_journal, tables }: Supports<'_>,
+        Supports { large_clusters, packed_journal, tables, wide_types }: Supports<'_>,
     ) -> Result<Outcome, Refusal> {
-        validate::node_report(name, data_addr, http_addr, devices, types)?;
+        let is_current = packed_journal && self.rules >= crate::rules::Rules::V3;
+        let mut types = [types, if is_current { wide_types } else { &[] }].concat();
+        if is_current && !wide_types.is_empty() {
+            types.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        let types = &types[..];
+        validate::node_report(name, data_addr, http_addr, devices, types, is_current)?;
         store.map_or(Ok(()), validate::store)?;
         let tables = if self.rules >= crate::rules::Rules::V3 { tables } else { &[] };
         validate::tables(tables)?;
@@ -133,6 +140,7 @@ impl ClusterState {
             let message = format!("the cluster has more shards than node `{name}` supports; upgrade it");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
+        self.check_wide_join(name, is_current)?;
         self.check_build(name, types)?;
         // Also for a node that has been here before: whoever is gone does not count.
         if self.alive().count() >= MEMBERS_MAX {
@@ -162,7 +170,7 @@ impl ClusterState {
         placement.losses = known.and_then(|member| member.losses_after_restart(self.rules));
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = large_clusters;
-        placement.packed_journal = packed_journal && self.rules >= crate::rules::Rules::V3;
+        placement.packed_journal = is_current;
         self.members.insert(
             node,
             Member {

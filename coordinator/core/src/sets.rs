@@ -131,6 +131,7 @@ impl ClusterState {
         self.check_key_type(document, policy)?;
         self.check_parents(document)?;
         let report = self.sole_variant(spec)?;
+        self.check_wide_set(spec, report)?;
         let store = self.store_for(document, policy.recovery.group())?;
         let record = SetRecord {
             set: self.last_set + 1,

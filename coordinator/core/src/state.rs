@@ -129,8 +129,10 @@ impl ClusterState {
                 large_clusters,
                 packed_journal,
                 tables,
+                wide_types,
             } => {
-                let supports = Supports { large_clusters: *large_clusters, packed_journal: *packed_journal, tables };
+                let (large_clusters, packed_journal) = (*large_clusters, *packed_journal);
+                let supports = Supports { large_clusters, packed_journal, tables, wide_types };
                 self.join(index, name, *boot, data_addr, http_addr, devices, types, store.as_ref(), supports)
             }
             CommandBody::MembersLost { incarnations } => Ok(self.members_lost(index, incarnations)),

@@ -20,3 +20,4 @@ mod sessions;
 mod sets;
 mod topology;
 mod versions;
+mod wide;

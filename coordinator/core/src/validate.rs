@@ -1,7 +1,7 @@
 //! What a document and a report must be like. Every refusal says what is wrong and what would be right.
 
 use crate::rules::Rules;
-use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WORKERS_MAX};
+use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WIDE_STATE_BYTES_MAX, WORKERS_MAX};
 use ringfleet_control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
 use ringfleet_control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
 use ringfleet_control::limits::{
@@ -206,6 +206,7 @@ pub fn node_report(
     http_addr: &str,
     devices: &[DeviceReport],
     types: &[TypeReport],
+    allows_wide: bool,
 ) -> Result<(), Refusal> {
     name("node name", node)?;
     address("data address", data_addr)?;
@@ -227,7 +228,7 @@ pub fn node_report(
     within("actor types", types.len(), TYPES_MAX)?;
     let mut names = BTreeSet::new();
     for report in types {
-        actor_type(report)?;
+        actor_type(report, allows_wide)?;
         if !names.insert(&report.name) {
             let message = format!("node `{node}` reports the actor type `{}` twice", report.name);
             return refuse(RefusalCode::BadRequest, message);
@@ -269,9 +270,10 @@ fn gpus(node: &str, devices: &[DeviceReport]) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn actor_type(report: &TypeReport) -> Result<(), Refusal> {
+fn actor_type(report: &TypeReport, allows_wide: bool) -> Result<(), Refusal> {
     name("actor type", &report.name)?;
-    within("bytes of state", report.state_bytes as usize, STATE_BYTES_MAX)?;
+    let state_bytes_max = if allows_wide && report.is_wide() { WIDE_STATE_BYTES_MAX } else { STATE_BYTES_MAX };
+    within("bytes of state", report.state_bytes as usize, state_bytes_max)?;
     within("bytes of layout text", report.layout.len(), LAYOUT_BYTES_MAX)?;
     within("fields of state", report.state.len(), FIELDS_MAX)?;
     within("messages", report.handles.len() + report.replies.len(), MESSAGES_MAX)?;

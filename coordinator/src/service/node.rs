@@ -44,6 +44,7 @@ impl Service {
                 store,
                 packed_journal,
                 tables,
+                wide_types,
                 clock,
                 deadline_ms,
             } => {
@@ -85,6 +86,7 @@ impl Service {
                     large_clusters,
                     packed_journal,
                     tables,
+                    wide_types,
                 };
                 self.join(body, deadline).await
             }

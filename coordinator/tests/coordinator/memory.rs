@@ -358,6 +358,7 @@ impl Cluster {
 pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
         packed_journal: true,
+        wide_types: Vec::new(),
         tables: Vec::new(),
         cluster: CLUSTER.into(),
         name: name.into(),

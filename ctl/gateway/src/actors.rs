@@ -1,7 +1,7 @@
 //! Requests to one actor: tell, ask and state.
 
 use ringfleet_abi::Hlc;
-use ringfleet_client::{AskError, Reply, Session};
+use ringfleet_client::{AskError, BulkReply, Session};
 use ringfleet_config::by_name::{NamedSet, explain};
 use ringfleet_config::keys;
 use ringfleet_proto::control::Verb;
@@ -56,7 +56,7 @@ pub fn about(set: &str, key: &Key, timestamp: Hlc) -> Value {
     })
 }
 
-async fn send(mut call: Call) -> ApiResult<(NamedSet, Reply)> {
+async fn send(mut call: Call) -> ApiResult<(NamedSet, BulkReply)> {
     let body = call.json_body().await?;
     let session = call.session().await?;
     let set = call.set(&session).await?;
@@ -67,7 +67,7 @@ async fn send(mut call: Call) -> ApiResult<(NamedSet, Reply)> {
     let payload = payload.map_err(|error| Code::BadRequest.because(error))?;
     let timeout = call.time_left();
     let key = keys::name(&session, set.id(), &key, timeout).await?;
-    let asking = session.ask(set.id(), key, kind, &payload, call.time_left());
+    let asking = session.ask_bulk(set.id(), key, kind, &payload, call.time_left());
     let reply = outcome(&call.shared, &session, asking).await?;
     Ok((set, reply))
 }

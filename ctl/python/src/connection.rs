@@ -185,7 +185,7 @@ impl Connection {
             let set = cluster.set(&set, timeout).await?;
             let (kind, payload) = encode(&set, &message, &fields)?;
             let key = keys::name(&cluster.session, set.id(), &key.of(&set)?, deadline - env().now()).await?;
-            let asking = cluster.session.ask(set.id(), key, kind, &payload, deadline - env().now());
+            let asking = cluster.session.ask_bulk(set.id(), key, kind, &payload, deadline - env().now());
             let reply = cluster.answer(asking).await?;
             Ok(Output::of(Fields::of_message(&set, reply.kind, reply.payload())))
         }))

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use ringfleet_ir::floats::Format;
-use ringfleet_proto::control::{FieldReport, MessageReport, Scalar, Shape, TypeReport, TypedField};
+use ringfleet_proto::control::{FieldReport, LargeField, MessageReport, Scalar, Shape, TypeReport, TypedField};
 
 use crate::error::MessageError;
 use crate::{floats, time};
@@ -50,13 +50,19 @@ impl Layout {
     /// Of a message that the type handles, replies with or publishes.
     #[must_use]
     pub fn of_message(ty: &TypeReport, message: &MessageReport) -> Self {
-        Self::new(ty.message_fields(message).iter().map(Field::of).collect(), message.payload_bytes.into())
+        let large = ty.large_fields(Some(&message.name)).unwrap_or_default();
+        Self::of_both(&ty.message_fields(message), &large, ty.message_bytes(message))
     }
 
     /// Of the type's state.
     #[must_use]
     pub fn of_state(ty: &TypeReport) -> Self {
-        Self::new(ty.state_fields().iter().map(Field::of).collect(), ty.state_bytes as usize)
+        Self::of_both(&ty.state_fields(), &ty.large_fields(None).unwrap_or_default(), ty.state_bytes as usize)
+    }
+
+    /// A report has either kind of fields.
+    fn of_both(small: &[TypedField], large: &[LargeField], bytes: usize) -> Self {
+        Self::new(small.iter().map(Field::of).chain(large.iter().map(Field::of_large)).collect(), bytes)
     }
 
     /// Of fields without their type's report. Enums and `bool`s are then numbers, and strings and vectors arrays of bytes.
@@ -139,6 +145,11 @@ impl Field {
     fn of(field: &TypedField) -> Self {
         let field = floats::unflatten(field);
         Self::new(&field.name, field.offset_bytes.into(), Kind::of(&field.shape))
+    }
+
+    fn of_large(field: &LargeField) -> Self {
+        let nest = |element, len: &usize| Kind::Array { element: Box::new(element), len: *len };
+        Self::new(&field.name, field.offset_bytes, field.lengths.iter().rev().fold(Kind::of(&field.element), nest))
     }
 
     #[inline]

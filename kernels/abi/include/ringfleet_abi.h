@@ -18,14 +18,18 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0x407cea046d7d2396ull
+#define RINGFLEET_LAYOUT_HASH 0xcb1e160c51609557ull
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
 #define RINGFLEET_MESSAGE_SLOTS_MAX 16u
 #define RINGFLEET_MESSAGE_BYTES_MAX 512u
+#define RINGFLEET_BULK_BYTES_MAX 66048u
+#define RINGFLEET_BULK_SLOTS_MAX 2065u
+#define RINGFLEET_BULK_SENT_BYTES_MAX 1056768u
 #define RINGFLEET_BROADCAST_SLOTS_MAX 65536u
 #define RINGFLEET_STATE_BYTES_MAX 4096u
+#define RINGFLEET_WIDE_STATE_BYTES_MAX 1048576u
 #define RINGFLEET_STATE_ALIGN 16u
 #define RINGFLEET_MAX_SENDS_DEFAULT 8u
 #define RINGFLEET_MAX_SENDS_LIMIT 64u
@@ -60,6 +64,7 @@
 #define RINGFLEET_FLAG_OPERATION 33u
 #define RINGFLEET_FLAG_PARTIAL_REPLY 3u
 #define RINGFLEET_LEN_CONTINUATION 63u
+#define RINGFLEET_LEN_BULK 61u
 #define RINGFLEET_OPERATION_INSPECT 1u
 #define RINGFLEET_OPERATION_RESTART 2u
 #define RINGFLEET_UNMIX64_FIRST 11291846944257947611ull
@@ -310,8 +315,12 @@ typedef struct ringfleet_worker_counters {
     uint64_t actor_bytes_now;
     uint64_t batch_sizes[16];
     uint64_t merged;
+    uint64_t bulk_in;
+    uint64_t stolen_in_cluster;
+    uint64_t stolen_in_grid;
+    uint64_t cluster_in;
 } ringfleet_worker_counters;
-RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 432, "size of ringfleet_worker_counters");
+RINGFLEET_ASSERT(sizeof(ringfleet_worker_counters) == 464, "size of ringfleet_worker_counters");
 RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_worker_counters) == 8, "alignment of ringfleet_worker_counters");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_done) == 0, "offset of ringfleet_worker_counters.ingress_done");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, ingress_in) == 8, "offset of ringfleet_worker_counters.ingress_in");
@@ -340,5 +349,9 @@ RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, expired) == 280, "offset of
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, actor_bytes_now) == 288, "offset of ringfleet_worker_counters.actor_bytes_now");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, batch_sizes) == 296, "offset of ringfleet_worker_counters.batch_sizes");
 RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, merged) == 424, "offset of ringfleet_worker_counters.merged");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, bulk_in) == 432, "offset of ringfleet_worker_counters.bulk_in");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stolen_in_cluster) == 440, "offset of ringfleet_worker_counters.stolen_in_cluster");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, stolen_in_grid) == 448, "offset of ringfleet_worker_counters.stolen_in_grid");
+RINGFLEET_ASSERT(offsetof(ringfleet_worker_counters, cluster_in) == 456, "offset of ringfleet_worker_counters.cluster_in");
 
 #endif

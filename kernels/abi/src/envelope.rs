@@ -251,7 +251,7 @@ impl Envelope {
         &self.payload[..self.payload_len().min(PAYLOAD_BYTES_MAX)]
     }
 
-    /// Slots of payload that follow this one.
+    /// Slots of payload that follow this one, or 15 if there are more. [`Envelope::slots_after`] is exact.
     #[must_use]
     #[inline]
     pub const fn following_slots(&self) -> u8 {

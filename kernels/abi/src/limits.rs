@@ -8,14 +8,22 @@ pub use crate::control::{GROUP_WORKERS_MAX, SET_SHARDS_MAX};
 pub const ENVELOPE_BYTES: usize = 64;
 /// Bytes of payload in an envelope. A longer message takes several slots.
 pub const PAYLOAD_BYTES_MAX: usize = 32;
-/// Slots of one message.
+/// Slots of a long message.
 pub const MESSAGE_SLOTS_MAX: usize = 16;
-/// Bytes of one message. A longer one is refused where it is built.
+/// Bytes of a long message. A longer one is a bulk message, which only wide actor types handle and send.
 pub const MESSAGE_BYTES_MAX: usize = MESSAGE_SLOTS_MAX * PAYLOAD_BYTES_MAX;
+/// Bytes of a bulk message: 64 KiB and a header. A longer one is refused where it is built.
+pub const BULK_BYTES_MAX: usize = (64 << 10) + MESSAGE_BYTES_MAX;
+/// Slots of a bulk message, with its head.
+pub const BULK_SLOTS_MAX: usize = 1 + BULK_BYTES_MAX / PAYLOAD_BYTES_MAX;
+/// Bytes of the bulk messages that one handler invocation may send, each counted with its type's size. More fails the actor.
+pub const BULK_SENT_BYTES_MAX: usize = 16 * BULK_BYTES_MAX;
 /// Slots that the broadcasts of one handler invocation may fan out to: shards times slots, summed. More fails the actor.
 pub const BROADCAST_SLOTS_MAX: usize = SHARDS_MAX as usize * MESSAGE_SLOTS_MAX;
 /// Bytes of an actor's state. A larger state is a compile error of the user's actor.
 pub const STATE_BYTES_MAX: usize = 4096;
+/// The same for a wide actor. A set whose states exceed [`STATE_BYTES_MAX`] has dense keys.
+pub const WIDE_STATE_BYTES_MAX: usize = 1 << 20;
 /// Alignment of an actor's state in its slot.
 pub const STATE_ALIGN: usize = 16;
 /// Messages that one handling may send if its type does not say otherwise. One more fails the actor.
@@ -60,6 +68,7 @@ pub const LINE_BYTES: usize = 128;
 const _: () = assert!(RING_SLOTS_MIN.is_power_of_two() && RING_SLOTS_MAX.is_power_of_two());
 const _: () = assert!(RING_SLOTS_MIN <= RING_SLOTS_MAX && RING_SLOTS_MAX <= 1 << 30);
 const _: () = assert!(STATE_ALIGN.is_power_of_two() && STATE_BYTES_MAX.is_multiple_of(STATE_ALIGN));
+const _: () = assert!(BULK_SLOTS_MAX <= u16::MAX as usize, "a slot's kind counts those behind it");
 const _: () = assert!(LINE_BYTES.is_multiple_of(ENVELOPE_BYTES));
 const _: () =
     assert!(HOLD_MS_MAX < OVERLOAD_AFTER_MS, "no worker sheds because another one, or itself, holds something");

@@ -1,41 +1,74 @@
 //! Messages of more than 32 bytes, as consecutive slots.
 //!
-//! Every slot repeats the header, so routing treats it like any envelope. Only `bits` differs:
+//! Every slot repeats the header, so routing treats it like any envelope. A *long* message has up to 512 bytes, and only `bits` differs:
 //!
 //! | slot | length field | following slots |
 //! |---|---|---|
 //! | first | payload bytes in the last slot | n - 1 |
 //! | others | [`LEN_CONTINUATION`] | counts down to 0 |
 //!
+//! A larger one is a *bulk* message. Its first slot, the *head*, has the length field [`LEN_BULK`] and two `u32` as payload: the bytes of the
+//! message, and the slots that follow. Those leave out trailing zeroes, which the receiver puts back, but there is at least one. The field for
+//! following slots saturates at 15, and a continuation with that value has the exact number in `kind`. So every slot knows where its message ends.
+//!
 //! Queues keep the slots of a message adjacent, and are only cut behind a slot that nothing follows.
 
-use crate::envelope::{Envelope, EnvelopeError, FLAGS_SHIFT, Flags, SLOTS_SHIFT};
-use crate::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::envelope::{Envelope, EnvelopeError, FLAGS_SHIFT, Flags, SLOTS_MASK, SLOTS_SHIFT};
+use crate::limits::{BULK_BYTES_MAX, BULK_SLOTS_MAX, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 
 /// The length field of every slot but a message's first.
 pub const LEN_CONTINUATION: u16 = 63;
+/// The length field of a bulk message's head.
+pub const LEN_BULK: u16 = 61;
+const SATURATED: usize = SLOTS_MASK as usize;
 
-/// The number of slots that a message of this size occupies.
+/// The most slots that a message of this size occupies.
 #[must_use]
 #[inline]
 pub const fn slots_for(bytes: usize) -> usize {
-    if bytes == 0 { 1 } else { bytes.div_ceil(PAYLOAD_BYTES_MAX) }
+    if bytes == 0 { 1 } else { bytes.div_ceil(PAYLOAD_BYTES_MAX) + (bytes > MESSAGE_BYTES_MAX) as usize }
+}
+
+/// The slots that a message with this payload occupies.
+#[must_use]
+#[inline]
+pub fn slots_for_payload(payload: &[u8]) -> usize {
+    if payload.len() <= MESSAGE_BYTES_MAX {
+        return slots_for(payload.len());
+    }
+    const ZEROES: [u8; PAYLOAD_BYTES_MAX] = [0; PAYLOAD_BYTES_MAX];
+    let (whole, rest) = payload.as_chunks();
+    if *rest != ZEROES[..rest.len()] {
+        return whole.len() + 2;
+    }
+    whole.iter().rposition(|chunk| *chunk != ZEROES).unwrap_or(0) + 2
 }
 
 impl Envelope {
     /// The slots of a message with this header and `payload`.
     ///
     /// # Panics
-    /// If the payload exceeds [`MESSAGE_BYTES_MAX`].
+    /// If the payload exceeds [`BULK_BYTES_MAX`].
     #[inline]
     pub fn split(self, payload: &[u8]) -> impl ExactSizeIterator<Item = Envelope> {
-        assert!(payload.len() <= MESSAGE_BYTES_MAX, "a message has at most {MESSAGE_BYTES_MAX} bytes");
-        let last = slots_for(payload.len()) - 1;
+        assert!(payload.len() <= BULK_BYTES_MAX, "a message has at most {BULK_BYTES_MAX} bytes");
+        let (last, is_bulk) = (slots_for_payload(payload) - 1, payload.len() > MESSAGE_BYTES_MAX);
         (0..last + 1).map(move |at| {
-            let len = if at == 0 { (payload.len() - last * PAYLOAD_BYTES_MAX) as u16 } else { LEN_CONTINUATION };
-            let bits = len | ((last - at) as u16) << SLOTS_SHIFT | self.flags().bits() << FLAGS_SHIFT;
-            let mut slot = Envelope { bits, payload: [0; PAYLOAD_BYTES_MAX], ..self };
-            let rest = &payload[at * PAYLOAD_BYTES_MAX..];
+            let len = match at {
+                0 if is_bulk => LEN_BULK,
+                0 => (payload.len() - last * PAYLOAD_BYTES_MAX) as u16,
+                _ => LEN_CONTINUATION,
+            };
+            let after = last - at;
+            let bits = len | (after.min(SATURATED) as u16) << SLOTS_SHIFT | self.flags().bits() << FLAGS_SHIFT;
+            let kind = if at > 0 && after >= SATURATED { after as u16 } else { self.kind };
+            let mut slot = Envelope { kind, bits, payload: [0; PAYLOAD_BYTES_MAX], ..self };
+            let Some(index) = at.checked_sub(is_bulk.into()) else {
+                slot.payload[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+                slot.payload[4..8].copy_from_slice(&(last as u32).to_le_bytes());
+                return slot;
+            };
+            let rest = &payload[index * PAYLOAD_BYTES_MAX..];
             match rest.first_chunk() {
                 Some(chunk) => slot.payload = *chunk,
                 None => slot.payload[..rest.len()].copy_from_slice(rest),
@@ -44,14 +77,42 @@ impl Envelope {
         })
     }
 
+    #[inline]
+    const fn head_word(&self, index: usize) -> usize {
+        u32::from_le_bytes(self.payload.as_chunks().0[index]) as usize
+    }
+
     /// Payload bytes of the message that begins with this slot.
     #[must_use]
     #[inline]
     pub const fn message_len(&self) -> usize {
+        if self.is_bulk() {
+            return self.head_word(0);
+        }
         self.following_slots() as usize * PAYLOAD_BYTES_MAX + self.payload_len()
     }
 
-    /// Whether this is a later slot of a long message.
+    /// How many slots of its message follow this one. Less than [`BULK_SLOTS_MAX`], whatever the slot says.
+    #[must_use]
+    #[inline]
+    pub const fn slots_after(&self) -> usize {
+        let following = self.following_slots() as usize;
+        let exact = match following {
+            SATURATED if self.is_bulk() => self.head_word(1),
+            SATURATED if self.is_continuation() => self.kind as usize,
+            _ => return following,
+        };
+        if exact > SATURATED && exact < BULK_SLOTS_MAX { exact } else { SATURATED }
+    }
+
+    /// Whether this is the head of a bulk message.
+    #[must_use]
+    #[inline]
+    pub const fn is_bulk(&self) -> bool {
+        self.payload_len() == LEN_BULK as usize
+    }
+
+    /// Whether this is a later slot of a long or bulk message.
     #[must_use]
     #[inline]
     pub const fn is_continuation(&self) -> bool {
@@ -62,46 +123,70 @@ impl Envelope {
     #[must_use]
     #[inline]
     pub fn continues(&self, previous: &Envelope) -> bool {
-        let header = |slot: &Envelope| (slot.to(), slot.from(), slot.hlc, slot.kind, slot.flags());
+        let header = |slot: &Envelope| (slot.to(), slot.from(), slot.hlc, slot.flags());
+        let has_count = |slot: &Envelope| slot.is_continuation() && usize::from(slot.following_slots()) == SATURATED;
         self.is_continuation()
-            && self.following_slots() + 1 == previous.following_slots()
+            && self.slots_after() + 1 == previous.slots_after()
             && header(self) == header(previous)
+            && (self.kind == previous.kind || has_count(self) || has_count(previous))
     }
 
-    /// Like [`Envelope::check`], but also accepts slots of long messages, broadcasts and operations.
+    /// Whether this is the first slot of a message, as far as its lengths tell.
+    #[inline]
+    const fn begins_message(&self) -> bool {
+        if !self.is_bulk() {
+            return self.payload_len() <= PAYLOAD_BYTES_MAX;
+        }
+        let (bytes, after) = (self.head_word(0), self.head_word(1));
+        (bytes > MESSAGE_BYTES_MAX && bytes <= BULK_BYTES_MAX)
+            && (after > 0 && after < slots_for(bytes) && after == self.slots_after())
+    }
+
+    /// Like [`Envelope::check`], but also accepts slots of long and bulk messages, broadcasts and operations. No broadcast is bulk.
     ///
     /// # Errors
     /// What is wrong with its `bits`.
     #[inline]
     pub const fn check_slot(&self) -> Result<(), EnvelopeError> {
         let (bytes, long) = (self.payload_len(), self.following_slots() != 0);
-        if (bytes > PAYLOAD_BYTES_MAX && !self.is_continuation()) || (long && bytes == 0) {
+        if (!self.begins_message() && !self.is_continuation()) || (long && bytes == 0) {
             return Err(EnvelopeError::PayloadLength { bytes: bytes as u8 });
         }
-        if self.flags().has(Flags::SPARE) && !self.is_broadcast() && !self.is_operation() {
+        if self.flags().has(Flags::SPARE) && (self.is_bulk() || !self.is_broadcast() && !self.is_operation()) {
             return Err(EnvelopeError::SpareFlag);
         }
         Ok(())
     }
 }
 
-/// Copies the payload of the message at the front of `slots` into `buffer`. Returns `None` unless all its slots are there.
+/// Copies a slot's part of the message that begins with `first`. The last slot also puts back the trailing zeroes.
 #[inline]
-pub fn join<'a, 'b>(
-    slots: impl IntoIterator<Item = &'a Envelope>,
-    buffer: &'b mut [u8; MESSAGE_BYTES_MAX],
-) -> Option<&'b [u8]> {
-    let mut slots = slots.into_iter();
-    let first = slots.next().filter(|first| first.payload_len() <= PAYLOAD_BYTES_MAX)?;
-    let mut slot = first;
-    for chunk in buffer.chunks_exact_mut(PAYLOAD_BYTES_MAX) {
-        chunk.copy_from_slice(&slot.payload);
-        if slot.following_slots() == 0 {
-            break;
+fn place(first: &Envelope, slot: &Envelope, message: &mut [u8]) {
+    let Some(index) = (first.slots_after() - slot.slots_after()).checked_sub(first.is_bulk().into()) else { return };
+    let rest = &mut message[index * PAYLOAD_BYTES_MAX..];
+    match rest.split_first_chunk_mut() {
+        Some((chunk, behind)) => {
+            *chunk = slot.payload;
+            if slot.following_slots() == 0 {
+                behind.fill(0);
+            }
         }
-        slot = slots.next().filter(|next| next.continues(slot))?;
+        None => rest.copy_from_slice(&slot.payload[..rest.len()]),
     }
-    Some(&buffer[..first.message_len()])
+}
+
+/// Copies the payload of the message at the front of `slots` into `buffer`. Returns `None` unless all its slots are there and it fits.
+#[inline]
+pub fn join<'a>(slots: impl IntoIterator<Item = &'a Envelope>, buffer: &mut [u8]) -> Option<&[u8]> {
+    let mut slots = slots.into_iter();
+    let first = slots.next().filter(|first| first.begins_message())?;
+    let (message, mut slot) = (buffer.get_mut(..first.message_len())?, first);
+    place(first, first, message);
+    while slot.following_slots() != 0 {
+        slot = slots.next().filter(|next| next.continues(slot))?;
+        place(first, slot, message);
+    }
+    Some(message)
 }
 
 /// Reassembles the messages of a stream of slots. Incomplete messages are skipped.
@@ -109,12 +194,12 @@ pub fn join<'a, 'b>(
 pub struct Assembler {
     first: Envelope,
     previous: Envelope,
-    payload: [u8; MESSAGE_BYTES_MAX],
+    payload: [u8; BULK_BYTES_MAX],
 }
 
 impl Default for Assembler {
     fn default() -> Self {
-        Self { first: Envelope::default(), previous: Envelope::default(), payload: [0; MESSAGE_BYTES_MAX] }
+        Self { first: Envelope::default(), previous: Envelope::default(), payload: [0; BULK_BYTES_MAX] }
     }
 }
 
@@ -122,16 +207,16 @@ impl Assembler {
     /// Takes the next slot. If that completes a message, returns its first slot and its whole payload.
     #[inline]
     pub fn push(&mut self, slot: &Envelope) -> Option<(&Envelope, &[u8])> {
-        if slot.payload_len() <= PAYLOAD_BYTES_MAX {
+        if slot.begins_message() {
             self.first = *slot;
         } else if !slot.continues(&self.previous) {
             self.previous = Envelope::default();
             return None;
         }
         self.previous = *slot;
-        let at = usize::from(self.first.following_slots() - slot.following_slots()) * PAYLOAD_BYTES_MAX;
-        self.payload[at..at + PAYLOAD_BYTES_MAX].copy_from_slice(&slot.payload);
-        (slot.following_slots() == 0).then(|| (&self.first, &self.payload[..self.first.message_len()]))
+        let message = &mut self.payload[..self.first.message_len()];
+        place(&self.first, slot, message);
+        (slot.following_slots() == 0).then_some((&self.first, &*message))
     }
 }
 
@@ -160,14 +245,56 @@ mod tests {
     }
 
     #[test]
+    fn a_bulk_message_round_trips_without_its_trailing_zeroes_and_every_slot_knows_the_end() {
+        let (mut assembler, mut buffer) = (Assembler::default(), std::vec![0xEE; BULK_BYTES_MAX]);
+        for (bytes, used, after) in [
+            (BULK_BYTES_MAX, BULK_BYTES_MAX, 2064),
+            (BULK_BYTES_MAX, 0, 1),
+            (513, 513, 17),
+            (513, 512, 16),
+            (4001, 449, 15),
+            (4001, 448, 14),
+            (4001, 4001, 126),
+        ] {
+            let mut payload = message(used, 1).0;
+            payload.resize(bytes, 0);
+            let slots: Vec<_> = Envelope { kind: 7, ..Envelope::default() }.split(&payload).collect();
+            assert!(slots.iter().map(Envelope::slots_after).eq((0..=after).rev()));
+            assert!(slots.iter().all(|slot| slot.check_slot().is_ok() && slot.check().is_err()));
+            assert_eq!((slots[0].kind, slots[0].message_len(), slots_for_payload(&payload)), (7, bytes, after + 1));
+            assert_eq!(join(&slots, &mut buffer), Some(&payload[..]));
+            assert_eq!(join(&slots, &mut buffer[..bytes - 1]), None);
+            let whole: Vec<_> = slots.iter().filter_map(|slot| Some(assembler.push(slot)?.1.to_vec())).collect();
+            assert_eq!(whole, [payload]);
+        }
+    }
+
+    #[test]
+    fn a_head_whose_lengths_disagree_begins_no_message() {
+        let head = message(1024, 1).1[0];
+        for (bytes, after) in [(512, 16), (1024, 33), (1024, 14), (1024, 0), (BULK_BYTES_MAX as u32 + 1, 32u32)] {
+            let mut bad = head;
+            bad.payload[..8].copy_from_slice(bytemuck::bytes_of(&[bytes, after]));
+            assert!(bad.check_slot().is_err(), "{bytes} bytes in {after} slots");
+        }
+        let mut broadcast = head;
+        broadcast.set_flags(Flags::BROADCAST);
+        assert_eq!(broadcast.check_slot(), Err(EnvelopeError::SpareFlag));
+    }
+
+    #[test]
     fn a_missing_or_foreign_slot_yields_no_message() {
-        let ((_, ours), (_, theirs)) = (message(100, 1), message(100, 2));
+        [100, 1000].into_iter().for_each(lacks_a_slot);
+    }
+
+    fn lacks_a_slot(bytes: usize) {
+        let ((_, ours), (_, theirs)) = (message(bytes, 1), message(bytes, 2));
         for at in 0..ours.len() {
             let (mut missing, mut mixed) = (ours.clone(), ours.clone());
             missing.remove(at);
             mixed[at] = theirs[at];
             for slots in [missing, mixed] {
-                assert_eq!(join(&slots, &mut [0; MESSAGE_BYTES_MAX]), None);
+                assert_eq!(join(&slots, &mut [0; 1000]), None);
                 let mut assembler = Assembler::default();
                 assert!(slots.iter().all(|slot| assembler.push(slot).is_none()));
             }

@@ -506,6 +506,14 @@ pub struct WorkerCounters {
     pub batch_sizes: [u64; BATCH_BUCKETS],
     /// Messages that a combiner merged into another, at their sender or their receiver.
     pub merged: u64,
+    /// Bulk messages that were given to a handler.
+    pub bulk_in: u64,
+    /// Chunks of parallel loops that it ran for other workers of its thread-block cluster.
+    pub stolen_in_cluster: u64,
+    /// The same for workers outside that cluster.
+    pub stolen_in_grid: u64,
+    /// Messages that came through distributed shared memory.
+    pub cluster_in: u64,
 }
 
 impl WorkerCounters {

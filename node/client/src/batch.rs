@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
-use ringfleet_abi::slots::slots_for;
+use ringfleet_abi::slots::slots_for_payload;
 use ringfleet_abi::{ActorId, Envelope, Flags};
 use ringfleet_actor::AnyMessage;
 use ringfleet_env::Instant;
@@ -49,7 +49,7 @@ impl ReplyRef<'_> {
 #[derive(Clone, Copy, Debug)]
 enum End {
     /// Where its payload lies.
-    Reply { kind: u16, len: u16, at: usize },
+    Reply { kind: u16, len: u32, at: usize },
     /// Which error.
     Error(usize),
 }
@@ -98,7 +98,7 @@ impl Replies {
     #[inline]
     fn read(&self, end: End) -> Result<ReplyRef<'_>, &AskError> {
         match end {
-            End::Reply { kind, len, at } => Ok(ReplyRef { kind, payload: &self.payloads[at..at + usize::from(len)] }),
+            End::Reply { kind, len, at } => Ok(ReplyRef { kind, payload: &self.payloads[at..at + len as usize] }),
             End::Error(at) => Err(self.errors.get(at).unwrap_or(&self.otherwise)),
         }
     }
@@ -107,7 +107,7 @@ impl Replies {
     #[inline]
     pub(crate) fn answer(&mut self, index: usize, kind: u16, payload: &[u8]) {
         if let Some(end) = self.ends.get_mut(index) {
-            *end = End::Reply { kind, len: payload.len() as u16, at: self.payloads.len() };
+            *end = End::Reply { kind, len: payload.len() as u32, at: self.payloads.len() };
             self.payloads.extend_from_slice(payload);
         }
     }
@@ -117,7 +117,7 @@ impl Replies {
     pub(crate) fn answer_in_slot(&mut self, index: usize, reply: &Envelope) {
         if let Some(end) = self.ends.get_mut(index) {
             let (at, len) = (self.payloads.len(), reply.payload_len());
-            *end = End::Reply { kind: reply.kind, len: len as u16, at };
+            *end = End::Reply { kind: reply.kind, len: len as u32, at };
             if at == 0 {
                 // The others are probably as long.
                 self.payloads.reserve(self.ends.len() * len + PAYLOAD_BYTES_MAX);
@@ -310,7 +310,7 @@ impl Shared {
             if check(ask, route).is_err() {
                 break;
             }
-            slots += slots_for(ask.payload.len()) as u64;
+            slots += slots_for_payload(ask.payload) as u64;
             len += 1;
         }
         if len == 0 {

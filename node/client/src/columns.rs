@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use ringfleet_abi::limits::{BULK_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringfleet_abi::{ActorId, ActorKey, Envelope, Flags, KeySpace, SetId};
 use ringfleet_actor::{Accepts, AnyMessage};
 use ringfleet_runs::{Bundle, Rows, Sharding};
@@ -217,7 +217,7 @@ fn check_lengths<M>(keys: &[ActorKey], messages: &[M]) -> Result<(), ColumnsErro
 
 /// Replaces `payloads` by those of the messages, one after the other.
 fn encode<M: AnyMessage>(messages: &[M], payloads: &mut Vec<u8>) {
-    const { assert!(size_of::<M>() <= MESSAGE_BYTES_MAX) };
+    const { assert!(size_of::<M>() <= BULK_BYTES_MAX) };
     payloads.clear();
     payloads.reserve(size_of_val(messages));
     messages.iter().for_each(|message| message.with_payload(|bytes| payloads.extend_from_slice(bytes)));

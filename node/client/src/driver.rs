@@ -430,7 +430,7 @@ impl Driver {
         parts.into_iter().for_each(|part| self.asks.open(part));
         for (at, waiter) in self.waiters.drain(..) {
             let from = ActorId::client(self.shared.session, self.asks.singles.open(waiter));
-            let last = at + usize::from(taken[at].following_slots());
+            let last = at + taken[at].slots_after();
             taken[at..=last].iter_mut().for_each(|slot| slot.from_key = from.key);
         }
         self.enqueue(&taken, columns);
@@ -513,7 +513,7 @@ impl Driver {
         if envelope.is_continuation() {
             return;
         }
-        self.shared.release(envelope.following_slots().into());
+        self.shared.release(envelope.slots_after() as u64);
         if let Some((_, number @ 1..)) = envelope.from().as_client() {
             let reason = RefusedReason::NotSent(TellError::NoSuchSet { set: shard.set });
             self.end_ask(number, Err(AskError::Refused(reason)));

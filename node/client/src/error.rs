@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
+use ringfleet_abi::limits::{BULK_BYTES_MAX, MESSAGE_BYTES_MAX};
 use ringfleet_abi::{DeadReason, LostReason, SetId, ShardId, Verdict};
 use ringfleet_link::{BindError, ConnectError};
 use ringfleet_proto::control::Refusal;
@@ -73,8 +73,10 @@ pub enum TellError {
         /// The key.
         key: u64,
     },
-    /// The payload is over 512 bytes.
-    #[error("a payload of {bytes} bytes, {MESSAGE_BYTES_MAX} are allowed in one message")]
+    /// The payload is over 66,048 bytes, or that of a broadcast over 512.
+    #[error(
+        "a payload of {bytes} bytes, {BULK_BYTES_MAX} are allowed in one message and {MESSAGE_BYTES_MAX} in a broadcast"
+    )]
     PayloadLength {
         /// The payload's length.
         bytes: usize,

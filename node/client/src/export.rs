@@ -8,11 +8,12 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfleet_abi::limits::WIDE_STATE_BYTES_MAX;
 use ringfleet_abi::{ActorKey, Incarnation, SetId, ShardId, ShardIndex};
 use ringfleet_env::Instant;
 use ringfleet_proto::control::view::{SetView, ShardState};
 use ringfleet_proto::control::{Directory, ShardView};
-use ringfleet_proto::wire::streams::{Request, Response, StateRow};
+use ringfleet_proto::wire::streams::{ROW_HEADER_BYTES, Request, Response, StateRow};
 
 use crate::error::{StreamError, TellError};
 use crate::session::Session;
@@ -63,6 +64,8 @@ struct Attempt {
     node: Incarnation,
     consumed: u64,
     acknowledged: u64,
+    /// What has arrived of a row that exceeds a frame.
+    row: Vec<u8>,
 }
 
 /// The export of one shard.
@@ -163,17 +166,31 @@ impl Stream for Exporting {
         let has_its_layout = self.has_its_layout();
         let part = self.parts.iter_mut().find(|part| part.attempt.as_ref().is_some_and(is_ours));
         let Some(part) = part.filter(|_| has_its_layout) else { return Ok(()) };
-        let Response::States { state_bytes, last, rows, .. } = response else {
-            (part.attempt, part.retry_at) = (None, Some(now + RETRY_AFTER));
-            return Ok(());
+        let mut all = part.attempt.as_mut().map(|attempt| std::mem::take(&mut attempt.row)).unwrap_or_default();
+        let (state_bytes, last, rows) = match response {
+            Response::RowPart { bytes, .. } if all.len() + bytes.len() <= ROW_HEADER_BYTES + WIDE_STATE_BYTES_MAX => {
+                all.extend_from_slice(bytes);
+                part.attempt = part.attempt.take().map(|attempt| Attempt { row: all, ..attempt });
+                return Ok(());
+            }
+            Response::States { state_bytes, last, rows, .. }
+                if all.len().is_multiple_of(ROW_HEADER_BYTES + state_bytes) =>
+            {
+                all.extend_from_slice(rows);
+                (state_bytes, last, all)
+            }
+            _ => {
+                (part.attempt, part.retry_at) = (None, Some(now + RETRY_AFTER));
+                return Ok(());
+            }
         };
-        if let Some(row) = StateRow::all(rows, state_bytes).next_back() {
+        if let Some(row) = StateRow::all(&rows, state_bytes).next_back() {
             part.from_key = row.key.checked_add(1);
         }
         if last {
             (part.from_key, part.attempt) = (None, None);
         }
-        part.batches.push_back(StateBatch { shard: part.index, state_bytes, rows: rows.to_vec() });
+        part.batches.push_back(StateBatch { shard: part.index, state_bytes, rows });
         Ok(())
     }
 
@@ -182,7 +199,7 @@ impl Stream for Exporting {
             let owner = self.owner(self.parts[at].index).filter(|owner| self.links.contains_key(owner));
             let part = &mut self.parts[at];
             part.retry_at.take_if(|retry_at| *retry_at <= now);
-            if let Some(Attempt { id, node, consumed, acknowledged }) = &mut part.attempt {
+            if let Some(Attempt { id, node, consumed, acknowledged, .. }) = &mut part.attempt {
                 if std::mem::replace(acknowledged, *consumed) < *consumed {
                     return Some((*node, Request::Consumed { id: *id, count: *consumed, idle_view: 0 }));
                 }
@@ -191,7 +208,7 @@ impl Stream for Exporting {
             {
                 self.last_id += 1;
                 let (id, shard) = (self.last_id, ShardId::new(self.set.set_id(), part.index));
-                part.attempt = Some(Attempt { id, node, consumed: 0, acknowledged: 0 });
+                part.attempt = Some(Attempt { id, node, consumed: 0, acknowledged: 0, row: Vec::new() });
                 return Some((node, Request::Scan { id, shard, from_key, failed_only: self.failed_only }));
             }
         }

@@ -56,4 +56,5 @@ pub use ringfleet_proto::subscription::{Gap, GapReason};
 pub use ringfleet_proto::wire::streams::StateRow;
 pub use service::{Ask, Request};
 pub use session::{Counters, Reply, Session, Tell};
+pub use single::BulkReply;
 pub use subscription::{Event, Published, Subscription, TopicOf, TypedSubscription, WhenSlow};

@@ -1,6 +1,7 @@
 //! Tells that are queued all at once or not at all: the non-blocking ones, and broadcasts.
 
-use ringfleet_abi::slots::slots_for;
+use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
+use ringfleet_abi::slots::slots_for_payload;
 use ringfleet_abi::{ActorId, ActorKey, Flags, SetId, ShardIndex};
 use ringfleet_actor::{Accepts, AnyMessage};
 
@@ -25,7 +26,7 @@ impl Session {
         let mut state = self.shared.lock();
         state.check_open()?;
         tells.iter().try_for_each(|tell| check(tell, state.route(tell.set)?))?;
-        let slots = tells.iter().map(|tell| slots_for(tell.payload.len())).sum();
+        let slots = tells.iter().map(|tell| slots_for_payload(tell.payload)).sum();
         let window = self.shared.window as usize;
         if slots > window {
             return Err(TryTellError::TooLarge { slots, window });
@@ -75,6 +76,9 @@ impl Shared {
         let state = self.lock();
         state.check_open()?;
         let route = state.route(set)?;
+        if payload.len() > MESSAGE_BYTES_MAX {
+            return Err(TellError::PayloadLength { bytes: payload.len() });
+        }
         let keys = (0..route.shards).filter_map(|index| route.keys.key_in(route.shards, ShardIndex(index)));
         let tells = keys.map(|key| Tell { set, key, kind, payload });
         tells.clone().try_for_each(|tell| check(&tell, route))?;

@@ -10,7 +10,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
-use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
+use ringfleet_abi::limits::{BULK_BYTES_MAX, MESSAGE_BYTES_MAX};
 use ringfleet_abi::{
     ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
 };
@@ -49,7 +49,7 @@ pub struct Tell<'a> {
     pub key: ActorKey,
     /// The ID of the message type.
     pub kind: u16,
-    /// The encoded message, at most 512 bytes.
+    /// The encoded message: at most 512 bytes, or 66,048 for a wide actor.
     pub payload: &'a [u8],
 }
 
@@ -88,9 +88,23 @@ impl std::fmt::Debug for Reply {
     }
 }
 
-/// The bytes of a typed message, without an allocation.
-fn payload_of<M: AnyMessage>(message: &M) -> Reply {
-    message.with_payload(|bytes| Reply::new(M::DESCRIPTOR.kind, bytes))
+/// The bytes of a typed message, without an allocation unless it is a bulk message.
+struct Encoded {
+    short: Reply,
+    bulk: Vec<u8>,
+}
+
+impl Encoded {
+    fn payload(&self) -> &[u8] {
+        if self.bulk.is_empty() { self.short.payload() } else { &self.bulk }
+    }
+}
+
+fn payload_of<M: AnyMessage>(message: &M) -> Encoded {
+    message.with_payload(|bytes| {
+        let (short, bulk) = if bytes.len() <= MESSAGE_BYTES_MAX { (bytes, &[][..]) } else { (&[][..], bytes) };
+        Encoded { short: Reply::new(M::DESCRIPTOR.kind, short), bulk: bulk.to_vec() }
+    })
 }
 
 /// A session's counters since it was opened.
@@ -308,7 +322,7 @@ impl Session {
     }
 
     /// Asks an actor, and waits at most `limit` for its reply (C4). After a timeout, the error says whether the ask was cancelled before any
-    /// node could execute it.
+    /// node could execute it. A reply of more than 512 bytes needs [`Session::ask_bulk`]; here it ends the ask as [`Verdict::NoReply`].
     ///
     /// # Errors
     /// [`AskError`].
@@ -321,6 +335,11 @@ impl Session {
         limit: Duration,
     ) -> Result<Reply, AskError> {
         let reply = self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply;
+        if reply.payload().len() > MESSAGE_BYTES_MAX {
+            tracing::warn!(bytes = reply.payload().len(), "a `Reply` cannot hold a bulk message; use `ask_bulk`");
+            let actor = Box::new(self.shared.asked(ActorId::new(set, key)));
+            return Err(AskError::Failed { actor, verdict: Verdict::NoReply, fault: 0 });
+        }
         Ok(Reply::new(reply.kind, reply.payload()))
     }
 
@@ -338,7 +357,7 @@ impl Session {
         let not_sent = |error| AskError::Refused(RefusedReason::NotSent(error));
         let set = self.set_by_tag(of.set_tag()).await.map_err(not_sent)?;
         let left = deadline - self.shared.env.now();
-        let reply = self.ask(set, of.key(), M::DESCRIPTOR.kind, payload_of(message).payload(), left).await?;
+        let reply = self.ask_bulk(set, of.key(), M::DESCRIPTOR.kind, payload_of(message).payload(), left).await?;
         reply.message().ok_or_else(|| {
             let actor = Box::new(self.shared.asked(ActorId::new(set, of.key())));
             AskError::Failed { actor, verdict: ringfleet_abi::Verdict::NoReply, fault: 0 }
@@ -651,7 +670,7 @@ impl State {
 
 #[inline]
 pub(crate) fn check(tell: &Tell<'_>, route: SetRoute) -> Result<(), TellError> {
-    if tell.payload.len() > MESSAGE_BYTES_MAX {
+    if tell.payload.len() > BULK_BYTES_MAX {
         return Err(TellError::PayloadLength { bytes: tell.payload.len() });
     }
     if route.keys.shard_of(route.shards, tell.key).is_none() {

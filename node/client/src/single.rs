@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{ActorId, Flags, SetId};
+use ringfleet_abi::{ActorId, ActorKey, Flags, SetId};
+use ringfleet_actor::AnyMessage;
 use ringfleet_env::Instant;
 use tokio::sync::oneshot;
 
@@ -18,7 +19,7 @@ use crate::session::{Session, Shared, Tell, check};
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) kind: u16,
-    len: u16,
+    len: u32,
     short: [u8; PAYLOAD_BYTES_MAX],
     /// Empty unless the payload is too long for `short`.
     long: Box<[u8]>,
@@ -26,7 +27,7 @@ pub(crate) struct Received {
 
 impl Received {
     pub(crate) fn new(kind: u16, payload: &[u8]) -> Self {
-        let mut reply = Self { kind, len: payload.len() as u16, short: [0; PAYLOAD_BYTES_MAX], long: Box::default() };
+        let mut reply = Self { kind, len: payload.len() as u32, short: [0; PAYLOAD_BYTES_MAX], long: Box::default() };
         match reply.short.get_mut(..payload.len()) {
             Some(short) => short.copy_from_slice(payload),
             None => reply.long = payload.into(),
@@ -35,7 +36,29 @@ impl Received {
     }
 
     pub(crate) fn payload(&self) -> &[u8] {
-        self.short.get(..self.len.into()).unwrap_or(&self.long)
+        self.short.get(..self.len as usize).unwrap_or(&self.long)
+    }
+}
+
+/// An actor's reply to [`Session::ask_bulk`], of any size.
+#[derive(Debug)]
+pub struct BulkReply {
+    /// The ID of the message type.
+    pub kind: u16,
+    reply: Received,
+}
+
+impl BulkReply {
+    /// The encoded message.
+    #[must_use]
+    pub fn payload(&self) -> &[u8] {
+        self.reply.payload()
+    }
+
+    /// Decodes the reply. Returns `None` if it is not an `M`.
+    #[must_use]
+    pub fn message<M: AnyMessage>(&self) -> Option<M> {
+        M::from_payload(self.payload()).filter(|_| self.kind == M::DESCRIPTOR.kind)
     }
 }
 
@@ -83,6 +106,22 @@ impl Drop for Waiting<'_> {
 }
 
 impl Session {
+    /// Like [`Session::ask`], but the reply may be a bulk message. `ask` takes replies of up to 512 bytes.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub async fn ask_bulk(
+        &self,
+        set: SetId,
+        key: ActorKey,
+        kind: u16,
+        payload: &[u8],
+        limit: Duration,
+    ) -> Result<BulkReply, AskError> {
+        let reply = self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply;
+        Ok(BulkReply { kind: reply.kind, reply })
+    }
+
     /// An ask or an operation.
     pub(crate) async fn request(&self, tell: Tell<'_>, flags: Flags, limit: Duration) -> Result<Answer, AskError> {
         let limit = if is_on(Mutant::AskLate) { limit * 2 } else { limit };

@@ -7,6 +7,7 @@ use ringfleet_compat::control as frozen;
 fn join() -> NodeRequest {
     NodeRequest::Join {
         packed_journal: false,
+        wide_types: Vec::new(),
         tables: Vec::new(),
         cluster: "test".into(),
         name: "n1".into(),

@@ -49,6 +49,7 @@ impl TypeReport {
             if message != old {
                 return Err(format!("message {} becomes {}", signature(self, old), signature(new, message)));
             }
+            self.check_bulk_message(new, old)?;
             for field in &old.fields {
                 let path = format!("{}::{}", old.name, field.name);
                 self.check_shape(new, &path, field, field)?;
@@ -66,6 +67,9 @@ impl TypeReport {
     /// The first field that `new` does not have under the same name and type.
     #[doc(hidden)]
     pub fn state_mapping(&self, new: &Self) -> Result<Vec<(Range<usize>, usize)>, String> {
+        if let Some(mapping) = self.large_state_mapping(new) {
+            return mapping;
+        }
         let described: usize = self.state.iter().map(|field| field.bytes().len()).sum();
         if described + (self.padding_bytes as usize) < self.state_bytes as usize {
             return Err("the running build does not describe its whole state".to_owned());

@@ -69,6 +69,7 @@ pub mod encoding;
 mod evolution;
 pub mod failure;
 mod key_type;
+mod large;
 pub mod limits;
 mod manifest;
 pub mod migration;
@@ -92,6 +93,7 @@ pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, Set
 pub use evolution::BuildInfo;
 pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};
 pub use key_type::{InvalidKey, KEY_TEXT_BYTES_MAX, KeyType, TextKey};
+pub use large::LargeField;
 pub use manifest::{Manifest, ManifestSpec, PlacementSpec};
 pub use migration::{DrainStatus, Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 pub use node::{Joined, Load, NodeAnswer, NodeReply, NodeRequest, Released, RenewGranted, SessionIdentity};

@@ -68,6 +68,9 @@ wire! {
             /// The tables that its types read.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             tables: Vec<TypeTables>,
+            /// Its wide actor types. They are not in `types`, where coordinators of earlier releases would refuse them.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            wide_types: Vec<TypeReport>,
             /// Its clock against the leader's. Absent, or against another coordinator's: the answer is a reading, and the join is to
             /// be repeated.
             clock: Option<ClockSample>,

@@ -164,7 +164,7 @@ exported! {
         pub name: String,
         /// The kind in the envelope; never 0.
         pub kind: u16,
-        /// Bytes of payload.
+        /// Bytes of payload, up to 65,535. See [`TypeReport::message_bytes`].
         pub payload_bytes: u16,
         /// The fields, by offset.
         pub fields: Vec<FieldReport>,

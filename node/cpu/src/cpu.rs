@@ -9,10 +9,10 @@ use std::time::Duration;
 use std::{hint, io};
 
 use ringfleet_abi::backoff::Backoff;
-use ringfleet_abi::limits::RING_SLOTS_MIN;
+use ringfleet_abi::limits::{MESSAGE_SLOTS_MAX, RING_SLOTS_MIN};
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
-use ringfleet_actor::TypeDescriptor;
+use ringfleet_actor::{TypeDescriptor, Width};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::tables::SharedTable;
 use ringfleet_env::{Clock, Env, TaskHandle};
@@ -275,8 +275,10 @@ fn build(
     let types: Arc<[&'static TypeDescriptor]> = types.into();
     let mut outbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
     // A message enters a ring whole.
-    let lengths = types.iter().flat_map(|ty| ty.kinds.iter().chain(ty.sends)).map(|kind| kind.bytes);
-    let slots_min = slots_for(lengths.max().unwrap_or(0)).next_power_of_two() as u32;
+    let named = types.iter().flat_map(|ty| ty.kinds.iter().chain(ty.sends).copied());
+    let of_wide = types.iter().filter(|ty| ty.width != Width::Lane).flat_map(|ty| ty.sent_messages());
+    let slots_min =
+        slots_for(named.chain(of_wide).map(|kind| kind.bytes).max().unwrap_or(0)).next_power_of_two() as u32;
     let mut inbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
     for from in &mut outbound {
         for to in &mut inbound {
@@ -288,9 +290,9 @@ fn build(
     let (mut ends, mut made) = (Vec::new(), Vec::new());
     for (index, (outbound, inbound)) in outbound.into_iter().zip(inbound).enumerate() {
         let (to_ingress, slots) = HeapRing::ends(config.ingress_slots.max(slots_min))?;
-        // A batch, and the rest of its last message.
-        let (expanded, ingress) =
-            HeapRing::ends((config.batch + slots_min - 1).next_power_of_two().max(RING_SLOTS_MIN))?;
+        // A batch, and the rest of its last message; or a bulk message.
+        let batch = config.batch + slots_min.min(MESSAGE_SLOTS_MAX as u32) - 1;
+        let (expanded, ingress) = HeapRing::ends(batch.next_power_of_two().max(slots_min).max(RING_SLOTS_MIN))?;
         let ((to_runs, runs), (bundles, from_bundles)) = (mpsc::channel(), mpsc::channel());
         let (intake, packer) = (Intake::new(slots, runs, expanded), Packer::new(bundles));
         let (egress, from_egress) = HeapRing::ends(config.egress_slots.max(slots_min))?;

@@ -142,7 +142,7 @@ impl Lane {
 /// Writes a slot if the rest of its message fits too.
 #[inline]
 fn push_slot(ring: &mut Producer<HeapRing>, slot: &Envelope) -> bool {
-    let following = u32::from(slot.following_slots());
+    let following = slot.slots_after() as u32;
     (ring.credit() > following || ring.free() > following) && ring.push(slot)
 }
 

@@ -51,7 +51,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytemuck::{Pod, Zeroable, bytes_of, cast_slice, pod_read_unaligned};
-use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, STATE_ALIGN, STATE_BYTES_MAX};
+use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, STATE_ALIGN, WIDE_STATE_BYTES_MAX};
 use ringfleet_abi::{ActorKey, Envelope, Failure, Flags, Hlc, KeySpace, SetId, ShardId, ShardIndex, TransferError};
 use ringfleet_runs::image_buffers;
 use twox_hash::XxHash64;
@@ -321,7 +321,7 @@ impl Image {
     /// # Errors
     /// `Damaged`, or `Mismatch` for an unknown version.
     pub fn read(self) -> Result<Contents, TransferError> {
-        let is_possible = |head: &Head| head.schema.shards != 0 && head.schema.state_bytes() <= STATE_BYTES_MAX;
+        let is_possible = |head: &Head| head.schema.shards != 0 && head.schema.state_bytes() <= WIDE_STATE_BYTES_MAX;
         let head = self.unchecked_head().filter(is_possible).ok_or(TransferError::Damaged)?;
         self.open(&head.schema, u64::MAX)
     }

@@ -45,7 +45,7 @@ impl Pass {
                 let count = take(source, &mut envelopes[taken..taken + room]);
                 self.given[source] = count < room;
                 taken += count;
-                let missing = if count < room { 0 } else { usize::from(envelopes[taken - 1].following_slots()) };
+                let missing = if count < room { 0 } else { envelopes[taken - 1].slots_after() };
                 let room = missing.min(envelopes.len() - taken);
                 if room > 0 {
                     let count = take(source, &mut envelopes[taken..taken + room]);

@@ -178,7 +178,7 @@ impl Queue {
             return 0;
         }
         match self.parts(index..index + 1).next() {
-            Some(Part::Plain(slots)) => slots[0].following_slots().into(),
+            Some(Part::Plain(slots)) => slots[0].slots_after(),
             _ => 0,
         }
     }

@@ -61,6 +61,7 @@ fn node_requests() -> Vec<NodeRequest> {
     vec![
         NodeRequest::Join {
             packed_journal: true,
+            wide_types: Vec::new(),
             tables: Vec::new(),
             cluster: "test".into(),
             name: "n1".into(),

@@ -34,6 +34,7 @@ fn commands() -> Vec<Command> {
         store: None,
         large_clusters: false,
         packed_journal: false,
+        wide_types: Vec::new(),
         tables: Vec::new(),
         types: vec![type_report()],
     };

@@ -202,6 +202,7 @@ fn frames_of_subscriptions_and_exports() {
             slots: bytemuck::cast_slice(&long),
         },
         Response::States { id: 2, state_bytes: 16, last: true, rows: &[1; 80] },
+        Response::RowPart { id: 2, bytes: &[1; 80] },
         Response::Refused { id: 2, refusal: Refusal::Retry },
     ];
     let encode = |response: &Response<'_>| {
@@ -241,7 +242,7 @@ fn frames_of_subscriptions_and_exports() {
             Response::States { state_bytes, rows, .. } => {
                 assert!(StateRow::all(rows, state_bytes).all(|row| row.state.len() == state_bytes));
             }
-            Response::Refused { .. } => {}
+            Response::RowPart { .. } | Response::Refused { .. } => {}
         }
     });
 }

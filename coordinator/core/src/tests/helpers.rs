@@ -49,6 +49,7 @@ pub fn join_body(name: &str, boot: u128, workers: &[u16], types: Vec<TypeReport>
         store: None,
         large_clusters: false,
         packed_journal: false,
+        wide_types: Vec::new(),
         tables: Vec::new(),
         types,
     }

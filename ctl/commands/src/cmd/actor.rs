@@ -137,6 +137,10 @@ fn page(report: &TypeReport, nodes: &[String]) -> String {
 
 /// A message with its fields. Only the type's report knows which of them are strings, vectors or `bool`s.
 fn signature(report: &TypeReport, message: &MessageReport) -> String {
+    if let Some(fields) = report.large_fields(Some(&message.name)) {
+        let fields: Vec<String> = fields.iter().map(|field| format!("{}: {field}", field.name)).collect();
+        return format!("{} {{ {} }}", message.name, fields.join(", "));
+    }
     if !report.shapes.keys().any(|path| path.split_once("::").is_some_and(|(name, _)| name == message.name)) {
         return types::signature(message);
     }

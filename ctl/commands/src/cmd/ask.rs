@@ -19,7 +19,7 @@ pub async fn run(app: &App, args: &AskArgs) -> CtlResult {
     let cluster = app.cluster()?;
     let (prepared, _, session) = begin(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
     let set = prepared.set.set_id();
-    let reply = session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()).await;
+    let reply = session.ask_bulk(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()).await;
     let reply = match reply {
         Ok(reply) => reply,
         Err(error) => return Err(located_error(&cluster, &session, &attempt, &error).await),

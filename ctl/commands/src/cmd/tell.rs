@@ -136,7 +136,8 @@ pub async fn run(app: &App, args: &TellArgs) -> CtlResult {
     let (prepared, key, session) = begin(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
     let set = prepared.set.set_id();
     // As an ask: of a tell that is acknowledged nobody says whether its handler failed, or the actor had failed before.
-    let mut ask = std::pin::pin!(session.ask(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()));
+    let mut ask =
+        std::pin::pin!(session.ask_bulk(set, prepared.key, prepared.kind, &prepared.payload, cluster.time_left()));
     // A handler may defer its reply. A failure is reported before the acknowledgement, unless the connection broke in between.
     let is_acknowledged = async {
         let (flushed, counters) = (session.flush().await, session.counters());

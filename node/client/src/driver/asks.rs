@@ -216,7 +216,7 @@ impl Driver {
             let left = self.left.get(&shard.pack()).copied().unwrap_or_default();
             let index = position.checked_sub(left).and_then(|index| usize::try_from(index).ok());
             let taken = index.and_then(|index| self.outbound.give_up(shard, index).ok());
-            if let Some(following) = taken.map(|first| u64::from(first.following_slots())) {
+            if let Some(following) = taken.map(|first| first.slots_after() as u64) {
                 gaps.entry(shard.pack()).or_default().push((position, 1 + following));
                 (messages, continuations) = (messages + 1, continuations + following);
             }

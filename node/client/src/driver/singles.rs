@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ringfleet_abi::limits::STATE_BYTES_MAX;
+use ringfleet_abi::limits::WIDE_STATE_BYTES_MAX;
 use ringfleet_env::Instant;
 use ringfleet_proto::map::IdMap;
 
@@ -117,7 +117,7 @@ impl Singles {
     pub(super) fn add_part(&mut self, number: u32, part: &[u8]) {
         if self.find(number).is_some()
             && let parts = self.parts.entry(number).or_default()
-            && parts.len() < STATE_BYTES_MAX
+            && parts.len() < WIDE_STATE_BYTES_MAX
         {
             parts.extend_from_slice(part);
         }

@@ -51,7 +51,7 @@ fn each_ask_of_a_batch_ends_in_its_own_way() {
             ask(1000, ECHO, b""),
             ask(1, ECHO, b"first"),
             ask(2, SILENT, b""),
-            ask(3, ECHO, &[0; 513]),
+            ask(3, ECHO, &[0; 66_049]),
             ask(900, FAILED_BEFORE, b""),
             ask(5, ECHO, b"last"),
             ask(4, FAULTY, b""),
@@ -62,7 +62,7 @@ fn each_ask_of_a_batch_ends_in_its_own_way() {
             not_sent(TellError::NoSuchKey { set: SET, key: 1000 }),
             Ok(&b"first"[..]),
             Err(AskError::Unknown(UnknownReason::Deadline)),
-            not_sent(TellError::PayloadLength { bytes: 513 }),
+            not_sent(TellError::PayloadLength { bytes: 66_049 }),
             Err(AskError::Refused(RefusedReason::Verdict(Verdict::ActorFailed))),
             Ok(&b"last"[..]),
         ];

@@ -1,7 +1,7 @@
-//! Inputs that are not a plain one-slot message: long messages, broadcasts, operations, fired timers and malformed slots (C3, C7).
+//! Inputs that are not a plain one-slot message: long and bulk messages, broadcasts, operations, fired timers and malformed slots (C3, C7).
 
 use ringfleet_abi::envelope::{FLAGS_SHIFT, SLOTS_MASK, SLOTS_SHIFT};
-use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::slots::join;
 use ringfleet_abi::{Consumer, DeadReason, Envelope, Failure, Flags};
 
@@ -54,11 +54,22 @@ impl Core {
             return Some(1);
         }
         let origin = if is_ingress { Origin::Ingress(self.ingress_taken) } else { Origin::Ring };
-        let mut buffer = [0; MESSAGE_BYTES_MAX];
-        let payload = match frame(input, at)? {
-            Framing::Whole => join((at..input.ready()).map(|at| input.peek_ref(at)), &mut buffer),
-            Framing::Broken => None,
+        let framing = frame(input, at)?;
+        let mut buffer = std::mem::take(&mut self.payload);
+        let payload = if framing == Framing::Whole {
+            buffer.resize(buffer.len().max(first.message_len().div_ceil(size_of::<u128>())), 0);
+            join((at..input.ready()).map(|at| input.peek_ref(at)), bytemuck::cast_slice_mut(&mut buffer))
+        } else {
+            None
         };
+        let slots = self.take_joined(first, payload, staged, origin);
+        self.payload = buffer;
+        slots
+    }
+
+    /// Without a payload, `first` is a slot of no whole message.
+    fn take_joined(&mut self, first: Envelope, payload: Option<&[u8]>, staged: Staged, origin: Origin) -> Option<u32> {
+        let is_ingress = origin != Origin::Ring;
         let slots = match payload {
             Some(payload) => {
                 let is_admitted =

@@ -10,10 +10,11 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
     Combiner, Consumer, DeadReason, Draws, Envelope, Failure, Flags, Hlc, RestartMode, SetId, Verdict,
 };
-use ringfleet_actor::{Ctx, Fault, Target, TypeDescriptor};
+use ringfleet_actor::{Ctx, Fault, Target, TypeDescriptor, Width};
 
 use super::answer::Origin;
 use super::compound::is_compound;
+use super::round::BATCHES_NS_MAX;
 use super::{Core, NS_PER_MS, Outbox, slots_of};
 use crate::arena::{Header, SlotRef};
 use crate::memory::HeapRing;
@@ -324,7 +325,12 @@ impl Core {
         };
         let slot = slot.map_err(|_| DeadReason::ShardFull)?;
         // SAFETY: the slot has room for a state of the set's type, and this worker alone touches it.
-        (ty.init)(unsafe { state_of(slot, ty) });
+        let state = unsafe { state_of(slot, ty) };
+        if ty.width == Width::Lane {
+            (ty.init)(state)
+        } else {
+            state.fill(0)
+        }
         // SAFETY: as above.
         unsafe { (*slot.keep.as_ptr()).draws = Draws::new(entry.tag) };
         entry.count_actors(1);
@@ -365,9 +371,11 @@ impl Core {
             ctx.set_tables(&entry.tables);
         }
         let outcome = (ty.handle)(state, envelope, &mut ctx);
-        let (stopped, replied) = (ctx.stopped(), ctx.replied());
+        let (stopped, replied, site) = (ctx.stopped(), ctx.replied(), ctx.fault_site());
+        if ty.width != Width::Lane {
+            self.note_wide(envelope);
+        }
         if let Err(fault) = outcome {
-            let site = ctx.fault_site();
             header.set_hlc(hlc);
             self.fail(envelope, slot, ty, origin, fault, site);
             return fault != Fault::BadMessage || envelope.is_child_failed();
@@ -407,6 +415,13 @@ impl Core {
             self.remove(envelope, slot);
         }
         true
+    }
+
+    /// A wide actor's handler has returned.
+    #[inline(never)]
+    fn note_wide(&mut self, envelope: &Envelope) {
+        self.out.counters.bulk_in += u64::from(envelope.is_bulk());
+        self.out.is_late = self.clock.monotonic_ns() > self.now_ns + BATCHES_NS_MAX;
     }
 
     pub(super) fn timers_sent(&self) -> u32 {
@@ -501,6 +516,11 @@ impl Core {
             header.set_hlc(failed_at.plus((budget.parent != 0).into()).0);
             header.set_failed();
             keep.window = failure.pack();
+            if ty.width != Width::Lane {
+                // How far its loops had come depends on the device.
+                // SAFETY: as in `handle`.
+                unsafe { state_of(slot, ty) }.fill(0);
+            }
         }
         if child_failed {
             // It has done what it was sent for.
@@ -520,7 +540,9 @@ impl Core {
         // SAFETY: as in `handle`.
         let state = unsafe { state_of(slot, ty) };
         state.fill(0);
-        (ty.init)(state);
+        if ty.width == Width::Lane {
+            (ty.init)(state);
+        }
         if let Some(shard) = self.shard_mut(envelope) {
             shard.renew(slot);
         }

@@ -20,9 +20,14 @@ const HOT_AFTER: u32 = 4;
 const PARTS_MIN: usize = 3;
 
 /// The combiners of the kinds that a type handles. None if it broadcasts: one such handler may use up the room that is kept for the rest.
+/// None for a wide type either, whose state is too large to try a merged message on a copy.
 pub(crate) fn combiners_of(ty: &'static TypeDescriptor) -> Box<[(u16, Combiner)]> {
     let combiners = ty.handled_combiners();
-    if combiners.is_empty() || ty.may_broadcast() { Box::default() } else { combiners.into() }
+    if combiners.is_empty() || ty.width != ringfleet_actor::Width::Lane || ty.may_broadcast() {
+        Box::default()
+    } else {
+        combiners.into()
+    }
 }
 
 /// The actor that a place of the table has last seen.

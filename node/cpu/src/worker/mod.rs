@@ -43,6 +43,9 @@
 //! **Long messages and broadcasts** may push more than that room. A batch ends as soon as the spill is over its limit, so the excess is at
 //! most what one handler sends.
 //!
+//! **Wide actors** may take milliseconds for one message. A batch also ends behind the first of their handlers that returns late, so the
+//! lease, the controls and the other inputs wait for at most one of them.
+//!
 //! **C7.** Counters count slots. A message is counted where it enters (ingress, or sent by a successful handler) and where it ends or is merged; in
 //! between it lies in exactly one ring, spill or wheel. Refused messages were never accepted and count only as
 //! `refused`.
@@ -231,6 +234,9 @@ struct Core {
     sets: SetTable,
     out: Outbox,
     sends: Box<SendBuffer>,
+    /// For the payload of a message of several slots, aligned to 16 bytes.
+    payload: Vec<u128>,
+    clock: Arc<dyn Clock>,
     timers: TimerWheel,
     /// Timers that fired and lie in the own lane, by set and in its order; `None`: it has left in an image.
     fired: BTreeMap<u16, VecDeque<Option<Timer>>>,
@@ -285,6 +291,8 @@ struct Outbox {
     spill_max: u64,
     /// Envelopes in spills, held and in `combined`, markers not counted.
     spill_used: u64,
+    /// A wide actor has used up the time of this round.
+    is_late: bool,
     counters: WorkerCounters,
 }
 
@@ -309,10 +317,10 @@ impl Outbox {
         }
     }
 
-    /// Whether the last handler has pushed more than the spill had room for.
+    /// Whether the last handler has pushed more than the spill had room for, or has taken the rest of the round's time.
     #[inline(always)]
     fn is_overdrawn(&self) -> bool {
-        self.spill_used > self.spill_max
+        (self.spill_used > self.spill_max) | self.is_late
     }
 
     fn count_spilled(&mut self) {
@@ -383,6 +391,7 @@ impl Worker {
             dead: BTreeMap::new(),
             spill_max: config.spill_slots.into(),
             spill_used: 0,
+            is_late: false,
             counters: WorkerCounters::default(),
         };
         let core = Core {
@@ -390,6 +399,8 @@ impl Worker {
             sets: SetTable::default(),
             out,
             sends: Box::default(),
+            payload: Vec::new(),
+            clock: clock.clone(),
             timers: TimerWheel::new(u32::MAX, now_ns / NS_PER_MS),
             fired: BTreeMap::new(),
             timers_max: config.timers_max.into(),
@@ -447,7 +458,7 @@ impl Worker {
 /// The slots of the message that begins with this one.
 #[inline(always)]
 fn slots_of(first: &Envelope) -> u64 {
-    u64::from(first.following_slots()) + 1
+    first.slots_after() as u64 + 1
 }
 
 const NS_PER_MS: u64 = 1_000_000;

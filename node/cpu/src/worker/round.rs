@@ -14,9 +14,9 @@ use crate::parker::publish_fence;
 /// not been overloaded for a second, its peers may have stood still with it.
 const STALL_STEP_NS_MAX: u64 = 10 * NS_PER_MS;
 
-/// The most batches of one round, and the time after which it begins no further one.
+/// The most batches of one round, and the time after which it begins no further one, nor a wide actor's handler.
 const BATCHES_MAX: u32 = 8;
-const BATCHES_NS_MAX: u64 = 2 * NS_PER_MS;
+pub(super) const BATCHES_NS_MAX: u64 = 2 * NS_PER_MS;
 
 pub(super) const OVERLOAD_NS: u64 = OVERLOAD_AFTER_MS * NS_PER_MS;
 
@@ -128,6 +128,7 @@ impl Worker {
 
     /// Takes a batch, and further ones while that only makes the runs to other devices longer.
     fn take_batches(&mut self, begun_ns: u64) -> u32 {
+        self.core.out.is_late = false;
         let mut taken = self.take_batch();
         for batches in 1..BATCHES_MAX {
             let is_full = taken >= batches * self.batch;
@@ -145,14 +146,14 @@ impl Worker {
         self.intake.fill();
         let sources = self.inputs.len();
         let (refused, crowded) = (self.core.out.counters.refused, self.is_crowded_for_long());
-        let mut taken = 0;
+        let (mut taken, mut next_first) = (0, None);
         for turn in 0..sources {
             let at = (self.first + turn) % sources;
             let is_ingress = at + 1 == sources;
             let quota = self.quota(From::Actors);
             let input = &mut self.inputs[at];
             let most = quota.min(self.batch.saturating_sub(taken));
-            let count = if most == 0 { 0 } else { input.poll().min(most) };
+            let count = if most == 0 || self.core.out.is_late { 0 } else { input.poll().min(most) };
             if count == 0 {
                 continue;
             }
@@ -167,9 +168,10 @@ impl Worker {
                 self.core.run_ingress(&mut self.inputs[at], count)
             };
             taken += copies - self.core.copies_left;
+            next_first = self.core.out.is_late.then_some(at + 1);
         }
         self.core.out.flush_combined(&self.core.sets);
-        self.first = (self.first + 1) % sources;
+        self.first = next_first.unwrap_or(self.first + 1) % sources;
         let overload = crowded && self.core.out.counters.refused > refused;
         self.core.out.counters.overload_rounds += u64::from(overload);
         taken

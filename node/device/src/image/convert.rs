@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytemuck::bytes_of;
 
-use super::{DIGEST_BYTES, Head, Image, STATE_ALIGN, Schema, seal};
+use super::{DIGEST_BYTES, Head, Image, STATE_ALIGN, Schema, WIDE_STATE_BYTES_MAX, seal};
 
 #[doc(hidden)]
 impl Image {
@@ -18,7 +18,7 @@ impl Image {
     /// their offset in the new one. `None` if the image is corrupt or a field lies outside a state.
     #[must_use]
     pub fn converted(&self, layout_hash: u64, initial: &[u8], fields: &[(Range<usize>, usize)]) -> Option<Self> {
-        let old = self.unchecked_head().filter(|head| u16::try_from(head.schema.state_bytes).is_ok())?;
+        let old = self.unchecked_head().filter(|head| head.schema.state_bytes() <= WIDE_STATE_BYTES_MAX)?;
         // The device that restores the result checks the timestamps.
         let contents = self.clone().open_piece(&old.schema, u64::MAX).ok()?;
         let mut state = initial.to_vec();

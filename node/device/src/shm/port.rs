@@ -16,7 +16,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::mem::offset_of;
 
-use ringfleet_abi::limits::MESSAGE_SLOTS_MAX;
+use ringfleet_abi::limits::BULK_SLOTS_MAX;
 use ringfleet_abi::status::StatusOp;
 use ringfleet_abi::{Envelope, Failure, Flags, Status, WorkerIndex};
 use ringfleet_kernels::layout::HostPage;
@@ -397,8 +397,7 @@ impl EgressPort {
             return ready;
         }
         // The worker publishes the rest when it has room. A message that is longer than the ring is handed out in pieces.
-        let first =
-            (0..ready).rev().take(MESSAGE_SLOTS_MAX).find(|at| !self.peek(memory, worker, *at).is_continuation());
+        let first = (0..ready).rev().take(BULK_SLOTS_MAX).find(|at| !self.peek(memory, worker, *at).is_continuation());
         first.filter(|first| *first != 0 || ready < self.egress_slots).unwrap_or(ready)
     }
 

@@ -122,7 +122,10 @@ impl NodeProto {
         let link = session.and_then(|session| self.links.get(self.links.to_client(session)?));
         let (is_old, role) = link.map_or((false, Role::Node), |link| (link.version < STREAMS_SINCE, link.role));
         let (keys, shards, wall_ms) = (set.keys, set.shards, now.wall_ms);
-        let mut keeper = Gatekeeper { shard, keys, shards, session, wall_ms, is_old, role, following: (0, Ok(())) };
+        let handled = set.type_index.and_then(|ty| self.longest_messages.get(usize::from(ty)).copied());
+        let fitting = self.residence.queue_mut(device, worker).bulk_bytes_max();
+        let (bulk_bytes_max, following) = (handled.map_or(fitting, |bytes| bytes.min(fitting)), (0, Ok(())));
+        let mut keeper = Gatekeeper { shard, keys, shards, session, wall_ms, is_old, role, bulk_bytes_max, following };
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
         let (mut good, mut has_asks) = (0, false);

@@ -163,6 +163,12 @@ impl NodeProto {
         self.durable.set_timerless_types(state_bytes);
     }
 
+    /// Gives the bytes of the longest message that each type of [`super::NodeConfig::types`] handles. No device gets a larger bulk message.
+    #[doc(hidden)]
+    pub fn set_longest_messages(&mut self, bytes: Vec<usize>) {
+        self.longest_messages = bytes;
+    }
+
     /// Lets cuts try a [shadow](ringfleet_abi::shadow) first. The shell must then read the shadows that [`Job::Upload`] names.
     #[doc(hidden)]
     pub fn set_shadows(&mut self, are_used: bool) {

@@ -9,10 +9,15 @@ use super::replies::Replier;
 use super::residence::{SetEntry, shard_of};
 use crate::outbound::EnqueueError;
 use crate::peer::LinkId;
-use crate::wire::streams::STREAMS_SINCE;
+use crate::wire::streams::{BULK_SINCE, STREAMS_SINCE};
 
 /// Fewer replies share a frame with others.
 const REPLY_RUN_MIN: usize = 16;
+
+/// The first version of the data protocol that carries a message of several slots.
+fn since(first: &Envelope) -> u16 {
+    if first.is_bulk() { BULK_SINCE } else { STREAMS_SINCE }
+}
 
 impl NodeProto {
     /// Passes each run on by reference, or expands it if its messages need a decision each.
@@ -206,7 +211,7 @@ impl NodeProto {
             }
             return;
         };
-        if message[0].check_slot().is_err() {
+        if message[0].check_slot().is_err() || message[0].is_bulk() {
             return self.dead_message(message, DeadReason::BadMessage);
         }
         self.ledger.replies_out += message.len() as u64;
@@ -219,7 +224,7 @@ impl NodeProto {
 
     /// Whether the client would take the first slot for the whole reply.
     fn is_too_long(&self, reply: &[Envelope]) -> bool {
-        reply.len() > 1 && self.link_of(&reply[0]).is_some_and(|link| self.links.version_of(link) < STREAMS_SINCE)
+        reply.len() > 1 && self.link_of(&reply[0]).is_some_and(|link| self.links.version_of(link) < since(&reply[0]))
     }
 
     /// Hands an actor's reply to its client.
@@ -236,7 +241,8 @@ impl NodeProto {
             let ask = Envelope { from_set: first.to_set, from_key: first.to_key, ..ask };
             self.reply(&Envelope::verdict(&ask, Verdict::NoReply, VerdictBody::default(), first.stamp()));
             if self.links.get_mut(link).is_some_and(|link| !std::mem::replace(&mut link.warned, true)) {
-                tracing::warn!(%link, "replies of more than 32 bytes need data protocol {STREAMS_SINCE}; upgrade this client");
+                let (bytes, needed) = (first.message_len(), since(first));
+                tracing::warn!(%link, "a reply of {bytes} bytes needs data protocol {needed}; upgrade this client");
             }
             return self.dead_message(message, DeadReason::BadMessage);
         }

@@ -28,8 +28,10 @@ pub(super) struct Gatekeeper {
     /// Whether it is a client whose version has only plain one-slot messages.
     pub is_old: bool,
     pub role: Role,
+    /// The largest bulk message that the set's type handles and its worker's ingress ring holds.
+    pub bulk_bytes_max: usize,
     /// Slots left of the current message, and the decision on its first.
-    pub following: (u8, Result<(), DeadReason>),
+    pub following: (usize, Result<(), DeadReason>),
 }
 
 impl Gatekeeper {
@@ -101,7 +103,7 @@ impl Gatekeeper {
         if self.following.0 > 0 {
             self.following.0 -= 1;
         } else if is_whole && !envelope.is_continuation() {
-            self.following = (envelope.following_slots(), self.check(envelope));
+            self.following = (envelope.slots_after(), self.check(envelope));
         } else {
             self.following = (0, Err(DeadReason::BadMessage));
         }
@@ -124,7 +126,8 @@ impl Gatekeeper {
         }
         let is_valid =
             envelope.check().is_ok() || !self.is_old && envelope.check_slot().is_ok() && !self.forbids(envelope);
-        if !is_valid || CONTROL_FLAGS.iter().any(|flag| envelope.flags().has(*flag)) {
+        let is_too_long = envelope.is_bulk() && envelope.message_len() > self.bulk_bytes_max;
+        if !is_valid || is_too_long || CONTROL_FLAGS.iter().any(|flag| envelope.flags().has(*flag)) {
             return Err(DeadReason::BadMessage);
         }
         if envelope.to_set != self.shard.set.0 {
@@ -190,6 +193,7 @@ mod tests {
                     wall_ms: 1000,
                     is_old: false,
                     role,
+                    bulk_bytes_max: 0,
                     following: (0, Ok(())),
                 };
                 let to_key = keys.key_in(3, shard.index).expect("a key");

@@ -192,6 +192,8 @@ pub struct NodeProto {
     lease: Lease,
     effects: Effects,
     residence: Residence,
+    /// By type: the bytes of the longest message that it handles.
+    longest_messages: Vec<usize>,
 
     // The message path.
     links: Links,
@@ -236,6 +238,7 @@ impl NodeProto {
             outbound,
             replies: Replies::default(),
             parked: Parked::default(),
+            longest_messages: Vec::new(),
             flow: Flow::new(&config),
             buffers: Buffers::default(),
             migrations: Migrations::default(),

@@ -55,16 +55,25 @@ impl Scan {
         rows.map_or(0, |rows| rows.count() * (ROW_HEADER_BYTES + rows.row(0).state.len()))
     }
 
-    /// Writes the next frame, and returns whether it is the last.
-    fn write(&mut self, rows: &dyn ShardRows, frame: &mut Vec<u8>) -> bool {
+    /// Writes the next `States` frame, and returns whether it is the last. A row that exceeds a frame is sent in parts before it.
+    fn write(&mut self, rows: &dyn ShardRows, frame: &mut Vec<u8>, effects: &mut Effects) -> bool {
         let state_bytes = if rows.count() == 0 { 0 } else { rows.row(0).state.len() };
         frame.resize(HEADER_BYTES, 0);
-        while self.next_row < rows.count() && frame.len() + ROW_HEADER_BYTES + state_bytes <= FRAME_BYTES_MAX {
+        while self.next_row < rows.count()
+            && (frame.len() == HEADER_BYTES || frame.len() + ROW_HEADER_BYTES + state_bytes <= FRAME_BYTES_MAX)
+        {
             let row = rows.row(self.next_row);
             if row.key >= self.from_key && (row.failure.is_some() || !self.failed_only) {
                 row.encode(frame);
             }
             self.next_row += 1;
+        }
+        if frame.len() > FRAME_BYTES_MAX {
+            for bytes in frame.split_off(HEADER_BYTES).chunks(FRAME_BYTES_MAX - HEADER_BYTES) {
+                let mut part = effects.spare_frame();
+                Response::RowPart { id: self.id, bytes }.encode(&mut part);
+                effects.answer(self.link, part);
+            }
         }
         let (last, mut header) = (self.next_row == rows.count(), Vec::new());
         Response::States { id: self.id, state_bytes, last, rows: &[] }.encode(&mut header);
@@ -167,7 +176,7 @@ impl Scans {
             let goes_on = if let Some(rows) = scan.rows.take() {
                 while scan.sent < scan.consumed + WINDOW_FRAMES {
                     let mut frame = cx.effects.spare_frame();
-                    let is_last = scan.write(&*rows, &mut frame);
+                    let is_last = scan.write(&*rows, &mut frame, cx.effects);
                     cx.effects.answer(scan.link, frame);
                     if is_last {
                         return false;

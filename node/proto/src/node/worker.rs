@@ -130,6 +130,11 @@ impl WorkerQueue {
         }
     }
 
+    /// The largest bulk message that the worker's ring holds. Messages enter it whole.
+    pub fn bulk_bytes_max(&self) -> usize {
+        (self.capacity as usize).saturating_sub(1) * ringfleet_abi::limits::PAYLOAD_BYTES_MAX
+    }
+
     /// Envelopes that wait here.
     pub fn pending(&self) -> usize {
         self.pending.len()

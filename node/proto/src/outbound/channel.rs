@@ -125,7 +125,7 @@ impl Channel {
         for part in self.unacked.parts(0..count) {
             if let Part::Plain(slots) = part {
                 let firsts = slots.iter().zip(at..).filter(|(slot, _)| !slot.is_continuation());
-                let following = firsts.map(|(slot, at)| (usize::from(slot.following_slots()), at));
+                let following = firsts.map(|(slot, at)| (slot.slots_after(), at));
                 sum += following.filter(|(following, at)| at + following < count).map(|(it, _)| it as u64).sum::<u64>();
             }
             at += part.slots();
@@ -247,12 +247,19 @@ impl Channel {
         lost
     }
 
-    /// Writes the next run: `room` envelopes at most, and the rest of the last message. Returns how many; they count as sent.
+    /// Writes the next run: `room` envelopes at most, and the rest of the last message if the frame holds that. Returns how many; they
+    /// count as sent. None: the next is a bulk message that needs a frame of its own.
     pub fn send(&mut self, writer: &mut DeliverWriter<'_>, room: usize, epoch: Epoch) -> usize {
         let first_seq = self.sent_through + 1;
         let from = (first_seq - self.base) as usize;
         let last = self.len().min(from + room) - 1;
-        let end = self.len().min(last + 1 + self.unacked.following_slots(last));
+        let mut end = self.len().min(last + 1 + self.unacked.following_slots(last));
+        if end - from > writer.capacity() {
+            end = (from..last).rfind(|&at| self.unacked.following_slots(at) == 0).map_or(from, |at| at + 1);
+        }
+        if end == from {
+            return 0;
+        }
         let Self { shard, generation, attempt, .. } = *self;
         let header = RunHeader { shard, count: (end - from) as u32, generation, attempt, epoch, first_seq };
         let count = writer.run_from(&header, &self.unacked, from..end);

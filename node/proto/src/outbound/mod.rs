@@ -247,7 +247,7 @@ impl Outbound {
         if channel.base + index as u64 <= channel.maybe_through {
             return Err(GiveUpError::MaybeExecuted);
         }
-        let end = channel.len().min(index + 1 + usize::from(envelope.following_slots()));
+        let end = channel.len().min(index + 1 + envelope.slots_after());
         channel.unacked.flatten().drain(index..end);
         self.removed(slot, (end - index) as u64);
         Ok(envelope)
@@ -343,7 +343,13 @@ impl Outbound {
                     continue;
                 }
                 let before = channel.in_transit();
-                sent += channel.send(&mut writer, room, target.epoch);
+                let count = channel.send(&mut writer, room, target.epoch);
+                if count == 0 {
+                    channel.listed = true;
+                    self.peers.of_mut(peer).ready.push_front(slot);
+                    break;
+                }
+                sent += count;
                 self.transit_changed(slot, before);
                 self.list(slot);
             }

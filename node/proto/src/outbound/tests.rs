@@ -430,6 +430,47 @@ fn frames_shedding_and_acknowledgements_cut_only_between_long_messages() {
 }
 
 #[test]
+fn a_bulk_message_lies_whole_in_one_frame_of_any_version_and_is_taken_back_whole() {
+    use ringfleet_abi::limits::BULK_BYTES_MAX;
+    for version in [4, crate::wire::PROTOCOL_MAX] {
+        let mut outbound = client(OutboundConfig::default());
+        outbound.peer_up(at_ms(0), A, version);
+        let mut queued = [Vec::new(), Vec::new()];
+        for (key, bytes) in (0..).zip([BULK_BYTES_MAX, 8, 30_000, BULK_BYTES_MAX, 600, BULK_BYTES_MAX].repeat(2)) {
+            let (index, payload) = (u16::from(key % 5 == 0), (0..bytes).map(|at| at as u8 | 1).collect::<Vec<_>>());
+            for slot in (Envelope { hlc: key << 40, ..message(key << 40) }).split(&payload) {
+                outbound.enqueue(shard(index), &slot).expect("room");
+                queued[usize::from(index)].push(slot);
+            }
+        }
+        let last = queued[0].len() - 2065;
+        assert_eq!(outbound.give_up(shard(0), last).map(|head| head.slots_after()), Ok(2064));
+        queued[0].truncate(last);
+        let (mut frame, mut sent) = (Vec::new(), [Vec::new(), Vec::new()]);
+        while outbound.poll_frame(0, &mut frame).is_some() {
+            assert!(frame.len() <= crate::limits::FRAME_BYTES_MAX);
+            let Ok(Frame::Deliver(deliver)) = decode(&frame) else { panic!("a deliver frame") };
+            for run in deliver.runs() {
+                assert_eq!(run.envelopes(0).last().map(|slot| slot.slots_after()), Some(0));
+                sent[usize::from(run.header.shard.index.0)].extend(run.envelopes(0));
+            }
+            frame.clear();
+        }
+        assert!(sent == queued, "version {version}");
+    }
+}
+
+#[test]
+fn a_stored_bulk_message_is_read_and_written_alike() {
+    let stored = include_bytes!("../../../../tests/fixtures/bulk/slots.bin");
+    let stored: Vec<Envelope> = stored.chunks(64).map(bytemuck::pod_read_unaligned).collect();
+    let payload: Vec<u8> = (0..1000).map(|at| if at < 600 { (at % 251) as u8 + 1 } else { 0 }).collect();
+    assert_eq!(ringfleet_abi::slots::join(&stored, &mut [7; 1000]), Some(&payload[..]));
+    let header = Envelope { to_key: 5, from_key: 6, hlc: 7, to_set: 1, from_set: 2, kind: 9, ..Envelope::default() };
+    assert!(header.split(&payload).eq(stored));
+}
+
+#[test]
 fn a_batch_leaves_the_same_frames_and_bounds_as_single_messages() {
     let config = OutboundConfig { channel_max: 100, ..OutboundConfig::default() };
     let (mut singly, mut batched) = (client(config), client(config));

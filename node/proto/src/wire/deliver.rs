@@ -10,7 +10,7 @@
 use std::ops::Range;
 
 use bytemuck::cast_slice;
-use ringfleet_abi::limits::{ENVELOPE_BYTES, MESSAGE_SLOTS_MAX};
+use ringfleet_abi::limits::{BULK_SLOTS_MAX, ENVELOPE_BYTES, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::{Envelope, Epoch, ShardId};
 use ringfleet_runs::{Block, Layout, Part, Queue};
 
@@ -30,6 +30,10 @@ const PACKED_ENVELOPES_MAX: usize = PACKED_FRAME_ENVELOPES_MAX + MESSAGE_SLOTS_M
 const SIMPLE: u16 = 1 << 14;
 const MAY_ASK: u16 = 1 << 15;
 const _: () = assert!(PACKED_ENVELOPES_MAX < SIMPLE as usize);
+const _: () = assert!(
+    BULK_SLOTS_MAX <= PACKED_ENVELOPES_MAX && BULK_SLOTS_MAX + 2 <= FRAME_BYTES_MAX / ENVELOPE_BYTES,
+    "an empty frame holds any message"
+);
 
 /// What all runs of a frame share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,9 +236,17 @@ impl<'b> DeliverWriter<'b> {
         if !self.is_packed {
             return FRAME_ENVELOPES_MAX.saturating_sub(self.envelopes);
         }
+        self.capacity()
+            .saturating_sub(MESSAGE_SLOTS_MAX - 1)
+            .min(PACKED_FRAME_ENVELOPES_MAX.saturating_sub(self.envelopes))
+    }
+
+    /// How many slots the next run may have in all.
+    #[must_use]
+    pub fn capacity(&self) -> usize {
         // The header and the base of a run take as much as an envelope, and no row takes more.
-        let slots = FRAME_BYTES_MAX.saturating_sub(self.buffer.len() - self.start) / ENVELOPE_BYTES;
-        slots.saturating_sub(MESSAGE_SLOTS_MAX).min(PACKED_FRAME_ENVELOPES_MAX.saturating_sub(self.envelopes))
+        let slots = (FRAME_BYTES_MAX.saturating_sub(self.buffer.len() - self.start) / ENVELOPE_BYTES).saturating_sub(1);
+        slots.min(PACKED_ENVELOPES_MAX.saturating_sub(self.envelopes))
     }
 
     /// Appends a run of these slots of a queue, or of the first messages among them. Returns its count, which replaces the header's.

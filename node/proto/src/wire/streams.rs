@@ -10,6 +10,7 @@
 //!   the same, packed (version 5)        | id | first | view | count, layout (2 bytes each), base and columns
 //!   States     kind, last, state bytes  | id | 0 | 0 | rows of key, timestamp, failure, state
 //!   Refused    kind, reason, 0          | id | 0 | 0
+//!   RowPart    kind, 0, 0 (version 5)   | id | 0 | 0 | the next bytes of a row that exceeds a frame; its `States` frame follows
 //! ```
 //! The client chooses the `id`. See `docs/internals/topics.md`.
 
@@ -17,7 +18,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use bytemuck::{cast_slice, pod_read_unaligned};
-use ringfleet_abi::limits::{ENVELOPE_BYTES, STATE_BYTES_MAX};
+use ringfleet_abi::limits::{ENVELOPE_BYTES, WIDE_STATE_BYTES_MAX};
 use ringfleet_abi::operation::Failure;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, ShardId};
 use ringfleet_runs::{Block, Layout, Queue};
@@ -26,6 +27,8 @@ use super::{PACKED_SINCE, WireError, begin, u16_at, u32_at, u64_at};
 
 /// The first version of the data protocol with these frames, and with long messages, broadcasts, operations and striped links.
 pub const STREAMS_SINCE: u16 = 4;
+/// The first version with bulk messages, and with rows of more than 4 KiB.
+pub const BULK_SINCE: u16 = 5;
 /// The `fault` of a `BadMessage` verdict on an operation that the client's role does not allow. No handler fault has this code.
 pub const FAULT_NOT_ALLOWED: u32 = 0xFFFE;
 /// Bytes of a request, and of a response before its body.
@@ -41,6 +44,7 @@ const KIND_PUBLISHED: u16 = 56;
 const KIND_STATES: u16 = 57;
 const KIND_REFUSED: u16 = 58;
 const KIND_PACKED_PUBLISHED: u16 = 59;
+const KIND_ROW_PART: u16 = 60;
 
 /// Slots of a packed `Published` frame. Its length does not bound them, as slots that are all alike take no bytes (C9).
 const PACKED_SLOTS_MAX: usize = 2048;
@@ -94,6 +98,8 @@ pub enum Response<'a> {
     Published { id: u64, at: Position, slots: &'a [u8] },
     /// Rows in the order of their keys; `last` ends the scan.
     States { id: u64, state_bytes: usize, last: bool, rows: &'a [u8] },
+    /// Bytes that go before the `rows` of the next `States`.
+    RowPart { id: u64, bytes: &'a [u8] },
     /// The request has ended.
     Refused { id: u64, refusal: Refusal },
 }
@@ -231,6 +237,10 @@ impl<'a> Response<'a> {
     /// # Errors
     /// [`WireError`] if the frame is malformed or too new for the connection.
     pub fn decode(version: u16, frame: &'a [u8]) -> Result<Option<Self>, WireError> {
+        if let Some(kind) = kind_in(version, frame, KIND_ROW_PART..=KIND_ROW_PART)? {
+            let part = Self::RowPart { id: u64_at(frame, 8), bytes: &frame[HEADER_BYTES..] };
+            return if version < BULK_SINCE { Err(WireError::TooNew { kind, version }) } else { Ok(Some(part)) };
+        }
         let Some(kind) = kind_in(version, frame, KIND_PUBLISHED..=KIND_REFUSED)? else { return Ok(None) };
         let (flag, word, body) = (u16_at(frame, 2) == 1, u32_at(frame, 4), &frame[HEADER_BYTES..]);
         let [id, first, view] = [8, 16, 24].map(|at| u64_at(frame, at));
@@ -243,7 +253,7 @@ impl<'a> Response<'a> {
             KIND_PUBLISHED => {
                 Self::Published { id, at: Position { first, view, losses: word, idle: flag }, slots: body }
             }
-            KIND_STATES if state_bytes > STATE_BYTES_MAX => return bad("state_bytes"),
+            KIND_STATES if state_bytes > WIDE_STATE_BYTES_MAX => return bad("state_bytes"),
             KIND_STATES if body.len().is_multiple_of(ROW_HEADER_BYTES + state_bytes) => {
                 Self::States { id, state_bytes, last: flag, rows: body }
             }
@@ -265,6 +275,10 @@ impl<'a> Response<'a> {
                 header(frame, KIND_STATES, last.into(), state_bytes as u32, [id, 0, 0]);
                 frame.extend_from_slice(rows);
             }
+            Self::RowPart { id, bytes } => {
+                header(frame, KIND_ROW_PART, 0, 0, [id, 0, 0]);
+                frame.extend_from_slice(bytes);
+            }
             Self::Refused { id, refusal } => header(frame, KIND_REFUSED, refusal as u16, 0, [id, 0, 0]),
         }
     }
@@ -273,7 +287,10 @@ impl<'a> Response<'a> {
     #[must_use]
     pub const fn id(&self) -> u64 {
         match *self {
-            Self::Published { id, .. } | Self::States { id, .. } | Self::Refused { id, .. } => id,
+            Self::Published { id, .. }
+            | Self::States { id, .. }
+            | Self::RowPart { id, .. }
+            | Self::Refused { id, .. } => id,
         }
     }
 }
@@ -284,7 +301,7 @@ fn are_messages(bytes: &[u8]) -> bool {
     let follows = |slot: Envelope| {
         let is_next = if previous.following_slots() > 0 { slot.continues(&previous) } else { !slot.is_continuation() };
         previous = slot;
-        is_next && slot.check_slot().is_ok()
+        is_next && slot.check_slot().is_ok() && !slot.is_bulk()
     };
     bytes.len().is_multiple_of(ENVELOPE_BYTES) && slots(bytes).all(follows) && previous.following_slots() == 0
 }

@@ -123,6 +123,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
 pub fn join(name: &str, data_addr: &str, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
         packed_journal: true,
+        wide_types: Vec::new(),
         tables: Vec::new(),
         cluster: "test".to_owned(),
         name: name.to_owned(),

@@ -12,8 +12,9 @@ use crate::node::residence::Residence;
 use crate::peer::Source;
 use crate::wire::RunHeader;
 
-/// Slots kept for one session and shard; the oldest are dropped.
-const CHANNEL_SLOTS_MAX: usize = 4 << 10;
+/// Replies kept for one session and shard, and their slots; the oldest are dropped.
+const CHANNEL_REPLIES_MAX: usize = 4 << 10;
+const CHANNEL_SLOTS_MAX: usize = 128 << 10;
 /// Slots kept in all; the oldest session's are dropped.
 const SLOTS_MAX: usize = 256 << 10;
 /// Replies offered to a session, from all shards together.
@@ -22,6 +23,8 @@ const OFFERED_MAX: usize = 4 << 10;
 #[derive(Debug, Default)]
 struct Replies {
     slots: VecDeque<Envelope>,
+    /// Those that begin a message.
+    messages: usize,
     is_offered: bool,
 }
 
@@ -45,10 +48,13 @@ impl Unclaimed {
         let (Some((session, 1..)), Some(shard)) = (reply.to().as_client(), residence.sender(reply)) else { return };
         let Self { by_channel, slots } = self;
         let replies = by_channel.entry((session, shard)).or_default();
-        if replies.slots.len() == CHANNEL_SLOTS_MAX {
+        let begins = usize::from(!reply.is_continuation());
+        if replies.messages + begins > CHANNEL_REPLIES_MAX || replies.slots.len() == CHANNEL_SLOTS_MAX {
             let oldest = replies.slots.iter().take_while(|slot| slot.to_key == replies.slots[0].to_key).count();
-            *slots -= replies.slots.drain(..oldest).len();
+            replies.messages -= replies.slots.drain(..oldest).filter(|slot| !slot.is_continuation()).count();
+            *slots -= oldest;
         }
+        replies.messages += begins;
         replies.slots.push_back(*reply);
         (replies.is_offered, *slots) = (false, *slots + 1);
         if *slots > SLOTS_MAX {
