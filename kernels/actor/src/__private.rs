@@ -3,6 +3,7 @@
 
 use std::marker::PhantomData;
 
+use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
 use ringfleet_abi::{Envelope, Failure};
 
 pub use bytemuck;
@@ -15,7 +16,8 @@ pub use crate::bounded::Bounded;
 pub use crate::code::{push_const, push_message, push_table, push_topic, push_type};
 pub use crate::combine::{can_merge, combiner, push_combiner};
 pub use crate::descriptor::text_hash;
-pub use crate::function::{Device, call, called, code_of, function_code, hash_with, never, run};
+pub use crate::function::{Device, any_is_wide, call, called, code_of, function_code, hash_with, never, run};
+pub use crate::parallel::{Loop, Reduced, Reducible, Reductions};
 pub use crate::plain::{Align, Aligned, Part, clear_gaps, gaps_are_zero, layout_hash};
 
 use crate::actor::{Accepts, AnyActor, state_fields};
@@ -25,7 +27,7 @@ use crate::ctx::Ctx;
 use crate::descriptor::{KindDescriptor, TypeDescriptor, Width};
 use crate::fault::Fault;
 use crate::function::FunctionCode;
-use crate::message::AnyMessage;
+use crate::message::{AnyMessage, is_bulk};
 use crate::ops::Fuel;
 use crate::plain::Plain;
 
@@ -35,6 +37,11 @@ use crate::plain::Plain;
 /// If the slot is too small: a bug of the device.
 pub fn init<A: AnyActor>(slot: &mut [u8]) {
     slot[..size_of::<A>()].copy_from_slice(bytemuck::bytes_of(&A::initial_state().raw()));
+}
+
+/// The same for a wide type, whose state is too large for a stack.
+fn init_wide<A: AnyActor>(slot: &mut [u8]) {
+    slot[..size_of::<A>()].fill(0);
 }
 
 /// Runs a handler on the state in its slot.
@@ -60,7 +67,63 @@ pub fn with_state<A: AnyActor>(
     // Assigning a struct leaves its padding uninitialised. Handlers do not unwind, so this always runs before the slot is read as bytes.
     // SAFETY: these are the bytes of the slot, and the handler's borrow has ended.
     A::clear_padding_at(unsafe { std::slice::from_raw_parts_mut(state.cast(), size_of::<A>()) }, 0);
+    // How much a failed parallel loop has written differs between devices.
+    if const { !matches!(A::TYPE_WIDTH, Width::Lane) } && outcome.is_err() {
+        init_wide::<A>(slot);
+    }
     outcome
+}
+
+/// Runs a handler on a bulk message, without a copy if its payload is aligned.
+fn with_bulk<M: AnyMessage>(
+    incoming: &Envelope,
+    ctx: &mut Ctx<'_>,
+    handler: impl FnOnce(&M, &mut Ctx<'_>) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let (mut payload, mut aligned) = (ctx.payload(), Vec::<u128>::new());
+    if incoming.message_len() != size_of::<M>() || payload.len() != size_of::<M>() {
+        return Err(Fault::BadMessage);
+    }
+    if !payload.as_ptr().cast::<M>().is_aligned() {
+        aligned.resize(payload.len().div_ceil(16), 0);
+        let copy = &mut bytemuck::cast_slice_mut(&mut aligned)[..payload.len()];
+        copy.copy_from_slice(payload);
+        payload = copy;
+    }
+    if !M::valid_at(payload, 0) || !M::well_formed_at(payload, 0) {
+        return Err(Fault::BadMessage);
+    }
+    // SAFETY: the bytes have the size and alignment of `M`, and are valid.
+    handler(unsafe { &*payload.as_ptr().cast::<M>() }, ctx)
+}
+
+/// Runs a handler on a copy of a message. This is a function of its own so that unoptimised code has no stack space for a bulk message.
+#[inline(always)]
+fn with_copy<M>(
+    read: impl FnOnce(&Envelope, &Ctx<'_>) -> Result<M, Fault>,
+    incoming: &Envelope,
+    ctx: &mut Ctx<'_>,
+    handler: impl FnOnce(&M, &mut Ctx<'_>) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    handler(&read(incoming, ctx)?, ctx)
+}
+
+/// Whether a type has parallel loops, a large state and bulk messages.
+#[must_use]
+pub const fn is_wide(ty: &TypeDescriptor) -> bool {
+    !matches!(ty.width, Width::Lane)
+}
+
+/// Whether one of these is a bulk message.
+#[must_use]
+pub const fn any_is_bulk(mut kinds: &[KindDescriptor]) -> bool {
+    while let [first, rest @ ..] = kinds {
+        if first.bytes > MESSAGE_BYTES_MAX {
+            return true;
+        }
+        kinds = rest;
+    }
+    false
 }
 
 /// The message that is being handled.
@@ -115,6 +178,24 @@ impl<M: AnyMessage> Probe<M> {
     /// Its kind.
     pub const KIND: u16 = M::DESCRIPTOR.kind;
 
+    /// Runs a handler on the incoming message. `read` is [`message_of`].
+    ///
+    /// # Errors
+    /// [`Fault::BadMessage`], or the handler's.
+    #[inline(always)]
+    pub fn with_message(
+        read: impl FnOnce(&Envelope, &Ctx<'_>) -> Result<M, Fault>,
+        incoming: &Envelope,
+        ctx: &mut Ctx<'_>,
+        handler: impl FnOnce(&M, &mut Ctx<'_>) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        if const { is_bulk::<M>() } {
+            with_bulk(incoming, ctx, handler)
+        } else {
+            with_copy(read, incoming, ctx, handler)
+        }
+    }
+
     /// See [`push_message`].
     pub fn push_message(externals: &mut Externals) {
         push_message::<M>(externals);
@@ -132,13 +213,13 @@ impl<A: AnyActor> Probe<A> {
     /// The actor type's descriptor, without handlers.
     pub const ACTOR: TypeDescriptor = TypeDescriptor {
         name: A::TYPE_NAME,
-        width: Width::Lane,
+        width: A::TYPE_WIDTH,
         state_bytes: size_of::<A>(),
         max_sends: A::SENDS_MAX,
         text_hash: A::SOURCE_HASH,
         layout_hash: layout_hash(state_fields::<A>()),
         state: state_fields::<A>(),
-        init: init::<A>,
+        init: if matches!(A::TYPE_WIDTH, Width::Lane) { init::<A> } else { init_wide::<A> },
         code: Code { state: A::TYPE, ..Code::NONE },
         ..NO_ACTOR
     };
@@ -180,6 +261,15 @@ pub trait Fallback {
     const MESSAGE: KindDescriptor = KindDescriptor { name: "", kind: 0, bytes: 0, fields: &[] };
     const KIND: u16 = 0;
     const ACTOR: TypeDescriptor = NO_ACTOR;
+
+    fn with_message(
+        _: impl FnOnce(&Envelope, &Ctx<'_>) -> Result<Self::Probed, Fault>,
+        _: &Envelope,
+        _: &mut Ctx<'_>,
+        _: impl FnOnce(&Self::Probed, &mut Ctx<'_>) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        Err(Fault::BadMessage)
+    }
 
     fn push_message(_: &mut Externals) {}
 

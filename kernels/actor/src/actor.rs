@@ -27,6 +27,9 @@ pub trait AnyActor: Plain + CheckedBitPattern {
     /// A hash of the struct's source text.
     #[doc(hidden)]
     const SOURCE_HASH: u64;
+    /// How many GPU threads work on one message.
+    #[doc(hidden)]
+    const TYPE_WIDTH: Width = Width::Lane;
 
     /// The state of a newly activated actor.
     fn initial_state() -> Self;
@@ -103,7 +106,7 @@ pub trait Actor: AnyActor + NoUninit {
     /// The type's name, and the name of the set that `Type::at(key)` addresses.
     const NAME: &'static str = Self::TYPE_NAME;
     /// How many GPU threads work on one message.
-    const WIDTH: Width = Width::Lane;
+    const WIDTH: Width = Self::TYPE_WIDTH;
     /// The most messages that one handler invocation may send.
     const MAX_SENDS: u32 = Self::SENDS_MAX;
     /// The fields of the state, in the order of their offsets.

@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ringfleet_abi::{ActorId, Combiner, Failure, Hlc, SetId};
 use ringfleet_ir::externals::ExternalMessage;
 use ringfleet_ir::infer::{actor_id, actor_ref, hlc, reply_to, set_id};
+use ringfleet_ir::parallel::Team;
 use ringfleet_ir::ty::{Float, Int, Ty};
 use ringfleet_ir::{Error, Externals, Program, Source, Text};
 
 use crate::actor::{ActorRef, AnyActor};
 use crate::address::{ReplyTo, Topic};
 use crate::combine::{self, Declared};
-use crate::descriptor::{KindDescriptor, TypeDescriptor};
+use crate::descriptor::{KindDescriptor, TypeDescriptor, Width};
 use crate::function::FunctionCode;
 use crate::message::AnyMessage;
 use crate::plain::{FieldType, Part, Plain, fnv};
@@ -204,6 +205,11 @@ impl TypeDescriptor {
             state,
             initial: slot.bytes_mut().to_vec(),
             max_sends: self.max_sends,
+            team: match self.width {
+                Width::Lane => None,
+                Width::Warp => Some(Team::Warp),
+                Width::Block => Some(Team::Block),
+            },
         }
     }
 }

@@ -5,13 +5,13 @@
 
 use std::cell::Cell;
 
-use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, TIMER_DELAY_MS_MAX};
+use ringfleet_abi::limits::{BULK_SENT_BYTES_MAX, MAX_SENDS_DEFAULT, TIMER_DELAY_MS_MAX};
 use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId, model};
 
 use crate::actor::{Accepts, ActorRef};
 use crate::address::{ReplyTo, SetRef, Topic};
 use crate::fault::Fault;
-use crate::message::{AnyMessage, envelope, header};
+use crate::message::{AnyMessage, envelope, header, is_bulk};
 use crate::plain::Plain;
 use crate::sends::{SendBuffer, Target};
 use crate::table::{AnyTable, Model, Rows, Table, TableData};
@@ -28,6 +28,8 @@ pub struct Ctx<'a> {
     /// A cell, so that a number can be drawn within the arguments of a send.
     draws: &'a Cell<Draws>,
     max_sends: usize,
+    /// The bytes of bulk messages that it may still send.
+    bulk_bytes_left: usize,
     stopped: bool,
     /// A cell, for the same reason as `draws`.
     replied: Cell<bool>,
@@ -51,6 +53,7 @@ impl<'a> Ctx<'a> {
             sends,
             draws: Cell::from_mut(draws),
             max_sends: MAX_SENDS_DEFAULT,
+            bulk_bytes_left: 0,
             stopped: false,
             replied: Cell::new(false),
             fault_site: 0,
@@ -108,6 +111,20 @@ impl<'a> Ctx<'a> {
         self.max_sends = max_sends as usize;
     }
 
+    /// For generated code: lets a wide type send bulk messages.
+    #[doc(hidden)]
+    #[inline]
+    pub fn allow_bulk(&mut self) {
+        self.bulk_bytes_left = BULK_SENT_BYTES_MAX;
+    }
+
+    /// A zeroed value that the parallel loops of a wide type can share: `let mut sums: [f32; 1024] = ctx.scratch();`.
+    #[must_use]
+    #[inline(always)]
+    pub fn scratch<T: Plain>(&self) -> T {
+        T::zeroed()
+    }
+
     /// Sends a message to an actor, whose type must handle it.
     ///
     /// # Errors
@@ -155,6 +172,7 @@ impl<'a> Ctx<'a> {
     /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn publish<M: AnyMessage>(&mut self, topic: Topic<M>, message: &M) -> Result<(), Fault> {
+        const { assert!(!is_bulk::<M>(), "a bulk message cannot be published: reply with it") };
         self.send(Target::Set(SetId::CLIENT), ActorId::topic(topic.tag()), message, Flags::NONE)
     }
 
@@ -164,6 +182,7 @@ impl<'a> Ctx<'a> {
     /// [`Fault::TooManySends`], which fails the actor.
     #[inline]
     pub fn broadcast<A: Accepts<M>, M: AnyMessage>(&mut self, to: SetRef<A>, message: &M) -> Result<(), Fault> {
+        const { assert!(!is_bulk::<M>(), "a bulk message cannot be broadcast: tell each actor") };
         self.send(Target::Tag(to.set_tag()), ActorId::new(SetId::NONE, 0), message, Flags::BROADCAST)
     }
 
@@ -284,6 +303,9 @@ impl<'a> Ctx<'a> {
         let k = self.sends.len() + 1;
         if k > self.max_sends {
             return Err(Fault::TooManySends);
+        }
+        if const { is_bulk::<M>() } {
+            self.bulk_bytes_left = self.bulk_bytes_left.checked_sub(size_of::<M>()).ok_or(Fault::TooManySends)?;
         }
         let flags = if self.incoming.flags().has(Flags::TRACE) { flags.with(Flags::TRACE) } else { flags };
         let hlc = self.hlc.plus(k as u64).0;

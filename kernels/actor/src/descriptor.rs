@@ -15,9 +15,9 @@ use crate::plain::{FieldDescriptor, fnv};
 pub enum Width {
     /// One thread.
     Lane,
-    /// A warp. Reserved; the macros refuse it.
+    /// A warp runs the handlers' parallel loops.
     Warp,
-    /// A thread block. Reserved; the macros refuse it.
+    /// A thread block runs them.
     Block,
 }
 
@@ -45,7 +45,8 @@ pub struct KindDescriptor {
 }
 
 /// Runs the handler of one message. The slice holds the state, aligned to 16 bytes and at least `state_bytes` long. On
-/// `Err` nothing may be sent; on [`Fault::BadMessage`] the state is untouched, on any other fault it may be half changed.
+/// `Err` nothing may be sent; on [`Fault::BadMessage`] the state is untouched, on any other fault it may be half changed,
+/// and is zeroed if the type is wide.
 pub type HandleFn = fn(state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault>;
 
 /// The runtime description of an actor type.
@@ -55,7 +56,7 @@ pub struct TypeDescriptor {
     pub name: &'static str,
     /// How many GPU threads work on one message.
     pub width: Width,
-    /// Bytes of an actor's state, at most 4096.
+    /// Bytes of an actor's state: at most 4096, or 1 MiB if the type is wide.
     pub state_bytes: usize,
     /// The most messages that one handler invocation may send.
     pub max_sends: u32,

@@ -165,6 +165,19 @@ pub const fn hash_with(mut hash: u64, calls: &[&FunctionCode]) -> u64 {
     hash
 }
 
+/// For generated code: whether one of these functions, or one that they call, needs a wide type.
+#[doc(hidden)]
+#[must_use]
+pub const fn any_is_wide(mut calls: &[&FunctionCode]) -> bool {
+    while let [first, rest @ ..] = calls {
+        if ringfleet_ir::is_wide_tree(first.tree) || any_is_wide(first.calls) {
+            return true;
+        }
+        calls = rest;
+    }
+    false
+}
+
 /// For generated code: what the macro has read, with the hash of its text.
 #[doc(hidden)]
 #[must_use]

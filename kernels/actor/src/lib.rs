@@ -57,6 +57,7 @@
 //! | [`function`](mod@function) | free functions with `#[device_fn]` that handlers call |
 //! | [`ops`], [`fault`] | checked operations, and their faults |
 //! | [`math`] | `exp`, `ln`, `sin`, `cos`, `pow`: the same bits everywhere |
+//! | [`random`] | counter-based random numbers for parallel loops |
 //! | [`testing`] | unit tests of actors without a device |
 //!
 //! Handlers have no allocation, threads or clocks. Their only view of time is the timestamp of the current invocation.
@@ -77,7 +78,9 @@ pub mod function;
 pub mod math;
 pub mod message;
 pub mod ops;
+mod parallel;
 pub mod plain;
+pub mod random;
 pub mod reduction;
 pub mod sends;
 pub mod table;
@@ -126,4 +129,5 @@ macro_rules! types {
 #[doc = include_str!("../../../docs/develop/patterns.md")]
 #[doc = include_str!("../../../docs/develop/examples.md")]
 #[doc = include_str!("../../../docs/develop/reductions.md")]
+#[doc = include_str!("../../../docs/develop/wide-actors.md")]
 pub struct LanguagePage;

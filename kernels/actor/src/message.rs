@@ -1,4 +1,4 @@
-//! Messages: plain data of at most 512 bytes with a kind.
+//! Messages: plain data with a kind. One of more than 512 bytes is a bulk message.
 //!
 //! Every `#[message]` implements [`AnyMessage`], and exactly one of [`Message`] and [`PaddedMessage`]. They are separate because `Message`
 //! lets `bytemuck` view a value as bytes, which is unsound for a struct with padding.
@@ -9,7 +9,7 @@ use ringfleet_abi::slots::{join, slots_for};
 use ringfleet_abi::{ActorId, Combiner, Envelope, Flags};
 
 use crate::descriptor::KindDescriptor;
-use crate::plain::{FieldDescriptor, Plain};
+use crate::plain::{FieldDescriptor, Plain, unpadded_bytes};
 
 /// A message type. `#[message]` implements it; use it as the bound in generic code.
 #[diagnostic::on_unimplemented(
@@ -20,7 +20,7 @@ use crate::plain::{FieldDescriptor, Plain};
 pub trait AnyMessage: Plain {
     /// The type's name, ID, size and fields.
     const DESCRIPTOR: KindDescriptor;
-    /// How many ring slots it takes: one per 32 bytes.
+    /// How many ring slots it takes: one per 32 bytes. For a bulk message this is the most.
     const SLOTS: usize = slots_for(size_of::<Self>());
     /// How two of these messages merge, as the fields with `#[combine]` declare.
     const COMBINER: Combiner = Combiner::NONE;
@@ -28,6 +28,11 @@ pub trait AnyMessage: Plain {
     /// Calls `read` with the message's bytes, in which padding is zero.
     #[inline]
     fn with_payload<R>(&self, read: impl FnOnce(&[u8]) -> R) -> R {
+        if const { is_bulk::<Self>() }
+            && let Some(bytes) = unpadded_bytes(self)
+        {
+            return read(bytes);
+        }
         read(bytemuck::bytes_of(&self.raw()))
     }
 
@@ -42,7 +47,11 @@ pub trait AnyMessage: Plain {
     #[inline]
     fn to_slots(&self, from: ActorId, to: ActorId, flags: Flags) -> impl ExactSizeIterator<Item = Envelope> {
         let (header, raw) = (header::<Self>(from, to, flags), self.raw());
-        (0..Self::SLOTS).map(move |at| header.split(bytemuck::bytes_of(&raw)).nth(at).unwrap_or(header))
+        let bulk = is_bulk::<Self>().then(|| header.split(bytemuck::bytes_of(&raw)).collect::<Vec<_>>());
+        (0..bulk.as_ref().map_or(Self::SLOTS, Vec::len)).map(move |at| match &bulk {
+            Some(slots) => slots[at],
+            None => header.split(bytemuck::bytes_of(&raw)).nth(at).unwrap_or(header),
+        })
     }
 
     /// The message at the front of `slots`, or `None` if it is of another kind, incomplete or invalid.
@@ -53,8 +62,16 @@ pub trait AnyMessage: Plain {
         if first.following_slots() == 0 {
             return Self::from_payload(first.payload.get(..first.payload_len())?);
         }
+        if is_bulk::<Self>() {
+            return Self::from_payload(join(slots, &mut vec![0; size_of::<Self>()])?);
+        }
         Self::from_payload(join(slots, &mut [0; MESSAGE_BYTES_MAX])?)
     }
+}
+
+#[inline(always)]
+pub(crate) const fn is_bulk<M>() -> bool {
+    size_of::<M>() > MESSAGE_BYTES_MAX
 }
 
 /// The items that [`Message`] and [`PaddedMessage`] both have.

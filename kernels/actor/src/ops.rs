@@ -15,6 +15,8 @@ pub use ringfleet_ir::FUEL_PER_MESSAGE;
 #[derive(Debug)]
 pub struct Fuel {
     left: Cell<u32>,
+    /// The same for parallel loops and all that runs in them.
+    parallel: Cell<u32>,
     line: Cell<u32>,
     /// The file of the free function that failed; `None` for the file of the handlers.
     file: Cell<Option<&'static str>>,
@@ -31,7 +33,31 @@ impl Fuel {
     #[must_use]
     #[inline(always)]
     pub const fn new() -> Self {
-        Fuel { left: Cell::new(FUEL_PER_MESSAGE), line: Cell::new(0), file: Cell::new(None) }
+        Self::with(FUEL_PER_MESSAGE)
+    }
+
+    #[inline(always)]
+    pub(crate) const fn with(left: u32) -> Self {
+        let parallel = Cell::new(ringfleet_ir::parallel::FUEL);
+        Fuel { left: Cell::new(left), parallel, line: Cell::new(0), file: Cell::new(None) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn left(&self) -> u32 {
+        self.left.get()
+    }
+
+    /// Takes over where an iteration of a parallel loop has failed.
+    #[inline(always)]
+    pub(crate) fn fail_as(&self, iteration: &Fuel) {
+        self.line.set(iteration.line.get());
+        self.file.set(iteration.file.get());
+    }
+
+    #[inline(always)]
+    pub(crate) fn burn_parallel(&self, iterations: u32) -> Result<(), Fault> {
+        self.parallel.set(self.parallel.get().checked_sub(iterations).ok_or(Fault::OutOfFuel)?);
+        Ok(())
     }
 
     /// For generated code: passes on the result of an operation, and records its line if it has failed.
@@ -45,6 +71,7 @@ impl Fuel {
     }
 
     /// Records the file of a free function that a fault is leaving. The innermost one counts.
+    #[inline]
     pub(crate) fn leaving(&self, file: &'static str) {
         self.file.set(self.file.get().or(Some(file)));
     }

@@ -159,6 +159,13 @@ macro_rules! alignments {
 
 alignments!(1 => 2, 2 => 2, 4 => 4, 8 => 8, 16 => 16);
 
+/// The bytes of a value, in place, unless it has padding.
+#[inline(always)]
+pub(crate) fn unpadded_bytes<T: Plain>(value: &T) -> Option<&[u8]> {
+    // SAFETY: without padding, every byte of a value is initialised.
+    (!T::PADDED).then(|| unsafe { std::slice::from_raw_parts(std::ptr::from_ref(value).cast(), size_of::<T>()) })
+}
+
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     // Without an early exit, this vectorises.
     bytes.iter().fold(0, |any, byte| any | byte) == 0

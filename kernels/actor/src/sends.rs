@@ -1,7 +1,7 @@
 //! The buffer that holds a handler's sends until it returns.
 //!
-//! A failed invocation sends nothing, so sends wait here (C3, C7). A worker reuses one buffer for every message, so sending does not
-//! allocate, and the buffer's size bounds what one invocation can send (C9).
+//! A failed invocation sends nothing, so sends wait here (C3, C7). A worker reuses one buffer for every message, so only bulk
+//! messages can make it allocate. `max_sends` and `BULK_SENT_BYTES_MAX` bound what one invocation can send (C9).
 
 use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::{Combiner, Envelope, SetId};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfleet_abi::hash::fnv1a32;
-use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
+use ringfleet_abi::limits::BULK_BYTES_MAX;
 use ringfleet_abi::slots::{Assembler, join};
 use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Failure, Flags, Hlc, SessionId, SetId};
 use ringfleet_ir::Program;
@@ -97,13 +97,21 @@ impl Effects {
 /// The messages of type `M` in a sequence of slots.
 fn messages<'a, M: AnyMessage>(slots: impl IntoIterator<Item = &'a Envelope>) -> Vec<M> {
     let mut assembler = Assembler::default();
-    let slots = slots.into_iter().filter(|slot| slot.kind == M::DESCRIPTOR.kind);
-    slots.filter_map(|slot| M::from_payload(assembler.push(slot)?.1)).collect()
+    let message = |slot| M::from_payload(assembler.push(slot).filter(|(first, _)| first.kind == M::DESCRIPTOR.kind)?.1);
+    slots.into_iter().filter_map(message).collect()
 }
 
 /// Removes the slots that `wanted` selects, and returns their messages.
 fn take<M: AnyMessage>(slots: &mut Vec<Envelope>, wanted: impl Fn(&Envelope) -> bool) -> Vec<M> {
-    messages(&slots.extract_if(.., |slot| slot.kind == M::DESCRIPTOR.kind && wanted(slot)).collect::<Vec<_>>())
+    // Only the first slot of a bulk message is sure to have its kind.
+    let mut is_taken = false;
+    let taken = slots.extract_if(.., |slot| {
+        if !slot.is_continuation() {
+            is_taken = slot.kind == M::DESCRIPTOR.kind && wanted(slot);
+        }
+        is_taken
+    });
+    messages(&taken.collect::<Vec<_>>())
 }
 
 /// An ask from the test's client to `to`. For a message of more than 32 bytes, use [`AnyMessage::to_slots`].
@@ -187,7 +195,7 @@ fn drive_with(
     envelopes: &[Envelope],
     mut handle: impl FnMut(&Envelope, &[u8], Hlc, &mut Effects) -> Result<(), Failure>,
 ) -> Effects {
-    let (mut effects, mut buffer, mut at) = (Effects::default(), [0; MESSAGE_BYTES_MAX], 0);
+    let (mut effects, mut buffer, mut at) = (Effects::default(), vec![0; BULK_BYTES_MAX], 0);
     while at < envelopes.len() && !effects.stopped {
         let Some(payload) = join(&envelopes[at..], &mut buffer) else {
             effects.refused += 1;
@@ -205,7 +213,7 @@ fn drive_with(
                 };
             }
         }
-        at += 1 + usize::from(envelopes[at].following_slots());
+        at += 1 + envelopes[at].slots_after();
     }
     effects
 }
@@ -344,6 +352,13 @@ impl TestRuntime {
     pub fn state<A: AnyBehaviour>(&self, key: ActorKey) -> Option<A> {
         let (set, _) = self.sets.get(&fnv1a32(A::TYPE_NAME.as_bytes()))?;
         Some(self.actors.get(&(set.0, key))?.0.read())
+    }
+
+    /// An actor's state in place, which suits one that is too large for the stack.
+    #[must_use]
+    pub fn state_ref<A: AnyBehaviour>(&self, key: ActorKey) -> Option<&A> {
+        let (set, _) = self.sets.get(&fnv1a32(A::TYPE_NAME.as_bytes()))?;
+        Some(bytemuck::checked::from_bytes(self.actors.get(&(set.0, key))?.0.bytes()))
     }
 
     /// The number of activated actors.

@@ -2,6 +2,7 @@
 //!
 //! A program's bytes are part of its code hash, so nothing here rewrites it.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::ctx::Invocation;
@@ -9,6 +10,7 @@ use crate::program::{
     Arg, BlockId, Function, LocalId, LocalKind, Operand, Place, Program, Step, Stmt, StmtKind, Value,
 };
 
+mod captures;
 mod fuel;
 mod ranges;
 mod unrolling;
@@ -38,6 +40,10 @@ pub(crate) struct Facts<'a> {
     pub payments: Vec<Payment>,
     /// Whether each loop should be unrolled.
     pub unrolled: Vec<bool>,
+    /// Whether the body of each parallel loop burns fuel.
+    pub burning: Vec<bool>,
+    /// The locals whose memory other threads reach.
+    pub shared: BTreeSet<LocalId>,
 }
 
 impl<'a> Analysis<'a> {
@@ -49,11 +55,16 @@ impl<'a> Analysis<'a> {
                 ranges: Ranges::of(program, &outline),
                 payments: vec![Payment::Covered; function.blocks.len()],
                 unrolled: vec![false; function.blocks.len()],
+                burning: vec![false; function.blocks.len()],
+                shared: BTreeSet::new(),
                 outline,
             }
         };
         let mut analysis = Self { functions: program.functions.iter().map(facts).collect(), order: order(program) };
-        fuel::choose_payments(&mut analysis);
+        fuel::choose_payments(program, &mut analysis);
+        if program.team().is_some() {
+            captures::find_shared(program, &mut analysis);
+        }
         unrolling::choose_loops(program, &mut analysis);
         analysis
     }
@@ -145,7 +156,7 @@ impl<'a> Outline<'a> {
     }
 
     /// The local that a statement assigns as a whole, and the value.
-    fn assignment(&self, position: Position) -> Option<(LocalId, &'a Value)> {
+    pub(crate) fn assignment(&self, position: Position) -> Option<(LocalId, &'a Value)> {
         match &self.nodes[position].stmt.kind {
             StmtKind::Set { to, value } if to.steps.is_empty() => Some((to.root, value)),
             _ => None,
@@ -153,7 +164,7 @@ impl<'a> Outline<'a> {
     }
 
     /// The statements that change a variable. `None` if there are not exactly `N`, or if it is a parameter.
-    fn definitions<const N: usize>(&self, local: LocalId) -> Option<[Position; N]> {
+    pub(crate) fn definitions<const N: usize>(&self, local: LocalId) -> Option<[Position; N]> {
         let writes: &[_; N] = self.writes[local as usize].as_slice().try_into().ok()?;
         (local >= self.function.params).then(|| writes.map(|(position, _)| position))
     }
@@ -169,7 +180,7 @@ fn inner_blocks(stmt: &StmtKind) -> Vec<BlockId> {
 }
 
 /// What a statement may change, without the statements nested in it.
-fn writes<'a>(program: &Program, stmt: &'a StmtKind) -> Vec<(LocalId, &'a [Step])> {
+pub(crate) fn writes<'a>(program: &Program, stmt: &'a StmtKind) -> Vec<(LocalId, &'a [Step])> {
     let part = |place: &'a Place| (place.root, place.steps.as_slice());
     let whole = |local: &LocalId| (*local, &[][..]);
     match stmt {

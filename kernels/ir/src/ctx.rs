@@ -9,6 +9,7 @@ use ringfleet_abi::{ActorId, Flags, SetId};
 use crate::fault;
 use crate::infer;
 use crate::interp::{Handling, Sent};
+use crate::parallel::{BLOCK, RANGE, REDUCE, WARP};
 use crate::program::{CtxValue, LocalId, Operand, Place, StmtKind, Target, Value};
 use crate::tables::Bound;
 use crate::ty::{Float, Int, Ty};
@@ -48,6 +49,8 @@ pub enum Kind {
     Features,
     /// `f32`
     Score,
+    /// Zeroes of any type.
+    Scratch,
 }
 
 impl Kind {
@@ -61,7 +64,7 @@ impl Kind {
     pub(crate) fn words(self) -> Vec<Int> {
         match self {
             Kind::Unit | Kind::Never | Kind::Message | Kind::Timer => Vec::new(),
-            Kind::Rows | Kind::Row | Kind::Features | Kind::Score => Vec::new(),
+            Kind::Rows | Kind::Row | Kind::Features | Kind::Score | Kind::Scratch => Vec::new(),
             Kind::Int(int) => vec![int],
             Kind::Stamp => vec![Int::U64],
             Kind::Address => vec![Int::U16, Int::U64],
@@ -75,6 +78,7 @@ impl Kind {
     pub(crate) fn ty(self) -> Ty {
         match self {
             Kind::Unit | Kind::Message | Kind::Timer | Kind::Rows | Kind::Row | Kind::Features => Ty::Unit,
+            Kind::Scratch => Ty::Unit,
             Kind::Score => Ty::Float(Float::F32),
             Kind::Never => Ty::Never,
             Kind::Int(int) => Ty::Int(int),
@@ -312,7 +316,24 @@ pub static CALLS: &[Call] = &[
         device: "rf_ctx.broadcast(rf_ctx.tag, $message);",
         run: |it, _| it.send(Sent::Tag(it.draws.tag), ActorId::new(SetId::NONE, 0), Flags::BROADCAST),
     },
+    Call {
+        name: "scratch",
+        params: &[],
+        gives: Kind::Scratch,
+        faults: false,
+        device: "rf_wide_zero(rf_ctx.wide, &$r0, sizeof $r0);",
+        run: |_, _| Ok([0; 2]),
+    },
+    marker(WARP, &[], Kind::Unit),
+    marker(BLOCK, &[], Kind::Unit),
+    marker(RANGE, &[Kind::Int(Int::Usize), Kind::Int(Int::Usize)], Kind::Int(Int::Usize)),
+    marker(REDUCE, &[Kind::Int(Int::U8)], Kind::Scratch),
 ];
+
+/// A call that does nothing by itself: see [`crate::parallel`].
+const fn marker(name: &'static str, params: &'static [Kind], gives: Kind) -> Call {
+    Call { name, params, gives, faults: false, device: "", run: |_, _| Ok([0; 2]) }
+}
 
 /// The calls that `ctx.table(..).len()` and `ctx.table(..)[index]` become. They are not methods of `Ctx`.
 pub(crate) const TABLE_LEN: &str = "table.len";
@@ -328,7 +349,7 @@ impl Call {
     /// Whether handlers call it by its name.
     #[must_use]
     pub fn is_method(&self) -> bool {
-        ![TABLE_LEN, TABLE_ROW].contains(&self.name) && !self.name.starts_with("__")
+        !self.name.contains('.') && !self.name.starts_with("__")
     }
 
     /// Whether it sends a message.

@@ -12,6 +12,8 @@ use std::fmt::Write as _;
 
 use ringfleet_abi::Envelope;
 use ringfleet_abi::envelope::FLAGS_SHIFT;
+use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
+use ringfleet_abi::slots::LEN_BULK;
 
 use crate::analysis::{Analysis, Facts, Payment, Position, View};
 use crate::ctx::Invocation;
@@ -26,6 +28,7 @@ use crate::{Error, FUEL_PER_MESSAGE};
 mod constants;
 mod intrinsics;
 mod validation;
+mod wide;
 
 pub(crate) use constants::compound_constants;
 
@@ -53,7 +56,9 @@ pub fn device_code(program: &Program) -> Result<DeviceCode, Error> {
     let mut emit = Emit {
         program,
         analysis: &analysis,
-        is_metered: analysis.is_metered(),
+        is_metered: analysis.is_metered() || program.team().is_some(),
+        is_wide: program.team().is_some(),
+        wide: wide::Wide::default(),
         statics: BTreeSet::new(),
         tables: program.table_tags(),
         function: 0,
@@ -79,6 +84,8 @@ struct Emit<'a> {
     analysis: &'a Analysis<'a>,
     /// Whether fuel has to be counted.
     is_metered: bool,
+    is_wide: bool,
+    wide: wide::Wide,
     /// The constants that are static data.
     statics: BTreeSet<u32>,
     /// The tags of the tables, by slot.
@@ -164,9 +171,10 @@ impl<'a> Emit<'a> {
     fn all(&mut self) -> Result<(), Error> {
         let program = self.program;
         self.line(&format!("static constexpr u32 MAX_SENDS = {};", program.max_sends));
-        match program.message_slots() {
-            1 => self.line("typedef Ctx<MAX_SENDS> rf_context;"),
-            slots => {
+        match (program.team(), program.message_slots()) {
+            (Some(team), _) => self.wide_prelude(team)?,
+            (None, 1) => self.line("typedef Ctx<MAX_SENDS> rf_context;"),
+            (None, slots) => {
                 self.line(&format!("static constexpr u32 MESSAGE_SLOTS = {slots};"));
                 self.line("typedef Ctx<MAX_SENDS, MESSAGE_SLOTS> rf_context;");
             }
@@ -205,6 +213,22 @@ impl<'a> Emit<'a> {
         }
         self.line("};");
         self.line(&format!("static_assert(sizeof(State) == {state_bytes}, \"the layout of the state\");"));
+        if !self.is_wide {
+            self.init_function(bytes, state_bytes);
+        }
+        self.static_constants();
+        for &at in &self.analysis.order {
+            self.function(at)?;
+        }
+        if self.is_wide {
+            self.loop_list();
+        }
+        self.handle();
+        Ok(())
+    }
+
+    fn init_function(&mut self, bytes: usize, state_bytes: usize) {
+        let program = self.program;
         self.line("RF_FN void init(State &state) {");
         if bytes > 0 {
             self.init("state.own", program.state, &program.initial, 1);
@@ -214,12 +238,6 @@ impl<'a> Emit<'a> {
             self.line(&format!("    for (u32 at = 0; at < {padding}; at++) state.padding[at] = 0;"));
         }
         self.line("}");
-        self.static_constants();
-        for &at in &self.analysis.order {
-            self.function(at)?;
-        }
-        self.handle();
-        Ok(())
     }
 
     /// The statement that ends a function with a fault at the current site.
@@ -436,27 +454,47 @@ impl<'a> Emit<'a> {
         let function = &program.functions[at as usize];
         self.file = if function.file.is_empty() { &program.file } else { &function.file };
         self.function = at;
+        if self.is_wide {
+            // They would be on the stack, which other threads cannot reach.
+            if !compound_constants(program, function).is_subset(&self.statics) {
+                return Err(Error::new(function.line, "the constants of a wide type cannot hold a signalling NaN"));
+            }
+            self.outline_loops(function)?;
+        }
         let views = &self.facts().views;
         let mut params: Vec<String> = (0..function.params)
             .map(|at| {
                 let local = &function.locals[at as usize];
                 let (ty, name) = (self.ty(local.ty), local_name(function, at));
                 match (local.kind, views.get(at)) {
+                    _ if self.in_scratch(function, at).is_some() => format!("{ty} rf_given_{at}"),
                     (LocalKind::Value, None) => format!("{ty} {name}"),
                     (LocalKind::Value | LocalKind::Ref, _) => format!("const {ty} &{name}"),
                     (LocalKind::RefMut, _) => format!("{ty} &{name}"),
                 }
             })
             .collect();
-        params.push("rf_context &rf_ctx".to_owned());
-        params.push("u32 &rf_fuel".to_owned());
+        if self.is_wide {
+            // The body of a parallel loop calls it with an `rf_lane`.
+            self.line("template <class rf_any>");
+            params.push("rf_any &rf_ctx, u32 &rf_fuel, u32 &rf_budget".to_owned());
+        } else {
+            params.push("rf_context &rf_ctx, u32 &rf_fuel".to_owned());
+        }
         if let Some(gives) = function.gives {
             params.push(format!("{} &rf_out", self.ty(gives)));
         }
         self.line(&format!("RF_FN u32 {}({}) {{", function_name(program, at), params.join(", ")));
-        for (number, local) in (0..).zip(&function.locals).skip(function.params as usize) {
+        for (number, local) in (0..).zip(&function.locals) {
             let (ty, name) = (self.ty(local.ty), local_name(function, number));
+            if let Some(declaration) = self.in_scratch(function, number) {
+                let copy =
+                    if number < function.params { format!(" {name} = rf_given_{number};") } else { String::new() };
+                self.line(&(declaration + &copy));
+                continue;
+            }
             match views.get(number) {
+                _ if number < function.params => {}
                 None => self.line(&format!("    {ty} {name};")),
                 Some(View::Pointer) => self.line(&format!("    const {ty} *{name};")),
                 Some(View::Constant(_) | View::Borrowed) => {}
@@ -472,8 +510,12 @@ impl<'a> Emit<'a> {
     }
 
     fn block(&mut self, function: &Function, id: BlockId, jumps: &mut Jumps) -> Result<(), Error> {
+        self.stmts(function, &self.facts().outline.blocks[id as usize], jumps)
+    }
+
+    fn stmts(&mut self, function: &Function, positions: &[Position], jumps: &mut Jumps) -> Result<(), Error> {
         let outline = &self.facts().outline;
-        for &position in &outline.blocks[id as usize] {
+        for &position in positions {
             let stmt = outline.nodes[position].stmt;
             self.position = position;
             self.stmt(function, stmt.line, &stmt.kind, jumps)?;
@@ -515,6 +557,7 @@ impl<'a> Emit<'a> {
             StmtKind::Continue(body) if jumps.looping == Some(*body) => self.piece(line, "continue;"),
             StmtKind::Break(body) | StmtKind::Leave(body) => self.jump(line, format!("rf_end_{body}"), jumps),
             StmtKind::Continue(body) => self.jump(line, format!("rf_next_{body}"), jumps),
+            StmtKind::Block(_) if let Some(launch) = self.launch() => self.piece(line, &launch),
             StmtKind::Block(block) => {
                 self.piece(line, "{");
                 self.nested(function, *block, jumps)?;
@@ -548,6 +591,7 @@ impl<'a> Emit<'a> {
             });
         }
         all.extend(["rf_ctx".to_owned(), "rf_fuel".to_owned()]);
+        all.extend(self.is_wide.then(|| "rf_budget".to_owned()));
         all.extend(to.map(|to| local_name(function, to)));
         let callee = function_name(self.program, callee);
         format!("{checks}if (const u32 rf = {callee}({})) {}", all.join(", "), self.pass_on("rf"))
@@ -786,6 +830,9 @@ impl<'a> Emit<'a> {
             .collect();
         self.line("RF_FN u32 handle(State &state, const Envelope &message, rf_context &ctx) {");
         self.line(&format!("    u32 fuel = {FUEL_PER_MESSAGE};"));
+        if self.is_wide {
+            self.line(&format!("    u32 budget = {};", crate::parallel::FUEL));
+        }
         let own = if program.initial.is_empty() { "nothing" } else { "state.own" };
         if program.initial.is_empty() {
             self.line(&format!("    {} nothing;", self.ty(program.state)));
@@ -798,20 +845,31 @@ impl<'a> Emit<'a> {
             // The length and the number of slots, in one comparison.
             let bits = Envelope::default().split(&vec![0; bytes]).next().map_or(0, |first| first.bits);
             let mask = (1_u16 << FLAGS_SHIFT) - 1;
-            self.line(&format!("        if ((message.bits & {mask}) != {bits}) return FAULT_BAD_MESSAGE;"));
-            if let Some(valid) = valid {
+            let is_other = match bytes > MESSAGE_BYTES_MAX {
+                true => format!("len_of(message) != {LEN_BULK} || *(const u32 *)message.payload != {bytes}"),
+                false => format!("(message.bits & {mask}) != {bits}"),
+            };
+            self.line(&format!("        if ({is_other}) return FAULT_BAD_MESSAGE;"));
+            if let (Some(valid), true) = (&valid, self.is_wide) {
+                self.line(&format!("        if (!{valid}((const rf_u8 *)ctx.payload)) return FAULT_BAD_MESSAGE;"));
+            } else if let Some(valid) = valid {
                 // The bytes are checked before they become a typed value: a `bool` of 7 is undefined behaviour.
                 self.line(&format!("        const auto bytes = ctx.body<rf_array<u64, {}>>();", bytes.div_ceil(8)));
                 self.line(&format!("        if (!{valid}((const rf_u8 *)&bytes)) return FAULT_BAD_MESSAGE;"));
             }
             let ty = self.ty(message.ty);
             let name = function_name(program, handler.function);
-            let body = if bytes == 0 { "{}".to_owned() } else { format!(" = ctx.body<{ty}>()") };
-            self.line(&format!("        const {ty} body{body};"));
+            let body = match bytes {
+                0 => "body{}".to_owned(),
+                _ if self.is_wide => format!("&body = ctx.whole<{ty}>()"),
+                _ => format!("body = ctx.body<{ty}>()"),
+            };
+            self.line(&format!("        const {ty} {body};"));
             if let Some(valid) = &valid_state {
                 self.line(&format!("        if (!{valid}((const rf_u8 *)&{own})) return FAULT_OUT_OF_BOUNDS;"));
             }
-            self.line(&format!("        return {name}({own}, body, ctx, fuel);\n    }}"));
+            let budget = if self.is_wide { ", budget" } else { "" };
+            self.line(&format!("        return {name}({own}, body, ctx, fuel{budget});\n    }}"));
         }
         self.line("    default: return FAULT_BAD_MESSAGE;\n    }\n}");
     }

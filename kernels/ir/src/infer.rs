@@ -571,6 +571,13 @@ impl Infer<'_> {
                 self.block(body)?;
                 Ty::Unit
             }
+            ExprKind::Parallel(looping) => {
+                let size = Ty::Int(Int::Usize);
+                looping.ranges.iter().flatten().try_for_each(|end| self.expect(end, &size))?;
+                looping.variables.iter().flatten().try_for_each(|local| self.pat(&Pat::Bind(*local), &size))?;
+                self.block(&looping.body)?;
+                Ty::Unit
+            }
             ExprKind::Break { id, value } => {
                 let value = match value {
                     Some(value) => self.expr(value)?,
@@ -634,7 +641,7 @@ impl Infer<'_> {
                 self.expect(arg, &param.ty())?;
             }
         }
-        Ok(call.gives.ty())
+        Ok(if call.gives == ctx::Kind::Scratch { self.fresh(Variable::Any) } else { call.gives.ty() })
     }
 
     fn table_call(&mut self, call: &ctx::Call, args: &[Expr]) -> Result<Ty> {

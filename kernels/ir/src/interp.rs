@@ -5,18 +5,22 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
+use ringfleet_abi::limits::{BULK_SENT_BYTES_MAX, MESSAGE_BYTES_MAX};
 use ringfleet_abi::{ActorId, Draws, Envelope, Failure, Flags, SetId};
 
 use crate::analysis::{Outline, View, Views};
 use crate::ctx::{Invocation, Kind};
+use crate::parallel::Header;
 use crate::program::{
-    Arg, BlockId, BoundedOp, Function, LocalId, LocalKind, Op, Operand, Place, Program, Step, StmtKind, Type, TypeId,
-    Value,
+    Arg, BlockId, BoundedOp, Function, LocalId, LocalKind, Op, Operand, Place, Program, Step, Stmt, StmtKind, Type,
+    TypeId, Value,
 };
 use crate::scalar::{self, Outcome, Scalar};
 use crate::tables::Bound;
 use crate::verify::{Strictness, scalar_of, valid, verify};
 use crate::{Error, bounded, fault};
+
+mod parallel;
 
 /// Where a message goes. The envelope holds the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +70,7 @@ struct Run<'a> {
     memory: Vec<u8>,
     handling: Handling<'a>,
     fuel: u32,
+    parallel_fuel: u32,
     /// The site of the innermost statement that has faulted.
     site: Option<u32>,
 }
@@ -84,12 +89,14 @@ pub(crate) struct Handling<'a> {
     message: (u16, Vec<u8>),
     sends: u32,
     max_sends: u32,
+    bulk_bytes: usize,
 }
 
 impl Handling<'_> {
     /// Sends the current call's message.
     pub fn send(&mut self, sent: Sent, to: ActorId, flags: Flags) -> Result<[u64; 2], u32> {
-        if self.sends >= self.max_sends {
+        self.bulk_bytes += Some(self.message.1.len()).filter(|bytes| *bytes > MESSAGE_BYTES_MAX).unwrap_or(0);
+        if self.sends >= self.max_sends || self.bulk_bytes > BULK_SENT_BYTES_MAX {
             return Err(fault::TOO_MANY_SENDS);
         }
         self.sends += 1;
@@ -148,7 +155,7 @@ impl<'a> Machine<'a> {
         Self { tables, ..self }
     }
 
-    /// Handles one message. On a fault the state is half changed; on [`fault::BAD_MESSAGE`] it is as it was. `draws` are those of the
+    /// Handles one message. On a fault the state is half changed, or zeroed if it is wide; on [`fault::BAD_MESSAGE`] it is as it was. `draws` are those of the
     /// actor, kept from one handling to the next.
     ///
     /// # Errors
@@ -197,10 +204,15 @@ impl<'a> Machine<'a> {
             message: (0, Vec::new()),
             sends: 0,
             max_sends,
+            bulk_bytes: 0,
         };
-        let mut run = Run { machine: self, memory: [&*state, payload].concat(), handling, fuel: self.fuel, site: None };
+        let (memory, parallel_fuel) = ([&*state, payload].concat(), crate::parallel::FUEL);
+        let mut run = Run { machine: self, memory, handling, fuel: self.fuel, parallel_fuel, site: None };
         let outcome = run.call(handler.function, vec![0, state.len()]);
         state.copy_from_slice(&run.memory[..state.len()]);
+        if outcome.is_err() && program.team().is_some() {
+            state.fill(0);
+        }
         match outcome {
             Ok(_) => Ok(Effects { burnt: self.fuel - run.fuel, ..run.handling.effects }),
             Err(fault) => Err(Failure { fault, site: run.site.unwrap_or(0) }),
@@ -241,7 +253,11 @@ impl Run<'_> {
     }
 
     fn block(&mut self, frame: &Frame<'_>, id: BlockId) -> Result<Flow, u32> {
-        for stmt in &frame.function.blocks[id as usize] {
+        self.stmts(frame, &frame.function.blocks[id as usize])
+    }
+
+    fn stmts(&mut self, frame: &Frame<'_>, stmts: &[Stmt]) -> Result<Flow, u32> {
+        for stmt in stmts {
             match self.stmt(frame, &stmt.kind) {
                 Ok(Flow::Next) => {}
                 Ok(other) => return Ok(other),
@@ -304,6 +320,9 @@ impl Run<'_> {
             StmtKind::Break(block) => return Ok(Flow::Break(*block)),
             StmtKind::Continue(block) => return Ok(Flow::Continue(*block)),
             StmtKind::Block(block) => {
+                if let Some(header) = Header::of(self.program(), frame.function, *block) {
+                    return self.parallel(frame, *block, &header);
+                }
                 return Ok(match self.block(frame, *block)? {
                     Flow::Leave(left) if left == *block => Flow::Next,
                     other => other,
@@ -352,17 +371,22 @@ impl Run<'_> {
             self.memory[frame.at[to as usize]..][..row.len()].copy_from_slice(row);
             return Ok(());
         }
+        if let (Kind::Scratch, &[Some(to)]) = (call.gives, &results[..]) {
+            let bytes = self.program().bytes(frame.function.locals[to as usize].ty);
+            self.memory[frame.at[to as usize]..][..bytes].fill(0);
+            return Ok(());
+        }
         if let Some((message, body)) = message {
             self.handling.message = (self.program().messages[message as usize].kind, self.read(frame, body));
         }
         for (to, word) in results.into_iter().zip((call.run)(&mut self.handling, &words)?) {
-            self.store(frame, to, word);
+            self.store(frame, to, word.into());
         }
         Ok(())
     }
 
     /// Stores the lower bytes of `word`.
-    fn store(&mut self, frame: &Frame<'_>, to: Option<LocalId>, word: u64) {
+    fn store(&mut self, frame: &Frame<'_>, to: Option<LocalId>, word: u128) {
         let Some(to) = to else { return };
         let (at, bytes) = (frame.at[to as usize], self.program().bytes(frame.function.locals[to as usize].ty));
         self.memory[at..at + bytes].copy_from_slice(&word.to_le_bytes()[..bytes]);
@@ -404,7 +428,7 @@ impl Run<'_> {
                 return layout.edit(&mut self.memory[range], op, index, &data);
             }
         };
-        self.store(frame, to, word);
+        self.store(frame, to, word.into());
         Ok(())
     }
 

@@ -14,6 +14,7 @@
 //! | [`ctx`], [`bounded`] | the calls of `Ctx` and the methods of strings and vectors, as tables |
 //! | [`floats`] | the formats with fewer bits than `f32`, as a table, and their conversions |
 //! | [`tables`] | how trees and programs refer to shared tables |
+//! | [`parallel`] | wide types: the limits, order and form of their parallel loops |
 //! | [`ty`], [`infer`] | types while they are being found out, and how |
 //! | [`program`], [`lower`] | the typed program, and the step to it |
 //! | [`verify`] | types, bounds, stack and calls of a program of unknown origin (C9, C11) |
@@ -38,6 +39,7 @@ pub mod floats;
 pub mod infer;
 pub mod interp;
 pub mod lower;
+pub mod parallel;
 pub mod program;
 pub mod raw;
 pub mod scalar;
@@ -97,6 +99,8 @@ pub struct Source<'a> {
     pub initial: Vec<u8>,
     /// The most messages that one handling sends.
     pub max_sends: u32,
+    /// The threads that run its parallel loops, if it is wide.
+    pub team: Option<parallel::Team>,
 }
 
 /// The verified program of a type.
@@ -114,6 +118,12 @@ pub fn build(source: Source<'_>) -> Result<Program, Error> {
 pub fn tree_bytes(tree: &raw::Program) -> Vec<u8> {
     // A tree is made of numbers, texts and lists: there is nothing that cannot be written.
     postcard::to_stdvec(tree).unwrap_or_default()
+}
+
+/// Whether the tree in these bytes has [`raw::Program::is_wide`] set.
+#[must_use]
+pub const fn is_wide_tree(bytes: &[u8]) -> bool {
+    matches!(bytes, [1, ..])
 }
 
 /// The source files of a type, in the order in which fault sites number them: that of the handlers, then the others by name.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::externals::Externals;
 use crate::infer::{self, Callees, Signature, Typed};
+use crate::parallel::{BLOCK, Team, WARP};
 use crate::program::{
     Const, FORMAT, Field, Function, Handler, Local, LocalId, LocalKind, Message, Op, Operand, Place, Program, Type,
     TypeId, Value, Variant,
@@ -18,6 +19,7 @@ mod ctx;
 mod exprs;
 mod floats;
 mod methods;
+mod parallel;
 mod patterns;
 mod tables;
 
@@ -48,7 +50,7 @@ impl Unit<'_> {
 /// # Errors
 /// What a program cannot say.
 pub fn lower(source: Source<'_>) -> Result<Program> {
-    let Source { name, handlers, functions, state, initial, max_sends } = source;
+    let Source { name, handlers, functions, state, initial, max_sends, team } = source;
     let file = handlers.file.to_owned();
     let units = units(handlers, functions)?;
     let signatures =
@@ -79,7 +81,7 @@ pub fn lower(source: Source<'_>) -> Result<Program> {
                 Some(message) => handlers.push(Handler { message, function: *place }),
                 None => {}
             }
-            let lowering = Lowering {
+            let mut lowering = Lowering {
                 types: &mut types,
                 consts: &mut consts,
                 messages: &mut messages,
@@ -94,6 +96,9 @@ pub fn lower(source: Source<'_>) -> Result<Program> {
                 loops: BTreeMap::new(),
                 line: function.line,
             };
+            if let (Some(team), Some(_)) = (team, function.handles) {
+                lowering.mark(if team == Team::Warp { WARP } else { BLOCK }, Vec::new(), None)?;
+            }
             let function = lowering.function(function, own, &state).map_err(in_its_file)?;
             functions.push(Function { file: if is_free { unit.file.to_owned() } else { String::new() }, ..function });
         }
@@ -260,6 +265,7 @@ struct Looping {
     /// Where `break` puts its value.
     to: Option<LocalId>,
     left: bool,
+    is_parallel: bool,
 }
 
 struct Lowering<'a, 'e> {

@@ -5,11 +5,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::parallel::Reduce;
 use crate::ty::{Float, Int};
 
 /// All functions of one `#[handlers]` block; or a free function, and behind it what it needs of `math`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Program {
+    /// Whether only a wide type can run it. It comes first, for [`crate::is_wide_tree`].
+    pub is_wide: bool,
     /// Handlers and helpers, in the order of the text. Of a free function: itself, and behind it functions of `math`; whoever calls it takes the
     /// first.
     pub functions: Vec<Function>,
@@ -402,6 +405,22 @@ pub enum ExprKind {
         id: u32,
     },
     Return(Option<Box<Expr>>),
+    Parallel(Box<Parallel>),
+}
+
+/// `for (y, x) in par(a..b, c..d)`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Parallel {
+    /// Names it for `continue`.
+    pub id: u32,
+    /// The local of each range; `None` for `_`.
+    pub variables: Vec<Option<u32>>,
+    /// The start and end of each range.
+    pub ranges: Vec<[Expr; 2]>,
+    /// The locals that it reduces.
+    pub reductions: Vec<(u32, Reduce)>,
+    /// One iteration.
+    pub body: Block,
 }
 
 /// An arm of a `match`.

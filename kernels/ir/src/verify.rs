@@ -6,10 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use ringfleet_abi::limits::{MAX_SENDS_LIMIT, MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
+use ringfleet_abi::limits::{
+    BULK_BYTES_MAX, MAX_SENDS_LIMIT, MESSAGE_BYTES_MAX, STATE_BYTES_MAX, WIDE_STATE_BYTES_MAX,
+};
 
 use crate::Error;
 use crate::ctx::Invocation;
+use crate::parallel::Header;
 use crate::program::{
     Arg, Arith, BlockId, FORMAT, Function, LocalKind, Mode, Op, Operand, Place, Program, Step, Stmt, StmtKind, Type,
     TypeId, Value, Variant,
@@ -19,14 +22,15 @@ use crate::ty::{Float, Int};
 
 mod calls;
 mod intrinsics;
+mod parallel;
 mod values;
 
 pub(crate) use values::{Strictness, valid};
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// The longest program, as bytes.
-pub const BYTES_MAX: usize = 1 << 20;
+/// The longest program, as bytes, with its initial state.
+pub const BYTES_MAX: usize = (1 << 20) + WIDE_STATE_BYTES_MAX;
 /// Nested blocks of a function.
 pub const DEPTH_MAX: usize = 128;
 /// Blocks and functions that are open at a time, of a function and of all that it calls: as deep the interpreter and the translation go.
@@ -88,15 +92,22 @@ pub fn verify(program: &Program) -> Result<()> {
     if !valid(program, program.state, &program.initial, Strictness::Canonical) {
         return wrong("an initial state that is no value of its type");
     }
-    if program.initial.len() > STATE_BYTES_MAX {
+    let is_wide = program.team().is_some();
+    if program.initial.len() > if is_wide { WIDE_STATE_BYTES_MAX } else { STATE_BYTES_MAX } {
         return wrong("the state is too long");
+    }
+    if is_wide && program.initial.iter().any(|byte| *byte != 0) {
+        return wrong("the state of a wide type starts as zeroes");
     }
     if program.max_sends as usize > MAX_SENDS_LIMIT {
         return wrong("the handler would send too many messages");
     }
+    let message_bytes_max = if is_wide { BULK_BYTES_MAX } else { MESSAGE_BYTES_MAX };
     for message in &program.messages {
-        if !is_plain(message.ty) || program.bytes(message.ty) > MESSAGE_BYTES_MAX || message.kind == 0 {
-            return wrong("a message that is not plain data of at most 512 bytes, or without kind");
+        if !is_plain(message.ty) || program.bytes(message.ty) > message_bytes_max || message.kind == 0 {
+            return wrong(&format!(
+                "a message that is not plain data of at most {message_bytes_max} bytes, or without kind"
+            ));
         }
     }
     let mut kinds = BTreeSet::new();
@@ -118,10 +129,12 @@ pub fn verify(program: &Program) -> Result<()> {
     for function in &program.functions {
         Check::function(program, function)?;
     }
-    calls::check(program)
+    calls::check(program)?;
+    parallel::check(program)
 }
 
 fn check_types(program: &Program) -> Result<()> {
+    let bytes_max = if program.team().is_some() { WIDE_STATE_BYTES_MAX } else { STACK_BYTES_MAX };
     let mut depths = Vec::new();
     let mut sizes: Vec<usize> = Vec::new();
     let mut nodes: Vec<usize> = Vec::new();
@@ -150,7 +163,7 @@ fn check_types(program: &Program) -> Result<()> {
             _ => each,
         };
         let count = parts.iter().fold(1_usize, |sum, part| sum.saturating_add(nodes[*part as usize]));
-        if depth > TYPE_DEPTH_MAX || size > STACK_BYTES_MAX || count > TYPE_NODES_MAX {
+        if depth > TYPE_DEPTH_MAX || size > bytes_max || count > TYPE_NODES_MAX {
             return Err(Error::new(0, "a type that is too large or nested too deeply"));
         }
         if let Type::Bounded { element, capacity, is_text } = *ty {
@@ -343,6 +356,9 @@ impl<'a> Check<'a> {
             }
             StmtKind::Block(block) => {
                 self.child(id, *block)?;
+                if let Some(header) = Header::of(self.program, self.function, *block) {
+                    return self.parallel(*block, &header, set, depth);
+                }
                 self.open.push(Open { block: *block, is_loop: false, left: None });
                 let end = self.block(*block, set, depth + 1)?;
                 set = meet(end, self.open.pop().and_then(|open| open.left));

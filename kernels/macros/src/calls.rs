@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use syn::{Error, Result};
+use syn::{Error, Path, Result};
 
 use crate::ir::Function;
+use crate::races::NESTED;
 
 /// Refuses recursion.
 pub fn check(functions: &[Function]) -> Result<()> {
@@ -14,6 +15,25 @@ pub fn check(functions: &[Function]) -> Result<()> {
         visit(name, &by_name, &mut Vec::new(), &mut done)?;
     }
     Ok(())
+}
+
+/// The free functions that run inside parallel loops. Only rustc knows whether they have such loops themselves; helpers that do are refused.
+pub fn free_calls_in_loops(functions: &[Function]) -> Result<Vec<&Path>> {
+    let mut free: Vec<&Path> = functions.iter().flat_map(|function| &function.width.free_calls_in_loops).collect();
+    let mut seen = Vec::new();
+    for call in functions.iter().flat_map(|function| &function.width.helpers_in_loops) {
+        let mut reached = vec![call];
+        while let Some(name) = reached.pop() {
+            let Some(helper) = functions.iter().find(|it| it.name == *name && !seen.contains(&name)) else { continue };
+            if helper.width.is_wide {
+                return Err(Error::new(call.span(), NESTED));
+            }
+            seen.push(name);
+            free.extend(&helper.width.free_calls);
+            reached.extend(&helper.calls);
+        }
+    }
+    Ok(free)
 }
 
 /// What is said of a cycle: these call that.

@@ -60,7 +60,7 @@ fn emit(
     let krate = native.krate();
     let (vis, name, attrs) = (&item.vis, &function.name, &function.attrs);
     let (params, gives) = (native::params(function), native::gives(function));
-    let Tree { bytes, list, externals, calls, .. } = tree;
+    let Tree { bytes, list, externals, calls, nesting_asserts, .. } = tree;
     let bytes = proc_macro2::Literal::byte_string(bytes);
     let text = name.to_string();
     // rustc names the static when it refuses a cycle of calls, at the user's text.
@@ -93,6 +93,7 @@ fn emit(
             impl ::core::ops::FnOnce(&#krate::Fuel) -> ::core::result::Result<#gives, #krate::Fault>,
         > {
             #code_static
+            #nesting_asserts
             struct #marker;
             impl #krate::__private::Device for #marker {
                 const CODE: &'static #krate::FunctionCode = &#code;

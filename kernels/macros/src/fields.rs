@@ -3,6 +3,7 @@
 //! The layout is `repr(C)`. Where all types are known to the macro it computes the size and reports at the field that exceeds the limit.
 //! Otherwise a generated assertion checks it.
 
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
 use syn::{Error, Expr, ExprLit, GenericArgument, Ident, Lit, PathArguments, Result, Type};
 
 use crate::text;
@@ -108,6 +109,12 @@ fn check_size(owner: Owner, fields: &[(Ident, Type)], layouts: &[Layout], bytes_
 
 fn too_long(owner: Owner, ident: &Ident, end: usize, bytes_max: usize) -> String {
     let advice = match owner {
+        Owner::Message if bytes_max == MESSAGE_BYTES_MAX => {
+            "use smaller types, split it into several messages, or write `#[message(bulk)]` if it is for wide actors"
+        }
+        Owner::State if bytes_max == STATE_BYTES_MAX => {
+            "use smaller types, spread the state over several actors, or write `width = warp` or `width = block`"
+        }
         Owner::Message | Owner::Plain => "use smaller types or split it into several messages",
         Owner::State => "use smaller types or spread the state over several actors",
     };

@@ -8,7 +8,7 @@ use syn::visit::Visit;
 use syn::{Attribute, Error, FnArg, ImplItem, ImplItemFn, ItemImpl, Pat, Result, ReturnType, Type};
 
 use crate::fields::push;
-use crate::ir::{Function, Param, Program, Receiver, Role};
+use crate::ir::{Function, Param, Program, Receiver, Role, WidthNeeds};
 use crate::lower::{Known, Lowering, Scope};
 use crate::native::Native;
 use crate::paths::actor_crate;
@@ -156,15 +156,18 @@ pub fn function_of(function: &ImplItemFn, known: &Known<'_>) -> Result<Function>
     {
         messages.push((name, message.path.clone()));
     }
+    let is_mutable = |param: &&Param| matches!(&param.ty, Type::Reference(reference) if reference.mutability.is_some());
+    let mutable = params.iter().filter(is_mutable).filter_map(|param| name_of(&param.pat)).collect();
     let mut lowering = Lowering {
         known,
         ctx,
-        scope: Scope { messages, references: Vec::new() },
+        scope: Scope { messages, references: Vec::new(), mutable },
         calls: Vec::new(),
         sends: Vec::new(),
+        width: WidthNeeds::default(),
     };
     let body = lowering.block(&function.block)?;
-    let Lowering { calls, sends, .. } = lowering;
+    let Lowering { calls, sends, width, .. } = lowering;
     Ok(Function {
         name: sig.ident.clone(),
         attrs: function.attrs.clone(),
@@ -177,6 +180,7 @@ pub fn function_of(function: &ImplItemFn, known: &Known<'_>) -> Result<Function>
         body,
         calls,
         sends,
+        width,
     })
 }
 
@@ -332,16 +336,20 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
     let arms = handled.iter().map(|(name, message)| {
         let krate = native.krate_at(message.span());
         quote! {
-            #probe::<#message>::KIND => {
-                let #body = #krate::__private::message_of::<#message>(#incoming, #ctx)?;
-                #probe::<#actor>::with_state(#state, |#state| #state.#name(&#body, #ctx, &#fuel))
-            }
+            #probe::<#message>::KIND => #probe::<#message>::with_message(
+                #krate::__private::message_of::<#message>,
+                #incoming,
+                #ctx,
+                #[inline(always)]
+                |#body, #ctx| #probe::<#actor>::with_state(#state, |#state| #state.#name(#body, #ctx, &#fuel)),
+            ),
         }
     });
     let sends = sends(program);
     let asserts = kind_asserts(krate, &handled);
-    let Tree { bytes, list, externals, calls, .. } = tree;
+    let Tree { bytes, list, externals, calls, nesting_asserts, .. } = tree;
     let bytes = proc_macro2::Literal::byte_string(bytes);
+    let width_asserts = width_asserts(krate, actor, program);
     quote! {
         #[allow(
             unused_parens, unused_braces, unreachable_code, unused_must_use, clippy::all, clippy::pedantic,
@@ -366,12 +374,17 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
                 const __KINDS: &[#krate::KindDescriptor] = &[#(#probe::<#messages>::MESSAGE),*];
                 const __SENDS: &[#krate::KindDescriptor] = &[#(#probe::<#sends>::MESSAGE),*];
                 const __CALLS: &[&#krate::FunctionCode] = &[#(#calls),*];
+                #width_asserts
+                #nesting_asserts
                 fn __handle(
                     #state: &mut [u8],
                     #incoming: &#krate::Envelope,
                     #ctx: &mut #krate::Ctx<'_>,
                 ) -> ::core::result::Result<(), #krate::Fault> {
                     #ctx.allow_sends(const { __ACTOR.max_sends });
+                    if const { #krate::__private::is_wide(&__ACTOR) } {
+                        #ctx.allow_bulk();
+                    }
                     let #fuel = #krate::Fuel::new();
                     let #outcome = match #incoming.kind {
                         #(#arms)*
@@ -407,6 +420,20 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
                 }
             };
         }
+    }
+}
+
+/// The proof that a type of width `lane` uses nothing that needs a wide one.
+fn width_asserts(krate: &TokenStream, actor: &Ident, program: &Program) -> TokenStream {
+    let needs_width = program.functions.iter().any(|function| function.width.is_wide);
+    let advice = "add `width = warp` or `width = block` to its `#[actor]`";
+    let loops = format!("`{actor}` has a parallel loop or scratch memory: {advice}");
+    let bulk = format!("`{actor}` handles or sends a message of more than 512 bytes: {advice}");
+    quote_spanned! { Span::call_site().located_at(actor.span()) =>
+        const _: () = if !#krate::__private::is_wide(&__ACTOR) {
+            ::core::assert!(!(#needs_width | #krate::__private::any_is_wide(__CALLS)), #loops);
+            ::core::assert!(!(#krate::__private::any_is_bulk(__KINDS) | #krate::__private::any_is_bulk(__SENDS)), #bulk);
+        };
     }
 }
 

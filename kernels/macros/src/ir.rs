@@ -4,6 +4,7 @@
 //! can forget a check. Types appear where the text names them; leaves (literals, patterns, names) are kept as syntax.
 
 use proc_macro2::{Ident, Span, TokenStream};
+use ringfleet_ir::parallel::Reduce;
 use ringfleet_ir::{bounded, ctx};
 use syn::{Lifetime, Lit, Member, Pat, Path, Type};
 
@@ -31,6 +32,17 @@ pub struct Function {
     pub calls: Vec<Ident>,
     /// Messages that it makes.
     pub sends: Vec<Path>,
+    pub width: WidthNeeds,
+}
+
+/// Whether a function needs a wide type, and what must not because its parallel loops call it.
+#[derive(Default)]
+pub struct WidthNeeds {
+    /// Its own text has a parallel loop or scratch memory.
+    pub is_wide: bool,
+    pub free_calls: Vec<Path>,
+    pub helpers_in_loops: Vec<Ident>,
+    pub free_calls_in_loops: Vec<Path>,
 }
 
 pub enum Role {
@@ -248,6 +260,49 @@ pub enum ExprKind {
         label: Option<Lifetime>,
     },
     Return(Option<Box<Expr>>),
+    Parallel(Box<Parallel>),
+}
+
+impl Expr {
+    /// The expressions directly inside one that does not branch, loop or jump.
+    pub fn operands(&self) -> Vec<&Expr> {
+        use ExprKind::*;
+        match &self.kind {
+            Field { base: one, .. } | Deref(one) | Not(one) | Neg(one) | AsStr(one) => vec![one],
+            Cast { value, .. } | Narrow { value, .. } | Ref { value, .. } | Repeat { element: value, .. } => {
+                vec![value]
+            }
+            Index { base: a, index: b } | Binary { left: a, right: b, .. } => vec![a, b],
+            Assign { place, value } | AssignOp { place, value, .. } => vec![place, value],
+            Checked { operands: all, .. } | Tuple(all) | Array(all) => all.iter().collect(),
+            Convert { args, .. } | Helper { args, .. } | Free { args, .. } => args.iter().collect(),
+            Math { args, .. } | Actor { args, .. } | Ctx { args, .. } => args.iter().collect(),
+            Method { receiver, args, .. } | Bounded { receiver, args, .. } => {
+                [&**receiver].into_iter().chain(args).collect()
+            }
+            Struct { fields, base, .. } => fields.iter().map(|(_, value)| value).chain(base.as_deref()).collect(),
+            Lit { .. } | Path(_) | Constant(_) | Topic(_) | Table(_) | Set(_) | NewText(..) | NewVector(_) => {
+                Vec::new()
+            }
+            Block(_) | If { .. } | LetCond { .. } | Match { .. } | While { .. } | Loop { .. } | For { .. } => {
+                Vec::new()
+            }
+            Break { .. } | Continue { .. } | Return(_) | Parallel(_) => Vec::new(),
+        }
+    }
+}
+
+/// `for (y, x) in par(a..b, c..d)`
+pub struct Parallel {
+    pub label: Option<Lifetime>,
+    /// The name of each range; `None` for `_`.
+    pub variables: Vec<Option<Ident>>,
+    pub ranges: Vec<[Expr; 2]>,
+    pub body: Block,
+    /// The outer variables that it reduces.
+    pub reductions: Vec<(Ident, Reduce)>,
+    /// Whether an iteration may end early.
+    pub continues: bool,
 }
 
 pub struct Arm {

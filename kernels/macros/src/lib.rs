@@ -16,6 +16,7 @@
 //! | `math` | `math::exp` and its siblings, written in the subset |
 //! | `floats` | the conversions of narrow floats, likewise |
 //! | `calls` | the call graph, which has no cycles |
+//! | `races` | the proof that the iterations of a parallel loop are independent |
 //! | `native` | the backend for CPU devices |
 //! | `tree` | the backend for everything else: names resolved, as bytes |
 //! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout and padding |
@@ -46,6 +47,7 @@ mod methods;
 mod native;
 mod paths;
 mod patterns;
+mod races;
 mod recovery;
 mod reduction;
 mod structs;
@@ -53,7 +55,7 @@ mod text;
 mod tree;
 mod types;
 
-/// Makes a struct a message: plain data of at most 512 bytes.
+/// Makes a struct a message: plain data of at most 512 bytes. With `#[message(bulk)]` it may have 66,048, for wide actor types.
 ///
 /// Fields are fixed-size integers, floats, `bool`, `BoundedString`, `BoundedVec`, `ReplyTo`, arrays, and structs and enums with
 /// `#[plain]`. The struct gets `repr(C)`, `Clone` and `Copy`. Its kind is a hash of its name.
@@ -81,11 +83,11 @@ pub fn plain(attr: TokenStream, item: TokenStream) -> TokenStream {
 /// Makes a struct the state of an actor type: `#[actor(name = "flights.carrier", width = lane, max_sends = 8)]`.
 ///
 /// * `name`: the type's name, lower-case words with dots between them;
-/// * `width`: `lane` (the default); `warp` and `block` do not exist yet;
+/// * `width`: `lane` (the default), or `warp` or `block` for a wide type, whose handlers have parallel loops;
 /// * `max_sends`: the most messages that one handling may send, 8 by default, at most 64;
 /// * `init = zero`: a new actor's state is all zeroes; by default it is `Default::default()`.
 ///
-/// The state is plain data of at most 4,096 bytes.
+/// The state is plain data of at most 4,096 bytes. That of a wide type has up to 1 MiB, and always starts as zeroes.
 #[proc_macro_attribute]
 pub fn actor(attr: TokenStream, item: TokenStream) -> TokenStream {
     structs::actor(attr.into(), item.clone().into(), Limits::Enforced)

@@ -10,7 +10,7 @@ use syn::{Error, Expr as Syntax, Lit, Pat, Path, Result, UnOp};
 
 use crate::calls::recursion;
 use crate::fields::push;
-use crate::ir::{Arm, AssignOp, Block, CheckedOp, Expr, ExprKind, Let, Over, Receiver, Stmt};
+use crate::ir::{Arm, AssignOp, Block, CheckedOp, Expr, ExprKind, Let, Over, Receiver, Stmt, WidthNeeds};
 use crate::math;
 use crate::methods::{self, Method};
 use crate::patterns;
@@ -18,6 +18,8 @@ use crate::types::{self, Place};
 
 mod bounded;
 mod ctx;
+mod parallel;
+mod stencil;
 mod sugar;
 
 /// The error for a literal that handlers do not have.
@@ -45,6 +47,7 @@ pub struct Lowering<'a> {
     pub scope: Scope,
     pub calls: Vec<Ident>,
     pub sends: Vec<Path>,
+    pub width: WidthNeeds,
 }
 
 /// What the text says about the names that are in scope.
@@ -54,6 +57,8 @@ pub struct Scope {
     pub messages: Vec<(Ident, Path)>,
     /// Names that a `let` has bound to a reference.
     pub references: Vec<Ident>,
+    /// Parameters and locals that are `&mut` references.
+    pub mutable: Vec<Ident>,
 }
 
 /// What is written instead of `helper(&self)`, and of `free(&self)`.
@@ -141,7 +146,15 @@ impl Lowering<'_> {
                 (Some(value), otherwise)
             }
         };
+        let is_mutable = match init.as_ref().map(|init| &init.kind) {
+            Some(ExprKind::Ref { mutable, .. }) => *mutable,
+            Some(ExprKind::Path(path)) => self.scope.mutable.iter().any(|name| path.is_ident(name)),
+            _ => false,
+        };
         self.bind(pat)?;
+        if let (Pat::Ident(name), true) = (pat, is_mutable) {
+            self.scope.mutable.push(name.ident.clone());
+        }
         match (pat, init.as_ref().map(|init| &init.kind)) {
             (Pat::Ident(name), Some(ExprKind::Struct { path, .. })) => {
                 self.scope.messages.push((name.ident.clone(), path.clone()));
@@ -162,6 +175,7 @@ impl Lowering<'_> {
             }
             self.scope.messages.retain(|(known, _)| *known != name);
             self.scope.references.retain(|known| *known != name);
+            self.scope.mutable.retain(|known| *known != name);
         }
         Ok(())
     }
@@ -257,6 +271,9 @@ impl Lowering<'_> {
 
     fn macro_call(&mut self, mac: &syn::Macro) -> Result<Expr> {
         let name = mac.path.segments.last().map(|last| last.ident.to_string()).unwrap_or_default();
+        if mac.path.segments.len() == 2 && mac.path.segments[0].ident == "stencil" {
+            return self.expr(&stencil::expand(&name, mac)?);
+        }
         let instead = match name.as_str() {
             "assert" | "assert_eq" | "assert_ne" | "debug_assert" | "panic" | "unreachable" | "todo"
             | "unimplemented" => "write an `if` and `ctx.fail(code)`",
@@ -399,6 +416,9 @@ impl Lowering<'_> {
     }
 
     fn for_loop(&mut self, looping: &syn::ExprForLoop) -> Result<ExprKind> {
+        if let Some(ranges) = parallel::ranges_of(looping) {
+            return self.parallel(looping, ranges);
+        }
         let mut over = &*looping.expr;
         while let Syntax::Paren(paren) = over {
             over = &paren.expr;
@@ -527,6 +547,7 @@ impl Lowering<'_> {
             };
             return refuse(function, format!("`{name}` belongs to a type, and does not run on a device: {instead}"));
         }
+        self.width.free_calls.push(path.clone());
         // rustc says of a function without `#[device_fn]` that it is to be written above it.
         Ok(ExprKind::Free { path: path.clone(), args: self.arguments(&call.args, FREE)? })
     }

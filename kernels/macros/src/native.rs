@@ -14,6 +14,8 @@ use ringfleet_ir::{bounded, ctx};
 use crate::ir::{AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Let, Over, Param, Receiver, Role, Stmt};
 use crate::tree::{is_constant, line};
 
+mod parallel;
+
 /// Emits functions of one actor.
 pub struct Native {
     krate: TokenStream,
@@ -387,6 +389,7 @@ impl Native {
                 };
                 quote_spanned!(span=> #label for #pat in #over #body)
             }
+            ExprKind::Parallel(looping) => self.parallel(looping, span),
             ExprKind::Break { label, value } => {
                 let value = value.as_ref().map(|value| self.value(value));
                 quote_spanned!(span=> break #label #value)

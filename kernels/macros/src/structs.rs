@@ -2,7 +2,9 @@
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
-use ringfleet_abi::limits::{MAX_SENDS_DEFAULT, MAX_SENDS_LIMIT, MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
+use ringfleet_abi::limits::{
+    BULK_BYTES_MAX, MAX_SENDS_DEFAULT, MAX_SENDS_LIMIT, MESSAGE_BYTES_MAX, STATE_BYTES_MAX, WIDE_STATE_BYTES_MAX,
+};
 use syn::meta::ParseNestedMeta;
 use syn::parse::Parser;
 use syn::{Attribute, Error, Ident, ItemEnum, ItemStruct, LitInt, LitStr, Result};
@@ -29,16 +31,20 @@ impl Limits {
 
 /// `#[message]`
 pub fn message(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<TokenStream> {
-    refuse_arguments("message", &attr)?;
+    let (bytes_max, rule) = match attr.to_string().as_str() {
+        "" => (MESSAGE_BYTES_MAX, "a message has at most 512 bytes"),
+        "bulk" => (BULK_BYTES_MAX, "a bulk message has at most 66048 bytes"),
+        _ => return Err(Error::new_spanned(attr, "`#[message]` takes no argument but `bulk`")),
+    };
     let mut item = parse_struct("#[message]", item)?;
-    let checked = fields::check(Owner::Message, &item, limits.of(MESSAGE_BYTES_MAX))?;
+    let checked = fields::check(Owner::Message, &item, limits.of(bytes_max))?;
     let merged = combine::take(&mut item)?;
     let krate = actor_crate();
     let ident = &item.ident;
     let name = ident.to_string();
     let (combiner, mergeable) = combine::expand(&krate, ident, &merged);
     let plain = plain_impls(&krate, &item, &checked, Owner::Message);
-    let size = size_assert(&item, &checked, limits.of(MESSAGE_BYTES_MAX), "a message has at most 512 bytes");
+    let size = size_assert(&item, &checked, limits.of(bytes_max), rule);
     Ok(quote! {
         #plain
         #size
@@ -70,7 +76,7 @@ pub fn plain(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<Tok
         return enums::plain(&item);
     }
     let item = parse_struct("#[plain]", item)?;
-    let checked = fields::check(Owner::Plain, &item, limits.of(STATE_BYTES_MAX))?;
+    let checked = fields::check(Owner::Plain, &item, limits.of(WIDE_STATE_BYTES_MAX))?;
     combine::refuse(&item)?;
     Ok(plain_impls(&actor_crate(), &item, &checked, Owner::Plain))
 }
@@ -80,14 +86,21 @@ pub fn actor(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<Tok
     let text_hash = text::hash(quote! { #attr #item });
     let arguments = ActorArguments::parse(attr)?;
     let item = parse_struct("#[actor]", item)?;
-    let checked = fields::check(Owner::State, &item, limits.of(STATE_BYTES_MAX))?;
+    let (bytes_max, rule) = match arguments.width {
+        None => (STATE_BYTES_MAX, "the state of an actor has at most 4096 bytes"),
+        Some(_) => (WIDE_STATE_BYTES_MAX, "the state of a wide actor has at most 1048576 bytes"),
+    };
+    let checked = fields::check(Owner::State, &item, limits.of(bytes_max))?;
     combine::refuse(&item)?;
     let krate = actor_crate();
     let (ident, vis) = (&item.ident, &item.vis);
-    let ActorArguments { name, max_sends, zeroed } = arguments;
+    let ActorArguments { name, max_sends, zeroed, width } = arguments;
+    // The stand-in for a rejected type is wide, so that its handlers give no further error.
+    let width = width.or_else(|| matches!(limits, Limits::Ignored).then(|| Ident::new("Block", Span::call_site())));
+    let width = width.map(|width| quote!(const TYPE_WIDTH: #krate::Width = #krate::Width::#width;));
     let plain = plain_impls(&krate, &item, &checked, Owner::State);
-    let size = size_assert(&item, &checked, limits.of(STATE_BYTES_MAX), "the state of an actor has at most 4096 bytes");
-    let initial = if zeroed {
+    let size = size_assert(&item, &checked, limits.of(bytes_max), rule);
+    let initial = if zeroed || width.is_some() {
         quote! { #krate::__private::bytemuck::Zeroable::zeroed() }
     } else {
         quote_spanned! { ident.span() => <#ident as ::core::default::Default>::default() }
@@ -99,6 +112,7 @@ pub fn actor(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<Tok
             const TYPE_NAME: &'static str = #name;
             const SENDS_MAX: u32 = #max_sends;
             const SOURCE_HASH: u64 = #text_hash;
+            #width
             fn initial_state() -> Self {
                 #initial
             }
@@ -125,17 +139,20 @@ struct ActorArguments {
     name: String,
     max_sends: u32,
     zeroed: bool,
+    /// The variant of `Width`, if it is wide.
+    width: Option<Ident>,
 }
 
 impl ActorArguments {
     fn parse(attr: TokenStream) -> Result<Self> {
         let mut name = None;
-        let mut arguments = Self { name: String::new(), max_sends: MAX_SENDS_DEFAULT as u32, zeroed: false };
+        let mut arguments =
+            Self { name: String::new(), max_sends: MAX_SENDS_DEFAULT as u32, zeroed: false, width: None };
         let parser = syn::meta::parser(|meta| {
             if meta.path.is_ident("name") {
                 name = Some(parse_name(&meta)?);
             } else if meta.path.is_ident("width") {
-                parse_width(&meta)?;
+                arguments.width = parse_width(&meta)?;
             } else if meta.path.is_ident("max_sends") {
                 arguments.max_sends = parse_max_sends(&meta)?;
             } else if meta.path.is_ident("init") {
@@ -179,14 +196,13 @@ fn parse_name(meta: &ParseNestedMeta<'_>) -> Result<String> {
     Ok(name)
 }
 
-fn parse_width(meta: &ParseNestedMeta<'_>) -> Result<()> {
+fn parse_width(meta: &ParseNestedMeta<'_>) -> Result<Option<Ident>> {
     let width: Ident = meta.value()?.parse()?;
-    if width == "lane" {
-        Ok(())
-    } else if width == "warp" || width == "block" {
-        Err(Error::new(width.span(), format!("width `{width}` is not supported: write `width = lane`")))
-    } else {
-        Err(Error::new(width.span(), format!("there is no width `{width}`: write `width = lane`")))
+    match width.to_string().as_str() {
+        "lane" => Ok(None),
+        "warp" => Ok(Some(Ident::new("Warp", width.span()))),
+        "block" => Ok(Some(Ident::new("Block", width.span()))),
+        _ => Err(Error::new(width.span(), format!("there is no width `{width}`: write `lane`, `warp` or `block`"))),
     }
 }
 

@@ -13,7 +13,7 @@ use syn::{Error, Lit, Member, Pat, Path, Result, Type};
 
 use crate::ir::{self, AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Over, Program, Receiver, Role, Stmt};
 use crate::native::{actor_function, free_call};
-use crate::{floats, math, types};
+use crate::{calls, floats, math, races, types};
 
 /// The tree as bytes, and the statements that fill the list beside it.
 pub struct Tree {
@@ -25,6 +25,8 @@ pub struct Tree {
     pub math: bool,
     /// The texts of the free functions that it calls, in the order of their positions.
     pub calls: Vec<TokenStream>,
+    /// Items that fail to compile if a parallel loop calls a free function that has one.
+    pub nesting_asserts: TokenStream,
 }
 
 /// Makes the tree of a program.
@@ -40,7 +42,8 @@ pub fn tree(krate: &TokenStream, program: &Program) -> Result<Tree> {
         math: Vec::new(),
     };
     let functions: Vec<Ident> = program.functions.iter().map(|function| function.name.clone()).collect();
-    let mut tree = raw::Program::default();
+    let is_wide = program.functions.iter().any(|function| function.width.is_wide);
+    let mut tree = raw::Program { is_wide, functions: Vec::new() };
     for function in &program.functions {
         let mut reader = Reader::new(&mut names, &functions);
         tree.functions.push(reader.function(function)?);
@@ -64,7 +67,13 @@ pub fn tree(krate: &TokenStream, program: &Program) -> Result<Tree> {
     let bytes = ringfleet_ir::tree_bytes(&tree);
     let (types, consts, messages) = (names.types.tokens, names.consts.tokens, names.messages.tokens);
     let externals = quote!(#(#types)* #(#consts)* #(#messages)*);
-    Ok(Tree { bytes, list, externals, math, calls: names.calls.tokens })
+    let in_loops = calls::free_calls_in_loops(&program.functions)?;
+    let asserts = names.calls.texts.iter().zip(&names.calls.tokens).filter_map(|(text, code)| {
+        let (path, error) = (in_loops.iter().find(|path| path.to_token_stream().to_string() == *text)?, races::NESTED);
+        Some(quote_spanned!(path.span()=> const _: () = ::core::assert!(!#krate::__private::any_is_wide(&[#code]), #error);))
+    });
+    let nesting_asserts = asserts.collect();
+    Ok(Tree { bytes, list, externals, math, calls: names.calls.tokens, nesting_asserts })
 }
 
 /// One kind of external: texts that have been met, and what fills the list.
@@ -596,6 +605,7 @@ impl<'a, 'k> Reader<'a, 'k> {
                 self.loops.pop();
                 To::For { id, pat, over, body }
             }
+            ExprKind::Parallel(looping) => To::Parallel(Box::new(self.parallel(looping)?)),
             ExprKind::Break { label, value } => {
                 let id = self.looping(label.as_ref(), expr.span)?;
                 To::Break { id, value: value.as_ref().map(|value| self.value(value).map(Box::new)).transpose()? }
@@ -605,6 +615,26 @@ impl<'a, 'k> Reader<'a, 'k> {
             // `kind` has taken all others.
             _ => return Err(Error::new(expr.span, "this is not supported in a handler")),
         })
+    }
+
+    fn parallel(&mut self, looping: &ir::Parallel) -> Result<raw::Parallel> {
+        let ranges =
+            looping.ranges.iter().map(|[from, to]| Ok([self.expr(from)?, self.expr(to)?])).collect::<Result<_>>()?;
+        let reduced = looping.reductions.iter().map(|(name, op)| match self.find(name) {
+            Some(local) => Ok((local, *op)),
+            None => {
+                Err(Error::new(name.span(), format!("`{name}` is not a local variable: declare it before the loop")))
+            }
+        });
+        let reductions = reduced.collect::<Result<_>>()?;
+        let id = self.enter(looping.label.as_ref());
+        let (variables, body) = self.scope(|reader| {
+            let variables =
+                looping.variables.iter().map(|name| name.as_ref().map(|name| reader.declare(name))).collect();
+            Ok((variables, reader.block(&looping.body)?))
+        })?;
+        self.loops.pop();
+        Ok(raw::Parallel { id, variables, ranges, reductions, body })
     }
 
     fn enter(&mut self, label: Option<&syn::Lifetime>) -> u32 {

@@ -3,7 +3,8 @@
 use super::{Analysis, Facts, Position, inner_blocks};
 use crate::FUEL_PER_MESSAGE;
 use crate::ctx::Invocation;
-use crate::program::{BlockId, LocalKind, StmtKind};
+use crate::parallel::{self, Header};
+use crate::program::{BlockId, LocalKind, Program, StmtKind};
 
 const FUEL: u64 = FUEL_PER_MESSAGE as u64;
 
@@ -27,12 +28,12 @@ struct Summary {
     is_plain: bool,
 }
 
-pub(super) fn choose_payments(analysis: &mut Analysis<'_>) {
+pub(super) fn choose_payments(program: &Program, analysis: &mut Analysis<'_>) {
     let mut summaries = vec![Summary::default(); analysis.functions.len()];
     let mut costs = vec![Vec::new(); analysis.functions.len()];
     for &at in &analysis.order {
         let facts = &analysis.functions[at as usize];
-        let own = Costs::of(facts, &summaries);
+        let own = Costs::of(program, facts, &summaries);
         let is_plain = facts.outline.nodes.iter().all(|node| is_plain(&node.stmt.kind, &summaries));
         summaries[at as usize] = Summary { cost: own.block(facts, 0), is_plain };
         costs[at as usize] = own.0;
@@ -56,6 +57,14 @@ pub(super) fn choose_payments(analysis: &mut Analysis<'_>) {
                         // Their last run ends no later than the loop does.
                         blocks.extend([head, body].map(|inner| (inner, before(after, costs.block(facts, inner)))));
                     }
+                    // Each iteration starts with its own share, of which this is the least.
+                    StmtKind::Block(body) if let Some(header) = Header::of(program, facts.outline.function, body) => {
+                        let ends = header.ranges.iter().map(|range| facts.ranges.max(range.to, position));
+                        let most = ends.fold(1, |count: u128, end| count.saturating_mul(end.unwrap_or(u128::MAX)));
+                        let share = parallel::share(most.min(parallel::ITERATIONS_MAX.into()) as u32);
+                        facts.burning[body as usize] = costs.block(facts, body) > 0;
+                        blocks.push((body, FUEL - u64::from(share)));
+                    }
                     ref other => blocks.extend(inner_blocks(other).into_iter().map(|inner| (inner, burnt))),
                 }
                 burnt = after;
@@ -73,7 +82,7 @@ fn before(total: u64, part: u64) -> u64 {
 struct Costs(Vec<u64>);
 
 impl Costs {
-    fn of(facts: &Facts<'_>, summaries: &[Summary]) -> Self {
+    fn of(program: &Program, facts: &Facts<'_>, summaries: &[Summary]) -> Self {
         let mut costs = Self(vec![0; facts.outline.nodes.len()]);
         for (position, node) in facts.outline.nodes.iter().enumerate().rev() {
             costs.0[position] = match node.stmt.kind {
@@ -82,6 +91,7 @@ impl Costs {
                     let (head, body) = (costs.block(facts, head), costs.block(facts, body));
                     head.saturating_add(body).saturating_add(1).saturating_mul(counted.trips).saturating_add(head)
                 }),
+                StmtKind::Block(body) if Header::of(program, facts.outline.function, body).is_some() => 0,
                 ref other => inner_blocks(other).into_iter().map(|inner| costs.block(facts, inner)).max().unwrap_or(0),
             };
         }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::{Outline, Position};
+use crate::parallel::Header;
 use crate::program::{Arith, BlockId, BoundedOp, LocalId, Mode, Op, Operand, Program, StmtKind, Type, TypeId, Value};
 use crate::ty::Int;
 
@@ -75,6 +76,13 @@ impl Ranges {
             }
             StmtKind::Loop { cond: Some(Operand::Local(cond)), head, body } => {
                 self.loops[*body as usize] = self.count(outline, position, *cond, *head, *body);
+                return;
+            }
+            StmtKind::Block(block) => {
+                for range in Header::of(program, function, *block).map_or_else(Vec::new, |header| header.ranges) {
+                    let last = self.max(range.to, position).map(|end| end.saturating_sub(1));
+                    self.known[range.variable as usize] = last.map(|last| (last, outline.inside(position)));
+                }
                 return;
             }
             _ => return,

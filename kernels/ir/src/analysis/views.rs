@@ -75,6 +75,15 @@ impl Views {
         matches!(self.0[local as usize], Some((_, Origin::Table)))
     }
 
+    /// The local that holds or refers to this one's value; `None` for a constant or a row of a table.
+    pub(super) fn storage(&self, local: LocalId) -> Option<LocalId> {
+        match &self.0[local as usize] {
+            Some((_, Origin::Constant | Origin::Table)) => None,
+            Some((_, Origin::Place(place))) => Some(place.root),
+            None => Some(local),
+        }
+    }
+
     /// The view that could replace a copy of this value.
     fn source(&self, value: &Value) -> Option<(View, Origin)> {
         let (root, steps) = match value {
@@ -96,7 +105,7 @@ impl Views {
 }
 
 /// Whether a copy would be large, or would go to the stack as soon as it is indexed.
-fn is_costly(program: &Program, ty: TypeId) -> bool {
+pub(super) fn is_costly(program: &Program, ty: TypeId) -> bool {
     matches!(program.types[ty as usize], Type::Array { .. } | Type::Bounded { .. })
         || program.bytes(ty) > COPY_BYTES_MAX
 }

@@ -70,6 +70,7 @@ impl Lowering<'_, '_> {
             ExprKind::While { id, cond, body } => self.while_loop(*id, cond, body),
             ExprKind::Loop { id, body } => self.looping(*id, to, |_| Ok(None), |lowering| lowering.block(body, None)),
             ExprKind::For { id, pat, over, body } => self.for_loop(*id, pat, over, body),
+            ExprKind::Parallel(looping) => self.parallel(looping),
             ExprKind::Break { id, value } => {
                 let to = self.loops.get(id).and_then(|looping| looping.to);
                 if let Some(value) = value {
@@ -84,7 +85,7 @@ impl Lowering<'_, '_> {
             ExprKind::Continue { id } => {
                 let Some(looping) = self.loops.get(id) else { return self.wrong("`continue` outside of its loop") };
                 let body = looping.body;
-                self.emit(StmtKind::Continue(body));
+                self.emit(if looping.is_parallel { StmtKind::Leave(body) } else { StmtKind::Continue(body) });
                 Ok(())
             }
             ExprKind::Return(value) => {
@@ -250,7 +251,7 @@ impl Lowering<'_, '_> {
         })?;
         let (body, _) = self.inside(|lowering| {
             let body = lowering.current;
-            lowering.loops.insert(id, Looping { body, to, left: false });
+            lowering.loops.insert(id, Looping { body, to, left: false, is_parallel: false });
             run(lowering)
         })?;
         let left = self.loops.remove(&id).is_some_and(|looping| looping.left);

@@ -17,6 +17,7 @@ impl Lowering<'_, '_> {
                 return self.wrong("a table can only be indexed, measured, iterated over or named by `let`");
             }
             (_, Kind::Unit | Kind::Never) => None,
+            (None, Kind::Scratch) => return Ok(()),
             (Some(to), _) => Some(to),
             (None, gives) => Some(self.local(&gives.ty(), "")?),
         };
@@ -38,7 +39,7 @@ impl Lowering<'_, '_> {
         }
         match (to, call.gives) {
             (None, _) => self.emit(invocation.encode()),
-            (Some(to), Kind::Int(_) | Kind::Score) => {
+            (Some(to), Kind::Int(_) | Kind::Score | Kind::Scratch) => {
                 self.emit(Invocation { results: vec![Some(to)], ..invocation }.encode())
             }
             (Some(to), Kind::Address) => self.address(&invocation, to)?,

@@ -88,6 +88,7 @@ impl Lowering<'_, '_> {
             | ExprKind::While { .. }
             | ExprKind::Loop { .. }
             | ExprKind::For { .. }
+            | ExprKind::Parallel(_)
             | ExprKind::Break { .. }
             | ExprKind::Continue { .. }
             | ExprKind::Return(_)

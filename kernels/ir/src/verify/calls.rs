@@ -4,7 +4,7 @@ use super::{EXPANDED_MAX, NESTED_MAX, Result, STACK_BYTES_MAX};
 use crate::Error;
 use crate::analysis::{Outline, View, Views};
 use crate::cuda::compound_constants;
-use crate::program::{Function, Program, StmtKind};
+use crate::program::{Function, LocalKind, Program, StmtKind};
 use crate::tables::TABLES_MAX;
 
 /// What a function needs with all that it calls.
@@ -71,7 +71,9 @@ impl Walk<'_> {
         if needs.nested > NESTED_MAX {
             return wrong("calls are nested too deeply".into());
         }
-        if needs.stack > STACK_BYTES_MAX || needs.stmts > EXPANDED_MAX {
+        // A wide type has as much again in scratch memory.
+        let stack_max = if self.program.team().is_some() { 2 * STACK_BYTES_MAX } else { STACK_BYTES_MAX };
+        if needs.stack > stack_max || needs.stmts > EXPANDED_MAX {
             let Needs { stack, stmts, .. } = needs;
             let name = &function.name;
             return wrong(format!(
@@ -90,6 +92,10 @@ impl Walk<'_> {
         let locals = (0..)
             .zip(&function.locals)
             .filter(|(at, _)| !matches!(views.get(*at), Some(View::Constant(_))) && !views.is_in_table(*at));
+        // In a wide type neither does any other reference, which may be as large as the state.
+        let is_wide = program.team().is_some();
+        let locals =
+            locals.filter(|(at, local)| !is_wide || (local.kind == LocalKind::Value && views.get(*at).is_none()));
         let constants = compound_constants(program, function).into_iter().map(|at| program.consts[at as usize].ty);
         let stack = locals.map(|(_, local)| local.ty).chain(constants).map(|ty| program.bytes(ty)).sum();
         Needs { stack, stmts: function.blocks.iter().map(Vec::len).sum(), nested: 0 }

@@ -1,6 +1,6 @@
 //! Checks calls of `Ctx` and operations on vectors and strings.
 
-use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 
 use super::{Check, Result, Set};
 use crate::ctx::{Invocation, Kind};
@@ -14,6 +14,17 @@ impl Check<'_> {
         if call.params.first() == Some(&Kind::Table) {
             return self.table_call(invocation, set);
         }
+        if call.gives == Kind::Scratch {
+            let is_value =
+                |to: LocalId| self.function.locals.get(to as usize).is_some_and(|to| to.kind == LocalKind::Value);
+            match results[..] {
+                [Some(to)] if is_value(to) && message.is_none() && args.len() == call.params.len() => {
+                    set.iter_mut().for_each(|set| set[to as usize] = true);
+                }
+                _ => return self.wrong("a call of the `Ctx` with other arguments"),
+            }
+            return Ok(set);
+        }
         let (params, gives): (Vec<Int>, _) =
             (call.params.iter().flat_map(|param| param.words()).collect(), call.gives.words());
         if (args.len(), results.len(), message.is_some()) != (params.len(), gives.len(), call.sends()) {
@@ -26,6 +37,11 @@ impl Check<'_> {
             let body = self.operand(*body, &set)?;
             if self.program.messages.get(*message as usize).map(|message| message.ty) != Some(body) {
                 return self.wrong("a message of another type");
+            }
+            if self.program.bytes(body) > MESSAGE_BYTES_MAX
+                && (call.name == "publish" || call.name.contains("broadcast"))
+            {
+                return self.wrong("a bulk message is published or broadcast");
             }
             if call.params.contains(&Kind::Timer) && self.program.bytes(body) > PAYLOAD_BYTES_MAX {
                 return self.wrong("the message of a timer has at most 32 bytes");

@@ -49,6 +49,7 @@ impl Lowering<'_> {
             }
         }
         self.sends.extend(message.clone());
+        self.width.is_wide |= call.gives == Kind::Scratch;
         Ok(ExprKind::Ctx { ctx, call: (at, call), name, args, message })
     }
 

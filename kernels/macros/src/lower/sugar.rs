@@ -102,7 +102,7 @@ impl Walk {
     }
 }
 
-fn hidden(name: &str, span: Span) -> Ident {
+pub(super) fn hidden(name: &str, span: Span) -> Ident {
     Ident::new(name, Span::mixed_site().located_at(span))
 }
 
