@@ -14,6 +14,7 @@ macro_rules! functions {
     ($ty:ty: $($(#[doc = $text:literal])* $name:ident = $inner:ident($($arg:ident),*);)*) => { $(
         $(#[doc = $text])*
         #[must_use]
+        #[inline]
         pub fn $name($($arg: $ty),*) -> $ty {
             // Nothing in the text faults: it has no loop, and its only indices are bounded by the exponent.
             $crate::math::Math::$inner($($arg,)* &$crate::Fuel::new()).unwrap_or(<$ty>::NAN)

@@ -485,6 +485,8 @@ impl<'a> Emit<'a> {
             params.push(format!("{} &rf_out", self.ty(gives)));
         }
         self.line(&format!("RF_FN u32 {}({}) {{", function_name(program, at), params.join(", ")));
+        // Those of outlined loops are not used here.
+        let unused = if self.is_wide { "[[maybe_unused]] " } else { "" };
         for (number, local) in (0..).zip(&function.locals) {
             let (ty, name) = (self.ty(local.ty), local_name(function, number));
             if let Some(declaration) = self.in_scratch(function, number) {
@@ -495,8 +497,8 @@ impl<'a> Emit<'a> {
             }
             match views.get(number) {
                 _ if number < function.params => {}
-                None => self.line(&format!("    {ty} {name};")),
-                Some(View::Pointer) => self.line(&format!("    const {ty} *{name};")),
+                None => self.line(&format!("    {unused}{ty} {name};")),
+                Some(View::Pointer) => self.line(&format!("    {unused}const {ty} *{name};")),
                 Some(View::Constant(_) | View::Borrowed) => {}
             }
         }

@@ -337,7 +337,8 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
         let krate = native.krate_at(message.span());
         quote! {
             #probe::<#message>::KIND => #probe::<#message>::with_message(
-                #krate::__private::message_of::<#message>,
+                #[inline(always)]
+                |#incoming, #ctx| #krate::__private::message_of::<#message>(#incoming, #ctx),
                 #incoming,
                 #ctx,
                 #[inline(always)]

@@ -54,7 +54,8 @@ pub fn message(attr: TokenStream, item: TokenStream, limits: Limits) -> Result<T
             const DESCRIPTOR: #krate::KindDescriptor = #krate::KindDescriptor {
                 name: #name,
                 kind: #krate::__private::fnv1a16(#name.as_bytes()),
-                bytes: ::core::mem::size_of::<Self>(),
+                // One that is too long has its error already, and must not count as a bulk message too.
+                bytes: if ::core::mem::size_of::<Self>() <= #bytes_max { ::core::mem::size_of::<Self>() } else { 0 },
                 fields: match <Self as #krate::Plain>::TYPE {
                     #krate::FieldType::Struct(_, fields) => fields,
                     _ => &[],

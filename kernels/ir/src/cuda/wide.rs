@@ -238,7 +238,7 @@ impl Emit<'_> {
         self.line(
             "RF_FN static u32 body(const Env &rf_env, u32 rf_index, Sums &rf_sums, rf_lane &rf_ctx, u32 &rf_fuel) {",
         );
-        self.line(&format!("    u32 rf_budget = 0;\n{declarations}{indices}"));
+        self.line(&format!("    [[maybe_unused]] u32 rf_budget = 0;\n{declarations}{indices}"));
         let mut jumps = Jumps::default();
         self.depth = 1;
         self.stmts(function, &self.facts().outline.blocks[block as usize][header.stmts()..], &mut jumps)?;
@@ -322,7 +322,7 @@ impl Emit<'_> {
                     format!("{ty} &{name} = *rf_env.{name}")
                 }
             };
-            let _ = writeln!(text, "    {declaration};");
+            let _ = writeln!(text, "    [[maybe_unused]] {declaration};");
         }
         text
     }
@@ -355,12 +355,15 @@ impl Emit<'_> {
             let len = match first.zip(end) {
                 Some((first, end)) => format!("{}u", end.saturating_sub(first).clamp(1, most.into())),
                 None if at == 0 => {
-                    let _ = write!(indices, "    const rf_u64 {name} = {from} + rf_index;");
+                    let _ = write!(indices, "    [[maybe_unused]] const rf_u64 {name} = {from} + rf_index;");
                     continue;
                 }
                 None => capture("u32", format!("len{at}"), format!("rf_len{at}"), 4),
             };
-            let _ = writeln!(indices, "    const rf_u64 {name} = {from} + rf_index % {len};\n    rf_index /= {len};");
+            let _ = writeln!(
+                indices,
+                "    [[maybe_unused]] const rf_u64 {name} = {from} + rf_index % {len};\n    rf_index /= {len};"
+            );
         }
         (lens, indices)
     }
