@@ -8,6 +8,7 @@
 #include "chores.cuh"
 #include "jobs.cuh"
 #include "pack.cuh"
+#include "steal.cuh"
 
 #if RF_PROFILE
 #define RF_PHASE(n)                                                                                                    \
@@ -33,6 +34,9 @@ RF_FN void read_page(const Params &p, Shared &s) {
         s.timers_extra = extra;
         s.timers_paused = paused;
     }
+#if RF_WIDE
+    look_for_offers(p, s);
+#endif
     s.stop = stop;
     s.sorts_egress = sorts;
     s.tables_wanted = tables;
@@ -46,6 +50,12 @@ RF_FN void read_page(const Params &p, Shared &s) {
 
 // Whether the worker is in no state that a single warp does not know. Read behind a barrier, with nothing unpublished.
 RF_FN bool is_plain(const Shared &s) {
+#if RF_WIDE
+    if (s.wide.linger != 0) return false;
+#endif
+#if RF_BULK
+    if (s.gather_ring != NONE) return false;
+#endif
     return s.stop == 0 && s.tables_wanted == s.tables_version && s.now_ns < s.lease_ns && all_waiting(s) == 0 &&
            s.now_ns < s.chores_ns && s.frozen == 0 && s.job_ring == NONE &&
            !timers_are_due(s) && !timers_should_grow(s) && !timers_should_shrink(s);
@@ -81,9 +91,33 @@ RF_SLOW void ring_alone(const Params &p, Shared &s, u32 me) {
     const u32 ring = place >> SLOT_BITS, position = s.out_published[ring];
     if (((position ^ place) & (outbound_slots(ring) - 1)) != 0) return;
     const uint4 chunk = s.stage[chunk_at(0, threadIdx.x & 3)];
+#if RF_CLUSTER > 1
+    const u32 worker = ring - own_peer(p, 0);
+    if (worker < WORKERS && worker / CLUSTER == me / CLUSTER) {
+        const uint4 part = bell_chunk(chunk, own_peer(p, me), position);
+        if (threadIdx.x < BELL_CHUNKS) store_cluster_16(in_block(s.near_bell, worker) + threadIdx.x, part);
+        return;
+    }
+#endif
     if (ring == EGRESS) ring_bell(reinterpret_cast<uint4 *>(host_of(p)->egress_bell), chunk, me, position);
     else ring_bell(bell_at(p, ring), chunk, own_peer(p, me), position);
 }
+
+#if RF_CLUSTER > 1
+// Looks at the doorbell in shared memory for about as long as one poll of global memory takes. Returns whether `bell` has a message now.
+RF_FN bool hear_cluster(Shared &s, uint4 &bell) {
+    constexpr u32 LOOKS = 8;
+    const u32 lane = threadIdx.x;
+#pragma unroll 1
+    for (u32 look = 0; look < LOOKS; look++) {
+        if (lane < BELL_CHUNKS) bell = load_cluster_16(s.near_bell + lane);
+        if (!__any_sync(~0u, lane == 4 && bell.y < INBOUND && bell.x == s.in_head[bell.y]) || !bell_is_new(bell, s.now_hlc)) continue;
+        if (lane == 0) count(s, RF_COUNTER(cluster_in));
+        return true;
+    }
+    return false;
+}
+#endif
 
 // What stage_alone() found.
 struct Found {
@@ -107,6 +141,10 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
         if (p.rounds_max != 0 && round >= p.rounds_max) return {round, false};
 #pragma unroll
         for (u32 k = 0; k < LANE_RINGS; k++) ready[k] = k * 32 + lane < INBOUND ? load_peer(&tails[k * 32 + lane]) : 0;
+#if RF_CLUSTER > 1
+        // While those loads are under way, but not before the first look at the page.
+        if (idle != 1 && (rung = hear_cluster(s, bell))) break;
+#endif
         if (lane < BELL_CHUNKS) bell = load_peer_16(line);
         const bool look = idle % PAGE_LOOK == 1;
         if (look && lane == 31) read_page(p, s);

@@ -21,6 +21,11 @@ RF_FN u64 mul_high(u64 a, u64 b) { return (u64)((unsigned __int128)a * b >> 64);
 RF_FN u32 mul_high32(u32 a, u32 b) { return (u32)((u64)a * b >> 32); }
 #endif
 
+// Blocks of a thread-block cluster. 1: the kernel has no clusters.
+#ifndef RF_CLUSTER
+#define RF_CLUSTER 1
+#endif
+
 static_assert(sizeof(Envelope) == 64, "an envelope is a ring slot");
 
 RF_FN u32 flags_of(const Envelope &e) { return e.bits >> RINGFLEET_FLAGS_SHIFT; }
@@ -29,4 +34,11 @@ RF_FN u32 len_of(const Envelope &e) { return e.bits & RINGFLEET_LEN_MASK; }
 // Messages of several slots: kernels/abi/src/slots.rs.
 RF_FN u32 following_slots(u32 bits) { return bits >> RINGFLEET_SLOTS_SHIFT & RINGFLEET_SLOTS_MASK; }
 RF_FN bool is_continuation(u32 bits) { return (bits & RINGFLEET_LEN_MASK) == RINGFLEET_LEN_CONTINUATION; }
+RF_FN bool is_bulk(u32 bits) { return (bits & RINGFLEET_LEN_MASK) == RINGFLEET_LEN_BULK; }
+// The size of the message that begins with this slot.
+RF_FN u32 bytes_of(const Envelope &e) {
+    u32 bytes = following_slots(e.bits) * RINGFLEET_PAYLOAD_BYTES_MAX + len_of(e);
+    if (is_bulk(e.bits)) bytes = e.payload[0] | e.payload[1] << 8 | e.payload[2] << 16 | (u32)e.payload[3] << 24;
+    return bytes;
+}
 RF_FN bool is_broadcast(u32 bits) { return (bits >> RINGFLEET_FLAGS_SHIFT & ~RINGFLEET_FLAG_TRACE) == RINGFLEET_FLAG_BROADCAST; }

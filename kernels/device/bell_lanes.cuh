@@ -11,6 +11,8 @@
 // * C2: a sender rings only in a round that may publish, and publishes the tail in the same round.
 // * A stale copy could match again when a ring's position wraps after 2^32 messages (the ABA problem), which takes many seconds. So a worker
 //   accepts only a timestamp from the last few seconds, and the host never accepts the same copy twice.
+//
+// In a kernel with clusters, a worker has a second doorbell in its shared memory. The workers of its cluster ring that one instead.
 #pragma once
 #include "bell.cuh"
 #include "hlc.cuh"
@@ -32,11 +34,18 @@ RF_FN u64 bell_sum(const uint4 &chunk) {
 }
 
 // Lane q < 4 has chunk q of the envelope that lies at this position of this ring, as the reader of the bell numbers it.
-RF_FN void ring_bell(uint4 *bell, uint4 chunk, u32 ring, u32 position) {
+// Returns the lane's chunk of the bell.
+RF_FN uint4 bell_chunk(uint4 chunk, u32 ring, u32 position) {
     const u32 lane = threadIdx.x & 31;
     if (lane == 4) chunk = make_uint4(position, ring, 0, 0);
     const u64 sum = bell_sum(chunk);
     if (lane == 4) chunk = make_uint4(position, ring, (u32)sum, (u32)(sum >> 32));
+    return chunk;
+}
+
+RF_FN void ring_bell(uint4 *bell, uint4 chunk, u32 ring, u32 position) {
+    const u32 lane = threadIdx.x & 31;
+    chunk = bell_chunk(chunk, ring, position);
     if (lane < BELL_CHUNKS) store_system_16(bell + lane, chunk);
 }
 

@@ -30,6 +30,7 @@ static constexpr u32 DEVICES_CAP = RF_DEVICES, RINGS_CAP = PEERS_CAP + 1; // RIN
 
 static constexpr u32 THREADS = RF_THREADS;             // threads of a block
 static constexpr u32 WARPS = THREADS / 32;
+static constexpr u32 CLUSTER = RF_CLUSTER;             // consecutive blocks that reach each other's shared memory
 static constexpr u32 BATCH = RF_BATCH;                 // messages of one round, at most
 static constexpr u32 BUCKETS = RF_BUCKETS;             // of the grouping table, a power of two
 static constexpr u32 INGRESS_SLOTS = RF_INGRESS_SLOTS; // router to worker
@@ -41,6 +42,11 @@ static constexpr u32 TIMER_SLOTS = RF_TIMER_SLOTS;     // fixed timer slots of a
 static constexpr u32 TIMER_SENDS = RF_TIMER_SENDS;     // timers that one handler of this build may set
 static constexpr u32 MAX_SENDS = RF_MAX_SENDS;         // of any type in this build
 static constexpr bool LONG_MESSAGES = RF_LONG_MESSAGES; // some type of this build has messages of several slots
+#ifndef RF_BULK
+#define RF_BULK 0
+#endif
+static constexpr bool BULK = RF_BULK; // some type of this build has bulk messages (bulk.cuh)
+static_assert(LONG_MESSAGES || !BULK, "bulk messages are framed as long ones are");
 static constexpr bool METERED = LONG_MESSAGES || RF_BROADCASTS; // an input may send more than MAX_SENDS slots (frame.cuh)
 static constexpr u32 FAN_OUT_MAX = SPILL_SLOTS / 2 < RINGFLEET_BROADCAST_SLOTS_MAX ? SPILL_SLOTS / 2 : RINGFLEET_BROADCAST_SLOTS_MAX;
 
@@ -74,9 +80,20 @@ static_assert((SPILL_PAGE & (SPILL_PAGE - 1)) == 0 && (SPILL_TABLE & (SPILL_TABL
               "C9: all that waits may wait for one ring");
 
 // The slots of the message that begins with a staged slot. A build without long messages dead-letters them slot by slot.
-RF_FN u32 slots_of(u32 bits) { return LONG_MESSAGES ? following_slots(bits) + 1 : 1; }
+// Of a bulk message the bits tell only the most.
+RF_FN u32 slots_of(u32 bits) { return BULK && is_bulk(bits) ? RINGFLEET_BULK_SLOTS_MAX : LONG_MESSAGES ? following_slots(bits) + 1 : 1; }
+// The exact number, for any message whose head was checked.
+RF_FN u32 slots_of(const Envelope &e) { return BULK && is_bulk(e.bits) ? (e.payload[4] | e.payload[5] << 8) + 1 : slots_of(e.bits); }
+// `Envelope::slots_after`, of a slot that this worker has sent.
+RF_FN u32 slots_after(const Envelope &e) {
+    if (BULK && is_bulk(e.bits)) return slots_of(e) - 1;
+    return BULK && is_continuation(e.bits) && following_slots(e.bits) == RINGFLEET_SLOTS_MASK ? e.kind : following_slots(e.bits);
+}
 // A limit on the slots that a batch takes, raised so that any message can pass it.
 RF_FN u32 at_least_a_message(u32 slots) { return LONG_MESSAGES && slots != 0 ? max(slots, RINGFLEET_MESSAGE_SLOTS_MAX) : slots; }
+
+// The k-th block behind this one in its cluster. It is a worker only if it is below WORKERS.
+RF_FN u32 sibling(u32 block, u32 k) { return block - block % CLUSTER + (block + k) % CLUSTER; }
 
 RF_FN u32 inbound_slots(u32 ring) { return ring == INGRESS ? INGRESS_SLOTS : RING_SLOTS; }
 RF_FN u32 outbound_slots(u32 ring) { return ring == EGRESS ? EGRESS_SLOTS : RING_SLOTS; }

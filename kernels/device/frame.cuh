@@ -50,6 +50,63 @@ RF_FN u32 running_sum(u32 value) {
     return value;
 }
 
+// How many of its message's slots follow slot `j` in the batch: `Envelope::slots_after` in kernels/abi/src/slots.rs.
+RF_FN u32 slots_after_at(const Shared &s, u32 j) {
+    const u32 word = s.stage[chunk_at(j, 1)].w, bits = word >> 16, following = following_slots(bits);
+    if (!BULK || following != RINGFLEET_SLOTS_MASK) return following;
+    const u32 exact = is_bulk(bits) ? s.stage[chunk_at(j, 2)].y : is_continuation(bits) ? word & 0xffff : 0;
+    return exact > following && exact < RINGFLEET_BULK_SLOTS_MAX ? exact : following;
+}
+
+#if RF_BULK
+// A worker's buffer for gathering (bulk_gather.cuh): a head, its payload, and what is kept from one launch to the next.
+RF_FN Envelope *gather_head(const Params &p, u32 me) { return reinterpret_cast<Envelope *>(p.gathered + (u64)me * (RINGFLEET_BULK_BYTES_MAX + 128)); }
+RF_FN uint2 *gather_saved(const Params &p, u32 me) { return reinterpret_cast<uint2 *>(gather_head(p, me) + 1); }
+RF_FN uint4 *gather_payload(const Params &p, u32 me) { return reinterpret_cast<uint4 *>(gather_head(p, me) + 2); }
+
+// Whether the lengths in a staged head agree.
+RF_FN bool is_sound_head(const Shared &s, u32 j) {
+    const uint4 lengths = s.stage[chunk_at(j, 2)];
+    return lengths.x > RINGFLEET_MESSAGE_BYTES_MAX && lengths.x <= RINGFLEET_BULK_BYTES_MAX && lengths.y != 0 &&
+           lengths.y == slots_after_at(s, j) && (lengths.y - 1) * RINGFLEET_PAYLOAD_BYTES_MAX < lengths.x;
+}
+
+// trim_ring() for all rings, a warp at a time. A ring that is left without a message awaits gathering, and the last slot of a gathered
+// message gives way to its head.
+RF_SLOW void trim_rings(const Params &p, Shared &s, u32 me, Team team) {
+    const u32 lane = threadIdx.x & 31;
+#pragma unroll 1
+    for (u32 base = threadIdx.x - lane; base < INBOUND; base += team.size) {
+        const u32 own = base + lane, take = own < INBOUND ? s.in_take[own] : 0;
+        if (take != 0 && (s.awaiting[own / 32] >> lane & 1) != 0) {
+            Envelope head = *gather_head(p, me);
+            head.bits &= (u16)~(RINGFLEET_SLOTS_MASK << RINGFLEET_SLOTS_SHIFT);
+            stage_store(s, s.gathered_at = s.in_from[own], head);
+        }
+        const bool is_cut = take != 0 && following_slots(bits_at(s, s.in_from[own] + take - 1)) != 0;
+#pragma unroll 1
+        for (u32 left = __ballot_sync(~0u, is_cut); left != 0; left &= left - 1) {
+            const u32 ring = base + __ffs(left) - 1, from = s.in_from[ring], end = from + s.in_take[ring];
+            u32 first = NONE;
+#pragma unroll 1
+            for (u32 back = 0; back < end - from && first == NONE; back += 32) {
+                const u32 firsts = __ballot_sync(~0u, back + lane < end - from && !is_continuation(bits_at(s, end - 1 - back - lane)));
+                if (firsts != 0) first = end - back - __ffs(firsts);
+            }
+            const bool has_head = first != NONE && is_bulk(bits_at(s, first));
+            if (first == NONE || first + slots_after_at(s, first) < end || (has_head && !is_sound_head(s, first))) continue;
+            __syncwarp(); // all lanes have read before the first writes
+            for (u32 j = first + lane; j < end; j += 32) make_hole(s, j);
+            if (lane != 0) continue;
+            s.in_take[ring] = first - from;
+            if (first != from || !has_head) continue;
+            s.awaiting[ring / 32] |= 1u << ring % 32;
+            atomicCAS(&s.gather_ring, NONE, ring);
+        }
+    }
+}
+#endif
+
 // Leaves a message in its ring if the batch has only its first slots.
 RF_FN void trim_ring(Shared &s, u32 ring) {
     const u32 from = s.in_from[ring], end = from + s.in_take[ring];
@@ -65,22 +122,28 @@ RF_FN void trim_ring(Shared &s, u32 ring) {
 RF_FN bool continues(const Shared &s, u32 j) {
     if (j <= s.timers_take || j >= s.batch) return false;
     const Head h = head_of(s, j), before = head_of(s, j - 1);
-    return is_continuation(h.bits) && following_slots(h.bits) + 1 == following_slots(before.bits) &&
+    // Where more than 14 slots follow, the kind is their number.
+    const bool has_count = BULK && (following_slots(h.bits) == RINGFLEET_SLOTS_MASK ||
+                                    (is_continuation(before.bits) && following_slots(before.bits) == RINGFLEET_SLOTS_MASK));
+    return is_continuation(h.bits) && slots_after_at(s, j) + 1 == slots_after_at(s, j - 1) &&
            (h.bits ^ before.bits) >> RINGFLEET_FLAGS_SHIFT == 0 && h.to_key == before.to_key && h.from_key == before.from_key &&
-           h.hlc == before.hlc && h.to_set == before.to_set && h.from_set == before.from_set && h.kind == before.kind;
+           h.hlc == before.hlc && h.to_set == before.to_set && h.from_set == before.from_set && (has_count || h.kind == before.kind);
 }
 
 // Whether a slot fits its neighbours. If all do, all messages are whole.
 RF_FN bool is_linked(const Shared &s, u32 j) {
     const u32 bits = bits_at(s, j);
     if (is_continuation(bits) && !continues(s, j)) return false;
+#if RF_BULK
+    if (is_bulk(bits) && j != s.gathered_at && !is_sound_head(s, j)) return false;
+#endif
     return following_slots(bits) == 0 || ((bits & RINGFLEET_LEN_MASK) != 0 && j + 1 < s.batch && is_continuation(bits_at(s, j + 1)));
 }
 
 // Gives every slot that belongs to no whole message an invalid length, so that it is dead-lettered by itself. One thread.
 RF_SLOW void isolate_broken(Shared &s) {
     for (u32 j = s.timers_take; j < s.batch;) {
-        const u32 bits = bits_at(s, j), slots = following_slots(bits) + 1;
+        const u32 bits = bits_at(s, j), slots = slots_after_at(s, j) + 1;
         bool is_whole = !is_continuation(bits) && is_linked(s, j);
         for (u32 k = 1; k < slots && is_whole; k++) is_whole = continues(s, j + k);
         if (!is_whole) set_bits_at(s, j, RINGFLEET_LEN_CONTINUATION - 1);
@@ -108,9 +171,13 @@ RF_SLOW void cut_at_room(Shared &s) {
 }
 
 // Uniform over the team, between staging and resolving. Timers and copies of a broadcast were staged within the room.
-RF_SLOW void frame_batch(Shared &s, Team team) {
+RF_SLOW void frame_batch(const Params &p, Shared &s, u32 me, Team team) {
     if (LONG_MESSAGES) {
+#if RF_BULK
+        trim_rings(p, s, me, team);
+#else
         for (u32 ring = threadIdx.x; ring < INBOUND; ring += team.size) trim_ring(s, ring);
+#endif
         team.sync();
     }
     u32 cost = 0;

@@ -2,6 +2,7 @@
 #pragma once
 #include "hot.cuh"
 #include "rounds.cuh"
+#include "wide_rounds.cuh"
 
 // Generated from the list of types (kernels/src/source.rs): runs the handler of the type of `set`.
 RF_FN u32 dispatch(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally);
@@ -114,6 +115,9 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
         team.sync();
         if (s.later_count == 0) break;
     }
+#if RF_WIDE
+    if (s.wide.has_deferred != 0) run_wide(p, s, me);
+#endif
     // Read by everyone before the first clears it.
     const bool settle = s.gates != 0;
 #if RF_COUNT
@@ -146,6 +150,9 @@ RF_FN void open_round(Shared &s) {
     if (METERED) s.cost = s.is_broken = 0;
 #if RF_COMBINE_SLOTS
     s.combine_used = 0;
+#endif
+#if RF_WIDE
+    s.wide.timers = s.wide.arrived = s.wide.has_deferred = 0;
 #endif
     s.round_began_ns = s.now_ns;
 }

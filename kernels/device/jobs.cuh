@@ -9,7 +9,8 @@
 #pragma once
 #include "rounds.cuh"
 
-// Generated from the list of types (kernels/src/source.rs): writes the initial state.
+// Generated from the list of types (kernels/src/source.rs): writes the initial state of an actor that has failed.
+// A wide one has it already.
 RF_FN void init_state(u32 type_index, void *state);
 
 static constexpr u32 SCAN_RECORDS = 8; // that a thread looks at in one step
@@ -170,7 +171,7 @@ RF_FN u32 begin_job(const Params &p, Shared &s, u32 me, u32 new_work) {
     s.job_shard = here->index;
     // Half of the room and of the batch is left to the rings.
     const u32 copies = min((spill_room(s) / cost_of(s, *set) + 1) / 2, min(TIMERS_ONCE, room_for_timers(s)) / slots_of(m.bits));
-    return s.job_ring == INGRESS ? min(copies, new_work) : copies;
+    return admitted_copies(s, *set, s.job_ring == INGRESS ? min(copies, new_work) : copies);
 }
 
 // Whether a record holds an actor that gets broadcasts.

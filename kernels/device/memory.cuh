@@ -54,6 +54,30 @@ RF_FN void fence_system() { asm volatile("fence.acq_rel.sys;" ::: "memory"); }
 template <class T> RF_FN T load_block(const T *p) { return *static_cast<const volatile T *>(p); }
 RF_FN void fence_block() { asm volatile("fence.acq_rel.cta;" ::: "memory"); }
 
+#if RF_CLUSTER > 1
+#define RF_CLUSTER_DIMS __cluster_dims__(RF_CLUSTER, 1, 1)
+// The same place in the shared memory of another block of the cluster.
+template <class T> RF_FN T *in_block(T *shared, u32 block) {
+    u64 mapped;
+    asm("mapa.u64 %0,%1,%2;" : "=l"(mapped) : "l"(shared), "r"(block % RF_CLUSTER));
+    return reinterpret_cast<T *>(mapped);
+}
+RF_FN void fence_cluster() { asm volatile("fence.acq_rel.cluster;" ::: "memory"); }
+// All threads of the cluster, converged or not. Releases and acquires.
+RF_FN void sync_cluster() { asm volatile("barrier.cluster.arrive;\n\tbarrier.cluster.wait;" ::: "memory"); }
+// 16 bytes of distributed shared memory: words of different ages are possible.
+RF_FN uint4 load_cluster_16(const void *p) {
+    uint4 v;
+    asm volatile("ld.relaxed.cluster.v4.u32 {%0,%1,%2,%3},[%4];" : "=r"(v.x), "=r"(v.y), "=r"(v.z), "=r"(v.w) : "l"(p) : "memory");
+    return v;
+}
+RF_FN void store_cluster_16(void *p, uint4 v) {
+    asm volatile("st.relaxed.cluster.v4.u32 [%0],{%1,%2,%3,%4};" ::"l"(p), "r"(v.x), "r"(v.y), "r"(v.z), "r"(v.w) : "memory");
+}
+#else
+#define RF_CLUSTER_DIMS
+#endif
+
 // Positions of rings between workers: other GPUs write and read them too, where there are any.
 #if RF_DEVICES > 1
 RF_FN u32 load_peer(const u32 *p) { return load_system(p); }

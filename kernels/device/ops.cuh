@@ -3,7 +3,7 @@
 //
 // Each floating-point operation rounds once, without contraction, and subnormals are not flushed to zero.
 #pragma once
-#include "ctx.cuh"
+#include "wide_api.cuh"
 
 typedef unsigned char rf_u8;
 typedef u16 rf_u16;

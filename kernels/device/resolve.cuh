@@ -85,7 +85,7 @@ static constexpr u32 FLAG_FIRED = RINGFLEET_FLAG_SPARE;
 
 // Whether a slot begins a message for one actor's handler.
 RF_FN bool bits_are_sane(u32 bits) {
-    return (bits & RINGFLEET_LEN_MASK) <= RINGFLEET_PAYLOAD_BYTES_MAX &&
+    return ((bits & RINGFLEET_LEN_MASK) <= RINGFLEET_PAYLOAD_BYTES_MAX || (BULK && is_bulk(bits))) &&
            (LONG_MESSAGES || following_slots(bits) == 0) &&
            !(bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_SPARE);
 }

@@ -336,6 +336,9 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     cache_sets(p, s, true);
     cache_sets(p, s, false);
     if (METERED && t == 0) learn_costs(s);
+#if RF_WIDE
+    if (t == 0) learn_wide_sets(s);
+#endif
     if (t == 0 && s.job_next != 0) {
         // A broadcast cannot go on in records that were replaced (jobs.cuh).
         const KnownShard *here = shard_here(s, s.job_shard);

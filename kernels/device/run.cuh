@@ -3,6 +3,7 @@
 #include "combine.cuh"
 #include "restarts.cuh"
 #include "timers.cuh"
+#include "wide_bulk.cuh"
 
 // A fault and its site in one word: `Failure` in kernels/abi/src/operation.rs.
 RF_FN u64 failure_of(u32 fault, u32 site) { return pack64(fault, site); }
@@ -107,7 +108,7 @@ RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u64 failu
     s.record[j] = NONE;
     Envelope m;
     stage_load(s, j, m);
-    reject(p, s, me, m, slots_of(m.bits), is_ingress(s, j) ? j - s.in_from[INGRESS] : NONE, dead, failure);
+    reject(p, s, me, m, slots_of(m), is_ingress(s, j) ? j - s.in_from[INGRESS] : NONE, dead, failure);
 }
 
 // The actor of this key has failed for good: the actor of the same key in the parent set is told to fail, too. That is a message like
@@ -144,12 +145,36 @@ RF_FN void load_rest(const Shared &s, u32 j, u32 slots, u64 *rest) {
     }
 }
 
+// What a thread has of an actor's state in its registers. A wide actor's stays in `record`.
+template <class A, class Context = typename A::Context> struct Held {
+    static constexpr bool IS_WIDE = false;
+    typedef typename A::State State;
+
+    RF_FN static bool is_too_long(const Envelope &m) { return slots_of(m.bits) > A::SLOTS; }
+    RF_FN static void reset(State &state, uint4 *, Seat *) { A::init(state); }
+    RF_FN static u32 handle(State &state, uint4 *, u32, const Envelope &m, Context &ctx, Seat *) { return A::handle(state, m, ctx); }
+};
+#if RF_WIDE
+template <class A, u32 MAX, u32 SLOTS> struct Held<A, WideCtx<MAX, SLOTS>> {
+    static constexpr bool IS_WIDE = true;
+    struct State {};
+
+    RF_FN static bool is_too_long(const Envelope &m) { return is_bulk(m.bits) ? bytes_of(m) > A::BULK_IN_BYTES : slots_of(m.bits) > A::SLOTS; }
+    RF_FN static void reset(State &, uint4 *record, Seat *seat) { fill_bytes(*seat, record + 1, nullptr, sizeof(typename A::State)); }
+    RF_FN static u32 handle(State &, uint4 *record, u32 j, const Envelope &m, WideCtx<MAX, SLOTS> &ctx, Seat *seat) {
+        begin_invocation<A>(*seat, j, m, ctx);
+        return A::handle(*reinterpret_cast<typename A::State *>(record + 1), m, ctx);
+    }
+};
+#endif
+
 // Handles message `j`, and with `chain` also those behind it in its bucket, as long as they are for the same set. The record
 // stays in registers from one message of an actor to its next. Returns the first message that is left, or NONE16.
+// Only the owner of a wide actor has a `seat`.
 template <class A>
-RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally) {
-    typedef typename A::State State;
-    static_assert(sizeof(State) % 16 == 0 && sizeof(State) <= RINGFLEET_STATE_BYTES_MAX, "state is whole 16-byte words");
+RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally, Seat *seat = nullptr) {
+    typedef typename Held<A>::State State;
+    static_assert(sizeof(typename A::State) % 16 == 0 && sizeof(State) <= RINGFLEET_STATE_BYTES_MAX, "state is whole 16-byte words");
     static_assert(A::MAX_SENDS <= MAX_SENDS, "the build allows for the type's sends");
     constexpr u32 WORDS = sizeof(State) / 16;
     union {
@@ -198,20 +223,21 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
             bury(p, s, me, this_one, RINGFLEET_DEAD_ACTOR_FAILED, r.header.generation);
             continue;
         }
-        if (dormant) A::init(r.state);
+        if (dormant) Held<A>::reset(r.state, memory, seat);
 #if RF_HLC
         const u64 hlc = hlc_after(last & HLC_MAX, m.hlc, s.now_hlc);
 #else
         const u64 hlc = 1;
 #endif
-        Keep *const keep = reinterpret_cast<Keep *>(memory + WORDS + 1);
+        Keep *const keep = reinterpret_cast<Keep *>(memory + sizeof(typename A::State) / 16 + 1);
         typename A::Context ctx(m, hlc);
         ctx.keep = keep;
         ctx.tag = set.tag;
         give_tables(p, s, set, ctx);
-        const u32 slots = slots_of(m.bits);
-        if constexpr (A::SLOTS > 1) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
-        u32 fault = slots > A::SLOTS ? FAULT_BAD_MESSAGE : A::handle(r.state, m, ctx);
+        const u32 slots = slots_of(m);
+        if constexpr (A::SLOTS > 1)
+            if (!BULK || !is_bulk(m.bits)) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
+        u32 fault = Held<A>::is_too_long(m) ? FAULT_BAD_MESSAGE : Held<A>::handle(r.state, memory, this_one, m, ctx, seat);
         if (fault == FAULT_NONE) fault = ctx.fault;
         const u32 site = fault == FAULT_NONE || fault == FAULT_BAD_MESSAGE ? 0 : ctx.site;
         if (A::BROADCASTS && fault == FAULT_NONE && fan_out_of(p, s, ctx.out, ctx.sends) > FAN_OUT_MAX) fault = FAULT_TOO_MANY_SENDS;
@@ -232,8 +258,9 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
                 tell_failure(p, s, me, set_index, m.to_key, failure);
                 const bool again = may_restart(set.restarts, set.window_ms, keep->window, hlc);
                 r.header.hlc = again ? hlc : (hlc + (set.parent != 0)) | RECORD_FAILED;
+                // A wide handler may have left its state half written.
+                if (again || Held<A>::IS_WIDE) Held<A>::reset(r.state, memory, seat);
                 if (again) {
-                    A::init(r.state);
                     r.header.generation++;
                     count(s, RF_COUNTER(restarts));
                 } else {
@@ -267,6 +294,13 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
                 set_timer(p, s, me, timers_at++, copy, out.detail, r.header.generation);
                 continue;
             }
+#if RF_BULK
+            if (Held<A>::IS_WIDE && is_bulk(out.envelope.bits)) {
+                send_bulk(*seat, out, set_index, set);
+                bar_after_unmerged<A>(p, s, me, out, set_index, set);
+                continue;
+            }
+#endif
             if constexpr (A::SLOTS > 1 || A::BROADCASTS) {
                 if (following_slots(out.envelope.bits) != 0 || is_broadcast(out.envelope.bits)) {
                     const u64 *rest = nullptr;

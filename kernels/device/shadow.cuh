@@ -183,7 +183,11 @@ RF_SLOW void follow_shadow_order(const Params &p, Shared &s, u32 me, const u32 *
         const u32 order = load_system(reinterpret_cast<const u32 *>(p.shadow));
         // Acquire: the host's copies of the task had ended when it wrote this word, and it had seen every worker's heads published.
         if (order != 0) fence_system();
-        const bool halts = order != 0 && (s.job_next == 0 || s.job_next == NONE);
+        bool halts = order != 0 && (s.job_next == 0 || s.job_next == NONE);
+#if RF_BULK
+        s.gather_paused = order != 0;
+        halts &= s.gather_copied == 0;
+#endif
         s.frozen = (s.frozen & ~HALTED) | (halts ? HALTED : 0);
         s.scratch = order == SHADOW_COPY && report.order == SHADOW_COPY ? 0 : order;
         s.later_count = 0;

@@ -2,6 +2,7 @@
 #pragma once
 #include "team.cuh"
 #include "hlc.cuh"
+#include "wide_layout.cuh"
 
 static constexpr u32 NONE = ~0u;
 static constexpr u16 NONE16 = 0xffff;
@@ -129,6 +130,12 @@ struct Shared {
     u32 must_cut;                   // this batch has a job, or a message that waits
     u32 job_ring, job_ready;        // the parked ring that is served, or NONE; the slots that can be read there
     u32 job_shard, job_next;        // of a broadcast: its shard, and the next record; 0 before it has begun, NONE if the shard is gone
+#if RF_BULK
+    u32 awaiting[SCAN_WARPS];         // a bit for each ring whose first message has to be gathered (bulk_gather.cuh)
+    u32 gather_ring, gather_ready;    // the one whose turn it is, or NONE; the slots that can be read there
+    u32 gather_slots, gather_copied;  // of its message
+    u32 gathered_at, gather_paused;   // its place in this batch, or NONE; a shadow is waiting
+#endif
     u16 warp_found[WARPS];
     u64 phase[8];
     // Of all sets of the device: the highest id, the longest probe for an id, the most shards, and the end of their routes.
@@ -136,6 +143,12 @@ struct Shared {
     u32 sets_cached;
     u32 unsampled; // slots taken since the last key sample (sample.cuh)
     u64 sample_ns; // when the next is due
+#if RF_CLUSTER > 1
+    uint4 near_bell[5]; // the doorbell for the workers of this cluster (bell_lanes.cuh)
+#endif
+#if RF_WIDE
+    WideShared wide;
+#endif
 };
 
 static_assert(sizeof(Shared) <= RF_SHARED_BYTES, "Geometry::shared_bytes is an upper bound");

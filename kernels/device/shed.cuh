@@ -25,7 +25,7 @@ RF_FN u32 compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, u
     const u32 first = overflow_front(s, ring), end = first + s.out_overflow[ring];
     u32 read_page = queue.first_page, write_page = read_page, last_page = NONE, write_at = first, seen = 0;
     const Envelope *front = queued_message(p, read_page, first);
-    const u32 spared = max(found / 2, charged_set(*front) == set && is_continuation(front->bits) ? following_slots(front->bits) + 1 : 0u);
+    const u32 spared = max(found / 2, charged_set(*front) == set && is_continuation(front->bits) ? slots_after(*front) + 1 : 0u);
 #pragma unroll 1
     for (u32 at = first; at != end;) {
         // Neither cursor leaves its page within a step.
@@ -35,7 +35,7 @@ RF_FN u32 compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, u
         const bool matches = lane < step && charged_set(e) == set;
         const u32 matching = __ballot_sync(~0u, matches);
         // All slots of a message agree on where its last one is.
-        const u32 last = seen + __popc(matching & below) + following_slots(e.bits);
+        const u32 last = seen + __popc(matching & below) + slots_after(e);
         const bool drops = matches && last >= spared && last < found;
         const u32 dropping = __ballot_sync(~0u, drops), kept = step - __popc(dropping);
         __syncwarp(); // all lanes have read before the first writes

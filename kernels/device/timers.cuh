@@ -10,6 +10,7 @@
 #pragma once
 #include "send.cuh"
 #include "timer_store.cuh"
+#include "wide_limit.cuh"
 
 RF_FN u32 timer_limit(const Shared &s, u32 arriving_actors = 0) {
     const u32 actors = (u32)s.counters[RF_COUNTER(actors_now)] + *(const volatile u32 *)&s.counts[RF_COUNTER(actors_now)];
@@ -92,7 +93,8 @@ RF_SLOW void fire_timers(const Params &p, Shared &s, u32 me, u32 most) {
 #pragma unroll 1
     for (u32 fired = 0; root != NONE; fired++) {
         const Timer &timer = timer_at(p, me, root);
-        const u32 j = timer.due_ms <= horizon_ms && fired < TIMERS_OF_THREAD ? atomicAdd(&s.scratch, 1) : NONE;
+        const bool fires = timer.due_ms <= horizon_ms && fired < TIMERS_OF_THREAD && (!RF_WIDE || admits_timer(s, message_of(timer).to_set));
+        const u32 j = fires ? atomicAdd(&s.scratch, 1) : NONE;
         if (j >= most) {
             atomicMin(reinterpret_cast<unsigned long long *>(&s.timers_next_ms), (unsigned long long)timer.due_ms);
             break;

@@ -1,4 +1,4 @@
-// A worker: the only executor of its shards' actors (C2). Shared-nothing: handlers need no atomics and no fences.
+// A worker: the only owner of its shards' actors (C2). Handlers need no atomics and no fences. Only parallel loops leave it (steal.cuh).
 //
 //   export, exchange positions -> lease -> spill -> tables -> chores -> a job or timers -> choose -> stage -> frame -> resolve -> handle -> send
 //        ^                                                                                                                                  |
@@ -12,6 +12,7 @@
 // so it is uniform.
 #pragma once
 #include "alone.cuh"
+#include "bulk_gather.cuh"
 #include "peers.cuh"
 #include "sample.cuh"
 
@@ -82,6 +83,9 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.shed_order = save[SAVE_SHED];
         s.frozen = save[SAVE_FROZEN];
         resume_job(p, s, save);
+#if RF_BULK
+        resume_gather(p, s, me, again, p.absent | save[SAVE_ABSENT]);
+#endif
         s.spill_ready = all_waiting(s) != 0;
         s.egress_used = again; // what was written before this launch is published by this one
         s.may_publish = 0;
@@ -126,6 +130,9 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
 
 RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
     u32 *save = reinterpret_cast<u32 *>(p.saves) + me * SAVE_WORDS;
+#if RF_BULK
+    if (threadIdx.x == 0) save_gather(p, s, me);
+#endif
     if (DEVICES > 1) count_given(p, s, 1);
     link_spill(p, s, me);
     for (u32 i = threadIdx.x; i < SPILL_RINGS; i += THREADS) queue_of(p, me, i).saved_messages = s.out_overflow[i];
@@ -186,6 +193,9 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         if (team.is_alone()) {
             Found found = {round, false};
             if (!dirty) found = stage_alone(p, s, me, round);
+#if RF_WIDE
+            if (found.staged && leaves_to_block(s)) found.staged = false;
+#endif
             round = found.round;
             if (!found.staged) {
                 // Back to the block, whose other warps wait here.
@@ -226,6 +236,9 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                     if (ring[k] == s.job_ring) s.job_ready = ready[k];
                     ready[k] = 0;
                 }
+#if RF_BULK
+                if (s.gather_ring != NONE && k * THREADS + threadIdx.x < INBOUND) ready[k] = ready_beside_gather(s, ring[k], ready[k]);
+#endif
                 if (ring[k] == INGRESS && !crowded)
                     ready[k] = min(ready[k], at_least_a_message(room_for_new_work(SPILL, free_for_new_work(s), false)));
             }
@@ -270,10 +283,23 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 dirty = true;
             }
             const bool works = leased && s.frozen == 0;
+#if RF_WIDE
+            // Read before the next barrier, behind which the last thread may be a round ahead.
+            const bool may_steal = works && s.wide.sees_offers != 0;
+#endif
             if (works && s.now_ns >= s.chores_ns) do_chores(p, s, me);
             if (evict) evict_spill(p, s, me, false);
             if (timers_should_grow(s)) grow_timers(p, s, me, TIMER_HEADROOM);
             else if (timers_should_shrink(s)) rebuild_timers(p, s, me);
+#if RF_BULK
+            const bool gathers = works && should_gather(s);
+            if (gathers) {
+                gather(p, s, me);
+                dirty = true;
+            }
+#else
+            constexpr bool gathers = false;
+#endif
             // A job and timers both need the front of the batch, so they take turns.
             const bool serve = works && s.job_ring != NONE && (round % 2 == 0 || !timers_are_due(s));
             if (serve) {
@@ -294,16 +320,19 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             if (threadIdx.x == 0) {
                 s.batch = end;
                 // C2: emptying the memory of new shards takes time.
-                if (end == 0 && (drain || learn || evict || serve)) s.may_publish = timer_ns() < s.lease_ns;
+                if (end == 0 && (drain || learn || evict || serve || gathers)) s.may_publish = timer_ns() < s.lease_ns;
                 s.crowded = s.now_ns - s.roomy_ns > CROWDED_NS;
                 check_timer_room(s);
             }
             __syncthreads();
             if (end == 0) {
-                if (drain || learn || evict || serve) {
+                if (drain || learn || evict || serve || gathers) {
                     if (threadIdx.x >= THREADS - 32) write_counters(p, s, me);
                     __syncthreads();
                 }
+#if RF_WIDE
+                if (may_steal && !dirty) steal(p, s, me);
+#endif
                 if (limit == 0) pause_ns(500);
                 RF_PHASE(6);
                 continue;
@@ -314,9 +343,12 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         if (!team.is_alone()) {
             stage_batch(p, s, me);
             __syncthreads();
+#if RF_WIDE
+            if (s.wide.sets != 0) limit_wide(s);
+#endif
         }
         RF_PHASE(2);
-        if (METERED) frame_batch(s, team);
+        if (METERED) frame_batch(p, s, me, team);
         sample_key(p, s, me);
 #pragma unroll 1
         while (true) {
@@ -343,6 +375,9 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 dirty = s.may_publish == 0;
             }
             if (threadIdx.x == team.size - 32) add_round(s);
+#if RF_BULK
+            if (threadIdx.x == team.size - 32) close_gather(s);
+#endif
             __syncwarp();
             write_counters(p, s, me);
         }

@@ -1,11 +1,13 @@
 //! The device side of an actor type: text and a descriptor. This is the seam to generated code: whatever makes the text, it
-//! defines `MAX_SENDS`, `State`, `init` and `handle` as `device/ctx.cuh` says, and may use `OWN_TAG` (the tag of the set that is named like the
+//! defines `MAX_SENDS`, `State`, `init` and `handle` as `device/ctx.cuh` or `device/wide_api.cuh` says, and may use `OWN_TAG` (the tag of the set that is named like the
 //! type) and `KIND_Name` of each kind it lists.
 
 use std::fmt::Write;
 
 use ringfleet_abi::Combiner;
 use ringfleet_abi::hash::{fnv1a16, fnv1a32};
+use ringfleet_abi::limits::{BULK_SENT_BYTES_MAX, MESSAGE_SLOTS_MAX, PAYLOAD_BYTES_MAX};
+use ringfleet_abi::slots::slots_for;
 use ringfleet_ir::cuda::DeviceCode;
 
 /// A kind of message that the text names.
@@ -28,7 +30,7 @@ impl Kind {
 pub struct DeviceType {
     /// The type's name, such as `flights.carrier`.
     pub name: String,
-    /// Bytes of the state on the device, a multiple of 16, at most 4096.
+    /// Bytes of the state on the device, a multiple of 16.
     pub state_bytes: u32,
     /// Hash of the fields of the state: types with equal ones read each other's images. 0: not known.
     pub layout_hash: u64,
@@ -105,7 +107,7 @@ impl DeviceType {
 
     /// Whether a warp takes an actor with many messages in a batch (`device/hot.cuh`).
     pub(crate) fn runs_together(&self) -> bool {
-        (self.predicts() || self.folds()) && !self.text.contains(NO_HOT_PATH)
+        (self.predicts() || self.folds()) && !self.is_wide() && !self.text.contains(NO_HOT_PATH)
     }
 
     /// Whether such a warp runs handlers side by side (`device/predict.cuh`).
@@ -158,15 +160,52 @@ impl DeviceType {
         self.text.contains(COMBINER_OF)
     }
 
-    /// Slots of the longest message that the type handles or sends, as its text declares.
+    /// The value of a constant of the text, which is in decimal.
+    fn declared(&self, name: &str) -> Option<u32> {
+        let (_, rest) = self.text.split_once(&format!("constexpr u32 {name} = "))?;
+        rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+    }
+
+    /// Slots of the longest message that the type handles or sends, bulk messages aside.
     pub(crate) fn message_slots(&self) -> u32 {
-        let declared = self.text.split_once("constexpr u32 MESSAGE_SLOTS = ").map(|(_, rest)| rest);
-        declared.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()).unwrap_or(1)
+        self.declared("MESSAGE_SLOTS").unwrap_or(1)
+    }
+
+    /// Whether its width is `warp` or `block`.
+    #[must_use]
+    pub fn is_wide(&self) -> bool {
+        self.text.contains("constexpr u32 WIDTH = WIDTH_")
+    }
+
+    pub(crate) fn scratch_bytes(&self) -> u32 {
+        self.declared("SCRATCH_BYTES").unwrap_or(0)
+    }
+
+    /// The largest bulk message that it handles, or 0.
+    pub(crate) fn bulk_in_bytes(&self) -> u32 {
+        self.declared("BULK_IN_BYTES").unwrap_or(0)
+    }
+
+    /// The largest bulk message that it sends, or 0.
+    pub(crate) fn bulk_out_bytes(&self) -> u32 {
+        self.declared("BULK_OUT_BYTES").unwrap_or(0)
+    }
+
+    pub(crate) fn has_bulk(&self) -> bool {
+        self.bulk_in_bytes().max(self.bulk_out_bytes()) != 0
+    }
+
+    /// Whether one of its messages has several slots.
+    pub(crate) fn has_long_messages(&self) -> bool {
+        self.message_slots() > 1 || self.has_bulk()
     }
 
     /// Slots that one handler may send, a broadcast counted once.
     pub(crate) fn send_slots(&self) -> u32 {
-        self.max_sends * self.message_slots()
+        let longest = self.message_slots().max(slots_for(self.bulk_out_bytes() as usize) as u32);
+        // Beside the bytes of bulk messages, each send has a head and a last part, or is a long message.
+        let most = (BULK_SENT_BYTES_MAX / PAYLOAD_BYTES_MAX) as u32 + self.max_sends * (MESSAGE_SLOTS_MAX as u32 + 1);
+        (self.max_sends * longest).min(most)
     }
 
     /// Whether the text may call `Ctx::broadcast`.
@@ -218,12 +257,19 @@ impl DeviceType {
             self.folds(),
             if self.folds() { "rf_handled_combiner_of(kind)" } else { "0" }
         );
+        let (context, init) = if self.is_wide() {
+            let context =
+                format!("static constexpr u32 BULK_IN_BYTES = {};\n    typedef WideCtx", self.bulk_in_bytes());
+            (context, "memset(&state, 0, sizeof(state))".to_owned())
+        } else {
+            ("typedef Ctx".to_owned(), format!("{namespace}::init(state)"))
+        };
         let _ = writeln!(
             out,
             "struct Type {{\n    typedef {namespace}::State State;\n    static constexpr u32 MAX_SENDS = {namespace}::MAX_SENDS;\n    \
-             static constexpr u32 SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    typedef Ctx<MAX_SENDS, SLOTS> Context;\n    \
+             static constexpr u32 SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    {context}<MAX_SENDS, SLOTS> Context;\n    \
              {combiner}\n    {hot}\n    \
-             RF_FN static void init(State &state) {{ {namespace}::init(state); }}\n    RF_FN static u32 handle(State &state, const Envelope \
+             RF_FN static void init(State &state) {{ {init}; }}\n    RF_FN static u32 handle(State &state, const Envelope \
              &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
              sizeof(State) == {} && MAX_SENDS == {}, \"descriptor and text agree\");\n}} // namespace {namespace}\n",
             self.message_slots(),

@@ -194,6 +194,13 @@ impl Geometry {
         )
     }
 
+    /// Checks that the rings from and to the host hold a bulk message of so many slots whole.
+    pub(crate) fn check_bulk(&self, slots: u32) -> Result<(), GeometryError> {
+        let rings = [("ingress_slots", self.ingress_slots), ("egress_slots", self.egress_slots)];
+        let short = rings.into_iter().find(|(_, value)| *value < slots);
+        short.map_or(Ok(()), |(field, value)| Err(GeometryError { field, value }))
+    }
+
     /// Words of a row of positions: whole lines.
     #[must_use]
     pub const fn row_words(&self) -> u32 {

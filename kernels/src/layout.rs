@@ -6,6 +6,7 @@ use ringfleet_abi::KeySpace;
 use ringfleet_abi::limits::WORKERS_MAX;
 
 use crate::geometry::DEVICES_MAX;
+use crate::wide::Reach;
 
 /// A type that a shared field may have.
 trait Field {
@@ -63,6 +64,9 @@ macro_rules! device_structs {
                 ("FREEZE", TransferOp::Freeze), ("THAW", TransferOp::Thaw), ("REPLACE", TransferOp::Replace)] {
                 text.push_str(&format!("static constexpr u32 TRANSFER_{name} = {};\n", op as u32));
             }
+            for (name, reach) in [("BLOCK", Reach::Block), ("CLUSTER", Reach::Cluster), ("GRID", Reach::Grid)] {
+                text.push_str(&format!("static constexpr u32 REACH_{name} = {};\n", reach as u32));
+            }
             text.push_str(&format!("static constexpr u32 RUN_HASHED = {RUN_HASHED}, RUN_CLIENT = {RUN_CLIENT};\n"));
             text.push_str(&format!("static constexpr u32 KEY_SAMPLES = {KEY_SAMPLES}, KEY_SAMPLE_SHIFT = {KEY_SAMPLE_SHIFT};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_HALT = {SHADOW_HALT}, SHADOW_COPY = {SHADOW_COPY};\n"));
@@ -119,6 +123,10 @@ device_structs! {
         spill: u64,
         /// What was spilled last: slot << 10 | ring, position.
         spill_fresh: u64,
+        /// For each worker, a buffer in which it gathers a bulk message (`device/bulk_gather.cuh`).
+        gathered: u64,
+        /// Must be 0.
+        gather_spare: u64,
         /// Pages of spilled positions: the slot of each.
         spill_pages: u64,
         /// The pages of each ring, u16.
@@ -155,8 +163,8 @@ device_structs! {
         live: u64,
         /// Bit d: the rings with device d are closed (`device/peers.cuh`).
         absent: u32,
-        /// Must be 0.
-        spare: u32,
+        /// The [`Reach`] of work stealing.
+        steal_reach: u32,
         /// The sets' lists of shared tables (`TableEntry` in `device/ctx.cuh`), by [`SetRules::table_list`].
         table_lists: u64,
         /// [`Transfer`], and behind it a [`MovedTimer`] for each timer that a worker can have.
@@ -199,8 +207,6 @@ device_structs! {
         key_samples: u64,
         /// The order of a shadow, then a [`ShadowTask`] for each worker, then a [`ShadowReport`] of each.
         shadow: u64,
-        /// Must be 0.
-        shadow_spare: u64,
         /// The columns of the runs in the host's ring, in pinned memory: as many bytes as that ring has.
         host_runs: u64,
         /// Where the copy engine puts the same bytes; 0 if it is not used.
@@ -209,6 +215,8 @@ device_structs! {
         staged_egress: u64,
         /// [`SetRules`] by set slot.
         set_rules: u64,
+        /// The memory of wide invocations (`device/wide_layout.cuh`); 0 for a kernel without wide types.
+        wide: u64,
     }
 
     /// A packed run in the host's ring (`device/expand.cuh`).

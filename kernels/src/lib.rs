@@ -35,6 +35,7 @@ pub mod device_type;
 pub mod geometry;
 pub mod layout;
 pub mod source;
+pub mod wide;
 
 pub use device_type::{DeviceType, Kind, shipped};
 pub use geometry::{Geometry, GeometryError};

@@ -4,13 +4,14 @@ use std::fmt::Write;
 
 use ringfleet_abi::DeadReason;
 use ringfleet_abi::hash::fnv1a64;
+use ringfleet_abi::slots::slots_for;
 
 use crate::device_type::DeviceType;
 use crate::geometry::{
     COUNTERS_STRIDE, DEVICES_MAX, Geometry, GeometryError, POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX,
     SHARDS_PER_WORKER_MAX, SPILL_PAGE, TABLE_LIST_BYTES, TAG_SLOTS,
 };
-use crate::layout;
+use crate::{layout, wide};
 
 /// A compute capability, such as 9.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +81,10 @@ pub const PARAMS_SYMBOL: &str = "ringfleet_params";
 pub const SIZES_SYMBOL: &str = "ringfleet_sizes";
 /// A u32 in the module: dynamic shared memory of a block.
 pub const SHARED_BYTES_SYMBOL: &str = "ringfleet_shared_bytes";
+/// A u64 in the module of a kernel with wide types, and of no other: the size of `Params::wide`.
+pub const WIDE_BYTES_SYMBOL: &str = "ringfleet_wide_bytes";
+/// A u32 in the module of a kernel with clusters, and of no other: the blocks of a cluster.
+pub const CLUSTER_BLOCKS_SYMBOL: &str = "ringfleet_cluster_blocks";
 
 /// The options and headers of a unit that nvcc has no use for.
 pub const NVRTC_ONLY: [&str; 4] = ["-default-device", "-device-int128", "stdint.h", "stddef.h"];
@@ -102,6 +107,8 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "bell.cuh",
     "bell_lanes.cuh",
     "bench_seed.cuh",
+    "bulk.cuh",
+    "bulk_gather.cuh",
     "chores.cuh",
     "combine.cuh",
     "config.cuh",
@@ -141,10 +148,17 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "shared.cuh",
     "shed.cuh",
     "spill.cuh",
+    "steal.cuh",
     "team.cuh",
     "timer_store.cuh",
     "timers.cuh",
     "transfer.cuh",
+    "wide_api.cuh",
+    "wide_bulk.cuh",
+    "wide_layout.cuh",
+    "wide_limit.cuh",
+    "wide_loops.cuh",
+    "wide_rounds.cuh",
     "worker.cuh",
 ];
 
@@ -164,8 +178,9 @@ impl Unit {
     /// A size that is out of its range.
     pub fn new(geometry: &Geometry, arch: Arch, variant: Variant, types: &[DeviceType]) -> Result<Self, GeometryError> {
         geometry.check()?;
-        for ty in types.iter().filter(|ty| ty.message_slots() > 1 || ty.may_broadcast()) {
+        for ty in types.iter().filter(|ty| ty.has_long_messages() || ty.may_broadcast()) {
             geometry.check_long(ty.send_slots())?;
+            geometry.check_bulk(slots_for(ty.bulk_in_bytes().max(ty.bulk_out_bytes()) as usize) as u32)?;
         }
         let mut headers: Vec<(String, String)> =
             FILES.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect();
@@ -226,8 +241,17 @@ impl Unit {
     /// A size that is out of its range.
     pub fn of_handler(geometry: &Geometry, arch: Arch, ty: &DeviceType) -> Result<Self, GeometryError> {
         let unit = Self::new(geometry, arch, Variant::default(), std::slice::from_ref(ty))?;
-        let main = format!("#include \"ops.cuh\"\n{}{}", ty.source(0), include_str!("handler_kernel.cu"));
+        let kernel =
+            if ty.is_wide() { include_str!("wide_handler_kernel.cu") } else { include_str!("handler_kernel.cu") };
+        let main = format!("#include \"ops.cuh\"\n{}{kernel}", ty.source(0));
         Ok(Self { main, ..unit })
+    }
+
+    /// The same with thread-block clusters, which need compute capability 9.0.
+    #[must_use]
+    pub fn with_clusters(mut self) -> Self {
+        self.options.push(format!("-DRF_CLUSTER={}", wide::CLUSTER_BLOCKS));
+        self
     }
 
     /// The same for when somebody waits: compiled in a third of the time, to code that runs slower.
@@ -259,7 +283,9 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
     let combine_slots = if types.iter().any(DeviceType::combines) { combine_slots(geometry) } else { 0 };
     // An entry of the combiners' table needs as much shared memory as a message of the batch, and replaces one. Between batches a worker
     // lists its shards in an array of the batch, so that stays as long.
-    let batch = geometry.batch.saturating_sub(combine_slots).max(geometry.batch.min(SHARDS_PER_WORKER_MAX));
+    let of_wide = wide::options(types);
+    let displaced = combine_slots + if of_wide.is_empty() { 0 } else { wide::DISPLACED_MESSAGES };
+    let batch = geometry.batch.saturating_sub(displaced).max(geometry.batch.min(SHARDS_PER_WORKER_MAX));
     let g = geometry;
     let mut options = vec![arch, "-std=c++17".into(), "-default-device".into(), "-lineinfo".into()];
     // Types of Rust have integers of 128 bits; no operation may become part of another (kernels/device/ops.cuh says so too).
@@ -283,13 +309,13 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("TIMER_SENDS", timer_sends),
         ("POOL_PAGE_BYTES", POOL_PAGE_BYTES),
         ("DEAD_REASONS", DeadReason::COUNT as u32),
-        ("SHARED_BYTES", Geometry { batch: batch + combine_slots, ..*g }.shared_bytes()),
+        ("SHARED_BYTES", Geometry { batch: batch + displaced, ..*g }.shared_bytes()),
         ("SHARDS_MAX", SHARDS_PER_WORKER_MAX),
         ("SETS_MAX", SETS_PER_DEVICE_MAX),
         ("WORKER_SETS_MAX", SETS_PER_WORKER_MAX),
         ("TAG_SLOTS", TAG_SLOTS as u32),
         ("MAX_SENDS", max_sends),
-        ("LONG_MESSAGES", types.iter().any(|ty| ty.message_slots() > 1).into()),
+        ("LONG_MESSAGES", types.iter().any(DeviceType::has_long_messages).into()),
         ("BROADCASTS", types.iter().any(DeviceType::may_broadcast).into()),
         ("TABLES", types.iter().any(DeviceType::reads_tables).into()),
         ("TABLE_LIST_BYTES", TABLE_LIST_BYTES),
@@ -300,7 +326,7 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("COUNT", u32::from(variant.count)),
         ("PROFILE", u32::from(variant.profile)),
     ];
-    options.extend(numbers.iter().map(|(name, value)| format!("-DRF_{name}={value}")));
+    options.extend(numbers.iter().chain(&of_wide).map(|(name, value)| format!("-DRF_{name}={value}")));
     options
 }
 
@@ -319,12 +345,11 @@ fn types_text(types: &[DeviceType]) -> String {
         "RF_FN u32 dispatch(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set,\n    \
          Tally &tally) {\n    switch (set.type_index) {\n",
     );
-    for index in 0..types.len() {
+    for (index, ty) in types.iter().enumerate() {
         let namespace = DeviceType::namespace(index);
-        let _ = writeln!(
-            text,
-            "    case {index}: return run_actor<{namespace}::Type>(p, s, me, j, chain, set_index, set, tally);"
-        );
+        let run = format!("run_actor<{namespace}::Type>(p, s, me, j, chain, set_index, set, tally)");
+        let _ =
+            writeln!(text, "    case {index}: return {};", if ty.is_wide() { "defer_wide(s, j, chain)" } else { &run });
     }
     text.push_str(
         "    default:\n        const u32 after = chain ? s.after[j] : NONE16;\n        bury(p, s, me, j, RINGFLEET_DEAD_NOT_RESIDENT, 0);\n        \
@@ -355,7 +380,7 @@ fn types_text(types: &[DeviceType]) -> String {
         );
     }
     text.push_str("    default: return {};\n    }\n}\nRF_FN void init_state(u32 type_index, void *state) {\n");
-    for index in 0..types.len() {
+    for index in (0..types.len()).filter(|index| !types[*index].is_wide()) {
         let namespace = DeviceType::namespace(index);
         let _ = writeln!(
             text,
@@ -363,6 +388,7 @@ fn types_text(types: &[DeviceType]) -> String {
         );
     }
     text.push_str("}\n");
+    wide::emit_switches(&mut text, types);
     text
 }
 

@@ -6,6 +6,7 @@
 //! | [`echo`] | `echo`: the smallest one |
 //! | [`counter`] | `counter`: state, tells and asks |
 //! | [`hop`], [`hotspot`], [`roam`], [`courier`] | `hop`, `hotspot`, `roam`, `courier`: the benchmarks |
+//! | [`wide`] | `swarm`: the benchmark of parallel loops |
 //! | [`bank`] | `bank`: transfers whose total must be conserved |
 //! | [`sums`] | `sums`: keyed sums, with or without a combiner |
 //! | [`stress`] | `stress.fanin`, `stress.forktree`, `stress.multiplier`: bursts and overload |
@@ -26,10 +27,13 @@ pub mod graph;
 pub mod hop;
 pub mod hotspot;
 pub mod nexmark;
+#[doc(hidden)]
+pub mod parcel;
 pub mod roam;
 pub mod stress;
 pub mod sums;
 pub mod txmon;
+pub mod wide;
 
 use ringfleet_actor::TypeDescriptor;
 use ringfleet_actor::types;

@@ -4,11 +4,11 @@
 //! one with the only type in use. So the final kernel has the types of the deployed sets and no others. It is optimised on a thread while
 //! a slower kernel runs, and the two change places between two batches ([`super::engine::CudaEngine::poll_code`]).
 //!
-//! The slower kernel is the one that the device [started](crate::start) with, which has all types. A set of a type that the final kernel
-//! lacks brings it back, so nothing waits for the compiler.
+//! The slower kernel is the one that the device [started](crate::start) with, which has all lane types. A set of a type that the final
+//! kernel lacks brings it back, so nothing waits for the compiler.
 //!
-//! Without such a kernel, the shards of a new type wait for a fast-compile build. Types that come together are built together. If that
-//! fails, each is built alone with those that run, so that one whose code cannot be made takes no other with it.
+//! Without such a kernel, or if a wide type is in use, the shards of a new type wait for a fast-compile build. Types that come together
+//! are built together. If that fails, each is built alone with those that run, so that one whose code cannot be made takes no other with it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -68,7 +68,7 @@ pub(crate) struct Code {
     types: Vec<DeviceType>,
     loaded: Vec<u16>,
     /// The cubin that the device started with.
-    of_all_types: Option<Arc<[u8]>>,
+    of_lane_types: Option<Arc<[u8]>>,
     broken: BTreeSet<u16>,
     /// Those that are made alone, because making them with others has failed.
     alone: BTreeSet<u16>,
@@ -90,7 +90,7 @@ impl Code {
         Self {
             types: types.to_vec(),
             loaded: (0..loaded as u16).collect(),
-            of_all_types: None,
+            of_lane_types: None,
             broken: BTreeSet::new(),
             alone: BTreeSet::new(),
             making: None,
@@ -103,9 +103,19 @@ impl Code {
     }
 
     /// The kernel of a [`crate::start::Start`].
-    pub(crate) fn started(types: &[DeviceType], of_all_types: Option<Arc<[u8]>>, cache: PathBuf) -> Self {
-        let hurried = of_all_types.is_some();
-        Self { of_all_types, hurried, ..Self::new(types, if hurried { types.len() } else { 0 }, cache) }
+    pub(crate) fn started(types: &[DeviceType], of_lane_types: Option<Arc<[u8]>>, cache: PathBuf) -> Self {
+        let hurried = of_lane_types.is_some();
+        let code = Self::new(types, 0, cache);
+        Self { of_lane_types, hurried, loaded: if hurried { code.lane_types() } else { Vec::new() }, ..code }
+    }
+
+    fn lane_types(&self) -> Vec<u16> {
+        (0..self.types.len() as u16).filter(|ty| !self.types[usize::from(*ty)].is_wide()).collect()
+    }
+
+    /// The start kernel, if it has all of these types.
+    fn start_kernel_with(&self, types: &[u16]) -> Option<Arc<[u8]>> {
+        self.of_lane_types.clone().filter(|_| types.iter().all(|ty| !self.types[usize::from(*ty)].is_wide()))
     }
 
     /// The types that the kernel has, in its order.
@@ -119,13 +129,13 @@ impl Code {
         if self.broken.contains(&ty) || usize::from(ty) >= self.types.len() {
             return false;
         }
-        if !self.loaded.contains(&ty)
-            && !self.is_awaited()
-            && (self.of_all_types.is_some() || self.is_due(place.now_ns, COLLECT_NS))
-        {
+        if self.loaded.contains(&ty) || self.is_awaited() {
+            return true;
+        }
+        let types = self.together(ty, in_use, running);
+        if self.start_kernel_with(&types).is_some() || self.is_due(place.now_ns, COLLECT_NS) {
             // Nobody waits for an improvement when there is something to wait for.
             self.left = self.making.take().map(|making| making.thread).or(self.left.take());
-            let types = self.together(ty, in_use, running);
             self.make(types, false, place);
         }
         true
@@ -161,16 +171,16 @@ impl Code {
     fn make(&mut self, types: Vec<u16>, improves: bool, place: &Place<'_>) {
         let code: Vec<DeviceType> = types.iter().map(|ty| self.types[usize::from(*ty)].clone()).collect();
         let (gpu, geometry, cache) = (place.gpu.clone(), *place.geometry, self.cache.clone());
-        let (chosen, all, of_all_types) = (types.clone(), 0..self.types.len() as u16, self.of_all_types.clone());
+        let (chosen, lanes, of_lane_types) = (types.clone(), self.lane_types(), self.start_kernel_with(&types));
         let compiling = Compiling::begin();
         let make = move || {
             let _compiling = compiling;
             let unit = unit_of(&gpu, &geometry, Variant::default(), &code)?;
             let optimised =
                 if improves { Some(compile_cached(&unit, &cache)?) } else { compiled_before(&unit, &cache)? };
-            Ok(match (optimised, of_all_types) {
+            Ok(match (optimised, of_lane_types) {
                 (Some(cubin), _) => Made { types: chosen, cubin: cubin.into(), hurried: false },
-                (None, Some(cubin)) => Made { types: all.collect(), cubin, hurried: true },
+                (None, Some(cubin)) => Made { types: lanes, cubin, hurried: true },
                 (None, None) => {
                     Made { types: chosen, cubin: compile_cached(&unit.in_a_hurry(), &cache)?.into(), hurried: true }
                 }
@@ -223,7 +233,7 @@ impl Code {
         let new: Vec<u16> = types.iter().copied().filter(|ty| !self.loaded.contains(ty)).collect();
         if new.is_empty() {
             self.unimproved = Some(types.to_vec());
-        } else if types.len() == self.types.len() && self.of_all_types.take().is_some() {
+        } else if types == self.lane_types() && self.of_lane_types.take().is_some() {
             // The start kernel did not load again, which is no type's fault.
             return Vec::new();
         }
@@ -289,7 +299,16 @@ mod tests {
         let mut code = started();
         let all = code.loaded().to_vec();
         code.set_loaded(all[1..].to_vec(), false);
-        assert!(code.fail(&all).is_empty() && code.of_all_types.is_none() && code.broken.is_empty());
+        assert!(code.fail(&all).is_empty() && code.of_lane_types.is_none() && code.broken.is_empty());
+    }
+
+    #[test]
+    fn the_start_kernel_has_no_wide_type_and_is_not_brought_back_for_one() {
+        let mut types = ringfleet_kernels::shipped();
+        types[1].text.push_str("static constexpr u32 WIDTH = WIDTH_BLOCK;");
+        let code = Code::started(&types, Some(Arc::from([])), PathBuf::new());
+        assert_eq!(code.loaded(), [0, 2]);
+        assert!(code.start_kernel_with(&[2]).is_some() && code.start_kernel_with(&[1, 2]).is_none());
     }
 
     #[test]

@@ -712,6 +712,14 @@ impl Module {
         Ok(value[0])
     }
 
+    /// The same for a variable that only some modules have.
+    pub(crate) fn optional<T: Pod>(&self, name: &str) -> Result<Option<T>, CudaError> {
+        match self.variable(name) {
+            Err(CudaError::Driver { code: sys::NOT_FOUND, .. }) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// Sets a variable of the module, before what is put into the stream later.
     ///
     /// # Errors
@@ -783,6 +791,28 @@ impl Kernel<'_> {
             )
         })?;
         Ok(blocks as u32)
+    }
+
+    /// Clusters that the GPU holds at once, of a kernel that declares their size.
+    pub(crate) fn resident_clusters(&self, blocks: u32, threads: u32, shared: u32) -> Result<u32, CudaError> {
+        let config = sys::CUlaunchConfig {
+            gridDimX: blocks,
+            gridDimY: 1,
+            gridDimZ: 1,
+            blockDimX: threads,
+            blockDimY: 1,
+            blockDimZ: 1,
+            sharedMemBytes: shared,
+            hStream: ptr::null_mut(),
+            attrs: ptr::null_mut(),
+            numAttrs: 0,
+        };
+        let mut clusters = 0;
+        // SAFETY: the pointers are to locals, and the configuration has no attributes.
+        check("cuOccupancyMaxActiveClusters", unsafe {
+            sys::cuOccupancyMaxActiveClusters(&raw mut clusters, self.function, &raw const config)
+        })?;
+        Ok(clusters as u32)
     }
 
     /// Queues the kernel with these arguments, each the bytes of one parameter.

@@ -44,7 +44,7 @@ pub struct Host<'a> {
 
 /// Who runs an engine.
 pub enum Owner<'a> {
-    /// A device process. The first kernel has all types if it can ([`start`]).
+    /// A device process. The first kernel has all lane types if it can ([`start`]).
     Process(Host<'a>),
     /// Whoever drives it. The first kernel is optimised, and has the first so many types.
     Driver { loaded: usize },
@@ -96,7 +96,7 @@ impl CudaEngine {
                 let start = start::load(&gpu, &geometry, types, cache, &*clock, host.warn)?;
                 let mut resident = Resident::of_loaded(gpu, geometry, start.loaded, capacity, Some(host.map))?;
                 (host.connect)(&mut resident)?;
-                (resident, Code::started(types, start.of_all_types, cache.to_owned()), Some(start.kernel))
+                (resident, Code::started(types, start.of_lane_types, cache.to_owned()), Some(start.kernel))
             }
         };
         let records = types.iter().map(|ty| [ty.record(false), ty.record(true)]).collect();

@@ -6,15 +6,19 @@ use std::sync::Arc;
 
 use ringfleet_abi::{LAYOUT_HASH, WorkerCounters, WorkerIndex};
 use ringfleet_kernels::geometry::COUNTERS_STRIDE;
-use ringfleet_kernels::source::{KERNEL, LAYOUT_HASH_SYMBOL, PARAMS_SYMBOL, SHARED_BYTES_SYMBOL, SIZES_SYMBOL};
+use ringfleet_kernels::layout::Params;
+use ringfleet_kernels::source::{
+    CLUSTER_BLOCKS_SYMBOL, KERNEL, LAYOUT_HASH_SYMBOL, PARAMS_SYMBOL, SHARED_BYTES_SYMBOL, SIZES_SYMBOL,
+    WIDE_BYTES_SYMBOL,
+};
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
 
 use super::compile::compile_cached;
-use super::driver::{Gpu, Module, Stream};
+use super::driver::{DeviceMemory, Gpu, Module, Stream};
 use super::error::CudaError;
 use super::memory_map::{Capacity, MemoryMap};
 use super::nvshmem::Heap;
-use super::sys;
+use super::{sharing, sys};
 use ringfleet_device::shm::shared::SharedMap;
 
 /// The unit of these types for this GPU.
@@ -25,7 +29,8 @@ pub(crate) fn unit_of(
     types: &[DeviceType],
 ) -> Result<Unit, CudaError> {
     let arch = Arch { major: gpu.capability.0, minor: gpu.capability.1 };
-    Ok(Unit::new(geometry, arch, variant, types)?)
+    let unit = Unit::new(geometry, arch, variant, types)?;
+    Ok(if sharing::has_clusters(gpu.capability)? { unit.with_clusters() } else { unit })
 }
 
 /// Code that is loaded.
@@ -33,10 +38,12 @@ pub(crate) struct Loaded {
     module: Module,
     /// Dynamic shared memory of a block.
     shared_bytes: u32,
+    blocks: u32,
+    wide: Option<DeviceMemory>,
 }
 
 impl Loaded {
-    /// Loads code and checks that it is of this contract and fits.
+    /// Loads code, checks that it is of this contract and fits, and allocates what its wide types need. Only while nothing runs.
     pub(crate) fn new(gpu: &Arc<Gpu>, geometry: &Geometry, cubin: &[u8]) -> Result<Self, CudaError> {
         let module = Module::load(gpu, cubin)?;
         let hash: u64 = module.variable(LAYOUT_HASH_SYMBOL)?;
@@ -45,12 +52,18 @@ impl Loaded {
         }
         let shared_bytes: u32 = module.variable(SHARED_BYTES_SYMBOL)?;
         let kernel = module.kernel(KERNEL, shared_bytes)?;
-        let resident = kernel.blocks_per_multiprocessor(geometry.threads, shared_bytes)? * gpu.multiprocessors;
-        let blocks = geometry.workers + 1;
+        let cluster: Option<u32> = module.optional(CLUSTER_BLOCKS_SYMBOL)?;
+        let blocks = (geometry.workers + 1).next_multiple_of(cluster.unwrap_or(1));
+        let resident = match cluster {
+            Some(size) => kernel.resident_clusters(blocks, geometry.threads, shared_bytes)? * size,
+            None => kernel.blocks_per_multiprocessor(geometry.threads, shared_bytes)? * gpu.multiprocessors,
+        };
         if resident < blocks {
             return Err(CudaError::Grid { blocks, resident });
         }
-        Ok(Self { module, shared_bytes })
+        let wide_bytes: Option<u64> = module.optional(WIDE_BYTES_SYMBOL)?;
+        let wide = wide_bytes.map(|bytes| DeviceMemory::new(gpu, bytes as usize)).transpose()?;
+        Ok(Self { module, shared_bytes, blocks, wide })
     }
 }
 
@@ -69,6 +82,10 @@ pub struct Resident {
     pub geometry: Geometry,
     /// Dynamic shared memory of a block.
     pub shared_bytes: u32,
+    /// The workers, the router, and what fills the last cluster.
+    blocks: u32,
+    /// What the code needs for wide invocations.
+    wide: Option<DeviceMemory>,
     /// The NVSHMEM heap that the fabric lies in, if shards move by its puts.
     pub(crate) heap: Option<Heap>,
     /// The GPU.
@@ -103,13 +120,13 @@ impl Resident {
     pub(crate) fn of_loaded(
         gpu: Arc<Gpu>,
         geometry: Geometry,
-        Loaded { module, shared_bytes }: Loaded,
+        Loaded { module, shared_bytes, blocks, wide }: Loaded,
         capacity: &Capacity,
         shared: Option<&Arc<SharedMap>>,
     ) -> Result<Self, CudaError> {
         let (run, copy) = (Stream::new(&gpu)?, Stream::new(&gpu)?);
         let memory = MemoryMap::new(&gpu, &geometry, capacity, shared)?;
-        Ok(Self { memory, module, run, copy, geometry, shared_bytes, heap: None, gpu })
+        Ok(Self { memory, module, run, copy, geometry, shared_bytes, blocks, wide, heap: None, gpu })
     }
 
     /// Runs other code from the next launch on. Only while nothing runs.
@@ -117,7 +134,7 @@ impl Resident {
     /// # Errors
     /// Whatever does not fit; the code is as it was then.
     pub fn replace(&mut self, cubin: &[u8]) -> Result<(), CudaError> {
-        Loaded { module: self.module, shared_bytes: self.shared_bytes } =
+        Loaded { module: self.module, shared_bytes: self.shared_bytes, blocks: self.blocks, wide: self.wide } =
             Loaded::new(&self.gpu, &self.geometry, cubin)?;
         Ok(())
     }
@@ -130,14 +147,15 @@ impl Resident {
         self.gpu.make_current()?;
         let kernel = self.module.kernel(KERNEL, self.shared_bytes)?;
         // Layout hash and asserted C text agree on what `Params` is.
-        self.module.set_variable(PARAMS_SYMBOL, &self.memory.params, &self.run)?;
+        let params = Params { wide: self.wide.as_ref().map_or(0, DeviceMemory::address), ..self.memory.params };
+        self.module.set_variable(PARAMS_SYMBOL, &params, &self.run)?;
         match self.module.set_variable(SIZES_SYMBOL, &self.geometry.sizes(), &self.run) {
             // Only a portable kernel has it.
             Err(CudaError::Driver { code: sys::NOT_FOUND, .. }) => {}
             set => set?,
         }
         // SAFETY: the kernel takes nothing, and all addresses in its `Params` are memory that `self` holds until it has ended (`Drop`).
-        unsafe { kernel.launch(self.geometry.workers + 1, self.geometry.threads, self.shared_bytes, &self.run, &[]) }
+        unsafe { kernel.launch(self.blocks, self.geometry.threads, self.shared_bytes, &self.run, &[]) }
     }
 
     /// A worker's counters, by the copy engine.

@@ -12,6 +12,7 @@
 //! | [`memory_map`] | all memory of a device, allocated before the launch |
 //! | [`port`] | the host's ends of the rings |
 //! | [`kernel`] | load, launch |
+//! | [`sharing`] | the settings for work stealing and thread-block clusters |
 //! | [`peers`] | GPUs that send to each other |
 //! | `tables`, `ranges` | sets, shards, routes, shared tables and memory as the host keeps them: no driver call, tested without a GPU |
 //! | `transfer`, `records` | capture and restore, beside the running kernel |
@@ -45,6 +46,7 @@ pub mod memory_map;
 pub mod nvshmem;
 pub mod peers;
 pub mod prebuilt;
+pub mod sharing;
 pub mod start;
 pub mod types;
 

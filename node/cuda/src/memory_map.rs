@@ -159,6 +159,7 @@ impl MemoryMap {
         let ingress = device(workers * geometry.ingress_slots as usize * slot)?;
         let spill = device(spill_slots * slot)?;
         let spill_fresh = device(spill_slots * 8)?;
+        let gathered = device(workers * (ringfleet_abi::limits::BULK_BYTES_MAX + 128))?;
         let spill_pages = device(workers * geometry.spill_pages() as usize * SPILL_PAGE as usize * 4)?;
         let spill_table = device(workers * geometry.spill_rings() as usize * geometry.spill_table() as usize * 2)?;
         let spill_free_pages = device(workers * geometry.spill_pages() as usize * 4)?;
@@ -221,6 +222,7 @@ impl MemoryMap {
             tags: tags.address(),
             spill: spill.address(),
             spill_fresh: spill_fresh.address(),
+            gathered: gathered.address(),
             spill_pages: spill_pages.address(),
             spill_table: spill_table.address(),
             spill_free_pages: spill_free_pages.address(),
@@ -234,12 +236,13 @@ impl MemoryMap {
             profile: profile.address(),
             transfer: transfer.address(),
             shadow: shadow.address(),
+            steal_reach: super::sharing::steal_reach()? as u32,
             routes_len: capacity.shards,
             host_ingress_slots: capacity.host_ingress_slots,
             ..pool.params
         };
         let mut rest = vec![ingress, spill, spill_fresh, spill_pages, spill_table, spill_free_pages, spill_free, saves];
-        rest.extend([timer_keys, timer_messages, staged_egress]);
+        rest.extend([timer_keys, timer_messages, gathered, staged_egress]);
         Ok(Self {
             params,
             arena,

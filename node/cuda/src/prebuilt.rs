@@ -1,4 +1,4 @@
-//! Kernels that `ringfleet compile` built ahead of time: one portable kernel for each architecture, with all actor types of a program.
+//! Kernels that `ringfleet compile` built ahead of time: one portable kernel for each architecture, with all lane types of a program.
 //!
 //! A file is a cubin, the key of its unit and a checksum. The key covers the sources and options, but neither the compiler nor the driver:
 //! every CUDA 13 driver loads the cubins of every NVRTC 13. Nodes only read these files.
@@ -12,6 +12,7 @@ use crate::compile::{compile, unsealed, write_sealed};
 use crate::doctor::{Finding, Report, State};
 use crate::error::CudaError;
 use crate::look::fitness_of;
+use crate::start::lane_types;
 
 /// The variable that names the folder.
 pub const FOLDER_VARIABLE: &str = "RINGFLEET_KERNELS";
@@ -49,7 +50,7 @@ pub enum BuildError {
     },
 }
 
-/// Compiles the portable kernel of these types into `folder`, which exists. Returns `false` if the file was up to date.
+/// Compiles the portable kernel of the lane types among these into `folder`, which exists. Returns `false` if the file was up to date.
 ///
 /// # Errors
 /// [`BuildError`]; an earlier file is then unchanged.
@@ -58,7 +59,7 @@ pub fn build(folder: &Path, (major, minor): (u32, u32), types: &[DeviceType]) ->
     if matches!(read(&file, arch, types), Some(Ok(_))) {
         return Ok(false);
     }
-    let unit = Unit::portable(arch, types).map_err(CudaError::from)?;
+    let unit = Unit::portable(arch, &lane_types(types)).map_err(CudaError::from)?;
     write(&file, &compile(&unit)?, &unit).map_err(|cause| BuildError::Write { file, cause })?;
     Ok(true)
 }
@@ -76,7 +77,7 @@ fn read(file: &Path, arch: Arch, types: &[DeviceType]) -> Option<Result<Vec<u8>,
     };
     let Some(mut cubin) = unsealed(bytes) else { return Some(Err("it is damaged".into())) };
     let key = cubin.split_off(cubin.len().saturating_sub(size_of::<u64>()));
-    let is_ours = Unit::portable(arch, types).is_ok_and(|unit| key == unit.cache_key().to_le_bytes());
+    let is_ours = Unit::portable(arch, &lane_types(types)).is_ok_and(|unit| key == unit.cache_key().to_le_bytes());
     Some(if is_ours { Ok(cubin) } else { Err("it was built by another program, or another version of it".into()) })
 }
 

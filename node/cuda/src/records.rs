@@ -78,7 +78,7 @@ impl Records {
     /// The records that are copied next. Those that have no place are a piece of their own.
     fn piece(&self, from: usize) -> Range<usize> {
         let end = if from < self.capacity { self.capacity } else { self.count() };
-        from..end.min(from + PIECE_WORDS / self.record_words())
+        from..end.min(from + (PIECE_WORDS / self.record_words()).max(1))
     }
 
     /// The key words of a piece, if it consists of places of a hashed table.

@@ -1,6 +1,7 @@
-//! The kernel that a device process starts with. It has all actor types, so that no set waits for the compiler ([`crate::code`]).
+//! The kernel that a device process starts with. It has all lane types, so that none of their sets waits for the compiler
+//! ([`crate::code`]). Wide types are compiled when they are first used, so a program that has some starts as fast as one that has none.
 //!
-//! It is the first of these that loads: a [`prebuilt`] one, a fast-compile build of all types, and a kernel without types.
+//! It is the first of these that loads: a [`prebuilt`] one, a fast-compile build of those types, and a kernel without types.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -15,6 +16,7 @@ use crate::driver::Gpu;
 use crate::error::CudaError;
 use crate::kernel::{Loaded, unit_of};
 use crate::prebuilt::{self, Target};
+use crate::sharing;
 
 const MODE_VARIABLE: &str = "RINGFLEET_GPU_START";
 /// Half of the time that an agent gives a GPU to start. A build that takes longer goes on in the background, into the cache.
@@ -81,9 +83,14 @@ pub struct StartKernel {
 /// A first kernel, loaded.
 pub(crate) struct Start {
     pub(crate) loaded: Loaded,
-    /// Its cubin, if it has all types.
-    pub(crate) of_all_types: Option<Arc<[u8]>>,
+    /// Its cubin, if it has the lane types.
+    pub(crate) of_lane_types: Option<Arc<[u8]>>,
     pub(crate) kernel: StartKernel,
+}
+
+/// The types of a start kernel.
+pub(crate) fn lane_types(types: &[DeviceType]) -> Vec<DeviceType> {
+    types.iter().filter(|ty| !ty.is_wide()).cloned().collect()
 }
 
 /// Loads the first kernel. `warn` is told of each better one that could not be used.
@@ -96,10 +103,13 @@ pub(crate) fn load(
     warn: &mut dyn FnMut(String),
 ) -> Result<Start, CudaError> {
     let (mode, began_ns) = (Mode::of_environment()?, clock.monotonic_ns());
+    let types = &lane_types(types);
+    // Else a wrong setting would go unnoticed while a prebuilt kernel runs, which has no clusters.
+    sharing::has_clusters(gpu.capability)?;
     let start = |cubin: Vec<u8>, source| {
         let loaded = Loaded::new(gpu, geometry, &cubin)?;
         let kernel = StartKernel { source, took_ms: clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000 };
-        Ok::<_, CudaError>(Start { loaded, of_all_types: (source != Source::Empty).then(|| cubin.into()), kernel })
+        Ok::<_, CudaError>(Start { loaded, of_lane_types: (source != Source::Empty).then(|| cubin.into()), kernel })
     };
     if mode != Mode::Empty && !types.is_empty() {
         let target =

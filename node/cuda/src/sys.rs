@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 pub(crate) use cudarc::driver::sys::{
     CU_MEMHOSTALLOC_DEVICEMAP, CU_MEMHOSTALLOC_PORTABLE, CU_MEMHOSTREGISTER_DEVICEMAP, CU_MEMHOSTREGISTER_PORTABLE,
     CUcontext, CUdevice, CUdevice_attribute, CUdeviceptr, CUfunction, CUfunction_attribute, CUgraph, CUgraphExec,
-    CUmemAccess_flags, CUmemAccessDesc, CUmemAllocationGranularity_flags, CUmemAllocationHandleType,
+    CUlaunchConfig, CUmemAccess_flags, CUmemAccessDesc, CUmemAllocationGranularity_flags, CUmemAllocationHandleType,
     CUmemAllocationProp, CUmemAllocationType, CUmemGenericAllocationHandle, CUmemLocationType, CUmodule, CUstream,
     CUstream_flags, CUstreamCaptureMode, CUuuid,
 };
@@ -117,6 +117,7 @@ entry_points! {
     cuOccupancyMaxActiveBlocksPerMultiprocessor(
         num_blocks: *mut c_int, func: CUfunction, block_size: c_int, dynamic_smem_size: usize
     );
+    cuOccupancyMaxActiveClusters(num_clusters: *mut c_int, func: CUfunction, config: *const CUlaunchConfig);
     cuStreamBeginCapture_v2(h_stream: CUstream, mode: CUstreamCaptureMode);
     cuStreamCreate(ph_stream: *mut CUstream, flags: c_uint);
     cuStreamDestroy_v2(h_stream: CUstream);

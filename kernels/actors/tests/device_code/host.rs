@@ -24,7 +24,7 @@ const RUN: &str = include_str!("run.cu");
 
 /// Compiles the device code of these programs.
 pub fn compile(name: &str, programs: &[Program]) -> Host {
-    let mut text = String::from("#include \"ops.cuh\"\n");
+    let mut text = String::from("#include <cstring>\n#include \"ops.cuh\"\n");
     let mut calls = String::new();
     let mut state_bytes = Vec::new();
     let sent_bytes = programs.iter().map(|program| program.max_sends as usize * (40 + 32 * program.message_slots()));
@@ -36,6 +36,7 @@ pub fn compile(name: &str, programs: &[Program]) -> Host {
         state_bytes.push(ty.state_bytes as usize);
     }
     let _ = writeln!(text, "#define RUN_TYPES{calls}\n#define SENT_BYTES {}", sent_bytes.max().unwrap_or(0));
+    let _ = writeln!(text, "#define STATE_BYTES {}", state_bytes.iter().max().unwrap_or(&0));
     text += "#line 1 \"run.cu\"\n";
     text += RUN;
     Host { binary: compile_text(name, &text), state_bytes }
@@ -46,7 +47,9 @@ pub fn compile_text(name: &str, text: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::create_dir_all(&folder).expect("the folder can be made");
     let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).expect("the folder is writable");
-    for (name, text) in FILES.iter().filter(|(name, _)| ["base.cuh", "ctx.cuh", "ops.cuh"].contains(name)) {
+    for (name, text) in
+        FILES.iter().filter(|(name, _)| ["base.cuh", "ctx.cuh", "ops.cuh", "wide_api.cuh"].contains(name))
+    {
         write(name, text);
     }
     // `ctx.cuh` needs no more of it.
@@ -138,6 +141,11 @@ impl Host {
                     2 => Target::Timer { delay_ms: detail },
                     _ => Target::Set(SetId(envelope.to_set)),
                 };
+                if envelope.is_bulk() {
+                    let len = envelope.message_len();
+                    effects.sends.extend(envelope.split(bytes.take(len)).map(|slot| (target, slot)));
+                    continue;
+                }
                 // The first slot is compared as the device wrote it, including the bytes behind a short payload.
                 let payload =
                     [&envelope.payload[..], bytes.take(32 * usize::from(envelope.following_slots()))].concat();

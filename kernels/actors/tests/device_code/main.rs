@@ -18,6 +18,7 @@ mod schedule;
 mod scoring;
 mod singles;
 mod txmon;
+mod wide;
 mod written;
 
 use compare::{Random, compare, compare_streams, stream};

@@ -3,6 +3,7 @@
 // message its fault or what it did, then the state; handlings behind a fault that failed the actor, or behind its stop, are left out.
 // The types come before this text; RUN_TYPES calls them by number.
 #include <cstdio>
+#include <cstdlib>
 #include <cstring>
 #include <vector>
 
@@ -24,6 +25,9 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
     A::init(state);
     Keep keep = {};
     const TableEntry tables[16] = {};
+    constexpr bool WIDE = !__is_same(typename A::Context, Ctx<A::MAX_SENDS, A::SLOTS>);
+    constexpr u32 SCRATCH = 64 << 10, PAYLOAD = RINGFLEET_BULK_BYTES_MAX;
+    unsigned char *memory = WIDE ? static_cast<unsigned char *>(malloc(SCRATCH + PAYLOAD * (1 + A::MAX_SENDS))) : nullptr;
     bool over = false;
     for (u32 at = 0; at < count && !over; at++) {
         Envelope message;
@@ -31,7 +35,17 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
         memcpy(&message, in + at * ENTRY_BYTES, 64);
         memcpy(&hlc, in + at * ENTRY_BYTES + 64, 8);
         typename A::Context ctx(message, hlc);
-        const u32 following = following_slots(message.bits);
+        u32 following = following_slots(message.bits);
+        if constexpr (WIDE) {
+            const u32 head = is_bulk(message.bits);
+            if (head) memcpy(&following, message.payload + 4, 4);
+            memset(memory, 0xa5, SCRATCH);
+            memset(memory + SCRATCH, 0, PAYLOAD);
+            for (u32 k = head; k <= following; k++) memcpy(memory + SCRATCH + (k - head) * 32, in + (at + k) * ENTRY_BYTES + 32, 32);
+            ctx.wide.scratch = memory;
+            ctx.payload = memory + SCRATCH;
+            ctx.outbox = memory + SCRATCH + PAYLOAD;
+        }
         if constexpr (A::SLOTS > 1)
             for (u32 k = 0; k < following && k + 1 < A::SLOTS; k++)
                 memcpy(&ctx.rest_in[k * 4], in + (at + 1 + k) * ENTRY_BYTES + 32, 32);
@@ -45,6 +59,7 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
         if (fault != FAULT_NONE) {
             out.word(ctx.site);
             over = fault != FAULT_BAD_MESSAGE;
+            if (WIDE && over) A::init(state);
             continue;
         }
         out.word(ctx.stopped ? 1 : 0);
@@ -54,11 +69,17 @@ template <class A> RF_SLOW void run(u32 tag, const unsigned char *in, u32 count,
             out.word(ctx.out[k].how);
             out.word(ctx.out[k].detail);
             out.put(&ctx.out[k].envelope, 64);
+            if constexpr (WIDE) {
+                BulkBody body;
+                memcpy(&body, ctx.out[k].envelope.payload, sizeof body);
+                if (is_bulk(ctx.out[k].envelope.bits)) out.put(ctx.outbox + body.offset, body.bytes);
+            }
             if constexpr (A::SLOTS > 1) out.put(ctx.rest_out[k], following_slots(ctx.out[k].envelope.bits) * 32);
         }
         over = ctx.stopped;
     }
     out.put(&state, sizeof state);
+    if (WIDE) free(memory);
 }
 
 RF_FN void run_type(u32 type, const unsigned char *in, u32 count, Out &out) {
@@ -66,7 +87,7 @@ RF_FN void run_type(u32 type, const unsigned char *in, u32 count, Out &out) {
 }
 
 // The most that one stream puts out. SENT_BYTES is the most that one handling of these types sends.
-static size_t most(u32 count) { return 4096 + 64 + (size_t)count * (16 + SENT_BYTES); }
+static size_t most(u32 count) { return STATE_BYTES + 64 + (size_t)count * (16 + SENT_BYTES); }
 
 #if defined(__CUDACC__)
 __global__ void run_all(const unsigned char *in, const u64 *from, unsigned char *out, const u64 *to, u32 *lengths, u32 streams) {

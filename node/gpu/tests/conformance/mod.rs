@@ -3,6 +3,7 @@
 #![allow(missing_docs)]
 
 mod actors;
+mod bulk;
 mod combine;
 mod fleet;
 mod growth;
@@ -12,6 +13,7 @@ mod rig;
 mod runs;
 mod shadow;
 mod tables;
+mod wide;
 
 use std::collections::BTreeMap;
 

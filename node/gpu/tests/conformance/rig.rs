@@ -8,7 +8,7 @@ use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, KeySpace, RestartMode, RouteTarget, SessionId, SetId, ShardId,
     ShardIndex, Status, WorkerCounters, WorkerIndex,
 };
-use ringfleet_actor::Message;
+use ringfleet_actor::{Message, TypeDescriptor};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::Device;
 use ringfleet_gpu::image::Image;
@@ -69,19 +69,25 @@ pub struct Rig {
     pub restart: RestartMode,
     out: Vec<Envelope>,
     version: u64,
+    /// The device's.
+    types: Vec<&'static TypeDescriptor>,
 }
 
 impl Rig {
     pub fn new(device: Box<dyn Device>) -> Self {
+        Self::with_types(device, super::types())
+    }
+
+    pub fn with_types(device: Box<dyn Device>, types: Vec<&'static TypeDescriptor>) -> Self {
         let (statuses, out, restart) = (Vec::new(), Vec::new(), RestartMode::Stop);
-        let mut rig = Self { device, statuses, drains: true, pushed: 0, epoch: EPOCH, restart, out, version: 0 };
+        let mut rig = Self { device, statuses, drains: true, pushed: 0, epoch: EPOCH, restart, out, version: 0, types };
         rig.submit(Control::Lease { deadline_ns: SystemClock.monotonic_ns() + 3_600_000_000_000 });
         rig
     }
 
     /// Adds a set without assigning its shards.
     pub fn add(&mut self, name: &str, keys: KeySpace, shards: u16, actors_per_shard: u32) -> Set {
-        let index = super::types().iter().position(|ty| ty.name == name).expect("a type") as u16;
+        let index = self.types.iter().position(|ty| ty.name == name).expect("a type") as u16;
         let (set, tag) = (Set { id: SetId(index + 1), keys, shards }, fnv1a32(name.as_bytes()));
         let (type_index, restart) = (Some(index), self.restart);
         self.submit(Control::AddSet { set: set.id, tag, type_index, keys, shards, actors_per_shard, restart });

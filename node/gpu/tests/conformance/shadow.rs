@@ -29,17 +29,17 @@ impl Rig {
         is_done
     }
 
-    fn shadow(&mut self, ticket: u64, set: Set) -> bool {
+    pub(super) fn shadow(&mut self, ticket: u64, set: Set) -> bool {
         self.step(ticket, ShadowStep::Halt) && self.copy_and_proceed(ticket, set)
     }
 
-    fn read(&mut self, ticket: u64, shard: Option<ShardId>) -> Option<Image> {
+    pub(super) fn read(&mut self, ticket: u64, shard: Option<ShardId>) -> Option<Image> {
         let is_done = self.step(ticket, ShadowStep::Read(shard));
         Some(self.device.images().take_read(ticket, shard).expect("an answer has its bytes").finish())
             .filter(|_| is_done)
     }
 
-    fn read_shard(&mut self, ticket: u64, shard: ShardId) -> Contents {
+    pub(super) fn read_shard(&mut self, ticket: u64, shard: ShardId) -> Contents {
         self.read(ticket, Some(shard)).expect("it is kept").read().expect("whole")
     }
 }

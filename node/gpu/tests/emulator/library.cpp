@@ -440,6 +440,11 @@ int cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int, si
     *blocks = 1;
     return OK;
 }
+// Only of kernels whose clusters are pairs.
+int cuOccupancyMaxActiveClusters(int *clusters, Function *, const void *) {
+    *clusters = multiprocessors() / 2;
+    return OK;
+}
 int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsigned threads, unsigned, unsigned,
                    unsigned, Stream *stream, void **arguments, void **) {
     if (stream->graph != nullptr) {

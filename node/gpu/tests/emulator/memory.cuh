@@ -34,6 +34,39 @@ template <class T> T load_block(const T *p) {
     return value;
 }
 RF_FN void fence_block() { maybe_yield(); }
+#define RF_CLUSTER_DIMS
+#if RF_CLUSTER > 1
+// Of each block: its shared memory, while it may be touched. Of each cluster's first block: how many blocks have come to its barriers.
+static unsigned char *emulated_shared[RINGFLEET_WORKERS_MAX + RF_CLUSTER];
+static unsigned emulated_arrivals[RINGFLEET_WORKERS_MAX + RF_CLUSTER];
+
+template <class T> T *in_block(T *shared, u32 block) {
+    if (block / RF_CLUSTER != blockIdx.x / RF_CLUSTER) emulator::fail("that block is not in this cluster");
+    unsigned char *memory = __atomic_load_n(emulated_shared + block, __ATOMIC_ACQUIRE);
+    if (memory == nullptr) emulator::fail("that block has not begun, or has ended");
+    return (T *)(memory + ((const unsigned char *)shared - emulator::block->memory));
+}
+RF_FN void fence_cluster() { fence_gpu(); }
+// The kernel has two of these: one after which its blocks touch each other's memory, and one after which they end.
+RF_FN void sync_cluster() {
+    emulator::wait_at(emulator::BARRIERS - 1, blockDim.x);
+    if (threadIdx.x == 0) {
+        const bool begins = emulated_shared[blockIdx.x] == nullptr;
+        if (begins) emulated_store(emulated_shared + blockIdx.x, emulator::block->memory);
+        unsigned *arrivals = emulated_arrivals + blockIdx.x / RF_CLUSTER * RF_CLUSTER;
+        const unsigned all = (__atomic_fetch_add(arrivals, 1, __ATOMIC_ACQ_REL) / RF_CLUSTER + 1) * RF_CLUSTER;
+        const timespec pause = {0, 100000};
+        while (__atomic_load_n(arrivals, __ATOMIC_ACQUIRE) < all) nanosleep(&pause, nullptr);
+        if (!begins) emulated_store<unsigned char *>(emulated_shared + blockIdx.x, nullptr);
+    }
+    emulator::wait_at(emulator::BARRIERS - 1, blockDim.x);
+}
+RF_FN uint4 load_cluster_16(const void *p) { return __ldcv((const uint4 *)p); }
+RF_FN void store_cluster_16(void *p, uint4 v) {
+    emulated_store((u64 *)p, (u64)v.y << 32 | v.x);
+    emulated_store((u64 *)p + 1, (u64)v.w << 32 | v.z);
+}
+#endif
 RF_FN u32 load_peer(const u32 *p) { return emulated_load(p); }
 RF_FN u32 load_peer_acquire(const u32 *p) { return emulated_load(p); }
 RF_FN void store_peer(u32 *p, u32 v) { emulated_store(p, v); }
