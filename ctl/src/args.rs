@@ -2,7 +2,7 @@
 
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 #[cfg(feature = "demo")]
-use ringfleet_apps::txmon::TxmonArgs;
+use ringfleet_apps::{demo, txmon::TxmonArgs};
 use ringfleet_bench::score::ScoreArgs;
 use ringfleet_bench::start::StartArgs;
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
@@ -53,14 +53,19 @@ pub(crate) enum ClusterVerb {
 
 /// The whole command line.
 pub(crate) fn command() -> Command {
-    ClusterVerb::augment_subcommands(CompilerVerb::augment_subcommands(Cli::command()))
+    let command = ClusterVerb::augment_subcommands(CompilerVerb::augment_subcommands(Cli::command()));
+    #[cfg(feature = "demo")]
+    let command = command
+        .mut_subcommand("demo", demo::extend)
+        .mut_subcommand("bench", |bench| bench.subcommand(ringfleet_bench::app::AppArgs::command()));
+    command
 }
 
 /// The flags of `demo`, `get`, `status`, `gateway` and `node`, whose public variants of [`Verb`] have no room for them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Switches {
     #[cfg(feature = "demo")]
-    pub txmon: TxmonArgs,
+    pub demo: demo::Choice,
     pub watch: bool,
     pub check: bool,
     pub gateway: ServingArgs,
@@ -74,11 +79,9 @@ impl Switches {
         let gateway = matches.subcommand_matches("gateway").and_then(|flags| ServingArgs::from_arg_matches(flags).ok());
         let node = matches.subcommand_matches("node").and_then(|flags| TuningArgs::from_arg_matches(flags).ok());
         let (gateway, node) = (gateway.unwrap_or_default(), node.unwrap_or_default());
-        #[cfg(feature = "demo")]
-        let txmon = matches.subcommand_matches("demo").and_then(|flags| TxmonArgs::from_arg_matches(flags).ok());
         Self {
             #[cfg(feature = "demo")]
-            txmon: txmon.unwrap_or_default(),
+            demo: demo::Choice::of(matches.subcommand_matches("demo")),
             watch: is_on("get", "watch"),
             check: is_on("status", "check"),
             gateway,

@@ -12,7 +12,7 @@
 //!
 //! | Default feature | What it adds |
 //! |---|---|
-//! | `demo` | `ringfleet demo` and its 6 MB of data |
+//! | `demo` | `ringfleet demo` and its 8 MB of data |
 //! | `parquet` | Parquet files in `load`, `export` and `table put` |
 //! | `s3` | Checkpoints and journals in S3 |
 //! | `top` | `ringfleet top` |

@@ -5,6 +5,8 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
+#[cfg(feature = "demo")]
+use ringfleet_bench::app::AppArgs;
 use ringfleet_bench::score::{self, ScoreArgs};
 use ringfleet_bench::start::{self, StartArgs};
 use ringfleet_commands::app::{App, with_connection_error};
@@ -53,6 +55,11 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 
 /// The outcome of the command, or why it cannot be read.
 fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<CtlResult, clap::Error> {
+    #[cfg(feature = "demo")]
+    if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("app")) {
+        let (global, args) = (GlobalArgs::from_arg_matches(matches)?, AppArgs::from_arg_matches(flags)?);
+        return Ok(bench(global, types, async move |app| ringfleet_bench::app::run(app, &args).await));
+    }
     Ok(if matches.subcommand_name().is_some_and(CompilerVerb::has_subcommand) {
         run_compiler(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
     } else if let Some(flags) = matches.subcommand_matches("checkpoint").and_then(|it| it.subcommand_matches("prune")) {
@@ -166,7 +173,7 @@ fn check_programs(types: &[&'static TypeDescriptor]) -> CtlResult {
 async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
     match verb {
         #[cfg(feature = "demo")]
-        Verb::Demo(args) => ringfleet_apps::demo::run_with(app, &args, &switches.txmon).await,
+        Verb::Demo(args) => ringfleet_apps::demo::run_with(app, &args, &switches.demo).await,
         Verb::New(args) => cmd::new::run(&args),
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
         Verb::Node(args) => ringfleet_commands::cmd::node::run_with(app, args, switches.node).await,

@@ -11,6 +11,7 @@ pub mod notebook;
 pub mod scorer;
 pub mod scribe;
 pub mod streams;
+pub mod summer;
 pub mod tabled;
 pub mod wallet;
 
@@ -21,8 +22,11 @@ use ringfleet_actor::TypeDescriptor;
 pub fn types() -> Vec<&'static TypeDescriptor> {
     let mut types = ringfleet_actors::types();
     types.extend(ringfleet_actor::types![actors::Stage, actors::Player, scribe::Scribe]);
-    types.extend(ringfleet_actor::types![notebook::Notebook, tabled::Tabled]);
+    types.extend(ringfleet_actor::types![notebook::Notebook, summer::Summer, tabled::Tabled]);
     types.extend(ringfleet_actor::types![customer::Customer, embedding::Embedding, scorer::Scorer]);
+    types.extend(ringfleet_actors::wide::types());
+    types.extend(ringfleet_app_actors::types());
+    types.extend(ringfleet_actor::types![ringfleet_actors::parcel::Parcel]);
     types.extend(wallet::selected());
     types
 }

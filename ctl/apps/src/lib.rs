@@ -1,7 +1,7 @@
 //! `ringfleet demo` and its sample applications. Internal to Ringfleet.
 //!
 //! [`demo`] starts a temporary cluster, injects the faults and checks the message accounting. `driver` is its interface to an
-//! application. Every other folder is one application. Only the `demo` feature of `ringfleet` builds this crate.
+//! application. Every other folder is one application, and [`mod@bench`] measures some. Only the `demo` feature of `ringfleet` builds this crate.
 //!
 //! # Adding an application
 //!
@@ -11,18 +11,24 @@
 //!
 //! 1. Make a folder with its actors, their manifests, a driver, and a reference: a serial computation that shares no logic with the
 //!    handlers. The actors of `flights`, `graph`, `txmon` and `nexmark` are in `kernels/actors` instead, because
-//!    `ringfleet::actors` exports them.
+//!    `ringfleet::actors` exports them. Wide actors are in `kernels/apps`, where their tests build quickly.
 //! 2. Implement `driver::Application`. `run` streams the input, and `judge` compares the results with the reference.
-//! 3. Pass its actor types to `ringfleet::run` in `ctl/src/main.rs`, under the `demo` feature.
-//! 4. Give it a name on the command line that leads to `demo::demonstrate`. [`demo::AppName`] and [`demo::DemoArgs`] are released and
-//!    cannot grow, so the name belongs in a private type beside them in `ctl/src/args.rs`.
+//! 3. Add its actor types to [`types`], which the stock program links.
+//! 4. Give it a name and flags in `demo/choice.rs`, because [`demo::AppName`] and [`demo::DemoArgs`] are released and cannot grow.
+//!    For `bench app`, add it to [`bench::BenchApp`].
 //! 5. Add a run with exact results to `ctl/tests/demo.rs`, and a section to `docs/develop/applications.md`.
 
 #![warn(unreachable_pub)]
 
+mod audio;
+pub mod bench;
 pub mod demo;
 mod driver;
 pub mod flights;
 pub mod graph;
+mod montecarlo;
 pub mod nexmark;
 pub mod txmon;
+mod wavesim;
+
+pub use ringfleet_app_actors::types;

@@ -163,12 +163,9 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
         plan = plan.lasting(millis);
     }
     let mut rig = Rig::new(device, types, clock.clone());
-    let measured = device::run(
-        &mut rig,
-        &plan,
-        &mut rows,
-        |what| tracing::info!(target: "ringfleet::cmd::bench", %what, "measuring"),
-    );
+    let note = |what: &str| tracing::info!(target: "ringfleet::cmd::bench", %what, "measuring");
+    let measured = device::run(&mut rig, &plan, &mut rows, note)
+        .and_then(|()| device::tiers::run(&mut rig, &plan, wanted.kind() == Kind::Gpu, &mut rows, note));
     let stopped = rig.stop();
     let mut ended = measured.and(stopped).map_err(|error| error.to_string());
     if let (Ok(()), Some(gpu)) = (&ended, gpu) {

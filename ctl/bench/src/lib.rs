@@ -5,6 +5,8 @@
 
 #![warn(unreachable_pub)]
 
+#[cfg(feature = "demo")]
+pub mod app;
 pub mod bank;
 pub mod cluster;
 pub mod command;

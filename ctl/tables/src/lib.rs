@@ -6,6 +6,7 @@
 //! | `import` | Recognises a file, and reads it as its table's schema demands |
 //! | `arrays` | The named arrays of NumPy and safetensors files |
 //! | `fields`, `fill` | Which array fills which field, and the rows that result |
+//! | `grid` | One array with its shape, for the sample applications |
 //! | `model` | XGBoost, LightGBM and dense networks to the encoding of `ringfleet_abi::model` |
 //!
 //! CSV, JSON Lines and Parquet are read by `ringfleet-records`.
@@ -17,11 +18,13 @@ mod element;
 mod error;
 mod fields;
 mod fill;
+mod grid;
 mod import;
 mod model;
 #[cfg(test)]
 mod tests;
 
 pub use error::{Error, row_error_kind};
+pub use grid::import_grid;
 pub use import::{ImportOptions, Imported, import_bytes, import_file};
 pub use model::{Activation, ImportedModel, ModelOptions, import_model};

@@ -12,3 +12,9 @@ pub static TXMON_MODELS: [&[u8]; 2] = [include_bytes!("txmon-model-1.json"), inc
 
 /// The thresholds that `txmon` switches to, as CSV.
 pub static TXMON_RULES: &[u8] = include_bytes!("txmon-rules.csv");
+
+/// The ETOPO5 relief of the North Pacific (NOAA, public domain) as a gzipped NumPy array, from `north_pacific.py`.
+pub static NORTH_PACIFIC: &[u8] = include_bytes!("etopo5-north-pacific.npy.gz");
+
+/// The European Central Bank's euro reference rates from 1999 to 2026, unchanged, as gzipped CSV from `euro_rates.py`.
+pub static EURO_RATES: &[u8] = include_bytes!("ecb-euro-rates.csv.gz");

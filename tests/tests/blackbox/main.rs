@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod apps;
 mod bad_input;
 mod bench;
 mod clock;
@@ -11,6 +12,7 @@ mod faults;
 mod fence;
 mod files;
 mod flow;
+mod full_oracles;
 mod gateway;
 mod inspecting;
 mod keys;
@@ -21,6 +23,7 @@ mod operations;
 mod overload;
 mod plane;
 mod redeploy;
+mod reductions;
 mod released;
 mod roles;
 mod support;

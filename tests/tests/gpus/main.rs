@@ -2,10 +2,12 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod apps;
 #[path = "../../../node/gpu/tests/common/emulated.rs"]
 mod emulated;
 mod moves;
 mod recovery;
+mod reductions;
 #[path = "../blackbox/support.rs"]
 mod support;
 

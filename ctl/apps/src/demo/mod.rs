@@ -16,6 +16,7 @@
 
 mod accounting;
 mod chaos;
+mod choice;
 mod crash;
 mod leader;
 mod quiet;
@@ -37,13 +38,19 @@ use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 use ringfleet_proto::control::Durability;
 use tempfile::TempDir;
 
+pub use self::choice::{Choice, extend};
+use crate::audio::Audio;
 use crate::demo::accounting::Accounting;
+use crate::demo::choice::Name;
 use crate::demo::quiet::{node_pages, wait_quiet};
 use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
 use crate::driver::progress::Progress;
 use crate::driver::{Application, Stage};
-use crate::txmon::{Txmon, TxmonArgs};
+use crate::graph::ranges::{GraphArgs, Ranges};
+use crate::montecarlo::Montecarlo;
+use crate::txmon::Txmon;
+use crate::wavesim::Wavesim;
 use crate::{flights, graph, nexmark};
 
 /// How long starting the cluster may take.
@@ -79,7 +86,7 @@ pub struct DemoArgs {
     /// Sample application to run.
     #[arg(long, value_enum, default_value_t)]
     pub app: AppName,
-    /// CSV, JSON Lines or Parquet file, optionally gzipped, or `-` for stdin [default: the built-in data].
+    /// CSV, JSON Lines or Parquet file, optionally gzipped, or what --app says; `-` for stdin [default: the built-in data].
     #[arg(long, value_name = "FILE", visible_alias = "events")]
     pub input: Option<PathBuf>,
     /// Number of nodes.
@@ -107,24 +114,29 @@ pub struct DemoArgs {
 
 /// Runs the demonstration.
 pub async fn run(app: &App, args: &DemoArgs) -> CtlResult {
-    run_with(app, args, &TxmonArgs::default()).await
+    run_with(app, args, &Choice::default()).await
 }
 
-/// As [`run`], with the flags of `txmon`.
-pub async fn run_with(app: &App, args: &DemoArgs, txmon: &TxmonArgs) -> CtlResult {
-    if args.app != AppName::Txmon && *txmon != TxmonArgs::default() {
-        let cause = "--rules, --model, --seed and --save-features need --app txmon";
-        return Err(CtlError::usage("reading the command line", cause));
-    }
+/// As [`run`], with the applications and flags that [`extend`] adds.
+pub async fn run_with(app: &App, args: &DemoArgs, choice: &Choice) -> CtlResult {
     let input = args.input.as_deref();
-    match args.app {
-        AppName::Flights => demonstrate(app, args, flights::Flights::open(input)?).await,
-        AppName::Graph => demonstrate(app, args, graph::Graph::open(input)?).await,
-        AppName::Txmon => match Txmon::open(input, txmon)? {
+    match choice.name(args.app)? {
+        Name::Flights => demonstrate(app, args, flights::Flights::open(input)?).await,
+        Name::Graph => match choice.flags::<GraphArgs>()? {
+            flags if flags.wants_ranges() => demonstrate(app, args, Ranges::open(input, &flags)?).await,
+            _ => demonstrate(app, args, graph::Graph::open(input)?).await,
+        },
+        Name::Txmon => match Txmon::open(input, &choice.flags()?)? {
             Some(txmon) => demonstrate(app, args, txmon).await,
             None => Ok(()),
         },
-        AppName::Nexmark => demonstrate(app, args, nexmark::Nexmark::open(input)?).await,
+        Name::Nexmark => demonstrate(app, args, nexmark::Nexmark::open(input)?).await,
+        Name::Wavesim => match Wavesim::open(input, &choice.flags()?)? {
+            Some(wavesim) => demonstrate(app, args, wavesim).await,
+            None => Ok(()),
+        },
+        Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &choice.flags()?)?).await,
+        Name::Audio => demonstrate(app, args, Audio::open(input, &choice.flags()?)?).await,
     }
 }
 
@@ -183,7 +195,7 @@ async fn story<A: Application>(
     cluster.wait_ready(app.env.now() + START_PATIENCE).await?;
 
     let mut operator = Cluster::of(&app.env, &cluster.context(Role::Operator), CALL_PATIENCE)?;
-    for mut located in document::parse(A::SETS.0, A::SETS.1)? {
+    for mut located in document::parse(A::SETS.0, &application.sets())? {
         located.set.spec.durability = if args.volatile { Durability::Volatile } else { Durability::Journal };
         // A GPU compiles the set's type first.
         operator.deadline = app.env.now() + START_PATIENCE;

@@ -45,6 +45,11 @@ impl HalfWay {
         let _ = self.done.subscribe().wait_for(|done| *done).await;
     }
 
+    /// Waits until then, but no longer than `limit`: for an application of few steps, which should all meet a fault.
+    pub async fn linger(&self, env: &Env, limit: Duration) {
+        let _ = env.timeout(limit, self.wait_done()).await;
+    }
+
     /// Slows a stream until then, so that migrations and the failover meet traffic instead of a stream that is already waiting at its end.
     pub async fn pace(&self, env: &Env) {
         if !*self.done.borrow() {

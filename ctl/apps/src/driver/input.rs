@@ -5,8 +5,8 @@ use std::path::Path;
 
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
-use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Input, Options, Reader};
+use ringfleet_records::{Error, ErrorKind};
 
 /// Rows, and the name of their file for errors.
 pub(crate) struct Table {
@@ -48,6 +48,14 @@ impl Table {
         advanced
     }
 
+    /// A number of the current row, if it has one.
+    pub(crate) fn number(&self, column: usize) -> CtlResult<Option<f64>> {
+        self.reader.number(column).map_err(|error| match error.kind() {
+            ErrorKind::Decimal => self.error(format_args!("{error}; pass --decimal-mark")),
+            _ => self.error(error),
+        })
+    }
+
     /// Something is wrong with the file.
     pub(crate) fn error(&self, cause: impl Display) -> CtlError {
         CtlError::usage(format!("reading {}", self.name), out::escape_controls(&cause.to_string()))
@@ -57,6 +65,11 @@ impl Table {
     pub(crate) fn row_error(&self, cause: impl Display) -> CtlError {
         self.error(format_args!("{}: {cause}", self.reader.place()))
     }
+}
+
+/// Parses `--decimal-mark`.
+pub(crate) fn decimal_mark(text: &str) -> Result<char, &'static str> {
+    text.parse().ok().filter(|mark| matches!(mark, '.' | ',')).ok_or("expected `.` or `,`")
 }
 
 /// Passes `read` the path of a file with this content.

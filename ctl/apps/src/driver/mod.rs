@@ -4,9 +4,11 @@ pub(crate) mod ask;
 pub(crate) mod checks;
 pub(crate) mod half_way;
 pub(crate) mod input;
+pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod stream;
 pub(crate) mod subscriber;
+pub(crate) mod wide;
 
 use std::time::Duration;
 
@@ -44,6 +46,11 @@ pub(crate) trait Application {
     const SETS: (&'static str, &'static str);
     /// What its progress counts, in the plural.
     const UNIT: &'static str;
+
+    /// The manifests, if they depend on the input.
+    fn sets(&self) -> String {
+        Self::SETS.1.to_owned()
+    }
 
     /// How many of them there will be.
     fn units(&self) -> u64;

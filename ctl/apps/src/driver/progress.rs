@@ -42,6 +42,11 @@ impl Progress {
         Self { bar, is_terminal, told: AtomicU64::new(0), total, unit }
     }
 
+    /// For a benchmark, which shows none.
+    pub(crate) fn hidden() -> Self {
+        Self { bar: ProgressBar::hidden(), is_terminal: false, told: AtomicU64::new(0), total: 0, unit: "" }
+    }
+
     /// So many have been done.
     pub fn told(&self, units: u64) {
         self.told.store(units, Ordering::Relaxed);

@@ -1,5 +1,8 @@
 //! The `graph` application: edges are told to the vertices, and the rest is asked now and then how far it is.
+//! `ranges` is its form with wide actors.
 
+mod edges;
+pub(crate) mod ranges;
 mod read;
 mod run;
 

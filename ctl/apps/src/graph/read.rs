@@ -79,7 +79,7 @@ fn check_numbering(names: &[String], places: &[Place]) -> Result<(), String> {
         if let Some(before) = first.insert(number, place) {
             return Err(format!(
                 "{place}: vertex {number} is also on {before}, as in a file with one edge per line; \
-                 list each vertex once, with its successors separated by spaces"
+                 list each vertex once, with its successors separated by spaces, or pass it with --edges"
             ));
         }
     }

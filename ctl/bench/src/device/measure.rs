@@ -73,7 +73,7 @@ const BATCH: usize = 1024;
 /// Asks before the timed ones.
 const WARM_UP: u32 = 500;
 /// How long a measurement may take.
-const LIMIT_NS: u64 = 30_000_000_000;
+pub(super) const LIMIT_NS: u64 = 30_000_000_000;
 /// The least time in which a rate is measured; counters are a millisecond or two old.
 const WINDOW_MIN_NS: u64 = 20_000_000;
 /// The most steps of one message.
@@ -127,7 +127,7 @@ pub fn run(rig: &mut Rig, plan: &Plan, rows: &mut Vec<Row>, mut note: impl FnMut
 }
 
 /// What was counted since, compared with what has to come out.
-fn check(before: &WorkerCounters, after: &WorkerCounters, handled: u64) -> String {
+pub(super) fn check(before: &WorkerCounters, after: &WorkerCounters, handled: u64) -> String {
     if after.refused != before.refused {
         return format!("{} refused", after.refused - before.refused);
     }

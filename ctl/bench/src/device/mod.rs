@@ -5,6 +5,7 @@ mod measure;
 mod peers;
 mod rig;
 mod skew;
+pub(crate) mod tiers;
 
 pub use measure::{Plan, run};
 pub use peers::peer_rows;

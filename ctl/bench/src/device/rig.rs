@@ -163,10 +163,23 @@ impl Rig {
         actors: u64,
         keys: KeySpace,
     ) -> Result<WorkerCounters, BenchError> {
+        let (shards, workers) = (u32::from(self.shards), u32::from(self.device.workers()));
+        // Neighbouring shards on one worker: as a planner would not, but as a bench of dense keys may.
+        self.deploy_placed(name, actors, keys, |shard| (u32::from(shard) * workers / shards) as u16)
+    }
+
+    /// The same with the worker of each shard.
+    pub(super) fn deploy_placed(
+        &mut self,
+        name: &str,
+        actors: u64,
+        keys: KeySpace,
+        worker_of: impl Fn(u16) -> u16,
+    ) -> Result<WorkerCounters, BenchError> {
         let index = self.types.iter().position(|ty| ty.name == name);
         let type_index = Some(index.ok_or_else(|| BenchError::NoType(name.to_owned()))? as u16);
         self.set = SetId(self.set.0 + 1);
-        let (set, shards, workers) = (self.set, self.shards, self.device.workers());
+        let (set, shards) = (self.set, self.shards);
         let tag = fnv1a32(name.as_bytes());
         let restart = RestartMode::Stop;
         let each = match keys {
@@ -177,8 +190,7 @@ impl Rig {
         self.submit(Control::AddSet { set, tag, type_index, keys, shards, actors_per_shard, restart })?;
         for index in 0..shards {
             let shard = ShardId::new(set, ShardIndex(index));
-            // Neighbouring shards on one worker: as a planner would not, but as a bench of dense keys may.
-            let worker = WorkerIndex((u32::from(index) * u32::from(workers) / u32::from(shards)) as u16);
+            let worker = WorkerIndex(worker_of(index));
             self.submit(Control::Assign { shard, epoch: Epoch(1), worker })?;
             self.submit(Control::Route { shard, target: RouteTarget::Worker(worker) })?;
         }

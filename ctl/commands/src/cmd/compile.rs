@@ -52,10 +52,12 @@ struct Row {
 pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CompileArgs) -> CtlResult {
     // In the order of the registry, as a device process has them.
     let registry = TypeRegistry::new(linked.iter().copied()).map_err(|error| CtlError::usage(ATTEMPT, error))?;
-    let types = runnable(registry.iter());
+    let mut types = runnable(registry.iter());
     if types.is_empty() {
         return Err(CtlError::failed(ATTEMPT, "this build has no actor type that runs on GPUs"));
     }
+    // A start kernel has none of these.
+    types.retain(|ty| !ty.is_wide());
     let folder = args.dir.clone().unwrap_or_else(prebuilt::folder);
     // Before minutes are spent on what cannot be kept.
     std::fs::create_dir_all(&folder)

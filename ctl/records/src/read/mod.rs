@@ -10,12 +10,14 @@ mod json_lines;
 mod lines;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod text;
 
 use std::borrow::Cow;
 use std::fmt;
 
 pub use self::input::Input;
 use self::input::{Content, Progress};
+pub use self::text::TextLines;
 use crate::Format;
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
@@ -210,6 +212,23 @@ impl Reader {
             Ok((is_negative, magnitude)) => Ok(format!("{}{magnitude}", if is_negative { "-" } else { "" }).into()),
             Err(_) => self.text(column),
         }
+    }
+
+    /// A value of the current row as a finite number; `None` if it is empty or a marker such as `NA`.
+    pub fn number(&self, column: usize) -> Result<Option<f64>, Error> {
+        let cell = self.table.cell(column).map_err(|error| self.locate(column, error))?;
+        let refuse = |kind, what: &str| self.locate(column, Error::new(kind, format_args!("{} {what}", cell.shown())));
+        let value = match &cell {
+            _ if cell.is_missing() => return Ok(None),
+            Cell::Int(value) => Some(*value as f64),
+            Cell::Float(value) => Some(*value),
+            Cell::Text(text) | Cell::Decimal(text) => {
+                let plain = crate::number::plain(text, self.table.punctuation());
+                plain.map_err(|_| refuse(ErrorKind::Decimal, "depends on the decimal mark"))?.parse().ok()
+            }
+            _ => None,
+        };
+        value.filter(|value| value.is_finite()).map(Some).ok_or_else(|| refuse(ErrorKind::Value, "is not a number"))
     }
 
     pub(crate) fn row(&self) -> &(dyn Row + '_) {

@@ -1,0 +1,100 @@
+use std::io::Cursor;
+
+use hound::{SampleFormat, WavSpec, WavWriter};
+use ringfleet_app_actors::audio::BLOCK;
+use ringfleet_app_actors::audio::serial::Serial;
+
+use super::*;
+
+fn wav<S: hound::Sample + Copy>(
+    channels: u16,
+    bits_per_sample: u16,
+    sample_format: SampleFormat,
+    values: &[S],
+) -> Vec<u8> {
+    let (mut file, spec) =
+        (Cursor::new(Vec::new()), WavSpec { channels, sample_rate: 8000, bits_per_sample, sample_format });
+    let mut writer = WavWriter::new(&mut file, spec).expect("a header");
+    values.iter().for_each(|value| writer.write_sample(*value).expect("a sample"));
+    writer.finalize().expect("whole samples");
+    file.into_inner()
+}
+
+fn read(bytes: &[u8]) -> Result<Track, String> {
+    Track::read("a", bytes, 1000)
+}
+
+#[test]
+fn every_width_of_samples_has_full_scale_at_one_and_survives_writing() {
+    let mut files = Vec::from(
+        [8, 16, 24, 32].map(|bits| wav(2, bits, SampleFormat::Int, &[-1 << (bits - 1), 1_i32 << (bits - 2)])),
+    );
+    files.push(wav(2, 32, SampleFormat::Float, &[-1.0_f32, 0.5]));
+    for file in files {
+        assert_eq!(read(&file).expect("valid").samples, [[-1.0, 0.5]]);
+    }
+    let (mono, mut written) =
+        (read(&wav(1, 16, SampleFormat::Int, &[8192_i16, -4096])).expect("valid"), Cursor::new(Vec::new()));
+    mono.write(&mut written, mono.samples.iter().copied()).expect("written");
+    let again = read(written.get_ref()).expect("valid");
+    assert_eq!((again.samples, again.is_stereo, again.rate_hz), (vec![[0.25, 0.0], [-0.125, 0.0]], false, 8000));
+}
+
+#[test]
+fn a_file_that_cannot_be_used_is_refused_with_its_cause() {
+    let good = wav(1, 16, SampleFormat::Int, &[1_i16; 10]);
+    let cases = [
+        (b"ID3\x04 an MP3 file".to_vec(), "it must be a WAV file"),
+        (Vec::new(), "it must be a WAV file"),
+        (good[..good.len() - 5].to_vec(), "it ends after 7 of 10 samples"),
+        (wav(6, 16, SampleFormat::Int, &[0_i16; 6]), "it has 6 channels"),
+        (wav::<i16>(1, 16, SampleFormat::Int, &[]), "no samples"),
+        (wav(1, 16, SampleFormat::Int, &[0_i16; 1001]), "announces 1001 samples"),
+        (wav(2, 32, SampleFormat::Float, &[0.0, 0.0, 0.0, f32::NAN]), "sample 1 is NaN"),
+    ];
+    for (file, cause) in cases {
+        let said = read(&file).expect_err(cause);
+        assert!(said.contains(cause), "{said}");
+    }
+}
+
+#[test]
+fn flags_that_do_not_fit_the_files_are_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let refusal =
+        |args: AudioArgs| Audio::open(Some(folder.path()), &args).err().map(|error| error.text).unwrap_or_default();
+    assert!(refusal(AudioArgs::default()).ends_with("the folder has no .wav file"));
+    for name in ["a.wav", "b.WAV"] {
+        std::fs::write(folder.path().join(name), wav(1, 16, SampleFormat::Int, &[1_i16])).expect("written");
+    }
+    std::fs::write(folder.path().join("._a.wav"), "not sound").expect("written");
+    assert_eq!(refusal(AudioArgs::default()), "");
+    assert!(refusal(AudioArgs { streams: Some(1), ..AudioArgs::default() }).contains("2 files need as many --streams"));
+    assert!(refusal(AudioArgs { effect: Some(EffectName::Separate), ..AudioArgs::default() }).ends_with("a is mono"));
+    assert!(
+        refusal(AudioArgs { out: Some(folder.path().join(".")), ..AudioArgs::default() })
+            .contains("the same as --input")
+    );
+}
+
+#[test]
+fn both_effects_raise_the_signal_to_noise_ratio() {
+    let track = Track::generate(1, 8);
+    let clean = track.clean.as_deref().expect("generated");
+    for effect in [Effect::Denoise, Effect::Direct] {
+        let mut output = track.samples.clone();
+        output.resize(8 * BLOCK, [0.0; 2]);
+        Serial::new(effect, track.rate_hz).process(&mut output);
+        let gain_db = snr_db(clean, &output[HOP..]) - snr_db(clean, &track.samples);
+        assert!(gain_db > 6.0, "{effect:?}: {gain_db}");
+    }
+}
+
+#[test]
+fn scattering_visits_every_stream_once() {
+    for count in [1, 127, 129, 1000] {
+        let mut keys = Vec::from_iter(client::scattered(count));
+        keys.sort_unstable();
+        assert_eq!(keys, Vec::from_iter(0..count));
+    }
+}

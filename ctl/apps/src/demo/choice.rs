@@ -1,0 +1,116 @@
+//! Which application `demo` runs, and its own flags. The released [`AppName`] and `DemoArgs` have no room for more.
+
+use clap::builder::{EnumValueParser, TypedValueParser};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, ValueEnum};
+use ringfleet_config::error::{CtlError, CtlResult};
+
+use super::AppName;
+use crate::audio::AudioArgs;
+use crate::graph::ranges::GraphArgs;
+use crate::montecarlo::MontecarloArgs;
+use crate::txmon::TxmonArgs;
+use crate::wavesim::WavesimArgs;
+
+const ATTEMPT: &str = "reading the command line";
+
+/// Every application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Name {
+    /// Flight statistics from a CSV file of events [built in: all flights from New York in 2013].
+    Flights,
+    /// PageRank and connected components. Each input line is a vertex name, a tab and its successors' numbers [built in: WordNet].
+    Graph,
+    /// Transaction monitoring from a CSV ledger, whose rules and model are replaced half-way [built in: one month of synthetic transactions].
+    Txmon,
+    /// Five NEXMark queries over generated auctions, with results by subscription.
+    Nexmark,
+    /// Waves in two or three dimensions from a scene in YAML, written as pictures [built in: a tsunami across the North Pacific].
+    Wavesim,
+    /// Denoising or direct/ambient separation of a WAV file, or of a folder of them [built in: synthetic streams].
+    Audio,
+    /// Prices, Greeks and value at risk of a CSV book of options [built in: currency options, with the ECB's rates].
+    Montecarlo,
+}
+
+impl Name {
+    /// The flags that only some applications take. Two may declare the same flag, with the same type and without a default.
+    fn flags(self) -> Vec<Arg> {
+        match self {
+            Self::Flights => Vec::new(),
+            Self::Graph => flags_of::<GraphArgs>(),
+            Self::Txmon => flags_of::<TxmonArgs>(),
+            Self::Nexmark => Vec::new(),
+            Self::Wavesim => flags_of::<WavesimArgs>(),
+            Self::Audio => flags_of::<AudioArgs>(),
+            Self::Montecarlo => flags_of::<MontecarloArgs>(),
+        }
+    }
+
+    fn takes(self, flag: &Arg) -> bool {
+        self.flags().iter().any(|own| own.get_id() == flag.get_id())
+    }
+
+    fn text(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+fn flags_of<T: Args>() -> Vec<Arg> {
+    T::augment_args(Command::new("demo")).get_arguments().map(|flag| flag.clone().display_order(None)).collect()
+}
+
+/// Adds the newer applications and their flags to the released `demo` command.
+#[must_use]
+pub fn extend(demo: Command) -> Command {
+    // `DemoArgs` needs an `AppName`. `Choice` reads the name as it was typed.
+    let parser = EnumValueParser::<Name>::new().map(|name| AppName::from_str(&name.text(), false).unwrap_or_default());
+    let mut demo = demo.mut_arg("app", |app| app.value_parser(parser));
+    for flag in Name::value_variants().iter().filter(|name| **name != Name::Txmon).flat_map(|name| name.flags()) {
+        let help = |flag: &Arg| flag.get_help().map(ToString::to_string).unwrap_or_default();
+        let earlier = demo.get_arguments().find(|known| known.get_id() == flag.get_id()).map(help);
+        demo = match earlier {
+            Some(earlier) => demo.mut_arg(flag.get_id(), |known| known.help(format!("{earlier}; {}", help(&flag)))),
+            None => demo.arg(flag),
+        };
+    }
+    demo
+}
+
+/// What the command line of `demo` says beyond `DemoArgs`. The default says nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Choice(Option<ArgMatches>);
+
+impl Choice {
+    /// From the matches of a command that [`extend`] has made.
+    #[must_use]
+    pub fn of(matches: Option<&ArgMatches>) -> Self {
+        Self(matches.cloned())
+    }
+
+    /// The application. Fails if a flag belongs to another one.
+    pub(super) fn name(&self, released: AppName) -> CtlResult<Name> {
+        let Some(matches) = &self.0 else {
+            return Ok(match released {
+                AppName::Flights => Name::Flights,
+                AppName::Graph => Name::Graph,
+                AppName::Txmon => Name::Txmon,
+                AppName::Nexmark => Name::Nexmark,
+            });
+        };
+        let typed = matches.get_raw("app").and_then(|mut values| values.next()?.to_str()).unwrap_or_default();
+        let name = Name::from_str(typed, false).map_err(|error| CtlError::usage(ATTEMPT, error))?;
+        let is_given = |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let mut flags = Name::value_variants().iter().flat_map(|name| name.flags());
+        let Some(stray) = flags.find(|flag| is_given(flag) && !name.takes(flag)) else { return Ok(name) };
+        let owners = Name::value_variants().iter().filter(|name| name.takes(&stray)).map(|name| name.text());
+        let (flag, owners) = (stray.get_long().unwrap_or_default(), Vec::from_iter(owners).join(" or "));
+        Err(CtlError::usage(ATTEMPT, format!("--{flag} needs --app {owners}")))
+    }
+
+    /// The flags of one application.
+    pub(super) fn flags<T: Args + Default>(&self) -> CtlResult<T> {
+        let Some(matches) = &self.0 else { return Ok(T::default()) };
+        T::from_arg_matches(matches).map_err(|error| CtlError::usage(ATTEMPT, error))
+    }
+}

@@ -1,0 +1,38 @@
+//! The sample applications against outside libraries. Each script in `tests/oracles` runs the demo, and compares its files.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::BINARY;
+
+/// Runs a script with the `python3` on the `PATH`, which needs `tests/oracles/requirements.txt`.
+fn oracle(script: &str) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("oracles").join(script);
+    let output = Command::new("python3").arg(script).arg(BINARY).output().expect("python3 is installed");
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{stdout}\n{stderr}");
+}
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn waves_are_those_of_numpy_and_of_the_exact_solutions() {
+    oracle("wavesim.py");
+}
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn sound_is_that_of_scipy() {
+    oracle("audio.py");
+}
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn prices_and_greeks_are_those_of_quantlib() {
+    oracle("montecarlo.py");
+}
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn ranks_depths_and_components_are_those_of_scipy() {
+    oracle("graph.py");
+}
