@@ -103,22 +103,30 @@ fn parse(bytes: &Arc<[u8]>, name: &str, decimal_mark: Option<char>) -> CtlResult
     let input = || Input::from_reader(Cursor::new(bytes.clone()));
     let options = Options { decimal_mark, ..Options::default() };
     let columns = ENDS.map(|[from, to]| [Column::required(from), Column::required(to), Column::optional("weight")]);
-    let has = |columns: &&[Column; 3]| {
-        Reader::open(input(), *columns, &options).err().is_none_or(|error| error.kind() != ErrorKind::MissingColumn)
+    let lines = TextLines::open(input(), &options).map_err(|error| wrong(&error))?;
+    let has = |columns: &&[Column; 3]| match Reader::open(input(), *columns, &options) {
+        // JSON Lines name their columns in each row.
+        Ok(mut reader) if lines.is_none() => reader.advance().is_ok() && reader.text(0).is_ok(),
+        opened => opened.err().is_none_or(|error| error.kind() != ErrorKind::MissingColumn),
     };
 
     let mut builder = Builder::default();
-    match (columns.iter().find(has), TextLines::open(input(), &options).map_err(|error| wrong(&error))?) {
+    let warn = |warning: String| out::say(out::escape_controls(&format!("warning: {name}: {warning}")));
+    match (columns.iter().find(has), lines) {
         (None, Some(lines)) => {
-            let warning = plain(lines, decimal_mark, &mut builder).map_err(|cause| wrong(&cause))?;
-            warning.inspect(|warning| out::say(out::escape_controls(&format!("warning: {name}: {warning}"))));
+            plain(lines, decimal_mark, &mut builder).map_err(|cause| wrong(&cause))?.into_iter().for_each(warn);
         }
         (found, _) => rows(Table::new(input(), name, found.unwrap_or(&columns[0]), &options)?, &mut builder)?,
     }
     if builder.edges.is_empty() {
         return Err(wrong(&"no edges in it"));
     }
-    Ok(builder.finish())
+    let named = builder.finish();
+    let texts = || named.names.iter().filter(|name| integer(name).is_none());
+    if let Some(text) = texts().next().filter(|_| 2 * texts().count() < named.names.len()) {
+        warn(format!("most vertices are numbers, but `{text}` is not; all are read as names"));
+    }
+    Ok(named)
 }
 
 fn rows(mut table: Table, builder: &mut Builder) -> CtlResult {
@@ -180,6 +188,9 @@ fn plain(mut lines: TextLines, decimal_mark: Option<char>, builder: &mut Builder
             }
             if ENDS.iter().any(|ends| alike(from, ends[0]) && alike(to, ends[1])) {
                 continue;
+            }
+            if ENDS.as_flattened().iter().any(|end| alike(from, end) || alike(to, end)) {
+                return Err(at("a header needs both ends of an edge, such as `from` and `to`".to_owned()));
             }
             if integer(from).and(integer(to)).is_none() {
                 warning =
@@ -297,6 +308,7 @@ mod tests {
             ("1 2 heavy\n", "line 1: the weight `heavy` is not a number"),
             ("1 2 1e40\n", "line 1: the weight 1e40 does not fit"),
             ("u,v\n1,2\n", "line 1 looks like a header"),
+            ("from,weight\na,2\n", "line 1: a header needs both ends"),
             ("from,to\n1,\n", "line 2: an edge needs both"),
             ("from,to,weight\n1,2,\n", "line 2: the `weight` is missing"),
             ("vertex\tto\na\t0\n", "line 1: this is a list of vertices"),

@@ -186,8 +186,9 @@ fn prices(mut table: Table, names: &[String]) -> CtlResult<History> {
     let mut days = BTreeMap::new();
     while table.advance()? {
         let text = table.reader.text(names.len()).map_err(|error| table.error(error))?;
+        let date = text.trim().replace('/', "-");
         let fits = |(byte, form): (u8, u8)| if form == b'0' { byte.is_ascii_digit() } else { byte == form };
-        let Some(date) = text.trim().get(..10).filter(|date| date.bytes().zip(*b"0000-00-00").all(fits)) else {
+        let Some(date) = date.get(..10).filter(|date| date.bytes().zip(*b"0000-00-00").all(fits)) else {
             return Err(table.row_error(format_args!("`{text}` is not a date such as 2026-03-14")));
         };
         let mut prices = Vec::new();
