@@ -179,6 +179,12 @@ NODE = Board(
         Panel("Messages by device", "mps", "Messages handled by actors.", by(DEVICE, HANDLED)),
         Panel("Utilisation", "percentunit", "Mean busy time of workers.", {"{{instance}} {{device}}": UTILISATION}),
         Panel("Worker skew", "short", "Busiest worker over the mean.", by(DEVICE, "@device_worker_skew_ratio")),
+        Panel(
+            "Stolen chunks",
+            "ops",
+            "Parts of parallel loops that idle GPU workers ran for others.",
+            by(DEVICE, f"{rate('@worker_grid_chunks_stolen_total')} + {rate('@worker_cluster_chunks_stolen_total')}"),
+        ),
         Panel("Queue depth", "short", "Messages waiting.", by("instance, queue", "@queue_depth_messages")),
         Panel("Queue delay", "s", "From arrival at the node until handled.", percentiles("@queue_delay_seconds")),
         QUEUE_MEMORY,
