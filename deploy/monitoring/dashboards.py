@@ -185,6 +185,7 @@ NODE = Board(
             "Parts of parallel loops that idle GPU workers ran for others.",
             by(DEVICE, f"{rate('@worker_grid_chunks_stolen_total')} + {rate('@worker_cluster_chunks_stolen_total')}"),
         ),
+        Panel("Bulk messages", "mps", "Handled by wide actors.", by(DEVICE, rate("@worker_bulk_messages_total"))),
         Panel("Queue depth", "short", "Messages waiting.", by("instance, queue", "@queue_depth_messages")),
         Panel("Queue delay", "s", "From arrival at the node until handled.", percentiles("@queue_delay_seconds")),
         QUEUE_MEMORY,

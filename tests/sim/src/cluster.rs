@@ -468,7 +468,9 @@ impl Cluster {
         let types = if self.scenario.is_durable() { durable::actors::types() } else { actors::types() };
         let reader =
             self.scenario.has_tables().then_some(<durable::tables::Reader as ringfleet_actor::Behaviour>::DESCRIPTOR);
-        let types = match TypeRegistry::new(types.into_iter().chain(reader)) {
+        let depot =
+            self.scenario.has_wide_actors().then_some(<durable::wide::Depot as ringfleet_actor::Behaviour>::DESCRIPTOR);
+        let types = match TypeRegistry::new(types.into_iter().chain(reader).chain(depot)) {
             Ok(types) => types,
             Err(error) => return self.violation(error.to_string()),
         };

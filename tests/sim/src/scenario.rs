@@ -64,6 +64,12 @@ impl Scenario {
         self.name.ends_with("-tables")
     }
 
+    /// Whether a third set has wide actors, which exchange bulk messages.
+    #[must_use]
+    pub fn has_wide_actors(&self) -> bool {
+        self.name.ends_with("-wide")
+    }
+
     /// Whether the relays have text keys, and clients keep naming new ones.
     #[must_use]
     pub fn has_text_keys(&self) -> bool {
@@ -639,6 +645,12 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "journal-tables",
         about: "as journal, while shards migrate and a shared table changes; no replay meets a version that its message could not",
+        migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-wide",
+        about: "as journal, while the shards of wide actors migrate; every bulk message takes effect once, whole and in order",
         migrates: true,
         ..JOURNAL
     },

@@ -49,6 +49,14 @@ fn full_seeds_messages_meet_the_right_version_of_a_table_through_moves_and_recov
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_bulk_messages_take_effect_once_through_moves_and_recoveries() {
+    let report = run(&plan("journal-wide", 2, 8)).expect("no trace is written");
+    assert_recovers(&report);
+    assert!(report.ops.contains_key("depots counted"), "{:?}", report.ops);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_durable_sets_keep_the_contract() {
     for scenario in SCENARIOS.iter().filter(|scenario| scenario.is_durable()) {
         let plan = |seed| plan(scenario.name, seed, scenario.seconds);

@@ -1,16 +1,24 @@
 //! Bulk messages and large states: every kind of device gives the same results and counts (C3, C4, C5, C7, C9).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
+use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::BULK_BYTES_MAX;
 use ringfleet_abi::operation::OPERATION_INSPECT;
 use ringfleet_abi::slots::{join, slots_for_payload};
-use ringfleet_abi::{ActorId, Control, DeadReason, Envelope, Flags, RouteTarget, SessionId, ShadowStep, Verdict};
+use ringfleet_abi::{
+    ActorId, Control, DeadReason, Envelope, Epoch, Flags, RestartMode, RouteTarget, SessionId, SetId, ShadowStep,
+    Verdict, WorkerIndex,
+};
 use ringfleet_actor::{AnyMessage, Message, TypeDescriptor};
 use ringfleet_actors::parcel::{Fetch, Label, Load, Parcel, Ship, WORDS, folded, labelled, load, shipped};
-use ringfleet_gpu::CpuDeviceConfig;
+use ringfleet_env::Clock;
+use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, SteppedDevice};
 
-use super::actors::Tally;
+use super::actors::{Mark, Tally};
 use super::rig::{Rig, Set};
 use super::{EIGHT, messages, verdicts};
 use crate::{emulated, every_device};
@@ -193,6 +201,58 @@ fn shedding_drops_whole_bulk_messages() {
             assert!(std::mem::replace(&mut before[message[0].from_key as usize], got.number) > got.number, "C3");
         }
     }
+}
+
+/// Goes on by its second number whenever it is read.
+#[derive(Debug, Default)]
+struct TickingClock(AtomicU64, AtomicU64);
+
+impl Clock for TickingClock {
+    fn monotonic_ns(&self) -> u64 {
+        self.0.fetch_add(self.1.load(Relaxed), Relaxed)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        1_000
+    }
+}
+
+#[test]
+fn a_cpu_worker_ends_its_round_behind_a_slow_wide_handler_and_turns_to_another_ring() {
+    let (clock, worker) = (Arc::new(TickingClock::default()), WorkerIndex(0));
+    let config = CpuDeviceConfig { workers: 1, ..CpuDeviceConfig::DEFAULT };
+    let mut device = CpuDevice::stepped(&config, &types(), clock.clone()).expect("a device");
+    let [parcels, tallies] = [0, 1].map(|index| {
+        let (set, tag) =
+            (Set { id: SetId(index + 1), keys: EIGHT, shards: 1 }, fnv1a32(types()[index as usize].name.as_bytes()));
+        let (shard, type_index, restart) = (set.shard(0), Some(index), RestartMode::Stop);
+        for control in [
+            Control::AddSet { set: set.id, tag, type_index, keys: EIGHT, shards: 1, actors_per_shard: 8, restart },
+            Control::Assign { shard, epoch: Epoch(1), worker },
+            Control::Route { shard, target: RouteTarget::Worker(worker) },
+            Control::RouteCommit { version: set.id.0.into() },
+            Control::Lease { deadline_ns: u64::MAX },
+        ] {
+            device.submit(control).expect("room");
+        }
+        assert!(device.settle(20));
+        set
+    });
+    let handled = |device: &SteppedDevice, set: Set| device.handled_by_set().get(&set.id).copied().unwrap_or(0);
+    device.push_ingress(&parcels.tell_each(&[1; 10], &Label { number: 1 }));
+    device.step(worker);
+    assert_eq!(handled(&device, parcels), 10, "fast handlers share a round");
+
+    // Each takes 3 ms from now on, and the worker's own ring never runs empty.
+    clock.1.store(3_000_000, Relaxed);
+    device.push_ingress(&parcels.tell(0, &Ship { to: 1, left: 1_000, used: 1 }));
+    for round in 1..=5 {
+        device.step(worker);
+        assert_eq!(handled(&device, parcels), 10 + round);
+    }
+    device.push_ingress(&tallies.tell(0, &Mark { number: 1 }));
+    device.step(worker);
+    assert_eq!((handled(&device, tallies), handled(&device, parcels)), (1, 16));
 }
 
 #[test]

@@ -4,4 +4,5 @@ pub mod actors;
 mod keys;
 pub mod store;
 pub mod tables;
+pub mod wide;
 pub mod work;

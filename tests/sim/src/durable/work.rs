@@ -16,6 +16,7 @@ use ringfleet_store::Store;
 use super::actors::{Audit, Deposit, Totals};
 use super::keys::Namer;
 use super::tables::Prober;
+use super::wide::Shipper;
 use crate::actors::KEYS;
 use crate::checks::Violation;
 use crate::cluster::{Cluster, SHARDS};
@@ -70,11 +71,14 @@ impl Depositor {
         let namer = Namer { cluster: &self.cluster, env: &self.env, session: &self.session, relays: self.relays };
         let deposits = async { tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng), self.crowd()) };
         let prober = Prober { cluster: &self.cluster, env: &self.env, session: &self.session };
-        let extras = async { tokio::join!(namer.name_all(), prober.probe_all()) };
-        let ((told, asked, ()), (named, probed)) = tokio::join!(deposits, extras);
+        let index = self.keys.start / KEYS;
+        let shipper = Shipper { cluster: &self.cluster, env: &self.env, session: &self.session, index };
+        let extras = async { tokio::join!(namer.name_all(), prober.probe_all(), shipper.ship_all()) };
+        let ((told, asked, ()), (named, probed, shipped)) = tokio::join!(deposits, extras);
         let audits = async {
             self.audit(told?, asked?).await?;
             prober.audit(&probed?).await?;
+            shipper.audit(shipped?).await?;
             namer.audit(&named?).await
         };
         if let Err(violation) = audits.await {
