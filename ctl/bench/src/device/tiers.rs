@@ -128,7 +128,27 @@ fn stirred(rig: &mut Rig, key: u64) -> Result<Option<Stirred>, BenchError> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use ringfleet_actor::{TypeRegistry, types};
+    use ringfleet_actors::roam::Roam;
+    use ringfleet_actors::wide::Swarm;
+    use ringfleet_env::SystemClock;
+    use ringfleet_gpu::{CpuDevice, CpuDeviceConfig};
+
     use super::*;
+
+    #[test]
+    fn every_row_of_a_gpu_adds_up_or_says_why_it_is_skipped() {
+        let (types, clock) = (TypeRegistry::new(types![Roam, Swarm]).expect("two names"), Arc::new(SystemClock));
+        let config = CpuDeviceConfig { workers: 3, ..CpuDeviceConfig::DEFAULT };
+        let device = CpuDevice::start(&config, &Vec::from_iter(types.iter()), clock.clone()).expect("a device");
+        let (mut rig, mut rows) = (Rig::new(Box::new(device), types, clock), Vec::new());
+        let plan = Plan { hops: 20, millis: 4, ..Plan::for_device(1, 4, 1) };
+        run(&mut rig, &plan, true, &mut rows, |_| {}).expect("measured");
+        assert!(rows.iter().all(Row::is_ok), "{rows:?}");
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.count)), [20, 0, 20, 0, 12, 12], "{rows:?}");
+    }
 
     #[test]
     fn each_tier_has_a_partner_that_no_nearer_tier_reaches() {
