@@ -41,6 +41,18 @@ fn every_width_of_samples_has_full_scale_at_one_and_survives_writing() {
 }
 
 #[test]
+fn a_chunk_of_odd_length_and_the_header_of_a_pipe_change_no_sample() {
+    let plain = wav(1, 16, SampleFormat::Int, &[8192_i16, -4096]);
+    let odd = [&plain[..12], b"bext\x03\0\0\0abc\0", &plain[12..]].concat();
+    let piped = [&plain[..40], &[0xff; 4], &plain[44..]].concat();
+    for file in [&odd, &piped] {
+        assert_eq!(read(file).expect("valid").samples, [[0.25, 0.0], [-0.125, 0.0]]);
+    }
+    assert!((0..odd.len()).all(|length| read(&odd[..length]).is_err()));
+    assert!(read(&[piped, vec![0; 9000]].concat()).expect_err("too long").contains("all files together"));
+}
+
+#[test]
 fn a_file_that_cannot_be_used_is_refused_with_its_cause() {
     let good = wav(1, 16, SampleFormat::Int, &[1_i16; 10]);
     let cases = [

@@ -2,7 +2,7 @@
 
 use std::f32::consts::TAU;
 use std::fs::File;
-use std::io::{BufReader, Read, Seek, Write};
+use std::io::{self, BufReader, Cursor, Read, Seek, Write};
 use std::path::Path;
 
 use hound::{SampleFormat, WavReader, WavSpec, WavWriter};
@@ -17,6 +17,39 @@ use crate::driver::output::Written;
 const SAMPLES_MAX: usize = 1 << 27;
 const GENERATED_RATE_HZ: u32 = 16_000;
 const RATE_MAX_HZ: u32 = 10_000_000;
+
+/// A program that writes to a pipe cannot go back to its header, and announces at least so many bytes.
+const UNKNOWN_BYTES: u64 = 0x7fff_0000;
+
+/// The same WAV file with only its format and its samples, because hound stumbles over chunks of odd or unknown length.
+fn essential_chunks(mut file: impl Read, samples_max: usize) -> io::Result<impl Read> {
+    let mut kept = vec![0; 12];
+    file.read_exact(&mut kept)?;
+    while kept.starts_with(b"RIFF") {
+        let (mut name, mut length) = ([0; 4], [0; 4]);
+        file.read_exact(&mut name)?;
+        file.read_exact(&mut length)?;
+        let (bytes, mut content) = (u64::from(u32::from_le_bytes(length)), Vec::new());
+        match &name {
+            b"data" if bytes >= UNKNOWN_BYTES => {
+                // Whole samples of any size, and more of them than are allowed.
+                file.by_ref().take((samples_max as u64 / 3 + 1) * 24).read_to_end(&mut content)?;
+                length = (content.len() as u32).to_le_bytes();
+            }
+            b"data" => {}
+            b"fmt " if kept.len() == 12 && bytes <= 64 => _ = file.by_ref().take(bytes).read_to_end(&mut content)?,
+            _ => {
+                io::copy(&mut file.by_ref().take(bytes + bytes % 2), &mut io::sink())?;
+                continue;
+            }
+        }
+        kept.extend(name.into_iter().chain(length).chain(content));
+        if name == *b"data" {
+            break;
+        }
+    }
+    Ok(Cursor::new(kept).chain(file))
+}
 
 /// One recording.
 #[derive(Debug)]
@@ -92,6 +125,7 @@ impl Track {
     pub(super) fn read(name: &str, file: impl Read, room: usize) -> Result<Self, String> {
         let advice =
             "it must be a WAV file with integer or 32-bit float samples; `ffmpeg -i IN OUT.wav` converts others";
+        let file = essential_chunks(file, room).map_err(|error| format!("it has no samples: {error}; {advice}"))?;
         let mut reader = WavReader::new(file).map_err(|error| format!("{error}; {advice}"))?;
         let WavSpec { channels, sample_rate: rate_hz, bits_per_sample, sample_format } = reader.spec();
         let (channels, length) = (usize::from(channels), reader.duration() as usize);

@@ -60,7 +60,7 @@ impl<'a> Picture<'a> {
         let (height, width) = ((rows * zoom).div_ceil(shrink), (columns * zoom).div_ceil(shrink));
         let fastest = self.medium.iter().copied().fold(f32::MIN_POSITIVE, f32::max);
         let gauges = Vec::from_iter(self.scene.model.gauges.iter().filter(|cell| cell[0] == self.scene.plane));
-        let (reach, mut pixels) = (longest / 400, Vec::with_capacity(3 * height * width));
+        let (reach, mut pixels) = ((longest / 400).max(usize::from(zoom < 3)), Vec::with_capacity(3 * height * width));
         for y in 0..height {
             let row = self.under((y, height), (0, width)).0;
             let near = Vec::from_iter(gauges.iter().filter(|cell| cell[1].abs_diff(row) <= reach));
