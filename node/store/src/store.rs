@@ -129,7 +129,7 @@ impl Store {
 
     /// [`Store::put`] of several byte strings as one object.
     pub(crate) async fn put_joined(&self, key: &str, parts: &[Bytes]) -> Result<(), StoreError> {
-        self.request(("write", key), None, || self.backend.put_joined(key, parts)).await.map(drop)
+        self.request(("write", key), None, || self.backend.put_joined(&self.env, key, parts)).await.map(drop)
     }
 
     /// Writes an object unless it exists. Returns whether it did; if not, the object may be that of an attempt whose answer was lost.

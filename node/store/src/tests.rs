@@ -266,6 +266,20 @@ fn a_checkpoint_is_whole_although_packs_of_the_last_one_were_deleted() {
 }
 
 #[test]
+fn a_large_file_of_a_folder_has_exactly_its_parts_and_replaces_the_one_before() {
+    let folder = tempfile::tempdir().unwrap();
+    run(async |env, _, _| {
+        let store = in_folder(&env, folder.path()).await;
+        let bytes = bytes::Bytes::from(noise(3, 3 << 20));
+        for (cut, end) in [(4_097, (2 << 20) + 4_099), (1 << 20, 2 << 20), (0, (1 << 20) + 1), (5, 9)] {
+            store.put_joined("data/new/pack", &[bytes.slice(..cut), bytes.slice(cut..end)]).await.unwrap();
+            assert!(store.get("data/new/pack", None).await.unwrap() == bytes[..end], "{end} bytes");
+            assert_eq!(std::fs::read_dir(folder.path().join("data/new")).unwrap().count(), 1);
+        }
+    });
+}
+
+#[test]
 fn every_damaged_or_missing_object_is_named() {
     run(async |_, store, backend| {
         let mut group = Group { streams: vec![stream(2, 0)], ..Group::default() };

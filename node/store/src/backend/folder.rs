@@ -8,15 +8,17 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
+use ringfleet_env::Env;
 
 use super::objects::Objects;
-use super::{Backend, BackendFuture, Page, PutMode};
+use super::{Backend, BackendFuture, Page, PutMode, direct};
 use crate::keys;
 
 /// A file system creates missing folders, so after an unmount, writes would succeed in the wrong place and listings would be empty.
 /// Each operation therefore checks that the store's identity file is still there.
 #[derive(Debug)]
 pub(crate) struct Folder {
+    path: PathBuf,
     synced: Objects,
     /// For deletions, which need not be durable.
     unsynced: Objects,
@@ -25,14 +27,24 @@ pub(crate) struct Folder {
 
 impl Folder {
     pub(crate) fn new(root: &Path) -> io::Result<Self> {
-        let root = object_store::path::Path::from_absolute_path(resolve(root)?).map_err(io::Error::other)?;
+        let path = resolve(root)?;
+        let root = object_store::path::Path::from_absolute_path(&path).map_err(io::Error::other)?;
         let at_root = |files: LocalFileSystem| Objects::unsorted(PrefixStore::new(files, root.clone()));
         Ok(Self {
+            path,
             // By default `object_store` syncs neither files nor folders.
             synced: at_root(LocalFileSystem::new().with_fsync(true)),
             unsynced: at_root(LocalFileSystem::new().with_automatic_cleanup(true)),
             identity: OnceLock::new(),
         })
+    }
+
+    async fn puts_directly(&self, env: &Env, key: &str, parts: &[Bytes]) -> bool {
+        let is_large = parts.iter().map(Bytes::len).sum::<usize>() >= direct::FILE_BYTES_MIN;
+        // `object_store` refuses a key that would leave the folder.
+        let Some(key) = object_store::path::Path::parse(key).ok().filter(|_| is_large) else { return false };
+        let (root, parts) = (self.path.clone(), parts.to_vec());
+        env.run_blocking(move || direct::replace(&root, key.as_ref(), &parts)).await.is_ok()
     }
 
     async fn check_identity(&self) -> io::Result<()> {
@@ -70,10 +82,13 @@ impl Backend for Folder {
         })
     }
 
-    fn put_joined<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
+    fn put_joined<'a>(&'a self, env: &'a Env, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
         Box::pin(async move {
             self.check_identity().await?;
-            self.synced.put_joined(key, parts).await?;
+            // Where a direct write fails, an ordinary one succeeds or names the cause.
+            if !self.puts_directly(env, key, parts).await {
+                self.synced.put_joined(env, key, parts).await?;
+            }
             self.check_identity().await
         })
     }

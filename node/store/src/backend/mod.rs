@@ -1,5 +1,6 @@
 //! The operations that Ringfleet needs from a storage system.
 
+mod direct;
 mod folder;
 mod memory;
 mod objects;
@@ -14,6 +15,7 @@ use std::ops::Range;
 use std::pin::Pin;
 
 use bytes::Bytes;
+use ringfleet_env::Env;
 
 pub(crate) use folder::Folder;
 pub use memory::MemoryBackend;
@@ -55,7 +57,7 @@ pub trait Backend: Send + Sync + Debug {
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()>;
 
     /// [`Backend::put`] that replaces the object with these byte strings, one after another. By default they are joined first.
-    fn put_joined<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
+    fn put_joined<'a>(&'a self, _env: &'a Env, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
         self.put(key, parts.concat().into(), PutMode::Overwrite)
     }
 

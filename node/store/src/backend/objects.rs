@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use ringfleet_env::Env;
 
 use super::{Backend, BackendFuture, Page, PutMode};
 
@@ -68,7 +69,7 @@ impl Backend for Objects {
         })
     }
 
-    fn put_joined<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
+    fn put_joined<'a>(&'a self, _env: &'a Env, key: &'a str, parts: &'a [Bytes]) -> BackendFuture<'a, ()> {
         Box::pin(async move {
             let written = self.store.put(&path(key)?, parts.iter().cloned().collect()).await;
             written.map(drop).map_err(|error| self.convert(&error))
