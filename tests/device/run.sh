@@ -29,9 +29,18 @@ bench-ingest-copy 40 150  ringfleet       -
 test-recovery    20  120  gpus            -
 test-conformance 55  300  on_gpu          -
 test-transfer    10  300  on_gpu          -
+test-wide-block  60  300  on_gpu          -
+test-wide        30  300  on_gpu          -
+test-wide-cluster 60 300  on_gpu          -
+test-wide-apps  120  400  gpus            -
 test-process     30  300  on_gpu          -
 test-kernel     175  400  on_gpu          -
 test-apps        60  300  on_gpu          -
+bench-wavesim    90  400  ringfleet       -
+bench-audio      60  240  ringfleet       -
+bench-montecarlo 60  240  ringfleet       -
+bench-graph     120  400  ringfleet       -
+bench-clusters   30  120  ringfleet       -
 alone-flights    30  120  ringfleet       -
 alone-graph      20  120  ringfleet       -
 alone-txmon      20  120  ringfleet       -
@@ -66,11 +75,18 @@ command_of() {
     alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
     bench-score) command=(python3 "$here/score.py" "$ringfleet" --devices gpu:0 --against cpu:12 --against cpu:1) ;;
     bench) command=("${device[@]}" --actors 1048576) ;;
+    bench-wavesim | bench-audio | bench-montecarlo) command=(python3 "$here/${1#bench-}.py" "$ringfleet") ;;
+    bench-graph) command=(python3 "$here/graph.py" "$ringfleet" --scale 24 --degree 6) ;;
+    bench-clusters) command=(env RINGFLEET_GPU_CLUSTERS=on "${device[@]}" --actors 1048576) ;;
     bench-start) command=("$ringfleet" bench start --devices gpu:0) ;;
     bench-ingest) command=("${ingest[@]}") ;;
     bench-ingest-copy) command=(env RINGFLEET_GPU_RUN_READS=copy "${ingest[@]}") ;;
     test-recovery) command=("${node[@]}" a_killed_device_process) ;;
-    test-conformance) command=("${on_gpu[@]}" conformance:: failures::) ;;
+    test-conformance) command=("${on_gpu[@]}" conformance:: failures:: --skip conformance::wide) ;;
+    test-wide-block) command=(env RINGFLEET_GPU_STEALING=block "${on_gpu[@]}" conformance::wide) ;;
+    test-wide) command=("${on_gpu[@]}" conformance::wide) ;;
+    test-wide-cluster) command=(env RINGFLEET_GPU_CLUSTERS=on RINGFLEET_GPU_STEALING=cluster "${on_gpu[@]}" conformance::wide) ;;
+    test-wide-apps) command=("${node[@]}" apps:: reductions:: --skip ::full_) ;;
     test-transfer) command=("${on_gpu[@]}" transfer:: --skip a_peer_copy --skip nvshmem) ;;
     test-process) command=("${on_gpu[@]}" cuda_process::) ;;
     test-start) command=("${on_gpu[@]}" cuda_start::) ;;
@@ -134,7 +150,7 @@ build() (
     copy gpus,ringfleet-under-test test --workspace --no-run --test gpus
     copy ringfleet_cuda test --workspace --no-run --lib
     cp node/gpu/examples/cuda_bench/run.sh "$to/cuda_bench.sh"
-    cp "$here/run.sh" tests/peers/score.{py,cu} "$to/"
+    cp "$here/run.sh" tests/peers/{score,wavesim,montecarlo}.{py,cu} tests/peers/{audio,graph}.py "$to/"
     git describe --always --dirty >"$to/commit"
     ls -l "$to"
 )
