@@ -1,8 +1,10 @@
 //! A reduction among lane actors of which some are on a GPU and some on a CPU.
 
 use anyhow::{Result, ensure};
-use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::TestCluster;
+use ringfleet::app::Cluster;
+use ringfleet::cmd::{apply::apply_with_policy, migrate::move_shard::move_shard};
+use ringfleet_proto::control::{ActorSet, Destination, Keys, PlacementPolicy, RebalanceMode};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use ringfleet_tests::summer::{MEMBERS, SET, check_result, contribute};
 
 use crate::{binary, emulated, run};
@@ -16,12 +18,20 @@ fn members_on_a_gpu_and_on_a_cpu_get_the_same_bits() {
             config.devices = vec!["gpu:0".to_owned(), "cpu:4".to_owned()];
         })
         .await?;
-        cluster.apply_set(SET, "test.summer", Keys::Dense { count: MEMBERS.into() }, 10, &[]).await?;
-        for node in ["n1", "n2"] {
-            ensure!(cluster.node(node).await?.shards > 0, "{node} has no member");
-        }
+        let operator = || Cluster { client: cluster.client.clone(), env: env.clone(), deadline: env.now() + PATIENCE };
+        let (mut set, mut policy) = (ActorSet::new(SET, "test.summer"), PlacementPolicy::default());
+        (set.spec.keys, set.spec.shards) = (Keys::Dense { count: MEMBERS.into() }, 10);
+        policy.rebalance = RebalanceMode::Manual;
+        apply_with_policy(&operator(), set, policy, "the test", true).await?;
+        ensure!(cluster.node("n1").await?.shards == 10, "placement prefers the GPU");
         let session = cluster.session().await?;
-        contribute(&session, (0..MEMBERS).rev()).await?;
+        contribute(&session, (20..MEMBERS).rev()).await?;
+        // Every other shard takes its part of the open round to the CPU.
+        for index in (1..10).step_by(2) {
+            let to = Destination { node: "n2".to_owned(), device: None, worker: None };
+            move_shard(&operator(), SET, index, to, Some(PATIENCE)).await?;
+        }
+        contribute(&session, 0..20).await?;
         check_result(&cluster, &session).await?;
         cluster.stop().await
     });
