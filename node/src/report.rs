@@ -76,7 +76,8 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
     sent.iter().chain(ty.kinds).for_each(|kind| describe(&format!("{}::", kind.name), small_fields(kind)));
     let described: usize = state.iter().map(|field| TypedField::from(field).shape.bytes()).sum();
     // A descriptor without code was written by hand, and may just omit fields.
-    let padding_bytes = if ty.code.tree.is_empty() || is_large { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
+    let padding_bytes =
+        if ty.code.tree.is_empty() || is_large { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
     let mut report = TypeReport {
         name: ty.name.to_owned(),
         width: ty.width.to_string(),
