@@ -134,8 +134,7 @@ fn folder_of(manifest: &Source) -> &str {
 
 #[test]
 fn no_crate_is_empty() {
-    // That one only embeds the demo's data sets.
-    assert_eq!(stubs(&files("/Cargo.toml"), &files(".rs")), ["kernels/actors/data/"], "crates without code");
+    assert_eq!(stubs(&files("/Cargo.toml"), &files(".rs")), [""; 0], "crates without code");
     let manifests = [Source::fabricated("node/Cargo.toml", ""), Source::fabricated("node/cpu/Cargo.toml", "")];
     let code = "//\n".repeat(LINES_MIN);
     let inner = [Source::fabricated("node/cpu/src/lib.rs", &code), Source::fabricated("node/src/lib.rs", "//! Later.")];

@@ -53,6 +53,22 @@ fn a_chunk_of_odd_length_and_the_header_of_a_pipe_change_no_sample() {
 }
 
 #[test]
+fn fuzz_wav_files() {
+    let seeds = [wav(1, 16, SampleFormat::Int, &[8192_i16, -4096]), wav(2, 32, SampleFormat::Float, &[-1.0_f32, 0.5])];
+    bolero::check!().with_iterations(200).with_max_len(9).for_each(|plan: &[u8]| {
+        let Some((seed, edits)) = plan.split_first() else { return };
+        let mut bytes = seeds[usize::from(*seed) % seeds.len()].clone();
+        for [at, byte] in edits.as_chunks().0 {
+            let at = usize::from(*at) % bytes.len();
+            bytes[at] = *byte;
+        }
+        let Ok(track) = read(&bytes) else { return };
+        assert!((1..bytes.len()).contains(&track.samples.len()), "{} samples", track.samples.len());
+        assert!(track.samples.as_flattened().iter().all(|sample| sample.is_finite()), "{track:?}");
+    });
+}
+
+#[test]
 fn a_file_that_cannot_be_used_is_refused_with_its_cause() {
     let good = wav(1, 16, SampleFormat::Int, &[1_i16; 10]);
     let cases = [
