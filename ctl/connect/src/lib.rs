@@ -1,0 +1,1 @@
+//! Connectors between Ringfleet and Kafka, Parquet files and webhooks.

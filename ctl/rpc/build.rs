@@ -1,0 +1,3 @@
+//! Generates the service.
+
+fn main() {}

@@ -1,0 +1,1 @@
+//! gRPC and Arrow Flight services of the Ringfleet gateway.

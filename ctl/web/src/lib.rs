@@ -1,0 +1,1 @@
+//! Ringfleet inside an axum or actix-web service.
