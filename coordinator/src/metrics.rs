@@ -2,6 +2,7 @@
 
 mod groups;
 mod migrations;
+mod topics;
 
 use migrations::MigrationMetrics;
 
@@ -65,6 +66,7 @@ pub struct Metrics {
     sessions: IntGauge,
     pub(crate) migrations: MigrationMetrics,
     groups: groups::GroupMetrics,
+    topics: topics::TopicMetrics,
 }
 
 impl fmt::Debug for Metrics {
@@ -188,6 +190,7 @@ impl Metrics {
             sessions: gauge("ringfleet_coordinator_sessions", "Open client sessions.")?,
             migrations: MigrationMetrics::new(&registry)?,
             groups: groups::GroupMetrics::new(&registry)?,
+            topics: topics::TopicMetrics::new(&registry)?,
             registry,
         })
     }
@@ -236,6 +239,7 @@ impl Metrics {
             set(&self.members.with_label_values(&["gone"]), state.members().count() as u64 - alive);
             set(&self.migrations.active, state.migration_views().len() as u64);
             self.groups.update(&state);
+            self.topics.update(&state);
             set(&self.sets, state.sets().count() as u64);
             set(&self.sessions, state.sessions().len() as u64);
             set(&self.quarantined, state.alive().filter(|member| member.quarantine_ms.is_some()).count() as u64);

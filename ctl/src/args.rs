@@ -5,6 +5,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, 
 use ringfleet_apps::{demo, txmon::TxmonArgs};
 use ringfleet_bench::score::ScoreArgs;
 use ringfleet_bench::start::StartArgs;
+use ringfleet_bench::topics::TopicsArgs;
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
 use ringfleet_commands::cmd::check::CheckArgs;
 use ringfleet_commands::cmd::codegen::CodegenArgs;
@@ -12,6 +13,7 @@ use ringfleet_commands::cmd::compile::CompileArgs;
 use ringfleet_commands::cmd::gateway::ServingArgs;
 use ringfleet_commands::cmd::node::TuningArgs;
 use ringfleet_commands::cmd::table::TableVerb;
+use ringfleet_commands::cmd::topic::{HistoryArgs, TopicVerb};
 
 use crate::cmd;
 
@@ -49,6 +51,9 @@ pub(crate) enum ClusterVerb {
     /// Put, list, roll back and delete shared tables and models.
     #[command(subcommand)]
     Table(TableVerb),
+    /// List, show and delete durable topics.
+    #[command(subcommand)]
+    Topic(TopicVerb),
 }
 
 /// The whole command line.
@@ -70,6 +75,7 @@ pub(crate) struct Switches {
     pub check: bool,
     pub gateway: ServingArgs,
     pub node: TuningArgs,
+    pub history: HistoryArgs,
 }
 
 impl Switches {
@@ -78,12 +84,14 @@ impl Switches {
         // Every flag is optional and already parsed, so this cannot fail.
         let gateway = matches.subcommand_matches("gateway").and_then(|flags| ServingArgs::from_arg_matches(flags).ok());
         let node = matches.subcommand_matches("node").and_then(|flags| TuningArgs::from_arg_matches(flags).ok());
+        let history = matches.subcommand_matches("subscribe").and_then(|it| HistoryArgs::from_arg_matches(it).ok());
         let (gateway, node) = (gateway.unwrap_or_default(), node.unwrap_or_default());
         Self {
             #[cfg(feature = "demo")]
             demo: demo::Choice::of(matches.subcommand_matches("demo")),
             watch: is_on("get", "watch"),
             check: is_on("status", "check"),
+            history: history.unwrap_or_default(),
             gateway,
             node,
         }
@@ -113,7 +121,7 @@ pub enum Verb {
     /// Check this machine's GPU setup and suggest fixes.
     Doctor(cmd::doctor::DoctorArgs),
     /// Run benchmarks.
-    #[command(subcommand, subcommands = [ScoreArgs::command(), StartArgs::command()])]
+    #[command(subcommand, subcommands = [ScoreArgs::command(), StartArgs::command(), TopicsArgs::command()])]
     Bench(cmd::bench::BenchVerb),
     /// List or re-enable this machine's suspect devices.
     #[command(subcommand)]
@@ -129,7 +137,7 @@ pub enum Verb {
     /// Add or remove coordinators.
     #[command(subcommand)]
     Coordinators(cmd::coordinators::CoordinatorsVerb),
-    /// Create or update actor sets from manifests.
+    /// Create or update actor sets and durable topics from manifests.
     Apply(cmd::apply::ApplyArgs),
     /// List nodes, coordinators, sets, shards or actors.
     #[command(subcommand, arg = switch("watch", "Print the list again whenever it changes").short('w').global(true))]
@@ -148,6 +156,7 @@ pub enum Verb {
     /// Send a message to every active actor of a set and wait until it has been handled.
     Broadcast(cmd::broadcast::BroadcastArgs),
     /// Print the messages that actors publish to a topic.
+    #[command(args = HistoryArgs::flags())]
     Subscribe(cmd::subscribe::SubscribeArgs),
     /// Reset failed actors.
     #[command(subcommand)]

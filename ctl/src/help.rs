@@ -10,7 +10,7 @@ use crate::error::{CtlError, Exit};
 const GROUPS: [(&str, &str); 8] = [
     ("Get started", "demo new dev doctor"),
     ("Compile for GPUs", "check codegen compile"),
-    ("Manage actor sets", "apply scale delete restart checkpoint table"),
+    ("Manage actor sets", "apply scale delete restart checkpoint table topic"),
     ("Send and receive", "tell ask broadcast subscribe load export"),
     ("Inspect", "status top get describe actor"),
     ("Move shards", "move drain cordon uncordon rebalance"),

@@ -36,10 +36,10 @@ mod tests {
     #[test]
     fn every_manifest_parses() {
         let mut manifests = blocks(&docs(), "yaml");
-        manifests.retain(|(_, text)| text.contains("kind: ActorSet"));
+        manifests.retain(|(_, text)| text.contains("kind: ActorSet") || text.contains("kind: Topic"));
         assert!(!manifests.is_empty());
         for (page, text) in manifests {
-            crate::document::parse(&page.display().to_string(), &text).unwrap();
+            ringfleet_commands::document::parse_all(&page.display().to_string(), &text).unwrap();
         }
     }
 

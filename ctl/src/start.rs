@@ -9,9 +9,10 @@ use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_bench::app::AppArgs;
 use ringfleet_bench::score::{self, ScoreArgs};
 use ringfleet_bench::start::{self, StartArgs};
+use ringfleet_bench::topics::{self, TopicsArgs};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
-use ringfleet_commands::cmd::{check, codegen, compile, status, table, watch};
+use ringfleet_commands::cmd::{check, codegen, compile, status, table, topic, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -66,11 +67,17 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
         let args = PruneArgs::from_arg_matches(flags)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| checkpoint::prune(app, &args).await)
     } else if matches.subcommand_name().is_some_and(ClusterVerb::has_subcommand) {
-        let ClusterVerb::Table(verb) = ClusterVerb::from_arg_matches(matches)?;
-        call(GlobalArgs::from_arg_matches(matches)?, async move |app| table::run(app, &verb).await)
+        let verb = ClusterVerb::from_arg_matches(matches)?;
+        call(GlobalArgs::from_arg_matches(matches)?, async move |app| match &verb {
+            ClusterVerb::Table(verb) => table::run(app, verb).await,
+            ClusterVerb::Topic(verb) => topic::run(app, verb).await,
+        })
     } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("score")) {
         let args = ScoreArgs::from_arg_matches(flags)?;
         bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| score::run(app, &args).await)
+    } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("topics")) {
+        let args = TopicsArgs::from_arg_matches(flags)?;
+        bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| topics::run(app, &args).await)
     } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("start")) {
         let args = StartArgs::from_arg_matches(flags)?;
         bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| start::run(app, &args).await)
@@ -200,6 +207,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Load(args) => cmd::load::run(app, &args).await,
         Verb::Export(args) => cmd::export::run(app, &args).await,
         Verb::Broadcast(args) => cmd::broadcast::run(app, &args).await,
+        Verb::Subscribe(args) if switches.history.is_given() => topic::follow(app, &args, &switches.history).await,
         Verb::Subscribe(args) => cmd::subscribe::run(app, &args).await,
         Verb::Restart(verb) => cmd::failed::restart(app, &verb).await,
         Verb::Scale(args) => cmd::scale::run(app, &args).await,

@@ -347,6 +347,7 @@ impl Agent {
                 tracing::debug!(index = view.index, members = view.members.len(), "view");
                 let tables = self.membership.tables.borrow().clone();
                 self.tables.follow(&tables, view, &mut self.proto);
+                self.follow_topics();
                 self.proto.handle_view(now, view);
                 self.storage.iter_mut().for_each(|storage| storage.follow(view));
                 let incarnation = self.membership.incarnation.0;
@@ -679,6 +680,7 @@ impl Agent {
             snapshot.ledger = ledger;
             snapshot.topics = self.proto.topic_stats();
             snapshot.tables = self.tables.stats();
+            snapshot.producers = crate::metrics::Producers::new(self.proto.producer_stats(), self.view.as_deref());
             snapshot.key_texts = crate::metrics::KeyTexts::new(self.proto.key_text_stats(), self.view.as_deref());
             snapshot.telemetry.collect_runs(&mut self.proto);
             snapshot.shards_failed = shards_failed;

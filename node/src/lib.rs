@@ -54,6 +54,7 @@ pub mod storage;
 mod sync;
 mod tables;
 mod telemetry;
+mod topic_reads;
 mod usage;
 
 pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions, StoreOptions};

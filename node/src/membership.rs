@@ -24,6 +24,7 @@ use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
 use ringfleet_proto::control::tables::{TableReport, TableView, TypeTables};
+use ringfleet_proto::control::topics::TopicViews;
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
     RefusalCode, Released, SessionIdentity, ShardView,
@@ -168,6 +169,8 @@ pub struct Membership {
     pub view: watch::Receiver<Option<Arc<NodeView>>>,
     /// The tables to hold, as of that view or later.
     pub tables: watch::Receiver<Arc<TableView>>,
+    /// The durable topics, as of that view or later.
+    pub topics: watch::Receiver<Arc<TopicViews>>,
     /// The sets whose idle actors are removed, as of the last renewal.
     pub expiring: watch::Receiver<Vec<(u16, u64)>>,
     /// Where requests go.
@@ -187,6 +190,7 @@ struct Channels {
     lease: watch::Sender<LeaseGrant>,
     view: watch::Sender<Option<Arc<NodeView>>>,
     tables: watch::Sender<Arc<TableView>>,
+    topics: watch::Sender<Arc<TopicViews>>,
     expiring: watch::Sender<Vec<(u16, u64)>>,
     report: watch::Receiver<Report>,
     end: watch::Sender<Option<MembershipEnd>>,
@@ -210,6 +214,7 @@ impl Membership {
     ) -> Self {
         let table_types = tables.iter().map(|ty| ty.actor_type.clone()).collect();
         let (tables_tx, tables) = watch::channel(Arc::default());
+        let (topics_tx, topics) = watch::channel(Arc::default());
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
         let (view_tx, view) = watch::channel(None);
         let (expiring_tx, expiring) = watch::channel(Vec::new());
@@ -221,6 +226,7 @@ impl Membership {
             lease: lease_tx,
             view: view_tx,
             tables: tables_tx,
+            topics: topics_tx,
             expiring: expiring_tx,
             report: report_rx,
             end: end_tx,
@@ -243,6 +249,7 @@ impl Membership {
             lease,
             view,
             tables,
+            topics,
             expiring,
             requests,
             report,
@@ -391,6 +398,7 @@ impl Member {
                 incarnation: self.joined.incarnation,
                 have_index,
                 wait_ms: millis(WATCH_WAIT),
+                have_topics: Some(self.channels.topics.borrow().version),
             };
             match self.coordinators.long_poll(&request, WATCH_WAIT + WATCH_MARGIN).await {
                 Ok(NodeAnswer::View(view)) if view.index > have_index => {
@@ -400,6 +408,7 @@ impl Member {
                     Some(view) => have = Some(self.show_view(view, &table_types).await),
                     None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
                 },
+                Ok(NodeAnswer::Topics(topics)) => drop(self.channels.topics.send_replace(Arc::new(topics))),
                 // Usually long past; a coordinator that does not wait is not asked all the time.
                 Ok(NodeAnswer::View(_) | NodeAnswer::Unchanged { .. }) => {
                     self.env.sleep_until(asked + RETRY_AFTER).await;

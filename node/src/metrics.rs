@@ -25,6 +25,7 @@ mod durability;
 mod health;
 mod key_texts;
 mod overload;
+mod producers;
 mod tables;
 mod topics;
 mod traffic;
@@ -35,6 +36,7 @@ use ringfleet_gpu::cuda::capabilities::Capabilities;
 
 #[doc(hidden)]
 pub use self::key_texts::KeyTexts;
+pub use self::producers::Producers;
 use crate::config::MetricsDetail;
 use crate::shared::Snapshot;
 pub use crate::tables::TableStats;
@@ -55,6 +57,7 @@ pub fn render(snapshot: &Snapshot) -> Result<String> {
     overload::render(&page, &snapshot.overload)?;
     topics::render(&page, &snapshot.topics)?;
     key_texts::render(&page, &snapshot.key_texts)?;
+    producers::render(&page, &snapshot.producers)?;
     tables::render(&page, &snapshot.tables)?;
     traffic::render(&page, snapshot)?;
     let mut families = page.registry.gather();

@@ -388,7 +388,7 @@ impl Node {
                 agent = self.join() => agent?,
             };
             let (agent, losses, links) = agent;
-            let accept = self.accept(links, agent.uploads())?;
+            let accept = self.accept(links, agent.uploads(), agent.topic_reads())?;
             let ended = self.run_agent(agent, losses, stop.as_mut()).await;
             // The listener must be gone before there is another one: dropping the handle would not wait for it.
             accept.abort();
@@ -523,17 +523,22 @@ impl Node {
         Ok((Agent::new(parts).with_types(self.types.clone()).with_store(self.store.clone()), losses, links))
     }
 
-    fn accept(&self, links: Links, uploads: crate::tables::Uploads) -> Result<ringfleet_env::TaskHandle, NodeError> {
+    fn accept(
+        &self,
+        links: Links,
+        uploads: crate::tables::Uploads,
+        reads: crate::topic_reads::TopicReads,
+    ) -> Result<ringfleet_env::TaskHandle, NodeError> {
         let mut listener = self
             .endpoint
-            .listen(&[(Alpn::Data, DATA_ROLES), (Alpn::Control, RoleSet::of(&[Role::Operator]))])
+            .listen(&[(Alpn::Data, DATA_ROLES), (Alpn::Control, RoleSet::of(&[Role::Client, Role::Operator]))])
             .map_err(|error| NodeError::Bind { reason: error.to_string() })?;
         let env = self.env.clone();
         let accept = async move {
             while let Some(connection) = listener.accept().await {
                 match connection.alpn() {
                     Alpn::Data => links.accepted(connection),
-                    Alpn::Control => env.spawn("table-uploads", uploads.clone().serve(connection)).detach(),
+                    Alpn::Control => env.spawn("calls", reads.clone().serve(connection, uploads.clone())).detach(),
                 }
             }
         };

@@ -106,6 +106,9 @@ pub struct Snapshot {
     pub topics: ringfleet_proto::node::TopicStats,
     #[doc(hidden)]
     pub key_texts: crate::metrics::KeyTexts,
+    /// Named producers.
+    #[doc(hidden)]
+    pub producers: crate::metrics::Producers,
     /// The shared tables that it holds.
     pub tables: crate::metrics::TableStats,
 }

@@ -33,6 +33,8 @@ record! {
         Groups,
         /// Not in the view: nodes read the tables after each one.
         Tables,
+        /// Not in the view: nodes get the durable topics before it.
+        Topics,
     }
 }
 
@@ -90,7 +92,7 @@ impl ClusterState {
             match part {
                 Part::Coordinators => change.coordinators = Some(self.coordinator_views()),
                 Part::Migrations => change.migrations = Some(self.migration_views()),
-                Part::Tables => {}
+                Part::Tables | Part::Topics => {}
                 Part::Groups => change.groups = Some(self.group_views()),
                 Part::Member(node) => match self.members.get(&node).filter(|member| member.is_alive()) {
                     Some(member) => change.members.push(member_view(member)),

@@ -9,6 +9,7 @@ use ringfleet_control::durability::{GroupEvent, StoreReport};
 use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_control::node::Released;
 use ringfleet_control::tables::TypeTables;
+use ringfleet_control::topics::TopicVerb;
 use ringfleet_control::{ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport};
 
 record! {
@@ -153,6 +154,8 @@ record! {
         Group(GroupCommand),
         /// Shared tables.
         Table(TableCommand),
+        /// Durable topics.
+        Topic(TopicVerb),
     }
 }
 
@@ -206,9 +209,10 @@ impl CommandBody {
             Self::Group(
                 GroupCommand::Evacuate { .. }
                     | GroupCommand::Move { .. }
-                    | GroupCommand::Reported { event: GroupEvent::Opened { .. }, .. }
+                    | GroupCommand::Reported { event: GroupEvent::Opened { .. } | GroupEvent::Published { .. }, .. }
             ) | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
                 | Self::Table(_)
+                | Self::Topic(_)
         );
         // Older coordinators would skip these fields, and arrive at another state.
         let has_fields_of_v3 = match self {
@@ -339,6 +343,7 @@ impl std::fmt::Display for Command {
             CommandBody::Group(command) => f.write_str(command.name()),
             CommandBody::Table(TableCommand::Requested(_)) => f.write_str("a change of a table"),
             CommandBody::Table(TableCommand::Reported { incarnation, .. }) => write!(f, "tables of {incarnation}"),
+            CommandBody::Topic(_) => f.write_str("a change of a durable topic"),
             CommandBody::Placement(command) => f.write_str(command.name()),
             CommandBody::ApplySet { document } | CommandBody::ApplySetWithPolicy { document, .. } => {
                 write!(f, "apply_set {}", document.metadata.name)

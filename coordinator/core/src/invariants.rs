@@ -36,6 +36,7 @@ impl ClusterState {
             shards_lost: self.shards_lost,
             groups: self.groups.clone(),
             tables: self.tables.clone(),
+            topics: self.topics.clone(),
         }
     }
 
@@ -63,6 +64,7 @@ impl ClusterState {
             shards_lost,
             groups,
             tables,
+            topics,
         } = other;
         self.view_index == *view_index
             && self.lease_ms == *lease_ms
@@ -74,6 +76,7 @@ impl ClusterState {
             && self.shards_lost == *shards_lost
             && self.groups == *groups
             && self.tables == *tables
+            && self.topics == *topics
             && self.sets == *sets
             && self.members == *members
             && self.gathering == *gathering

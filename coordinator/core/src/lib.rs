@@ -23,6 +23,7 @@
 //! | `migrations` | the state machine of live migration (C8) |
 //! | `groups` | recovery groups: checkpoints, journal streams and recovery (C5) |
 //! | `tables` | shared tables: versions, switches, and what nodes hold |
+//! | `topics` | durable topics: logs and subscribers (C5) |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`sessions`] | client sessions and whose they are (C11) |
 //! | [`validate`] | what a document and a report must be like |
@@ -76,6 +77,7 @@ pub mod snapshot;
 pub mod state;
 #[doc(hidden)]
 pub mod tables;
+mod topics;
 pub mod validate;
 mod wide;
 

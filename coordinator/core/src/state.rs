@@ -12,6 +12,7 @@ use crate::sessions::Sessions;
 use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
 use crate::tables::Tables;
+use crate::topics::Topics;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::{CoordinatorView, PlacementPolicy, Refusal, RefusalCode};
 use std::collections::BTreeMap;
@@ -55,6 +56,8 @@ record! {
         pub(crate) groups: BTreeMap<String, Group>,
         #[serde(default, skip_serializing_if = "Tables::is_empty")]
         pub(crate) tables: Tables,
+        #[serde(default, skip_serializing_if = "Topics::is_unused")]
+        pub(crate) topics: Topics,
     }
 }
 
@@ -81,6 +84,7 @@ impl Default for ClusterState {
             shards_lost: 0,
             groups: BTreeMap::new(),
             tables: Tables::default(),
+            topics: Topics::default(),
         }
     }
 }
@@ -144,6 +148,7 @@ impl ClusterState {
             CommandBody::Placement(command) => self.execute_placement(index, command),
             CommandBody::Group(command) => self.execute_group(index, command),
             CommandBody::Table(command) => self.execute_table(index, command),
+            CommandBody::Topic(verb) => self.execute_topic(index, verb),
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.scale_set(index, set, *workers, *discard_state)
             }

@@ -23,6 +23,10 @@ impl Service {
             let reply = AdminReply::Tables(self.table_request(operation, *verb, deadline).await?);
             return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
         }
+        if let Some(verb) = request.topics {
+            let reply = AdminReply::Topics(self.topic_request(operation, *verb, deadline).await?);
+            return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
+        }
         if let AdminVerb::Apply { document } | AdminVerb::ApplyWithPolicy { document, .. } = &request.verb {
             self.check_rules(document, deadline).await?;
         }

@@ -11,6 +11,7 @@ mod groups;
 mod node;
 mod placement;
 mod tables;
+mod topics;
 mod views;
 
 pub(crate) use placement::Balancing;
@@ -99,6 +100,11 @@ impl Service {
                             Ok(()) => self.admin(caller, request).await,
                             Err(_) if request.tables.is_some() && request.access() != Verb::Types => {
                                 let message = format!("{} `{}` may not change tables", caller.role, caller.name);
+                                Err(Failure::refused(RefusalCode::NotAllowed, message))
+                            }
+                            Err(_) if request.topics.is_some() && request.access() != Verb::Types => {
+                                let (role, name) = (caller.role, &caller.name);
+                                let message = format!("{role} `{name}` may not make this change to a durable topic");
                                 Err(Failure::refused(RefusalCode::NotAllowed, message))
                             }
                             Err(failure) => Err(failure),

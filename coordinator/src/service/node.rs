@@ -105,8 +105,11 @@ impl Service {
                 let clock = clock.filter(|sample| sample.coordinator == self.group.id());
                 self.renew(caller, incarnation, received_ns, Renewal { applied_index, load }, clock, clock_here)
             }
-            NodeRequest::WatchView { incarnation, have_index, wait_ms } => {
-                return self.watch_view(caller, incarnation, have_index, wait_ms).await;
+            NodeRequest::WatchView { incarnation, have_index, wait_ms, have_topics } => {
+                let view = self.watch_view(caller, incarnation, have_index, wait_ms).await?;
+                // After the view was taken: no node may run under a view that is newer than its topics.
+                let topics = have_topics.and_then(|have| self.group.published().state().topic_views(have));
+                return Ok(topics.map_or(view, |topics| Said::Answer(NodeAnswer::Topics(topics))));
             }
             NodeRequest::ReportReleased { incarnation, shards, deadline_ms } => {
                 let body = CommandBody::ShardsReleased { incarnation, shards };

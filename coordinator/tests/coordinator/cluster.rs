@@ -126,6 +126,7 @@ fn a_follower_that_missed_more_than_the_log_keeps_gets_a_snapshot() {
                             move_to: None,
                             key_types: false,
                             tables: None,
+                            topics: None,
                             operation,
                             deadline_ms: 10_000,
                             verb: AdminVerb::OpenSession,
@@ -175,6 +176,7 @@ fn a_leader_that_is_cut_off_grants_no_lease_and_answers_no_read() {
             move_to: None,
             key_types: false,
             tables: None,
+            topics: None,
             operation: 0,
             deadline_ms: 300,
             verb: AdminVerb::Status,
@@ -200,8 +202,15 @@ fn without_a_quorum_reads_and_writes_say_so_by_their_deadline() {
         }
         for verb in [AdminVerb::Status, AdminVerb::Delete { set: "a".into() }, AdminVerb::OpenSession] {
             let began_ns = env.monotonic_ns();
-            let request =
-                AdminRequest { move_to: None, key_types: false, tables: None, operation: 7, deadline_ms: 700, verb };
+            let request = AdminRequest {
+                move_to: None,
+                key_types: false,
+                tables: None,
+                topics: None,
+                operation: 7,
+                deadline_ms: 700,
+                verb,
+            };
             let failure = cluster.ask(&leader, (Role::Operator, "op"), request).await.unwrap_err();
             assert!(matches!(&failure, Failure::Unavailable { message } if message.contains("no quorum")), "{failure}");
             assert!(elapsed_ms(&env, began_ns) < 2000, "C4: by the deadline of 700 ms");
@@ -248,7 +257,8 @@ fn a_node_that_stops_renewing_is_lost_after_its_lease_and_fenced_for_good() {
         }
         assert!(elapsed_ms(&env, last_renewal_ns) >= u64::from(LEASE_MS), "C2: never before the lease has ended");
         assert_eq!(code(cluster.node_operate("n2", renew(lost.incarnation)).await), RefusalCode::Fenced);
-        let watch = NodeRequest::WatchView { incarnation: lost.incarnation, have_index: 0, wait_ms: 0 };
+        let watch =
+            NodeRequest::WatchView { incarnation: lost.incarnation, have_index: 0, wait_ms: 0, have_topics: None };
         assert_eq!(code(cluster.node_operate("n2", watch).await), RefusalCode::Fenced);
         let back = cluster.join("n2", 2).await.unwrap();
         assert_eq!(back.node, lost.node);
@@ -302,13 +312,14 @@ fn a_set_is_scaled_and_deleted_through_its_node() {
             let shards = view.shards.iter().map(|s| Released { set: s.set, index: s.index, epoch: s.epoch }).collect();
             let report = NodeRequest::ReportReleased { incarnation, shards, deadline_ms: 1000 };
             cluster.node_operate("n1", report).await.unwrap();
-            let watch = NodeRequest::WatchView { incarnation, have_index: view.index, wait_ms: 200 };
+            let watch = NodeRequest::WatchView { incarnation, have_index: view.index, wait_ms: 200, have_topics: None };
             if let NodeAnswer::ViewChanged(change) = cluster.node_operate("n1", watch).await.unwrap() {
                 view = view.changed(change).expect("it leads to the view");
             }
         }
         let have_index = view.index;
-        let watch = NodeRequest::WatchView { incarnation: joined.incarnation, have_index, wait_ms: 50 };
+        let watch =
+            NodeRequest::WatchView { incarnation: joined.incarnation, have_index, wait_ms: 50, have_topics: None };
         let unchanged = cluster.node_operate("n1", watch).await.unwrap();
         assert_eq!(unchanged, NodeAnswer::Unchanged { index: have_index });
         let leave = NodeRequest::Leave { incarnation: joined.incarnation, deadline_ms: 1000 };
@@ -322,7 +333,8 @@ fn a_waiting_watch_is_answered_when_something_changes() {
     with_cluster(1, |env, cluster| async move {
         let joined = cluster.join("n1", 1).await.unwrap();
         let incarnation = joined.incarnation;
-        let watch = NodeRequest::WatchView { incarnation, have_index: joined.index, wait_ms: 10_000 };
+        let watch =
+            NodeRequest::WatchView { incarnation, have_index: joined.index, wait_ms: 10_000, have_topics: None };
         let began_ns = env.monotonic_ns();
         let (view, created) = tokio::join!(cluster.node_operate("n1", watch), async {
             env.sleep(Duration::from_millis(100)).await;
@@ -348,6 +360,7 @@ fn roles_names_and_bytes_that_do_not_fit_are_refused() {
             move_to: None,
             key_types: false,
             tables: None,
+            topics: None,
             operation: 1,
             deadline_ms: 1000,
             verb,
@@ -390,6 +403,7 @@ fn sessions_are_looked_up_by_nodes() {
             move_to: None,
             key_types: false,
             tables: None,
+            topics: None,
             operation: 5,
             deadline_ms: 1000,
             verb: AdminVerb::OpenSession,
@@ -418,6 +432,7 @@ fn sessions_are_kept_and_closed_by_who_opened_them_and_by_nobody_else() {
                         move_to: None,
                         key_types: false,
                         tables: None,
+                        topics: None,
                         operation: 0,
                         deadline_ms: 5000,
                         verb,

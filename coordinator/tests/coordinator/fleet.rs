@@ -68,6 +68,7 @@ impl Caller {
             move_to: None,
             key_types: false,
             tables: None,
+            topics: None,
             operation,
             deadline_ms: DEADLINE_MS,
             verb: AdminVerb::Apply { document },
@@ -168,7 +169,8 @@ struct Node {
 
 impl Node {
     async fn watch(&self, have_index: u64) -> Bytes {
-        let request = NodeRequest::WatchView { incarnation: self.incarnation, have_index, wait_ms: 20_000 };
+        let request =
+            NodeRequest::WatchView { incarnation: self.incarnation, have_index, wait_ms: 20_000, have_topics: None };
         self.caller.call(encode(&request).unwrap()).await
     }
 

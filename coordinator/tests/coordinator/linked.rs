@@ -129,9 +129,16 @@ impl Asker {
     }
 
     async fn admin(&mut self, operation: u128, verb: AdminVerb) -> Result<AdminAnswer, Failure> {
-        let request =
-            encode(&AdminRequest { move_to: None, key_types: false, tables: None, operation, deadline_ms: 250, verb })
-                .unwrap();
+        let request = encode(&AdminRequest {
+            move_to: None,
+            key_types: false,
+            tables: None,
+            topics: None,
+            operation,
+            deadline_ms: 250,
+            verb,
+        })
+        .unwrap();
         self.ask(request, |reply| decode::<AdminReply>(reply).unwrap().into()).await
     }
 

@@ -193,6 +193,7 @@ fn a_new_coordinator_that_hears_nothing_of_the_leader_does_not_vote() {
                 move_to: None,
                 key_types: false,
                 tables: None,
+                topics: None,
                 operation,
                 deadline_ms: 1000,
                 verb: add("c4"),

@@ -260,6 +260,7 @@ impl Cluster {
                     move_to: None,
                     key_types: false,
                     tables: None,
+                    topics: None,
                     operation,
                     deadline_ms: 1000,
                     verb: verb.clone(),

@@ -160,6 +160,7 @@ fn a_new_cluster_has_the_newest_rules_and_answers_old_callers_in_their_format() 
             move_to: None,
             key_types: false,
             tables: None,
+            topics: None,
             operation: 0,
             deadline_ms: 0,
             verb: AdminVerb::Directory { have_index: 0, wait_ms: 0 },

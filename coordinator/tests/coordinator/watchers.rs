@@ -98,7 +98,14 @@ async fn follow(service: Arc<Service>, have_index: u64, to: mpsc::Sender<Bytes>)
 async fn fetch(service: &Service, have_index: u64) -> Bytes {
     let caller = Caller { role: Role::Client, name: "c".into() };
     let verb = AdminVerb::Directory { have_index, wait_ms: 20_000 };
-    let request =
-        AdminRequest { move_to: None, key_types: false, tables: None, operation: 0, deadline_ms: 20_000, verb };
+    let request = AdminRequest {
+        move_to: None,
+        key_types: false,
+        tables: None,
+        topics: None,
+        operation: 0,
+        deadline_ms: 20_000,
+        verb,
+    };
     service.handle(&caller, &encode(&request).unwrap()).await
 }

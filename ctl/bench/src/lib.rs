@@ -22,3 +22,4 @@ pub mod score;
 pub mod start;
 mod testbed;
 mod threads;
+pub mod topics;

@@ -1,14 +1,16 @@
-//! Documents: YAML text to actor sets. Every error names the file, the line and the field.
+//! Documents: YAML text to actor sets and durable topics. Every error names the file, the line and the field.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
+use ringfleet_client::topics::TopicSpec;
 use ringfleet_proto::control::document::Metadata;
 use ringfleet_proto::control::{self, ActorSet, ManifestSpec, PlacementPolicy};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use crate::cmd::topic::manifest::TopicManifest;
 use crate::error::{CtlError, CtlResult};
 use crate::yaml;
 
@@ -24,6 +26,15 @@ pub struct Located {
     pub set: ActorSet,
     /// Its `spec.placement`, besides `nodes`.
     pub policy: PlacementPolicy,
+}
+
+/// All manifests of a file.
+#[derive(Debug, Default)]
+pub struct Manifests {
+    /// The actor sets.
+    pub sets: Vec<Located>,
+    /// The durable topics, each after its `file:line`.
+    pub topics: Vec<(String, TopicSpec)>,
 }
 
 /// The actor sets in a file; `-` is stdin.
@@ -51,12 +62,32 @@ pub fn read_text(file: &str) -> CtlResult<(String, String)> {
 
 /// The actor sets in `text`, which stands in the file `name`.
 pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
-    let mut sets = Vec::new();
+    let Manifests { sets, topics } = parse_all(name, text)?;
+    match topics.into_iter().next() {
+        Some((place, _)) => Err(CtlError::usage(place, "only actor sets can be read here; give topics to `apply`")),
+        None => Ok(sets),
+    }
+}
+
+/// The actor sets and durable topics in `text`, which stands in the file `name`.
+pub fn parse_all(name: &str, text: &str) -> CtlResult<Manifests> {
+    let (mut sets, mut topics) = (Vec::new(), Vec::new());
     let mut namespaces = BTreeMap::new();
     yaml::for_each_document(name, text, |document| {
         let place = document.place();
         let manifests = match document.field("kind") {
             Some("List" | "ActorSetList") => document.parse::<List>()?.items,
+            Some("Topic") => {
+                let topic = document.parse::<TopicManifest>()?.into_spec();
+                topics.push((place.clone(), topic.map_err(|cause| CtlError::usage(&place, cause))?));
+                return Ok(());
+            }
+            Some("Connector") => {
+                return Err(CtlError::usage(
+                    place,
+                    "a connector is not applied; run it with `ringfleet connector run`",
+                ));
+            }
             _ => vec![document.parse()?],
         };
         for Manifest { api_version, kind, metadata: ObjectMeta { name, namespace, .. }, spec, .. } in manifests {
@@ -74,10 +105,10 @@ pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
         }
         Ok(())
     })?;
-    if sets.is_empty() {
+    if sets.is_empty() && topics.is_empty() {
         return Err(CtlError::usage(format!("reading {name}"), "the file contains no manifest"));
     }
-    Ok(sets)
+    Ok(Manifests { sets, topics })
 }
 
 /// An actor set as `kubectl` accepts and prints it.
@@ -96,8 +127,8 @@ struct Manifest {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "a map with a name")]
 #[expect(dead_code, reason = "the fields are listed so that a misspelt or misplaced one is still an error")]
-struct ObjectMeta {
-    name: String,
+pub(crate) struct ObjectMeta {
+    pub name: String,
     namespace: Option<String>,
     labels: Option<BTreeMap<String, String>>,
     annotations: Option<BTreeMap<String, String>>,

@@ -216,7 +216,7 @@ fn check_lengths<M>(keys: &[ActorKey], messages: &[M]) -> Result<(), ColumnsErro
 }
 
 /// Replaces `payloads` by those of the messages, one after the other.
-fn encode<M: AnyMessage>(messages: &[M], payloads: &mut Vec<u8>) {
+pub(crate) fn encode<M: AnyMessage>(messages: &[M], payloads: &mut Vec<u8>) {
     const { assert!(size_of::<M>() <= BULK_BYTES_MAX) };
     payloads.clear();
     payloads.reserve(size_of_val(messages));

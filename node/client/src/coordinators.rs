@@ -20,6 +20,7 @@ use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role};
 use ringfleet_proto::control::codec::exchange;
 use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::tables::{TableAnswer, TableVerb};
+use ringfleet_proto::control::topics::{TopicAnswer, TopicVerb};
 use ringfleet_proto::control::{
     AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, KeyType, Refusal, RefusalCode, Verb, decode,
     encode,
@@ -184,12 +185,21 @@ impl Coordinators {
         }
     }
 
+    pub(crate) async fn topics(&self, verb: TopicVerb, limit: Duration) -> Result<TopicAnswer, CallError> {
+        match self.request(AdminRequest { topics: Some(Box::new(verb)), ..plain(AdminVerb::Types) }, limit).await? {
+            AdminReply::Topics(answer) => Ok(answer),
+            _ => Err(CallError::Refused(Refusal::upgrade_required("a durable topic"))),
+        }
+    }
+
     /// Gives the request its operation and deadline. Never returns [`AdminReply::Failed`].
     async fn request(&self, mut request: AdminRequest, limit: Duration) -> Result<AdminReply, CallError> {
         let deadline = self.env.now() + limit;
         // A long poll is silent for as long as it was asked to wait.
-        let patience = match &request.verb {
-            AdminVerb::Directory { wait_ms, .. } => TRY_LIMIT + Duration::from_millis(u64::from(*wait_ms)),
+        let patience = match (&request.verb, request.topics.as_deref()) {
+            (AdminVerb::Directory { wait_ms, .. }, _) | (_, Some(TopicVerb::Log { wait_ms, .. })) => {
+                TRY_LIMIT + Duration::from_millis(u64::from(*wait_ms))
+            }
             _ => TRY_LIMIT,
         };
         let is_read = !matches!(
@@ -314,7 +324,9 @@ impl Coordinators {
                 self.prefetch(&answer);
                 return Try::Final(Ok(AdminReply::Answer(answer)));
             }
-            Ok(reply @ (AdminReply::KeyTypes(_) | AdminReply::Tables(_))) => return Try::Final(Ok(reply)),
+            Ok(reply @ (AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_))) => {
+                return Try::Final(Ok(reply));
+            }
             Ok(AdminReply::Failed(failure)) => failure,
             Err(error) => return local(&format!("reading the answer of {addr}"), error),
         };
@@ -378,5 +390,5 @@ enum Dial {
 }
 
 fn plain(verb: AdminVerb) -> AdminRequest {
-    AdminRequest { operation: 0, deadline_ms: 0, verb, move_to: None, key_types: false, tables: None }
+    AdminRequest { operation: 0, deadline_ms: 0, verb, move_to: None, key_types: false, tables: None, topics: None }
 }

@@ -23,6 +23,7 @@ mod asks;
 mod enqueue;
 mod key_texts;
 mod linger;
+mod producer;
 mod singles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, Re
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use ringfleet_proto::wire::key_texts::Response as KeyResponse;
+use ringfleet_proto::wire::producers::Response as ProducerResponse;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE, unpack};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
@@ -210,8 +212,12 @@ pub(crate) async fn run(
         () = async { _ = handles.await; known.drain().await } => {}
         // A client that was only dropped leaves its sessions to those who have them.
         Ok(()) = closed.changed() => {}
-        // It has expired.
-        () = drive(shared, dialler, coordinators.clone(), directory) => return,
+        // It has expired, or its producer has stopped.
+        () = drive(shared, dialler, coordinators.clone(), directory) => {
+            if known.feed.get().is_none() {
+                return;
+            }
+        }
     }
     drop(ending);
     drop(known);
@@ -367,7 +373,12 @@ impl Driver {
             let lingers = self.take_queue(Instant::from_ns(now.mono_ns));
             self.end_unwanted(Instant::from_ns(now.mono_ns));
             self.outbound.handle_timeout(now);
-            let due = [self.serve_streams(now), self.serve_key_texts(now), self.expect_deferred(now)];
+            let due = [
+                self.serve_streams(now),
+                self.serve_key_texts(now),
+                self.serve_producer(now),
+                self.expect_deferred(now),
+            ];
             self.dial_wanted(now);
             self.send_frames();
             self.handle_events();
@@ -570,6 +581,10 @@ impl Driver {
             let frame = std::mem::replace(&mut self.frame, next);
             // The link went down meanwhile: `Outbound` learns it from the inbox and sends again.
             if let Some(link) = self.peers.get(&incarnation).and_then(|peer| peer.link.as_ref()) {
+                if self.shared.feed.get().is_some() {
+                    let Some(marks) = self.marks_for(&frame) else { return };
+                    link.send(marks);
+                }
                 link.send(frame);
             }
         }
@@ -586,6 +601,7 @@ impl Driver {
                 OutboundEvent::Busy { .. } => sum.busy_retries += 1,
                 OutboundEvent::Moved { .. } => sum.moved += 1,
                 OutboundEvent::Lost { shard, generation, after_seq, reason, messages } => {
+                    self.lose_producer(shard, reason);
                     tracing::info!(%shard, generation, after_seq, %reason, messages = messages.len(), "channel lost");
                     *self.left.entry(shard.pack()).or_default() += messages.len() as u64;
                     let lost = messages.iter().filter(|slot| !slot.is_continuation()).count() as u64;
@@ -684,6 +700,10 @@ impl Driver {
         }
         if let Some(response) = KeyResponse::decode(version, frame).map_err(|error| error.to_string())? {
             return self.handle_key_texts(now, incarnation, response);
+        }
+        if let Some(response) = ProducerResponse::decode(version, frame).map_err(|error| error.to_string())? {
+            self.handle_producer(response);
+            return Ok(());
         }
         match decode_at(version, frame).map_err(|error| error.to_string())? {
             Frame::Answers(answers) => {

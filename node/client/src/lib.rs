@@ -27,6 +27,7 @@ mod gathered;
 mod key_texts;
 mod link;
 mod operations;
+mod producer;
 mod recent_texts;
 mod recovery;
 mod send;
@@ -36,6 +37,7 @@ mod single;
 mod streams;
 mod subscription;
 pub mod tables;
+pub mod topics;
 mod unflushed;
 
 pub use batch::{Replies, ReplyRef};
@@ -48,6 +50,7 @@ pub use error::{
 pub use export::{Export, StateBatch};
 pub use key_texts::KeyError;
 pub use operations::ActorState;
+pub use producer::{PartitionInfo, Producer, ProducerError, ProducerInfo, Record};
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;
 pub use ringfleet_link::Striping;

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ use crate::gathered::Gathered;
 use crate::key_texts::Call;
 use crate::link::Dialler;
 use crate::operations::Sites;
+use crate::producer::feed::Feed;
 use crate::recent_texts::RecentTexts;
 use crate::recovery::{Recovered, Recoveries};
 use crate::single::Waiter;
@@ -157,6 +158,8 @@ pub(crate) struct Shared {
     state: Mutex<State>,
     /// Apart from `state`, because a caller holds it for a whole batch of keys.
     recent: Mutex<RecentTexts>,
+    /// Only a producer's session has it.
+    pub(crate) feed: OnceLock<Mutex<Feed>>,
     /// The driver has something to take.
     pub(crate) work: Notify,
     /// Something that a handle may wait for has happened: room, acknowledgements, a younger directory, an end.
@@ -235,6 +238,7 @@ impl Session {
             directory: Mutex::new(directory.clone()),
             state: Mutex::default(),
             recent: Mutex::default(),
+            feed: OnceLock::new(),
             work: Notify::new(),
             progress: Notify::new(),
         });
@@ -631,6 +635,7 @@ impl Shared {
             (std::mem::take(&mut state.waiters), std::mem::take(&mut state.parts), std::mem::take(&mut state.opened));
         let _naming = std::mem::take(&mut state.key_calls);
         drop(state);
+        let _round = self.try_feed().and_then(|mut feed| feed.round.take());
         self.notify_room();
     }
 

@@ -12,6 +12,7 @@ use super::node::Load;
 use super::placement::{Cordon, CordonMode, Destination, MigrationInfo, MoveInfo, PlacementPolicy, is_default};
 use super::report::{DeviceReport, TypeReport};
 use super::tables::{TableAnswer, TableVerb};
+use super::topics::{TopicAnswer, TopicVerb};
 use super::view::{Directory, SetState, ShardView};
 
 wire! {
@@ -32,6 +33,9 @@ wire! {
         /// With [`AdminVerb::Types`]: this is asked in its place. An older coordinator lists the types.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub tables: Option<Box<TableVerb>>,
+        /// The same for durable topics.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub topics: Option<Box<TopicVerb>>,
     }
 }
 
@@ -39,7 +43,11 @@ impl AdminRequest {
     /// The verb whose roles may make this request.
     #[must_use]
     pub fn access(&self) -> super::Verb {
-        self.tables.as_ref().map_or(self.verb.verb(), |tables| tables.verb())
+        match (&self.tables, &self.topics) {
+            (Some(tables), _) => tables.verb(),
+            (None, Some(topics)) => topics.verb(),
+            (None, None) => self.verb.verb(),
+        }
     }
 }
 
@@ -472,6 +480,8 @@ wire! {
         KeyTypes(Vec<(u16, KeyType)>),
         /// To [`AdminRequest::tables`].
         Tables(TableAnswer),
+        /// To [`AdminRequest::topics`].
+        Topics(TopicAnswer),
     }
 }
 
@@ -489,7 +499,7 @@ impl From<AdminReply> for Result<AdminAnswer, Failure> {
         match reply {
             AdminReply::Answer(answer) => Ok(answer),
             AdminReply::Failed(failure) => Err(failure),
-            AdminReply::KeyTypes(_) | AdminReply::Tables(_) => {
+            AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_) => {
                 Err(Failure::Unknown { message: "the reply belongs to another request".to_owned() })
             }
         }

@@ -87,6 +87,7 @@ fn apply() -> AdminRequest {
         move_to: None,
         key_types: false,
         tables: None,
+        topics: None,
         operation: 1 << 100,
         deadline_ms: 1000,
         verb: AdminVerb::Apply { document: ActorSet::new("flights.carrier", "flights.carrier") },

@@ -5,6 +5,7 @@
 use super::document::ActorSet;
 use super::placement::PlacementPolicy;
 use super::tables::StoredTable;
+use super::topics::{Entry, Folder, Segment, StoredTopic};
 use super::view::NodeView;
 
 /// The recovery group of a durable set that names none.
@@ -141,6 +142,9 @@ wire! {
         /// The versions of the tables that its sets read when the cut began.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub tables: Vec<StoredTable>,
+        /// The group's durable topics.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub topics: Vec<StoredTopic>,
     }
 }
 
@@ -226,8 +230,13 @@ wire! {
             #[serde(default)]
             is_moved: bool,
         },
-        /// The manifest is stored. This commits the checkpoint.
-        Completed { checkpoint: u64, digest: u64 },
+        /// The manifest is stored. This commits the checkpoint. The topics in `firsts` now begin at that entry, or retain nothing.
+        Completed {
+            checkpoint: u64,
+            digest: u64,
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            firsts: Vec<(Folder, Option<Entry>)>,
+        },
         /// It cannot finish the checkpoint.
         Failed { checkpoint: u64, reason: String },
         /// Its `shards` are loaded and their journal is replayed.
@@ -246,6 +255,8 @@ wire! {
         Poll,
         /// It has opened the store with this identity, which [`GroupDetails`] named.
         Opened { store: String },
+        /// It has stored these `segments` of durable topics since `recovery`: in the group's store, or for `moving_cut` in the next one.
+        Published { prefix: String, recovery: u64, moving_cut: Option<u64>, segments: Vec<(Folder, Segment)> },
     }
 }
 

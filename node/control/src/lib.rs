@@ -26,6 +26,7 @@
 //! | [`migration`] | Phases and reports of live migration |
 //! | [`durability`] | Recovery groups, checkpoints and journal streams |
 //! | [`tables`] | Shared tables: versions, switches and uploads |
+//! | [`topics`] | Durable topics: logs, segments and subscribers |
 //! | [`failure`] | Failures and refusal codes |
 //! | [`access`] | The table of roles and verbs (C11) |
 //! | [`limits`] | Bounds on names and lists (C9) |
@@ -78,6 +79,7 @@ pub mod placement;
 pub mod report;
 mod shape;
 pub mod tables;
+pub mod topics;
 pub mod view;
 
 pub use access::{Role, Verb, allowed};

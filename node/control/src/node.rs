@@ -100,6 +100,9 @@ wire! {
             have_index: u64,
             /// How long to wait at most.
             wait_ms: u32,
+            /// The version of the durable topics at hand. If there is a later one, that is the answer. Older nodes give none.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            have_topics: Option<u64>,
         },
         /// These shards are flushed and no longer executed.
         ReportReleased {
@@ -327,11 +330,14 @@ wire! {
         Group(GroupProgress),
         /// To a report on tables.
         Tables(TableView),
+        /// To a watch: the durable topics have changed. The view is released, and has no room for them.
+        Topics(super::topics::TopicViews),
     }
 }
 
 wire! {
     /// The reply to a [`NodeRequest`].
+    #[allow(clippy::large_enum_variant, reason = "there is one per call")]
     pub enum NodeReply {
         /// The answer.
         Answer(NodeAnswer),

@@ -12,8 +12,10 @@ use ringfleet_runs::Queue;
 pub(crate) use self::replay::Replay;
 use crate::control::TypeReport;
 use crate::control::durability::{GroupEvent, RecoveryPlan, StreamRef};
+use crate::control::topics::{Folder, SegmentId};
 use crate::dictionary::Dictionary;
 use crate::node::ShardImage;
+use crate::producer::{Entry, Table};
 use crate::wire::transfer::FilterState;
 
 /// A shard at a cut.
@@ -29,6 +31,8 @@ pub struct ShardCut {
     pub filters: Vec<FilterState>,
     /// The [list](crate::dictionary) of the texts of its keys.
     pub key_texts: Arc<Vec<u8>>,
+    /// Its producers.
+    pub producers: Vec<Entry>,
 }
 
 /// A node's unacknowledged messages to one shard at a cut.
@@ -57,7 +61,7 @@ pub struct Part {
     pub types: Vec<TypeReport>,
 }
 
-/// Consecutive messages of one client session to one shard.
+/// Consecutive messages of one client session to one shard. A record of generation 0 has only changes of producers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalRecord {
     /// The receiver.
@@ -74,6 +78,8 @@ pub struct JournalRecord {
     pub envelopes: Queue,
     /// The [list](crate::dictionary) of the texts that the shard got since its last record, from any session.
     pub key_texts: Vec<u8>,
+    /// How these messages, and the requests that followed them, have changed the shard's producers.
+    pub producers: Vec<Entry>,
 }
 
 /// What the protocol wants done with the store or told to the coordinator. A group is named by its prefix.
@@ -86,8 +92,25 @@ pub enum Job {
     Upload(Box<PartUpload>),
     /// Seal the `plan`'s streams, read what the store has of the `shards`, and call [`crate::NodeProto::handle_loaded`].
     Load { prefix: String, recovery: u64, plan: RecoveryPlan, shards: Vec<ShardId> },
+    /// Store and report this segment after the earlier ones, and call [`crate::NodeProto::handle_published`].
+    Publish { prefix: String, sealed: Box<Sealed> },
     /// Tell the coordinator.
     Report { prefix: String, event: GroupEvent },
+}
+
+/// A segment of a durable topic.
+#[derive(Debug)]
+pub struct Sealed {
+    /// The recovery that began its timeline; 0 before the first.
+    pub recovery: u64,
+    /// Its topic.
+    pub folder: Folder,
+    /// Its name.
+    pub id: SegmentId,
+    /// The sets that may have messages in it, each with the [list](crate::dictionary) of its publishers' texts.
+    pub publishers: BTreeMap<SetId, Vec<u8>>,
+    /// Whole messages.
+    pub messages: Queue,
 }
 
 /// A recorded part of a checkpoint.
@@ -163,9 +186,18 @@ pub struct StoredShard {
     pub records: Vec<JournalRecord>,
     /// The texts of its keys; see [`StoredShard::index_key_texts`].
     pub dictionary: Dictionary,
+    /// Its producers at the cut.
+    pub producers: Vec<Entry>,
 }
 
 impl StoredShard {
+    /// Its producers after the journal.
+    pub(crate) fn replay_producers(&mut self) -> Table {
+        // One epoch has one writer, whose order the stable sort keeps.
+        self.records.sort_by_key(|record| record.epoch);
+        self.producers.iter().chain(self.records.iter().flat_map(|record| &record.producers)).collect()
+    }
+
     /// Makes the dictionary from the `list` of the checkpoint and those of the journal. It takes too long for the agent's loop.
     pub fn index_key_texts(&mut self, mut list: Vec<u8>) {
         // As in the replay: one epoch has one writer, whose order the stable sort keeps.
@@ -182,4 +214,6 @@ pub struct GroupStats {
     pub pause_ns: u64,
     /// Its journal that is not durable yet.
     pub pending_bytes: u64,
+    /// What it has published to durable topics that is not stored yet.
+    pub unstored_bytes: u64,
 }

@@ -31,6 +31,8 @@ pub mod now;
 pub mod outbound;
 pub mod peer;
 #[doc(hidden)]
+pub mod producer;
+#[doc(hidden)]
 pub mod subscription;
 pub mod table;
 #[doc(hidden)]

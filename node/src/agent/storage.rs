@@ -5,6 +5,7 @@ use ringfleet_store::Store;
 use super::Agent;
 use crate::storage::Storage;
 use crate::tables::Uploads;
+use crate::topic_reads::TopicReads;
 
 impl Agent {
     /// Lets the agent run shards of durable sets. Call it after [`Agent::with_types`].
@@ -22,6 +23,20 @@ impl Agent {
     pub(crate) fn uploads(&self) -> Uploads {
         let (view, requests) = (self.membership.view.clone(), self.membership.requests.clone());
         Uploads { stores: self.storage.as_ref().map(Storage::stores), view, requests }
+    }
+
+    /// What serves reads of durable topics while this incarnation lasts.
+    pub(crate) fn topic_reads(&self) -> TopicReads {
+        let stores = self.storage.as_ref().map(|storage| storage.stores().1);
+        TopicReads::new(self.env.clone(), stores, self.membership.topics.clone())
+    }
+
+    /// Call it before the protocol gets a view.
+    pub(super) fn follow_topics(&mut self) {
+        if self.membership.topics.has_changed().unwrap_or(false) {
+            self.proto.handle_topics(&self.membership.topics.borrow_and_update().topics);
+            self.storage.iter().for_each(Storage::note_topics);
+        }
     }
 
     pub(super) fn take_store_results(&mut self) -> bool {

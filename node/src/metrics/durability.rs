@@ -7,11 +7,12 @@ use crate::storage::GroupMetrics;
 
 type Field = fn(&GroupMetrics) -> u64;
 
-const COUNTERS: [(&str, &str, Field); 6] = [
+const COUNTERS: [(&str, &str, Field); 7] = [
     ("ringfleet_node_checkpoint_written_bytes_total", "Bytes written for checkpoints", |it| it.checkpoint_bytes),
     ("ringfleet_node_journal_messages_total", "Client messages made durable", |it| it.journal_messages),
     ("ringfleet_node_journal_segments_total", "Journal segments written", |it| it.journal_segments),
     ("ringfleet_node_replayed_messages_total", "Client messages replayed by recoveries", |it| it.replayed),
+    ("ringfleet_node_topic_written_bytes_total", "Bytes written for durable topics", |it| it.topic_bytes),
     ("ringfleet_node_store_errors_total", "Failed operations on the store", |it| it.errors),
     ("ringfleet_node_store_vanished_total", "Times that an object was found missing from the store", |it| it.vanished),
 ];
@@ -31,6 +32,7 @@ pub(super) fn render(page: &Page, groups: &BTreeMap<String, GroupMetrics>) -> Re
     let writing =
         page.float_counter("ringfleet_node_journal_write_seconds_total", "Time spent writing segments", label)?;
     let pending = page.gauge("ringfleet_node_journal_pending_bytes", "Journal that is not durable yet", label)?;
+    let unstored = page.gauge("ringfleet_node_topic_pending_bytes", "Published messages not stored yet", label)?;
     for (group, metrics) in groups {
         parts.with_label_values(&[group, "stored"]).inc_by(metrics.checkpoints_stored);
         parts.with_label_values(&[group, "failed"]).inc_by(metrics.checkpoints_failed);
@@ -40,6 +42,7 @@ pub(super) fn render(page: &Page, groups: &BTreeMap<String, GroupMetrics>) -> Re
         read_out.with_label_values(&[group]).set(metrics.read_out_ns as f64 / 1e9);
         writing.with_label_values(&[group]).inc_by(metrics.journal_write_ns as f64 / 1e9);
         pending.with_label_values(&[group]).set(gauge(metrics.pending_bytes));
+        unstored.with_label_values(&[group]).set(gauge(metrics.unstored_bytes));
     }
     Ok(())
 }

@@ -27,6 +27,7 @@ pub(super) enum Source {
     Load,
     Device,
     Journal,
+    Topics,
     Upload,
     Scan,
     Cleanup,
@@ -44,6 +45,7 @@ pub(super) struct Context {
     /// The checkpoints that were retained when this node last committed one.
     pub retained: watch::Sender<Vec<CheckpointRef>>,
     pub duty: watch::Sender<Duty>,
+    pub outbox: super::published::Outbox,
     is_store_checked: AtomicBool,
     problems: watch::Sender<BTreeMap<Source, String>>,
 }
@@ -67,6 +69,7 @@ impl Context {
             prefix,
             retained: watch::Sender::default(),
             duty: watch::Sender::default(),
+            outbox: watch::Sender::default(),
             committed: AtomicU64::new(0),
             may_be_moving: AtomicBool::new(false),
             is_store_checked: AtomicBool::new(false),
@@ -143,7 +146,7 @@ impl Context {
     }
 
     pub(super) fn cannot_write(&self) -> bool {
-        self.problems.borrow().keys().any(|source| matches!(source, Source::Journal | Source::Upload))
+        self.problems.borrow().keys().any(|source| matches!(source, Source::Journal | Source::Topics | Source::Upload))
     }
 
     pub(super) fn set_problem(&self, source: Source, reason: Option<String>) {

@@ -113,12 +113,13 @@ impl Load {
             }
             let here: Vec<ShardId> = reader.shards().filter(|shard| shards.contains_key(shard)).collect();
             let mut cuts = stream::iter(here).map(|shard| reader.shard(shard)).buffered(READS_MAX);
-            while let Some(ShardCut { shard, image, filters, key_texts, .. }) = cuts.try_next().await? {
+            while let Some(ShardCut { shard, image, filters, key_texts, producers, .. }) = cuts.try_next().await? {
                 let Some(stored) = shards.get_mut(&shard) else { continue };
                 let image = self.in_own_layout(stored.shard.set, Image::from_shared(image), &reader)?;
                 let (actors, timers) = image.counts();
                 stored.image = Some(ShardImage { bytes: image.into_shared(), actors, timers });
                 stored.filters = filters;
+                stored.producers = producers;
                 if !key_texts.is_empty() {
                     lists.insert(shard, Arc::unwrap_or_clone(key_texts));
                 }

@@ -5,6 +5,7 @@ mod context;
 mod journal;
 mod load;
 mod moves;
+mod published;
 mod scan;
 mod shadow;
 mod stamps;
@@ -13,7 +14,7 @@ mod upload;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringfleet_abi::{DeviceIndex, Status};
@@ -69,6 +70,8 @@ pub struct GroupMetrics {
     pub journal_segments: u64,
     pub journal_write_ns: u64,
     pub pending_bytes: u64,
+    pub topic_bytes: u64,
+    pub unstored_bytes: u64,
     pub replayed: u64,
     pub errors: u64,
     pub vanished: u64,
@@ -91,6 +94,16 @@ enum Outcome {
         prefix: String,
         checkpoint: u64,
     },
+    /// The group's topic segments up to this number are reported.
+    Published {
+        prefix: String,
+        through: u64,
+    },
+    /// Whether every node that may get the group's shards has the newest formats.
+    Formats {
+        prefix: String,
+        are_current: bool,
+    },
     Shadow(shadow::Request),
 }
 
@@ -108,6 +121,8 @@ struct Common {
     /// Each task has at most a few outcomes waiting.
     outcomes: mpsc::UnboundedSender<Outcome>,
     agent: Arc<Notify>,
+    /// Whether the cluster has ever had a durable topic.
+    has_topics: Arc<AtomicBool>,
 }
 
 impl Common {
@@ -143,6 +158,8 @@ impl Tasks {
             spawn(&context, "store-problems", context.clone().report_problems()),
             spawn(&context, "retention", cleanup::run(context.clone())),
             spawn(&context, "scan", scan::run(context.clone())),
+            spawn(&context, "topics", published::run(context.clone())),
+            spawn(&context, "topic-retention", cleanup::run_topics(context.clone())),
         ];
         Self { context, uploader: Arc::default(), journal: None, upload: None, load: None, reports, recovery: None }
     }
@@ -158,6 +175,7 @@ impl Tasks {
         self.load.take_if(|(id, _)| group.plan.is_none() || Some(*id) != recovery);
         if std::mem::replace(&mut self.recovery, recovery) != recovery {
             self.context.set_problem(Source::Device, None);
+            self.context.outbox.send_modify(|outbox| outbox.clear());
             if let (Some(recovery), Some(_)) = (&group.recovery, &group.plan) {
                 let checkpoint = recovery.checkpoint.as_ref().map(|checkpoint| checkpoint.id);
                 tracing::warn!(group = group.name, checkpoint, cause = recovery.cause, "rolling back");
@@ -186,7 +204,15 @@ impl Tasks {
             _ => {}
         }
         self.reports.retain(|task| !task.is_finished());
-        self.reports.push(spawn(&self.context, "group-report", async move { _ = context.report(event).await }));
+        let report = async move {
+            let is_poll = event == GroupEvent::Poll;
+            let details = context.report(event).await.and_then(|progress| progress.details);
+            if is_poll {
+                let are_current = details.is_some_and(|it| it.prefix == context.prefix && it.packed_journal);
+                context.finish(Outcome::Formats { prefix: context.prefix.clone(), are_current });
+            }
+        };
+        self.reports.push(spawn(&self.context, "group-report", report));
     }
 }
 
@@ -220,7 +246,9 @@ impl Storage {
     ) -> Self {
         let (sender, outcomes) = mpsc::unbounded_channel();
         let stores = watch::Sender::new([(store.id().to_owned(), store.clone())].into());
-        let common = Arc::new(Common { env, store, stores, types, requests, shared, outcomes: sender, agent });
+        let has_topics = Arc::default();
+        let common =
+            Arc::new(Common { env, store, stores, types, requests, shared, outcomes: sender, agent, has_topics });
         let reads = shadow::Reads::default();
         Self { common, incarnation, outcomes, reads, groups: BTreeMap::new(), followers: BTreeMap::new() }
     }
@@ -228,6 +256,11 @@ impl Storage {
     /// The node's own store, and all that it has opened.
     pub(crate) fn stores(&self) -> (Store, crate::tables::Stores) {
         (self.common.store.clone(), self.common.stores.subscribe())
+    }
+
+    /// From now on, retention looks for objects of topics too.
+    pub(crate) fn note_topics(&self) {
+        self.common.has_topics.store(true, Ordering::Relaxed);
     }
 
     /// Cancels the work that a view has made pointless. Groups in another store get no tasks, so nothing of theirs is acknowledged.
@@ -273,6 +306,8 @@ impl Storage {
                     proto.handle_appended(&stream, bytes);
                 }
                 Outcome::Loaded { prefix, recovery, shards } => proto.handle_loaded(&prefix, recovery, shards),
+                Outcome::Published { prefix, through } => proto.handle_published(&prefix, through),
+                Outcome::Formats { prefix, are_current } => proto.allow_producers(&prefix, are_current),
                 Outcome::Shadow(request) => self.reads.handle_request(request, proto),
                 Outcome::Moving { prefix, checkpoint } => {
                     if self.groups.get(&prefix).is_some_and(|tasks| tasks.context.cannot_write()) {
@@ -294,7 +329,7 @@ impl Storage {
         let prefix = match &job {
             Job::Append { stream, .. } => &stream.prefix,
             Job::Upload(upload) => &upload.prefix,
-            Job::Load { prefix, .. } | Job::Report { prefix, .. } => prefix,
+            Job::Load { prefix, .. } | Job::Publish { prefix, .. } | Job::Report { prefix, .. } => prefix,
         };
         let Some(tasks) = self.groups.get_mut(prefix) else { return };
         let context = tasks.context.clone();
@@ -309,6 +344,9 @@ impl Storage {
                 let load = load::Load { context, prefix, recovery, plan, shards, type_names: type_names() };
                 tasks.load = Some((recovery, spawn(&tasks.context, "recovery", load.run())));
             }
+            Job::Publish { sealed, .. } => {
+                context.outbox.send_modify(|outbox| outbox.push_back(published::Unreported::new(*sealed, view)));
+            }
             Job::Report { event, .. } => tasks.report(event),
         }
     }
@@ -320,6 +358,7 @@ impl Storage {
             for (name, stats) in proto.group_stats() {
                 if let Some(metrics) = snapshot.groups.get_mut(name) {
                     (metrics.pause_ns, metrics.pending_bytes) = (stats.pause_ns, stats.pending_bytes);
+                    metrics.unstored_bytes = stats.unstored_bytes;
                 }
             }
         });

@@ -75,6 +75,7 @@ mod tests {
             last_seq: 1,
             envelopes: long(journal_ms).into(),
             key_texts: Vec::new(),
+            producers: Vec::new(),
         };
         StoredShard { channels: vec![(3, channel)], records: vec![record], ..StoredShard::default() }
     }

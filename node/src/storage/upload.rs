@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent, PartRef};
+use ringfleet_proto::control::topics::{Entry, Folder};
 use ringfleet_proto::durable::PartUpload;
 use ringfleet_store::{ImageSource, PartWriter, Store, StoreError};
 use tokio::sync::Mutex;
 
 use super::context::{Attempts, Context, Source};
+use super::published;
 use super::shadow::ShadowReader;
 use crate::report::type_report;
 
@@ -75,11 +77,15 @@ impl Uploader {
             metrics.checkpoints_stored += 1;
             metrics.checkpoint_bytes += part.written_bytes;
         });
+        {
+            let _problem = Attempts::new(context, Source::Upload);
+            published::flush(context, checkpoint, Some(&store).filter(|_| is_moved)).await?;
+        }
         let progress =
             context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet, is_moved }).await;
         let Some(manifest) = progress.and_then(|progress| progress.manifest) else { return Ok(()) };
-        let digest = write_manifest(context, &store, &manifest).await?;
-        let progress = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest }).await;
+        let (digest, firsts) = write_manifest(context, &store, &manifest).await?;
+        let progress = context.report(GroupEvent::Completed { checkpoint: manifest.id, digest, firsts }).await;
         if let Some(progress) = progress.filter(|_| !is_moved) {
             context.retained.send_replace(progress.retained);
         }
@@ -118,7 +124,13 @@ async fn new_store(context: &Context, checkpoint: u64) -> Option<Store> {
     context.common.opened(&details.moving_to?.id)
 }
 
-async fn write_manifest(context: &Context, store: &Store, manifest: &CheckpointManifest) -> Result<u64, StoreError> {
+/// Returns its digest, and where the topics that it trims begin.
+async fn write_manifest(
+    context: &Context,
+    store: &Store,
+    manifest: &CheckpointManifest,
+) -> Result<(u64, Vec<(Folder, Option<Entry>)>), StoreError> {
     let _problem = Attempts::new(context, Source::Upload);
-    store.write_manifest(manifest).await
+    let firsts = published::prepare(context, store, manifest).await?;
+    Ok((store.write_manifest(manifest).await?, firsts))
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringfleet_link::Connection;
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::tables::{TableReport, TableView, UploadCall, encode_upload_reply};
 use ringfleet_store::Store;
@@ -12,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use super::{Stores, exchange};
 use crate::membership::Request;
 
-/// The listener admits only operators to it (C11).
+/// Only operators' calls reach it (C11).
 #[derive(Clone)]
 pub(crate) struct Uploads {
     /// The store that the node was started with, and all that it has opened.
@@ -22,13 +21,9 @@ pub(crate) struct Uploads {
 }
 
 impl Uploads {
-    /// Answers calls until the connection is closed.
-    pub(crate) async fn serve(self, connection: Connection) {
-        let answer = move |request| {
-            let uploads = self.clone();
-            async move { encode_upload_reply(uploads.answer(request).await.as_deref()).into() }
-        };
-        connection.serve_calls(answer).await;
+    /// The reply to an [`UploadCall`].
+    pub(crate) async fn reply(&self, request: Bytes) -> Bytes {
+        encode_upload_reply(self.answer(request).await.as_deref()).into()
     }
 
     /// The store that a group has moved to, or else the node's own.

@@ -3,12 +3,14 @@
 use ringfleet_abi::{Incarnation, SessionId, SetId, ShardId, ShardIndex};
 use ringfleet_proto::Source;
 use ringfleet_proto::control::TypeReport;
+use ringfleet_proto::producer::{Entry, Holder};
 use ringfleet_proto::wire::transfer::FilterState;
 use serde::{Deserialize, Serialize};
 
+use crate::StoreError;
 use crate::frame::{self, Header};
 
-/// The version of an index with key texts. An older reader must refuse it: its retention would delete their packs.
+/// The version of an index with key texts or producers. An older reader must refuse it: it would delete their packs, or repeat records.
 const WITH_KEY_TEXTS: u32 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,7 +38,11 @@ impl Index {
 
     /// The oldest version that can hold it.
     pub fn version(&self) -> u32 {
-        if self.shards.iter().any(|shard| shard.key_texts.is_some()) { WITH_KEY_TEXTS } else { frame::VERSION }
+        if self.shards.iter().any(|shard| shard.key_texts.is_some() || !shard.producers.is_empty()) {
+            WITH_KEY_TEXTS
+        } else {
+            frame::VERSION
+        }
     }
 }
 
@@ -48,6 +54,8 @@ pub(crate) struct ShardEntry {
     pub image: Content,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_texts: Option<Content>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub producers: Vec<Producer>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,6 +101,27 @@ impl From<ShardId> for Shard {
 impl From<Shard> for ShardId {
     fn from(Shard(set, index): Shard) -> Self {
         Self { set: SetId(set), index: ShardIndex(index) }
+    }
+}
+
+/// Name, token, session, era, whether it is forgotten, and the next position of each partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Producer(String, u32, u32, u32, bool, Vec<(u32, u64)>);
+
+impl From<&Entry> for Producer {
+    fn from(Entry { name, holder, era, is_forgotten, positions }: &Entry) -> Self {
+        let positions = positions.iter().map(|(&partition, &next)| (partition, next)).collect();
+        Self(name.clone(), holder.token, holder.session, *era, *is_forgotten, positions)
+    }
+}
+
+impl Producer {
+    /// The entry, from the object at `key`.
+    pub fn read(self, key: &str) -> Result<Entry, StoreError> {
+        let Self(name, token, session, era, is_forgotten, positions) = self;
+        let (holder, positions) = (Holder { token, session }, positions.into_iter().collect());
+        let entry = Some(Entry { name, holder, era, is_forgotten, positions }).filter(Entry::is_valid);
+        entry.ok_or_else(|| StoreError::corrupt(key, "a producer in it is malformed"))
     }
 }
 

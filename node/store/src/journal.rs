@@ -11,6 +11,7 @@ use ringfleet_proto::durable::JournalRecord;
 use serde::{Deserialize, Serialize};
 
 use crate::frame::{self, Header};
+use crate::index::Producer;
 use crate::{Store, StoreError, keys, segment};
 
 /// Segments that a writer may add while it is being sealed. Beyond them, sealing fails and is retried.
@@ -25,6 +26,9 @@ struct Segment {
     /// For each record with key texts, its position and their bytes. The lists follow the messages of all records. Since format 2.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     key_texts: Vec<(u32, u64)>,
+    /// The changes of producers, each with the position of its record. Since format 2.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    producers: Vec<(u32, Producer)>,
 }
 
 impl Header for Segment {
@@ -43,9 +47,11 @@ fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], version: u
     });
     let lists = (0..).zip(records).map(|(at, record)| (at, record.key_texts.len() as u64));
     let key_texts: Vec<(u32, u64)> = lists.filter(|&(_, bytes)| bytes > 0).collect();
-    // Every node that may read a set with text keys reads format 2, and no other must skip the texts unawares.
-    let version = if key_texts.is_empty() { version } else { segment::PACKED };
-    let header = Segment { stream: stream.id, number, records: Some(heads.collect()), key_texts };
+    let changes = (0..).zip(records).flat_map(|(at, record)| record.producers.iter().map(move |it| (at, it.into())));
+    let producers: Vec<(u32, Producer)> = changes.collect();
+    // Every node that may read a set with text keys or producers reads format 2, and no other must skip them unawares.
+    let version = if key_texts.is_empty() && producers.is_empty() { version } else { segment::PACKED };
+    let header = Segment { stream: stream.id, number, records: Some(heads.collect()), key_texts, producers };
     let bytes = bodies.iter().zip(records).map(|(it, record)| segment::bytes(it, version) + record.key_texts.len());
     frame::encode_with(&header, version, bytes.sum(), |body| {
         bodies.iter().for_each(|it| segment::write(it, version, body));
@@ -68,7 +74,8 @@ fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<J
             let malformed = || StoreError::corrupt(&key, "its packed messages are not those that its header lists");
             segment::read(&mut rest, count as usize).ok_or_else(malformed)?
         };
-        Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes, key_texts: Vec::new() })
+        let (key_texts, producers) = Default::default();
+        Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes, key_texts, producers })
     };
     let Some(heads) = segment.records else { return Ok(None) };
     let mut records: Vec<JournalRecord> = heads.into_iter().map(&mut record).collect::<Result<_, StoreError>>()?;
@@ -77,6 +84,11 @@ fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<J
         let found = records.get_mut(at as usize).zip(list);
         let (record, list) = found.ok_or_else(|| StoreError::corrupt(&key, "its key texts are malformed"))?;
         record.key_texts = list.to_vec();
+    }
+    for (at, change) in segment.producers {
+        let record = records.get_mut(at as usize);
+        let record = record.ok_or_else(|| StoreError::corrupt(&key, "a producer in it has no record"))?;
+        record.producers.push(change.read(&key)?);
     }
     Ok(Some(records))
 }
@@ -169,8 +181,9 @@ impl Store {
             return Ok(end);
         }
         for _ in 0..SEAL_ATTEMPTS_MAX {
+            let (key_texts, producers) = Default::default();
             let seal =
-                frame::encode(&Segment { stream: stream.id, number: end, records: None, key_texts: Vec::new() }, &[]);
+                frame::encode(&Segment { stream: stream.id, number: end, records: None, key_texts, producers }, &[]);
             if self.create(&keys::segment(stream, end), seal).await?
                 || self.segment(stream, end).await.map_err(contended)?.is_none()
             {

@@ -23,6 +23,7 @@ mod store;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod uploads;
 mod verify;
 
@@ -35,4 +36,5 @@ pub use part_reader::PartReader;
 pub use part_writer::{ImageSource, PartWriter};
 pub use store::Store;
 pub use tables::TableDigest;
+pub use topics::TopicSegment;
 pub use verify::Verified;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringfleet_proto::control::durability::StreamRef;
 
-use crate::{Store, StoreError, keys};
+use crate::{Store, StoreError, keys, topics};
 
 /// The keys below a folder, in order.
 pub(crate) struct Listing {
@@ -68,6 +68,7 @@ impl Store {
     pub async fn folders(&self) -> Result<BTreeSet<String>, StoreError> {
         let mut folders = self.prefixes(keys::MANIFESTS, |key| Some(keys::parse_manifest(key)?.0.to_owned())).await?;
         folders.extend(self.prefixes(keys::DATA, |key| Some(keys::parse_data(key)?.0.to_owned())).await?);
+        folders.extend(self.prefixes(topics::TOPICS, |key| Some(topics::parse_prefix(key)?.to_owned())).await?);
         for prefix in self.prefixes(keys::JOURNAL, |key| Some(keys::parse_segment(key)?.0.prefix)).await? {
             if !folders.contains(&prefix) && self.streams(&prefix, 0).await?.iter().any(|head| head.numbers.len() > 1) {
                 folders.insert(prefix);

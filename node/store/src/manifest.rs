@@ -4,10 +4,11 @@ use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, St
 
 use crate::frame::{self, Header};
 use crate::listing::StreamHead;
-use crate::{Store, StoreError, keys};
+use crate::{Store, StoreError, keys, topics};
 
 impl Header for CheckpointManifest {
     const KIND: [u8; 4] = *b"RFCM";
+    const NEWEST: u32 = topics::VERSION;
 }
 
 impl Store {
@@ -26,7 +27,8 @@ impl Store {
                 });
             }
         }
-        let object = frame::encode(manifest, &[]);
+        let version = if manifest.topics.is_empty() { frame::VERSION } else { topics::VERSION };
+        let object = frame::encode_with(manifest, version, 0, |_| ());
         self.put(&keys::manifest(&manifest.prefix, manifest.id), object.clone()).await?;
         Ok(frame::digest(&object))
     }

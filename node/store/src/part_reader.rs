@@ -95,6 +95,7 @@ impl PartReader {
             actors: entry.actors,
             filters: self.filters(shard),
             key_texts: Arc::new(key_texts),
+            producers: entry.producers.iter().map(|it| it.clone().read(&self.key)).collect::<Result<_, _>>()?,
         })
     }
 

@@ -173,6 +173,7 @@ impl PartWriter {
             filters: cut.filters.iter().map(|&filter| filter.into()).collect(),
             image: shards[&(cut.shard, Piece::Image)].content.clone(),
             key_texts: shards.get(&(cut.shard, Piece::KeyTexts)).map(|stored| stored.content.clone()),
+            producers: cut.producers.iter().map(Into::into).collect(),
         };
         let mut entries: Vec<_> = part.shards.iter().map(entry).collect();
         entries.sort_by_key(|entry| entry.shard);

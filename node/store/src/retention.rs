@@ -70,7 +70,7 @@ impl Store {
         Ok(packs)
     }
 
-    /// Deletes a group's checkpoints and journal. Returns the number of objects deleted.
+    /// Deletes a group's checkpoints, journal and topics. Returns the number of objects deleted.
     ///
     /// # Errors
     /// The first [`StoreError`]. Once the manifests are gone, all else is deleted in spite of it.
@@ -81,6 +81,7 @@ impl Store {
         }
         sweep.data(&|_| true, &BTreeSet::new()).await;
         sweep.journal(None).await;
+        sweep.delete_below(crate::topics::TOPICS, &|_| true).await;
         sweep.finish()
     }
 }

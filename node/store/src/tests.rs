@@ -5,6 +5,8 @@ mod key_texts;
 mod minio;
 mod outages;
 mod packed;
+mod producers;
+mod topics;
 mod virtual_time;
 
 use std::io;
@@ -63,6 +65,7 @@ fn part(images: &[Vec<u8>]) -> Part {
         actors: 10,
         filters: filters.to_vec(),
         key_texts: Arc::default(),
+        producers: Vec::new(),
     };
     let channel = |index| ChannelCut {
         shard: shard(index),
@@ -91,6 +94,7 @@ fn records(last_seq: u64) -> Vec<JournalRecord> {
         last_seq,
         envelopes: vec![message(last_seq)].into(),
         key_texts: Vec::new(),
+        producers: Vec::new(),
     };
     vec![record(5), record(6)]
 }
@@ -107,6 +111,7 @@ fn manifest(id: u64, part: PartRef, streams: Vec<StreamRef>) -> CheckpointManife
         parts: vec![part],
         streams,
         tables: vec![],
+        topics: vec![],
     }
 }
 

@@ -114,6 +114,7 @@ fn admin_requests() -> Vec<AdminRequest> {
         move_to: None,
         key_types: false,
         tables: None,
+        topics: None,
         operation: 1 << 100,
         deadline_ms: 5,
         verb,

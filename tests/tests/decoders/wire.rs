@@ -155,6 +155,7 @@ fn frames_of_data_connections() {
 fn transfers_of_migrating_shards() {
     let filters = vec![FilterState { source: Source::Client(SessionId(9)), generation: 1, handled: 2 }];
     let trailer = Trailer {
+        producers: vec![ringfleet_proto::producer::Entry { positions: [(1, 2)].into(), ..Default::default() }],
         filters,
         messages: vec![envelope(1)],
         actors: 3,

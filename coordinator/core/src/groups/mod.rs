@@ -7,12 +7,14 @@
 //! | `sweep` | what follows from a record: new epochs, journal streams, the next cut |
 //! | `evacuation` | drains a node that cannot write its journal |
 //! | `moves` | a group moves to another store |
+//! | `published` | the segments of durable topics that await a checkpoint |
 //! | `sources` | whose parts and streams a recovering node needs |
 //! | `status` | what operators are told, and the invariants |
 //! | `scheduler` | the leader's timers; not part of the log |
 
 mod evacuation;
 mod moves;
+mod published;
 mod reports;
 mod requests;
 mod scheduler;
@@ -26,11 +28,13 @@ pub use status::{GroupCounts, Shutdown};
 use crate::command::Outcome;
 use crate::sets::SetRecord;
 use crate::state::ClusterState;
+use crate::topics::Staged;
 use ringfleet_control::durability::{
     CheckpointInfo, GroupEvent, GroupView, INTERVAL_MS_DEFAULT, KEEP_DEFAULT, PartRef, Recovery, RecoveryPlan,
     RestoreRequest, StoreReport, StoredSet, StreamRef,
 };
 use ringfleet_control::tables::StoredTable;
+use ringfleet_control::topics::StoredTopic;
 use ringfleet_control::{Durability, Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,6 +97,12 @@ record! {
         is_moving: bool,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         tables: Vec<StoredTable>,
+        /// The durable topics as they were when it began.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        topics: Vec<StoredTopic>,
+        /// Their segments that were written to the store that the group moves to.
+        #[serde(default, skip_serializing_if = "Staged::is_empty")]
+        moved: Staged,
     }
 }
 
@@ -142,6 +152,9 @@ record! {
         /// By retained checkpoint, the names and versions of its tables.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pins: BTreeMap<u64, Vec<(String, u32)>>,
+        /// The segments of its durable topics since the last checkpoint.
+        #[serde(default, skip_serializing_if = "Staged::is_empty")]
+        staged: Staged,
     }
 }
 
@@ -214,6 +227,7 @@ impl Group {
         self.recovered = Some(BTreeMap::new());
         self.writers.clear();
         self.problems.clear();
+        self.staged.clear();
         self.saved = true;
         self.cut_again(index);
     }
@@ -255,6 +269,9 @@ impl ClusterState {
         match command {
             GroupCommand::Reported { incarnation, group, event } => match event {
                 GroupEvent::Opened { store } => self.store_opened(index, *incarnation, store),
+                GroupEvent::Published { prefix, recovery, moving_cut, segments } => {
+                    self.stage((*incarnation, group), (prefix, *recovery), *moving_cut, segments);
+                }
                 _ => self.group_reported(index, *incarnation, group, event),
             },
             GroupCommand::Checkpoint { group } => {

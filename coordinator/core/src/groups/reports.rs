@@ -2,6 +2,7 @@
 
 use super::sources::History;
 use super::{Group, Upload};
+use crate::changes::Part;
 use crate::rules::Rules;
 use crate::state::ClusterState;
 use ringfleet_abi::Incarnation;
@@ -30,16 +31,18 @@ impl Group {
         // The streams stay behind in the old store. The group is closed, so the checkpoint covers them whole.
         let mut streams: Vec<_> = uploads.iter().filter_map(tail).filter(|_| !cut.is_moving).collect();
         streams.sort_by_key(|stream| (stream.id, stream.incarnation));
+        let time_ms = uploads.iter().map(|upload| upload.time_ms).min()?;
         Some(CheckpointManifest {
             cluster: cluster.to_owned(),
             group: name.to_owned(),
             prefix: self.prefix.clone(),
             id: self.last_cut,
-            time_ms: uploads.iter().map(|upload| upload.time_ms).min()?,
+            time_ms,
             sets: cut.sets.clone(),
             parts: uploads.iter().map(|upload| upload.part).collect(),
             streams,
             tables: cut.tables.clone(),
+            topics: self.topics_of(cut, time_ms),
         })
     }
 
@@ -62,6 +65,7 @@ impl Group {
         let sets = sets.iter().map(|stored| (stored.set, stored.set)).collect();
         self.base = RecoveryPlan { checkpoint: Some(checkpoint), sets, streams };
         self.saved |= self.closed_since.is_some_and(|since| since <= id);
+        self.staged.retain(|(_, segment)| segment.id.stamp >= id);
         self.failure = None;
         self.counts.checkpoints += 1;
         self.end_cut(index);
@@ -88,13 +92,16 @@ impl ClusterState {
                     upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment, is_quiet });
                 }
             }
-            GroupEvent::Completed { checkpoint, digest } if checkpoint == group.last_cut && owned.is_some() => {
+            GroupEvent::Completed { checkpoint, digest, ref firsts }
+                if checkpoint == group.last_cut && owned.is_some() =>
+            {
                 if let Some(manifest) = group.manifest(&self.cluster, name) {
                     let uploads = group.cut.iter().flat_map(|cut| cut.uploads.values().flatten());
                     let senders =
                         uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
                     group.history = (self.rules >= Rules::V3).then_some(History::new(senders));
                     let is_moving = group.cut.as_ref().is_some_and(|cut| cut.is_moving);
+                    let has_new_home = self.topics.commit(index, &manifest.topics, firsts);
                     group.commit(index, manifest, digest, keep);
                     // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
                     let oldest = group.checkpoints.first().map_or(index, |info| info.checkpoint.id);
@@ -102,6 +109,9 @@ impl ClusterState {
                     group.packed_journal |= recent.all(|member| member.placement.packed_journal);
                     if is_moving {
                         group.finish_move(index);
+                    }
+                    if has_new_home {
+                        self.note(index, Part::Topics);
                     }
                 }
             }

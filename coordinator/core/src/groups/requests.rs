@@ -86,9 +86,10 @@ impl ClusterState {
         let prefix = format!("{}-{name}-{unique:016x}", self.cluster);
         let new = || Group { prefix, store, saved: true, ..Group::default() };
         let has_key_texts = self.sets[&set].has_key_texts();
+        let has_topics = self.topics.has_any_of(name);
         let group = self.groups.entry(name.to_owned()).or_insert_with(new);
-        // Key texts are stored in format 2 from the start, and every owner reads the others' objects.
-        group.packed_journal |= has_key_texts;
+        // Key texts and topics are stored in format 2 from the start, and every owner reads the others' objects.
+        group.packed_journal |= has_key_texts || has_topics;
         group.sets.push(set);
         group.placement_changed(index);
     }
@@ -103,7 +104,7 @@ impl ClusterState {
         self.groups.retain(|_, group| !group.sets.is_empty());
     }
 
-    pub(super) fn restore(&mut self, index: u64, request: &RestoreRequest) -> Result<Outcome, Refusal> {
+    pub(crate) fn restore(&mut self, index: u64, request: &RestoreRequest) -> Result<Outcome, Refusal> {
         let name = self.check_restore(request)?;
         let mut next = self.clone();
         let mut sets = next.create_restored(index, &request.sets)?;

@@ -84,7 +84,7 @@ impl ClusterState {
     /// Ends recoveries, opens journal streams, and begins cuts.
     pub(crate) fn advance_groups(&mut self, index: u64) {
         let mut groups = std::mem::take(&mut self.groups);
-        for group in groups.values_mut() {
+        for (name, group) in &mut groups {
             let owners = self.owners_of(group);
             let is_live = |incarnation: &u64| self.live(Incarnation(*incarnation)).is_some();
             group.problems.retain(|incarnation, _| is_live(incarnation));
@@ -101,7 +101,7 @@ impl ClusterState {
                 group.cut_again(index);
             }
             if !group.is_recovering() && group.cut.is_none() {
-                self.between_cuts(index, group, &owners);
+                self.between_cuts(index, name, group, &owners);
             }
             if group.open().is_empty() {
                 group.closed_since.get_or_insert(index);
@@ -112,7 +112,7 @@ impl ClusterState {
         self.groups = groups;
     }
 
-    fn between_cuts(&mut self, index: u64, group: &mut Group, owners: &Owners) {
+    fn between_cuts(&mut self, index: u64, name: &str, group: &mut Group, owners: &Owners) {
         let journals = self.sets_of(group).any(|set| set.document.spec.durability == Durability::Journal);
         for &incarnation in owners.shards.keys().filter(|_| journals) {
             group.writers.entry(incarnation).or_insert_with(|| {
@@ -135,9 +135,13 @@ impl ClusterState {
             policy: set.placement.policy.clone(),
         };
         let sets = self.sets_of(group).map(stored).collect();
+        let is_moving = self.can_move(group);
+        let store = group.moving_to.as_ref().filter(|_| is_moving).unwrap_or(&group.store);
         group.cut = Some(Cut {
             sets,
-            is_moving: self.can_move(group),
+            is_moving,
+            topics: self.topics.at_cut(name, &store.id, &group.prefix),
+            moved: crate::topics::Staged::new(),
             tables: self.tables_read_by(&group.sets),
             uploads: owners.shards.keys().map(|&owner| (owner, None)).collect(),
         });

@@ -4,6 +4,7 @@ mod formats;
 mod histories;
 mod moves;
 mod tables;
+mod topics;
 mod traps;
 
 use super::fleet::{Fleet, SECOND_NS};
@@ -123,7 +124,7 @@ impl Fleet {
         let (checkpoint, holders) = (self.group().cut, self.holders());
         let stored = |owner| self.upload(owner, checkpoint, segment).map(|manifest| (owner, manifest));
         let (owner, manifest) = holders.into_keys().find_map(stored).expect("a cut is in progress");
-        self.tell(owner, GroupEvent::Completed { checkpoint, digest: 9 });
+        self.tell(owner, GroupEvent::Completed { checkpoint, digest: 9, firsts: Vec::new() });
         manifest
     }
 
@@ -164,14 +165,14 @@ fn a_set_opens_when_the_manifest_of_a_checkpoint_with_all_parts_is_stored() {
     assert!(cutting && open.is_empty() && writers.len() == 2);
     assert_eq!(fleet.upload(one, cut, 3), None);
     assert_eq!(fleet.upload(two, cut - 1, 4), None, "a part of another checkpoint");
-    fleet.tell(one, GroupEvent::Completed { checkpoint: cut, digest: 9 });
+    fleet.tell(one, GroupEvent::Completed { checkpoint: cut, digest: 9, firsts: Vec::new() });
     assert_eq!(fleet.group().committed, 0, "a part is missing");
 
     let manifest = fleet.upload(two, cut, 4).unwrap();
     assert_eq!(fleet.upload(one, cut, 8), Some(manifest.clone()), "a repeat changes nothing");
     assert_eq!(manifest.streams.iter().map(|stream| stream.from).collect::<Vec<_>>(), [3, 4]);
     assert!(manifest.time_ms == 5000 - two && fleet.group().open.is_empty());
-    let retained = fleet.tell(two, GroupEvent::Completed { checkpoint: cut, digest: 9 }).retained;
+    let retained = fleet.tell(two, GroupEvent::Completed { checkpoint: cut, digest: 9, firsts: Vec::new() }).retained;
     assert_eq!((retained[0].id, retained[0].digest, fleet.info().checkpoints[0].actors), (cut, 9, 20));
     assert_eq!((fleet.group().open, fleet.group().writers), (vec![set], manifest.streams));
 

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use ringfleet_client::topics::{TopicChange, TopicSpec};
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy, SetChange, SetState};
 use serde::Serialize;
 
 use crate::app::{App, Cluster, unexpected};
 use crate::cmd::migrate::rebalance::wait_moved;
+use crate::cmd::topic;
 use crate::document;
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::out;
@@ -43,14 +45,53 @@ pub struct Applied {
     pub in_effect: bool,
 }
 
+/// A line of the output.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Line {
+    Topic { name: String, kind: &'static str, change: TopicChange, in_effect: bool },
+    Set(Applied),
+}
+
+impl Line {
+    fn text(&self) -> String {
+        match self {
+            Self::Topic { name, change, .. } => format!("topic {name} {}\n", format!("{change:?}").to_lowercase()),
+            Self::Set(applied) => format!("{} {}\n", applied.name, change_word(applied.change)),
+        }
+    }
+}
+
+/// Returns once the topic stores what is published, if `wait`.
+async fn apply_topic(app: &App, cluster: &Cluster, place: &str, spec: TopicSpec, wait: bool) -> CtlResult<Line> {
+    let (client, name, timeout) = (&cluster.client, spec.name.clone(), app.global.deadline);
+    let change = if wait { client.apply_topic(spec, timeout).await } else { client.declare_topic(spec, timeout).await };
+    let change = change.map_err(|error| topic::explain(&applying(&format!("topic {name}"), place), error))?;
+    Ok(Line::Topic { name, kind: "Topic", change, in_effect: wait })
+}
+
 /// Applies every document, in order, up to the first that fails, and then waits for their sets. All are read before the first is sent.
+/// Topics come first, so that they miss nothing that the sets publish.
 pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
-    let mut documents = Vec::new();
+    let (mut documents, mut topics) = (Vec::new(), Vec::new());
     for file in &args.file {
-        documents.extend(document::read(file)?);
+        let (name, text) = document::read_text(file)?;
+        let manifests = document::parse_all(&name, &text)?;
+        documents.extend(manifests.sets);
+        topics.extend(manifests.topics);
     }
     let mut cluster = app.cluster()?;
     let (mut sent, mut ended) = (Vec::new(), Ok(()));
+    let (mut lines, names) = (Vec::new(), Vec::from_iter(topics.iter().map(|(_, spec)| spec.name.clone())));
+    for (place, spec) in topics {
+        match apply_topic(app, &cluster, &place, spec, !args.no_wait).await {
+            Ok(line) => lines.push(line),
+            Err(error) => {
+                (ended, documents) = (Err(error), Vec::new());
+                break;
+            }
+        }
+    }
     for document in documents {
         cluster.deadline = app.env.now() + app.global.deadline;
         match apply_with_policy(&cluster, document.set, document.policy, &document.place, false).await {
@@ -77,13 +118,17 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
         super::rollout::report(app, &cluster, &applied.name).await;
         done.push(applied);
     }
-    if done.is_empty() {
+    if done.is_empty() && lines.is_empty() {
         return ended;
     }
+    cluster.deadline = app.env.now() + app.global.deadline;
     crate::groups::warn(&cluster, &done.iter().map(|applied| applied.name.as_str()).collect::<Vec<_>>()).await;
-    out::print(app.global.output, &done, |done| {
-        done.iter().map(|applied| format!("{} {}\n", applied.name, change_word(applied.change))).collect()
-    })?;
+    if !names.is_empty() {
+        let known = topic::all(&cluster).await.unwrap_or_default();
+        known.iter().filter(|known| names.contains(&known.spec.name)).for_each(topic::warn);
+    }
+    lines.extend(done.into_iter().map(Line::Set));
+    out::print(app.global.output, &lines, |lines| lines.iter().map(Line::text).collect())?;
     ended.map_err(|error| match error.exit {
         // That would say that nothing was executed.
         Exit::Refused => CtlError { exit: Exit::Failed, ..error },

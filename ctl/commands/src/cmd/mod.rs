@@ -36,5 +36,6 @@ pub mod table;
 pub mod tell;
 #[cfg(feature = "top")]
 pub mod top;
+pub mod topic;
 pub mod version;
 pub mod watch;

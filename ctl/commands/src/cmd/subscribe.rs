@@ -147,13 +147,7 @@ impl Printer<'_> {
         }
         let Kind { set, name, layout, key_type } = &self.kinds[&id];
         let key = keys::of_publisher(subscription, published, *key_type, timeout).await;
-        // Without a matching description, as during a rollout, the bytes are all there is.
-        let fields = layout
-            .as_ref()
-            .filter(|layout| layout.bytes() == message.len())
-            .and_then(|layout| layout.decode(message).ok());
-        let hex = || message.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let fields = fields.unwrap_or_else(|| json!({ "bytes": hex() }));
+        let fields = fields_of(layout.as_ref(), message);
         if self.app.global.output == Format::Table {
             let _ = writeln!(self.text, "{}  {set}/{key}  {name} {fields}", time(timestamp));
             return Ok(());
@@ -164,13 +158,24 @@ impl Printer<'_> {
         }))
     }
 
-    /// A line of JSON or a YAML document.
-    fn value(&mut self, mut value: Value) -> CtlResult {
-        crate::hex_fields::add(&mut value);
-        let _ = match self.app.global.output {
-            Format::Yaml => write!(self.text, "---\n{}", out::render(Format::Yaml, &value, |_| String::new())?),
-            _ => writeln!(self.text, "{value}"),
-        };
-        Ok(())
+    fn value(&mut self, value: Value) -> CtlResult {
+        write_value(&mut self.text, self.app.global.output, value)
     }
+}
+
+/// Without a matching description, as during a rollout, the bytes are all there is.
+pub(super) fn fields_of(layout: Option<&Layout>, message: &[u8]) -> Value {
+    let fields = layout.filter(|layout| layout.bytes() == message.len()).and_then(|layout| layout.decode(message).ok());
+    let hex = || message.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    fields.unwrap_or_else(|| json!({ "bytes": hex() }))
+}
+
+/// Appends a line of JSON or a YAML document.
+pub(super) fn write_value(text: &mut String, format: Format, mut value: Value) -> CtlResult {
+    crate::hex_fields::add(&mut value);
+    let _ = match format {
+        Format::Yaml => write!(text, "---\n{}", out::render(Format::Yaml, &value, |_| String::new())?),
+        _ => writeln!(text, "{value}"),
+    };
+    Ok(())
 }

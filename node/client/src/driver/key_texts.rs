@@ -121,7 +121,7 @@ impl Driver {
     }
 
     /// `None` while the shard has no owner, or the link to it is not up.
-    fn place_of(&self, directory: &Directory, shard: ShardId) -> Option<Place> {
+    pub(super) fn place_of(&self, directory: &Directory, shard: ShardId) -> Option<Place> {
         let at = directory.shards.binary_search_by_key(&(shard.set.0, shard.index.0), |it| (it.set, it.index)).ok()?;
         let view = Some(&directory.shards[at]).filter(|view| view.state == ShardState::Resident)?;
         let node = Incarnation(view.incarnation);

@@ -43,7 +43,7 @@ impl Replay {
         let in_flight = envelopes.len();
         // One epoch has one writer, whose order the stable sort keeps.
         records.sort_by_key(|record| record.epoch);
-        for mut record in records {
+        for mut record in records.into_iter().filter(|record| record.generation > 0) {
             let filter = handled.entry(Source::Client(SessionId(record.session))).or_default();
             if (record.generation, record.last_seq) > *filter {
                 *filter = (record.generation, record.last_seq);
@@ -76,7 +76,8 @@ mod tests {
         let channel = |generation, envelopes| ChannelCut { shard: stored, generation, first_seq: 5, envelopes };
         let record = |epoch, generation, last_seq, hlc| {
             let envelopes = vec![message(SetId::CLIENT.0, hlc)].into();
-            JournalRecord { shard: stored, epoch, session: 9, generation, last_seq, envelopes, key_texts: Vec::new() }
+            let (key_texts, producers) = Default::default();
+            JournalRecord { shard: stored, epoch, session: 9, generation, last_seq, envelopes, key_texts, producers }
         };
         let filter = |source, generation, handled| FilterState { source, generation, handled };
         let (node, client) = (|id| Source::Node(Incarnation(id)), Source::Client(SessionId(9)));

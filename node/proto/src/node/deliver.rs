@@ -10,6 +10,7 @@
 //!   paused for a migration               Busy
 //!   shard not resident at that epoch     Moved with the epoch and node of the view
 //!   being assigned or opened             Busy
+//!   producer: not its name's holder      ChannelLost(SenderFenced)
 //!   client: backpressure on the set      Busy                               (admission)
 //!   client: gate of the shard closed     Busy                               (a device refused before)
 //!   worker's queue at its bound          Busy
@@ -29,6 +30,7 @@ use super::NodeProto;
 use super::acks::answer_busy;
 use super::buffers::FrameBytes;
 use super::gatekeeper::Gatekeeper;
+use super::producers::Produced;
 use super::residence::{Placed, Resident, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
 use crate::control::Role;
@@ -53,6 +55,8 @@ impl NodeProto {
     /// Takes in a frame that need not wait. Returns false if its sender is fenced.
     pub(super) fn deliver(&mut self, now: Now, link: LinkId, deliver: &Deliver<'_>, mut frame: FrameBytes<'_>) -> bool {
         let header = deliver.header;
+        let marks = self.links.get_mut(link).and_then(|link| link.marks.take());
+        let mut marks = marks.as_ref().map(|it| (it.name.as_str(), &it.marks[..]));
         let Some(source) = self.inbound.source(header.source, link, now.mono_ns) else {
             // No memory for another client: it must not take silence for a lost link, so it is told when it tries again. Nodes always
             // find room, this one too, which would not hear the answer.
@@ -73,12 +77,14 @@ impl NodeProto {
             );
         }
         for run in deliver.runs() {
+            let count = run.header.count as usize;
+            let produced = marks.as_mut().map(|(name, rest)| Produced { name, marks: rest.split_off(..count) });
             if fenced {
                 self.lost(source, &run, LostReason::SenderFenced);
             } else if late {
                 answer_busy(&mut self.inbound, source, &run.header);
             } else if !self.with_durable(|durable, cx| durable.defer(source, &header, &run, cx)) {
-                self.deliver_run(now, source, header.source, &run, &mut frame);
+                self.deliver_run(now, source, header.source, (&run, produced), &mut frame);
             }
         }
         drop(frame);
@@ -86,7 +92,14 @@ impl NodeProto {
         !fenced
     }
 
-    fn deliver_run(&mut self, now: Now, source: u32, of: Source, run: &Run<'_>, frame: &mut FrameBytes<'_>) {
+    fn deliver_run(
+        &mut self,
+        now: Now,
+        source: u32,
+        of: Source,
+        (run, produced): (&Run<'_>, Option<Produced<'_>>),
+        frame: &mut FrameBytes<'_>,
+    ) {
         let shard = run.header.shard;
         let Some(placed) = self.residence.placed(shard) else {
             return self.lost(source, run, LostReason::SetDeleted);
@@ -104,6 +117,9 @@ impl NodeProto {
             State::Flushing { .. } | State::Draining | State::Releasing | State::Paused => {
                 return self.moved(source, run, placed);
             }
+        }
+        if produced.is_some_and(|produced| !self.producers.admits(of, &run.header, produced)) {
+            return self.lost(source, run, LostReason::SenderFenced);
         }
         let Resident { device, worker, .. } = resident;
         let client = of.is_client();
@@ -181,6 +197,9 @@ impl NodeProto {
         }
         self.traffic.accepted(shard.set.0, client, count);
         self.inbound.accept(filter, count);
+        if let Some(produced) = produced {
+            self.producers.accept(&run.header, filter, skip, produced);
+        }
         if let Some(session) = session {
             self.durable.journal_accepted(session, &run.header, filter, count, queue.pending_from(pending));
         }
@@ -261,6 +280,7 @@ impl NodeProto {
             let count = u64::from(run.count);
             let counted =
                 self.durable.acknowledge_done(&run, &self.residence, &mut self.inbound, &mut self.dictionaries);
+            self.apply_positions(&run, counted);
             let counted = counted + self.residence.queue_mut(device, worker).take_rejected(&run, counted);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,

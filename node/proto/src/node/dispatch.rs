@@ -3,6 +3,8 @@
 //! Each of these owns its state and never sees [`NodeProto`]. A `with_*` method lends it a context of the parts that it needs, as
 //! openraft's engine does for its handlers. A step that concerns several parts is sequenced here.
 
+use std::borrow::Cow;
+
 use ringfleet_abi::{DeviceIndex, SessionId, ShardId};
 
 use super::durability::{self, Durable};
@@ -12,6 +14,7 @@ use super::scans::{self, Scans};
 use super::{FlowReport, NodeProto, ShardImage, ShardRows, TopicStats, flow};
 use crate::control::NodeView;
 use crate::control::durability::StreamRef;
+use crate::control::topics::TopicView;
 use crate::durable::{GroupStats, Job, StoredShard};
 use crate::now::Now;
 use crate::peer::LinkId;
@@ -35,6 +38,7 @@ impl NodeProto {
             ledger,
             dead_letters,
             dictionaries: &mut self.dictionaries,
+            producers: &mut self.producers,
             effects,
         };
         call(&mut self.migrations, &mut cx)
@@ -91,6 +95,7 @@ impl NodeProto {
             replier: Replier::new(*now, &self.lease, &mut self.replies, &mut self.links, &mut self.traffic),
             ledger,
             dictionaries: &mut self.dictionaries,
+            producers: &mut self.producers,
             effects,
         };
         call(&mut self.durable, &mut cx)
@@ -105,6 +110,10 @@ impl NodeProto {
 
     /// Returns whether anything changed.
     pub(super) fn advance_groups(&mut self) -> bool {
+        if self.durable.advance_published(self.flow.budget(), &self.residence, &self.dictionaries) {
+            self.flow.mark_stale();
+            return true;
+        }
         if !self.durable.begin_round() {
             return false;
         }
@@ -137,6 +146,18 @@ impl NodeProto {
     #[doc(hidden)]
     pub fn handle_appended(&mut self, stream: &StreamRef, bytes: Option<u64>) {
         self.with_durable(|durable, cx| durable.handle_appended(stream, bytes, cx));
+    }
+
+    /// The durable topics. Call it before any view that is as new.
+    #[doc(hidden)]
+    pub fn handle_topics(&mut self, topics: &[TopicView]) {
+        self.durable.set_topics(topics);
+    }
+
+    /// The segments of a group's [`Job::Publish`] up to this number are stored and reported.
+    #[doc(hidden)]
+    pub fn handle_published(&mut self, prefix: &str, through: u64) {
+        self.durable.handle_published(prefix, through);
     }
 
     /// Sets the least time between the starts of two journal writes of a group.
@@ -260,6 +281,10 @@ impl NodeProto {
     /// A device answered [`ringfleet_abi::Control::Snapshot`]. Without rows the client is told to retry.
     #[doc(hidden)]
     pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>) {
+        // A sweep drops texts, which the messages that their actors have published still need.
+        if self.dictionaries.of(shard).is_some() {
+            self.durable.flush_published(shard.set, &self.residence, &self.dictionaries);
+        }
         self.dictionaries.handle_snapshot(shard, rows.as_deref(), self.now.mono_ns);
         self.with_scans(|scans, cx| scans.handle_snapshot(shard, rows, cx));
     }
@@ -272,7 +297,11 @@ impl NodeProto {
             return;
         }
         let Self { now, residence, links, outbound, ledger, dead_letters, effects, .. } = self;
-        let congested = self.topics.congested();
+        let mut congested = Cow::Borrowed(self.topics.congested());
+        for (&set, slots) in self.durable.congested() {
+            *congested.to_mut().entry(set).or_default() += slots;
+        }
+        let congested = &*congested;
         let mut cx = flow::Context { now: *now, residence, links, congested, outbound, ledger, dead_letters, effects };
         self.flow.regulate(&mut cx);
     }

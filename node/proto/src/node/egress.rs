@@ -54,7 +54,10 @@ impl NodeProto {
                 }
                 self.acks.flush();
             }
-            (Destination::Topic(tag), Some(set)) => self.topics.publish_run(tag, set, run),
+            (Destination::Topic(tag), Some(set)) => {
+                self.durable.publish_run(tag, set, &run);
+                self.topics.publish_run(tag, set, run);
+            }
             (Destination::Topic(_), None) => return Some(run),
         }
         self.ledger.replies_out += count;
@@ -215,6 +218,7 @@ impl NodeProto {
             return self.dead_message(message, DeadReason::BadMessage);
         }
         self.ledger.replies_out += message.len() as u64;
+        self.durable.publish(topic, message);
         self.topics.publish(topic, message);
     }
 

@@ -102,7 +102,7 @@ pub(super) struct Context<'a> {
     pub now: Now,
     pub residence: &'a Residence,
     pub links: &'a Links,
-    /// Slots that topics keep for slow subscribers, by publishing set.
+    /// Slots that topics keep for slow subscribers or a slow store, by publishing set.
     pub congested: &'a BTreeMap<SetId, u64>,
     pub outbound: &'a mut Outbound,
     pub ledger: &'a mut Ledger,

@@ -63,6 +63,15 @@ impl Kept {
     }
 }
 
+/// Whether a shard still has its state of `epoch`, and is on incarnation `own` or on its way there.
+pub(super) fn keeps_state(view: &NodeView, own: u64, shard: ShardId, epoch: Epoch) -> bool {
+    let at = view.shards.binary_search_by_key(&(shard.set.0, shard.index.0), |it| (it.set, it.index));
+    let is_arriving = || view.migrations.iter().any(|it| it.shard_id() == shard && it.target.incarnation == own);
+    at.map(|at| &view.shards[at]).is_ok_and(|now| {
+        now.epoch.saturating_sub(now.moves.into()) <= epoch.0 && (now.incarnation == own || is_arriving())
+    })
+}
+
 #[derive(Debug)]
 pub(super) struct Dictionaries {
     all: BTreeMap<ShardId, Kept>,
@@ -118,12 +127,7 @@ impl Dictionaries {
     /// Drops the dictionaries of shards that have left incarnation `own`, or have started again without their state.
     pub fn handle_view(&mut self, view: &NodeView, own: u64) {
         self.all.retain(|&shard, kept| {
-            let at = view.shards.binary_search_by_key(&(shard.set.0, shard.index.0), |it| (it.set, it.index));
-            let is_arriving =
-                || view.migrations.iter().any(|it| it.shard_id() == shard && it.target.incarnation == own);
-            let stays = at.map(|at| &view.shards[at]).is_ok_and(|now| {
-                now.epoch.saturating_sub(now.moves.into()) <= kept.epoch.0 && (now.incarnation == own || is_arriving())
-            });
+            let stays = keeps_state(view, own, shard, kept.epoch);
             self.bytes -= if stays { 0 } else { kept.dictionary.bytes() as u64 };
             stays
         });

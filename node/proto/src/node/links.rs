@@ -17,6 +17,7 @@ use crate::map::IdMap;
 use crate::now::{NS_PER_MS, Now};
 use crate::peer::{CloseReason, LinkId, PeerIdentity, Source};
 use crate::wire::key_texts::Request;
+use crate::wire::producers::Marks;
 use crate::wire::{Frame, PROTOCOL_MIN, decode};
 
 #[derive(Debug)]
@@ -33,6 +34,8 @@ pub(super) struct Link {
     held_until_ns: u64,
     /// A begun frame of replies.
     pub replies: Vec<u8>,
+    /// Those of the next frame of messages, if that is a producer's.
+    pub marks: Option<Marks>,
 }
 
 impl Link {
@@ -155,7 +158,8 @@ impl NodeProto {
             self.close(now, old, CloseReason::Replaced);
         }
         let (held, replies) = (VecDeque::new(), Vec::new());
-        let fresh = Link { peer, version, role: Role::Client, warned: false, held, held_until_ns: 0, replies };
+        let fresh =
+            Link { peer, version, role: Role::Client, warned: false, held, held_until_ns: 0, replies, marks: None };
         self.links.all.insert(link.0, fresh);
         self.inbound.set_link(peer.source(), Some(link));
         match peer {
@@ -325,6 +329,10 @@ impl NodeProto {
                 self.links.holding -= 1;
                 return;
             };
+            if let Ok(marks @ Some(_)) = Marks::decode(link.version, &bytes) {
+                link.marks = marks;
+                continue;
+            }
             if let Ok(Some(request @ Request::Name { placement_index, .. })) = Request::decode(link.version, &bytes) {
                 if self.must_wait_for(now, placement_index) {
                     if let Some(link) = self.links.all.get_mut(&id.0) {

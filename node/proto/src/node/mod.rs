@@ -53,6 +53,7 @@ mod links;
 mod lost;
 mod migration;
 mod parked;
+mod producers;
 mod reconcile;
 mod replies;
 mod residence;
@@ -85,6 +86,9 @@ use self::migration::Migrations;
 #[doc(hidden)]
 pub use self::migration::{RestoreTimers, ShardImage};
 use self::parked::Parked;
+#[doc(hidden)]
+pub use self::producers::ProducerStats;
+use self::producers::Producers;
 use self::replies::Replies;
 use self::residence::Residence;
 use self::scans::Scans;
@@ -104,6 +108,7 @@ use crate::outbound::{Outbound, OutboundConfig};
 use crate::peer::{Lane, LinkId, Source};
 use crate::telemetry::{Histogram, SetTraffic, TrafficMeter};
 use crate::wire::key_texts::Request as KeyRequest;
+use crate::wire::producers::{Marks, Request as ProducerRequest};
 use crate::wire::streams::Request;
 use crate::wire::transfer::Transfer;
 use crate::wire::{AnswersWriter, Frame, WireError, decode, decode_at};
@@ -211,6 +216,7 @@ pub struct NodeProto {
     topics: Topics,
     scans: Scans,
     dictionaries: Dictionaries,
+    producers: Producers,
 
     // Counters.
     ledger: Ledger,
@@ -246,6 +252,7 @@ impl NodeProto {
             topics: Topics::default(),
             scans: Scans::default(),
             dictionaries: Dictionaries::default(),
+            producers: Producers::default(),
             ledger: Ledger::default(),
             dead_letters: DeadLetterLog::default(),
             traffic: TrafficMeter::default(),
@@ -272,6 +279,7 @@ impl NodeProto {
         self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
         self.dictionaries.handle_view(view, self.config.incarnation.0);
+        self.producers.handle_view(view, self.config.incarnation.0);
         self.see_groups(now, view);
         self.migrations.handle_view(now, view, self.config.incarnation.0, &mut self.ledger);
         self.place(view);
@@ -357,7 +365,7 @@ impl NodeProto {
     /// How many envelopes may be taken from the egress of all devices now.
     #[must_use]
     pub fn can_take_egress(&self, now: Now) -> usize {
-        if self.is_fenced(now) { 0 } else { self.outbound.can_take_egress(now) }
+        if self.is_fenced(now) || self.durable.is_full() { 0 } else { self.outbound.can_take_egress(now) }
     }
 
     /// A worker is done with so many ingress envelopes since it began. Whatever it published to egress before must have been
@@ -454,6 +462,26 @@ impl NodeProto {
             }
             self.now = now;
             self.handle_key_texts(id, request);
+            return Ok(());
+        }
+        if let Some(request) = ProducerRequest::decode(link.version, bytes)? {
+            let (Lane::Answers, Source::Client(session)) = (lane, peer.source()) else {
+                return Err(ProtocolError::WrongLane);
+            };
+            self.now = now;
+            self.handle_producer(id, session, request);
+            return Ok(());
+        }
+        if let Some(marks) = Marks::decode(link.version, bytes)? {
+            if lane != Lane::Data || !peer.source().is_client() {
+                return Err(ProtocolError::WrongLane);
+            }
+            if link.is_holding() {
+                return self.hold(now, id, bytes, 0);
+            }
+            if let Some(link) = self.links.get_mut(id) {
+                link.marks = Some(marks);
+            }
             return Ok(());
         }
         match (lane, decode_at(link.version, bytes)?) {

@@ -31,6 +31,8 @@ mod hello;
 #[doc(hidden)]
 pub mod key_texts;
 pub(crate) mod pressure;
+#[doc(hidden)]
+pub mod producers;
 mod replies;
 #[doc(hidden)]
 pub mod streams;

@@ -4,11 +4,12 @@
 //!   Chunk     kind, 1 if more pieces follow, 0 | migration | offset | total | bytes
 //!   Received  kind, 0, 0 | migration | bytes received so far
 //!
-//!   the chunks in order:  pieces of the image, if any | its last piece | key texts | filters | messages | four counts | XXH64 of all that follows the image
+//!   the chunks in order:  pieces of the image, if any | its last piece | producers | key texts | filters | messages | four counts | XXH64 of all that follows the image
+//!   producers:            their entries | their length (8)
 //!   key texts:            their list | its length (8) | how much of it is logged (8)
 //! ```
 //! The image has its own checksum, which the target's device verifies. Key texts are there only if the count of filters has its top bit
-//! set, which a node before version 5 refuses as corrupt. Such a node gets an image in one piece.
+//! set, and producers only if that of messages has. A node before version 5 refuses both as corrupt. Such a node gets an image in one piece.
 
 use bytemuck::{cast_slice, pod_read_unaligned};
 use ringfleet_abi::Envelope;
@@ -18,6 +19,7 @@ use twox_hash::XxHash64;
 use super::{WireError, begin, source_of, source_words, u16_at, u32_at, u64_at};
 use crate::dictionary::is_list;
 use crate::peer::Source;
+use crate::producer::Entry;
 
 /// The first version of the data protocol with these frames.
 pub const TRANSFER_SINCE: u16 = 3;
@@ -31,6 +33,7 @@ const RECEIVED_BYTES: usize = 24;
 const FILTER_BYTES: usize = 24;
 const FOOTER_BYTES: usize = 24;
 const HAS_KEY_TEXTS: u32 = 1 << 31;
+const HAS_PRODUCERS: u32 = 1 << 31;
 
 /// A frame of a shard's transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,14 +131,23 @@ pub struct Trailer {
     pub key_texts: Vec<u8>,
     /// How many of those bytes a journal has.
     pub logged_bytes: usize,
+    /// Its producers.
+    pub producers: Vec<Entry>,
 }
 
 impl Trailer {
     /// The bytes to send after the image.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let (mut bytes, mut filters) = (self.key_texts.clone(), self.filters.len() as u32);
-        if !bytes.is_empty() {
+        let (mut bytes, mut filters, mut messages) =
+            (Vec::new(), self.filters.len() as u32, self.messages.len() as u32);
+        if !self.producers.is_empty() {
+            self.producers.iter().for_each(|entry| entry.encode(&mut bytes));
+            bytes.extend((bytes.len() as u64).to_le_bytes());
+            messages |= HAS_PRODUCERS;
+        }
+        if !self.key_texts.is_empty() {
+            bytes.extend_from_slice(&self.key_texts);
             bytes.extend_from_slice(cast_slice(&[self.key_texts.len() as u64, self.logged_bytes as u64]));
             filters |= HAS_KEY_TEXTS;
         }
@@ -145,7 +157,7 @@ impl Trailer {
             bytes.extend_from_slice(cast_slice(&[id, filter.handled]));
         }
         bytes.extend_from_slice(cast_slice(&self.messages));
-        let counts = [filters, self.messages.len() as u32, self.actors, self.timers];
+        let counts = [filters, messages, self.actors, self.timers];
         bytes.extend_from_slice(cast_slice(&counts));
         bytes.extend(XxHash64::oneshot(0, &bytes).to_le_bytes());
         bytes
@@ -160,7 +172,7 @@ impl Trailer {
         let bad = |field| WireError::Field { kind: "transfer", field };
         let footer_at = transfer.len().checked_sub(FOOTER_BYTES).ok_or(short)?;
         let [filters, messages, actors, timers] = [0, 4, 8, 12].map(|at| u32_at(transfer, footer_at + at));
-        let messages_at = footer_at.checked_sub(messages as usize * ENVELOPE_BYTES).ok_or(short)?;
+        let messages_at = footer_at.checked_sub((messages & !HAS_PRODUCERS) as usize * ENVELOPE_BYTES).ok_or(short)?;
         let filters_at = messages_at.checked_sub((filters & !HAS_KEY_TEXTS) as usize * FILTER_BYTES).ok_or(short)?;
         let (mut texts, mut logged_bytes) = (filters_at..filters_at, 0);
         if filters & HAS_KEY_TEXTS != 0 {
@@ -168,11 +180,16 @@ impl Trailer {
             texts = end.checked_sub(u64_at(transfer, end) as usize).ok_or(short)?..end;
             logged_bytes = u64_at(transfer, end + 8) as usize;
         }
+        let mut entries = texts.start..texts.start;
+        if messages & HAS_PRODUCERS != 0 {
+            let end = texts.start.checked_sub(8).ok_or(short)?;
+            entries = end.checked_sub(u64_at(transfer, end) as usize).ok_or(short)?..end;
+        }
         let checksum_at = transfer.len() - 8;
-        if XxHash64::oneshot(0, &transfer[texts.start..checksum_at]) != u64_at(transfer, checksum_at) {
+        if XxHash64::oneshot(0, &transfer[entries.start..checksum_at]) != u64_at(transfer, checksum_at) {
             return Err(bad("checksum"));
         }
-        let key_texts = transfer[texts.clone()].to_vec();
+        let key_texts = transfer[texts].to_vec();
         if !key_texts.split_at_checked(logged_bytes).is_some_and(|(logged, rest)| is_list(logged) && is_list(rest)) {
             return Err(bad("key texts"));
         }
@@ -184,7 +201,8 @@ impl Trailer {
         };
         let filters = transfer[filters_at..messages_at].chunks(FILTER_BYTES).map(filter).collect::<Result<_, _>>()?;
         let messages = transfer[messages_at..footer_at].chunks(ENVELOPE_BYTES).map(pod_read_unaligned).collect();
-        Ok((Self { filters, messages, actors, timers, key_texts, logged_bytes }, texts.start))
+        let producers = Entry::decode_all(&transfer[entries.clone()]).ok_or(bad("producers"))?;
+        Ok((Self { filters, messages, actors, timers, key_texts, logged_bytes, producers }, entries.start))
     }
 }
 
@@ -204,8 +222,9 @@ mod tests {
             timers: 2,
             key_texts: crate::dictionary::tests::list(&["alice", "bob"]),
             logged_bytes: 6,
+            producers: vec![crate::producer::tests::entry("p", 4, 4, &[(0, 9)])],
         };
-        let plain = Trailer { key_texts: Vec::new(), logged_bytes: 0, ..trailer.clone() };
+        let plain = Trailer { key_texts: Vec::new(), logged_bytes: 0, producers: Vec::new(), ..trailer.clone() };
         assert_eq!(plain.encode().len(), 2 * FILTER_BYTES + ENVELOPE_BYTES + FOOTER_BYTES, "as in version 3");
         assert_eq!(Trailer::decode(&plain.encode()), Ok((plain, 0)));
         let whole = [b"image".as_slice(), &trailer.encode()].concat();

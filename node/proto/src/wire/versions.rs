@@ -12,7 +12,7 @@
 //! | 2 | `ShortAnswers`: an acknowledgement takes 24 bytes instead of 40 |
 //! | 3 | between nodes: `Pressure`, and the frames that carry a migrating shard |
 //! | 4 | messages of several slots, broadcasts, operations, and the frames of subscriptions and exports |
-//! | 5 | packed `Deliver`, `Replies` and `Published` frames, the texts of keys, bulk messages, `RowPart`, and migration in pieces on a bulk lane |
+//! | 5 | packed `Deliver`, `Replies` and `Published` frames, the texts of keys, producers, bulk messages, `RowPart`, and migration in pieces on a bulk lane |
 //!
 //! A process's range of versions is a runtime value, [`Versions`]. So an operator can pin a new build to an old version, and one run of the
 //! simulator can mix versions. Each connection negotiates once. All versions have the same sequence numbers, generations and attempts, and

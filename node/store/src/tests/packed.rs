@@ -22,6 +22,7 @@ fn record(envelopes: Queue) -> JournalRecord {
         last_seq: 300,
         envelopes,
         key_texts: Vec::new(),
+        producers: Vec::new(),
     }
 }
 

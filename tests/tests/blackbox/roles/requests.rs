@@ -41,6 +41,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
                 move_to: None,
                 key_types: false,
                 tables: None,
+                topics: None,
                 operation,
                 deadline_ms,
                 verb,
@@ -58,7 +59,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
             let (applied_index, load) = (0, Load::default());
             node(NodeRequest::Renew { incarnation, applied_index, clock: None, load, deadline_ms })
         }
-        Verb::WatchView => node(NodeRequest::WatchView { incarnation, have_index: 0, wait_ms: 0 }),
+        Verb::WatchView => node(NodeRequest::WatchView { incarnation, have_index: 0, wait_ms: 0, have_topics: None }),
         Verb::ReportReleased => {
             let shards = vec![Released { set: about.set_id, index: 0, epoch: 1 }];
             node(NodeRequest::ReportReleased { incarnation, shards, deadline_ms })

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Fleet {
-    fn join_reading(&mut self, node: u32, reads_packed: bool) {
+    pub(super) fn join_reading(&mut self, node: u32, reads_packed: bool) {
         let mut body = join_body(&format!("n{node}"), self.cluster.index.into(), &[1, 1], both_types());
         if let CommandBody::Join { store: reported, packed_journal, .. } = &mut body {
             (*reported, *packed_journal) = (Some(store("a")), reads_packed);

@@ -60,7 +60,7 @@ fn upload(fleet: &mut Fleet, store: &mut Store, owner: u64) {
     store.follow(fleet);
     let checkpoint = fleet.group().cut;
     if fleet.upload(owner, checkpoint, store.ends.get(&owner).copied().unwrap_or(0)).is_some() {
-        fleet.tell(owner, GroupEvent::Completed { checkpoint, digest: 1 });
+        fleet.tell(owner, GroupEvent::Completed { checkpoint, digest: 1, firsts: Vec::new() });
     }
 }
 

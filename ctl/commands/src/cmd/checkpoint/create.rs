@@ -70,6 +70,17 @@ pub(super) async fn request(
         AdminAnswer::Requested { index } => index,
         other => return Err(unexpected(attempt, &other)),
     };
+    await_checkpoint(cluster, attempt, index, group, wait).await
+}
+
+/// The first checkpoint of `group` after the log record `index`, unless told not to wait.
+pub(super) async fn await_checkpoint(
+    cluster: &Cluster,
+    attempt: &str,
+    index: u64,
+    group: &str,
+    wait: &WaitArgs,
+) -> CtlResult<Option<Row>> {
     if wait.no_wait {
         out::say(format_args!("{attempt}: accepted; `ringfleet checkpoint list` shows the result"));
         return Ok(None);

@@ -59,10 +59,22 @@ pub async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
     let (stored, checkpoints) = (store.folders().await.map_err(failed)?, store.list().await.map_err(failed)?);
     // After the listing, so that a group that is created meanwhile does not count as deleted.
     cluster.deadline = app.env.now() + app.global.deadline;
-    let mut groups = groups::list(&cluster).await?;
+    let groups = groups::list(&cluster).await?.into_iter();
     // A group of another store has left its folder here, unless it is on its way to this one.
-    groups.retain(|group| group.store.id == store.id() || !group.serving);
-    let unused = unused(stored, &groups, &args.folders).map_err(|cause| CtlError::refused(ATTEMPT, cause))?;
+    let (groups, elsewhere): (Vec<_>, Vec<_>) =
+        groups.partition(|group| group.store.id == store.id() || !group.serving);
+    let mut unused = unused(stored, &groups, &args.folders).map_err(|cause| CtlError::refused(ATTEMPT, cause))?;
+    // A topic outlives its group. One that has moved to another store with its group has the same folder there.
+    let is_elsewhere = |folder: &str| elsewhere.iter().any(|group| group.prefix == folder);
+    for topic in crate::cmd::topic::all(&cluster).await? {
+        if !is_elsewhere(&topic.folder) && unused.remove(&topic.folder) {
+            let reason = format!("topic {} is stored in {}", topic.spec.name, topic.folder);
+            if args.folders.contains(&topic.folder) {
+                return Err(CtlError::refused(ATTEMPT, format!("{reason}; nothing was deleted")));
+            }
+            out::say(format_args!("{reason}; delete the topic to prune it"));
+        }
+    }
 
     let (newest, mut rows) = (newest(&checkpoints), Vec::new());
     for folder in unused {

@@ -5,10 +5,11 @@ use ringfleet_proto::control::durability::{RestoreRequest, StoredSet};
 use ringfleet_proto::control::{AdminVerb, DeviceChoice, DeviceKind, NodeInfo, NodeState};
 use ringfleet_store::{Location, StoreError};
 
-use super::create::{WaitArgs, request};
+use super::create::{WaitArgs, await_checkpoint, request};
 use super::list;
 use super::source::{attach, find, store_error};
 use crate::app::App;
+use crate::cmd::topic;
 use crate::error::CtlResult;
 use crate::groups;
 use crate::out::{self, thousands};
@@ -75,9 +76,16 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
         let policy = &mut stored.policy.recovery;
         policy.group = args.group.clone().or(policy.group.take());
     }
-    let verb = AdminVerb::Restore(Box::new(RestoreRequest { store: store.id().to_owned(), checkpoint, sets, streams }));
+    let restore = Box::new(RestoreRequest { store: store.id().to_owned(), checkpoint, sets, streams });
     cluster.deadline = app.env.now() + app.global.deadline;
-    match request(&cluster, &attempt, verb, &group, &args.wait).await? {
+    let first = if manifest.topics.is_empty() {
+        request(&cluster, &attempt, AdminVerb::Restore(restore), &group, &args.wait).await?
+    } else {
+        let index = cluster.client.restore_with_topics(restore, manifest.topics, cluster.time_left()).await;
+        let index = index.map_err(|error| topic::explain(&attempt, error))?;
+        await_checkpoint(&cluster, &attempt, index, &group, &args.wait).await?
+    };
+    match first {
         Some(first) => {
             out::say(format_args!("restored; this is the first checkpoint of the new group {group}"));
             list::print(app, &[first])

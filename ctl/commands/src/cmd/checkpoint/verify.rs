@@ -44,7 +44,12 @@ impl Row {
     }
 
     async fn read(store: &Store, checkpoint: &CheckpointRef) -> Self {
-        Self::new(&checkpoint.prefix, checkpoint.id, store.verify(checkpoint).await)
+        let mut verified = store.verify(checkpoint).await;
+        // A recovery reads no topic, so the store leaves them out. It has reported a manifest that cannot be read.
+        for topic in store.read_manifest(checkpoint).await.map(|manifest| manifest.topics).unwrap_or_default() {
+            verified.problems.extend(store.verify_topic(&topic).await.unwrap_or_else(|error| vec![error]));
+        }
+        Self::new(&checkpoint.prefix, checkpoint.id, verified)
     }
 }
 

@@ -25,7 +25,7 @@ const CUT_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cut {
-    id: u64,
+    pub id: u64,
     /// The checkpoint that a delta may build on.
     committed: u64,
     began_ns: u64,
@@ -149,6 +149,7 @@ impl Durable {
 
     /// Every shard is captured or in the shadow, and all that they sent before is in the channels or in the shadow.
     fn record(&mut self, group: &mut Group, cut: Cut, shadow: Option<ShadowCut>, cx: &mut Context<'_>) {
+        self.seal(group, cx.residence, cx.dictionaries);
         let mut filters = cx.inbound.accepted_filters(&group.view.sets);
         let shard_cut = |&shard: &ShardId| {
             let (image, actors) = match shadow {
@@ -157,7 +158,8 @@ impl Durable {
             };
             let filters = filters.remove(&shard).unwrap_or_default();
             let key_texts = cx.dictionaries.list(shard);
-            Some(ShardCut { shard, image, actors, filters, key_texts })
+            let producers = cx.producers.entries(shard).to_vec();
+            Some(ShardCut { shard, image, actors, filters, key_texts, producers })
         };
         let shards = group.shards.iter().filter_map(shard_cut).collect();
         let omits = is_on(Mutant::CheckpointOmitsChannels);

@@ -20,6 +20,8 @@ use crate::map::IdMap;
 use crate::node::key_texts::Dictionaries;
 use crate::node::residence::{Residence, Resident};
 use crate::node::worker::{QueuedRun, What};
+use crate::peer::LinkId;
+use crate::producer::Entry;
 use crate::wire::RunHeader;
 
 /// Clients wait while this much of a group's journal is not durable.
@@ -60,12 +62,19 @@ impl Accepted {
 #[derive(Debug, Default)]
 struct Batch {
     records: Vec<JournalRecord>,
-    /// One for each record.
+    /// One for each record; [`FilterId::NONE`] if that has no messages.
     acks: Vec<(ShardId, FilterId, u64)>,
     /// By packed shard id: the index of its last record. A replay needs the order within a shard only.
     last_records: IdMap<u32, usize>,
     replies: Vec<Envelope>,
+    /// Frames that answer producers.
+    answers: Vec<(LinkId, Vec<u8>)>,
     bytes: u64,
+}
+
+fn empty_record(resident: &Resident) -> JournalRecord {
+    let (shard, epoch, (envelopes, key_texts, producers)) = (resident.shard, resident.epoch.0, Default::default());
+    JournalRecord { shard, epoch, session: 0, generation: 0, last_seq: 0, envelopes, key_texts, producers }
 }
 
 #[derive(Debug, Default)]
@@ -138,8 +147,7 @@ impl Journal {
             let at = last_records.entry(shard.pack()).or_insert(usize::MAX);
             if acks.get(*at).is_none_or(|&(_, filter, _)| filter != run.filter) {
                 *at = records.len();
-                let (epoch, envelopes, key_texts) = (resident.epoch.0, Queue::default(), Vec::new());
-                records.push(JournalRecord { shard, epoch, session, generation, last_seq, envelopes, key_texts });
+                records.push(JournalRecord { session, generation, ..empty_record(resident) });
                 acks.push((shard, run.filter, last_seq));
             }
             (records[*at].last_seq, acks[*at].2) = (last_seq, last_seq);
@@ -278,6 +286,31 @@ impl Durable {
         executed
     }
 
+    /// Logs a change of a producer, in one segment with the shard's last finished run. Returns whether the set has a journal.
+    pub fn journal_producer(&mut self, resident: &Resident, change: Entry) -> bool {
+        let Some(Journal { open, pending_bytes, .. }) = self.journal_of(resident.shard.set) else { return false };
+        let at = *open.last_records.entry(resident.shard.pack()).or_insert_with(|| {
+            open.records.push(empty_record(resident));
+            open.acks.push((resident.shard, FilterId::NONE, 0));
+            open.records.len() - 1
+        });
+        open.bytes += change.bytes() as u64;
+        *pending_bytes += change.bytes() as u64;
+        let changes = &mut open.records[at].producers;
+        match changes.last_mut().filter(|last| last.name == change.name) {
+            Some(last) => last.merge(&change),
+            None => changes.push(change),
+        }
+        true
+    }
+
+    /// Sends a frame once the change that was just logged is durable.
+    pub fn answer_when_logged(&mut self, set: SetId, link: LinkId, frame: Vec<u8>) {
+        if let Some(journal) = self.journal_of(set) {
+            journal.open.answers.push((link, frame));
+        }
+    }
+
     /// Keeps a message that a device has refused for good out of the journal. Its sequence number is logged with the others.
     pub fn journal_skip(&mut self, set: SetId, filter: FilterId, seq: u64) {
         if let Some(accepted) = self.journal_of(set).and_then(|journal| journal.accepted.get_mut(&filter)) {
@@ -369,7 +402,9 @@ impl Durable {
         journal.pending_bytes -= batch.bytes;
         // Replies first: a client does not resend an ask that is acknowledged.
         self.release_replies(&mut journal.held_replies, &batch.replies, cx);
-        batch.acks.iter().for_each(|&(_, filter, through)| cx.inbound.confirm(filter, through));
+        let acks = batch.acks.iter().filter(|(_, filter, _)| *filter != FilterId::NONE);
+        acks.for_each(|&(_, filter, through)| cx.inbound.confirm(filter, through));
+        batch.answers.into_iter().for_each(|(link, frame)| cx.effects.answer(link, frame));
         journal.bytes_since_cut += stored_bytes.max(batch.bytes / ENVELOPE_BYTES as u64 * SLOT_BYTES_MIN);
         if journal.bytes_since_cut >= LONG_BYTES {
             journal.bytes_since_cut = 0;

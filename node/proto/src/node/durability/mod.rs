@@ -10,6 +10,8 @@
 mod cut;
 mod journal;
 mod paused;
+mod producers;
+mod published;
 mod recovery;
 mod replies;
 mod shadow;
@@ -21,6 +23,7 @@ use ringfleet_abi::{DeviceIndex, Envelope, SetId, ShardId};
 use self::cut::{Cut, Upload};
 use self::journal::Journal;
 use self::paused::Paused;
+use self::published::{Outbox, Publishing};
 use self::recovery::Recovery;
 use self::replies::Unclaimed;
 use self::shadow::Shadow;
@@ -29,6 +32,7 @@ use super::effects::Effects;
 use super::flow::Flow;
 use super::key_texts::Dictionaries;
 use super::migration::Migrations;
+use super::producers::Producers;
 use super::replies::Replier;
 use super::residence::Residence;
 use crate::control::durability::{GroupEvent, GroupView};
@@ -85,6 +89,8 @@ struct Group {
     upload: Option<Upload>,
     recovery: Option<Recovery>,
     journal: Journal,
+    producers: producers::Support,
+    outbox: Outbox,
     /// Senders that were told to wait, with the generations of their channels.
     refused: BTreeMap<(ShardId, Source), u32>,
     /// Whether some of them may be welcome now.
@@ -146,6 +152,7 @@ pub(super) struct Context<'a> {
     pub replier: Replier<'a>,
     pub ledger: &'a mut Ledger,
     pub dictionaries: &'a mut Dictionaries,
+    pub producers: &'a mut Producers,
     pub effects: &'a mut Effects,
 }
 
@@ -196,6 +203,7 @@ pub(super) struct Durable {
     /// How many actors each shard had in its last image.
     last_actors: BTreeMap<ShardId, u32>,
     unclaimed: Unclaimed,
+    publishing: Publishing,
     jobs: VecDeque<Job>,
     wake_ns: Option<u64>,
     /// The least time between the starts of two journal writes of a group.
@@ -236,7 +244,8 @@ impl Durable {
     /// The state of each group, by name.
     pub fn group_stats(&self) -> impl Iterator<Item = (&str, GroupStats)> {
         self.groups.iter().map(|group| {
-            let stats = GroupStats { pause_ns: group.pause_ns, pending_bytes: group.journal.pending_bytes() };
+            let (pending_bytes, unstored_bytes) = (group.journal.pending_bytes(), group.outbox.bytes());
+            let stats = GroupStats { pause_ns: group.pause_ns, pending_bytes, unstored_bytes };
             (group.view.name.as_str(), stats)
         })
     }
@@ -284,6 +293,7 @@ impl Durable {
         if recovery_of(entry) != recovery_of(&before) {
             // The rollback makes up for every earlier loss.
             cx.outbound.forget_losses_to(&entry.sets);
+            group.outbox = Outbox::default();
             (group.has_lost_messages, group.retry_ns) = (false, None);
         }
         if entry.plan.is_some() {

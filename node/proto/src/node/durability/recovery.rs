@@ -84,6 +84,11 @@ impl Durable {
             images.extend(stored.image.take().map(|image| (shard, image)));
             if let Some(placed) = cx.residence.placed(shard) {
                 cx.dictionaries.restore(shard, placed.epoch, std::mem::take(&mut stored.dictionary), cx.now.mono_ns);
+                let mut producers = stored.replay_producers();
+                if recovery.is_foreign {
+                    producers.drop_holders();
+                }
+                cx.producers.replace(shard, placed.epoch, producers);
             }
             let replay = Replay::of(stored, &plan.sets);
             recovery.feeds.insert(shard, Feed { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });

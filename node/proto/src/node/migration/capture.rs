@@ -86,6 +86,10 @@ impl Migration {
 
     pub(super) fn begin_recall(&mut self, version: u64, cx: &mut Context<'_>) -> Option<Step> {
         let shard = self.flushed_resident(version, cx)?.shard;
+        // C5: once the shard has left, no checkpoint waits for this node, and its loss rolls nothing back.
+        if !self.is_target {
+            self.published = cx.durable.flush_published(shard.set, cx.residence, cx.dictionaries);
+        }
         if !is_on(Mutant::MigrationLeavesMessages) {
             let select = |envelope: &Envelope| (cx.residence.sender(envelope) == Some(shard)).then_some(0);
             cx.outbound.last_of_each(1, select, |_, mark| self.marks.push(mark));
@@ -103,7 +107,8 @@ impl Migration {
         if self.marks.len() < waiting {
             self.progress_ns = cx.now.mono_ns;
         }
-        if !self.marks.is_empty() && !self.view.phase.is_decided() {
+        let is_done = self.marks.is_empty() && cx.durable.has_stored(shard.set, self.published);
+        if !is_done && !self.view.phase.is_decided() {
             return None;
         }
         self.marks.clear();

@@ -31,6 +31,7 @@ use super::durability::Durable;
 use super::effects::Effects;
 use super::key_texts::Dictionaries;
 use super::links::Links;
+use super::producers::Producers;
 use super::residence::{Residence, State};
 use crate::action::Action;
 use crate::control::NodeView;
@@ -133,6 +134,8 @@ struct Migration {
     in_custody: bool,
     /// Messages of the shard in our channels that the current step waits for.
     marks: Vec<Mark>,
+    /// The last segment of a durable topic that may have messages of the shard.
+    published: u64,
     /// Senders that were refused during the pause, with the generations of their channels.
     refused: BTreeMap<Source, u32>,
     /// The staging slot of a move between two members of a group.
@@ -167,6 +170,7 @@ impl Migration {
             messages: VecDeque::new(),
             in_custody: is_source,
             marks: Vec::new(),
+            published: 0,
             refused: BTreeMap::new(),
             slot: None,
             upload: None,
@@ -255,6 +259,7 @@ impl Migration {
             _ if self.view.phase != MigrationPhase::Transferring || self.failed => return,
             Step::Serving => "the shard is not running or the target is unreachable",
             Step::Pausing(_) | Step::Flushing(_) => "the source's device did not drain its queues",
+            Step::Recalling if self.marks.is_empty() => "the store did not take what the shard has published",
             Step::Recalling => "a receiver did not acknowledge the shard's messages",
             Step::Capturing => return,
             _ if self.upload.is_some() => "the target did not acknowledge the image",
@@ -313,14 +318,15 @@ impl Migration {
 pub(super) struct Context<'a> {
     pub now: Now,
     pub links: &'a Links,
-    /// A shard is not captured while its journal has pending writes.
-    pub durable: &'a Durable,
+    /// A shard is not captured while its journal has pending writes, and does not leave before what it has published is stored.
+    pub durable: &'a mut Durable,
     pub residence: &'a mut Residence,
     pub inbound: &'a mut Inbound,
     pub outbound: &'a mut Outbound,
     pub ledger: &'a mut Ledger,
     pub dead_letters: &'a mut DeadLetterLog,
     pub dictionaries: &'a mut Dictionaries,
+    pub producers: &'a mut Producers,
     pub effects: &'a mut Effects,
 }
 

@@ -67,7 +67,8 @@ impl Migration {
         let (filters, messages) = (cx.inbound.export(self.shard()), self.messages.clone().into());
         let key_texts = cx.dictionaries.list(self.shard()).to_vec();
         let logged_bytes = cx.dictionaries.of(self.shard()).map_or(0, Dictionary::logged_bytes);
-        let trailer = Trailer { filters, messages, actors, timers, key_texts, logged_bytes }.encode();
+        let producers = cx.producers.entries(self.shard()).to_vec();
+        let trailer = Trailer { filters, messages, actors, timers, key_texts, logged_bytes, producers }.encode();
         upload.last_at = Some(upload.available());
         [image, Arc::new(trailer)].into_iter().for_each(|part| upload.push_piece(part));
         self.upload = Some(upload);
@@ -96,7 +97,7 @@ impl Migration {
             self.pieces.push(ShardImage { bytes: Arc::new(bytes), actors: 0, timers: 0 });
             return Ok(());
         }
-        let (Trailer { filters, messages, actors, timers, key_texts, logged_bytes }, image_len) =
+        let (Trailer { filters, messages, actors, timers, key_texts, logged_bytes, producers }, image_len) =
             Trailer::decode(&bytes).map_err(|error| (format!("the transfer is corrupt: {error}"), false))?;
         // Before the commit, so that even the first refusal tells a sender exactly what was handled.
         if !cx.inbound.import(self.shard(), &filters, cx.now.mono_ns) {
@@ -104,6 +105,7 @@ impl Migration {
         }
         let dictionary = Dictionary::from_list(key_texts, logged_bytes);
         cx.dictionaries.replace(self.shard(), Epoch(self.view.epoch), dictionary, cx.now.mono_ns);
+        cx.producers.replace(self.shard(), Epoch(self.view.epoch), producers.iter().collect());
         bytes.truncate(image_len);
         self.image = Some(ShardImage { bytes: Arc::new(bytes), actors, timers });
         self.messages = messages.into();

@@ -282,6 +282,7 @@ impl Net {
                     let shards = shards.into_iter().map(|shard| self.stored(&plan, shard)).collect();
                     self.nodes[at].proto.handle_loaded(&prefix, recovery, shards);
                 }
+                Job::Publish { .. } => panic!("these tests declare no durable topic"),
                 Job::Report { event, .. } => self.reported(event),
             }
         }

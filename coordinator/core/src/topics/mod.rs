@@ -1,0 +1,129 @@
+//! Durable topics (C5), from [`Rules::V3`](crate::Rules) on. See `docs/internals/durable-topics.md`.
+//!
+//! | module | job |
+//! |---|---|
+//! | `requests` | declarations, subscribers and restores |
+//! | `status` | what nodes, clients and operators are told |
+//!
+//! A topic's log changes only when a checkpoint of its group commits. Until then its new segments are the group's.
+
+mod requests;
+mod status;
+
+use ringfleet_control::topics::{Entry, Folder, Home, Segment, StoredTopic, SubscriberInfo, TopicLog, TopicSpec};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Segments that no checkpoint has committed, each after its topic's folder.
+pub(crate) type Staged = BTreeSet<(Folder, Segment)>;
+
+record! {
+    #[derive(Copy, Default)]
+    struct Subscriber {
+        offset: u64,
+        /// The record that opened it last.
+        epoch: u64,
+        /// Of that holder's last commit.
+        sequence: u64,
+    }
+}
+
+record! {
+    #[derive(Default)]
+    struct Topic {
+        spec: TopicSpec,
+        id: u64,
+        timeline: u64,
+        restored_from: Vec<(u64, u64)>,
+        era: u32,
+        folder: Folder,
+        log: TopicLog,
+        subscribers: BTreeMap<String, Subscriber>,
+    }
+}
+
+impl Topic {
+    fn subscriber_infos(&self) -> Vec<SubscriberInfo> {
+        let info = |(name, subscriber): (&String, &Subscriber)| {
+            let mut info = SubscriberInfo::default();
+            (info.name, info.offset, info.epoch) = (name.clone(), subscriber.offset, subscriber.epoch);
+            info
+        };
+        self.subscribers.iter().map(info).collect()
+    }
+}
+
+record! {
+    /// All durable topics.
+    #[derive(Default)]
+    pub(crate) struct Topics {
+        by_name: BTreeMap<String, Topic>,
+        /// The last record that changed what nodes know of them.
+        version: u64,
+    }
+}
+
+impl Topics {
+    pub(crate) const fn is_unused(&self) -> bool {
+        self.version == 0
+    }
+
+    fn of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Topic> {
+        self.by_name.values().filter(move |topic| topic.spec.group == group)
+    }
+
+    pub(crate) fn has_any_of(&self, group: &str) -> bool {
+        self.of(group).next().is_some()
+    }
+
+    pub(crate) fn has_folder(&self, group: &str, folder: Folder) -> bool {
+        self.of(group).any(|topic| topic.folder == folder)
+    }
+
+    /// A group's topics for a cut that goes to this store and folder.
+    pub(crate) fn at_cut(&self, group: &str, store: &str, prefix: &str) -> Vec<StoredTopic> {
+        let stored = |topic: &Topic| {
+            let home = Home { store: store.to_owned(), prefix: prefix.to_owned(), folder: topic.folder };
+            let origin = topic.log.home.clone().filter(|old| *old != home);
+            StoredTopic {
+                spec: topic.spec.clone(),
+                id: topic.id,
+                timeline: topic.timeline,
+                restored_from: topic.restored_from.clone(),
+                era: topic.era,
+                log: TopicLog { home: Some(home), ..topic.log.clone() },
+                committed: topic.log.entries,
+                origin,
+                subscribers: topic.subscriber_infos(),
+            }
+        };
+        self.of(group).map(stored).collect()
+    }
+
+    /// Takes the logs of a checkpoint that commits in the record `index`. `firsts` has the folder and the oldest retained entry of those
+    /// that it trims. Returns whether nodes must hear of it.
+    pub(crate) fn commit(&mut self, index: u64, stored: &[StoredTopic], firsts: &[(Folder, Option<Entry>)]) -> bool {
+        for stored in stored {
+            // A declaration or a deletion abandons the cut, so this is the topic that it began with.
+            let Some(topic) = self.by_name.get_mut(&stored.spec.name) else { continue };
+            if topic.log.home != stored.log.home {
+                self.version = index;
+            }
+            topic.log = stored.log.clone();
+            topic.log.tail.drain(..stored.full_pages().len());
+            if let Some((_, first)) = firsts.iter().find(|(folder, _)| *folder == topic.folder) {
+                topic.log.first = *first;
+            }
+        }
+        self.version == index
+    }
+}
+
+/// Appends a checkpoint's segments to the logs of its topics.
+pub(crate) fn append(topics: &mut [StoredTopic], segments: &Staged, time_ms: u64) {
+    for topic in topics {
+        let folder = topic.log.home.as_ref().map(|home| home.folder);
+        for (_, segment) in segments.iter().filter(|(of, _)| Some(*of) == folder) {
+            topic.log.append(*segment, time_ms);
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Declarations, subscribers and restores. A refused request changes nothing.
+
+use super::{Subscriber, Topic};
+use crate::changes::Part;
+use crate::command::Outcome;
+use crate::sets::list;
+use crate::state::ClusterState;
+use crate::validate;
+use ringfleet_abi::hash::{fnv1a32, fnv1a64};
+use ringfleet_control::durability::RestoreRequest;
+use ringfleet_control::topics::{Folder, Home, SUBSCRIBERS_MAX, StoredTopic, TOPICS_MAX, TopicSpec, TopicVerb};
+use ringfleet_control::{Refusal, RefusalCode, SetChange};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// As `Topic::new` demands.
+const NAME_BYTES_MAX: usize = 63;
+const SUBSCRIBER_BYTES_MAX: usize = 128;
+/// Earlier timelines that a topic remembers.
+const TIMELINES_MAX: usize = 16;
+const RETENTION_MS_MIN: u64 = 1_000;
+const RETENTION_BYTES_MIN: u64 = 1 << 10;
+
+fn refuse<T>(code: RefusalCode, message: String) -> Result<T, Refusal> {
+    Err(Refusal::new(code, message))
+}
+
+fn shown(name: &str) -> String {
+    name.escape_debug().take(200).collect()
+}
+
+fn folder(index: u64, spec: &TopicSpec) -> Folder {
+    Folder { since: index, tag: fnv1a32(spec.name.as_bytes()) }
+}
+
+fn check_spec(spec: &TopicSpec) -> Result<(), Refusal> {
+    let is_plain = spec.name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_'));
+    if !is_plain || !(1..=NAME_BYTES_MAX).contains(&spec.name.len()) {
+        let rule = format!("1 to {NAME_BYTES_MAX} lower-case letters, digits, `.`, `-` or `_`");
+        return refuse(RefusalCode::BadName, format!("topic name `{}` must be {rule}", shown(&spec.name)));
+    }
+    if spec.retention_ms < RETENTION_MS_MIN || spec.retention_bytes < RETENTION_BYTES_MIN {
+        return refuse(RefusalCode::BadRequest, "spec.retention must be at least 1s and 1KiB".to_owned());
+    }
+    validate::name("spec.group", &spec.group)
+}
+
+fn check_subscriber(name: &str) -> Result<(), Refusal> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte));
+    if is_plain && (1..=SUBSCRIBER_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    let rule = format!("1 to {SUBSCRIBER_BYTES_MAX} letters, digits, `.`, `-`, `_` or `:`");
+    refuse(RefusalCode::BadName, format!("subscriber name `{}` must be {rule}", shown(name)))
+}
+
+impl Topic {
+    fn check_offset(&self, offset: u64) -> Result<(), Refusal> {
+        if offset <= self.log.end {
+            return Ok(());
+        }
+        let (name, end) = (&self.spec.name, self.log.end);
+        refuse(RefusalCode::BadRequest, format!("offset {offset} is beyond the end of topic `{name}`, which is {end}"))
+    }
+
+    fn open(&mut self, index: u64, name: &str, offset: u64) -> Result<(), Refusal> {
+        check_subscriber(name)?;
+        let known = self.subscribers.get(name).map(|known| known.offset);
+        if known.is_none() {
+            self.check_offset(offset)?;
+            if self.subscribers.len() >= SUBSCRIBERS_MAX {
+                let message = format!(
+                    "topic `{0}` has reached its limit of {SUBSCRIBERS_MAX} subscribers; see `ringfleet topic delete {0} --subscriber NAME`",
+                    self.spec.name
+                );
+                return refuse(RefusalCode::LimitExceeded, message);
+            }
+        }
+        let offset = known.unwrap_or(offset);
+        self.subscribers.insert(name.to_owned(), Subscriber { offset, epoch: index, sequence: 0 });
+        Ok(())
+    }
+}
+
+impl ClusterState {
+    pub(crate) fn execute_topic(&mut self, index: u64, verb: &TopicVerb) -> Result<Outcome, Refusal> {
+        match verb {
+            TopicVerb::List | TopicVerb::Log { .. } => {}
+            TopicVerb::Apply(spec) => {
+                return self.apply_topic(index, spec).map(|change| Outcome::Set { set: 0, change, index });
+            }
+            TopicVerb::Delete { name } => {
+                let group = self.topic_mut(name)?.spec.group.clone();
+                self.topics.by_name.remove(name);
+                self.topics_changed(index, &group);
+            }
+            TopicVerb::Open { name, id, subscriber, offset } => {
+                let topic = self.topic_mut(name)?;
+                if topic.id != *id {
+                    return refuse(RefusalCode::BadRequest, format!("topic `{name}` has been replaced meanwhile"));
+                }
+                topic.open(index, subscriber, *offset)?;
+            }
+            TopicVerb::Commit { name, subscriber, epoch, sequence, offset } => {
+                self.commit_offset(
+                    name,
+                    subscriber,
+                    Subscriber { offset: *offset, epoch: *epoch, sequence: *sequence },
+                )?;
+            }
+            TopicVerb::Forget { name, subscriber } => {
+                let subscribers = &mut self.topic_mut(name)?.subscribers;
+                if subscribers.remove(subscriber).is_none() {
+                    let known = list(subscribers.keys().map(String::as_str).collect());
+                    let message = format!("topic `{name}` has no subscriber `{}`; it has: {known}", shown(subscriber));
+                    return refuse(RefusalCode::BadRequest, message);
+                }
+            }
+            TopicVerb::Restore { request, topics } => return self.restore_with_topics(index, request, topics),
+        }
+        Ok(Outcome::Requested { index })
+    }
+
+    fn topic_mut(&mut self, name: &str) -> Result<&mut Topic, Refusal> {
+        let known = list(self.topics.by_name.keys().map(String::as_str).collect());
+        self.topics.by_name.get_mut(name).ok_or_else(|| {
+            let message = format!("there is no durable topic `{}`; known ones: {known}", shown(name));
+            Refusal::new(RefusalCode::BadRequest, message)
+        })
+    }
+
+    /// Nodes hear of the change before they see the cut that it asks for.
+    fn topics_changed(&mut self, index: u64, group: &str) {
+        self.topics.version = index;
+        self.note(index, Part::Topics);
+        if let Some(group) = self.groups.get_mut(group) {
+            group.topics_changed(index);
+        }
+    }
+
+    /// Differs between records and between clusters, because nodes draw their boot numbers at random. It fits the numbers of JSON.
+    fn unique(&self, index: u64) -> u64 {
+        let boots = self.alive().flat_map(|member| member.boot.to_le_bytes());
+        fnv1a64(&index.to_le_bytes().into_iter().chain(boots).collect::<Vec<_>>()) >> 16
+    }
+
+    fn apply_topic(&mut self, index: u64, spec: &TopicSpec) -> Result<SetChange, Refusal> {
+        check_spec(spec)?;
+        let Some(topic) = self.topics.by_name.get_mut(&spec.name) else {
+            let (id, folder) = (self.unique(index), folder(index, spec));
+            self.add_topic(index, Topic { spec: spec.clone(), id, folder, ..Topic::default() })?;
+            return Ok(SetChange::Created);
+        };
+        if topic.spec.group != spec.group {
+            let (name, group) = (&spec.name, &topic.spec.group);
+            let message = format!("topic `{name}` belongs to group `{group}`, and spec.group cannot change");
+            return refuse(RefusalCode::BadRequest, message);
+        }
+        let before = std::mem::replace(&mut topic.spec, spec.clone());
+        Ok(if before == *spec { SetChange::Unchanged } else { SetChange::Changed })
+    }
+
+    fn add_topic(&mut self, index: u64, topic: Topic) -> Result<(), Refusal> {
+        let old = self.alive().filter(|member| !member.placement.packed_journal);
+        let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
+        if !old.is_empty() {
+            let message = format!(
+                "a durable topic needs every node at data protocol 5, and started after the coordinators were upgraded; waiting for {}",
+                list(old)
+            );
+            return refuse(RefusalCode::UpgradeRequired, message);
+        }
+        if self.topics.by_name.len() >= TOPICS_MAX {
+            let message = format!("the cluster has reached its limit of {TOPICS_MAX} durable topics; delete one first");
+            return refuse(RefusalCode::LimitExceeded, message);
+        }
+        let TopicSpec { name, group, .. } = topic.spec.clone();
+        if let Some((twin, _)) = self.topics.by_name.iter().find(|(_, other)| other.folder.tag == topic.folder.tag) {
+            return refuse(
+                RefusalCode::BadName,
+                format!("topics `{name}` and `{twin}` have the same hash; rename one"),
+            );
+        }
+        self.topics.by_name.insert(name, topic);
+        self.topics_changed(index, &group);
+        Ok(())
+    }
+
+    fn commit_offset(&mut self, name: &str, subscriber: &str, new: Subscriber) -> Result<(), Refusal> {
+        let held = |topic: &Topic| topic.subscribers.get(subscriber).copied().filter(|old| old.epoch == new.epoch);
+        let Some((old, topic)) = self.topics.by_name.get_mut(name).and_then(|topic| Some((held(topic)?, topic))) else {
+            let message = format!("subscriber `{}` was opened again or deleted", shown(subscriber));
+            return refuse(RefusalCode::Fenced, message);
+        };
+        topic.check_offset(new.offset)?;
+        if new.sequence > old.sequence {
+            topic.subscribers.insert(subscriber.to_owned(), new);
+        }
+        Ok(())
+    }
+
+    fn restore_with_topics(
+        &mut self,
+        index: u64,
+        request: &RestoreRequest,
+        topics: &[StoredTopic],
+    ) -> Result<Outcome, Refusal> {
+        let mut next = self.clone();
+        let group = request.sets.first().map_or("", |set| set.policy.recovery.group());
+        for stored in topics {
+            next.restore_topic(index, group, request, stored)?;
+        }
+        let outcome = next.restore(index, request)?;
+        *self = next;
+        Ok(outcome)
+    }
+
+    /// The topic stays where the checkpoint has it, until the new group's first checkpoint copies it.
+    fn restore_topic(
+        &mut self,
+        index: u64,
+        group: &str,
+        request: &RestoreRequest,
+        stored: &StoredTopic,
+    ) -> Result<(), Refusal> {
+        let mut spec = stored.spec.clone();
+        group.clone_into(&mut spec.group);
+        check_spec(&spec)?;
+        let name = &spec.name;
+        let is_here = |home: &Home| (&home.store, &home.prefix) == (&request.store, &request.checkpoint.prefix);
+        if !stored.log.home.as_ref().is_some_and(is_here) || stored.subscribers.len() > SUBSCRIBERS_MAX {
+            return refuse(RefusalCode::BadRequest, format!("topic `{name}` is not one of this checkpoint"));
+        }
+        let mut subscribers = BTreeMap::new();
+        for info in &stored.subscribers {
+            check_subscriber(&info.name)?;
+            subscribers.insert(info.name.clone(), Subscriber { offset: info.offset, ..Subscriber::default() });
+        }
+        match self.topics.by_name.remove(name) {
+            // It has outlived its sets, and has nothing that the checkpoint lacks. Its subscribers may have read on since.
+            Some(old) if old.log.home == stored.log.home && old.log.end <= stored.log.end => {
+                subscribers = old.subscribers;
+            }
+            Some(old) if old.log.end > 0 || (old.spec.group != group && self.groups.contains_key(&old.spec.group)) => {
+                let message = format!(
+                    "topic `{name}` has other messages than in the checkpoint, or another group; delete it first with `ringfleet topic delete {name}`"
+                );
+                return refuse(RefusalCode::GroupExists, message);
+            }
+            _ => {}
+        }
+        let (id, era, log) = (stored.id, stored.era.saturating_add(1), stored.log.clone());
+        let mut restored_from = [&stored.restored_from[..], &[(stored.timeline, log.end)]].concat();
+        restored_from.drain(..restored_from.len().saturating_sub(TIMELINES_MAX));
+        let (timeline, folder) = (self.unique(index), folder(index, &spec));
+        self.add_topic(index, Topic { spec, id, timeline, restored_from, era, folder, log, subscribers })
+    }
+}

@@ -1,0 +1,154 @@
+//! `ringfleet subscribe TOPIC --from OFFSET|--name NAME`
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use clap::{Arg, Args, Command};
+use ringfleet_client::KeyType;
+use ringfleet_client::topics::{Record, Start, TopicError, TopicReader};
+use ringfleet_records::{Key, Layout};
+use serde_json::json;
+
+use super::explain;
+use crate::actor_types as types;
+use crate::app::App;
+use crate::cmd::inspect::time;
+use crate::cmd::subscribe::{SubscribeArgs, fields_of, write_value};
+use crate::cmd::watch::reader_is_gone;
+use crate::error::CtlResult;
+use crate::out::{self, Format, thousands};
+
+/// Between two looks at whether the reader of a quiet topic has gone.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
+// The flags of `subscribe` for durable topics. The released `SubscribeArgs` takes no further field.
+#[allow(missing_docs, reason = "a doc comment would replace the command's description")]
+#[derive(Clone, Debug, Default, Args)]
+pub struct HistoryArgs {
+    /// Read a durable topic from `earliest`, `latest` or an offset. With --name this counts only the first time [default: earliest].
+    #[arg(long, value_name = "OFFSET", conflicts_with = "when_slow")]
+    from: Option<Start>,
+    /// Read a durable topic as this subscriber: resume at its offset, and commit what has been printed.
+    #[arg(long, value_name = "NAME", conflicts_with = "when_slow")]
+    name: Option<String>,
+    /// Read a durable topic, and exit after the messages that it has now.
+    #[arg(long, conflicts_with = "when_slow")]
+    to_end: bool,
+}
+
+impl HistoryArgs {
+    /// The flags, to add to the subcommand.
+    #[must_use]
+    pub fn flags() -> Vec<Arg> {
+        Self::augment_args(Command::new("subscribe").next_display_order(10)).get_arguments().cloned().collect()
+    }
+
+    /// Whether the subscription is not a live one.
+    #[must_use]
+    pub const fn is_given(&self) -> bool {
+        self.from.is_some() || self.name.is_some() || self.to_end
+    }
+}
+
+/// Prints a durable topic until it is interrupted, its reader goes away, or the count or the end is reached.
+pub async fn follow(app: &App, args: &SubscribeArgs, history: &HistoryArgs) -> CtlResult {
+    let (topic, timeout, start) = (&args.topic, app.global.deadline, history.from.unwrap_or(Start::Earliest));
+    let client = app.cluster()?.client;
+    let reader = match &history.name {
+        Some(name) => client.open_subscriber(topic, name, start, timeout).await,
+        None => client.read_topic(topic, start, timeout).await,
+    };
+    let mut reader = reader.map_err(|error| explain(&format!("subscribing to {topic}"), error))?;
+    let failed = |error| explain(&format!("reading {topic}"), error);
+    let (offset, end) = (reader.offset(), reader.info().end);
+    if offset > end {
+        return Err(failed(TopicError::Ahead { offset, end }));
+    }
+    out::say(format_args!("reading {topic} from offset {offset}"));
+    let end = if history.to_end { end } else { u64::MAX };
+    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut printer = Printer { app, topic, kinds: BTreeMap::new(), text: String::new() };
+    while left > 0 && reader.offset() < end && !reader_is_gone() {
+        let before = reader.offset();
+        let next = match reader.read(IDLE_INTERVAL).await {
+            Ok(records) => {
+                let count = left.min(end - before).min(records.len() as u64);
+                for record in &records[..count as usize] {
+                    printer.record(record).await?;
+                }
+                left -= count;
+                before + count
+            }
+            Err(TopicError::Expired { offset, start }) => printer.gap(offset, start.min(end))?,
+            Err(error) => return Err(failed(error)),
+        };
+        out::write_text(&std::mem::take(&mut printer.text))?;
+        reader.seek(next);
+        if next > before {
+            commit(&mut reader).await.map_err(failed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Output to a closed pipe has reached nobody.
+async fn commit(reader: &mut TopicReader) -> Result<(), TopicError> {
+    if reader.epoch().is_none() || reader_is_gone() {
+        return Ok(());
+    }
+    reader.commit(reader.offset()).await
+}
+
+struct Printer<'a> {
+    app: &'a App,
+    topic: &'a str,
+    /// The name and the layout of a message, by its kind and size.
+    kinds: BTreeMap<(u16, usize), (String, Option<Layout>)>,
+    text: String,
+}
+
+impl Printer<'_> {
+    /// The publisher's set may be gone, so any actor type with such a message describes it.
+    async fn look_up(&self, (kind, bytes): (u16, usize)) -> CtlResult<(String, Option<Layout>)> {
+        let reported = types::reported(&self.app.cluster()?).await?;
+        let described = reported.iter().filter_map(|ty| {
+            let report = ty.report.published(self.topic, kind)?;
+            Some((report.name.clone(), Some(Layout::of_message(&ty.report, report)).filter(|it| it.bytes() == bytes)))
+        });
+        Ok(described.max_by_key(|(_, layout)| layout.is_some()).unwrap_or_else(|| (format!("{kind:#06x}"), None)))
+    }
+
+    async fn record(&mut self, record: &Record) -> CtlResult {
+        let Record { offset, set, timestamp, message, .. } = record;
+        let id = (record.kind, message.len());
+        if !self.kinds.contains_key(&id) {
+            let described = self.look_up(id).await?;
+            self.kinds.insert(id, described);
+        }
+        let (name, layout) = &self.kinds[&id];
+        let key_type = if record.key_text.is_some() { KeyType::Text } else { KeyType::Number };
+        let key = Key::new(key_type, record.key, record.key_text.as_deref().map(str::to_owned));
+        let (fields, format) = (fields_of(layout.as_ref(), message), self.app.global.output);
+        if format == Format::Table {
+            let _ = writeln!(self.text, "{offset}  {}  {set}/{key}  {name} {fields}", time(*timestamp));
+            return Ok(());
+        }
+        let value = json!({
+            "offset": offset, "time": time(*timestamp), "hlc": timestamp.0, "set": &**set, "key": key.to_json(), "key_hex": key.hex(),
+            "message": name, "fields": fields,
+        });
+        write_value(&mut self.text, format, value)
+    }
+
+    /// Returns `next`.
+    fn gap(&mut self, offset: u64, next: u64) -> CtlResult<u64> {
+        let (missed, format) = (next - offset, self.app.global.output);
+        if format == Format::Table {
+            let _ = writeln!(self.text, "gap: {} messages from offset {offset} on have expired", thousands(missed));
+            return Ok(next);
+        }
+        let value = json!({ "gap": { "reason": "expired", "missed": missed, "offset": offset } });
+        write_value(&mut self.text, format, value).map(|()| next)
+    }
+}

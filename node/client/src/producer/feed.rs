@@ -1,0 +1,185 @@
+//! What a producer shares with the driver of its session: the marks of its unacknowledged records, and its requests to the shards.
+
+use std::collections::VecDeque;
+use std::sync::{MutexGuard, PoisonError};
+
+use ringfleet_abi::{Epoch, SetId};
+use ringfleet_env::Instant;
+use ringfleet_proto::control::Directory;
+use ringfleet_proto::control::durability::GroupView;
+use ringfleet_proto::producer::Entry;
+use ringfleet_proto::wire::producers::{Mark, Response, Verb};
+use tokio::sync::oneshot;
+
+use super::ProducerError;
+use super::progress::Progress;
+use crate::session::Shared;
+
+/// The marks of one shard's channel. It never breaks and has no asks, so the n-th slot that is sent has sequence number n.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Channel {
+    /// Slots before the first mark.
+    dropped: u64,
+    marks: VecDeque<Mark>,
+}
+
+impl Channel {
+    #[inline]
+    pub(super) fn push(&mut self, mark: Mark, slots: usize) {
+        self.marks.extend(std::iter::repeat_n(mark, slots));
+    }
+
+    /// The sequence number of the last slot.
+    pub(super) fn end(&self) -> u64 {
+        self.dropped + self.marks.len() as u64
+    }
+
+    pub(crate) fn acknowledge(&mut self, through: u64) {
+        let count = self.marks.len().min(through.saturating_sub(self.dropped) as usize);
+        self.marks.drain(..count);
+        self.dropped += count as u64;
+        if self.marks.len() < self.marks.capacity() / 8 {
+            self.marks.shrink_to(2 * self.marks.len());
+        }
+    }
+
+    /// Appends the marks of a run. `None` if it has slots that are not the producer's.
+    pub(crate) fn write(&self, first_seq: u64, count: usize, frame: &mut Vec<u8>) -> Option<()> {
+        let from = first_seq.checked_sub(self.dropped + 1)? as usize;
+        let (front, back) = self.marks.as_slices();
+        let [start, end] = [from, from + count].map(|at| (at.min(front.len()), at.saturating_sub(front.len())));
+        frame.extend_from_slice(front[start.0..end.0].as_flattened());
+        frame.extend_from_slice(back.get(start.1..end.1)?.as_flattened());
+        Some(())
+    }
+}
+
+/// A round's request to one shard.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Unsent,
+    /// To this residence, over this link task, then.
+    Sent(Epoch, u64, Instant),
+    Answered(Response),
+}
+
+/// The same request to several shards, repeated until each has answered.
+#[derive(Debug)]
+pub(crate) struct Round {
+    pub(crate) id: u64,
+    pub(crate) verb: Verb,
+    pub(crate) entry: Entry,
+    /// By shard: the sequence number that must be acknowledged before the request leaves, and its state.
+    pub(crate) steps: Vec<(u64, Step)>,
+    pub(crate) unanswered: usize,
+    pub(crate) look_at: Instant,
+    pub(crate) done: oneshot::Sender<Vec<Response>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Feed {
+    pub(crate) name: String,
+    pub(crate) set: SetId,
+    /// For a `snapshot` set: the last recovery of its group before this session, or 0. The next one undoes what the session has done.
+    pub(crate) recovery: Option<u64>,
+    /// By shard.
+    pub(crate) channels: Vec<Channel>,
+    /// One at a time.
+    pub(crate) round: Option<Round>,
+    pub(super) last_round: u64,
+    /// Why nothing may be sent any more.
+    pub(crate) stop: Option<ProducerError>,
+    pub(super) progress: Progress,
+}
+
+pub(super) fn last_recovery(group: &GroupView) -> u64 {
+    group.recovery.as_ref().map_or(0, |recovery| recovery.id)
+}
+
+impl Feed {
+    /// The set's group, while it has all that this session has done.
+    pub(crate) fn group<'a>(&self, directory: &'a Directory) -> Result<&'a GroupView, ProducerError> {
+        let rewind = |reason| ProducerError::Rewind { reason };
+        let group = directory.group_of(self.set.0).ok_or_else(|| rewind("its set was deleted".to_owned()))?;
+        if self.recovery.is_some_and(|id| id != last_recovery(group)) {
+            let cause = group.recovery.as_ref().map_or("", |recovery| &recovery.cause);
+            return Err(rewind(format!("group {} went back to its checkpoint ({cause})", group.name)));
+        }
+        Ok(group)
+    }
+
+    pub(crate) fn fenced(&self) -> ProducerError {
+        ProducerError::Fenced { name: self.name.clone() }
+    }
+}
+
+impl Shared {
+    /// The feed, if this is a producer's session. Take no other lock while holding it.
+    pub(crate) fn try_feed(&self) -> Option<MutexGuard<'_, Feed>> {
+        Some(self.feed.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn feed(&self) -> MutexGuard<'_, Feed> {
+        self.try_feed().expect("a producer gives its session a feed before anything else")
+    }
+
+    /// Ends a producer's session. Its source still has what is not durable.
+    pub(crate) fn stop_producer(&self, error: ProducerError) {
+        let Some(reason) = self.try_feed().map(|mut feed| feed.stop.get_or_insert(error).to_string()) else { return };
+        self.end(&reason);
+        self.lock().has_unflushed_tells = false;
+        self.work.notify_one();
+    }
+
+    pub(super) fn check_producer(&self) -> Result<(), ProducerError> {
+        let ended = self.lock().ended.clone();
+        let ended = ended.map(|reason| ProducerError::Rewind { reason: format!("its session has ended: {reason}") });
+        self.feed().stop.clone().or(ended).map_or(Ok(()), Err)
+    }
+
+    /// Asks the first `after.len()` shards, each when it has acknowledged that sequence number. Returns their answers in order.
+    pub(super) async fn round(
+        &self,
+        verb: Verb,
+        entry: Entry,
+        after: Vec<u64>,
+    ) -> Result<Vec<Response>, ProducerError> {
+        let (done, answers) = oneshot::channel();
+        {
+            let mut feed = self.feed();
+            feed.last_round += 1;
+            let (id, unanswered) = (feed.last_round, after.len());
+            let steps = after.into_iter().map(|seq| (seq, Step::Unsent)).collect();
+            feed.round = Some(Round { id, verb, entry, steps, unanswered, look_at: Instant::ZERO, done });
+        }
+        // After the round is there: a session that ends later drops it.
+        self.check_producer()?;
+        self.work.notify_one();
+        let answers = answers.await;
+        self.check_producer()?;
+        answers.map_err(|_| ProducerError::Rewind { reason: self.end_reason() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_proto::wire::producers::mark;
+
+    use super::*;
+
+    #[test]
+    fn a_run_gets_the_marks_of_its_sequence_numbers_wherever_the_ring_wraps() {
+        let mut channel = Channel::default();
+        for step in 0..200_u64 {
+            (0..3).for_each(|_| channel.push(mark(1, channel.end() + 1), 1));
+            channel.acknowledge(channel.end().saturating_sub(5 + step % 3));
+            for first in channel.dropped + 1..=channel.end() {
+                let (mut frame, last) = (Vec::new(), channel.end().min(first + 2));
+                assert_eq!(channel.write(first, (last + 1 - first) as usize, &mut frame), Some(()));
+                assert_eq!(frame, (first..=last).flat_map(|seq| mark(1, seq)).collect::<Vec<_>>());
+            }
+            assert_eq!(channel.write(channel.end(), 2, &mut Vec::new()), None);
+            assert_eq!(channel.write(channel.dropped, 1, &mut Vec::new()), None);
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Opens, lists and forgets the names of a set's producers. Each shard keeps its own entry, so each of these asks all shards.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ringfleet_env::TaskHandle;
+use ringfleet_proto::control::Durability;
+use ringfleet_proto::producer::{Entry, Holder, NAME_BYTES_MAX, NAMES_MAX, Positions, is_name};
+use ringfleet_proto::wire::producers::{Response, Status, Verb};
+use tokio::sync::Notify;
+
+use super::feed::{Channel, Feed, last_recovery};
+use super::progress::{self, Progress};
+use super::{Producer, ProducerError};
+use crate::client::Client;
+use crate::error::TellError;
+use crate::session::{Session, SetRoute};
+
+/// The pause before a call starts over, after a rollback has met it.
+const AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// A producer as its set has it now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProducerInfo {
+    /// Its name.
+    pub name: String,
+    /// The session that last held the name. 0 if there was none since the set was restored.
+    pub session: u32,
+    /// Its partitions, ascending.
+    pub partitions: Vec<PartitionInfo>,
+}
+
+/// How far one partition is applied. In a `snapshot` set, a crash may still undo some of that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionInfo {
+    /// Its number.
+    pub partition: u32,
+    /// Every record below it is applied. `None` if a shard has not heard of the partition.
+    pub resume_position: Option<u64>,
+    /// No record from here on is applied.
+    pub end_position: u64,
+}
+
+/// The partitions of one name, given its entry on each of the `shards` that has one.
+fn partitions(entries: &[Entry], shards: usize) -> Vec<PartitionInfo> {
+    let era = entries.iter().map(|entry| entry.era).max();
+    let mut seen = BTreeMap::<u32, (usize, u64, u64)>::new();
+    for (&partition, &next) in entries.iter().filter(|entry| Some(entry.era) == era).flat_map(|it| &it.positions) {
+        let (count, lowest, highest) = seen.entry(partition).or_insert((0, next, next));
+        (*count, *lowest, *highest) = (*count + 1, next.min(*lowest), next.max(*highest));
+    }
+    let info = |(partition, (count, lowest, end_position))| {
+        let resume_position = (count == shards).then_some(lowest);
+        PartitionInfo { partition, resume_position, end_position }
+    };
+    seen.into_iter().map(info).collect()
+}
+
+/// A session that holds a name on every shard.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub(super) session: Session,
+    pub(super) route: SetRoute,
+    pub(super) token: u32,
+    /// By shard.
+    pub(super) entries: Vec<Entry>,
+    pub(super) partitions: Vec<PartitionInfo>,
+    /// Of the task.
+    pub(super) wake: Arc<Notify>,
+    _task: TaskHandle,
+}
+
+impl Claim {
+    /// Begins to follow the progress, from what the shards have answered.
+    fn start(session: Session, route: SetRoute, claim: Entry, answers: Vec<Response>) -> Self {
+        let (shared, cut) = (&session.shared, answers.iter().map(|answer| answer.cut).max());
+        let entries: Vec<Entry> = answers.into_iter().flat_map(|answer| answer.entries).collect();
+        let partitions = partitions(&entries, route.shards.into());
+        let resumed: Positions = partitions.iter().filter_map(|it| Some((it.partition, it.resume_position?))).collect();
+        let mut feed = shared.feed();
+        let cut = feed.recovery.and(cut);
+        feed.progress.sent = resumed.clone();
+        feed.progress.confirm(resumed, cut);
+        drop(feed);
+        let (token, wake) = (claim.holder.token, Arc::new(Notify::new()));
+        let task = shared.env.spawn("client producer", progress::run(shared.clone(), claim, wake.clone()));
+        Self { session, route, token, entries, partitions, wake, _task: task.abort_on_drop() }
+    }
+}
+
+/// Sends a request to every shard.
+async fn ask_all(session: &Session, verb: Verb, entry: &Entry) -> Result<Vec<Response>, ProducerError> {
+    let shards = session.shared.feed().channels.len();
+    session.shared.round(verb, entry.clone(), vec![0; shards]).await
+}
+
+fn found(answers: &[Response]) -> impl Iterator<Item = &Entry> {
+    answers.iter().flat_map(|answer| &answer.entries)
+}
+
+/// An era above any that a shard has or has had. Tokens rise, but a restored set has those of another cluster.
+fn next_era(answers: &[Response], session: &Session) -> u32 {
+    found(answers).map(|entry| entry.era.saturating_add(1)).fold(session.id().0, u32::max)
+}
+
+/// The entries that the shards have of each name.
+async fn list(session: &Session) -> Result<BTreeMap<String, Vec<Entry>>, ProducerError> {
+    let (mut all, mut cursor) = (BTreeMap::<String, Vec<Entry>>::new(), Some(String::new()));
+    while let Some(name) = cursor {
+        let answers = ask_all(session, Verb::List, &Entry { name, ..Entry::default() }).await?;
+        let unfinished = answers.iter().filter(|answer| answer.status == Status::More);
+        cursor = unfinished.filter_map(|answer| Some(answer.entries.last()?.name.clone())).min();
+        for entry in answers.into_iter().flat_map(|answer| answer.entries) {
+            if cursor.as_ref().is_none_or(|last| entry.name <= *last) {
+                all.entry(entry.name.clone()).or_default().push(entry);
+            }
+        }
+    }
+    Ok(all)
+}
+
+fn check_name(name: &str) -> Result<(), ProducerError> {
+    if is_name(name) && !name.is_empty() {
+        return Ok(());
+    }
+    let reason = format!("the name of a producer has 1 to {NAME_BYTES_MAX} ASCII letters, digits or `._:/-`");
+    Err(ProducerError::Invalid { reason })
+}
+
+impl Client {
+    /// Opens the [`Producer`] of this name on a `snapshot` or `journal` set, and fences its previous holder.
+    ///
+    /// # Errors
+    /// [`ProducerError`]. After [`ProducerError::Unavailable`] the previous holder may be fenced all the same.
+    pub async fn producer(&self, set: &str, name: &str, limit: Duration) -> Result<Producer, ProducerError> {
+        check_name(name)?;
+        let claim = self.claim(set, name, None, limit).await?;
+        Ok(Producer::new(self.clone(), set, claim))
+    }
+
+    /// The producers of a set, by name. It disturbs none of them.
+    ///
+    /// # Errors
+    /// [`ProducerError`].
+    pub async fn producers(&self, set: &str, limit: Duration) -> Result<Vec<ProducerInfo>, ProducerError> {
+        let attempt = || async move {
+            let (session, route) = self.producer_session(set, "", limit).await?;
+            let info = |(name, entries): (String, Vec<Entry>)| {
+                let newest = entries.iter().max_by_key(|entry| (entry.holder, entry.is_forgotten))?;
+                let partitions = partitions(&entries, route.shards.into());
+                (!newest.is_forgotten).then_some(ProducerInfo { name, session: newest.holder.session, partitions })
+            };
+            Ok(list(&session).await?.into_iter().filter_map(info).collect())
+        };
+        self.until_done(set, limit, attempt).await
+    }
+
+    /// Fences a producer and drops its positions, so that the name starts anew. Returns false if the set has no such producer.
+    ///
+    /// # Errors
+    /// [`ProducerError`]. After [`ProducerError::Unavailable`] the name may or may not be forgotten, but never in part.
+    pub async fn forget_producer(&self, set: &str, name: &str, limit: Duration) -> Result<bool, ProducerError> {
+        check_name(name)?;
+        let attempt = || async move {
+            let (session, route) = self.producer_session(set, name, limit).await?;
+            let Some(entries) = list(&session).await?.remove(name) else { return Ok(false) };
+            let holder = Holder { token: session.id().0, session: session.id().0 };
+            let fence = Entry { name: name.to_owned(), holder, ..Entry::default() };
+            let era = next_era(&ask_all(&session, Verb::Claim, &fence).await?, &session);
+            let claim = Entry { era, is_forgotten: true, ..fence };
+            let answers = ask_all(&session, Verb::Claim, &claim).await?;
+            let claim = Claim::start(session, route, claim, answers);
+            claim.session.shared.wait_until_durable(&claim.wake).await?;
+            Ok(entries.iter().any(|entry| !entry.is_forgotten))
+        };
+        self.until_done(set, limit, attempt).await
+    }
+
+    /// Takes a name in a new session. Without a `token`, that session's number becomes it.
+    pub(super) async fn claim(
+        &self,
+        set: &str,
+        name: &str,
+        token: Option<u32>,
+        limit: Duration,
+    ) -> Result<Claim, ProducerError> {
+        let attempt = || async move {
+            let (session, route) = self.producer_session(set, name, limit).await?;
+            let holder = Holder { token: token.unwrap_or(session.id().0), session: session.id().0 };
+            let mut claim = Entry { name: name.to_owned(), holder, ..Entry::default() };
+            let mut answers = ask_all(&session, Verb::Claim, &claim).await?;
+            // A name without positions begins an era. Otherwise the highest counts: its `forget` may not have reached every shard.
+            claim.era = if found(&answers).all(|entry| entry.positions.is_empty()) {
+                next_era(&answers, &session)
+            } else {
+                found(&answers).map(|entry| entry.era).max().unwrap_or_default()
+            };
+            if found(&answers).any(|entry| entry.era != claim.era) {
+                answers = ask_all(&session, Verb::Claim, &claim).await?;
+            }
+            if answers.iter().any(|answer| answer.entries.len() != 1) {
+                let reason = format!("set {set} has its limit of {NAMES_MAX} producers; forget one that is finished");
+                return Err(ProducerError::Limit { reason });
+            }
+            Ok(Claim::start(session, route, claim, answers))
+        };
+        self.until_done(set, limit, attempt).await
+    }
+
+    /// Opens a session with a feed for this set.
+    async fn producer_session(
+        &self,
+        set: &str,
+        name: &str,
+        limit: Duration,
+    ) -> Result<(Session, SetRoute), ProducerError> {
+        let session = self.session(limit).await.map_err(|error| ProducerError::of_call(&error))?;
+        let no_such_set = || ProducerError::NoSuchSet { set: set.to_owned() };
+        let id = session.set(set).await.map_err(|error| match error {
+            TellError::NoSuchSet { .. } => no_such_set(),
+            other => ProducerError::Unavailable { reason: other.to_string() },
+        })?;
+        let directory = session.directory();
+        let view = directory.sets.iter().find(|view| view.set == id.0 && view.name == set).ok_or_else(no_such_set)?;
+        if view.durability == Durability::Volatile {
+            let reason = format!("set {set} is volatile; a producer needs spec.durability `snapshot` or `journal`");
+            return Err(ProducerError::Unsupported { reason });
+        }
+        let group = directory.group_of(id.0).ok_or_else(no_such_set)?;
+        let route = SetRoute { keys: view.keys.into(), shards: view.shards };
+        session.shared.feed.get_or_init(|| {
+            Mutex::new(Feed {
+                name: name.to_owned(),
+                set: id,
+                recovery: (view.durability == Durability::Snapshot).then(|| last_recovery(group)),
+                channels: vec![Channel::default(); view.shards.into()],
+                round: None,
+                last_round: 0,
+                stop: None,
+                progress: Progress::default(),
+            })
+        });
+        Ok((session, route))
+    }
+
+    /// Repeats an attempt that a rollback or a lost session has undone.
+    async fn until_done<T, F: Future<Output = Result<T, ProducerError>>>(
+        &self,
+        set: &str,
+        limit: Duration,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, ProducerError> {
+        let attempts = async move {
+            loop {
+                match attempt().await {
+                    Err(ProducerError::Rewind { reason }) => tracing::debug!(set, reason, "a producer starts over"),
+                    ended => return ended,
+                }
+                self.env().sleep(AGAIN_AFTER).await;
+            }
+        };
+        self.env().timeout(limit, attempts).await.unwrap_or_else(|_| {
+            let cause = self.connection_errors().pop().unwrap_or_else(|| "see `ringfleet status`".to_owned());
+            Err(ProducerError::Unavailable { reason: format!("timed out waiting for set {set}; {cause}") })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_resumes_at_its_lowest_shard_and_only_the_highest_era_counts() {
+        let entry = |era, positions: &[(u32, u64)]| Entry {
+            era,
+            positions: positions.iter().copied().collect(),
+            ..Entry::default()
+        };
+        let seen = |entries: &[Entry]| -> Vec<_> {
+            partitions(entries, 2).iter().map(|it| (it.partition, it.resume_position, it.end_position)).collect()
+        };
+        assert_eq!(seen(&[entry(3, &[(0, 9), (1, 4)]), entry(3, &[(0, 5)])]), [(0, Some(5), 9), (1, None, 4)]);
+        assert_eq!(seen(&[entry(3, &[(0, 9)]), entry(7, &[])]), []);
+        assert_eq!(seen(&[entry(3, &[(0, 9)]), entry(7, &[(0, 2)])]), [(0, None, 2)]);
+    }
+}

@@ -1,0 +1,198 @@
+//! Frames between a producer and a node (version 5).
+//!
+//! ```text
+//!   Request   kind, verb, shard    | id | epoch | an entry                     answers lane
+//!   Response  kind, status, shard  | id | cut   | entries                      answers lane
+//!   Marks     kind, name length, 0 | name | partition (4), position (8) ...    data lane
+//! ```
+//! `Marks` has a row for each envelope of the `Deliver` frame that follows it. So that frame is the same as any client's.
+//! See `docs/internals/producers.md`.
+
+use bytemuck::cast_slice;
+use ringfleet_abi::{Epoch, ShardId};
+
+use super::{WireError, begin, u16_at, u32_at, u64_at};
+use crate::producer::{Entry, is_name};
+
+/// The first version of the data protocol with these frames.
+pub const PRODUCERS_SINCE: u16 = 5;
+
+const KIND_REQUEST: u16 = 80;
+const KIND_MARKS: u16 = 81;
+const KIND_RESPONSE: u16 = 88;
+const HEADER_BYTES: usize = 24;
+
+/// The partition and the position of one envelope.
+pub type Mark = [u8; 12];
+
+/// The mark of a record.
+#[must_use]
+#[inline]
+pub fn mark(partition: u32, position: u64) -> Mark {
+    bytemuck::cast([partition, position as u32, (position >> 32) as u32])
+}
+
+/// The partition and the position.
+#[must_use]
+#[inline]
+pub fn read_mark(mark: &Mark) -> (u32, u64) {
+    (u32_at(mark, 0), u64_at(mark, 4))
+}
+
+/// What a [`Request`] wants of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    /// Make the entry's holder and era the name's, and answer with what the earlier holders have left.
+    Claim = 0,
+    /// Raise the positions to the entry's. The shard has acknowledged all its records below them.
+    Advance = 1,
+    /// Ask the coordinators for a checkpoint.
+    Checkpoint = 2,
+    /// Answer with the entries whose names follow this one's.
+    List = 3,
+}
+
+/// From a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// The client's choice.
+    pub id: u64,
+    /// The shard.
+    pub shard: ShardId,
+    /// The residence that the client means.
+    pub epoch: Epoch,
+    /// What to do.
+    pub verb: Verb,
+    /// With what.
+    pub entry: Entry,
+}
+
+/// What became of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// It has taken effect. In a `journal` set that is durable.
+    Done = 0,
+    /// The list goes on.
+    More = 1,
+    /// The shard is not here, takes no clients now, or has messages of an earlier holder.
+    Retry = 2,
+    /// The name has a newer holder.
+    Fenced = 3,
+    /// The shard has no room for another name.
+    Full = 4,
+    /// An older node may get the group's shards.
+    Unsupported = 5,
+}
+
+/// From a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Response {
+    /// The request's.
+    pub id: u64,
+    /// The request's.
+    pub shard: ShardId,
+    /// What became of it.
+    pub status: Status,
+    /// Every checkpoint with a higher id has its effect.
+    pub cut: u64,
+    /// What a claim or a list has found.
+    pub entries: Vec<Entry>,
+}
+
+/// Whose the envelopes of the next `Deliver` frame are, and where each lies in its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Marks {
+    /// The producer.
+    pub name: String,
+    /// In the order of the frame's runs.
+    pub marks: Vec<Mark>,
+}
+
+fn bad(field: &'static str) -> WireError {
+    WireError::Field { kind: "producer", field }
+}
+
+/// What follows the header, if the frame is of this kind.
+fn body_of(version: u16, frame: &[u8], kind: u16, header_bytes: usize) -> Result<Option<&[u8]>, WireError> {
+    if frame.len() < 8 || u16_at(frame, 0) != kind {
+        return Ok(None);
+    }
+    if version < PRODUCERS_SINCE {
+        return Err(WireError::TooNew { kind, version });
+    }
+    frame.get(header_bytes..).map(Some).ok_or(WireError::Length { kind: "producer", bytes: frame.len() })
+}
+
+impl Request {
+    /// Decodes a frame of a connection of this version. Returns `None` for any other kind of frame.
+    ///
+    /// # Errors
+    /// [`WireError`] if the frame is malformed or too new for the connection.
+    pub fn decode(version: u16, frame: &[u8]) -> Result<Option<Self>, WireError> {
+        let Some(body) = body_of(version, frame, KIND_REQUEST, HEADER_BYTES)? else { return Ok(None) };
+        let verbs = [Verb::Claim, Verb::Advance, Verb::Checkpoint, Verb::List];
+        let verb = *verbs.get(usize::from(u16_at(frame, 2))).ok_or(bad("verb"))?;
+        let entries = Entry::decode_all(body).and_then(|entries| <[Entry; 1]>::try_from(entries).ok());
+        let [entry] = entries.ok_or(bad("entry"))?;
+        let (id, shard, epoch) = (u64_at(frame, 8), ShardId::unpack(u32_at(frame, 4)), Epoch(u64_at(frame, 16)));
+        Ok(Some(Self { id, shard, epoch, verb, entry }))
+    }
+
+    /// The frame.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut frame = Vec::with_capacity(HEADER_BYTES + self.entry.bytes());
+        begin(&mut frame, KIND_REQUEST, self.verb as u16, self.shard.pack());
+        frame.extend_from_slice(cast_slice(&[self.id, self.epoch.0]));
+        self.entry.encode(&mut frame);
+        frame
+    }
+}
+
+impl Response {
+    /// Decodes a frame of a connection of this version. Returns `None` for any other kind of frame.
+    ///
+    /// # Errors
+    /// [`WireError`] if the frame is malformed or too new for the connection.
+    pub fn decode(version: u16, frame: &[u8]) -> Result<Option<Self>, WireError> {
+        let Some(body) = body_of(version, frame, KIND_RESPONSE, HEADER_BYTES)? else { return Ok(None) };
+        let all = [Status::Done, Status::More, Status::Retry, Status::Fenced, Status::Full, Status::Unsupported];
+        let status = *all.get(usize::from(u16_at(frame, 2))).ok_or(bad("status"))?;
+        let entries = Entry::decode_all(body).ok_or(bad("entries"))?;
+        let (id, shard, cut) = (u64_at(frame, 8), ShardId::unpack(u32_at(frame, 4)), u64_at(frame, 16));
+        Ok(Some(Self { id, shard, status, cut, entries }))
+    }
+
+    /// The frame.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut frame = Vec::new();
+        begin(&mut frame, KIND_RESPONSE, self.status as u16, self.shard.pack());
+        frame.extend_from_slice(cast_slice(&[self.id, self.cut]));
+        self.entries.iter().for_each(|entry| entry.encode(&mut frame));
+        frame
+    }
+}
+
+impl Marks {
+    /// Decodes a frame of a connection of this version. Returns `None` for any other kind of frame.
+    ///
+    /// # Errors
+    /// [`WireError`] if the frame is malformed or too new for the connection.
+    pub fn decode(version: u16, frame: &[u8]) -> Result<Option<Self>, WireError> {
+        let Some(mut body) = body_of(version, frame, KIND_MARKS, 8)? else { return Ok(None) };
+        let name = body.split_off(..usize::from(u16_at(frame, 2))).and_then(|name| str::from_utf8(name).ok());
+        let name = name.filter(|name| is_name(name)).ok_or(bad("name"))?.to_owned();
+        let (marks, []) = body.as_chunks() else { return Err(bad("marks")) };
+        Ok(Some(Self { name, marks: marks.to_vec() }))
+    }
+
+    /// The beginning of a frame, with room for the `count` marks that its writer appends.
+    #[must_use]
+    pub fn begin(name: &str, count: usize) -> Vec<u8> {
+        let mut frame = Vec::with_capacity(8 + name.len() + count * size_of::<Mark>());
+        begin(&mut frame, KIND_MARKS, name.len() as u16, 0);
+        frame.extend(name.bytes());
+        frame
+    }
+}

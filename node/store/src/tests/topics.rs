@@ -1,0 +1,169 @@
+//! The segments and pages of durable topics: their formats, retention and copies.
+
+use ringfleet_proto::control::topics::{
+    Entry, Folder, Home, Publisher, SegmentId, StoredTopic, TopicLog, TopicObject, TopicSpec,
+};
+use ringfleet_runs::Queue;
+
+use super::*;
+
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/store-2-topics");
+const FOLDER: Folder = Folder { since: 3, tag: 0xa1e7 };
+
+fn publishers() -> Vec<Publisher> {
+    vec![Publisher { set: 3, name: "accounts".into(), key_texts: vec!["Zoë".into()] }]
+}
+
+/// Nine short messages and a long one.
+fn messages(number: u64) -> Queue {
+    let header = Envelope { from_set: 3, from_key: number, ..message(1) };
+    (0..9).flat_map(|at| header.split(&[at]).collect::<Vec<_>>()).chain(header.split(&[7; 70])).collect()
+}
+
+fn empty(store: &Store) -> StoredTopic {
+    let home = Some(Home { store: store.id().into(), prefix: PREFIX.into(), folder: FOLDER });
+    let log = TopicLog { home, ..TopicLog::default() };
+    StoredTopic {
+        spec: TopicSpec::new("alerts"),
+        id: 9,
+        timeline: 0,
+        restored_from: vec![],
+        era: 0,
+        log,
+        committed: 0,
+        origin: None,
+        subscribers: vec![],
+    }
+}
+
+fn home(topic: &StoredTopic) -> &Home {
+    topic.log.home.as_ref().unwrap()
+}
+
+/// Segment `n` has the stamp and the time `10 n`.
+fn segment(number: u64) -> TopicSegment {
+    TopicSegment::new(SegmentId { era: 0, stamp: 10 * number, incarnation: 7, number }, publishers(), &messages(number))
+}
+
+/// A topic whose segments are all committed, and whose full pages have left its tail.
+async fn topic_of(store: &Store, segments: u64) -> StoredTopic {
+    let mut topic = empty(store);
+    for segment in (0..segments).map(segment) {
+        store.write_topic_segment(PREFIX, FOLDER, &segment).await.unwrap();
+        topic.log.append(segment.segment, segment.segment.id.stamp);
+    }
+    topic.committed = segments;
+    store.write_topic_pages(&topic).await.unwrap();
+    topic.log.tail.drain(..topic.full_pages().len());
+    topic
+}
+
+async fn commit(store: &Store, id: u64, topics: Vec<StoredTopic>) -> CheckpointRef {
+    let manifest = CheckpointManifest { parts: vec![], topics, ..manifest(id, PartRef::default(), vec![]) };
+    let digest = store.write_manifest(&manifest).await.unwrap();
+    CheckpointRef { prefix: PREFIX.into(), id, digest, time_ms: id }
+}
+
+async fn first_index(store: &Store, topic: &StoredTopic, now_ms: u64) -> Option<u64> {
+    store.trim_topic(topic, topic.log.first.unwrap(), now_ms).await.map(|entry| entry.index)
+}
+
+#[test]
+fn retention_keeps_what_is_young_and_fits_and_all_that_the_checkpoint_adds() {
+    run(async |_, store, _| {
+        let mut topic = topic_of(&store, 150).await;
+        topic.spec.retention_ms = 1_000;
+        for (now_ms, first) in
+            [(1_000, Some(0)), (1_001, Some(1)), (1_700, Some(70)), (2_490, Some(149)), (2_491, None)]
+        {
+            assert_eq!(first_index(&store, &topic, now_ms).await, first, "at {now_ms}");
+        }
+        topic.spec.retention_bytes = topic.log.position - topic.log.tail[2].position;
+        assert_eq!(first_index(&store, &topic, 0).await, Some(130));
+        (topic.committed, topic.spec.retention_bytes) = (140, 0);
+        assert_eq!(first_index(&store, &topic, u64::MAX).await, Some(140));
+    });
+}
+
+#[test]
+fn a_collection_deletes_what_is_expired_or_deleted_and_nothing_that_may_still_commit() {
+    run(async |_, store, backend| {
+        let mut topic = topic_of(&store, 150).await;
+        topic.log.first = Some(store.read_topic_page(home(&topic), 1).await.unwrap()[6]);
+        let (deleted, later) = (Folder { since: 2, ..FOLDER }, Folder { since: 1_600, ..FOLDER });
+        for folder in [deleted, later, FOLDER] {
+            store.write_topic_segment(PREFIX, folder, &segment(161)).await.unwrap();
+        }
+        let oldest = commit(&store, 1_500, vec![topic.clone()]).await;
+        assert_eq!(store.collect_topics(&oldest).await, Ok(70 + 1 + 1));
+        assert_eq!(store.verify_topic(&topic).await, Ok(vec![]));
+        topic.log.first = None;
+        assert_eq!(store.collect_topics(&commit(&store, 1_501, vec![topic]).await).await, Ok(80 + 1));
+        let left = backend.list("topics").await.unwrap();
+        assert!(left.len() == 2 && left.iter().all(|key| key.ends_with("161")), "{left:?}");
+        assert!(store.remove_group(PREFIX).await.is_ok() && backend.list("topics").await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn a_copy_keeps_all_but_a_missing_segment_and_ends_where_a_store_is_lost() {
+    run(async |env, old, backend| {
+        let mut topic = topic_of(&old, 70).await;
+        let new = Store::open(&env, Arc::new(MemoryBackend::default())).await.unwrap();
+        let origin = home(&topic).clone();
+        topic.origin = topic.log.home.replace(Home { store: new.id().into(), prefix: "other".into(), folder: FOLDER });
+        let fresh = segment(70);
+        new.write_topic_segment("other", FOLDER, &fresh).await.unwrap();
+        topic.log.append(fresh.segment, 700);
+        let index = |copied: Result<Option<Entry>, StoreError>| copied.unwrap().map(|entry| entry.index);
+        assert_eq!(index(new.copy_topic(&topic, None, &new).await), Some(70));
+        let missing = crate::topics::key(&origin, TopicObject::Segment(segment(66).segment));
+        backend.delete(vec![missing]).await.unwrap();
+        assert_eq!(index(new.copy_topic(&topic, Some(&old), &new).await), Some(0));
+        let problems = new.verify_topic(&topic).await.unwrap();
+        assert!(matches!(&problems[..], [StoreError::Missing { key }] if key.ends_with("066")), "{problems:?}");
+    });
+}
+
+#[test]
+fn a_segment_or_a_page_in_the_place_of_another_is_corrupt() {
+    run(async |_, store, _| {
+        let topic = topic_of(&store, 128).await;
+        let segments = [0, 1].map(|number| TopicObject::Segment(segment(number).segment));
+        for [from, to] in [segments, [TopicObject::Page(0), TopicObject::Page(1)]] {
+            let other = store.get(&crate::topics::key(home(&topic), from), None).await.unwrap();
+            store.put(&crate::topics::key(home(&topic), to), other).await.unwrap();
+        }
+        let problems = store.verify_topic(&topic).await.unwrap();
+        assert!(matches!(problems[..], [StoreError::Corrupt { .. }, StoreError::Corrupt { .. }]), "{problems:?}");
+    });
+}
+
+/// The fixture retains the last entry of its page, and one of its tail.
+async fn write_fixture(store: &Store) {
+    let mut topic = topic_of(store, 65).await;
+    topic.log.first = store.read_topic_page(home(&topic), 0).await.unwrap().pop();
+    store.collect_topics(&commit(store, 650, vec![topic]).await).await.unwrap();
+}
+
+#[test]
+fn the_stored_topic_is_readable_and_has_a_version_that_older_readers_refuse() {
+    run(async |env, written, _| {
+        write_fixture(&written).await;
+        if std::env::var("WRITE_FIXTURE").is_ok() {
+            std::fs::create_dir_all(FIXTURE).unwrap();
+            write_fixture(&in_folder(&env, Path::new(FIXTURE)).await).await;
+        }
+        let stored = Store::attach(&env, Location::Folder(FIXTURE.into()).backend().unwrap()).await.unwrap();
+        for store in [written, stored] {
+            assert_eq!(frame::version(&store.get(&keys::manifest(PREFIX, 650), None).await.unwrap()), 2);
+            let topic = store.find(PREFIX, 650).await.unwrap().1.topics.remove(0);
+            assert_eq!((topic.spec.name.as_str(), topic.log.start(), topic.log.end), ("alerts", 630, 650));
+            let last_of_page = store.read_topic_page(home(&topic), 0).await.unwrap()[63];
+            for entry in [last_of_page, topic.log.tail[0]] {
+                let (sets, read) = store.read_topic_segment(home(&topic), entry.segment).await.unwrap();
+                assert!(sets == publishers() && read.iter().eq(messages(entry.index).iter()));
+            }
+        }
+    });
+}

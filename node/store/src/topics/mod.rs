@@ -1,0 +1,196 @@
+//! The objects of durable topics, below `topics/GROUP/SINCE-TAG/`.
+//!
+//! ```text
+//!   segments/ERA-STAMP-NODE-NUMBER   its publishers, and its messages as packed runs. The keys sort as the offsets do
+//!   pages/N                          64 entries of the log
+//! ```
+
+mod copy;
+mod retention;
+
+use bytes::Bytes;
+use ringfleet_proto::control::topics::{
+    Entry, Folder, Home, PAGE_ENTRIES, Publisher, Segment, SegmentId, StoredTopic, TopicObject,
+};
+use ringfleet_runs::Queue;
+use serde::{Deserialize, Serialize};
+
+use crate::frame::{self, Header};
+use crate::{Store, StoreError, segment};
+
+pub(crate) const TOPICS: &str = "topics";
+/// The format of a topic's objects, and of a manifest with topics: no older reader may overlook them.
+pub(crate) const VERSION: u32 = segment::PACKED;
+/// Objects that are read or written at once.
+const REQUESTS_MAX: usize = 8;
+/// No node writes a larger segment, and a reader allocates no more.
+const SEGMENT_SLOTS_MAX: usize = 1 << 18;
+
+#[derive(Serialize, Deserialize)]
+struct SegmentHeader {
+    publishers: Vec<Publisher>,
+    slots: u32,
+}
+
+impl Header for SegmentHeader {
+    const KIND: [u8; 4] = *b"RFTS";
+    const NEWEST: u32 = VERSION;
+}
+
+#[derive(Serialize, Deserialize)]
+struct Page {
+    entries: Vec<Entry>,
+}
+
+impl Header for Page {
+    const KIND: [u8; 4] = *b"RFTP";
+    const NEWEST: u32 = VERSION;
+}
+
+fn folder_key(prefix: &str, folder: Folder) -> String {
+    format!("{TOPICS}/{prefix}/{:020}-{:08x}", folder.since, folder.tag)
+}
+
+fn page_key(prefix: &str, folder: Folder, page: u64) -> String {
+    format!("{}/pages/{page:020}", folder_key(prefix, folder))
+}
+
+fn segment_key(prefix: &str, folder: Folder, id: SegmentId) -> String {
+    let SegmentId { era, stamp, incarnation, number } = id;
+    format!("{}/segments/{era:010}-{stamp:020}-{incarnation:020}-{number:020}", folder_key(prefix, folder))
+}
+
+pub(crate) fn key(home: &Home, object: TopicObject) -> String {
+    match object {
+        TopicObject::Page(page) => page_key(&home.prefix, home.folder, page),
+        TopicObject::Segment(segment) => segment_key(&home.prefix, home.folder, segment.id),
+    }
+}
+
+/// The group's folder in a key below [`TOPICS`].
+pub(crate) fn parse_prefix(key: &str) -> Option<&str> {
+    key.strip_prefix(TOPICS)?.strip_prefix('/')?.rsplitn(4, '/').nth(3)
+}
+
+/// A segment as it is stored.
+#[derive(Clone, Debug)]
+pub struct TopicSegment {
+    /// What the log says of it.
+    pub segment: Segment,
+    object: Bytes,
+}
+
+impl TopicSegment {
+    /// Encodes whole messages. This takes time in proportion to them.
+    ///
+    /// # Panics
+    /// If there are more than a reader would accept.
+    #[must_use]
+    pub fn new(id: SegmentId, publishers: Vec<Publisher>, messages: &Queue) -> Self {
+        assert!(messages.len() <= SEGMENT_SLOTS_MAX, "C9: a segment of {} slots", messages.len());
+        let header = SegmentHeader { publishers, slots: messages.len() as u32 };
+        let write = |body: &mut Vec<u8>| segment::write(messages, VERSION, body);
+        let object = frame::encode_with(&header, VERSION, segment::bytes(messages, VERSION), write);
+        let (messages, bytes, digest) = (messages.messages() as u32, object.len() as u32, frame::digest(&object));
+        Self { segment: Segment { id, messages, bytes, digest }, object }
+    }
+}
+
+fn decode_segment(key: &str, object: &[u8], digest: u64) -> Result<(Vec<Publisher>, Queue), StoreError> {
+    let (SegmentHeader { publishers, slots }, mut body) = frame::decode(key, object)?;
+    if frame::digest(object) != digest {
+        return Err(StoreError::corrupt(key, "it is not the segment that was committed"));
+    }
+    let slots = Some(slots as usize).filter(|slots| *slots <= SEGMENT_SLOTS_MAX);
+    let messages = slots.and_then(|slots| segment::read(&mut body, slots));
+    Ok((publishers, messages.ok_or_else(|| StoreError::corrupt(key, "its messages are malformed"))?))
+}
+
+impl Store {
+    /// Stores a segment of a topic of the group with this folder.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn write_topic_segment(
+        &self,
+        prefix: &str,
+        folder: Folder,
+        segment: &TopicSegment,
+    ) -> Result<(), StoreError> {
+        self.put(&segment_key(prefix, folder, segment.segment.id), segment.object.clone()).await
+    }
+
+    /// The publishers and the messages of a committed segment.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn read_topic_segment(
+        &self,
+        home: &Home,
+        segment: Segment,
+    ) -> Result<(Vec<Publisher>, Queue), StoreError> {
+        let key = key(home, TopicObject::Segment(segment));
+        let object = self.get(&key, None).await?;
+        self.env.run_blocking(move || decode_segment(&key, &object, segment.digest)).await
+    }
+
+    /// The entries of a page that has left the log's tail.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn read_topic_page(&self, home: &Home, page: u64) -> Result<Vec<Entry>, StoreError> {
+        let key = key(home, TopicObject::Page(page));
+        let (Page { entries }, _) = frame::decode(&key, &self.get(&key, None).await?)?;
+        if entries.len() as u64 != PAGE_ENTRIES || entries.iter().any(|entry| entry.page() != page) {
+            return Err(StoreError::corrupt(&key, "it is another page"));
+        }
+        Ok(entries)
+    }
+
+    /// Stores the pages that leave the log's tail with a checkpoint. Call it before the manifest is written.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn write_topic_pages(&self, topic: &StoredTopic) -> Result<(), StoreError> {
+        let Some(home) = &topic.log.home else { return Ok(()) };
+        for entries in topic.full_pages().chunks(PAGE_ENTRIES as usize) {
+            let object = frame::encode_with(&Page { entries: entries.to_vec() }, VERSION, 0, |_| ());
+            self.put(&key(home, TopicObject::Page(entries[0].page())), object).await?;
+        }
+        Ok(())
+    }
+
+    /// The entries of a page, from the log's tail or the store.
+    async fn entries(&self, topic: &StoredTopic, home: &Home, page: u64) -> Result<Vec<Entry>, StoreError> {
+        match topic.log.page(page) {
+            Some(entries) => Ok(entries.to_vec()),
+            None => self.read_topic_page(home, page).await,
+        }
+    }
+
+    /// Reads all that a checkpoint retains of a topic. Returns the objects that are missing or corrupt.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn verify_topic(&self, topic: &StoredTopic) -> Result<Vec<StoreError>, StoreError> {
+        let (Some(home), Some(first)) = (&topic.log.home, topic.log.first) else { return Ok(Vec::new()) };
+        let mut problems = Vec::new();
+        let mut note = |error| match error {
+            StoreError::Unavailable { .. } => Err(error),
+            _ => {
+                problems.push(error);
+                Ok(())
+            }
+        };
+        for page in first.page()..topic.log.entries.div_ceil(PAGE_ENTRIES) {
+            let entries = self.entries(topic, home, page).await.or_else(|error| note(error).map(|()| Vec::new()))?;
+            let retained = &entries[entries.partition_point(|entry| entry.index < first.index)..];
+            for entries in retained.chunks(REQUESTS_MAX) {
+                let reads = entries.iter().map(|entry| self.read_topic_segment(home, entry.segment));
+                let reads = futures_util::future::join_all(reads).await;
+                reads.into_iter().filter_map(Result::err).try_for_each(&mut note)?;
+            }
+        }
+        Ok(problems)
+    }
+}
