@@ -470,7 +470,9 @@ impl Cluster {
             self.scenario.has_tables().then_some(<durable::tables::Reader as ringfleet_actor::Behaviour>::DESCRIPTOR);
         let depot =
             self.scenario.has_wide_actors().then_some(<durable::wide::Depot as ringfleet_actor::Behaviour>::DESCRIPTOR);
-        let types = match TypeRegistry::new(types.into_iter().chain(reader).chain(depot)) {
+        let herald =
+            self.scenario.has_topics().then_some(<durable::topics::Herald as ringfleet_actor::Behaviour>::DESCRIPTOR);
+        let types = match TypeRegistry::new(types.into_iter().chain(reader).chain(depot).chain(herald)) {
             Ok(types) => types,
             Err(error) => return self.violation(error.to_string()),
         };

@@ -64,6 +64,12 @@ impl Scenario {
         self.name.ends_with("-tables")
     }
 
+    /// Whether a third set publishes to a durable topic, which the clients read.
+    #[must_use]
+    pub fn has_topics(&self) -> bool {
+        self.name.ends_with("-topics")
+    }
+
     /// Whether a third set has wide actors, which exchange bulk messages.
     #[must_use]
     pub fn has_wide_actors(&self) -> bool {
@@ -646,6 +652,21 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "journal-tables",
         about: "as journal, while shards migrate and a shared table changes; no replay meets a version that its message could not",
         migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-topics",
+        about: "as journal, while publishers migrate; a durable topic has each message once, at a stable offset",
+        migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "snapshot-topics",
+        about: "the same for checkpointed sets, while devices and links fail; no rollback undoes what a reader has seen",
+        processes: 2,
+        migrates: true,
+        durability: Durability::Snapshot,
+        faults: DEVICE_LOSSES,
         ..JOURNAL
     },
     Scenario {

@@ -59,6 +59,9 @@ impl Operator {
         if self.cluster.scenario.has_tables() {
             env.spawn("tables", crate::durable::tables::put_generations(self.cluster.clone(), client.clone())).detach();
         }
+        if self.cluster.scenario.has_topics() {
+            env.spawn("heralds", crate::durable::topics::apply_heralds(self.cluster.clone(), client.clone())).detach();
+        }
         if self.cluster.scenario.has_wide_actors() {
             env.spawn("depots", crate::durable::wide::apply_depots(self.cluster.clone(), client.clone())).detach();
         }

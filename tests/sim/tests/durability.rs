@@ -49,6 +49,18 @@ fn full_seeds_messages_meet_the_right_version_of_a_table_through_moves_and_recov
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_a_durable_topic_has_each_message_once_through_moves_and_recoveries() {
+    for scenario in ["journal-topics", "snapshot-topics"] {
+        let report = run(&plan(scenario, 2, 12)).expect("no trace is written");
+        assert_recovers(&report);
+        for event in ["heralds read", "subscribers resumed"] {
+            assert!(report.ops.contains_key(event), "no {event} in {}: {:?}", report.command(), report.ops);
+        }
+    }
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_bulk_messages_take_effect_once_through_moves_and_recoveries() {
     let report = run(&plan("journal-wide", 2, 8)).expect("no trace is written");
     assert_recovers(&report);

@@ -17,6 +17,7 @@ mod key_texts;
 mod node;
 mod table_files;
 mod text;
+mod topics;
 mod wire;
 
 use std::time::Duration;

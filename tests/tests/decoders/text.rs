@@ -28,7 +28,9 @@ fn actor_sets() {
     let bomb =
         "a: &a [x, x, x, x]\nb: &b [*a, *a, *a, *a]\nc: &c [*b, *b, *b, *b]\nd: &d [*c, *c, *c, *c]\nkind: [*d, *d]\n";
     let escalates = SET.replace("restart: restart", ON_FAILURE);
-    let seeds = texts(&[SET, &escalates, &format!("# two\n---\n{SET}---\n{SET}"), bomb, "{[{[", "a: !!binary x"]);
+    let topic = "apiVersion: v\nkind: Topic\nmetadata: {name: a}\nspec: {retention: {age: 1h 30m, size: 1.5GiB}}\n";
+    let seeds =
+        texts(&[SET, &escalates, &format!("# two\n---\n{SET}---\n{SET}"), bomb, "{[{[", "a: !!binary x", topic]);
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
         let Ok(text) = std::str::from_utf8(&bytes) else { return };

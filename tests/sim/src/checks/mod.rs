@@ -7,6 +7,7 @@ pub mod c2_residence;
 pub mod c3_order;
 pub mod c4_ask;
 pub mod c5_durability;
+pub mod c5_topics;
 pub mod c6_causes;
 pub mod c6_time;
 pub mod c7_conservation;

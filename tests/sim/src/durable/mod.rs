@@ -4,5 +4,6 @@ pub mod actors;
 mod keys;
 pub mod store;
 pub mod tables;
+pub mod topics;
 pub mod wide;
 pub mod work;

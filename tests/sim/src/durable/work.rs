@@ -16,6 +16,7 @@ use ringfleet_store::Store;
 use super::actors::{Audit, Deposit, Totals};
 use super::keys::Namer;
 use super::tables::Prober;
+use super::topics::Follower;
 use super::wide::Shipper;
 use crate::actors::KEYS;
 use crate::checks::Violation;
@@ -73,10 +74,14 @@ impl Depositor {
         let prober = Prober { cluster: &self.cluster, env: &self.env, session: &self.session };
         let index = self.keys.start / KEYS;
         let shipper = Shipper { cluster: &self.cluster, env: &self.env, session: &self.session, index };
+        let follower = Follower { cluster: &self.cluster, env: &self.env, session: &self.session, index };
         let extras = async { tokio::join!(namer.name_all(), prober.probe_all(), shipper.ship_all()) };
-        let ((told, asked, ()), (named, probed, shipped)) = tokio::join!(deposits, extras);
+        let ((told, asked, ()), (named, probed, shipped), followed) =
+            tokio::join!(deposits, extras, follower.follow_all());
         let audits = async {
+            let followed = followed?;
             self.audit(told?, asked?).await?;
+            follower.audit(followed).await?;
             prober.audit(&probed?).await?;
             shipper.audit(shipped?).await?;
             namer.audit(&named?).await

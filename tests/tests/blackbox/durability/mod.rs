@@ -9,6 +9,7 @@ mod room;
 mod s3_settings;
 mod shutdown;
 mod store_faults;
+mod topics;
 mod traps;
 
 use std::net::Ipv4Addr;

@@ -14,14 +14,14 @@ use super::{HOUR_MS, apply, ctl, host, printed, small, start_nodes};
 use crate::support::{BINARY, run};
 
 /// Two nodes that survive [`fail_writes`].
-fn limitable(config: &mut LocalConfig) {
+pub(super) fn limitable(config: &mut LocalConfig) {
     small(config);
     config.lease_ms = None;
     config.hosts = vec![host(&["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""]); 3];
 }
 
 /// Makes a node's writes fail, or work again. It can still read and delete.
-fn fail_writes(cluster: &TestCluster, node: &str, fail: bool) -> Result<()> {
+pub(super) fn fail_writes(cluster: &TestCluster, node: &str, fail: bool) -> Result<()> {
     let pid = cluster.local.process(node)?.pid.and_then(Pid::from_raw).context("it runs")?;
     prlimit(Some(pid), Resource::Fsize, Rlimit { current: fail.then_some(0), maximum: None })?;
     Ok(())
@@ -32,7 +32,7 @@ pub(super) async fn until_status_says(cluster: &TestCluster, text: &str) -> Resu
 }
 
 /// The files below a folder of the cluster's store.
-fn objects(cluster: &TestCluster, top: &str) -> Vec<PathBuf> {
+pub(super) fn objects(cluster: &TestCluster, top: &str) -> Vec<PathBuf> {
     fn below(path: &Path) -> Vec<PathBuf> {
         match path.read_dir() {
             Ok(entries) => entries.flatten().flat_map(|entry| below(&entry.path())).collect(),
