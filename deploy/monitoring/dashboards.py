@@ -163,6 +163,27 @@ CLUSTER = Board(
                 "{{group}} failed": 'max by (group) (increase(@coordinator_checkpoints_total{result="failed"}[5m]))',
             },
         ),
+        Panel(
+            "Durable topics",
+            "mps",
+            "Messages that checkpoints commit.",
+            {"{{topic}}": "max by (topic) (deriv(@coordinator_topic_end_offset[1m]))"},
+        ),
+        Panel(
+            "Size of durable topics",
+            "bytes",
+            "What each retains in the store, and what nodes have yet to store.",
+            {
+                "{{topic}}": f"sum by (topic) ({leader('@coordinator_topic_bytes')})",
+                "{{group}} pending": "sum by (group) (@node_topic_pending_bytes)",
+            },
+        ),
+        Panel(
+            "Subscribers' lag",
+            "short",
+            "Messages of a durable topic beyond each named subscriber's committed offset.",
+            by("topic, subscriber", leader("@coordinator_topic_lag_messages")),
+        ),
     ],
 )
 
@@ -220,6 +241,15 @@ NODE = Board(
         Panel("Actor failures", "cps", "Handlers that faulted.", by("instance", rate("@worker_failures_total"))),
         Panel("Lease remaining", "s", "A node stops at 0.", by("instance", "@node_lease_remaining_seconds")),
         Panel("Clock offset", "s", "Quarantine begins at 100 ms.", by("instance", "@node_clock_offset_seconds")),
+        Panel(
+            "Producers",
+            "ops",
+            "Records of named producers, and refusals of one whose name has a newer holder.",
+            {
+                "{{instance}} applied": f"sum by (instance) ({rate('@producer_records_total')})",
+                "{{instance}} fenced": f"sum by (instance) ({rate('@producer_fenced_total')})",
+            },
+        ),
         Panel("Stalled subscribers", "short", "1 while one holds clients back.", by("instance", "@topic_stalled")),
         Panel(
             "Store faults",

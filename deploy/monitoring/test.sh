@@ -64,7 +64,10 @@ ctl apply -f - <<END
 {apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: durable}, spec: {type: counter, shards: 6, durability: journal}}
 ---
 {apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: txmon.v2.account}, spec: {type: txmon.v2.account, shards: 3}}
+---
+{apiVersion: ringfleet.io/v1alpha1, kind: Topic, metadata: {name: nexmark.q4}}
 END
+ctl subscribe nexmark.q4 --name report --to-end
 # Nodes export the series of a table only while a set reads it.
 ctl table put txmon.rules "$here/../../kernels/actors/data/txmon-rules.csv"
 
