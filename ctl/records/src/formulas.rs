@@ -4,7 +4,8 @@
 //! formula gets one more, so that the two steps are exact inverses.
 
 /// Whether `text` needs an apostrophe in front.
-pub(crate) fn needs_guard(text: &str) -> bool {
+#[must_use]
+pub fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
     text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }

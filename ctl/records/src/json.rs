@@ -39,7 +39,12 @@ pub fn type_name(field: &FieldReport) -> String {
 /// 64 bits. The field's own type then parses them exactly. `NaN` and `Infinity`, as Python writes them, become strings too.
 pub fn parse_exact<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     // The positions in an error refer to the user's text.
-    serde_json::from_str(&replace_inexact(text, |number| ["\"", number, "\""])).or_else(|_| serde_json::from_str(text))
+    serde_json::from_str(&quote_inexact(text)).or_else(|_| serde_json::from_str(text))
+}
+
+/// The text that [`parse_exact`] parses.
+pub(crate) fn quote_inexact(text: &str) -> Cow<'_, str> {
+    replace_inexact(text, |number| ["\"", number, "\""])
 }
 
 /// Parses JSON with null for each number that [`parse_exact`] makes a string of, which tells them from the user's strings.
@@ -49,7 +54,8 @@ pub(crate) fn parse_masked<T: DeserializeOwned>(text: &str) -> serde_json::Resul
 
 /// Whether [`parse_exact`] makes a string of this token.
 pub(crate) fn is_inexact(token: &str) -> bool {
-    token.parse::<i64>().is_err() && token.parse::<u64>().is_err() && token.parse::<f64>().is_ok()
+    let is_short_integer = token.len() < 19 && token.bytes().all(|byte| byte.is_ascii_digit());
+    !is_short_integer && token.parse::<i64>().is_err() && token.parse::<u64>().is_err() && token.parse::<f64>().is_ok()
 }
 
 fn replace_inexact(text: &str, replacement: impl Fn(&str) -> [&str; 3]) -> Cow<'_, str> {

@@ -105,6 +105,13 @@ impl Keys {
         Self { dense: Some((set.to_owned(), count)), ..self }
     }
 
+    /// The highest key, if integers from 0 up to it are their own keys.
+    #[cfg(feature = "arrow")]
+    pub(crate) fn plain_max(&self) -> Option<u64> {
+        let highest = self.dense.as_ref().map_or(Some(u64::MAX), |(_, count)| count.checked_sub(1));
+        highest.filter(|_| !self.has_texts() && self.form != KeyForm::Text)
+    }
+
     /// The same, but errors advise `{option}text` instead of `--key-form text`.
     #[must_use]
     pub fn with_option(self, option: &'static str) -> Self {

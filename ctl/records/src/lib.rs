@@ -34,6 +34,7 @@ mod load;
 pub mod names;
 mod number;
 pub mod read;
+mod record;
 mod rows;
 mod schema;
 #[cfg(test)]
@@ -42,6 +43,7 @@ mod time;
 pub mod write;
 
 pub use error::{Error, ErrorKind, MessageError, escape_controls, excerpt};
+pub use formulas::needs_guard;
 pub use key::Key;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;

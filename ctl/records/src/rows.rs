@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
+use crate::key::Key;
 use crate::keys::Keys;
 use crate::layout::{Kind, Layout};
 use crate::names;
@@ -13,10 +14,10 @@ use crate::read::{Column, Need, Reader};
 /// A batch of encoded rows.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
-    keys: Vec<u64>,
+    pub(crate) keys: Vec<u64>,
     /// Where each row's payload ends.
-    ends: Vec<usize>,
-    payloads: Vec<u8>,
+    pub(crate) ends: Vec<usize>,
+    pub(crate) payloads: Vec<u8>,
     /// If keys are texts: their spellings, and where each ends.
     texts: String,
     text_ends: Vec<usize>,
@@ -48,6 +49,26 @@ impl Rows {
         self.payloads.clear();
         self.texts.clear();
         self.text_ends.clear();
+    }
+
+    /// Keeps the first `len` rows.
+    pub fn truncate(&mut self, len: usize) {
+        self.keys.truncate(len);
+        self.ends.truncate(len);
+        self.payloads.truncate(self.ends.last().copied().unwrap_or(0));
+        self.text_ends.truncate(len);
+        self.texts.truncate(self.text_ends.last().copied().unwrap_or(0));
+    }
+
+    /// Gives a key to the rows from `first` on, which were encoded [without one](Encoder::without_key).
+    pub fn set_keys(&mut self, first: usize, key: &Key) {
+        for hash in &mut self.keys[first..] {
+            *hash = key.hash;
+            if let Some(text) = &key.text {
+                self.texts.push_str(text);
+                self.text_ends.push(self.texts.len());
+            }
+        }
     }
 
     /// Appends a row.
@@ -95,13 +116,13 @@ pub(crate) trait Row {
 /// Makes one message of each row.
 #[derive(Clone, Debug)]
 pub struct Encoder {
-    layout: Layout,
+    pub(crate) layout: Layout,
     /// `None`: every key is 0.
-    keys: Option<Keys>,
+    pub(crate) keys: Option<Keys>,
     /// The key's, then one for each field.
     columns: Vec<Column>,
     /// For each field, its bytes where a row has no value.
-    defaults: Vec<Option<Vec<u8>>>,
+    pub(crate) defaults: Vec<Option<Vec<u8>>>,
     /// For each field, whether the user has named its column.
     renamed: Vec<bool>,
 }

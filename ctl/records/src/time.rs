@@ -2,10 +2,48 @@
 
 use jiff::SignedDuration;
 use jiff::civil::{self, DateTime, Time};
+use jiff::fmt::strtime;
 use jiff::fmt::temporal::Pieces;
 
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 const FRACTION_DIGITS_MAX: usize = 9;
+
+/// A date or a timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// Unix time in nanoseconds.
+    pub nanos: i128,
+    /// The offset from UTC that it was written with; 0 if it had none.
+    pub offset_s: i32,
+}
+
+impl Moment {
+    /// Reads a form of `strptime`, or without one ISO 8601, whose date may have slashes.
+    #[must_use]
+    pub fn parse(text: &str, format: Option<&str>) -> Option<Self> {
+        let text = text.trim();
+        let Some(format) = format else {
+            return timestamp(text).or_else(|| timestamp(&standard(&text.replacen('/', "-", 2))));
+        };
+        let parts = strtime::parse(format, text).ok()?;
+        let offset_s = parts.offset().map_or(0, |offset| offset.seconds());
+        match parts.timestamp() {
+            Some(unix) => Some(Self { nanos: unix.as_nanosecond(), offset_s }),
+            // `%Y` also takes the two digits of `02/03/26`.
+            None => parts.to_datetime().ok().filter(|local| local.year() > 99).map(|local| Self::of(local, offset_s)),
+        }
+    }
+
+    fn of(local: DateTime, offset_s: i32) -> Self {
+        Self { nanos: local.duration_since(EPOCH).as_nanos() - i128::from(offset_s) * 1_000_000_000, offset_s }
+    }
+
+    /// Nanoseconds from 1970 on the clock that it was written by.
+    #[must_use]
+    pub fn local_nanos(self) -> i128 {
+        self.nanos + i128::from(self.offset_s) * 1_000_000_000
+    }
+}
 
 /// Nanoseconds in the unit that ends a field's name, such as `time_ms`.
 pub(crate) fn unit(field: &str) -> Option<i128> {
@@ -24,10 +62,10 @@ pub(crate) fn nanos(text: &str) -> Option<i128> {
     if text.strip_prefix('-').unwrap_or(text).starts_with("PT") {
         return text.parse::<SignedDuration>().ok().map(|duration| duration.as_nanos());
     }
-    timestamp(text).or_else(|| timestamp(&standard(text)))
+    timestamp(text).or_else(|| timestamp(&standard(text))).map(|moment| moment.nanos)
 }
 
-fn timestamp(text: &str) -> Option<i128> {
+fn timestamp(text: &str) -> Option<Moment> {
     let pieces = Pieces::parse(text).ok()?;
     let offset_s = match pieces.to_numeric_offset() {
         Some(offset) => offset.seconds(),
@@ -35,8 +73,7 @@ fn timestamp(text: &str) -> Option<i128> {
         None if pieces.time_zone_annotation().is_some() => return None,
         None => 0,
     };
-    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
-    Some(local.duration_since(EPOCH).as_nanos() - i128::from(offset_s) * 1_000_000_000)
+    Some(Moment::of(pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight())), offset_s))
 }
 
 /// Rewrites what databases print beyond the standard: a final `UTC`, a space before the offset, and digits below nanoseconds.

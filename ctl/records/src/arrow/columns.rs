@@ -12,6 +12,7 @@ use arrow_buffer::{ArrowNativeType, BooleanBuffer, NullBuffer, ScalarBuffer, i25
 use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
 use serde_json::Value;
 
+use super::numbers::Numbers;
 use super::periods;
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
@@ -101,6 +102,18 @@ impl Cursor {
         let has_more = self.passed < self.rows;
         self.passed += usize::from(has_more);
         has_more
+    }
+
+    /// A whole column, if it has a plain number in every row.
+    pub(super) fn numbers(&self, column: usize) -> Option<Numbers<'_>> {
+        let cells = self.columns.get(column)?.as_ref()?;
+        match &cells.values {
+            _ if cells.nulls.as_ref().is_some_and(|nulls| nulls.null_count() > 0) => None,
+            Values::Signed(values) => Some(Numbers::Signed(values.get(..self.rows)?)),
+            Values::Unsigned(values) => Some(Numbers::Unsigned(values.get(..self.rows)?)),
+            Values::Float(values) => Some(Numbers::Float(values.get(..self.rows)?)),
+            _ => None,
+        }
     }
 
     /// Corrects times in nanoseconds that have wrapped around, from the same rows with those times in a larger unit.

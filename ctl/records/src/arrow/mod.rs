@@ -2,6 +2,7 @@
 
 mod builder;
 mod columns;
+mod numbers;
 mod periods;
 
 use arrow_array::RecordBatch;
@@ -49,6 +50,10 @@ impl BatchEncoder {
     /// Errors number rows from 1, across calls.
     pub fn encode(&mut self, batch: &RecordBatch, rows: &mut Rows) -> Result<(), Error> {
         let mut cursor = self.binding.cursor(batch)?;
+        if numbers::encode(&self.encoder, &cursor, rows) {
+            self.rows += batch.num_rows() as u64;
+            return Ok(());
+        }
         while cursor.advance() {
             self.rows += 1;
             self.encoder.encode_row(&cursor, rows).map_err(|(column, error)| {

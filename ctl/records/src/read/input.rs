@@ -49,6 +49,14 @@ pub(super) struct Progress {
     total_bytes: Option<u64>,
 }
 
+/// What [`Input::sniff`] finds.
+pub enum Sniffed {
+    /// Text that begins with `<`, decompressed and as UTF-8.
+    Xml(Box<dyn BufRead + Send>),
+    /// Anything else, still unread.
+    Other(Input),
+}
+
 pub(super) enum Content {
     Csv(Lines),
     JsonLines(Lines),
@@ -82,32 +90,30 @@ impl Input {
         self.progress.clone()
     }
 
-    pub(super) fn content(self, options: &Options) -> Result<Content, Error> {
-        let (mut head, mut stream) = peek(Box::new(Counted(self.stream, self.progress.read_bytes)))?;
-        let (is_gzip, is_zstd) = (head.starts_with(GZIP), head == ZSTD || head == ZSTD_SKIPPABLE);
-        if is_gzip {
-            (head, stream) = peek(Box::new(Decompressed("gzip", MultiGzDecoder::new(stream))))?;
-        } else if is_zstd {
-            (head, stream) = peek(Box::new(Decompressed("zstd", zstd::Decoder::new(stream)?)))?;
+    /// Tells XML apart, for a caller that reads both that and rows.
+    pub fn sniff(self, options: &Options) -> Result<Sniffed, Error> {
+        let (head, stream, is_compressed) = decompress(self.stream)?;
+        // This passes over a byte-order mark, and the zeroes of UTF-16.
+        if head.iter().find(|byte| byte.is_ascii_graphic()) == Some(&b'<') {
+            return Ok(Sniffed::Xml(Box::new(decode(stream, options)?)));
         }
+        let (file, progress) = if is_compressed { (None, Progress::default()) } else { (self.file, self.progress) };
+        Ok(Sniffed::Other(Self { stream, file, named_format: self.named_format, progress }))
+    }
+
+    pub(super) fn content(self, options: &Options) -> Result<Content, Error> {
+        #[cfg_attr(not(feature = "parquet"), allow(unused_variables))]
+        let (head, stream, is_compressed) = decompress(Box::new(Counted(self.stream, self.progress.read_bytes)))?;
         if let Some((_, advice)) = UNSUPPORTED.iter().find(|(signature, _)| head == *signature) {
             return Err(Error::new(ErrorKind::Format, advice));
         }
         if options.format.map_or(head == PARQUET, |format| format == Format::Parquet) {
             #[cfg(feature = "parquet")]
-            return Ok(Content::Parquet(self.file.filter(|_| !is_gzip && !is_zstd).map_or_else(|| spool(stream), Ok)?));
+            return Ok(Content::Parquet(self.file.filter(|_| !is_compressed).map_or_else(|| spool(stream), Ok)?));
             #[cfg(not(feature = "parquet"))]
             return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
         }
-        let encoding = options.encoding.as_deref().map(|label| {
-            let unknown = || Error::new(ErrorKind::Format, format_args!("unknown encoding `{}`", excerpt(label)));
-            Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(unknown)
-        });
-        // UTF-8 passes through, so that invalid bytes are errors instead of replacement characters.
-        let encoding = encoding.transpose()?.filter(|encoding| *encoding != encoding_rs::UTF_8);
-        let mut builder = DecodeReaderBytesBuilder::new();
-        builder.encoding(encoding).utf8_passthru(true).strip_bom(true).bom_override(true);
-        let mut text = BufReader::with_capacity(BUFFER_BYTES, Box::new(builder.build(stream)) as Stream);
+        let mut text = decode(stream, options)?;
         let is_json = match options.format {
             Some(format) => format == Format::JsonLines,
             None => match (text.fill_buf()?.trim_ascii_start(), self.named_format) {
@@ -132,6 +138,31 @@ impl Progress {
         let total = self.total_bytes.filter(|total| *total > 0)?;
         Some((self.read_bytes.load(Ordering::Relaxed) as f64 / total as f64).min(1.0))
     }
+}
+
+/// The first four bytes of the content, all of it, and whether it was compressed.
+fn decompress(stream: Stream) -> io::Result<(Vec<u8>, Stream, bool)> {
+    let (head, stream) = peek(stream)?;
+    let (head, stream) = if head.starts_with(GZIP) {
+        peek(Box::new(Decompressed("gzip", MultiGzDecoder::new(stream))))?
+    } else if head == ZSTD || head == ZSTD_SKIPPABLE {
+        peek(Box::new(Decompressed("zstd", zstd::Decoder::new(stream)?)))?
+    } else {
+        return Ok((head, stream, false));
+    };
+    Ok((head, stream, true))
+}
+
+fn decode(stream: Stream, options: &Options) -> Result<BufReader<Stream>, Error> {
+    let encoding = options.encoding.as_deref().map(|label| {
+        let unknown = || Error::new(ErrorKind::Format, format_args!("unknown encoding `{}`", excerpt(label)));
+        Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(unknown)
+    });
+    // UTF-8 passes through, so that invalid bytes are errors instead of replacement characters.
+    let encoding = encoding.transpose()?.filter(|encoding| *encoding != encoding_rs::UTF_8);
+    let mut builder = DecodeReaderBytesBuilder::new();
+    builder.encoding(encoding).utf8_passthru(true).strip_bom(true).bom_override(true);
+    Ok(BufReader::with_capacity(BUFFER_BYTES, Box::new(builder.build(stream))))
 }
 
 /// The first four bytes, and the stream with them put back.

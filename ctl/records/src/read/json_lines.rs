@@ -60,7 +60,7 @@ impl JsonLines {
                 let members: Vec<&String> = object.keys().collect();
                 doubts.extend(self.unseen.iter().filter_map(|at| Some((*at, self.doubt(*at, &members)?))));
             }
-            doubts.retain(|(at, _)| matches!(self.find(&object, &self.columns[*at].name), Ok(None)));
+            doubts.retain(|(at, _)| matches!(self.current().find(&object, &self.columns[*at].name), Ok(None)));
             if doubts.is_empty() {
                 break;
             }
@@ -80,7 +80,7 @@ impl JsonLines {
 
     fn note_seen(&mut self) -> Result<(), Error> {
         for at in (0..self.unseen.len()).rev() {
-            if self.find(&self.object, &self.columns[self.unseen[at]].name)?.is_some() {
+            if self.current().find(&self.object, &self.columns[self.unseen[at]].name)?.is_some() {
                 self.unseen.remove(at);
             }
         }
@@ -93,6 +93,21 @@ impl JsonLines {
         self.warnings.extend(unseen.map(|at| names::defaulted(&self.columns[at], &members)));
     }
 
+    fn current(&self) -> JsonObject<'_> {
+        JsonObject { object: &self.object, text: &self.line, columns: &self.columns }
+    }
+}
+
+/// An object as a row.
+#[derive(Clone, Copy)]
+pub(crate) struct JsonObject<'r> {
+    pub object: &'r Map<String, Value>,
+    /// What it was parsed from.
+    pub text: &'r [u8],
+    pub columns: &'r [Column],
+}
+
+impl<'r> JsonObject<'r> {
     /// The member that a name such as `at.x` or `ends.0.x` leads to.
     fn find<'a>(&self, object: &'a Map<String, Value>, name: &str) -> Result<Option<&'a Value>, Error> {
         if let Some(value) = object.get(name) {
@@ -112,15 +127,13 @@ impl JsonLines {
             _ => Ok(None),
         }
     }
-}
 
-impl Row for JsonLines {
-    fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+    fn value(self, column: usize) -> Result<Cell<'r>, Error> {
         let column = &self.columns[column];
         if !column.is_read() {
             return Ok(Cell::Null);
         }
-        match self.find(&self.object, &column.name)? {
+        match self.find(self.object, &column.name)? {
             Some(value) => Ok(Cell::of_json(value)),
             None if column.need != Need::Required => Ok(Cell::Null),
             None => {
@@ -130,10 +143,10 @@ impl Row for JsonLines {
         }
     }
 
-    fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
-        match self.cell(column)? {
+    fn key(self, column: usize) -> Result<Cell<'r>, Error> {
+        match self.value(column)? {
             Cell::Text(text) if json::is_inexact(&text) => {
-                let line = str::from_utf8(&self.line).map_err(|_| not_utf8())?;
+                let line = str::from_utf8(self.text).map_err(|_| not_utf8())?;
                 let masked: Map<String, Value> =
                     json::parse_masked(line.trim()).map_err(|error| Error::new(ErrorKind::Row, error))?;
                 let is_number = self.find(&masked, &self.columns[column].name)?.is_some_and(Value::is_null);
@@ -141,6 +154,26 @@ impl Row for JsonLines {
             }
             other => Ok(other),
         }
+    }
+}
+
+impl Row for JsonObject<'_> {
+    fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        self.value(column)
+    }
+
+    fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        self.key(column)
+    }
+}
+
+impl Row for JsonLines {
+    fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        self.current().value(column)
+    }
+
+    fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
+        self.current().key(column)
     }
 }
 

@@ -15,8 +15,9 @@ mod text;
 use std::borrow::Cow;
 use std::fmt;
 
-pub use self::input::Input;
 use self::input::{Content, Progress};
+pub(crate) use self::json_lines::JsonObject;
+pub use self::input::{Input, Sniffed};
 pub use self::text::TextLines;
 use crate::Format;
 use crate::cell::Cell;
@@ -24,6 +25,7 @@ use crate::error::{Error, ErrorKind};
 use crate::number::Punctuation;
 use crate::rows::Row;
 use crate::time;
+pub use crate::time::Moment;
 
 /// A column that is wanted. Its name matches exactly, or else without regard to case, spaces and punctuation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +60,12 @@ impl Column {
     #[must_use]
     pub fn optional(name: &str) -> Self {
         Self { name: name.to_owned(), need: Need::Optional }
+    }
+
+    /// A place in the list of columns that reads none. Its values are null.
+    #[must_use]
+    pub fn unread() -> Self {
+        Self { name: String::new(), need: Need::Unread }
     }
 
     pub(crate) fn is_read(&self) -> bool {
@@ -229,6 +237,52 @@ impl Reader {
             _ => None,
         };
         value.filter(|value| value.is_finite()).map(Some).ok_or_else(|| refuse(ErrorKind::Value, "is not a number"))
+    }
+
+    /// An amount of the current row, exactly, in units of its last decimal; `None` if it is empty or a marker such as `NA`.
+    pub fn scaled(&self, column: usize, decimals: u8) -> Result<Option<i64>, Error> {
+        let cell = self.table.cell(column).map_err(|error| self.locate(column, error))?;
+        let refuse = |kind, what: &str| self.locate(column, Error::new(kind, format_args!("{} {what}", cell.shown())));
+        let punctuation = self.table.punctuation();
+        let (text, punctuation) = match &cell {
+            _ if cell.is_missing() => return Ok(None),
+            Cell::Int(value) => (value.to_string(), Punctuation::Plain),
+            // A float keeps 15 digits.
+            Cell::Float(value) if value.abs() * 10_f64.powi(decimals.into()) < 1e15 => {
+                (value.to_string(), Punctuation::Plain)
+            }
+            // `1.000` could be a thousand, and no amount needs its third decimal.
+            Cell::Text(text) => (text.to_string(), punctuation.for_integers()),
+            Cell::Decimal(text) => (text.to_string(), Punctuation::Plain),
+            _ => (String::new(), Punctuation::Plain),
+        };
+        match crate::number::scaled(&text, punctuation, decimals) {
+            Ok(Some(value)) => Ok(Some(value)),
+            Ok(None) if decimals == 0 => Err(refuse(ErrorKind::Value, "is not a whole amount")),
+            Ok(None) => Err(refuse(ErrorKind::Value, &format!("is not an amount with at most {decimals} decimals"))),
+            Err(_) => Err(refuse(ErrorKind::Decimal, "depends on the decimal mark")),
+        }
+    }
+
+    /// A date or timestamp of the current row, as [`Moment::parse`] reads text; `None` if it is empty or a marker such as `NA`.
+    /// A whole number is Unix time if the column's name ends in a unit such as `_ms`.
+    pub fn time(&self, column: usize, format: Option<&str>) -> Result<Option<Moment>, Error> {
+        let cell = self.table.cell(column).map_err(|error| self.locate(column, error))?;
+        let moment = match &cell {
+            _ if cell.is_missing() => return Ok(None),
+            Cell::Nanos(nanos) => Some(Moment { nanos: *nanos, offset_s: 0 }),
+            _ => match (self.text(column)?, time::unit(&self.columns[column].name).filter(|_| format.is_none())) {
+                (text, Some(unit)) if text.parse::<i64>().is_ok() => {
+                    text.parse().ok().map(|count: i128| Moment { nanos: count * unit, offset_s: 0 })
+                }
+                (text, _) => Moment::parse(&text, format),
+            },
+        };
+        moment.map(Some).ok_or_else(|| {
+            let text =
+                format!("{} is not a date or time like `{}`", cell.shown(), format.unwrap_or("2026-03-14 09:15"));
+            self.locate(column, Error::new(ErrorKind::Value, text))
+        })
     }
 
     pub(crate) fn row(&self) -> &(dyn Row + '_) {

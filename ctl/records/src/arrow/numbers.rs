@@ -1,0 +1,153 @@
+//! Batches of plain numbers, encoded a column at a time. Any other batch, and any with a bad value, is left to the row-wise encoder.
+
+use ringfleet_proto::control::Scalar;
+
+use super::columns::Cursor;
+use crate::layout::Kind;
+use crate::{Encoder, Rows};
+
+/// A column without nulls.
+#[derive(Clone, Copy)]
+pub(super) enum Numbers<'a> {
+    Signed(&'a [i64]),
+    Unsigned(&'a [u64]),
+    Float(&'a [f64]),
+}
+
+/// Appends all rows of the batch, or none and returns false.
+pub(super) fn encode(encoder: &Encoder, cursor: &Cursor, rows: &mut Rows) -> bool {
+    let (count, start) = (rows.keys.len(), rows.payloads.len());
+    let is_encoded = append(encoder, cursor, rows).is_some();
+    if !is_encoded {
+        rows.keys.truncate(count);
+        rows.payloads.truncate(start);
+    }
+    is_encoded
+}
+
+fn append(encoder: &Encoder, cursor: &Cursor, rows: &mut Rows) -> Option<()> {
+    let key_max = encoder.keys.as_ref()?.plain_max()?;
+    let fields = encoder.layout.fields.iter().zip(&encoder.defaults).enumerate();
+    let columns = fields.map(|(at, (field, default))| match (&field.kind, cursor.numbers(at + 1)?) {
+        // A default may stand in for NaN.
+        (_, Numbers::Float(_)) if default.is_some() => None,
+        (Kind::Number(scalar), numbers) => Some((*scalar, field.range().start, numbers)),
+        _ => None,
+    });
+    let columns: Vec<_> = columns.collect::<Option<_>>()?;
+    let before = rows.keys.len();
+    match cursor.numbers(0)? {
+        Numbers::Unsigned(keys) => rows.keys.extend_from_slice(keys),
+        Numbers::Signed(keys) if keys.iter().all(|key| *key >= 0) => {
+            rows.keys.extend(keys.iter().map(|key| key.cast_unsigned()));
+        }
+        _ => return None,
+    }
+    if key_max < u64::MAX && rows.keys[before..].iter().any(|key| *key > key_max) {
+        return None;
+    }
+    let (count, start, stride) = (rows.keys.len() - before, rows.payloads.len(), encoder.layout.bytes());
+    rows.payloads.resize(start + count * stride, 0);
+    for (scalar, offset, numbers) in columns {
+        let place = Place { payloads: &mut rows.payloads[start..], stride, offset };
+        match (numbers, scalar) {
+            (Numbers::Signed(values), _) => place.fill_integers(values, scalar),
+            (Numbers::Unsigned(values), _) => place.fill_integers(values, scalar),
+            (Numbers::Float(values), Scalar::F64) => place.fill(values, |value| Some(value.to_le_bytes())),
+            (Numbers::Float(values), Scalar::F32) => place.fill(values, |value| {
+                ((value as f32).is_finite() || !value.is_finite()).then_some((value as f32).to_le_bytes())
+            }),
+            (Numbers::Float(_), _) => None,
+        }?;
+    }
+    rows.ends.extend((1..=count).map(|row| start + row * stride));
+    Some(())
+}
+
+/// One field of consecutive payloads.
+struct Place<'a> {
+    payloads: &'a mut [u8],
+    stride: usize,
+    offset: usize,
+}
+
+impl Place<'_> {
+    fn fill<T: Copy, const N: usize>(self, values: &[T], bytes: impl Fn(T) -> Option<[u8; N]>) -> Option<()> {
+        for (payload, value) in self.payloads.chunks_exact_mut(self.stride).zip(values) {
+            payload[self.offset..][..N].copy_from_slice(&bytes(*value)?);
+        }
+        Some(())
+    }
+
+    fn fill_integers<T: Copy + Into<i128>>(self, values: &[T], scalar: Scalar) -> Option<()> {
+        macro_rules! fill_as {
+            ($integer:ty) => {
+                self.fill(values, |value| <$integer>::try_from(value.into()).ok().map(<$integer>::to_le_bytes))
+            };
+        }
+        match scalar {
+            Scalar::U8 => fill_as!(u8),
+            Scalar::U16 => fill_as!(u16),
+            Scalar::U32 => fill_as!(u32),
+            Scalar::U64 => fill_as!(u64),
+            Scalar::I8 => fill_as!(i8),
+            Scalar::I16 => fill_as!(i16),
+            Scalar::I32 => fill_as!(i32),
+            Scalar::I64 => fill_as!(i64),
+            Scalar::U128 | Scalar::I128 | Scalar::F32 | Scalar::F64 => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, UInt64Array};
+
+    use super::*;
+    use crate::arrow::Binding;
+    use crate::layout::{Field, Layout};
+    use crate::{KeyForm, Keys};
+
+    /// Columns of two rows: an ordinary value, and one at the edge of some type.
+    fn edges() -> Vec<ArrayRef> {
+        let around = |bits: u32| [(1_i64 << bits) - 1, 1 << bits, -(1 << bits), -(1 << bits) - 1];
+        let signed = [0, 7, 8, 15, 16, 31, 32].into_iter().flat_map(around).chain([i64::MIN, i64::MAX]);
+        let signed = signed.map(Some).chain([None]).map(|it| Arc::new(Int64Array::from(vec![Some(1), it])) as ArrayRef);
+        let unsigned = [0, 255, 256, 1 << 63, u64::MAX].map(|it| Arc::new(UInt64Array::from(vec![1, it])) as ArrayRef);
+        let floats = [0.1, -0.0, 3.0, 1e39, f64::NAN, f64::NEG_INFINITY];
+        signed.chain(unsigned).chain(floats.map(|it| Arc::new(Float64Array::from(vec![1.0, it])) as ArrayRef)).collect()
+    }
+
+    #[test]
+    fn columns_give_the_bytes_that_rows_give_or_leave_the_batch_to_them() {
+        use Scalar::{F32, F64, I8, I16, I32, I64, I128, U8, U16, U32, U64};
+        let plain = Keys::new(KeyForm::Auto, "some.type");
+        let all_keys = [plain.clone(), plain.below("set", 256), Keys::new(KeyForm::Text, "some.type")];
+        let ones: ArrayRef = Arc::new(Int64Array::from(vec![1, 1]));
+        let pairs = edges().into_iter().flat_map(|edge| [(ones.clone(), edge.clone()), (edge, ones.clone())]);
+        let (mut taken, mut left) = (0, 0);
+        for (key, value) in pairs {
+            let batch = RecordBatch::try_from_iter([("key", key), ("a", ones.clone()), ("b", value)]).unwrap();
+            for (scalar, keys) in [U8, U16, U32, U64, I8, I16, I32, I64, I128, F32, F64]
+                .into_iter()
+                .flat_map(|scalar| all_keys.iter().map(move |keys| (scalar, keys)))
+            {
+                let fields = vec![Field::new("a", 0, Kind::Number(U8)), Field::new("b", 16, Kind::Number(scalar))];
+                let encoder = Encoder::new(&Layout::new(fields, 32), "key", keys).unwrap();
+                let mut cursor = Binding::new(&batch.schema(), encoder.columns()).unwrap().cursor(&batch).unwrap();
+                let mut expected = Rows::new();
+                expected.push(9, &[9; 3]);
+                let mut rows = expected.clone();
+                let is_taken = encode(&encoder, &cursor, &mut rows);
+                while is_taken && cursor.advance() {
+                    encoder.encode_row(&cursor, &mut expected).unwrap();
+                }
+                assert_eq!(format!("{rows:?}"), format!("{expected:?}"), "{scalar:?} {batch:?}");
+                (taken, left) = (taken + usize::from(is_taken), left + usize::from(!is_taken));
+            }
+        }
+        assert!(taken > 400 && left > 400, "{taken} {left}");
+    }
+}
