@@ -10,6 +10,7 @@ pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
 use ringfleet_commands::cmd::check::CheckArgs;
 use ringfleet_commands::cmd::codegen::CodegenArgs;
 use ringfleet_commands::cmd::compile::CompileArgs;
+use ringfleet_commands::cmd::connector::ConnectorVerb;
 use ringfleet_commands::cmd::gateway::ServingArgs;
 use ringfleet_commands::cmd::node::TuningArgs;
 use ringfleet_commands::cmd::table::TableVerb;
@@ -56,13 +57,25 @@ pub(crate) enum ClusterVerb {
     Topic(TopicVerb),
 }
 
+// The same for one that may run for long.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServiceVerb {
+    /// Connect sets and topics to Kafka, Parquet files and webhooks.
+    #[command(subcommand)]
+    Connector(ConnectorVerb),
+}
+
 /// The whole command line.
 pub(crate) fn command() -> Command {
     let command = ClusterVerb::augment_subcommands(CompilerVerb::augment_subcommands(Cli::command()));
+    let command = ServiceVerb::augment_subcommands(command);
     #[cfg(feature = "demo")]
     let command = command
         .mut_subcommand("demo", demo::extend)
         .mut_subcommand("bench", |bench| bench.subcommand(ringfleet_bench::app::AppArgs::command()));
+    #[cfg(feature = "grpc")]
+    let command =
+        command.mut_subcommand("bench", |bench| bench.subcommand(ringfleet_bench::flight::FlightArgs::command()));
     command
 }
 

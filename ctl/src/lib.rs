@@ -16,6 +16,9 @@
 //! | `parquet` | Parquet files in `load`, `export` and `table put` |
 //! | `s3` | Checkpoints and journals in S3 |
 //! | `top` | `ringfleet top` |
+//! | `webhook` | The webhook sink of `ringfleet connector` |
+//!
+//! The feature `kafka` adds the Kafka source and sink. It builds librdkafka, and needs `make` and OpenSSL's headers.
 //!
 //! | Module | Contents |
 //! |---|---|

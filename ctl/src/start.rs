@@ -12,11 +12,12 @@ use ringfleet_bench::start::{self, StartArgs};
 use ringfleet_bench::topics::{self, TopicsArgs};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
+use ringfleet_commands::cmd::connector::{self, ConnectorVerb};
 use ringfleet_commands::cmd::{check, codegen, compile, status, table, topic, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Cli, ClusterVerb, CompilerVerb, GlobalArgs, Switches, Verb};
+use crate::args::{Cli, ClusterVerb, CompilerVerb, GlobalArgs, ServiceVerb, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult};
@@ -61,11 +62,20 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
         let (global, args) = (GlobalArgs::from_arg_matches(matches)?, AppArgs::from_arg_matches(flags)?);
         return Ok(bench(global, types, async move |app| ringfleet_bench::app::run(app, &args).await));
     }
+    #[cfg(feature = "grpc")]
+    if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("flight")) {
+        use ringfleet_bench::flight::{self, FlightArgs};
+        let (global, args) = (GlobalArgs::from_arg_matches(matches)?, FlightArgs::from_arg_matches(flags)?);
+        return Ok(bench(global, types, async move |app| flight::run(app, &args).await));
+    }
     Ok(if matches.subcommand_name().is_some_and(CompilerVerb::has_subcommand) {
         run_compiler(&GlobalArgs::from_arg_matches(matches)?, &CompilerVerb::from_arg_matches(matches)?, &types)
     } else if let Some(flags) = matches.subcommand_matches("checkpoint").and_then(|it| it.subcommand_matches("prune")) {
         let args = PruneArgs::from_arg_matches(flags)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| checkpoint::prune(app, &args).await)
+    } else if matches.subcommand_name().is_some_and(ServiceVerb::has_subcommand) {
+        let ServiceVerb::Connector(verb) = ServiceVerb::from_arg_matches(matches)?;
+        run_connector(GlobalArgs::from_arg_matches(matches)?, &verb)
     } else if matches.subcommand_name().is_some_and(ClusterVerb::has_subcommand) {
         let verb = ClusterVerb::from_arg_matches(matches)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| match &verb {
@@ -110,6 +120,23 @@ fn call(global: GlobalArgs, command: impl AsyncFnOnce(&App) -> CtlResult) -> Ctl
         done
     };
     Env::run_tokio(2, run).map_err(|error| CtlError::failed("starting the runtime", error))?
+}
+
+fn run_connector(global: GlobalArgs, verb: &ConnectorVerb) -> CtlResult {
+    if !matches!(verb, ConnectorVerb::Run(_)) {
+        return call(global, async move |app| connector::run(app, verb).await);
+    }
+    logging::start(&global, true)?;
+    logging::start_queue()?;
+    let run = |env: Env| async move {
+        let _hangup = signal(SignalKind::hangup());
+        let app = App::new(Vec::new(), global, env);
+        let done = connector::run(&app, verb).await;
+        app.close().await;
+        done
+    };
+    let threads = std::thread::available_parallelism().map_or(2, usize::from).clamp(2, THREADS_MAX);
+    Env::run_tokio(threads, run).map_err(|error| CtlError::failed("starting the runtime", error))?
 }
 
 /// Runs a benchmark for which the released [`Verb`] has no variant either.

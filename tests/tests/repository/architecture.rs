@@ -100,6 +100,7 @@ const ONLY: &[(&[&str], &[&str])] = &[
     (QUIC, &["ringfleet-link"]),
     (CUDA, &["ringfleet-cuda"]),
     (RAFT, &["ringfleet-coordinator"]),
+    (&["rdkafka"], &["ringfleet-connect"]),
     (&["redb"], &["ringfleet-coordinator"]),
     (&["anyhow", "eyre"], &["ringfleet", "ringfleet-operator"]),
     (&["loom"], &["ringfleet-abi", "ringfleet-thread-tests"]),

@@ -7,7 +7,7 @@ use ringfleet_abi::{DeadReason, LostReason};
 use crate::text::{Source, file, files, root};
 
 /// Folders whose processes serve metrics.
-const SERVED_BY: &[&str] = &["node/", "coordinator/", "ctl/gateway/"];
+const SERVED_BY: &[&str] = &["node/", "coordinator/", "ctl/connect/", "ctl/gateway/"];
 
 fn is_metric_name(text: &str) -> bool {
     let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';

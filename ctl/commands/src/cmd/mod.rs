@@ -10,6 +10,7 @@ pub mod checkpoint;
 pub mod codegen;
 pub mod compile;
 pub mod config;
+pub mod connector;
 pub mod coordinator;
 pub mod coordinators;
 pub mod delete;

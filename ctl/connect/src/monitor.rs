@@ -1,0 +1,220 @@
+//! What a connector is doing, for `/status`, the metrics and the log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringfleet_env::{Env, Instant};
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::Connector;
+
+/// A connector that waited for its destination for this share of a tick is under backpressure.
+const BLOCKED_SHARE_MIN: f64 = 0.9;
+
+/// The condition of a connector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum State {
+    /// It has not reached both of its ends yet.
+    Starting,
+    /// It moves what arrives.
+    Running,
+    /// It reads no faster than its destination accepts.
+    Backpressure,
+    /// One of its ends fails.
+    Retrying,
+}
+
+impl State {
+    pub(crate) const ALL: [Self; 4] = [Self::Starting, Self::Running, Self::Backpressure, Self::Retrying];
+
+    /// As in JSON and metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Running => "running",
+            Self::Backpressure => "backpressure",
+            Self::Retrying => "retrying",
+        }
+    }
+}
+
+/// One item of `/status`. The counts are since the process started.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Status {
+    /// The connector.
+    pub name: String,
+    /// Its two ends.
+    pub route: String,
+    /// Its condition.
+    pub state: State,
+    /// Why it is not running freely.
+    pub reason: Option<String>,
+    /// Input offsets that are not stored at the destination yet, when last known.
+    pub lag: Option<u64>,
+    /// Messages that it has passed on.
+    pub delivered: u64,
+    /// Records that went to the dead-letter topic.
+    pub dead_letters: u64,
+    /// Tombstones, and offsets that expired unread.
+    pub skipped: u64,
+    /// How often it has started again.
+    pub retries: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    env: Env,
+    name: String,
+    route: String,
+    pub delivered: Count,
+    pub dead_letters: Count,
+    pub skipped: Count,
+    pub retries: Count,
+    facts: Mutex<Facts>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Count(AtomicU64);
+
+impl Count {
+    pub(crate) fn add(&self, count: u64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn value(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Facts {
+    has_run: bool,
+    failure: Option<String>,
+    lag: BTreeMap<u32, u64>,
+    destination: &'static str,
+    blocked_since: Option<Instant>,
+    /// Of the waits that have ended.
+    blocked: Duration,
+    /// The time of the last tick, and the total of the waits up to it.
+    tick: Option<(Instant, Duration)>,
+    has_backpressure: bool,
+    /// Says why the destination, which has accepted work, completes none.
+    stall: Option<String>,
+}
+
+impl Facts {
+    fn blocked(&self, now: Instant) -> Duration {
+        self.blocked + self.blocked_since.map_or(Duration::ZERO, |since| now - since)
+    }
+}
+
+impl Monitor {
+    pub(crate) fn new(env: &Env, connector: &Connector) -> Self {
+        Self {
+            env: env.clone(),
+            name: connector.name.clone(),
+            route: connector.route(),
+            delivered: Count::default(),
+            dead_letters: Count::default(),
+            skipped: Count::default(),
+            retries: Count::default(),
+            facts: Mutex::default(),
+        }
+    }
+
+    fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Both ends work.
+    pub(crate) fn works(&self) {
+        let mut facts = self.facts();
+        if facts.failure.take().is_some() || !facts.has_run {
+            tracing::info!(connector = self.name, route = self.route, "running");
+        }
+        facts.has_run = true;
+    }
+
+    /// Logs a reason once, however often it repeats.
+    pub(crate) fn fails(&self, reason: String) {
+        let mut facts = self.facts();
+        if facts.failure.as_ref() != Some(&reason) {
+            tracing::warn!(connector = self.name, reason, "retrying");
+        }
+        facts.failure = Some(reason);
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.facts().failure.is_some()
+    }
+
+    pub(crate) fn set_stall(&self, reason: Option<String>) {
+        self.facts().stall = reason;
+    }
+
+    pub(crate) fn set_lag(&self, partition: u32, lag: u64) {
+        self.facts().lag.insert(partition, lag);
+    }
+
+    /// Counts the time in `wait` as backpressure from `destination`.
+    pub(crate) async fn blocked_on<T>(&self, destination: &'static str, wait: impl Future<Output = T>) -> T {
+        struct Ends<'a>(&'a Monitor);
+        impl Drop for Ends<'_> {
+            fn drop(&mut self) {
+                let mut facts = self.0.facts();
+                (facts.blocked, facts.blocked_since) = (facts.blocked(self.0.env.now()), None);
+            }
+        }
+        {
+            let mut facts = self.facts();
+            (facts.destination, facts.blocked_since) = (destination, Some(self.env.now()));
+        }
+        let _ends = Ends(self);
+        wait.await
+    }
+
+    /// Decides whether there was backpressure since the last tick.
+    pub(crate) fn tick(&self) {
+        let (mut facts, now) = (self.facts(), self.env.now());
+        let blocked = facts.blocked(now);
+        if let Some((then, before)) = facts.tick.replace((now, blocked)) {
+            facts.has_backpressure = blocked.saturating_sub(before) > (now - then).mul_f64(BLOCKED_SHARE_MIN);
+        }
+    }
+
+    pub(crate) fn lag_by_partition(&self) -> BTreeMap<u32, u64> {
+        self.facts().lag.clone()
+    }
+
+    pub(crate) fn blocked(&self) -> Duration {
+        self.facts().blocked(self.env.now())
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let facts = self.facts();
+        let (state, reason) = match &facts.failure {
+            Some(failure) => (State::Retrying, Some(failure.clone())),
+            None if facts.stall.is_some() => (State::Backpressure, facts.stall.clone()),
+            None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
+            None if facts.has_run => (State::Running, None),
+            None => (State::Starting, None),
+        };
+        Status {
+            name: self.name.clone(),
+            route: self.route.clone(),
+            state,
+            reason,
+            lag: (!facts.lag.is_empty()).then(|| facts.lag.values().sum()),
+            delivered: self.delivered.value(),
+            dead_letters: self.dead_letters.value(),
+            skipped: self.skipped.value(),
+            retries: self.retries.value(),
+        }
+    }
+}

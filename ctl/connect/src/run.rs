@@ -1,0 +1,135 @@
+//! Runs connectors side by side, and starts each again after a failure.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use ringfleet_client::Client;
+use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_env::{BoundedTcp, Env, HTTP_REQUEST_LIMIT};
+use tokio::sync::watch;
+
+use crate::failure::{Failure, Outcome};
+use crate::manifest::{Connector, Spec};
+use crate::monitor::Monitor;
+use crate::{server, sink};
+
+/// The pause after a failure doubles between these.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// How long a stopping connector may take to store its position. After that, the next start repeats its last work.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the status is brought up to date.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
+
+/// What the connectors of a process share.
+#[derive(Debug)]
+pub struct Options {
+    /// The way to the cluster.
+    pub client: Client,
+    /// The cluster's name, which is part of the default Kafka group.
+    pub cluster: String,
+    /// The store of a Parquet sink that names none.
+    pub store: Option<String>,
+    /// How long one call to the cluster or to Kafka may take.
+    pub timeout: Duration,
+}
+
+/// What one connector runs with.
+pub(crate) struct Context<'a> {
+    pub env: &'a Env,
+    pub options: &'a Options,
+    pub name: &'a str,
+    pub monitor: &'a Monitor,
+    stop: &'a watch::Sender<bool>,
+}
+
+/// Runs the connectors until `stop`, and serves their status on `listener`.
+///
+/// # Errors
+/// If one of them meets a failure that no retry can resolve. The others then stop too.
+pub async fn run(
+    connectors: &[Connector],
+    options: &Options,
+    listener: Option<TcpListener>,
+    stop: impl Future<Output = ()>,
+) -> CtlResult {
+    let env = options.client.env();
+    let monitors: Arc<[Monitor]> = connectors.iter().map(|connector| Monitor::new(env, connector)).collect();
+    let listener = listener.map(|it| BoundedTcp::new(env, it, HTTP_REQUEST_LIMIT, Arc::default())).transpose();
+    let listener = listener.map_err(|error| CtlError::failed("serving the status", error))?;
+    let stopping = watch::Sender::new(false);
+    let running = try_join_all(connectors.iter().zip(&*monitors).map(|(connector, monitor)| {
+        let context = Context { env, options, name: &connector.name, monitor, stop: &stopping };
+        async move {
+            let ran = match &connector.spec {
+                #[cfg(feature = "kafka")]
+                Spec::Source(spec) => crate::source::run(&context, spec).await,
+                #[cfg(not(feature = "kafka"))]
+                Spec::Source(_) => Err(lacks("kafka")),
+                Spec::Sink(spec) => sink::run(&context, spec).await,
+            };
+            ran.map_err(|failure| CtlError::failed(format_args!("running connector {}", connector.name), failure))
+        }
+    }));
+    let serving = async {
+        if let Some(listener) = listener {
+            server::serve(monitors.clone(), listener).await;
+        }
+        std::future::pending().await
+    };
+    let ticking = async {
+        loop {
+            monitors.iter().for_each(Monitor::tick);
+            env.sleep(TICK).await;
+        }
+    };
+    let stopped = async {
+        stop.await;
+        stopping.send_replace(true);
+        env.sleep(STOP_TIMEOUT).await;
+    };
+    tokio::select! {
+        ran = running => ran.map(drop),
+        () = stopped => Ok(()),
+        () = serving => Ok(()),
+        () = ticking => Ok(()),
+    }
+}
+
+#[cfg(not(all(feature = "kafka", feature = "parquet", feature = "webhook")))]
+pub(crate) fn lacks(feature: &str) -> Failure {
+    Failure::Fatal(format!(
+        "this program was built without the feature `{feature}`; build it with --features {feature}"
+    ))
+}
+
+impl Context<'_> {
+    pub(crate) async fn stopped(&self) {
+        let _ = self.stop.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    /// Calls `attempt` until it succeeds, which it does only when stopped, or fails for good.
+    pub(crate) async fn keep_trying(&self, mut attempt: impl AsyncFnMut() -> Outcome) -> Outcome {
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let reason = match attempt().await {
+                Err(Failure::Transient(reason)) => reason,
+                ended => return ended,
+            };
+            backoff = if self.monitor.is_failing() { BACKOFF_MAX.min(backoff * 2) } else { BACKOFF_MIN };
+            self.monitor.fails(reason);
+            self.monitor.retries.add(1);
+            let jitter = Duration::from_millis(self.env.random_below(backoff.as_millis() as u64 / 2));
+            tokio::select! {
+                () = self.env.sleep(backoff + jitter) => {}
+                () = self.stopped() => return Ok(()),
+            }
+        }
+    }
+}

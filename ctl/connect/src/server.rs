@@ -1,0 +1,103 @@
+//! The port for `/status`, `/metrics`, `/livez` and `/readyz`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
+use ringfleet_env::{BoundedStream, BoundedTcp};
+
+use crate::monitor::{Monitor, State};
+
+type Monitors = Arc<[Monitor]>;
+
+/// Serves until it is dropped.
+pub(crate) async fn serve(monitors: Monitors, listener: BoundedTcp) {
+    let router = Router::new()
+        .route("/livez", get(async || "ok\n"))
+        .route("/readyz", get(ready))
+        .route("/status", get(status))
+        .route("/metrics", get(metrics));
+    if let Err(error) = axum::serve(Listener(listener), router.with_state(monitors)).await {
+        tracing::error!(%error, "the port for probes and metrics has failed");
+    }
+}
+
+async fn ready(extract::State(monitors): extract::State<Monitors>) -> impl IntoResponse {
+    let mut statuses = monitors.iter().map(Monitor::status);
+    match statuses.find(|status| matches!(status.state, State::Starting | State::Retrying)) {
+        Some(status) => (StatusCode::SERVICE_UNAVAILABLE, format!("{} is {}\n", status.name, status.state.name())),
+        None => (StatusCode::OK, "ok\n".to_owned()),
+    }
+}
+
+async fn status(extract::State(monitors): extract::State<Monitors>) -> impl IntoResponse {
+    let statuses: Vec<_> = monitors.iter().map(Monitor::status).collect();
+    ([(CONTENT_TYPE, "application/json")], serde_json::json!(statuses).to_string())
+}
+
+async fn metrics(extract::State(monitors): extract::State<Monitors>) -> impl IntoResponse {
+    let page = render(&monitors).map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()));
+    page.map(|page| ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], page))
+}
+
+fn render(monitors: &[Monitor]) -> prometheus::Result<String> {
+    let registry = Registry::new();
+    let gauges = |name: &str, help: &str, labels: &[&str]| {
+        let family = GaugeVec::new(Opts::new(name, help), labels)?;
+        registry.register(Box::new(family.clone())).map(|()| family)
+    };
+    let counters = |name: &str, help: &str, labels: &[&str]| {
+        let family = CounterVec::new(Opts::new(name, help), labels)?;
+        registry.register(Box::new(family.clone())).map(|()| family)
+    };
+    let states = gauges("ringfleet_connector_state", "1 for the current state.", &["connector", "state"])?;
+    let lags =
+        gauges("ringfleet_connector_lag", "Input offsets that are not stored yet.", &["connector", "partition"])?;
+    let records = counters("ringfleet_connector_records_total", "Records, by outcome.", &["connector", "outcome"])?;
+    let retries = counters("ringfleet_connector_retries_total", "Restarts after a failure.", &["connector"])?;
+    let blocked = counters(
+        "ringfleet_connector_blocked_seconds_total",
+        "Time spent waiting for the destination.",
+        &["connector"],
+    )?;
+    for monitor in monitors {
+        let status = monitor.status();
+        let name = status.name.as_str();
+        for state in State::ALL {
+            states.with_label_values(&[name, state.name()]).set(u8::from(state == status.state).into());
+        }
+        for (partition, lag) in monitor.lag_by_partition() {
+            lags.with_label_values(&[name, &partition.to_string()]).set(lag as f64);
+        }
+        for (outcome, count) in
+            [("delivered", status.delivered), ("dead_letter", status.dead_letters), ("skipped", status.skipped)]
+        {
+            records.with_label_values(&[name, outcome]).inc_by(count as f64);
+        }
+        retries.with_label_values(&[name]).inc_by(status.retries as f64);
+        blocked.with_label_values(&[name]).inc_by(monitor.blocked().as_secs_f64());
+    }
+    TextEncoder::new().encode_to_string(&registry.gather())
+}
+
+struct Listener(BoundedTcp);
+
+impl axum::serve::Listener for Listener {
+    type Io = BoundedStream;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (BoundedStream, SocketAddr) {
+        self.0.accept().await
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+}

@@ -1,0 +1,92 @@
+//! An HTTP endpoint as a destination. A batch counts as stored once it is answered with 2xx, and no answer drops one.
+
+use std::time::Duration;
+
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Client, Url};
+use ringfleet_client::topics::TopicInfo;
+use ringfleet_config::error::chain;
+use ringfleet_env::Env;
+
+use super::Destination;
+use super::event::Event;
+use crate::failure::{Failure, Outcome};
+use crate::manifest::Webhook;
+use crate::run::Context;
+
+const BATCH_DEFAULT: usize = 100;
+/// A request ends once its body is this large.
+const BODY_BYTES: usize = 512 << 10;
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// A longer `Retry-After` is cut to this.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+
+pub(super) struct Endpoint {
+    env: Env,
+    client: Client,
+    /// Its path may be a secret, so errors leave it out.
+    url: Url,
+    topic: String,
+    batch_max: usize,
+    stored: u64,
+}
+
+impl Destination for Endpoint {
+    type Spec = Webhook;
+    const NAME: &'static str = "the webhook";
+
+    async fn open(context: &Context<'_>, spec: &Webhook, topic: &TopicInfo) -> Outcome<Self> {
+        let url = Url::parse(&spec.url.read()?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url = url.ok_or_else(|| Failure::fatal("webhook.url", "expected http://HOST/PATH or https://HOST/PATH"))?;
+        let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        for (name, setting) in &spec.headers {
+            let invalid =
+                || Failure::fatal("webhook.headers", format_args!("{name:?} or its value is not valid in HTTP"));
+            let mut value = HeaderValue::try_from(setting.read()?).map_err(|_| invalid())?;
+            value.set_sensitive(true);
+            headers.insert(HeaderName::try_from(name).map_err(|_| invalid())?, value);
+        }
+        // Fails only if the program has installed a provider already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        // A redirect would turn the POST into a GET, whose success would lose the batch.
+        let mut builder = Client::builder()
+            .redirect(Policy::none())
+            .user_agent(concat!("ringfleet/", env!("CARGO_PKG_VERSION")))
+            .default_headers(headers)
+            .timeout(spec.timeout.unwrap_or(TIMEOUT_DEFAULT));
+        if let Some(path) = &spec.ca {
+            let attempt = format!("reading {}", path.display());
+            let pem = std::fs::read(path).map_err(|error| Failure::fatal(&attempt, error))?;
+            let roots = Certificate::from_pem_bundle(&pem).ok().filter(|roots| !roots.is_empty());
+            builder =
+                builder.tls_certs_only(roots.ok_or_else(|| Failure::fatal(attempt, "it has no PEM certificate"))?);
+        }
+        let client = builder.build().map_err(|error| Failure::fatal("setting up the webhook", chain(&error)))?;
+        let batch_max = spec.batch_max.map_or(BATCH_DEFAULT, usize::from);
+        Ok(Self { env: context.env.clone(), client, url, topic: topic.spec.name.clone(), batch_max, stored: 0 })
+    }
+
+    fn stored(&self) -> u64 {
+        self.stored
+    }
+
+    async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
+        let (mut body, mut count) = (String::new(), 0);
+        while count < events.len().min(self.batch_max) && body.len() < BODY_BYTES {
+            body.push(if count == 0 { '[' } else { ',' });
+            body += &events[count].to_json(&self.topic).to_string();
+            count += 1;
+        }
+        let attempt = format!("posting offset {} to the webhook", events[0].record.offset);
+        let response = self.client.post(self.url.clone()).body(body + "]").send().await;
+        let response = response.map_err(|error| Failure::transient(&attempt, chain(&error.without_url())))?;
+        if !response.status().is_success() {
+            let seconds = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+            self.env.sleep(RETRY_AFTER_MAX.min(Duration::from_secs(seconds.unwrap_or(0)))).await;
+            return Err(Failure::transient(attempt, format_args!("it answered {}", response.status())));
+        }
+        self.stored = events[count - 1].record.offset + 1;
+        Ok(count)
+    }
+}

@@ -1,0 +1,177 @@
+//! Sends the reader's batches through the producer.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfleet_client::{KeyError, Producer, Record};
+use ringfleet_env::Instant;
+use tokio::sync::mpsc;
+
+use super::dead_letters::{DeadLetters, Letter};
+use super::position;
+use super::reader::Batch;
+use crate::failure::{Failure, Outcome};
+use crate::run::Context;
+
+/// How often the durable positions are looked at. Keys are named again after it, well within the client's 10 s.
+const LOOK: Duration = Duration::from_millis(250);
+/// A cluster that acknowledges nothing for this long shows as backpressure, even if the window has room.
+const STALL_AFTER: Duration = Duration::from_secs(2);
+/// Rows that are named and sent at a time. A record of Arrow may have many more.
+const CHUNK_ROWS: usize = 4096;
+
+pub(super) struct Feed<'a> {
+    context: &'a Context<'a>,
+    producer: &'a mut Producer,
+    kind: u16,
+    dead_letters: Option<Arc<DeadLetters>>,
+    /// For each partition, the offset below which nothing will be read again.
+    durable: &'a RefCell<BTreeMap<u32, i64>>,
+    looked: Instant,
+    /// The count of acknowledgements, and when it last rose or none was due.
+    acked: (u64, Instant),
+    refused: u64,
+}
+
+impl<'a> Feed<'a> {
+    pub(super) fn new(
+        context: &'a Context<'a>,
+        producer: &'a mut Producer,
+        kind: u16,
+        dead_letters: Option<DeadLetters>,
+        durable: &'a RefCell<BTreeMap<u32, i64>>,
+    ) -> Self {
+        let (dead_letters, now) = (dead_letters.map(Arc::new), context.env.now());
+        Self { context, producer, kind, dead_letters, durable, looked: now, acked: (0, now), refused: 0 }
+    }
+
+    /// Returns `Ok` only when the process stops.
+    pub(super) async fn run(mut self, mut batches: mpsc::Receiver<Outcome<Batch>>) -> Outcome {
+        let context = self.context;
+        let ended = loop {
+            let received = tokio::select! {
+                biased;
+                () = context.stopped() => break Ok(()),
+                received = context.env.timeout(LOOK, batches.recv()) => received,
+            };
+            match received {
+                Ok(Some(Ok(batch))) => self.pass(batch).await?,
+                Ok(Some(Err(failure))) => break Err(failure),
+                Ok(None) => break Err(Failure::Fatal("the thread that reads Kafka has crashed".to_owned())),
+                Err(_) => {}
+            }
+            self.look()?;
+        };
+        let _ = context.env.timeout(context.options.timeout, self.producer.flush()).await;
+        ended
+    }
+
+    async fn pass(&mut self, mut batch: Batch) -> Outcome {
+        self.bury(std::mem::take(&mut batch.letters)).await?;
+        let texts: Vec<&str> = batch.rows.texts().collect();
+        let rows = batch.rows.iter().zip(&batch.origins);
+        let records =
+            Vec::from_iter(rows.map(|((key, payload), origin)| Record::new(origin.1, key, self.kind, payload)));
+        let mut first = 0;
+        while first < records.len() {
+            let mut end = records.len().min(first + CHUNK_ROWS);
+            // The rows before a refused key go first, so that the position never passes an unsent row.
+            match self.name(texts.get(first..end).unwrap_or_default()).await? {
+                Some((0, error)) => {
+                    let (partition, position) = batch.origins[first];
+                    self.bury(vec![Letter { partition, offset: position::offset(position), error, record: None }])
+                        .await?;
+                    first += 1;
+                    continue;
+                }
+                Some((named, _)) => end = first + named,
+                None => {}
+            }
+            first += self.send(&batch.origins[first..end], &records[first..end]).await?;
+            self.look()?;
+        }
+        for (&partition, &next) in &batch.next {
+            self.producer.advance(partition, position::of(next, 0))?;
+        }
+        self.context.monitor.skipped.add(batch.tombstones);
+        Ok(())
+    }
+
+    /// Makes the cluster keep the texts of keys. Returns the number of one that it refuses for good, and why.
+    async fn name(&self, texts: &[&str]) -> Outcome<Option<(usize, String)>> {
+        if texts.is_empty() {
+            return Ok(None);
+        }
+        let naming = self.producer.name_keys(texts, self.context.options.timeout);
+        match self.context.monitor.blocked_on("the cluster", naming).await {
+            Ok(_) => Ok(None),
+            Err(error @ (KeyError::Invalid { .. } | KeyError::Collision { .. })) => {
+                Ok(Some((error.position().unwrap_or(0), error.to_string())))
+            }
+            Err(error) => Err(Failure::transient("naming keys", error)),
+        }
+    }
+
+    /// Returns how many records the window took, in whole runs of one partition, before the time for a look came.
+    async fn send(&mut self, origins: &[(u32, u64)], records: &[Record<'_>]) -> Outcome<usize> {
+        let (Context { env, monitor, .. }, mut sent) = (self.context, 0);
+        let deadline = env.now() + LOOK;
+        for run in origins.chunk_by(|a, b| a.0 == b.0) {
+            let sending = env.timeout_at(deadline, self.producer.send(run[0].0, &records[sent..][..run.len()]));
+            let Ok(taken) = monitor.blocked_on("the cluster", sending).await else { break };
+            taken?;
+            sent += run.len();
+        }
+        monitor.delivered.add(sent as u64);
+        Ok(sent)
+    }
+
+    async fn bury(&self, letters: Vec<Letter>) -> Outcome {
+        let Some(Letter { partition, offset, error, .. }) = letters.first() else { return Ok(()) };
+        let Some(dead_letters) = self.dead_letters.clone() else {
+            let cause = format!("{error} (set dead_letter_topic to go on past such records)");
+            return Err(Failure::fatal(format_args!("sending offset {offset} of partition {partition}"), cause));
+        };
+        let Context { env, monitor, name, .. } = self.context;
+        let (before, count) = (monitor.dead_letters.value(), letters.len() as u64);
+        // A stream of bad records must not flood the log.
+        if before.checked_ilog2() != (before + count).checked_ilog2() {
+            tracing::warn!(connector = name, partition, offset, error, "a record goes to the dead-letter topic");
+        }
+        monitor.blocked_on("the dead-letter topic", env.run_blocking(move || dead_letters.write(&letters))).await?;
+        monitor.dead_letters.add(count);
+        Ok(())
+    }
+
+    /// Publishes the producer's progress, and fails if it has to rewind.
+    fn look(&mut self) -> Outcome {
+        let now = self.context.env.now();
+        if now - self.looked < LOOK {
+            return Ok(());
+        }
+        self.looked = now;
+        self.producer.check()?;
+        for (&partition, offset) in self.durable.borrow_mut().iter_mut() {
+            *offset = self.producer.durable_position(partition).map_or(0, position::offset).max(*offset);
+        }
+        let counters = self.producer.counters();
+        if counters.acked != self.acked.0 || counters.outstanding() == 0 {
+            self.acked = (counters.acked, now);
+        }
+        let stall =
+            (now - self.acked.1 > STALL_AFTER).then(|| match self.context.options.client.connection_errors().first() {
+                Some(cause) => format!("waiting for the cluster; {cause}"),
+                None => "waiting for the cluster".to_owned(),
+            });
+        self.context.monitor.set_stall(stall);
+        if self.refused.checked_ilog2() != counters.refused.checked_ilog2()
+            && let Some(failed) = self.producer.poll_failed()
+        {
+            tracing::warn!(connector = self.context.name, count = counters.refused, %failed, "actors did not handle messages");
+        }
+        self.refused = counters.refused;
+        Ok(())
+    }
+}

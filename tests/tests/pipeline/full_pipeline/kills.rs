@@ -1,0 +1,241 @@
+//! Kafka to `txmon` to all three sinks, while nodes, coordinators and the connectors are killed.
+//!
+//! No sweep is sent, so the alerts are those of velocity and structuring, which depend only on one account's own events.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use rdkafka::Message;
+use ringfleet::local::Kind;
+use ringfleet_actors::txmon::account::{Account, AccountAsked, AccountReport, Posted};
+use ringfleet_actors::txmon::ledger::Ledger;
+use ringfleet_actors::txmon::model::Model;
+use ringfleet_actors::txmon::{Rule, serial};
+use ringfleet_env::Env;
+use ringfleet_tests::cluster::PATIENCE;
+use serde_json::{Value, json};
+
+use crate::broker::{Broker, header};
+use crate::outputs::{Webhook, parquet_rows};
+use crate::rig::{Process, Rig, manifest, run, set, sink, source};
+
+const ALERTS: &str = "txmon.alerts";
+const PARTITIONS: i32 = 8;
+const LEASE_MS: u32 = 1500;
+/// The input of a round arrives in so many pieces, and each kill follows a random one of them.
+const PIECES: usize = 20;
+const PIECE_INTERVAL: Duration = Duration::from_millis(60);
+const COLUMNS: [&str; 7] = ["key", "rule", "first_seq", "last_seq", "first_ms", "count", "cents"];
+
+/// The values of [`COLUMNS`].
+type Alert = Vec<u64>;
+
+/// Few of the model's accounts raise an alert. With cash just below the limit added, there are some around every kill.
+fn ledger() -> Result<Ledger> {
+    use ringfleet_actors::txmon::ledger::{Kind, Transaction};
+    let mut ledger = Ledger::default();
+    for (seq, transaction) in (Model { seed: 40, persons: 1000, days: 28 }).ledger().numbered() {
+        let deposit = Transaction {
+            kind: Kind::Deposit,
+            payer: 0,
+            payee: 1 + seq / 5 % 97,
+            cents: 950_000,
+            label: None,
+            ..*transaction
+        };
+        for next in [Some(*transaction), seq.is_multiple_of(5).then_some(deposit)].into_iter().flatten() {
+            ledger.push(next).map_err(|problem| anyhow::anyhow!("{problem:?}"))?;
+        }
+    }
+    Ok(ledger)
+}
+
+struct Pipeline {
+    rig: Rig,
+    broker: Broker,
+    webhook: Webhook,
+    input: String,
+    output: String,
+    manifests: String,
+    process: Option<Process>,
+}
+
+impl Pipeline {
+    async fn start(env: &Env, durability: &str) -> Result<Self> {
+        let sets =
+            ["txmon.account", "txmon.case", "txmon.desk"].map(|name| set(name, &format!("durability: {durability}")));
+        let sets = sets.concat() + &manifest("Topic", ALERTS, "");
+        let rig = Rig::start(env, &sets, |config| {
+            (config.coordinators, config.nodes, config.lease_ms) = (3, 3, Some(LEASE_MS));
+        });
+        let (rig, broker, webhook) = (rig.await?, Broker::start(env)?, Webhook::start()?);
+        let (input, output) = (broker.topic("payments", PARTITIONS).await?, broker.topic("alerts", PARTITIONS).await?);
+        let manifests = [
+            source("in", &format!("kafka: {}, set: txmon.account, message: Posted", broker.spec(&input))),
+            sink("files", ALERTS, "parquet: {interval: 200ms}"),
+            sink("kafka", ALERTS, &format!("kafka: {}", broker.spec(&output))),
+            sink("hook", ALERTS, &format!("webhook: {{url: '{}', batch_max: 10}}", webhook.url)),
+        ];
+        let manifests = manifests.concat();
+        Ok(Self { process: Some(rig.connect(&manifests)?), rig, broker, webhook, input, output, manifests })
+    }
+
+    fn process(&self) -> &Process {
+        self.process.as_ref().unwrap()
+    }
+
+    fn produce(&self, ledger: &Ledger, piece: usize, pieces: usize) -> Result<()> {
+        let count = ledger.transactions.len();
+        for at in count * piece / pieces..count * (piece + 1) / pieces {
+            let account = ledger.transactions[at].account();
+            let Posted { time_ms, to, cents, seq, kind } = ledger.transactions[at].posted(at as u32 + 1);
+            let value = json!({"time_ms": time_ms, "to": to, "cents": cents, "seq": seq, "kind": kind}).to_string();
+            self.broker.send(&self.input, account as i32 % PARTITIONS, &account.to_string(), Some(value.as_bytes()))?;
+        }
+        Ok(())
+    }
+
+    /// Kills a node with shards, a coordinator (mostly the leader) and the connectors, each at a random moment of the input.
+    async fn round(&mut self, ledger: &Ledger, round: usize, rounds: usize) -> Result<()> {
+        let (env, client) = (self.rig.env.clone(), self.rig.cluster.client.clone());
+        let pick = |count: usize| env.random_below(count as u64) as usize;
+        let end = client.topic(ALERTS, PATIENCE).await?.end;
+        let directory = client.directory(PATIENCE).await?;
+        let owner = directory.shards[pick(directory.shards.len())].node;
+        let node = directory.members.iter().find(|it| it.node == owner).map(|it| it.name.clone());
+        let node = node.unwrap_or_else(|| self.rig.cluster.names(Kind::Node).remove(pick(3)));
+        let any = self.rig.cluster.names(Kind::Coordinator).remove(pick(3));
+        let coordinator = if pick(2) == 0 { self.rig.cluster.leader().await.unwrap_or(any) } else { any };
+        let moments = [pick(PIECES), pick(PIECES), pick(PIECES)];
+        for piece in 0..PIECES {
+            self.produce(ledger, round * PIECES + piece, rounds * PIECES)?;
+            env.sleep(PIECE_INTERVAL.mul_f64(pick(200) as f64 / 100.0)).await;
+            for (name, _) in [&node, &coordinator].into_iter().zip(moments).filter(|(_, moment)| *moment == piece) {
+                self.rig.cluster.local.kill(name).await?;
+            }
+            if piece == moments[2] {
+                let mut process = self.process.take().unwrap();
+                ensure!(process.child.try_wait()?.is_none(), "the connectors exited by themselves\n{}", process.log());
+                drop(process);
+                self.process = Some(self.rig.connect(&self.manifests)?);
+            }
+        }
+        self.broker.flush()?;
+        self.rig.cluster.local.start_all()?;
+        self.rig.cluster.local.wait_ready(env.now() + PATIENCE).await?;
+        // The next kills must meet a pipeline that works, not one that is still down from these.
+        let has_moved = async || Ok(client.topic(ALERTS, PATIENCE).await?.end > end);
+        self.rig.cluster.until("further alerts", has_moved).await?;
+        self.process().until("in", |it| it["state"] == "running").await.map(drop)
+    }
+
+    /// Waits for the end of the input, checks that the sinks agree, and returns their alerts, sorted.
+    async fn alerts(&self, ledger: &Ledger) -> Result<Vec<Alert>> {
+        let (expected, cluster) = (serial::results(ledger), &self.rig.cluster);
+        let (keys, session) =
+            (Vec::from_iter(expected.accounts.keys().map(|&it| u64::from(it))), cluster.session().await?);
+        let counts = |it: &AccountReport| (it.balance_cents, it.paid, it.received, it.deposits);
+        let is_applied = async || {
+            let asks = vec![AccountAsked {}; keys.len()];
+            let replies = session.ask_columns::<Account, _>("txmon.account", &keys, &asks, PATIENCE).await?;
+            let reports = replies.iter().map(|reply| reply.ok()?.message::<AccountReport>().as_ref().map(counts));
+            Ok(reports.eq(expected.accounts.values().map(|report| Some(counts(report)))))
+        };
+        cluster.until("every account to have each transaction once", is_applied).await?;
+        let count = expected.alerts.iter().filter(|alert| alert.rule != Rule::RoundTrip).count() as u64;
+        let is_delivered = async || {
+            let topic = cluster.client.topic(ALERTS, PATIENCE).await?;
+            Ok(topic.subscribers.iter().filter(|it| it.offset >= count && it.offset == topic.end).count() == 3)
+        };
+        cluster.until("the sinks to have every alert", is_delivered).await?;
+        self.process().until("in", |it| it["lag"] == 0).await?;
+
+        let rows = parquet_rows(&self.rig.path("store/sinks/files"), &[&["_offset"], &COLUMNS[..]].concat())?;
+        let numbers = |row: &Vec<String>| Vec::from_iter(row.iter().map(|text| text.parse::<u64>().unwrap()));
+        let (offsets, mut alerts): (Vec<u64>, Vec<Alert>) =
+            rows.iter().map(numbers).map(|it| (it[0], it[1..].to_vec())).unzip();
+        ensure!(offsets.iter().copied().eq(0..offsets.len() as u64), "the files do not have each offset once");
+        let mut records = Vec::new();
+        for record in self.broker.read(&self.output, PARTITIONS)? {
+            let value: Value = serde_json::from_slice(record.payload().context("a value")?)?;
+            ensure!(header(&record, "ringfleet.offset") == value["offset"].to_string());
+            records.push(value);
+        }
+        let repeats = [repeats(&records, &alerts).context("Kafka")?, repeats(&self.webhook.inbox().accepted, &alerts)?];
+        ensure!(self.broker.mock.is_some() || repeats[0] == 0, "Kafka has {} alerts twice", repeats[0]);
+        println!("{} alerts; repeated at the same offset in Kafka and at the webhook: {repeats:?}", alerts.len());
+        alerts.sort();
+        Ok(alerts)
+    }
+}
+
+/// Checks that the events are the alerts, by offset, and counts those that came again.
+fn repeats(events: &[Value], alerts: &[Alert]) -> Result<usize> {
+    let mut seen = BTreeMap::new();
+    for event in events {
+        let values = [&event["key"]].into_iter().chain(COLUMNS[1..].iter().map(|name| &event["fields"][name]));
+        let (offset, alert): (_, Alert) =
+            (event["offset"].as_u64().unwrap(), values.filter_map(Value::as_u64).collect());
+        ensure!(alerts.get(offset as usize) == Some(&alert), "the files have another alert at the offset of {event}");
+        seen.insert(offset, alert);
+    }
+    ensure!(seen.len() == alerts.len(), "{} of {} alerts arrived", seen.len(), alerts.len());
+    Ok(events.len() - seen.len())
+}
+
+async fn survive(env: &Env, durability: &str, rounds: usize) -> Result<()> {
+    let ledger = ledger()?;
+    let undisturbed = {
+        let pipeline = Pipeline::start(env, durability).await?;
+        pipeline.produce(&ledger, 0, 1)?;
+        pipeline.broker.flush()?;
+        let alerts = pipeline.alerts(&ledger).await.with_context(|| pipeline.process().log());
+        pipeline.rig.cluster.explain(alerts).await?
+    };
+    let serial = serial::results(&ledger).alerts.into_iter().filter(|alert| alert.rule != Rule::RoundTrip).map(|it| {
+        let (rule, first, last) = (it.rule.index().into(), it.first_seq.into(), it.last_seq.into());
+        vec![it.account.into(), rule, first, last, it.first_ms, it.count.into(), it.cents]
+    });
+    ensure!(undisturbed.iter().cloned().eq(serial), "the undisturbed run differs from the serial program");
+
+    let (mut pipeline, started) = (Pipeline::start(env, durability).await?, env.now());
+    let disturbed = async {
+        for round in 0..rounds {
+            pipeline.round(&ledger, round, rounds).await.with_context(|| format!("round {round}"))?;
+            println!("round {round} done after {:.0?}", env.now() - started);
+        }
+        pipeline.alerts(&ledger).await
+    };
+    let disturbed = disturbed.await.with_context(|| pipeline.process.as_ref().map(Process::log).unwrap_or_default());
+    ensure!(
+        pipeline.rig.cluster.explain(disturbed).await? == undisturbed,
+        "the alerts differ from the undisturbed run"
+    );
+    println!("{} transactions, {rounds} kills of each kind", ledger.transactions.len());
+    Ok(())
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn txmon_alerts_once_through_50_kills_of_each_kind() {
+    run(async |env| survive(&env, "journal", 50).await);
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn txmon_without_a_journal_reads_kafka_again_through_10_kills_of_each_kind() {
+    run(async |env| survive(&env, "snapshot", 10).await);
+}
+
+#[test]
+fn contrast_a_missing_or_changed_alert_is_found() {
+    let event = |offset, cents| {
+        let fields = json!({"rule": 1, "first_seq": 1, "last_seq": 1, "first_ms": 1, "count": 1, "cents": cents});
+        json!({"offset": offset, "key": 1, "fields": fields})
+    };
+    let alerts = [vec![1; 7], vec![1; 7]];
+    assert_eq!(repeats(&[event(0, 1), event(1, 1), event(1, 1)], &alerts).unwrap(), 1);
+    assert!(repeats(&[event(0, 1), event(0, 1)], &alerts).is_err());
+    assert!(repeats(&[event(0, 1), event(1, 2)], &alerts).is_err());
+}
