@@ -11,7 +11,7 @@
 //!
 //! 1. Make a folder with its actors, their manifests, a driver, and a reference: a serial computation that shares no logic with the
 //!    handlers. The actors of `flights`, `graph`, `txmon` and `nexmark` are in `kernels/actors` instead, because
-//!    `ringfleet::actors` exports them. Wide actors are in `kernels/apps`, where their tests build quickly.
+//!    `ringfleet::actors` exports them. The other actors are in `kernels/apps`, which is optimised in tests.
 //! 2. Implement `driver::Application`. `run` streams the input, and `judge` compares the results with the reference.
 //! 3. Add its actor types to [`types`], which the stock program links.
 //! 4. Give it a name and flags in `demo/choice.rs`, because [`demo::AppName`] and [`demo::DemoArgs`] are released and cannot grow.
@@ -20,6 +20,7 @@
 
 #![warn(unreachable_pub)]
 
+mod accnet;
 mod audio;
 pub mod bench;
 pub mod demo;
@@ -28,6 +29,7 @@ pub mod flights;
 pub mod graph;
 mod montecarlo;
 pub mod nexmark;
+mod procint;
 pub mod txmon;
 mod wavesim;
 

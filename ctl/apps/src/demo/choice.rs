@@ -6,9 +6,11 @@ use clap::{Arg, ArgMatches, Args, Command, ValueEnum};
 use ringfleet_config::error::{CtlError, CtlResult};
 
 use super::AppName;
+use crate::accnet::AccnetArgs;
 use crate::audio::AudioArgs;
 use crate::graph::ranges::GraphArgs;
 use crate::montecarlo::MontecarloArgs;
+use crate::procint::ProcintArgs;
 use crate::txmon::TxmonArgs;
 use crate::wavesim::WavesimArgs;
 
@@ -31,6 +33,10 @@ pub(super) enum Name {
     Audio,
     /// Prices, Greeks and value at risk of a CSV book of options [built in: currency options, with the ECB's rates].
     Montecarlo,
+    /// Process mining and conformance alerts on an event log in CSV or XES [built in: synthetic purchase orders].
+    Procint,
+    /// The account network of a ledger with a row per posting, and an auditor's tests on it [built in: synthetic books].
+    Accnet,
 }
 
 impl Name {
@@ -44,6 +50,8 @@ impl Name {
             Self::Wavesim => flags_of::<WavesimArgs>(),
             Self::Audio => flags_of::<AudioArgs>(),
             Self::Montecarlo => flags_of::<MontecarloArgs>(),
+            Self::Procint => flags_of::<ProcintArgs>(),
+            Self::Accnet => flags_of::<AccnetArgs>(),
         }
     }
 

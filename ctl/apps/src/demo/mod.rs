@@ -39,6 +39,7 @@ use ringfleet_proto::control::Durability;
 use tempfile::TempDir;
 
 pub use self::choice::{Choice, extend};
+use crate::accnet::Accnet;
 use crate::audio::Audio;
 use crate::demo::accounting::Accounting;
 use crate::demo::choice::Name;
@@ -49,6 +50,7 @@ use crate::driver::progress::Progress;
 use crate::driver::{Application, Stage};
 use crate::graph::ranges::{GraphArgs, Ranges};
 use crate::montecarlo::Montecarlo;
+use crate::procint::Procint;
 use crate::txmon::Txmon;
 use crate::wavesim::Wavesim;
 use crate::{flights, graph, nexmark};
@@ -137,6 +139,8 @@ pub async fn run_with(app: &App, args: &DemoArgs, choice: &Choice) -> CtlResult 
         },
         Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &choice.flags()?)?).await,
         Name::Audio => demonstrate(app, args, Audio::open(input, &choice.flags()?)?).await,
+        Name::Procint => demonstrate(app, args, Procint::open(input, &choice.flags()?)?).await,
+        Name::Accnet => demonstrate(app, args, Accnet::open(input, &choice.flags()?)?).await,
     }
 }
 

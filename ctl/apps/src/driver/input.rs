@@ -26,7 +26,11 @@ impl Table {
     pub(crate) fn new(input: Input, name: &str, columns: &[Column], options: &Options) -> CtlResult<Self> {
         let reader = Reader::open(input, columns, options);
         let reader = reader.map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
-        Ok(Self { reader, name: name.to_owned(), prints_warnings: true })
+        Ok(Self::of(reader, name))
+    }
+
+    pub(crate) fn of(reader: Reader, name: &str) -> Self {
+        Self { reader, name: name.to_owned(), prints_warnings: true }
     }
 
     /// For a second pass over a file, whose warnings the first has printed.

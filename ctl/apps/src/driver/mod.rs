@@ -2,6 +2,9 @@
 
 pub(crate) mod ask;
 pub(crate) mod checks;
+pub(crate) mod dialect;
+pub(crate) mod dice;
+pub(crate) mod feed;
 pub(crate) mod half_way;
 pub(crate) mod input;
 pub(crate) mod output;

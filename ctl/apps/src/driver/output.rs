@@ -1,10 +1,22 @@
-//! The folder of `--out`.
+//! The folder of `--out`, and how texts and times are written.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use jiff::SignedDuration;
+use jiff::civil::{self, Date, DateTime};
+use ringfleet_commands::out::escape_controls;
 use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_records::needs_guard;
+
+pub(crate) const DAY_MS: i64 = 86_400_000;
+/// The first statements of a graph for Graphviz.
+pub(crate) const DOT_STYLE: &str = "graph [fontname=Helvetica, fontsize=11]\n\
+    node [fontname=Helvetica, fontsize=12, shape=box, style=\"rounded,filled\", fillcolor=aliceblue]\n\
+    edge [fontname=Helvetica, fontsize=10, color=gray35]";
+/// The characters of a name in a report or a drawing.
+const BRIEF_CHARS: usize = 48;
 
 /// Any cause of a failed write.
 pub(crate) type Written = Result<(), Box<dyn std::error::Error>>;
@@ -33,7 +45,45 @@ impl Folder {
     }
 }
 
-/// A text as a cell of a CSV file.
+/// A text as a cell of a CSV file. As in `export`, an apostrophe keeps a spreadsheet from evaluating it.
 pub(crate) fn csv_cell(text: &str) -> String {
-    format!("\"{}\"", text.replace('"', "\"\""))
+    format!("\"{}{}\"", if needs_guard(text) { "'" } else { "" }, text.replace('"', "\"\""))
+}
+
+/// A name on one line, without its end if it is long.
+pub(crate) fn brief(name: &str) -> String {
+    match name.char_indices().nth(BRIEF_CHARS) {
+        Some((end, _)) => escape_controls(&name[..end]) + "...",
+        None => escape_controls(name),
+    }
+}
+
+/// A name inside a quoted label for Graphviz, which reads both escapes and entities there.
+pub(crate) fn dot_text(name: &str) -> String {
+    brief(name).replace('\\', "\\\\").replace('"', "\\\"").replace('&', "&amp;")
+}
+
+fn civil_time(unix_ms: i64) -> DateTime {
+    civil::datetime(1970, 1, 1, 0, 0, 0, 0).saturating_add(SignedDuration::from_millis(unix_ms))
+}
+
+/// `2026-03-14T09:15:00Z`
+pub(crate) fn iso_time(unix_ms: i64) -> String {
+    format!("{}Z", civil_time(unix_ms))
+}
+
+/// The date so many days from 1970.
+pub(crate) fn date(day: i32) -> Date {
+    civil_time(i64::from(day) * DAY_MS).date()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_text_in_a_spreadsheet_and_in_a_drawing() {
+        assert_eq!(csv_cell("=\"a\""), r#""'=""a""""#);
+        assert_eq!(dot_text("\\N\"&lt;\n"), r#"\\N\"&amp;lt;\\n"#);
+    }
 }

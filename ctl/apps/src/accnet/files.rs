@@ -1,0 +1,97 @@
+//! The files of `--out`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use ringfleet_app_actors::accnet::finding::Test;
+use ringfleet_config::error::CtlResult;
+
+use super::ledger::Ledger;
+use super::report::{detail, money, test_name};
+use super::results::Results;
+use crate::driver::output::{DOT_STYLE, Folder, Written, csv_cell, date, dot_text};
+
+/// The pairs with the largest amounts, which are drawn.
+const DRAWN_MAX: usize = 30;
+
+/// `-1234.50`
+fn amount(cents: i64) -> String {
+    money(cents).replace(',', "")
+}
+
+pub(super) fn save(ledger: &Ledger, results: &Results, folder: &Folder) -> CtlResult {
+    let name = |account: u32| csv_cell(&ledger.accounts[account as usize]);
+    folder.write("accounts.csv", |file| {
+        let digits = String::from_iter((1..10).map(|digit| format!(",digit_{digit}")));
+        writeln!(file, "account,postings,debits,credits,balance,chi_square,deviation{digits}")?;
+        for (account, it) in (0..).zip(&results.accounts) {
+            let sums = [it.debits, it.credits, it.debits - it.credits].map(amount).join(",");
+            let digits = String::from_iter(it.digits[1..].iter().map(|count| format!(",{count}")));
+            writeln!(file, "{},{},{sums},{},{}{digits}", name(account), it.postings, it.chi_square, it.deviation)?;
+        }
+        Ok(())
+    })?;
+    folder.write("network.csv", |file| {
+        writeln!(file, "credited,debited,flows,amount")?;
+        for (&(from, to), moved) in &results.network {
+            writeln!(file, "{},{},{},{}", name(from), name(to), moved.flows, amount(moved.cents))?;
+        }
+        Ok(())
+    })?;
+    folder.write("findings.csv", |file| {
+        writeln!(file, "finding,test,amount,entries,detail")?;
+        for (number, it) in (1..).zip(&results.findings) {
+            let detail = csv_cell(&detail(it, ledger, results));
+            writeln!(file, "{number},{},{},{},{detail}", test_name(it.test), amount(it.cents), it.entries.len())?;
+        }
+        Ok(())
+    })?;
+    folder.write("evidence.csv", |file| {
+        writeln!(file, "finding,test,entry,date,line,account,amount")?;
+        for (number, finding) in (1..).zip(&results.findings) {
+            for entry in finding.entries.iter().map(|entry| &ledger.entries[*entry as usize]) {
+                let head =
+                    format!("{number},{},{},{}", test_name(finding.test), csv_cell(&entry.name), date(entry.day));
+                // An entry with many postings may be in as many findings.
+                let is_concerned = |account: u32| finding.accounts.is_empty() || finding.accounts.contains(&account);
+                for posting in entry.postings.iter().filter(|posting| is_concerned(posting.account)) {
+                    writeln!(file, "{head},{},{},{}", posting.line, name(posting.account), amount(posting.cents))?;
+                }
+            }
+        }
+        Ok(())
+    })?;
+    folder.write("network.dot", |file| drawing(ledger, results, file))
+}
+
+/// The network for Graphviz.
+fn drawing(ledger: &Ledger, results: &Results, file: &mut impl Write) -> Written {
+    let (mut cyclic, mut rare) = (BTreeSet::new(), BTreeSet::new());
+    for finding in &results.findings {
+        let accounts = finding.accounts.iter().copied();
+        match finding.test {
+            Test::Cycle => cyclic.extend(accounts.clone().zip(accounts.cycle().skip(1))),
+            Test::RarePair => rare.extend(accounts.clone().zip(accounts.skip(1))),
+            _ => {}
+        }
+    }
+    let mut pairs = Vec::from_iter(&results.network);
+    pairs.sort_by_key(|(_, moved)| Reverse(moved.cents));
+    pairs.truncate(DRAWN_MAX);
+    let title = format!("The {} largest of {} pairs, from credit to debit.", pairs.len(), results.network.len());
+    let legend = "Red: on a cycle. Dashed: a rare pair. Yellow: fails Benford's test.";
+    writeln!(file, "digraph accounts {{\n{DOT_STYLE}\nrankdir=LR\nlabel=\"{title} {legend}\"")?;
+    for account in BTreeSet::from_iter(pairs.iter().flat_map(|((from, to), _)| [*from as usize, *to as usize])) {
+        let (name, it) = (dot_text(&ledger.accounts[account]), &results.accounts[account]);
+        let style = if it.excess_digit == 0 { "" } else { ", fillcolor=khaki1" };
+        writeln!(file, "a{account} [label=\"{name}\\n{}\"{style}]", money(it.debits - it.credits))?;
+    }
+    for &(pair @ (from, to), moved) in &pairs {
+        let width = 1.0 + 3.0 * moved.cents as f64 / pairs[0].1.cents as f64;
+        let colour = if cyclic.contains(pair) { ", color=red3, fontcolor=red3" } else { "" };
+        let style = if rare.contains(pair) { ", style=dashed" } else { "" };
+        writeln!(file, "a{from} -> a{to} [label=\"{}\", penwidth={width:.1}{colour}{style}]", money(moved.cents))?;
+    }
+    Ok(writeln!(file, "}}")?)
+}

@@ -1,0 +1,140 @@
+//! Reads the names and times of an XES log (IEEE 1849). Other attributes are passed over.
+
+use std::io::BufRead;
+
+use quick_xml::events::{BytesStart, Event};
+use quick_xml::{Reader, XmlVersion};
+use ringfleet_records::excerpt;
+use ringfleet_records::read::Moment;
+
+use super::log::Log;
+
+/// The longest tag, text or comment.
+const MARKUP_BYTES_MAX: u64 = 16 << 20;
+/// How deeply elements may nest.
+const DEPTH_MAX: usize = 64;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Element {
+    Log,
+    Trace,
+    Event,
+    Other,
+}
+
+/// The attributes of an event.
+#[derive(Default)]
+struct Pending {
+    name: String,
+    time: String,
+    transition: String,
+}
+
+struct Parser<'a> {
+    time_format: Option<&'a str>,
+    log: Log,
+    open: Vec<Element>,
+    /// The name of the open trace, and the events before it.
+    trace: (Option<String>, usize),
+    event: Pending,
+}
+
+/// The events, in the file's order. Each trace is a case, even if another has its name.
+pub(super) fn read(text: impl BufRead, time_format: Option<&str>) -> Result<Log, String> {
+    let mut reader = Reader::from_reader(text.take(0));
+    reader.config_mut().expand_empty_elements = true;
+    let mut parser =
+        Parser { time_format, log: Log::new(), open: Vec::new(), trace: (None, 0), event: Pending::default() };
+    let (mut markup, mut line) = (Vec::new(), 1);
+    loop {
+        reader.get_mut().set_limit(MARKUP_BYTES_MAX);
+        let read = reader.read_event_into(&mut markup);
+        let parsed = match read {
+            _ if reader.get_ref().limit() == 0 => Err(format!("a tag or text of more than {MARKUP_BYTES_MAX} bytes")),
+            Ok(Event::Start(tag)) => parser.start(&tag),
+            Ok(Event::End(_)) => parser.end(),
+            Ok(Event::Eof) if parser.open.is_empty() => return Ok(parser.log),
+            Ok(Event::Eof) => Err("it ends before `</log>`".to_owned()),
+            Ok(_) => Ok(()),
+            Err(error) => Err(excerpt_of(&error)),
+        };
+        parsed.map_err(|cause| format!("line {line}: {cause}"))?;
+        line += markup.drain(..).filter(|byte| *byte == b'\n').count();
+    }
+}
+
+/// The parser's errors quote names of any length.
+fn excerpt_of(error: &impl ToString) -> String {
+    error.to_string().chars().take(200).collect()
+}
+
+fn attribute(tag: &BytesStart<'_>, name: &str) -> Result<String, String> {
+    let Some(found) = tag.try_get_attribute(name).map_err(|error| excerpt_of(&error))? else {
+        return Ok(String::new());
+    };
+    match found.normalized_value(XmlVersion::Implicit1_0) {
+        Ok(value) => Ok(value.trim().to_owned()),
+        Err(quick_xml::Error::Encoding(_)) => {
+            Err("the text is not UTF-8; pass --encoding, such as windows-1252".into())
+        }
+        Err(error) => Err(excerpt_of(&error)),
+    }
+}
+
+impl Parser<'_> {
+    fn start(&mut self, tag: &BytesStart<'_>) -> Result<(), String> {
+        let element = match (self.open.last(), tag.local_name().as_ref()) {
+            (None, b"log") => Element::Log,
+            (None, root) => {
+                let root = excerpt(&String::from_utf8_lossy(root));
+                return Err(format!("it is XML, but not XES: the root is `{root}` instead of `log`"));
+            }
+            (Some(Element::Log), b"trace") => {
+                self.trace = (None, self.log.events.len());
+                Element::Trace
+            }
+            (Some(Element::Log), b"event") => return Err("an event outside a trace has no case".to_owned()),
+            (Some(Element::Trace), b"event") => Element::Event,
+            (Some(parent @ (Element::Trace | Element::Event)), _) => {
+                match (parent, attribute(tag, "key")?.as_str()) {
+                    (Element::Trace, "concept:name") => self.trace.0 = Some(attribute(tag, "value")?),
+                    (Element::Event, "concept:name") => self.event.name = attribute(tag, "value")?,
+                    (Element::Event, "time:timestamp") => self.event.time = attribute(tag, "value")?,
+                    (Element::Event, "lifecycle:transition") => self.event.transition = attribute(tag, "value")?,
+                    _ => {}
+                }
+                Element::Other
+            }
+            _ => Element::Other,
+        };
+        if self.open.len() == DEPTH_MAX {
+            return Err(format!("elements nest more than {DEPTH_MAX} deep"));
+        }
+        self.open.push(element);
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<(), String> {
+        let cases = self.log.cases.len();
+        match self.open.pop() {
+            Some(Element::Trace) if self.log.events.len() > self.trace.1 => {
+                self.log.cases.push(self.trace.0.take().unwrap_or_else(|| format!("trace {}", cases + 1)));
+            }
+            Some(Element::Event) => {
+                let Pending { mut name, time, transition } = std::mem::take(&mut self.event);
+                if name.is_empty() || time.is_empty() {
+                    let key = if name.is_empty() { "concept:name" } else { "time:timestamp" };
+                    return Err(format!("the event that ends here has no `{key}`"));
+                }
+                if !transition.is_empty() && !transition.eq_ignore_ascii_case("complete") {
+                    name = format!("{name}+{transition}");
+                }
+                let moment = Moment::parse(&time, self.time_format);
+                let moment = moment.ok_or_else(|| format!("`{}` is not a date or time", excerpt(&time)))?;
+                self.log.push(cases as u64, &name, moment.nanos)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
