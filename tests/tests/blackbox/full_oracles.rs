@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::support::BINARY;
 
-/// Runs a script with the `python3` on the `PATH`, which needs `tests/oracles/requirements.txt`.
+/// Runs a script with the `python3` on the `PATH`, which needs `tests/oracles/requirements.txt`. One also needs hledger.
 fn oracle(script: &str) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("oracles").join(script);
     let output = Command::new("python3").arg(script).arg(BINARY).output().expect("python3 is installed");
@@ -35,4 +35,16 @@ fn prices_and_greeks_are_those_of_quantlib() {
 #[ignore = "full tier: oracles"]
 fn ranks_depths_and_components_are_those_of_scipy() {
     oracle("graph.py");
+}
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn graphs_variants_and_conformance_are_those_of_pm4py() {
+    oracle("procint.py");
+}
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn balances_are_those_of_hledger_and_cycles_those_of_networkx() {
+    oracle("accnet.py");
 }
