@@ -13,6 +13,8 @@ pub mod command;
 pub mod device;
 pub mod durability;
 pub mod files;
+#[cfg(feature = "grpc")]
+pub mod flight;
 mod latency;
 pub mod migrate;
 #[cfg(feature = "demo")]

@@ -1,72 +1,73 @@
-//! Requests to one actor: tell, ask and state.
+//! Operations on one actor: tell, ask and state. Fields are a JSON object.
 
 use ringfleet_abi::Hlc;
 use ringfleet_client::{AskError, BulkReply, Session};
 use ringfleet_config::by_name::{NamedSet, explain};
 use ringfleet_config::keys;
-use ringfleet_proto::control::Verb;
-use ringfleet_records::Key;
-use serde_json::{Value, json};
+use ringfleet_records::{Key, Layout};
+use serde_json::Value;
 
-use crate::error::{ApiError, ApiResult, Code, json_response};
-use crate::request::{Call, text};
+use crate::access::Action;
+use crate::call::Call;
+use crate::error::{ApiError, ApiResult, Code};
 use crate::routes::Shared;
 
+/// An active actor.
+#[derive(Debug)]
+pub struct State {
+    /// Its key.
+    pub key: Key,
+    /// The time of its last handler invocation.
+    pub timestamp: Hlc,
+    /// Its state.
+    pub fields: Value,
+    /// What made it fail, if it has.
+    pub failure: Option<String>,
+}
+
 /// Sent as an ask, so that the caller learns whether its own message was handled.
-pub async fn tell(call: Call) -> ApiResult {
-    call.authorize(Verb::Tell)?;
-    match send(call).await {
-        Ok(_) | Err(ApiError { code: Code::NoReply, .. }) => Ok(json_response(&json!({ "handled": true }))),
+pub async fn tell(call: &Call, set: &str, key: &str, message: &str, fields: &str) -> ApiResult<()> {
+    call.authorize(Action::Tell, set)?;
+    match send(call, set, key, message, fields).await {
+        Ok(_) | Err(ApiError { code: Code::NoReply, .. }) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-pub async fn ask(call: Call) -> ApiResult {
-    call.authorize(Verb::Ask)?;
-    let (set, reply) = send(call).await?;
-    let (message, fields) = set.decode(reply.kind, reply.payload());
-    Ok(json_response(&json!({ "message": message, "fields": fields })))
+/// The name and fields of the reply.
+pub async fn ask(call: &Call, set: &str, key: &str, message: &str, fields: &str) -> ApiResult<(String, Value)> {
+    call.authorize(Action::Ask, set)?;
+    let (set, reply) = send(call, set, key, message, fields).await?;
+    Ok(set.decode(reply.kind, reply.payload()))
 }
 
-pub async fn state(mut call: Call) -> ApiResult {
-    call.authorize(Verb::Ask)?;
+/// Does not activate the actor.
+pub async fn state(call: &Call, set: &str, key: &str) -> ApiResult<State> {
+    call.authorize(Action::Read, set)?;
     let session = call.session().await?;
-    let set = call.set(&session).await?;
-    let (key, timeout) = (call.key(&set)?, call.time_left());
-    let key = keys::find(&session, set.id(), key, timeout).await?;
+    let set = call.set(&session, set).await?;
+    let key = keys::find(&session, set.id(), call.key(&set, key)?, call.time_left()).await?;
     let inspecting = session.inspect(set.id(), key.hash, call.time_left());
     let actor = outcome(&call.shared, &session, inspecting).await?;
     let actor =
         actor.ok_or_else(|| Code::NotActive.because(format!("actor {key} of `{}` is not active", set.view.name)))?;
-    let mut body = about(&set.view.name, &key, actor.timestamp);
-    body["fields"] = set.decode_state(&actor.state).map_err(|error| Code::Unavailable.because(error))?;
-    body["failure"] = actor.failure.map(|failure| set.describe_failure(failure)).into();
-    Ok(json_response(&body))
+    let fields = set.decode_state(&actor.state).map_err(|error| Code::Unavailable.because(error))?;
+    let failure = actor.failure.map(|failure| set.describe_failure(failure));
+    Ok(State { key, timestamp: actor.timestamp, fields, failure })
 }
 
-/// Names an actor and an instant. 64-bit numbers are repeated as strings, because JavaScript rounds them.
-pub fn about(set: &str, key: &Key, timestamp: Hlc) -> Value {
-    json!({
-        "set": set,
-        "key": key.to_json(),
-        "key_hex": key.hex(),
-        "timestamp": timestamp.0,
-        "timestamp_hex": format!("{:#018x}", timestamp.0),
-        "unix_ms": timestamp.wall_ms(),
-    })
+/// The payload of a message. One without fields may be given as empty text.
+pub fn encode(layout: &Layout, fields: &str) -> Result<Vec<u8>, String> {
+    layout.encode_text(if fields.is_empty() { "{}" } else { fields }).map_err(|error| error.to_string())
 }
 
-async fn send(mut call: Call) -> ApiResult<(NamedSet, BulkReply)> {
-    let body = call.json_body().await?;
+async fn send(call: &Call, set: &str, key: &str, message: &str, fields: &str) -> ApiResult<(NamedSet, BulkReply)> {
     let session = call.session().await?;
-    let set = call.set(&session).await?;
-    let (kind, layout) = set.handled(call.parameter("message"))?;
-    let key = call.key(&set)?;
-    let text = text(&body)?;
-    let payload = layout.encode_text(if text.is_empty() { "{}" } else { text });
-    let payload = payload.map_err(|error| Code::BadRequest.because(error))?;
-    let timeout = call.time_left();
-    let key = keys::name(&session, set.id(), &key, timeout).await?;
+    let set = call.set(&session, set).await?;
+    let (kind, layout) = set.handled(message)?;
+    let key = call.key(&set, key)?;
+    let payload = encode(&layout, fields).map_err(|error| Code::BadRequest.because(error))?;
+    let key = keys::name(&session, set.id(), &key, call.time_left()).await?;
     let asking = session.ask_bulk(set.id(), key, kind, &payload, call.time_left());
     let reply = outcome(&call.shared, &session, asking).await?;
     Ok((set, reply))

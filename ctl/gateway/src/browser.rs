@@ -14,7 +14,7 @@ use crate::error::{ApiResult, Code};
 use crate::routes::Shared;
 
 pub async fn guard(State(shared): State<Shared>, request: Request, next: Next) -> Response {
-    let mut response = match allowed_origin(&shared.options, request.headers()) {
+    match allowed_origin(&shared.options, request.headers()) {
         Err(error) => error.into_response(),
         Ok(None) => next.run(request).await,
         Ok(Some(origin)) => {
@@ -29,7 +29,11 @@ pub async fn guard(State(shared): State<Shared>, request: Request, next: Next) -
             }
             response
         }
-    };
+    }
+}
+
+/// Keeps a response out of caches, and from being taken for a page.
+pub async fn mark_as_data(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

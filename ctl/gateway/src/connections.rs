@@ -1,6 +1,7 @@
 //! The connection limit. At the limit, a new connection takes the place of the one that has been idle longest.
 //!
 //! A connection is idle until the headers of a request have arrived, and again once the response has been written.
+//! With HTTP/2 it is idle while none of its requests holds a slot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use prometheus::IntCounter;
 use ringfleet_env::Env;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 /// How long to wait for an evicted connection to close before the next is evicted. It may just have begun a request.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(250);
@@ -49,7 +50,8 @@ impl Connections {
                 break slot;
             }
         };
-        let connection = Connection { all: self.clone(), evict: Arc::default(), idle_since: None.into(), _slot: slot };
+        let (all, requests) = (self.clone(), watch::Sender::new(0));
+        let connection = Connection { all, evict: Arc::default(), idle_since: None.into(), requests, _slot: slot };
         connection.set_idle(true);
         Some(Arc::new(connection))
     }
@@ -60,6 +62,8 @@ pub struct Connection {
     all: Arc<Connections>,
     evict: Arc<Notify>,
     idle_since: Mutex<Option<u64>>,
+    /// Requests in progress. `idle_since` changes under its lock.
+    requests: watch::Sender<usize>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -80,8 +84,19 @@ impl Connection {
         }
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.idle_since().is_some()
+    }
+
+    /// Completes once the connection has been idle for so long, counted from now at the earliest.
+    pub async fn idle_for(&self, env: &Env, time: Duration) {
+        let mut requests = self.requests.subscribe();
+        // The sender is in `self`, so the waits cannot fail.
+        while requests.wait_for(|count| *count == 0).await.is_ok() {
+            if env.timeout(time, requests.changed()).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Completes when the connection should close to make room.
@@ -91,7 +106,10 @@ impl Connection {
 
     /// Protects the connection from eviction until the result is dropped.
     pub fn begin_request(self: &Arc<Self>) -> Busy {
-        self.set_idle(false);
+        self.requests.send_modify(|count| {
+            *count += 1;
+            self.set_idle(false);
+        });
         Busy(self.clone())
     }
 }
@@ -102,11 +120,14 @@ impl Drop for Connection {
     }
 }
 
-/// A request and its response. HTTP/1.1 has one at a time on a connection.
+/// A request and its response.
 pub struct Busy(Arc<Connection>);
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        self.0.set_idle(true);
+        self.0.requests.send_modify(|count| {
+            *count -= 1;
+            self.0.set_idle(*count == 0);
+        });
     }
 }

@@ -30,7 +30,7 @@ const TOKEN_BYTES_MIN: usize = 24;
 
 /// The certificate that a connection presented. TLS has verified it.
 #[derive(Clone, Debug)]
-pub struct ClientCertificate(pub CertificateDer<'static>);
+pub struct ClientCertificate(pub(crate) CertificateDer<'static>);
 
 /// Marks a request whose ticket is valid, with the digest of the token that signed it.
 #[derive(Clone, Debug)]
@@ -46,6 +46,8 @@ struct Grant {
 #[derive(Default)]
 pub struct Credentials {
     pub tls: Option<Arc<ServerConfig>>,
+    /// The same, but it negotiates HTTP/2.
+    pub tls_for_grpc: Option<Arc<ServerConfig>>,
     /// Keyed by SHA-256, so that the time of a lookup says nothing about a token.
     tokens: HashMap<Vec<u8>, Grant>,
     /// The files that these were made from.
@@ -82,7 +84,10 @@ impl Credentials {
             let client_ca = options.client_ca.as_deref().map(&mut read).transpose()?;
             let attempt = format!("using the certificate {} with the key {}", chain.display(), key.display());
             let config = tls_config(&read(chain)?, &read(key)?, client_ca.as_deref());
-            loaded.tls = Some(Arc::new(config.map_err(|error| CtlError::usage(attempt, error))?));
+            let mut config = config.map_err(|error| CtlError::usage(attempt, error))?;
+            loaded.tls = Some(Arc::new(config.clone()));
+            config.alpn_protocols = vec![b"h2".to_vec()];
+            loaded.tls_for_grpc = Some(Arc::new(config));
         }
         Ok(Self { contents, ..loaded })
     }

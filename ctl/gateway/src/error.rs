@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 /// The `code` of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the manual has their table")]
 pub enum Code {
     BadRequest,
     Unauthenticated,
@@ -22,6 +23,8 @@ pub enum Code {
     ActorFailed,
     KeyCollision,
     TooLarge,
+    OffsetOutOfRange,
+    Damaged,
     UnsupportedMediaType,
     HandlerFailed,
     NoReply,
@@ -32,6 +35,8 @@ pub enum Code {
 }
 
 impl Code {
+    /// As callers and metrics spell it.
+    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::BadRequest => "bad_request",
@@ -44,6 +49,8 @@ impl Code {
             Self::ActorFailed => "actor_failed",
             Self::KeyCollision => "key_collision",
             Self::TooLarge => "too_large",
+            Self::OffsetOutOfRange => "offset_out_of_range",
+            Self::Damaged => "damaged",
             Self::UnsupportedMediaType => "unsupported_media_type",
             Self::HandlerFailed => "handler_failed",
             Self::NoReply => "no_reply",
@@ -54,7 +61,9 @@ impl Code {
         }
     }
 
-    fn status(self) -> StatusCode {
+    /// The HTTP status.
+    #[must_use]
+    pub fn status(self) -> StatusCode {
         match self {
             Self::BadRequest => StatusCode::BAD_REQUEST,
             Self::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -64,6 +73,8 @@ impl Code {
             Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
             Self::ActorFailed | Self::KeyCollision => StatusCode::CONFLICT,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::OffsetOutOfRange => StatusCode::RANGE_NOT_SATISFIABLE,
+            Self::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
             Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             // Not 5xx, which proxies and client libraries retry: the message was executed.
             Self::HandlerFailed | Self::NoReply => StatusCode::UNPROCESSABLE_ENTITY,
@@ -75,7 +86,8 @@ impl Code {
     }
 
     /// Tells the caller whether a retry is safe (C4).
-    fn executed(self) -> &'static str {
+    #[must_use]
+    pub fn executed(self) -> &'static str {
         match self {
             Self::HandlerFailed | Self::NoReply => "yes",
             Self::Lost | Self::Timeout => "unknown",
@@ -83,6 +95,7 @@ impl Code {
         }
     }
 
+    /// An error with this code.
     pub fn because(self, message: impl ToString) -> ApiError {
         ApiError { code: self, message: message.to_string() }
     }
@@ -103,6 +116,7 @@ impl Code {
         }
     }
 
+    /// The code of a tell that was not queued.
     pub fn of_tell(error: &TellError) -> Self {
         match error {
             TellError::NoSuchSet { .. } => Self::NotFound,
@@ -112,18 +126,29 @@ impl Code {
     }
 }
 
-#[derive(Debug)]
+/// Why a request has failed.
+#[derive(Clone, Debug)]
 pub struct ApiError {
+    /// The kind of failure.
     pub code: Code,
+    /// Its cause.
     pub message: String,
 }
 
+/// The outcome of a request.
 pub type ApiResult<T = Response> = Result<T, ApiError>;
 
 impl ApiError {
+    /// The start of the message. Messages quote the caller's input, which may be as long as the request.
+    #[must_use]
+    pub fn excerpt(&self) -> &str {
+        &self.message[..self.message.floor_char_boundary(1024)]
+    }
+
+    /// The JSON body.
+    #[must_use]
     pub fn body(&self) -> Value {
-        // Messages quote the caller's input, which may be as long as the request.
-        let message = &self.message[..self.message.floor_char_boundary(1024)];
+        let message = self.excerpt();
         json!({ "error": { "code": self.code.name(), "message": message, "executed": self.code.executed() } })
     }
 }

@@ -2,15 +2,25 @@
 //! Internal to Ringfleet: its API may change in any release.
 //!
 //! It learns sets and message layouts from the cluster, so it needs none of the actor types linked in.
+//!
+//! An operation ([`actors`], [`batch`], [`export`], [`feed`], [`history`]) takes a [`Call`] and knows no protocol. The HTTP routes, gRPC
+//! (`ringfleet-rpc`) and a user's own server (`ringfleet-web`) share them, and with them roles, limits and metrics.
 
-mod actors;
-mod batch;
+mod access;
+pub mod actors;
+pub mod batch;
 mod browser;
+mod call;
 mod connections;
 mod credentials;
 mod error;
+pub mod export;
+pub mod feed;
 mod health;
+pub mod history;
+mod json;
 mod metrics;
+mod mounted;
 mod openapi;
 mod readiness;
 mod request;
@@ -20,17 +30,27 @@ mod sessions;
 mod tickets;
 mod topics;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use server::Gateway;
+pub use access::{Action, Permit};
+pub use call::Call;
+pub use connections::{Busy, Connection};
+pub use credentials::ClientCertificate;
+pub use error::{ApiError, ApiResult, Code};
+pub use metrics::Observation;
+pub use mounted::Mounted;
+pub use routes::{GatewayState, Shared};
+pub use server::{Accepted, BoxError, Gateway, Grpc, Io};
 
 /// Where the gateway listens, whom it admits, and its limits.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// An address other than loopback needs `tls`, and `tokens` or `client_ca`.
     pub listen: SocketAddr,
+    /// A second port, for gRPC. The same rule applies to its address.
+    pub grpc: Option<Grpc>,
     /// Where to serve probes and metrics, without TLS or credentials.
     pub health: Option<SocketAddr>,
     /// The server's certificate chain and private key, as PEM files.
@@ -55,6 +75,28 @@ pub struct Options {
     pub connections_max: usize,
     /// How long a connection may take to send the headers of its next request.
     pub idle_timeout: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            listen: (Ipv4Addr::LOCALHOST, 7480).into(),
+            grpc: None,
+            health: None,
+            tls: None,
+            tokens: None,
+            client_ca: None,
+            cluster: String::new(),
+            allowed_origins: Vec::new(),
+            timeout: Duration::from_secs(10),
+            body_bytes_max: 1 << 20,
+            requests_max: 256,
+            subscriptions_max: 64,
+            connections_max: 576,
+            // A load balancer answers 502 if the gateway closes a connection first. This outlasts one that keeps them for ten minutes.
+            idle_timeout: Duration::from_secs(620),
+        }
+    }
 }
 
 impl Options {

@@ -1,7 +1,7 @@
 //! Prometheus metrics. Every label has a fixed list of values, so callers can neither add series nor leak names into them.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 
 use axum::extract::{Request, State};
 use axum::http::Method;
@@ -26,6 +26,8 @@ pub struct Metrics {
     durations: HistogramVec,
     pub messages: IntCounter,
     pub gaps: IntCounter,
+    pub rows_told: IntCounter,
+    pub rows_exported: IntCounter,
     pub evicted: IntCounter,
     pub refused: IntCounter,
     pub handshake_failed: IntCounter,
@@ -40,20 +42,22 @@ fn register<C: Collector + Clone + 'static>(registry: &Registry, metric: C) -> p
 }
 
 impl Metrics {
-    pub fn new() -> prometheus::Result<Self> {
+    /// With the `routes` of another protocol.
+    pub fn new(routes: &[&str]) -> prometheus::Result<Self> {
         let registry = Registry::new();
         let counters = |name: &str, help: &str, labels: &[&str]| {
             register(&registry, IntCounterVec::new(Opts::new(name, help), labels)?)
         };
         let requests = counters("ringfleet_gateway_requests_total", "Requests, by outcome.", &["route", "code"])?;
         let events = counters("ringfleet_gateway_events_total", "Events sent to subscribers.", &["type"])?;
+        let rows = counters("ringfleet_gateway_flight_rows_total", "Rows of Arrow Flight.", &["call"])?;
         let dropped =
             counters("ringfleet_gateway_connections_dropped_total", "Connections closed early.", &["reason"])?;
         let durations = HistogramOpts::new("ringfleet_gateway_request_duration_seconds", "Time until the response.");
         let durations = register(&registry, HistogramVec::new(durations.buckets(BUCKETS_SECONDS.into()), &["route"])?)?;
         let stale = IntGauge::new("ringfleet_gateway_credentials_stale", "1 while a credentials file is invalid.")?;
         // A rate misses the first increase of a series that did not start at zero.
-        for route in ROUTES {
+        for &route in ROUTES.iter().chain(routes) {
             for code in ["ok", Code::Busy.name(), Code::Lost.name(), Code::Unavailable.name(), Code::Timeout.name()] {
                 requests.with_label_values(&[route, code]).reset();
             }
@@ -63,6 +67,8 @@ impl Metrics {
             durations,
             messages: events.with_label_values(&["message"]),
             gaps: events.with_label_values(&["gap"]),
+            rows_told: rows.with_label_values(&["put"]),
+            rows_exported: rows.with_label_values(&["get"]),
             evicted: dropped.with_label_values(&["evicted"]),
             refused: dropped.with_label_values(&["refused"]),
             handshake_failed: dropped.with_label_values(&["handshake"]),
@@ -116,24 +122,43 @@ fn route(method: &Method, path: &str) -> Option<&'static str> {
 /// Counts and times a request.
 pub async fn observe(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     let Some(route) = route(request.method(), request.uri().path()) else { return next.run(request).await };
-    let mut observation = Observation { started: shared.env.now(), shared, route, code: "cancelled" };
+    let observation = Observation::start(&shared, route);
     let response = next.run(request).await;
-    observation.code = response.extensions().get::<Code>().map_or("ok", |code| code.name());
+    observation.count(response.extensions().get::<Code>().map_or("ok", |code| code.name()));
     response
 }
 
-/// Recorded when dropped, which also happens if the caller hangs up.
-struct Observation {
+/// A request in the metrics. If it is dropped before it was counted, the caller has hung up.
+pub struct Observation {
     shared: Shared,
     started: Instant,
     route: &'static str,
-    code: &'static str,
+    timed: Once,
+    counted: Once,
+}
+
+impl Observation {
+    /// A request whose headers have just arrived.
+    #[must_use]
+    pub fn start(shared: &Shared, route: &'static str) -> Self {
+        Self { started: shared.env.now(), shared: shared.clone(), route, timed: Once::new(), counted: Once::new() }
+    }
+
+    /// The response starts. Only the first call has an effect.
+    pub fn time(&self) {
+        let (durations, elapsed) = (&self.shared.metrics.durations, self.shared.env.now() - self.started);
+        self.timed.call_once(|| durations.with_label_values(&[self.route]).observe(elapsed.as_secs_f64()));
+    }
+
+    /// The outcome is known. Only the first call has an effect.
+    pub fn count(&self, code: &'static str) {
+        self.time();
+        self.counted.call_once(|| self.shared.metrics.requests.with_label_values(&[self.route, code]).inc());
+    }
 }
 
 impl Drop for Observation {
     fn drop(&mut self) {
-        let (metrics, elapsed) = (&self.shared.metrics, self.shared.env.now() - self.started);
-        metrics.requests.with_label_values(&[self.route, self.code]).inc();
-        metrics.durations.with_label_values(&[self.route]).observe(elapsed.as_secs_f64());
+        self.count("cancelled");
     }
 }

@@ -3,23 +3,20 @@
 use std::collections::BTreeMap;
 
 use ringfleet_config::by_name::NamedSet;
-use ringfleet_proto::control::{MessageReport, Verb};
+use ringfleet_proto::control::MessageReport;
 use ringfleet_records::Layout;
 use serde_json::{Map, Value, json};
 
-use crate::batch;
 use crate::error::{ApiResult, json_response};
-use crate::request::Call;
+use crate::request::HttpCall;
+use crate::{batch, export};
 
-pub async fn serve(mut call: Call) -> ApiResult {
-    call.authorize(Verb::Types)?;
-    let session = call.session().await?;
+pub async fn serve(HttpCall { call, .. }: HttpCall) -> ApiResult {
     let mut document = Document::default();
-    for view in &session.directory().sets {
-        let timeout = call.time_left();
-        match NamedSet::with_id(&session, view.set_id(), timeout).await {
+    for set in export::describe_all(&call).await? {
+        match set {
             Ok(set) => document.add(&set),
-            Err(_) => document.missing.push(view.name.clone()),
+            Err(name) => document.missing.push(name),
         }
     }
     Ok(json_response(&document.finish(call.shared.options.tokens.is_some(), call.shared.options.client_ca.is_some())))

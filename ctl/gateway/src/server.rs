@@ -1,5 +1,6 @@
 //! Listening, TLS, connection limits and shutdown.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use futures_util::future::{BoxFuture, pending};
 use futures_util::{FutureExt, TryFutureExt};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -18,17 +20,13 @@ use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{BoundedTcp, Env, HTTP_REQUEST_LIMIT};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
 
-use crate::connections::{Busy, Connection, Connections};
+use crate::connections::{Busy, Connection};
 use crate::credentials::{self, ClientCertificate, Credentials};
-use crate::metrics::Metrics;
-use crate::readiness::{self, Readiness};
 use crate::routes::{self, GatewayState, Shared};
-use crate::sessions::Sessions;
-use crate::{Options, browser, health};
+use crate::{Options, browser, health, readiness};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_BYTES_MAX: usize = 32 << 10;
@@ -38,11 +36,51 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How long requests in progress may take after a signal.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The port for gRPC. The gateway accepts its connections, and `serve` speaks HTTP/2 on them.
+#[derive(Clone, Debug)]
+pub struct Grpc {
+    /// The address.
+    pub listen: SocketAddr,
+    /// The largest message of an Arrow Flight upload.
+    pub flight_bytes_max: usize,
+    /// The values of the label `route` that it uses.
+    pub routes: Vec<&'static str>,
+    /// Serves one connection to its end.
+    pub serve: fn(Accepted) -> BoxFuture<'static, Result<(), BoxError>>,
+}
+
+/// Why a connection has failed.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A connection's bytes, with or without TLS.
+pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
+
+/// A connection within the limit, after its TLS handshake.
+pub struct Accepted {
+    /// The gateway.
+    pub shared: Shared,
+    /// Its bytes.
+    pub stream: Box<dyn Io>,
+    /// To add to the extensions of each request.
+    pub certificate: Option<ClientCertificate>,
+    /// Its place among the connections.
+    pub slot: Arc<Connection>,
+}
+
+#[derive(Clone)]
+enum Protocol {
+    Http(Router),
+    Grpc(fn(Accepted) -> BoxFuture<'static, Result<(), BoxError>>),
+}
+
 /// A gateway that is bound to its address.
 pub struct Gateway {
     shared: Shared,
     listener: TcpListener,
     address: SocketAddr,
+    grpc: Option<(SocketAddr, TcpListener)>,
     health: Option<(SocketAddr, BoundedTcp)>,
 }
 
@@ -51,14 +89,20 @@ impl Gateway {
     pub async fn start(env: &Env, client: Client, options: Options) -> CtlResult<Self> {
         let attempt = "starting the gateway";
         check(&options).map_err(|cause| CtlError::usage(attempt, cause))?;
-        let credentials = watch::Sender::new(Arc::new(Credentials::load(&*env.disk(), &options)?));
-        let listen = || {
-            let listener = env.listen_tcp(options.listen)?;
+        let credentials = Credentials::load(&*env.disk(), &options)?;
+        let listen = |address| {
+            let listener = env.listen_tcp(address)?;
             listener.set_nonblocking(true)?;
             Ok::<_, std::io::Error>((listener.local_addr()?, TcpListener::from_std(listener)?))
         };
-        let (address, listener) = listen().map_err(|error| CtlError::failed(attempt, error))?;
-        let metrics = Metrics::new().map_err(|error| CtlError::failed(attempt, error))?;
+        let (address, listener) = listen(options.listen).map_err(|error| CtlError::failed(attempt, error))?;
+        let grpc = options.grpc.as_ref().map(|&Grpc { listen: address, .. }| {
+            listen(address).map_err(|error| CtlError::failed(format!("{attempt} with --grpc {address}"), error))
+        });
+        let grpc = grpc.transpose()?;
+        let state =
+            GatewayState::new(client, options, credentials).map_err(|error| CtlError::failed(attempt, error))?;
+        let GatewayState { options, client, sessions, readiness, metrics, .. } = &state;
         let health = options.health.map(|address| {
             let listen = || {
                 let (listener, refused) = (env.listen_tcp(address)?, metrics.health_refused.clone());
@@ -70,7 +114,6 @@ impl Gateway {
             listen().map_err(|error| CtlError::failed(format!("{attempt} with --http {address}"), error))
         });
         let health = health.transpose()?;
-        let (sessions, readiness) = (Sessions::new(client.clone()), Readiness::default());
         match client.session(options.timeout).await {
             Ok(session) => {
                 // If there is no node, the monitor logs that.
@@ -80,20 +123,7 @@ impl Gateway {
             Err(error @ (CallError::Refused(_) | CallError::Identity(_))) => return Err(call_error(attempt, &error)),
             Err(error) => tracing::warn!(%error, "the cluster is not reachable yet"),
         }
-        let state = GatewayState {
-            env: env.clone(),
-            client,
-            sessions,
-            credentials,
-            requests: Arc::new(Semaphore::new(options.requests_max)),
-            subscriptions: Arc::new(Semaphore::new(options.subscriptions_max)),
-            connections: Connections::new(options.connections_max, metrics.evicted.clone()),
-            readiness,
-            metrics,
-            stopping: watch::Sender::new(false),
-            options,
-        };
-        Ok(Self { shared: Arc::new(state), listener, address, health })
+        Ok(Self { shared: Arc::new(state), listener, address, grpc, health })
     }
 
     /// The base URL, with the port that was bound.
@@ -101,6 +131,13 @@ impl Gateway {
     pub fn url(&self) -> String {
         let scheme = if self.shared.options.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.address)
+    }
+
+    /// The location of gRPC as Arrow Flight writes it, if it has a port.
+    #[must_use]
+    pub fn grpc_url(&self) -> Option<String> {
+        let scheme = if self.shared.options.tls.is_some() { "grpc+tls" } else { "grpc" };
+        self.grpc.as_ref().map(|(address, _)| format!("{scheme}://{address}"))
     }
 
     /// The base URL of probes and metrics, if they have a port.
@@ -111,42 +148,25 @@ impl Gateway {
 
     /// Serves until `stop` completes. Then it ends event streams and lets requests in progress finish.
     pub async fn serve(self, stop: impl Future<Output = ()>) {
-        let Self { shared, listener, health, .. } = self;
+        let Self { shared, listener, grpc, health, .. } = self;
         let (env, options) = (&shared.env, &shared.options);
         let _reload = env.spawn("gateway credentials", credentials::reload(shared.clone())).abort_on_drop();
         let _monitor = env.spawn("gateway readiness", readiness::monitor(shared.clone())).abort_on_drop();
         let _health =
             health.map(|(_, port)| env.spawn("gateway health", health::serve(shared.clone(), port)).abort_on_drop());
-        let router = routes::router(&shared);
-        let mut stop = pin!(stop);
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = &mut stop => break,
-                accepted = listener.accept() => accepted,
-            };
-            let (stream, peer) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot accept a connection");
-                    env.sleep(ACCEPT_BACKOFF).await;
-                    continue;
-                }
-            };
-            let Some(slot) = shared.connections.admit(env).await else {
-                shared.metrics.refused.inc();
-                tracing::debug!(%peer, "refused a connection beyond the limit");
-                continue;
-            };
-            let (shared, router) = (shared.clone(), router.clone());
-            let serving = async move {
-                if let Err(error) = connection(&shared, router, stream, slot).await {
-                    tracing::debug!(%peer, error, "a connection failed");
-                }
-            };
-            env.spawn("gateway connection", serving).detach();
+        let grpc = async {
+            match grpc.zip(options.grpc.as_ref()) {
+                Some(((_, listener), grpc)) => accept(&shared, listener, Protocol::Grpc(grpc.serve)).await,
+                None => pending().await,
+            }
+        };
+        // The listeners close with their futures.
+        tokio::select! {
+            biased;
+            () = stop => {}
+            never = accept(&shared, listener, Protocol::Http(routes::router(&shared))) => match never {},
+            never = grpc => match never {},
         }
-        drop(listener);
         shared.stopping.send_replace(true);
         let closed = shared.connections.slots.acquire_many(u32::try_from(options.connections_max).unwrap_or(u32::MAX));
         if env.timeout(SHUTDOWN_TIMEOUT, closed).await.is_err() {
@@ -156,9 +176,11 @@ impl Gateway {
 }
 
 fn check(options: &Options) -> Result<(), String> {
-    if !options.listen.ip().is_loopback() && (options.tls.is_none() || !options.needs_credentials()) {
-        let needs = "--tls-cert and --tls-key, and --tokens or --client-certificates";
-        return Err(format!("{} is not a loopback address, so it needs {needs}", options.listen.ip()));
+    for address in options.grpc.iter().map(|grpc| grpc.listen).chain([options.listen]) {
+        if !address.ip().is_loopback() && (options.tls.is_none() || !options.needs_credentials()) {
+            let needs = "--tls-cert and --tls-key, and --tokens or --client-certificates";
+            return Err(format!("{} is not a loopback address, so it needs {needs}", address.ip()));
+        }
     }
     if options.client_ca.is_some() && options.tls.is_none() {
         return Err("--client-certificates needs --tls-cert and --tls-key".to_owned());
@@ -175,33 +197,66 @@ fn check(options: &Options) -> Result<(), String> {
     }
 }
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
+async fn accept(shared: &Shared, listener: TcpListener, protocol: Protocol) -> Infallible {
+    let env = &shared.env;
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::debug!(%error, "cannot accept a connection");
+                env.sleep(ACCEPT_BACKOFF).await;
+                continue;
+            }
+        };
+        let Some(slot) = shared.connections.admit(env).await else {
+            shared.metrics.refused.inc();
+            tracing::debug!(%peer, "refused a connection beyond the limit");
+            continue;
+        };
+        let (shared, protocol) = (shared.clone(), protocol.clone());
+        let serving = async move {
+            if let Err(error) = connection(shared, protocol, stream, slot).await {
+                tracing::debug!(%peer, error, "a connection failed");
+            }
+        };
+        env.spawn("gateway connection", serving).detach();
+    }
+}
 
-async fn connection(shared: &Shared, router: Router, stream: TcpStream, slot: Arc<Connection>) -> Result<(), BoxError> {
+async fn connection(
+    shared: Shared,
+    protocol: Protocol,
+    stream: TcpStream,
+    slot: Arc<Connection>,
+) -> Result<(), BoxError> {
     stream.set_nodelay(true)?;
     // Some sandboxed kernels lack this option. The connection limit still holds there.
     let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, WRITE_TIMEOUT_MS);
-    let tls = shared.credentials.borrow().tls.clone();
-    let Some(tls) = tls else { return http(shared, router, stream, None, slot).await };
-    let handshake = async {
-        Ok::<_, BoxError>(shared.env.timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await??)
+    let tls = match protocol {
+        Protocol::Http(_) => shared.credentials.borrow().tls.clone(),
+        Protocol::Grpc(_) => shared.credentials.borrow().tls_for_grpc.clone(),
     };
-    let stream = tokio::select! {
-        biased;
-        () = slot.evicted() => return Ok(()),
-        stream = handshake => stream.inspect_err(|_| shared.metrics.handshake_failed.inc())?,
+    let accepted = if let Some(tls) = tls {
+        let handshake = async {
+            Ok::<_, BoxError>(shared.env.timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await??)
+        };
+        let stream = tokio::select! {
+            biased;
+            () = slot.evicted() => return Ok(()),
+            stream = handshake => stream.inspect_err(|_| shared.metrics.handshake_failed.inc())?,
+        };
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned().map(ClientCertificate);
+        Accepted { shared, stream: Box::new(stream), certificate, slot }
+    } else {
+        Accepted { shared, stream: Box::new(stream), certificate: None, slot }
     };
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned().map(ClientCertificate);
-    http(shared, router, stream, certificate, slot).await
+    match protocol {
+        Protocol::Http(router) => http(router, accepted).await,
+        Protocol::Grpc(serve) => serve(accepted).await,
+    }
 }
 
-async fn http(
-    shared: &Shared,
-    router: Router,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    certificate: Option<ClientCertificate>,
-    slot: Arc<Connection>,
-) -> Result<(), BoxError> {
+async fn http(router: Router, Accepted { shared, stream, certificate, slot }: Accepted) -> Result<(), BoxError> {
     let serving = slot.clone();
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         if let Some(certificate) = &certificate {

@@ -66,12 +66,18 @@ impl Sessions {
         }
     }
 
+    /// One of the places for batches, uploads and exports.
+    pub async fn place(&self, timeout: Duration) -> ApiResult<OwnedSemaphorePermit> {
+        match self.client.env().timeout(timeout.min(BATCH_WAIT), self.batches.clone().acquire_owned()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            _ => Err(Code::Busy.because(format!("the gateway has {BATCHES_MAX} batches in progress"))),
+        }
+    }
+
     pub async fn borrow(&self, timeout: Duration) -> ApiResult<Borrowed> {
         let env = self.client.env();
         let deadline = env.now() + timeout;
-        let Ok(Ok(permit)) = env.timeout(timeout.min(BATCH_WAIT), self.batches.clone().acquire_owned()).await else {
-            return Err(Code::Busy.because(format!("the gateway has {BATCHES_MAX} batches in progress")));
-        };
+        let permit = self.place(timeout).await?;
         let idle = std::iter::from_fn(|| self.pool().idle.pop()).find(|session| !session.has_ended());
         let session = match idle {
             Some(session) => session,

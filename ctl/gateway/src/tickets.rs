@@ -5,11 +5,11 @@
 
 use ring::hmac;
 use ringfleet_config::by_name::check_topic;
-use ringfleet_proto::control::Verb;
 use serde_json::json;
 
+use crate::access::Action;
 use crate::error::{ApiResult, Code, json_response};
-use crate::request::Call;
+use crate::request::HttpCall;
 
 const LIFETIME_MS: u64 = 60_000;
 const TAG_BYTES: usize = 32;
@@ -54,9 +54,9 @@ pub fn invalid() -> crate::error::ApiError {
 }
 
 /// Answers with the URL to give to `EventSource`. It has no ticket if the gateway needs no credentials.
-pub async fn issue(call: Call) -> ApiResult {
-    call.authorize(Verb::Ask)?;
-    let (shared, topic) = (&call.shared, call.parameter("topic").to_owned());
+pub async fn issue(HttpCall { call, path, .. }: HttpCall) -> ApiResult {
+    let (shared, topic) = (&call.shared, path.named("topic").to_owned());
+    call.authorize(Action::Subscribe, &topic)?;
     let mut signer = None;
     if shared.options.needs_credentials() {
         let missing = || Code::Forbidden.because("a ticket is issued for a bearer token, not for a certificate");

@@ -1,32 +1,25 @@
 //! Topics as server-sent events.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequest, FromRequestParts, Path, Request, State};
-use axum::http::request::Parts;
 use axum::response::IntoResponse;
 use axum::response::sse::{self, KeepAlive, Sse};
 use futures_util::{StreamExt, stream};
-use ringfleet_client::{Event, KeyType, Published, Session, Subscription};
-use ringfleet_config::by_name::{NamedSet, check_topic, undecoded};
-use ringfleet_config::keys;
-use ringfleet_proto::control::{Verb, allowed};
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use crate::actors::about;
-use crate::credentials::Credentials;
 use crate::error::{ApiError, ApiResult, Code};
-use crate::request::Call;
+use crate::feed::{Event, Feed, Message};
+use crate::json::about;
+use crate::request::HttpCall;
 use crate::routes::Shared;
 
 /// A browser reconnects after this long, and up to as long again, so that not all come at once.
 const RETRY_MS: u64 = 1000;
 
-/// The parameters that matter before the request is authenticated. [`Call`] checks the whole query.
+/// The parameters that matter before the request is authenticated. [`HttpCall`] checks the whole query.
 #[derive(Default, Deserialize)]
 struct BrowserQuery {
     ticket: Option<String>,
@@ -52,7 +45,7 @@ pub async fn subscribe(State(shared): State<Shared>, request: Request) -> ApiRes
 }
 
 /// No other route accepts a ticket.
-async fn authenticate(shared: &Shared, request: Request, ticket: Option<&str>) -> ApiResult<Call> {
+async fn authenticate(shared: &Shared, request: Request, ticket: Option<&str>) -> ApiResult<HttpCall> {
     let (mut parts, body) = request.into_parts();
     if let Some(ticket) = ticket.filter(|_| shared.options.needs_credentials()) {
         let topic = Path::<String>::from_request_parts(&mut parts, shared).await;
@@ -60,35 +53,23 @@ async fn authenticate(shared: &Shared, request: Request, ticket: Option<&str>) -
         let holder = shared.credentials.borrow().redeem(ticket, &topic, shared.env.wall_ms())?;
         parts.extensions.insert(holder);
     }
-    Call::from_request(Request::from_parts(parts, body), shared).await
+    HttpCall::from_request(Request::from_parts(parts, body), shared).await
 }
 
 /// The response starts once the subscription is in effect on every node.
-async fn open(mut call: Call) -> ApiResult {
-    call.authorize(Verb::Ask)?;
-    let shared = call.shared.clone();
-    let mut credentials = shared.credentials.subscribe();
-    // They may have changed since this request was authenticated.
-    credentials.mark_changed();
-    let slot = shared.subscriptions.clone().try_acquire_owned().map_err(|_| {
-        Code::Busy.because(format!("the gateway has {} open subscriptions", shared.options.subscriptions_max))
-    })?;
-    let session = call.session().await?;
-    let topic = call.parameter("topic").to_owned();
-    check_topic(&shared.client, &topic, call.time_left() / 2).await?;
-    let subscription = session.subscribe(&topic, call.when_slow, call.time_left()).await;
-    let subscription = subscription.map_err(|error| Code::Unavailable.because(error))?;
-
+async fn open(HttpCall { call, path, when_slow, .. }: HttpCall) -> ApiResult {
+    let feed = Feed::open(&call, path.named("topic"), when_slow).await?;
     // Topics have no replay, so a reader that reconnects may have missed messages. The ID makes browsers say so.
-    let first = match call.parts.headers.contains_key("last-event-id") {
-        true => gap(&shared, "disconnected", None).id("0"),
-        false => sse::Event::default().id("0").comment("subscribed"),
+    let first = if call.parts.headers.contains_key("last-event-id") {
+        call.shared.metrics.gaps.inc();
+        encode(Event::Gap { reason: "disconnected", missed: None }).id("0")
+    } else {
+        sse::Event::default().id("0").comment("subscribed")
     };
-    let feed = Feed { shared, request: call.parts, credentials, session, subscription, _slot: slot };
     let events = stream::unfold(Some(feed), |feed| async move {
         let mut feed = feed?;
-        Some(match feed.next().await {
-            Ok(event) => (event, Some(feed)),
+        Some(match feed.read().await {
+            Ok(event) => (encode(event), Some(feed)),
             Err(error) => (error_event(&error), None),
         })
     });
@@ -101,56 +82,15 @@ fn error_event(error: &ApiError) -> sse::Event {
     sse::Event::default().event("error").data(error.body().to_string())
 }
 
-fn gap(shared: &Shared, reason: &str, missed: Option<u64>) -> sse::Event {
-    shared.metrics.gaps.inc();
-    sse::Event::default().event("gap").data(json!({ "reason": reason, "missed": missed }).to_string())
-}
-
-struct Feed {
-    shared: Shared,
-    request: Parts,
-    credentials: watch::Receiver<Arc<Credentials>>,
-    session: Session,
-    subscription: Subscription,
-    _slot: OwnedSemaphorePermit,
-}
-
-impl Feed {
-    async fn next(&mut self) -> ApiResult<sse::Event> {
-        loop {
-            let event = tokio::select! {
-                biased;
-                () = self.shared.stopped() => return Err(Code::Unavailable.because("the gateway is stopping")),
-                Ok(()) = self.credentials.changed() => None,
-                event = self.subscription.next() => Some(event.map_err(|error| Code::Unavailable.because(error))?),
-            };
-            match event {
-                Some(Event::Message(published)) => {
-                    return Ok(message(&self.shared, &self.session, &mut self.subscription, published).await);
-                }
-                Some(Event::Gap(lost)) => return Ok(gap(&self.shared, lost.reason.name(), lost.missed)),
-                None if allowed(self.shared.role(&self.request)?, Verb::Ask) => {}
-                None => return Err(Code::Forbidden.because("the token's role may no longer subscribe")),
-            }
+fn encode(event: Event) -> sse::Event {
+    match event {
+        Event::Message(Message { set, key, timestamp, message, fields }) => {
+            let mut data = about(&set, &key, timestamp);
+            (data["message"], data["fields"]) = (message.into(), fields);
+            sse::Event::default().id(timestamp.0.to_string()).data(data.to_string())
+        }
+        Event::Gap { reason, missed } => {
+            sse::Event::default().event("gap").data(json!({ "reason": reason, "missed": missed }).to_string())
         }
     }
-}
-
-async fn message(
-    shared: &Shared,
-    session: &Session,
-    subscription: &mut Subscription,
-    published: Published,
-) -> sse::Event {
-    let Published { set, timestamp, kind, message: ref payload, .. } = published;
-    // The set may have been deleted since it published.
-    let (set, key_type, (message, fields)) = match NamedSet::with_id(session, set, shared.options.timeout).await {
-        Ok(set) => (set.view.name.clone(), set.key_type, set.decode(kind, payload)),
-        Err(_) => (set.to_string(), KeyType::Number, undecoded(kind, payload)),
-    };
-    shared.metrics.messages.inc();
-    let key = keys::of_publisher(subscription, &published, key_type, shared.options.timeout).await;
-    let mut data = about(&set, &key, timestamp);
-    (data["message"], data["fields"]) = (message.into(), fields);
-    sse::Event::default().id(timestamp.0.to_string()).data(data.to_string())
 }

@@ -1,4 +1,4 @@
-//! `ringfleet gateway`: serves the cluster's actors over HTTP.
+//! `ringfleet gateway`: serves the cluster's actors over HTTP, gRPC and Arrow Flight.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,20 +6,19 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, value_parser};
-use ringfleet_gateway::{Gateway, Options};
+use ringfleet_gateway::{Gateway, Grpc, Options};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
 use crate::app::App;
 use crate::args::duration;
-use crate::error::CtlResult;
+use crate::error::{CtlError, CtlResult};
 use crate::out;
 use crate::settings::asked_to_stop;
 
 /// Connections beyond those that requests and subscriptions can keep busy, by default.
 const SPARE_CONNECTIONS: usize = 256;
-/// A load balancer answers 502 if the gateway closes a connection first. This outlasts one that keeps them for ten minutes.
-const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(620);
+const FLIGHT_MIB_DEFAULT: u16 = 64;
 
 /// Arguments of `gateway`.
 #[derive(Debug, Args)]
@@ -65,6 +64,15 @@ pub struct ServingArgs {
     /// Open connections; a further one closes the longest idle. By default 256 more than requests and event streams.
     #[arg(long, value_name = "N")]
     max_connections: Option<u32>,
+    /// Also serve gRPC and Arrow Flight, on this address. TLS, credentials and limits are those of --listen.
+    #[arg(long, value_name = "IP:PORT")]
+    grpc: Option<SocketAddr>,
+    /// Largest record batch of a Flight upload; 64 by default.
+    #[arg(long, value_name = "MIB", requires = "grpc", value_parser = value_parser!(u16).range(1..=1024))]
+    max_flight_mib: Option<u16>,
+    /// Print the .proto file of the gRPC service, and exit.
+    #[arg(long)]
+    print_proto: bool,
 }
 
 impl ServingArgs {
@@ -75,6 +83,18 @@ impl ServingArgs {
     }
 }
 
+/// The `.proto` file, and what makes the port.
+type GrpcSupport = (&'static str, fn(SocketAddr, usize) -> Grpc);
+
+#[cfg(feature = "grpc")]
+const GRPC: Option<GrpcSupport> = Some((ringfleet_rpc::PROTO, ringfleet_rpc::port));
+#[cfg(not(feature = "grpc"))]
+const GRPC: Option<GrpcSupport> = None;
+
+fn grpc_support() -> CtlResult<GrpcSupport> {
+    GRPC.ok_or_else(|| CtlError::usage("using gRPC", "this binary was built without the feature `grpc`"))
+}
+
 /// Prints the URL, and serves until SIGTERM or SIGINT.
 pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
     run_with(app, args, ServingArgs::default()).await
@@ -82,10 +102,16 @@ pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
 
 /// As [`run`], with the further flags.
 pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> CtlResult {
+    if serving.print_proto {
+        return out::write_text(grpc_support()?.0);
+    }
+    let flight_bytes_max = usize::from(serving.max_flight_mib.unwrap_or(FLIGHT_MIB_DEFAULT)) << 20;
+    let grpc = serving.grpc.map(|listen| grpc_support().map(|(_, port)| port(listen, flight_bytes_max))).transpose()?;
     let busy_max = usize::from(args.max_requests) + usize::from(args.max_subscriptions);
     let cluster = app.context()?.cluster;
     let options = Options {
         listen: args.listen,
+        grpc,
         health: serving.http,
         tls: args.tls_cert.zip(args.tls_key),
         tokens: args.tokens,
@@ -97,7 +123,7 @@ pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> Ctl
         requests_max: args.max_requests.into(),
         subscriptions_max: args.max_subscriptions.into(),
         connections_max: serving.max_connections.map_or(busy_max + SPARE_CONNECTIONS, |limit| limit as usize),
-        idle_timeout: serving.idle_timeout.unwrap_or(IDLE_TIMEOUT_DEFAULT),
+        idle_timeout: serving.idle_timeout.unwrap_or(Options::default().idle_timeout),
     };
     // Each connection is a file. If the limit cannot be raised, connections wait in the listen queue.
     let hard_limit = getrlimit(Resource::Nofile).maximum;
@@ -115,6 +141,10 @@ pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> Ctl
     if let Some(url) = gateway.health_url() {
         text += &format!("probes and metrics on {url}\n");
         value["http_url"] = url.into();
+    }
+    if let Some(url) = gateway.grpc_url() {
+        text += &format!("gRPC and Arrow Flight on {url}\n");
+        value["grpc_url"] = url.into();
     }
     out::print(app.global.output, &value, |_| text)?;
     gateway.serve(stop).await;

@@ -4,6 +4,7 @@
 {{- if not (or $gateway.tokensSecret $gateway.clientCertificates) }}
 {{- fail "gateway.enabled needs gateway.tokensSecret or gateway.clientCertificates" }}
 {{- end }}
+{{- $grpc := $gateway.grpc | default dict }}
 {{- $metadata := include "ringfleet.metadata" (list . "gateway") }}
 {{- $labels := include "ringfleet.selector" (list . "gateway") | fromYaml | toJson }}
 apiVersion: v1
@@ -14,6 +15,10 @@ spec:
   selector: {{ $labels }}
   ports:
     - {name: https, port: 7480, appProtocol: https}
+    {{- if $grpc.enabled }}
+    # The gateway ends TLS itself, so a service mesh must pass the bytes through.
+    - {name: grpc, port: 7481, appProtocol: tls}
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -40,6 +45,12 @@ spec:
             {{- with $gateway.idleTimeoutSeconds }}
             - --idle-timeout={{ int . }}s
             {{- end }}
+            {{- if $grpc.enabled }}
+            - --grpc=0.0.0.0:7481
+            {{- with $grpc.maxFlightMiB }}
+            - --max-flight-mib={{ int . }}
+            {{- end }}
+            {{- end }}
             - --config=/etc/ringfleet/context/config.yaml
             - --tls-cert=/etc/ringfleet/server/tls.crt
             - --tls-key=/etc/ringfleet/server/tls.key
@@ -62,6 +73,9 @@ spec:
           ports:
             - {name: https, containerPort: 7480}
             - {name: http, containerPort: 7401, protocol: TCP}
+            {{- if $grpc.enabled }}
+            - {name: grpc, containerPort: 7481}
+            {{- end }}
           # Keeps serving while the Service stops routing to this pod.
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
           livenessProbe:
@@ -100,7 +114,11 @@ spec:
   podSelector: {matchLabels: {{ $labels }}}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7480, protocol: TCP}]
+    - ports:
+        - {port: 7480, protocol: TCP}
+        {{- if $grpc.enabled }}
+        - {port: 7481, protocol: TCP}
+        {{- end }}
       from: {{ toJson $gateway.callers }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,138 @@
+//! A durable topic on behalf of a caller, from an offset on. The gateway stores nothing: the caller keeps its [`Position`].
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+use std::vec::IntoIter;
+
+use ringfleet_client::topics::{Record, Start, TopicError, TopicReader};
+use ringfleet_config::by_name::{LookupError, NamedSet, undecoded};
+use ringfleet_config::error::chain;
+use ringfleet_records::Key;
+
+use crate::call::Call;
+use crate::error::{ApiError, ApiResult, Code};
+use crate::feed::{Message, Subscriber};
+
+/// How long one request waits for a new message.
+const POLL: Duration = Duration::from_secs(10);
+
+/// Where to go on. An offset alone means another message once its topic is declared anew, or restored from a checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    topic_id: u64,
+    timeline: u64,
+    /// That of the next message.
+    pub offset: u64,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.topic_id, self.timeline, self.offset)
+    }
+}
+
+impl FromStr for Position {
+    type Err = ApiError;
+
+    fn from_str(text: &str) -> ApiResult<Self> {
+        match text.splitn(4, '.').map(str::parse).collect::<Vec<_>>()[..] {
+            [Ok(topic_id), Ok(timeline), Ok(offset)] => Ok(Self { topic_id, timeline, offset }),
+            _ => Err(Code::BadRequest.because("the resume token is not one that the gateway has sent")),
+        }
+    }
+}
+
+/// Where a history begins.
+#[derive(Clone, Copy, Debug)]
+pub enum Beginning {
+    /// At an edge or offset of the topic as it is now.
+    At(Start),
+    /// Where an earlier one ended.
+    Resumed(Position),
+}
+
+/// The messages of a durable topic, in order and without holes.
+pub struct History {
+    /// After the last message that [`History::read`] has given.
+    pub position: Position,
+    subscriber: Subscriber,
+    reader: TopicReader,
+    records: IntoIter<Record>,
+    /// The set of the last of these records. `None` inside if it is deleted.
+    publisher: Option<(String, Option<NamedSet>)>,
+}
+
+impl History {
+    /// Takes the place of a subscription, and holds no slot of a request.
+    pub async fn open(call: &Call, topic: &str, beginning: Beginning) -> ApiResult<Self> {
+        let subscriber = Subscriber::admit(call, topic)?;
+        let mut reader = call.shared.client.read_topic(topic, Start::Earliest, call.timeout).await?;
+        let info = reader.info();
+        let offset = match beginning {
+            Beginning::At(start) => start.offset_in(info),
+            Beginning::Resumed(Position { topic_id, timeline, offset }) => {
+                let other =
+                    || Code::OffsetOutOfRange.because("the resume token is of another topic, or another history of it");
+                info.resume_at(timeline, offset).filter(|_| topic_id == info.id).ok_or_else(other)?
+            }
+        };
+        if offset < info.start {
+            return Err(TopicError::Expired { offset, start: info.start }.into());
+        } else if offset > info.end {
+            return Err(TopicError::Ahead { offset, end: info.end }.into());
+        }
+        let position = Position { topic_id: info.id, timeline: info.timeline, offset };
+        reader.seek(offset);
+        Ok(Self { position, subscriber, reader, records: IntoIter::default(), publisher: None })
+    }
+
+    /// The next message and its offset. After an error the history has ended.
+    pub async fn read(&mut self) -> ApiResult<(u64, Message)> {
+        // A long backlog must not delay a revocation.
+        self.subscriber.wait(std::future::ready(())).await?;
+        let record = loop {
+            if let Some(record) = self.records.next() {
+                break record;
+            }
+            self.records = self.subscriber.wait(self.reader.read(POLL)).await??.into_iter();
+            (self.position.timeline, self.publisher) = (self.reader.info().timeline, None);
+        };
+        let publisher = match self.publisher.take() {
+            Some((name, set)) if *name == *record.set => (name, set),
+            _ => (record.set.to_string(), self.find(&record.set).await?),
+        };
+        let (name, set) = self.publisher.insert(publisher);
+        let text = record.key_text.as_deref().map(str::to_owned);
+        let (key, (message, fields)) = match set {
+            Some(set) => (Key::new(set.key_type, record.key, text), set.decode(record.kind, &record.message)),
+            None => (Key { hash: record.key, text }, undecoded(record.kind, &record.message)),
+        };
+        self.position.offset = record.offset + 1;
+        self.subscriber.shared.metrics.messages.inc();
+        Ok((record.offset, Message { set: name.clone(), key, timestamp: record.timestamp, message, fields }))
+    }
+
+    /// A set that cannot be looked up now ends the history, so that the caller does not move past a message without its fields.
+    async fn find(&mut self, set: &str) -> ApiResult<Option<NamedSet>> {
+        let shared = &self.subscriber.shared;
+        let session = shared.sessions.shared(shared.options.timeout).await?;
+        match NamedSet::find(&shared.client, &session, set, shared.options.timeout).await {
+            Err(LookupError::UnknownSet(_)) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+}
+
+impl From<TopicError> for ApiError {
+    fn from(error: TopicError) -> Self {
+        let code = match error {
+            TopicError::Unknown { .. } => Code::NotFound,
+            TopicError::Expired { .. } | TopicError::Ahead { .. } => Code::OffsetOutOfRange,
+            TopicError::Damaged { .. } => Code::Damaged,
+            TopicError::Invalid(_) => Code::BadRequest,
+            _ => Code::Unavailable,
+        };
+        code.because(chain(&error))
+    }
+}

@@ -1,0 +1,53 @@
+//! The routes of actors: operations with JSON in and out.
+
+use ringfleet_abi::Hlc;
+use ringfleet_records::batch::Item;
+use ringfleet_records::{Key, Keys, Layout};
+use serde_json::{Value, json};
+
+use crate::access::Action;
+use crate::error::{ApiResult, Code, json_response};
+use crate::request::HttpCall;
+use crate::{actors, batch};
+
+pub async fn tell(request: HttpCall) -> ApiResult {
+    let (call, path, fields) = request.with_json(Action::Tell).await?;
+    actors::tell(&call, path.named("set"), path.named("key"), path.named("message"), &fields).await?;
+    Ok(json_response(&json!({ "handled": true })))
+}
+
+pub async fn ask(request: HttpCall) -> ApiResult {
+    let (call, path, fields) = request.with_json(Action::Ask).await?;
+    let (message, fields) =
+        actors::ask(&call, path.named("set"), path.named("key"), path.named("message"), &fields).await?;
+    Ok(json_response(&json!({ "message": message, "fields": fields })))
+}
+
+pub async fn state(HttpCall { call, path, .. }: HttpCall) -> ApiResult {
+    let state = actors::state(&call, path.named("set"), path.named("key")).await?;
+    let mut body = about(path.named("set"), &state.key, state.timestamp);
+    (body["fields"], body["failure"]) = (state.fields, state.failure.into());
+    Ok(json_response(&body))
+}
+
+pub async fn batch(request: HttpCall) -> ApiResult {
+    let (call, path, text) = request.with_json(Action::Tell).await?;
+    let items = Item::parse_all(&text).map_err(|error| {
+        Code::BadRequest.because(format!(r#"a batch is an array of {{"key": ..., "fields": {{...}}}}: {error}"#))
+    })?;
+    let encode = |item: Item, keys: &Keys, layout: &Layout| item.encode(keys, layout).map_err(|it| it.to_string());
+    let summary = batch::tell(&call, path.named("set"), path.named("message"), items, encode).await?;
+    Ok(json_response(&summary.to_json()))
+}
+
+/// Names an actor and an instant. 64-bit numbers are repeated as strings, because JavaScript rounds them.
+pub fn about(set: &str, key: &Key, timestamp: Hlc) -> Value {
+    json!({
+        "set": set,
+        "key": key.to_json(),
+        "key_hex": key.hex(),
+        "timestamp": timestamp.0,
+        "timestamp_hex": format!("{:#018x}", timestamp.0),
+        "unix_ms": timestamp.wall_ms(),
+    })
+}

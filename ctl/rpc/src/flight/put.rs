@@ -1,0 +1,122 @@
+//! `DoPut`: one tell per row, in order. Whatever ends an upload, the rows sent are a prefix of it, and the caller is told its length.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use arrow_flight::flight_descriptor::DescriptorType;
+use arrow_flight::{FlightData, FlightDescriptor, PutResult};
+use ringfleet_gateway::batch::Upload;
+use ringfleet_gateway::{ApiResult, Code, Shared};
+use ringfleet_records::Rows;
+use ringfleet_records::arrow::BatchEncoder;
+use serde::Deserialize;
+use tonic::{Status, Streaming};
+
+use super::Many;
+use super::batches::Batches;
+use crate::dispatch::Admitted;
+use crate::outbox::{self, Outbox};
+use crate::status::status_after;
+
+/// Rows that are encoded and sorted at a time, unless their payloads exceed [`CHUNK_BYTES`].
+const CHUNK_ROWS: usize = 32 << 10;
+const CHUNK_BYTES: usize = 1 << 20;
+/// How long an upload goes on during a shutdown. The rest of the gateway's 20 s is for its last rows to be handled.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(8);
+const DESCRIPTOR: &str = r#"the descriptor must be the path SET, MESSAGE or the command {"set": ..., "message": ...}"#;
+
+/// What the descriptor says.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Target {
+    set: String,
+    message: String,
+    key_column: Option<String>,
+    key_form: Option<String>,
+}
+
+impl Target {
+    fn of(descriptor: &FlightDescriptor) -> ApiResult<Self> {
+        match (descriptor.r#type(), &descriptor.path[..]) {
+            (DescriptorType::Path, [set, message]) => {
+                Ok(Self { set: set.clone(), message: message.clone(), key_column: None, key_form: None })
+            }
+            (DescriptorType::Cmd, _) => serde_json::from_slice(&descriptor.cmd)
+                .map_err(|error| Code::BadRequest.because(format!("{DESCRIPTOR}: {error}"))),
+            _ => Err(Code::BadRequest.because(DESCRIPTOR)),
+        }
+    }
+}
+
+/// The task goes on if the caller hangs up, so that what was queued keeps its place among the batches until it is handled.
+pub fn start(admitted: Admitted, messages: Streaming<FlightData>) -> Many<PutResult> {
+    let env = admitted.call.shared.env.clone();
+    outbox::spawn(&env, 1, |outbox| async move { run(&admitted, messages, &outbox).await })
+}
+
+async fn run(admitted: &Admitted, messages: Streaming<FlightData>, outbox: &Outbox<PutResult>) -> Result<(), Status> {
+    let mut call = admitted.call.clone();
+    let opening = async {
+        let (descriptor, batches) = Batches::open(&call.shared, messages).await?;
+        let target = Target::of(&descriptor)?;
+        call.set_key_form(target.key_form.as_deref().unwrap_or("auto"))?;
+        call.restart_timeout();
+        ApiResult::Ok((Upload::open(&call, &target.set, &target.message).await?, batches, target.key_column))
+    };
+    let (mut upload, batches, key_column) = opening.await.map_err(|error| admitted.fail(&error))?;
+    let sending = send(&call.shared, &mut upload, batches, key_column.as_deref().unwrap_or("key"));
+    let (cause, count) = (sending.await.err(), upload.count());
+
+    let summary = upload.finish().await.map_err(|mut error| {
+        error.message += &format!("; the first {count} rows were sent, and no others");
+        if let Some(cause) = &cause {
+            error.message += &format!(", because: {}", cause.message);
+        }
+        admitted.fail(&error)
+    })?;
+    // The queue has room for this, so it fails only if nobody is left to tell.
+    let _ = outbox.send(PutResult { app_metadata: summary.to_json().to_string().into() }).await;
+    if let Some(cause) = cause {
+        admitted.observation.count(cause.code.name());
+        return Err(status_after(count, &cause));
+    }
+    // Most callers never read the result, so it is not enough to count failures there.
+    if summary.failed > 0 {
+        let first = summary.failures.first().map(|failure| format!(", such as: {}", failure.message));
+        let cause = format!("all {count} rows were sent, and {} failed{}", summary.failed, first.unwrap_or_default());
+        return Err(admitted.fail(&Code::HandlerFailed.because(cause)));
+    }
+    admitted.observation.count("ok");
+    Ok(())
+}
+
+async fn send(shared: &Shared, upload: &mut Upload, mut batches: Batches, key_column: &str) -> ApiResult<()> {
+    let mut stopping = pin!(async {
+        shared.stopped().await;
+        shared.env.sleep(SHUTDOWN_GRACE).await;
+    });
+    let stopped = || Code::Unavailable.because("the gateway is stopping");
+    let encoder = BatchEncoder::new(&upload.layout, &batches.schema, key_column, &upload.keys);
+    let mut encoder = encoder.map_err(|error| Code::BadRequest.because(error))?;
+    let (mut rows, chunk_rows) = (Rows::new(), (CHUNK_BYTES / upload.layout.bytes().max(1)).clamp(1, CHUNK_ROWS));
+    loop {
+        let batch = tokio::select! {
+            biased;
+            () = &mut stopping => return Err(stopped()),
+            batch = batches.read() => batch?,
+        };
+        let Some(batch) = batch else { return Ok(()) };
+        for start in (0..batch.num_rows()).step_by(chunk_rows) {
+            rows.clear();
+            let encoded = encoder.encode(&batch.slice(start, chunk_rows.min(batch.num_rows() - start)), &mut rows);
+            tokio::select! {
+                biased;
+                () = &mut stopping => return Err(stopped()),
+                sent = upload.send(&rows) => sent?,
+            }
+            encoded.map_err(|error| Code::BadRequest.because(error))?;
+            // Lets other calls in, even if the session's window never fills.
+            tokio::task::yield_now().await;
+        }
+    }
+}
