@@ -31,3 +31,4 @@ mod table_files;
 mod tables;
 mod terminal;
 mod versions;
+mod web;

@@ -27,7 +27,7 @@ struct Gateway {
 }
 
 /// A client that trusts `roots`, and presents `identity` if there is one.
-fn http_client(
+pub fn http_client(
     roots: rustls::RootCertStore,
     identity: Option<(rustls::pki_types::CertificateDer<'static>, rustls::pki_types::PrivateKeyDer<'static>)>,
 ) -> Result<Client> {
@@ -72,32 +72,32 @@ async fn answer(request: RequestBuilder) -> Result<(u16, Value)> {
     Ok((status, serde_json::from_str(&text).with_context(|| format!("{status}: {text}"))?))
 }
 
-async fn ok(request: RequestBuilder) -> Result<Value> {
+pub async fn ok(request: RequestBuilder) -> Result<Value> {
     let (status, body) = answer(request).await?;
     ensure!(status == 200, "{status}: {body}");
     Ok(body)
 }
 
-async fn refused(request: RequestBuilder, expected: u16, words: &str) -> Result<()> {
+pub async fn refused(request: RequestBuilder, expected: u16, words: &str) -> Result<()> {
     let (status, body) = answer(request).await?;
     ensure!(status == expected && body["error"].to_string().contains(words), "not {expected} {words}: {status} {body}");
     Ok(())
 }
 
-struct Events {
+pub struct Events {
     response: Response,
     received: Vec<u8>,
 }
 
 impl Events {
-    async fn open(request: RequestBuilder) -> Result<Self> {
+    pub async fn open(request: RequestBuilder) -> Result<Self> {
         let response = request.send().await?.error_for_status()?;
         ensure!(response.headers()["content-type"] == "text/event-stream");
         Ok(Self { response, received: Vec::new() })
     }
 
     /// The type and data of the next event.
-    async fn next(&mut self) -> Result<(String, Value)> {
+    pub async fn next(&mut self) -> Result<(String, Value)> {
         let (kind, data) = self.next_text().await?;
         Ok((kind, serde_json::from_str(&data)?))
     }
@@ -117,7 +117,7 @@ impl Events {
     }
 }
 
-fn note(id: u64) -> Value {
+pub fn note(id: u64) -> Value {
     // The line breaks must not end a server-sent event.
     json!({ "id": id, "text": "é\n\nevent: gap\n", "urgent": true, "weight": 0.5, "wide": 1, "tags": [7] })
 }
