@@ -13,6 +13,7 @@ use ringfleet_commands::cmd::compile::CompileArgs;
 use ringfleet_commands::cmd::connector::ConnectorVerb;
 use ringfleet_commands::cmd::gateway::ServingArgs;
 use ringfleet_commands::cmd::node::TuningArgs;
+use ringfleet_commands::cmd::producer::ProducerVerb;
 use ringfleet_commands::cmd::table::TableVerb;
 use ringfleet_commands::cmd::topic::{HistoryArgs, TopicVerb};
 
@@ -52,6 +53,9 @@ pub(crate) enum ClusterVerb {
     /// Put, list, roll back and delete shared tables and models.
     #[command(subcommand)]
     Table(TableVerb),
+    /// List and forget the named producers of a durable set.
+    #[command(subcommand)]
+    Producer(ProducerVerb),
     /// List, show and delete durable topics.
     #[command(subcommand)]
     Topic(TopicVerb),

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Get started", "demo new dev doctor"),
     ("Compile for GPUs", "check codegen compile"),
     ("Manage actor sets", "apply scale delete restart checkpoint table topic"),
-    ("Send and receive", "tell ask broadcast subscribe load export connector"),
+    ("Send and receive", "tell ask broadcast subscribe load producer export connector"),
     ("Inspect", "status top get describe actor"),
     ("Move shards", "move drain cordon uncordon rebalance"),
     ("Run a cluster", "node coordinator gateway coordinators ca device"),

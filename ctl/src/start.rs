@@ -13,7 +13,7 @@ use ringfleet_bench::topics::{self, TopicsArgs};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
 use ringfleet_commands::cmd::connector::{self, ConnectorVerb};
-use ringfleet_commands::cmd::{check, codegen, compile, status, table, topic, watch};
+use ringfleet_commands::cmd::{check, codegen, compile, producer, status, table, topic, watch};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -80,6 +80,7 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
         let verb = ClusterVerb::from_arg_matches(matches)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| match &verb {
             ClusterVerb::Table(verb) => table::run(app, verb).await,
+            ClusterVerb::Producer(verb) => producer::run(app, verb).await,
             ClusterVerb::Topic(verb) => topic::run(app, verb).await,
         })
     } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("score")) {

@@ -333,9 +333,33 @@ GATEWAY = Board(
             by("instance, resource", "@gateway_slots_used / @gateway_slots"),
         ),
         Panel("Events", "mps", "Sent to subscribers.", by("type", rate("@gateway_events_total"))),
+        Panel("Flight rows", "mps", "Told by DoPut, and exported by DoGet.", by("call", rate("@gateway_flight_rows_total"))),
         Panel("Dropped connections", "cps", "By reason.", by("reason", rate("@gateway_connections_dropped_total"))),
     ],
     ("instance", "ringfleet_gateway_ready"),
+)
+
+CONNECTOR_RECORDS = rate("@connector_records_total")
+CONNECTORS = Board(
+    "ringfleet-connectors",
+    "Connectors",
+    [
+        Panel("Running", "short", "Moving what arrives.", total('@connector_state{state="running"}')),
+        Panel("Under backpressure", "short", "With a slow destination.", total('@connector_state{state="backpressure"}')),
+        Panel("Retrying", "short", "With an end that fails.", total('@connector_state{state="retrying"}')),
+    ],
+    [
+        Panel("Lag", "short", "Input offsets that are not stored yet.", by("connector", "@connector_lag")),
+        Panel("Records", "mps", "By outcome.", by("connector, outcome", CONNECTOR_RECORDS)),
+        Panel(
+            "Waiting for the destination",
+            "percentunit",
+            "Near 100%, the destination sets the pace.",
+            by("connector", rate("@connector_blocked_seconds_total")),
+        ),
+        Panel("Retries", "cps", "Restarts after a failure.", by("connector", rate("@connector_retries_total"))),
+    ],
+    ("connector", "ringfleet_connector_state"),
 )
 
 
@@ -390,7 +414,7 @@ def build(board: Board) -> dashboard.Dashboard:
 
 def main() -> None:
     folder = Path(sys.argv[1]) if len(sys.argv) > 1 else Path(__file__).parent / "../helm/ringfleet/files/dashboards"
-    for board in (CLUSTER, NODE, SET, COORDINATORS, GATEWAY):
+    for board in (CLUSTER, NODE, SET, COORDINATORS, GATEWAY, CONNECTORS):
         text = json.dumps(build(board).build(), cls=JSONEncoder, indent=1, sort_keys=True)
         (folder / f"{board.uid}.json").write_text(text + "\n")
 

@@ -19,7 +19,7 @@ use ringfleet_config::config::ConfigFile;
 use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
 use ringfleet_link::Role;
-use ringfleet_proto::control::ActorSet;
+use ringfleet_proto::control::{ActorSet, Durability};
 use ringfleet_records::read::{self, Column, Input, Reader};
 use ringfleet_records::write::{self, Writer};
 use ringfleet_records::{Format, Layout};
@@ -52,7 +52,7 @@ pub struct FilesArgs {
 struct Row {
     operation: String,
     rows_per_second: f64,
-    /// Of the client's tells for `load`, and of asks for `export`.
+    /// Of the client's tells for `load`, of the row before for `--producer`, and of asks for `export`.
     times_baseline: f64,
     peak_bytes: Option<u64>,
     peak_bytes_at_a_tenth: Option<u64>,
@@ -122,6 +122,19 @@ impl Bench<'_> {
             check_export(&self.folder.join(&file), count, total)?;
             rows.push(row(&format!("export {extension}"), rate, asks, peak));
         }
+
+        let journaled = format!("{name}-journal");
+        let mut set = ActorSet::new(&journaled, Counter::NAME);
+        (set.spec.shards, set.spec.durability) = (64, Durability::Journal);
+        apply::apply(self.cluster, set, "bench files", true).await?;
+        self.tell_all(&journaled, count).await?;
+        let load = ["load", &journaled, "Add", "in.csv", "--producer", "bench"];
+        let (plain, peak) = self.command(&load[..4], count).await?;
+        rows.push(row("load csv, journal", plain, tells, peak));
+        let (rate, peak) = self.command(&load, count).await?;
+        rows.push(row("load csv, journal, --producer", rate, plain, peak));
+        self.command(&["export", &journaled, "out.csv"], count).await?;
+        check_export(&self.folder.join("out.csv"), count, 3 * ADD.amount)?;
         Ok(rows)
     }
 

@@ -472,7 +472,9 @@ impl Cluster {
             self.scenario.has_wide_actors().then_some(<durable::wide::Depot as ringfleet_actor::Behaviour>::DESCRIPTOR);
         let herald =
             self.scenario.has_topics().then_some(<durable::topics::Herald as ringfleet_actor::Behaviour>::DESCRIPTOR);
-        let types = match TypeRegistry::new(types.into_iter().chain(reader).chain(depot).chain(herald)) {
+        let tally = <durable::producers::Tally as ringfleet_actor::Behaviour>::DESCRIPTOR;
+        let tally = self.scenario.has_producers().then_some(tally);
+        let types = match TypeRegistry::new(types.into_iter().chain(reader).chain(depot).chain(tally).chain(herald)) {
             Ok(types) => types,
             Err(error) => return self.violation(error.to_string()),
         };

@@ -31,6 +31,8 @@ pub async fn move_shards(cluster: Arc<Cluster>, checks: Arc<Checks>, client: Cli
             let (set, index) = (rng.pick(&[Hop::Relay, Hop::Sink]).name().to_owned(), rng.below(SHARDS.into()) as u16);
             let is_wide = cluster.scenario.has_wide_actors() && rng.chance(600_000);
             let set = if is_wide { crate::durable::wide::SET.to_owned() } else { set };
+            let is_fed = cluster.scenario.has_producers() && rng.chance(600_000);
+            let set = if is_fed { crate::durable::producers::SET.to_owned() } else { set };
             let publishes = cluster.scenario.has_topics() && rng.chance(700_000);
             let set = if publishes { crate::durable::topics::SET.to_owned() } else { set };
             // A node has one device with two workers, or two with one each.

@@ -17,6 +17,8 @@ pub enum Mutant {
     OldDisk,
     /// The monotonic clock stands still while a process is paused: as a lease would that is a countdown instead of an instant.
     StoppedClock,
+    /// A producer's positions are dropped before its name is opened again: as code would that does not keep them.
+    LostPositions,
     /// A bug in the shipped code.
     Code(Code),
 }
@@ -70,6 +72,7 @@ pub const MUTANTS: &[Entry] = &[
     machine(Mutant::ForgetfulDisk, "forgetful-disk", "C1", "crashes", 5),
     machine(Mutant::OldDisk, "old-disk", "C1", "crashes", 5),
     machine(Mutant::StoppedClock, "stopped-clock", "C2", "leases", 10),
+    machine(Mutant::LostPositions, "lost-positions", "C5", "journal-producers", 2),
     code(Code::SkipSync, "skip-sync", "C1", "crashes", 30, 5),
     code(Code::VoteInMemory, "vote-in-memory", "C1", "elections", 60, 60),
     code(Code::AppendEarly, "append-early", "C1", "blackouts", 60, 5),

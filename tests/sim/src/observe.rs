@@ -170,7 +170,8 @@ impl Observer {
             Some(says) if (says.start, says.applied) == (start, applied) => *says,
             _ => {
                 let known = raft.see_state(host, start, &state)?;
-                if known.is_new {
+                // Producers open sessions that no client has counted.
+                if known.is_new && !self.cluster.scenario.has_producers() {
                     lock(&self.checks.directory).opened(|session| state.session(SessionId(session)).is_some())?;
                 }
                 if known.is_new_view {

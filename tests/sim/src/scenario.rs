@@ -76,6 +76,12 @@ impl Scenario {
         self.name.ends_with("-wide")
     }
 
+    /// Whether clients feed a third set through named producers.
+    #[must_use]
+    pub fn has_producers(&self) -> bool {
+        self.name.ends_with("-producers")
+    }
+
     /// Whether the relays have text keys, and clients keep naming new ones.
     #[must_use]
     pub fn has_text_keys(&self) -> bool {
@@ -673,6 +679,19 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "journal-wide",
         about: "as journal, while the shards of wide actors migrate; every bulk message takes effect once, whole and in order",
         migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-producers",
+        about: "as journal, while shards migrate and named producers take over from each other; every record takes effect once",
+        migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "snapshot-producers",
+        about: "the same for checkpointed sets, whose producers rewind after each rollback",
+        migrates: true,
+        durability: Durability::Snapshot,
         ..JOURNAL
     },
 ];

@@ -62,6 +62,10 @@ impl Operator {
         if self.cluster.scenario.has_topics() {
             env.spawn("heralds", crate::durable::topics::apply_heralds(self.cluster.clone(), client.clone())).detach();
         }
+        if self.cluster.scenario.has_producers() {
+            env.spawn("tallies", crate::durable::producers::apply_tallies(self.cluster.clone(), client.clone()))
+                .detach();
+        }
         if self.cluster.scenario.has_wide_actors() {
             env.spawn("depots", crate::durable::wide::apply_depots(self.cluster.clone(), client.clone())).detach();
         }
@@ -234,7 +238,7 @@ impl Teller {
             }
         };
         if self.cluster.scenario.is_durable() {
-            Depositor::new(self.cluster, self.checks, host, env, session, relay).run(self.rng).await;
+            Depositor::new(self.cluster, self.checks, host, env, session, relay).run(self.rng, &client).await;
             return std::future::pending().await;
         }
         let own = u64::from(session.id().0);

@@ -69,6 +69,16 @@ fn full_seeds_bulk_messages_take_effect_once_through_moves_and_recoveries() {
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_records_of_producers_take_effect_once_through_takeovers_moves_and_recoveries() {
+    for (scenario, event) in [("journal-producers", "producers fenced"), ("snapshot-producers", "producers rewound")] {
+        let report = run(&plan(scenario, 2, 12)).expect("no trace is written");
+        assert_recovers(&report);
+        assert!(report.ops.contains_key(event) && report.ops.contains_key("producers audited"), "{:?}", report.ops);
+    }
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_durable_sets_keep_the_contract() {
     for scenario in SCENARIOS.iter().filter(|scenario| scenario.is_durable()) {
         let plan = |seed| plan(scenario.name, seed, scenario.seconds);

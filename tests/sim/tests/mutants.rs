@@ -47,3 +47,9 @@ fn full_mutants_a_disk_that_is_as_it_once_was_is_found() {
 fn full_mutants_a_clock_that_stands_still_with_its_process_is_found() {
     is_found(Mutant::StoppedClock, 1, &["C2: "]);
 }
+
+#[test]
+#[ignore = "full tier: mutants"]
+fn full_mutants_a_producer_that_loses_its_positions_is_found() {
+    is_found(Mutant::LostPositions, 1, &["was durable", "lost or repeated"]);
+}

@@ -15,6 +15,7 @@ mod device;
 mod files;
 mod key_texts;
 mod node;
+mod producers;
 mod table_files;
 mod text;
 mod topics;

@@ -29,6 +29,7 @@ pub mod load;
 pub mod migrate;
 pub mod new;
 pub mod node;
+pub mod producer;
 mod rollout;
 pub mod scale;
 pub mod status;

@@ -70,7 +70,8 @@ pub(super) struct Claim {
     pub(super) partitions: Vec<PartitionInfo>,
     /// Of the task.
     pub(super) wake: Arc<Notify>,
-    _task: TaskHandle,
+    /// In a lock only so that a producer is `Sync`.
+    _task: Mutex<TaskHandle>,
 }
 
 impl Claim {
@@ -87,7 +88,7 @@ impl Claim {
         drop(feed);
         let (token, wake) = (claim.holder.token, Arc::new(Notify::new()));
         let task = shared.env.spawn("client producer", progress::run(shared.clone(), claim, wake.clone()));
-        Self { session, route, token, entries, partitions, wake, _task: task.abort_on_drop() }
+        Self { session, route, token, entries, partitions, wake, _task: Mutex::new(task.abort_on_drop()) }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringfleet_abi::{KeySpace, SetId, ShardIndex, Verdict};
 use ringfleet_actor::Message;
-use ringfleet_client::{AskError, RefusedReason, Session};
+use ringfleet_client::{AskError, Client, RefusedReason, Session};
 use ringfleet_env::Env;
 use ringfleet_proto::control::Durability;
 use ringfleet_proto::control::durability::RecoveryPolicy;
@@ -15,6 +15,7 @@ use ringfleet_store::Store;
 
 use super::actors::{Audit, Deposit, Totals};
 use super::keys::Namer;
+use super::producers::Feeder;
 use super::tables::Prober;
 use super::topics::Follower;
 use super::wide::Shipper;
@@ -68,7 +69,13 @@ impl Depositor {
     }
 
     /// Works until the work is over, and then audits its keys.
-    pub async fn run(self, mut rng: Rng) {
+    pub async fn run(self, mut rng: Rng, client: &Client) {
+        let feeder = Feeder { cluster: &self.cluster, client, session: &self.session, index: self.keys.start / KEYS };
+        let source = self.cluster.scenario.has_producers().then(|| rng.fork());
+        let feeding = async {
+            let Some(rng) = source else { return };
+            feeder.feed_all(rng).await.unwrap_or_else(|violation| self.cluster.violation(violation));
+        };
         let namer = Namer { cluster: &self.cluster, env: &self.env, session: &self.session, relays: self.relays };
         let deposits = async { tokio::join!(self.tell_all(rng.fork()), self.ask_all(rng), self.crowd()) };
         let prober = Prober { cluster: &self.cluster, env: &self.env, session: &self.session };
@@ -76,6 +83,7 @@ impl Depositor {
         let shipper = Shipper { cluster: &self.cluster, env: &self.env, session: &self.session, index };
         let follower = Follower { cluster: &self.cluster, env: &self.env, session: &self.session, index };
         let extras = async { tokio::join!(namer.name_all(), prober.probe_all(), shipper.ship_all()) };
+        let extras = async { tokio::join!(extras, feeding).0 };
         let ((told, asked, ()), (named, probed, shipped), followed) =
             tokio::join!(deposits, extras, follower.follow_all());
         let audits = async {

@@ -5,6 +5,7 @@ mod commands;
 mod kills;
 mod methods;
 mod minio;
+mod producers;
 mod room;
 mod s3_settings;
 mod shutdown;

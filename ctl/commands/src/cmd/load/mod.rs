@@ -4,6 +4,7 @@
 //! and the queue bound the memory.
 
 mod parse;
+mod resume;
 mod send;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use serde::Serialize;
 use self::parse::{Batches, Source};
 use crate::actor_types::{self, KeyForm};
 use crate::app::App;
+use crate::cmd::producer::explain;
 use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult};
 use crate::files::{self, DecimalMark, FileFormat, Meter, Stdout, assignment, count};
@@ -59,6 +61,9 @@ pub struct LoadArgs {
     /// Skip this many data rows, to continue a load that stopped.
     #[arg(long, value_name = "ROWS", default_value_t = 0)]
     skip: u64,
+    /// Load each row exactly once: a durable set keeps the progress under this name, and the same command continues from there.
+    #[arg(long, value_name = "NAME", conflicts_with = "skip")]
+    producer: Option<String>,
     /// Send nothing: check every row and print it as JSON.
     #[arg(long)]
     dry_run: bool,
@@ -72,6 +77,9 @@ struct Loaded<'a> {
     set: &'a str,
     message: &'a str,
     rows: u64,
+    /// Rows that the producer had loaded before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earlier_rows: Option<u64>,
     seconds: f64,
 }
 
@@ -97,21 +105,28 @@ async fn load(app: &App, args: &LoadArgs) -> CtlResult {
         return dry_run(args, &ty, &keys).await;
     }
     let message = actor_types::handled(&ty, &args.message)?;
-    let source = Source::new(args, &keys, &Layout::of_message(&ty, message))?;
-    let session = open_session(&cluster).await?;
-    let mut meter = Meter::start(&app.env);
-    let sender = send::Sender {
-        env: &app.env,
-        session: &session,
-        set: set.set_id(),
-        kind: message.kind,
-        timeout: app.global.deadline,
+    let layout = Layout::of_message(&ty, message);
+    let source = Source::new(args, &keys, &layout)?;
+    let (env, kind, timeout) = (&app.env, message.kind, app.global.deadline);
+    let mut meter = Meter::start(env);
+    let (rows, earlier_rows) = if let Some(name) = &args.producer {
+        let opened = cluster.client.producer(&args.set, name, timeout).await;
+        let producer = opened.map_err(|error| explain(&format!("opening producer {name}"), &error))?;
+        let start = |loaded| Source::new(args, &keys, &layout)?.after(loaded).start();
+        let load = resume::Resumable { env, args, name, producer, kind, timeout };
+        load.load(start, &mut meter).await.map(|(rows, earlier)| (rows, Some(earlier)))?
+    } else {
+        let session = open_session(&cluster).await?;
+        let sender = send::Sender { env, session: &session, set: set.set_id(), kind, timeout };
+        (sender.send(source.start()?, args.skip, &mut meter).await?, None)
     };
-    let rows = sender.send(source.start()?, args.skip, &mut meter).await?;
-    let loaded = Loaded { set: &args.set, message: &args.message, rows, seconds: meter.seconds() };
+    let loaded = Loaded { set: &args.set, message: &args.message, rows, earlier_rows, seconds: meter.seconds() };
     drop(meter);
     out::print(app.global.output, &loaded, |loaded| {
-        format!("loaded {} into {} in {:.1} s\n", count(loaded.rows, "row"), loaded.set, loaded.seconds)
+        let earlier =
+            earlier_rows.filter(|rows| *rows > 0).map(|rows| format!(", after {} before", count(rows, "row")));
+        let (rows, earlier) = (count(loaded.rows, "row"), earlier.unwrap_or_default());
+        format!("loaded {rows} into {} in {:.1} s{earlier}\n", loaded.set, loaded.seconds)
     })
 }
 

@@ -17,6 +17,8 @@ const QUEUED_BATCHES_MAX: usize = 4;
 
 pub(super) struct Batch {
     pub rows: Rows,
+    /// How many rows of the input precede it.
+    pub first_row: u64,
     /// The share of the file up to its end, if the file's size is known.
     pub fraction: Option<f64>,
 }
@@ -39,6 +41,8 @@ pub(super) struct Source {
     options: Options,
     encoder: Encoder,
     skip: u64,
+    /// How many rows a producer has loaded. The first of them is read all the same.
+    loaded: u64,
 }
 
 impl Source {
@@ -59,7 +63,11 @@ impl Source {
             verbatim: args.verbatim,
             ..Options::default()
         };
-        Ok(Self { paths: args.file.clone(), options, encoder, skip: args.skip })
+        Ok(Self { paths: args.file.clone(), options, encoder, skip: args.skip, loaded: 0 })
+    }
+
+    pub(super) fn after(self, loaded: u64) -> Self {
+        Self { loaded, ..self }
     }
 
     /// The thread is never joined, because it may be blocked on a pipe. It ends when the batches are dropped.
@@ -85,13 +93,30 @@ impl Source {
                 format!("{has} only {}", count(skipped, "row")),
             ));
         }
+        let mut first_row = self.skip;
         loop {
             let mut rows = Rows::new();
-            let has_more = loader.fill(&mut rows, BATCH_ROWS);
+            let has_more = loader.fill(&mut rows, if first_row < self.loaded { 1 } else { BATCH_ROWS });
             loader.take_warnings().iter().for_each(|warning| out::say(format_args!("warning: {warning}")));
-            if !rows.is_empty() && !pass(Batch { rows, fraction: loader.fraction() }) || !has_more.map_err(explain)? {
+            let mut end = first_row + rows.len() as u64;
+            if !rows.is_empty() && !pass(Batch { rows, first_row, fraction: loader.fraction() }) {
                 return Ok(());
             }
+            let has_more = has_more.map_err(explain)?;
+            if end < self.loaded && (end > 0 || !has_more) {
+                end += loader.skip(self.loaded - end).map_err(explain)?;
+                if end < self.loaded {
+                    let (loaded, end) = (count(self.loaded, "row"), count(end, "row"));
+                    return Err(CtlError::usage(
+                        "--producer",
+                        format!("it has loaded {loaded}, and the input has only {end}"),
+                    ));
+                }
+            }
+            if !has_more {
+                return Ok(());
+            }
+            first_row = end;
         }
     }
 }

@@ -46,8 +46,13 @@ impl Sender<'_> {
     pub(super) async fn send(&self, batches: Batches, skipped: u64, meter: &mut Meter) -> CtlResult<u64> {
         let interrupted = || Err(CtlError::new(Exit::Failed, "interrupted"));
         let mut first_failed = None;
+        let tell = async |batch: &Batch, rows: usize| {
+            let tell = |(key, payload)| Tell { set: self.set, key, kind: self.kind, payload };
+            let tells: Vec<Tell<'_>> = batch.rows.iter().take(rows).map(tell).collect();
+            self.while_acknowledged(self.session.tell_many(&tells)).await
+        };
         let mut ended = tokio::select! {
-            ended = self.tell_all(batches, meter, &mut first_failed) => ended,
+            ended = self.tell_all(batches, meter, &mut first_failed, tell) => ended,
             () = asked_to_stop() => interrupted(),
         };
         // Also after a bad row or an interrupt: the user must learn where to continue.
@@ -84,8 +89,14 @@ impl Sender<'_> {
         }
     }
 
-    /// The keys of later batches are named while the rows of earlier ones are sent.
-    async fn tell_all(&self, mut batches: Batches, meter: &mut Meter, failed: &mut Option<FailedTell>) -> CtlResult {
+    /// The keys of later batches are named while the rows of earlier ones are sent. `tell` sends so many rows of a batch.
+    pub(super) async fn tell_all(
+        &self,
+        mut batches: Batches,
+        meter: &mut Meter,
+        failed: &mut Option<FailedTell>,
+        tell: impl AsyncFnMut(&Batch, usize) -> CtlResult,
+    ) -> CtlResult {
         let (queue, named) = mpsc::channel(1);
         let naming = async move {
             while let Some(batch) = batches.next().await.transpose() {
@@ -99,7 +110,7 @@ impl Sender<'_> {
             std::future::pending().await
         };
         tokio::select! {
-            ended = self.tell_named(named, meter, failed) => ended,
+            ended = self.tell_named(named, meter, failed, tell) => ended,
             never = naming => never,
         }
     }
@@ -116,6 +127,7 @@ impl Sender<'_> {
         mut queue: mpsc::Receiver<CtlResult<Named>>,
         meter: &mut Meter,
         failed: &mut Option<FailedTell>,
+        mut tell: impl AsyncFnMut(&Batch, usize) -> CtlResult,
     ) -> CtlResult {
         while let Some(mut named) = queue.recv().await.transpose()? {
             // A refusal stands, because no later batch follows it.
@@ -124,9 +136,7 @@ impl Sender<'_> {
                 named = if again.rows < named.rows { again } else { Named { batch: again.batch, ..named } };
             }
             let Named { batch, rows, refusal, .. } = named;
-            let tell = |(key, payload)| Tell { set: self.set, key, kind: self.kind, payload };
-            let tells: Vec<Tell<'_>> = batch.rows.iter().take(rows).map(tell).collect();
-            self.while_acknowledged(self.session.tell_many(&tells)).await?;
+            tell(&batch, rows).await?;
             if let Some(error) = refusal {
                 return Err(key_error("naming a key", &error));
             }
@@ -143,7 +153,7 @@ impl Sender<'_> {
     }
 
     /// Waits for as long as acknowledgements keep arriving.
-    async fn while_acknowledged<T, E: std::error::Error>(
+    pub(super) async fn while_acknowledged<T, E: std::error::Error>(
         &self,
         wait: impl Future<Output = Result<T, E>>,
     ) -> CtlResult<T> {
