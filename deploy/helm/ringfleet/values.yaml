@@ -130,6 +130,11 @@ gateway:
   allowedOrigins: []
   # How long an unused connection stays open, up to 3600. Keep it above the idle timeout of your load balancer.
   idleTimeoutSeconds: 620
+  # gRPC and Arrow Flight on port 7481, with the same certificate and credentials. A custom image needs the feature `grpc`.
+  grpc:
+    enabled: false
+    # The largest record batch of a Flight upload, up to 1024.
+    maxFlightMiB: 64
   # ClusterIP, NodePort or LoadBalancer.
   serviceType: ClusterIP
   # NetworkPolicy peers that may reach it. Add your ingress controller, or an ipBlock for a load balancer.
@@ -142,6 +147,12 @@ gateway:
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
+
+# Connectors by name, one pod each; see docs/develop/connectors.md. An entry has:
+#   spec: that of a Connector manifest. Required.
+#   secrets: names of Secrets, each mounted at /etc/ringfleet/secrets/NAME.
+#   resources (default: requests of 100m and 256Mi), extraArgs, extraEnv, podAnnotations, nodeSelector, tolerations, priorityClassName.
+connectors: {}
 
 # Scheduling of the controller, issuer, ctl and cleanup pods.
 auxiliary:

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use crate::architecture::metadata;
 
-/// The crates whose API is released. `tests/api` holds it.
-const RELEASED: &[&str] = &["ringfleet", "ringfleet-actor", "ringfleet-client", "ringfleet-env"];
+/// The crates that programs may depend on. `tests/api` holds their API as of the last release.
+const RELEASED: &[&str] = &["ringfleet", "ringfleet-actor", "ringfleet-client", "ringfleet-env", "ringfleet-web"];
 const NOTICE: &str = "Internal to Ringfleet";
 
 /// The root file of a package's library, if the package is published and has one.
