@@ -2,7 +2,8 @@
 
     python tests/oracles/accnet.py target/debug/ringfleet [FLAGS OF THE DEMO]
 
-It needs the program `hledger`. If RINGFLEET_SAMPLES names a folder with `hackclub-journal.csv.gz`, those books are checked too.
+It needs the program `hledger`. If RINGFLEET_SAMPLES names a folder with `hackclub-journal.csv.gz`, those books are
+checked too.
 """
 
 import csv
@@ -78,7 +79,8 @@ def check_balances(accounts: list[dict[str, str]], entries: list[Entry]) -> list
 def check_digits(accounts: list[dict[str, str]], entries: list[Entry]) -> list[Finding]:
     shares, findings = np.log10(1 + 1 / np.arange(1, 10)), []
     for row in accounts:
-        own = [(it.name, abs(cents)) for it in entries for name, cents in it.postings if name == row["account"] and cents]
+        own = [(it.name, abs(cents)) for it in entries for name, cents in it.postings if name == row["account"]]
+        own = [it for it in own if it[1]]
         counts = np.bincount([int(str(cents)[0]) for _, cents in own], minlength=10)[1:]
         assert [int(row[f"digit_{digit}"]) for digit in range(1, 10)] == counts.tolist()
         if not own:

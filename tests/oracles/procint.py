@@ -94,7 +94,8 @@ def check_replay(folder: Path, log: Any) -> None:
     )
     theirs = {it.attributes[ACTIVITY] for it, fit in zip(traces, replayed, strict=True) if fit["trace_is_fit"]}
     cases, alerts = table(folder, "cases"), table(folder, "alerts")
-    assert set(cases.loc[~cases["is_open"], "case"]) - set(alerts.loc[alerts["alert"] == "unexpected", "case"]) == theirs
+    deviating = set(alerts.loc[alerts["alert"] == "unexpected", "case"])
+    assert set(cases.loc[~cases["is_open"], "case"]) - deviating == theirs
     assert 0 < len(theirs) < len(cases)
     print(f"the same {len(theirs)} of {len(cases)} cases fit the model")
 
@@ -115,7 +116,7 @@ def generated(folder: Path) -> None:
     """A random walk with loops and equal times, as pm4py writes it to XES and pandas to CSV."""
     random = np.random.default_rng(5)
     names = ["Open", 'R&D <"a">', "Prüfung, 2nd", "=1+1", "Close"]
-    chances = np.array([[2, 60, 37, 1, 0], [1, 20, 40, 30, 9], [0, 30, 10, 20, 40], [1, 1, 30, 8, 60], [1, 0, 0, 0, 99]])
+    chances = np.array([[2, 60, 37, 1, 0], [1, 20, 40, 30, 9], [0, 30, 10, 20, 40], [1, 1, 30, 8, 60]])
     rows = []
     for case in range(1500):
         at, minute = int(random.random() < 0.01), 60 * case
@@ -134,7 +135,8 @@ def generated(folder: Path) -> None:
 
 def incidents(folder: Path, path: Path) -> None:
     rows = pd.read_csv(path, dtype=str)
-    events = pd.DataFrame({CASE: rows["case"], ACTIVITY: rows["activity"], TIME: pd.to_datetime(rows["time"], utc=True)})
+    times = pd.to_datetime(rows["time"], utc=True)
+    events = pd.DataFrame({CASE: rows["case"], ACTIVITY: rows["activity"], TIME: times})
     check(folder, events, ["--input", path], ["--input", path])
 
 
