@@ -1,4 +1,4 @@
-//! The wide actors of the sample applications on one GPU. `bench app` fails unless they give the bits of their serial references.
+//! The actors of `kernels/apps` on one GPU. `bench app` and `demo` fail unless they give the bits of their serial references.
 
 use std::process::Command;
 
@@ -78,5 +78,45 @@ fn ranges_have_the_bits_of_the_reference_on_a_gpu() {
 #[ignore = "full tier: emulator"]
 fn full_emulator_samples_and_graphs_on_an_emulated_gpu() {
     let tests = ["samples_have_the_bits_of_the_reference_on_a_gpu", "ranges_have_the_bits_of_the_reference_on_a_gpu"];
+    emulated::run(1, module_path!(), &tests);
+}
+
+fn demonstrate(app: &str, input: &str) {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, input).expect("written");
+    let arguments = format!("demo --app {app} --devices gpu:0 --nodes 1 --coordinators 1 --volatile --input");
+    let output = Command::new(binary()).args(arguments.split(' ')).arg(file.path()).output().expect("it starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+#[ignore = "needs a GPU"]
+fn cases_have_the_results_of_the_reference_on_a_gpu() {
+    let events = emulated::sized(100_000, 600);
+    // Later events have other activities and longer waits, which the learnt model reports.
+    let row = |at: u64| {
+        let (case, year) = (at * at % (events / 6 + 1), 1970 + at * at * 999 / (events * events));
+        format!("{case},a{},{year}-01-01\n", at * 7 % 11 * at / events)
+    };
+    let rows = String::from_iter((0..events).map(row));
+    demonstrate("procint", &format!("case,activity,time\n{rows}"));
+}
+
+#[test]
+#[ignore = "needs a GPU"]
+fn a_ledger_has_the_findings_of_the_reference_on_a_gpu() {
+    let entry = |at: u64| {
+        let (head, cents) = (format!("{at},2026-03-{:02}", 1 + at % 28), 50_000 * (1 + at % 3));
+        format!("{head},a{},{cents}\n{head},a{},-{}\n", at * at % 5, at / 3 % 4, cents + u64::from(at == 7))
+    };
+    let rows = String::from_iter((0..emulated::sized(50_000, 500)).map(entry));
+    demonstrate("accnet", &format!("entry,date,account,cents\n{rows}"));
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_cases_and_ledgers_on_an_emulated_gpu() {
+    let tests =
+        ["cases_have_the_results_of_the_reference_on_a_gpu", "a_ledger_has_the_findings_of_the_reference_on_a_gpu"];
     emulated::run(1, module_path!(), &tests);
 }
