@@ -139,6 +139,36 @@ fn a_segment_or_a_page_in_the_place_of_another_is_corrupt() {
     });
 }
 
+#[test]
+fn a_changed_segment_or_page_with_a_right_checksum_never_panics() {
+    let mut stored = None;
+    run(async |_, store, backend| {
+        let topic = topic_of(&store, 64).await;
+        stored = Some((home(&topic).clone(), backend.objects().clone()));
+    });
+    let (home, objects) = stored.unwrap();
+    let keys = [TopicObject::Page(0), TopicObject::Segment(segment(0).segment)].map(|it| crate::topics::key(&home, it));
+    let test_time = std::time::Duration::from_millis(300);
+    bolero::check!().with_test_time(test_time).with_max_len(12).for_each(|plan: &[u8]| {
+        run(async |_, store, backend| {
+            let key = &keys[plan.len() % 2];
+            let mut bytes = objects[key][..objects[key].len() - 8].to_vec();
+            for &[low, high, byte] in plan.as_chunks().0 {
+                let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
+                bytes[at] = byte;
+            }
+            let mut entry = segment(0).segment;
+            entry.digest = frame::checksum(&bytes);
+            bytes.extend(entry.digest.to_le_bytes());
+            backend.objects().insert(key.clone(), bytes.into());
+            assert!(store.read_topic_page(&home, 0).await.ok().is_none_or(|entries| entries.len() == 64));
+            if let Ok((_, messages)) = store.read_topic_segment(&home, entry).await {
+                assert_eq!(messages.iter().count(), messages.len());
+            }
+        });
+    });
+}
+
 /// The fixture retains the last entry of its page, and one of its tail.
 async fn write_fixture(store: &Store) {
     let mut topic = topic_of(store, 65).await;
@@ -150,10 +180,6 @@ async fn write_fixture(store: &Store) {
 fn the_stored_topic_is_readable_and_has_a_version_that_older_readers_refuse() {
     run(async |env, written, _| {
         write_fixture(&written).await;
-        if std::env::var("WRITE_FIXTURE").is_ok() {
-            std::fs::create_dir_all(FIXTURE).unwrap();
-            write_fixture(&in_folder(&env, Path::new(FIXTURE)).await).await;
-        }
         let stored = Store::attach(&env, Location::Folder(FIXTURE.into()).backend().unwrap()).await.unwrap();
         for store in [written, stored] {
             assert_eq!(frame::version(&store.get(&keys::manifest(PREFIX, 650), None).await.unwrap()), 2);

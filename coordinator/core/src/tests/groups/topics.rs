@@ -163,59 +163,6 @@ fn a_topic_needs_current_coordinators_and_nodes_and_keeps_older_nodes_from_its_g
 
 #[test]
 fn the_stored_records_of_topics_replay_on_the_stored_snapshot() {
-    if std::env::var("WRITE_FIXTURE").is_ok() {
-        let mut fleet = Fleet::publishing();
-        [1, 2].into_iter().for_each(|messages| fleet.stage(1, fleet.group().cut, messages));
-        let second = fleet.checkpoint().topics[0].log.tail[1];
-        fleet.open("sink", 1);
-        let epoch = fleet.cluster.index;
-        fleet.open("gone", 0);
-        fleet.stage(2, fleet.group().cut, 4);
-        fleet.ask_for_checkpoint();
-        let (cut, [one, two]) = (fleet.group().cut, [1, 2].map(|node| fleet.incarnation(node)));
-        let report =
-            |incarnation, event| CommandBody::Group(GroupCommand::Reported { incarnation, group: GROUP.into(), event });
-        let uploaded = GroupEvent::Uploaded {
-            checkpoint: cut,
-            part: PartRef::default(),
-            time_ms: 7,
-            segment: 0,
-            is_quiet: true,
-            is_moved: false,
-        };
-        let name = || TOPIC.to_owned();
-        let bodies = [
-            report(one, fleet.published(1, cut - 1, 8)),
-            report(one, uploaded.clone()),
-            report(two, uploaded),
-            report(
-                two,
-                GroupEvent::Completed { checkpoint: cut, digest: 9, firsts: vec![(fleet.folder(), Some(second))] },
-            ),
-            CommandBody::Topic(TopicVerb::Commit {
-                name: name(),
-                subscriber: "sink".into(),
-                epoch,
-                sequence: 1,
-                offset: 7,
-            }),
-            CommandBody::Topic(TopicVerb::Forget { name: name(), subscriber: "gone".into() }),
-            CommandBody::Topic(TopicVerb::Open {
-                name: name(),
-                id: fleet.topic().id,
-                subscriber: "tail".into(),
-                offset: 15,
-            }),
-            CommandBody::Topic(TopicVerb::Apply(TopicSpec::new("other"))),
-            CommandBody::Topic(TopicVerb::Delete { name: "other".into() }),
-        ];
-        let hex = |body| {
-            Command::plain(body).to_bytes().unwrap().iter().map(|b| format!("{b:02x}")).collect::<String>() + "\n"
-        };
-        std::fs::create_dir_all(FIXTURE).unwrap();
-        std::fs::write(format!("{FIXTURE}/log.txt"), bodies.map(hex).concat()).unwrap();
-        std::fs::write(format!("{FIXTURE}/snapshot.bin"), fleet.cluster.state.to_snapshot().unwrap()).unwrap();
-    }
     let mut state = ClusterState::from_snapshot(&std::fs::read(format!("{FIXTURE}/snapshot.bin")).unwrap()).unwrap();
     for line in std::fs::read_to_string(format!("{FIXTURE}/log.txt")).unwrap().lines() {
         let bytes = (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap());
