@@ -1,7 +1,7 @@
 //! The files of `--out`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use ringfleet_app_actors::accnet::finding::Test;
@@ -67,11 +67,13 @@ pub(super) fn save(ledger: &Ledger, results: &Results, folder: &Folder) -> CtlRe
 
 /// The network for Graphviz.
 fn drawing(ledger: &Ledger, results: &Results, file: &mut impl Write) -> Written {
-    let (mut cyclic, mut rare) = (BTreeSet::new(), BTreeSet::new());
+    let (mut cyclic, mut rare) = (BTreeMap::<_, u32>::new(), BTreeSet::new());
     for finding in &results.findings {
         let accounts = finding.accounts.iter().copied();
         match finding.test {
-            Test::Cycle => cyclic.extend(accounts.clone().zip(accounts.cycle().skip(1))),
+            Test::Cycle => {
+                accounts.clone().zip(accounts.cycle().skip(1)).for_each(|it| *cyclic.entry(it).or_default() += 1)
+            }
             Test::RarePair => rare.extend(accounts.clone().zip(accounts.skip(1))),
             _ => {}
         }
@@ -80,7 +82,7 @@ fn drawing(ledger: &Ledger, results: &Results, file: &mut impl Write) -> Written
     pairs.sort_by_key(|(_, moved)| Reverse(moved.cents));
     pairs.truncate(DRAWN_MAX);
     let title = format!("The {} largest of {} pairs, from credit to debit.", pairs.len(), results.network.len());
-    let legend = "Red: on a cycle. Dashed: a rare pair. Yellow: fails Benford's test.";
+    let legend = "Red: some of its flows are on cycles. Dashed: a rare pair. Yellow: fails Benford's test.";
     writeln!(file, "digraph accounts {{\n{DOT_STYLE}\nrankdir=LR\nlabel=\"{title} {legend}\"")?;
     for account in BTreeSet::from_iter(pairs.iter().flat_map(|((from, to), _)| [*from as usize, *to as usize])) {
         let (name, it) = (dot_text(&ledger.accounts[account]), &results.accounts[account]);
@@ -89,9 +91,13 @@ fn drawing(ledger: &Ledger, results: &Results, file: &mut impl Write) -> Written
     }
     for &(pair @ (from, to), moved) in &pairs {
         let width = 1.0 + 3.0 * moved.cents as f64 / pairs[0].1.cents as f64;
-        let colour = if cyclic.contains(pair) { ", color=red3, fontcolor=red3" } else { "" };
+        let (cycles, colour) = match cyclic.get(pair) {
+            Some(cycles) => (format!("\\ncycles: {cycles}"), ", color=red3, fontcolor=red3"),
+            None => (String::new(), ""),
+        };
         let style = if rare.contains(pair) { ", style=dashed" } else { "" };
-        writeln!(file, "a{from} -> a{to} [label=\"{}\", penwidth={width:.1}{colour}{style}]", money(moved.cents))?;
+        let label = money(moved.cents) + &cycles;
+        writeln!(file, "a{from} -> a{to} [label=\"{label}\", penwidth={width:.1}{colour}{style}]")?;
     }
     Ok(writeln!(file, "}}")?)
 }
