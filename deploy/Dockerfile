@@ -5,7 +5,7 @@
 #   your actors:    docker build -f deploy/Dockerfile --build-arg BINARIES=app --build-context crate=../my-actors .
 #   built binaries: docker build -f deploy/Dockerfile --build-arg BINARIES=prebuilt FOLDER
 
-# BASE needs /bin/sh and a glibc at least as new as that of RUST, and for NVSHMEM libstdc++.
+# BASE needs /bin/sh, zlib and a glibc at least as new as that of RUST, and for NVSHMEM libstdc++.
 ARG BASE=docker.io/library/debian:bookworm-slim
 ARG RUST=docker.io/library/rust:1.95-bookworm
 ARG PYTHON=docker.io/library/python:3.13-slim-bookworm
@@ -18,9 +18,12 @@ FROM ${RUST} AS operator
 ENV CARGO_TARGET_DIR=/target CARGO_PROFILE_RELEASE_STRIP=symbols
 COPY . /src/ringfleet
 RUN cargo install --locked --root /out --path /src/ringfleet/deploy/operator
+# librdkafka gets OpenSSL linked in, because slim images have none.
+RUN ln -s "/usr/lib/$(cc -print-multiarch)" /openssl
+ENV OPENSSL_STATIC=1 OPENSSL_LIB_DIR=/openssl OPENSSL_INCLUDE_DIR=/usr/include
 
 FROM operator AS source
-RUN cargo install --locked --root /out --path /src/ringfleet/ctl
+RUN cargo install --locked --root /out --path /src/ringfleet/ctl --features grpc,kafka
 
 # The crate lies beside the Ringfleet source, so a dependency on ../ringfleet/ctl resolves.
 FROM operator AS app
@@ -70,6 +73,8 @@ FROM ${BASE} AS runtime
 LABEL org.opencontainers.image.title=Ringfleet org.opencontainers.image.licenses=Apache-2.0
 # A bucket needs CA roots, and slim images have none. Every file in this folder is trusted, so a bundle of BASE stays.
 COPY --from=roots /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ringfleet-roots.crt
+# OpenSSL, which Kafka connections use, reads only this file.
+RUN mkdir -p /usr/lib/ssl && { [ -e /usr/lib/ssl/cert.pem ] || ln -sf /etc/ssl/certs/ringfleet-roots.crt /usr/lib/ssl/cert.pem; }
 RUN install -d -o 65532 -g 65532 /var/lib/ringfleet
 ENV HOME=/var/lib/ringfleet
 USER 65532:65532

@@ -61,7 +61,7 @@ prints 2 grep -c 'claimName: "shared"' "$scratch/claim.yaml"
 prints example.com/ringfleet:20260101 rendered StatefulSet coordinator "$container.image"
 prints example.com/actors:2 rendered Deployment ctl "$container.image"
 prints prometheus rendered PodMonitor monitoring .metadata.labels.release
-prints 5 rendered ConfigMap monitoring '.data | map(fromjson) | length'
+prints 6 rendered ConfigMap monitoring '.data | map(fromjson) | length'
 
 step "the chart refuses nonsense"
 for setting in image.repository= image.repository=ringfleet:1 coordinator.replicas=2 coordinator.leaseMs=5 \
@@ -76,15 +76,27 @@ refuses serviceAccount.create render --set node.serviceAccount.annotations.role=
 
 step "the gateway has only a client certificate, and needs TLS and credentials"
 prints ringfleet-client-tls rendered Deployment gateway '.spec.template.spec.volumes[0].secret.secretName'
-prints 7480 rendered NetworkPolicy gateway '.spec.ingress[0].ports[0].port'
+prints '[7480,7481]' rendered NetworkPolicy gateway '[.spec.ingress[0].ports[].port]'
 prints '["http","http",7401]' rendered Deployment gateway \
     "$container | [.livenessProbe.httpGet.port, .readinessProbe.httpGet.port, (.ports[] | select(.name == \"http\").containerPort)]"
 prints '["--http=0.0.0.0:7401","--idle-timeout=620s"]' rendered Deployment gateway "$container.args[2:4]"
-prints '[7480]' rendered Service gateway '[.spec.ports[].port]'
+prints '["--grpc=0.0.0.0:7481","--max-flight-mib=16"]' rendered Deployment gateway "$container.args[4:6]"
+prints '[7480,7481]' rendered Service gateway '[.spec.ports[].port]'
+refuses maxFlightMiB render --set gateway.grpc.maxFlightMiB=0
 refuses idleTimeoutSeconds render --set gateway.idleTimeoutSeconds=0
 refuses gateway.tlsSecret render --set gateway.enabled=true,gateway.tokensSecret=tokens
 refuses gateway.tokensSecret render --set gateway.enabled=true,gateway.tlsSecret=tls
 refuses allowedOrigins render --set 'gateway.allowedOrigins[0]=*'
+
+step "a connector gets its manifest and its secrets, and the store only if it writes there"
+prints 2000000 rendered ConfigMap connector-archive '.data["connector.yaml"] | fromjson.spec.sink.to.parquet.rows_max'
+prints --store=s3://backups/prod rendered Deployment connector-archive "$container.args[] | select(startswith(\"--store\"))"
+prints AWS_ACCESS_KEY_ID rendered Deployment connector-archive "$container.env[0].name"
+prints '["KAFKA_USER"]' rendered Deployment connector-payments "[$container.env[].name]"
+prints '["ringfleet-client-tls","kafka"]' rendered Deployment connector-payments '[.spec.template.spec.volumes[].secret.secretName | values]'
+prints '["ringfleet.io/manifest","team"]' rendered Deployment connector-payments '.spec.template.metadata.annotations | keys'
+refuses store.claim render --set-json 'connectors.a={"spec": {"sink": {"topic": "t", "to": {"parquet": {}}}}}'
+refuses spec render --set 'connectors.a.secrets[0]=kafka'
 
 step "every alert has a passing test and a runbook entry"
 promtool test rules tests/alerts.yaml

@@ -3,7 +3,7 @@
 #
 #   deploy/monitoring/test.sh PATH/TO/ringfleet
 #
-# Needs prometheus, curl, jq and python3. Uses ports 7400, 7401, 7480 and 9090 on 127.0.74.1 to 127.0.74.7.
+# Needs prometheus, curl, jq and python3. Uses ports 7400, 7401, 7480 and 9090 on 127.0.74.1 to 127.0.74.8.
 set -euo pipefail
 here=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
 # shellcheck source-path=SCRIPTDIR source=../tests/common.sh
@@ -56,6 +56,12 @@ done
 "$ringfleet" --config context.yaml --context test gateway --listen "$net.7:7480" --http "$net.7:7401" 2>gateway.log &
 pids+=($!)
 echo "      - {targets: ['$net.7:7401'], labels: {instance: gateway}}" >>prometheus.yaml
+cat >connector.yaml <<END
+{apiVersion: ringfleet.io/v1alpha1, kind: Connector, metadata: {name: files}, spec: {sink: {topic: txmon.alerts, to: {parquet: {}}}}}
+END
+"$ringfleet" --config context.yaml --context test connector run -f connector.yaml --store store --http "$net.8:7401" 2>connector.log &
+pids+=($!)
+echo "      - {targets: ['$net.8:7401'], labels: {instance: connector}}" >>prometheus.yaml
 prometheus --config.file prometheus.yaml --storage.tsdb.path data --web.listen-address "$net.1:9090" 2>prometheus.log &
 pids+=($!)
 eventually prints 3 nodes_alive
@@ -87,4 +93,4 @@ done
 wait "${pids[-1]}"
 
 step "queries"
-python3 "$here/verify.py" "http://$net.1:9090" --gateway
+python3 "$here/verify.py" "http://$net.1:9090" --gateway --connectors

@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 from urllib.request import urlopen
 
 FILES = Path(__file__).parent / "../helm/ringfleet/files"
-VARIABLES = {"$instance": ".+", "$set": ".+", "$__rate_interval": "5m", "$__range": "1h"}
+VARIABLES = {"$instance": ".+", "$set": ".+", "$connector": ".+", "$__rate_interval": "5m", "$__range": "1h"}
 
 
 def expressions() -> Iterator[str]:
@@ -42,10 +42,11 @@ def main() -> int:
     parser.add_argument("url", help="such as http://127.0.0.1:9090")
     parser.add_argument("--job", default="ringfleet")
     parser.add_argument("--gateway", action="store_true", help="also check the queries about gateways")
+    parser.add_argument("--connectors", action="store_true", help="also check the queries about connectors")
     parser.add_argument("--gpus", action="store_true", help="also check the queries about GPUs")
     args = parser.parse_args()
     values = VARIABLES | {"$job": args.job}
-    optional = {"ringfleet_gateway_": args.gateway, "ringfleet_gpu_": args.gpus}
+    optional = {"ringfleet_gateway_": args.gateway, "ringfleet_connector_": args.connectors, "ringfleet_gpu_": args.gpus}
     wanted = (text for text in expressions() if all(is_on or name not in text for name, is_on in optional.items()))
     queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in wanted})
     try:

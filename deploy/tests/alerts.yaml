@@ -127,6 +127,18 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetshardspending
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_table_load_failing{job="ringfleet", instance="a", table="rules"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetTableNotLoaded, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetTableNotLoaded
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a, table: rules}
+            exp_annotations:
+              summary: Table rules cannot be loaded on a
+              runbook: docs/operate/runbook.md#ringfleettablenotloaded
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_coordinator_migrations_total{job="ringfleet", instance="a", result="aborted"}', values: '0x10 60+60x20'}
       - {series: 'ringfleet_coordinator_migrations_total{job="ringfleet", instance="a", result="completed"}', values: '0+9x31'}
     alert_rule_test:
@@ -263,18 +275,6 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetsubscriberstalled
   - interval: 1m
     input_series:
-      - {series: 'ringfleet_table_load_failing{job="ringfleet", instance="a", table="rules"}', values: '0x10 1x20'}
-    alert_rule_test:
-      - {alertname: RingfleetTableNotLoaded, eval_time: 15m, exp_alerts: []}
-      - alertname: RingfleetTableNotLoaded
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: {job: ringfleet, severity: warning, instance: a, table: rules}
-            exp_annotations:
-              summary: Table rules cannot be loaded on a
-              runbook: docs/operate/runbook.md#ringfleettablenotloaded
-  - interval: 1m
-    input_series:
       - {series: 'ringfleet_set_backpressure{job="ringfleet", instance="a", set="s"}', values: '0x10 1x20'}
     alert_rule_test:
       - {alertname: RingfleetBackpressure, eval_time: 20m, exp_alerts: []}
@@ -373,6 +373,30 @@ tests:
             exp_annotations:
               summary: The token or certificate files of a are unusable
               runbook: docs/operate/runbook.md#ringfleetgatewaycredentialsstale
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_connector_state{job="ringfleet", connector="a", state="retrying"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetConnectorRetrying, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetConnectorRetrying
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, connector: a, state: retrying}
+            exp_annotations:
+              summary: The connector a keeps failing
+              runbook: docs/operate/runbook.md#ringfleetconnectorretrying
+  - interval: 1m
+    input_series:
+      - {series: 'ringfleet_connector_state{job="ringfleet", connector="a", state="backpressure"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetConnectorBackpressure, eval_time: 25m, exp_alerts: []}
+      - alertname: RingfleetConnectorBackpressure
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, connector: a, state: backpressure}
+            exp_annotations:
+              summary: The destination of the connector a is too slow
+              runbook: docs/operate/runbook.md#ringfleetconnectorbackpressure
   - interval: 1m
     input_series:
       - {series: 'up{job="ringfleet", instance="a"}', values: '1x10 0x20'}

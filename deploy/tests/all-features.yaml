@@ -25,7 +25,25 @@ gateway:
   tokensSecret: api-tokens
   clientCertificates: true
   allowedOrigins: ["https://app.example.com"]
+  grpc: {enabled: true, maxFlightMiB: 16}
   extraArgs: [--max-requests=64]
+connectors:
+  payments:
+    secrets: [kafka]
+    extraEnv: [{name: KAFKA_USER, value: ringfleet}]
+    podAnnotations: {team: risk}
+    spec:
+      source:
+        set: accounts
+        message: Posted
+        kafka:
+          brokers: ["kafka:9093"]
+          topic: payments
+          protocol: tls
+          sasl: {mechanism: PLAIN, username: {env: KAFKA_USER}, password: {file: /etc/ringfleet/secrets/kafka/password}}
+  archive:
+    resources: {limits: {memory: 1Gi}}
+    spec: {sink: {topic: alerts, to: {parquet: {rows_max: 2000000}}}}
 tls: {provider: cert-manager, issuerRef: {name: private-ca}}
 networkPolicy: {clients: [], monitoring: []}
 monitoring:

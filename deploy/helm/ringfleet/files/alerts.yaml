@@ -199,6 +199,20 @@ groups:
         annotations:
           summary: The token or certificate files of {{ $labels.instance }} are unusable
           runbook: docs/operate/runbook.md#ringfleetgatewaycredentialsstale
+      - alert: RingfleetConnectorRetrying
+        expr: ringfleet_connector_state{job="ringfleet", state="retrying"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The connector {{ $labels.connector }} keeps failing
+          runbook: docs/operate/runbook.md#ringfleetconnectorretrying
+      - alert: RingfleetConnectorBackpressure
+        expr: ringfleet_connector_state{job="ringfleet", state="backpressure"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The destination of the connector {{ $labels.connector }} is too slow
+          runbook: docs/operate/runbook.md#ringfleetconnectorbackpressure
       - alert: RingfleetTargetDown
         expr: up{job="ringfleet"} == 0
         for: 5m
