@@ -89,10 +89,10 @@ def check_replay(folder: Path, log: Any) -> None:
     """A case fits the Petri net if it has ended and has no unexpected step."""
     net, start, end = pm4py.read_pnml(str(folder / "model.pnml"))
     traces = pm4py.convert_to_event_log(log)
-    replayed = pm4py.conformance_diagnostics_token_based_replay(
-        traces, net, start, end, opt_parameters={"consider_activities_not_in_model_in_fitness": True}
-    )
+    replayed = pm4py.conformance_diagnostics_token_based_replay(traces, net, start, end)
     theirs = {it.attributes[ACTIVITY] for it, fit in zip(traces, replayed, strict=True) if fit["trace_is_fit"]}
+    # The replay skips activities that the net lacks. Its option to count them also fails the traces after the first.
+    theirs -= set(log.loc[~log[ACTIVITY].isin([transition.label for transition in net.transitions]), CASE])
     cases, alerts = table(folder, "cases"), table(folder, "alerts")
     deviating = set(alerts.loc[alerts["alert"] == "unexpected", "case"])
     assert set(cases.loc[~cases["is_open"], "case"]) - deviating == theirs
