@@ -86,6 +86,18 @@ fn retention_keeps_what_is_young_and_fits_and_all_that_the_checkpoint_adds() {
 }
 
 #[test]
+fn a_page_that_cannot_be_read_costs_no_message_before_its_time() {
+    run(async |_, store, _| {
+        let mut topic = topic_of(&store, 150).await;
+        topic.spec.retention_ms = 1_000;
+        store.put(&crate::topics::key(home(&topic), TopicObject::Page(0)), "garbled".into()).await.unwrap();
+        for (now_ms, first) in [(1_001, 0), (1_640, 0), (1_641, 65)] {
+            assert_eq!(first_index(&store, &topic, now_ms).await, Some(first), "at {now_ms}");
+        }
+    });
+}
+
+#[test]
 fn a_collection_deletes_what_is_expired_or_deleted_and_nothing_that_may_still_commit() {
     run(async |_, store, backend| {
         let mut topic = topic_of(&store, 150).await;
@@ -118,6 +130,8 @@ fn a_copy_keeps_all_but_a_missing_segment_and_ends_where_a_store_is_lost() {
         let index = |copied: Result<Option<Entry>, StoreError>| copied.unwrap().map(|entry| entry.index);
         assert_eq!(index(new.copy_topic(&topic, None, &new).await), Some(70));
         let missing = crate::topics::key(&origin, TopicObject::Segment(segment(66).segment));
+        old.put(&missing, "garbled".into()).await.unwrap();
+        assert!(matches!(new.copy_topic(&topic, Some(&old), &new).await, Err(StoreError::Corrupt { .. })));
         backend.delete(vec![missing]).await.unwrap();
         assert_eq!(index(new.copy_topic(&topic, Some(&old), &new).await), Some(0));
         let problems = new.verify_topic(&topic).await.unwrap();

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use ringfleet_proto::control::topics::{Entry, Home, PAGE_ENTRIES, StoredTopic, TopicObject};
 
 use super::{REQUESTS_MAX, key};
-use crate::{Store, StoreError, keys};
+use crate::{Store, StoreError, frame, keys};
 
 /// What became of one object.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,8 @@ impl Store {
     /// Returns the oldest entry from which on the log can be read here. That is its first, unless another store is lost or a page is.
     ///
     /// # Errors
-    /// [`StoreError::Unavailable`] if a later attempt may succeed.
+    /// [`StoreError::Unavailable`] if a later attempt may succeed. [`StoreError::Corrupt`] until that object is repaired or deleted: the
+    /// read may have been at fault, and then the copy must not cost its messages.
     pub async fn copy_topic(
         &self,
         topic: &StoredTopic,
@@ -37,10 +38,7 @@ impl Store {
             if topic.log.page(page).is_none() && self.copy(old, home, TopicObject::Page(page)).await? != Copied::Done {
                 return Ok(oldest);
             }
-            let entries = match self.entries(topic, home, page).await {
-                Err(StoreError::Corrupt { .. }) => return Ok(oldest),
-                entries => entries?,
-            };
+            let entries = self.entries(topic, home, page).await?;
             let retained = &entries[entries.partition_point(|entry| entry.index < first.index)..];
             for entries in retained.rchunks(REQUESTS_MAX) {
                 let copies = entries.iter().map(|entry| {
@@ -72,6 +70,9 @@ impl Store {
         }
         let Some(source) = source else { return Ok(Copied::StoreLost) };
         let error = match source.get(&key(from, object), None).await {
+            Ok(bytes) if frame::checksum(&bytes[..bytes.len().saturating_sub(8)]) != frame::digest(&bytes) => {
+                return Err(StoreError::corrupt(&key(from, object), "its checksum does not match"));
+            }
             Ok(bytes) => return self.put(&key(to, object), bytes).await.map(|()| Copied::Done),
             Err(error) => error,
         };

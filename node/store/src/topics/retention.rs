@@ -56,25 +56,28 @@ impl Store {
             entry.index >= topic.committed || (fits && now_ms.saturating_sub(entry.time_ms) <= spec.retention_ms)
         };
         let Some(home) = log.home.as_ref().filter(|_| !is_retained(&first)) else { return Some(first) };
-        let (store, mut reached) = (self.without_retries(), first);
+        let (store, mut reached, mut has_skipped) = (self.without_retries(), first, false);
         for (read, page) in (first.page()..log.entries.div_ceil(PAGE_ENTRIES)).enumerate() {
             if read >= TRIMMED_PAGES_MAX && reached != first {
                 return Some(reached);
             }
             let entries = match store.entries(topic, home, page).await {
                 Ok(entries) => entries,
-                // Nobody can find its segments.
-                Err(StoreError::Missing { .. } | StoreError::Corrupt { .. }) => continue,
+                // It may be readable later, so it goes only when an entry behind it has expired.
+                Err(StoreError::Missing { .. } | StoreError::Corrupt { .. }) => {
+                    has_skipped = true;
+                    continue;
+                }
                 Err(_) => return Some(reached),
             };
             for entry in entries.into_iter().filter(|entry| entry.index >= first.index) {
                 if is_retained(&entry) {
-                    return Some(entry);
+                    return Some(if has_skipped { reached } else { entry });
                 }
-                reached = entry;
+                (reached, has_skipped) = (entry, false);
             }
         }
-        None
+        has_skipped.then_some(reached)
     }
 
     /// Deletes a group's expired segments and pages, those of rolled-back timelines among them, and its deleted topics. Returns the number

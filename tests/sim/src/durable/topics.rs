@@ -53,6 +53,7 @@ pub struct Bulletin {
 #[derive(Default)]
 pub struct Herald {
     published: u64,
+    armed: u64,
 }
 
 #[handlers]
@@ -60,12 +61,15 @@ impl Herald {
     fn on_news(&mut self, _m: &News, ctx: &mut Ctx) {
         self.published += 1;
         ctx.publish(BULLETINS, &Bulletin { number: self.published, copies: [self.published; 4] });
-        if self.published % 16 == 1 {
+        // Few enough to fit on one worker beside those of the relays.
+        if ctx.key() % HERALDS < 2 && self.armed == 0 {
+            self.armed = 1;
             ctx.after(30, &Reminder {});
         }
     }
 
     fn on_reminder(&mut self, _m: &Reminder, ctx: &mut Ctx) {
+        self.armed = 0;
         self.published += 1;
         ctx.publish(BULLETINS, &Bulletin { number: self.published, copies: [self.published; 4] });
     }
@@ -116,10 +120,10 @@ fn note(history: &mut TopicHistory, records: &[Record]) -> Result<(), Violation>
     Ok(())
 }
 
-/// `None` for an error that faults may cause.
+/// `None` for an error that faults may cause. One of them garbles reads; the audit tolerates nothing.
 fn tolerate<T>(result: Result<T, TopicError>) -> Result<Option<T>, Violation> {
     match result {
-        Err(error) if error.is_transient() => Ok(None),
+        Err(error) if error.is_transient() || matches!(error, TopicError::Damaged { .. }) => Ok(None),
         result => result.map(Some).map_err(|error| format!("C5: a reader of a topic has failed: {error}")),
     }
 }
