@@ -4,6 +4,7 @@
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/tutorial.md")]
 #[doc = include_str!("../../docs/develop/client.md")]
+#[doc = include_str!("../../docs/develop/durable-topics.md")]
 #[doc = include_str!("../../docs/develop/keys.md")]
 #[doc = include_str!("../../docs/develop/models.md")]
 #[doc = include_str!("../../docs/develop/producers.md")]

@@ -82,6 +82,9 @@ pub fn parse_all(name: &str, text: &str) -> CtlResult<Manifests> {
                 topics.push((place.clone(), topic.map_err(|cause| CtlError::usage(&place, cause))?));
                 return Ok(());
             }
+            Some(kind) if kind.to_lowercase().starts_with("topic") => {
+                return Err(CtlError::usage(place, format!("unknown kind {kind:?}; did you mean `Topic`?")));
+            }
             Some("Connector") => {
                 return Err(CtlError::usage(
                     place,

@@ -95,6 +95,7 @@ mod tests {
             assert!(error.starts_with("f:4: ") && error.contains(cause), "{error}");
         }
         assert!(parse_all("f", &HEAD.replace("v1alpha1", "v2")).is_err());
+        assert!(parse_all("f", &HEAD.replace("Topic", "topics")).unwrap_err().to_string().ends_with("`Topic`?"));
         assert!(parse("f", HEAD).unwrap_err().to_string().contains("only actor sets"));
     }
 }
