@@ -210,6 +210,10 @@ impl Connection {
         Pending::new(async move { cluster.flush().await.map(|()| Output::none()) })
     }
 
+    fn read_topic(&self, topic: String, name: Option<String>, start: String) -> Pending {
+        Pending::new(crate::topic_reader::open(self.0.clone(), topic, name, start))
+    }
+
     fn subscribe(&self, topic: String, when_slow: &str) -> PyResult<Pending> {
         let when_slow = match when_slow {
             "backpressure" => WhenSlow::Backpressure,

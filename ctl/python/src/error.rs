@@ -18,6 +18,8 @@ pub enum Kind {
     Actor,
     UnknownOutcome,
     Stream,
+    Expired,
+    Fenced,
 }
 
 #[derive(Debug)]

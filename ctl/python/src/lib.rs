@@ -10,6 +10,7 @@ mod error;
 mod pending;
 mod subscription;
 mod tables;
+mod topic_reader;
 mod values;
 
 use pyo3::prelude::*;
@@ -22,5 +23,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<bulk::Exporter>()?;
     module.add_class::<connection::Connection>()?;
     module.add_class::<pending::Pending>()?;
+    module.add_class::<topic_reader::TopicReader>()?;
     module.add_class::<subscription::Subscription>()
 }

@@ -6,12 +6,14 @@ with ringfleet.connect() as cluster:
 """
 
 from . import aio
-from ._blocking import Connection, Subscription, connect
+from ._blocking import Connection, Subscription, TopicReader, connect
 from ._errors import (
     ActorError,
     BusyError,
     ConfigError,
     Error,
+    ExpiredError,
+    FencedError,
     InvalidError,
     RefusedError,
     StreamError,
@@ -19,7 +21,7 @@ from ._errors import (
 )
 from ._native import __version__
 from ._tables import TableInfo, TableSwitch, TableVersion
-from ._types import ArrowStream, Gap, Published, Reply, State, Table
+from ._types import ArrowStream, Gap, Published, Record, Reply, State, Table
 
 __all__ = [
     "ActorError",
@@ -28,9 +30,12 @@ __all__ = [
     "ConfigError",
     "Connection",
     "Error",
+    "ExpiredError",
+    "FencedError",
     "Gap",
     "InvalidError",
     "Published",
+    "Record",
     "RefusedError",
     "Reply",
     "State",
@@ -40,6 +45,7 @@ __all__ = [
     "TableInfo",
     "TableSwitch",
     "TableVersion",
+    "TopicReader",
     "UnknownOutcomeError",
     "__version__",
     "aio",

@@ -23,8 +23,11 @@ from ._types import (
     Gap,
     Key,
     KeyForm,
+    Position,
     Published,
+    Record,
     Reply,
+    Start,
     State,
     Table,
     WhenSlow,
@@ -86,6 +89,10 @@ class Connection:
     def subscribe(self, topic: str, *, when_slow: WhenSlow = "backpressure") -> Subscription:
         """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
         return Subscription(self._native.subscribe(topic, when_slow).wait())
+
+    def read_topic(self, topic: str, *, name: str | None = None, start: Start = "earliest") -> TopicReader:
+        """Reads a durable topic from `start`, or from the last commit of `name`, whose last holder is fenced."""
+        return TopicReader(*self._native.read_topic(topic, name, str(start)).wait())
 
     def tell_table(
         self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
@@ -185,3 +192,16 @@ class Subscription:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+@final
+class TopicReader(Position):
+    """The messages of a durable topic, in the order of their offsets."""
+
+    def read(self, timeout: float = 1.0) -> list[Record]:
+        """Returns the next messages, or none after `timeout` seconds. An interrupted read loses nothing."""
+        return self._advance(self._native.read(self.offset, timeout).wait())
+
+    def commit(self, offset: int | None = None) -> None:
+        """Stores the offset at which this named reader resumes; by default that of its next message."""
+        self._native.commit(self.offset if offset is None else offset).wait()

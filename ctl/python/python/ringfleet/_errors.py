@@ -31,3 +31,11 @@ class UnknownOutcomeError(Error):
 
 class StreamError(Error):
     """A subscription or export could not start or continue."""
+
+
+class ExpiredError(StreamError):
+    """A reader is behind its topic's retention. It can seek to the topic's `start`."""
+
+
+class FencedError(StreamError):
+    """A subscriber's name was opened elsewhere, or deleted."""

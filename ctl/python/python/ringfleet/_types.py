@@ -21,6 +21,7 @@ ActorKey: TypeAlias = Any
 KeyForm: TypeAlias = Literal["auto", "u64", "text"]
 Fields: TypeAlias = Mapping[str, object]
 WhenSlow: TypeAlias = Literal["backpressure", "skip"]
+Start: TypeAlias = Literal["earliest", "latest"] | int
 
 
 class ArrowStream(Protocol):
@@ -52,6 +53,46 @@ class Published:
 
     def __getitem__(self, field: str) -> Any:
         return self.fields[field]
+
+
+@dataclass(frozen=True, slots=True)
+class Record(Published):
+    """A message of a durable topic. Its `offset` never changes."""
+
+    offset: int
+
+
+class Position:
+    """Where a reader of a durable topic is. `offset` is that of the next message that it returns."""
+
+    def __init__(self, native: _native.TopicReader, offset: int) -> None:
+        self._native = native
+        self.offset = offset
+
+    @property
+    def id(self) -> int:
+        """Tells the topic from an earlier one of the same name."""
+        return self._native.bounds()[0]
+
+    @property
+    def start(self) -> int:
+        """The oldest retained offset, as the reader last heard."""
+        return self._native.bounds()[1]
+
+    @property
+    def end(self) -> int:
+        """The offset of the topic's next message, as the reader last heard."""
+        return self._native.bounds()[2]
+
+    def seek(self, offset: int) -> None:
+        """Goes on at another offset, such as one that was stored with the reader's output."""
+        self.offset = offset
+
+    def _advance(self, rows: list[tuple[str, dict[str, Any], str, int | str, int, int]]) -> list[Record]:
+        records = [Record(*row) for row in rows]
+        if records:
+            self.offset = records[-1].offset + 1
+        return records
 
 
 @dataclass(frozen=True, slots=True)

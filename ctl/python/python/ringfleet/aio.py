@@ -28,8 +28,11 @@ from ._types import (
     Gap,
     Key,
     KeyForm,
+    Position,
     Published,
+    Record,
     Reply,
+    Start,
     State,
     Table,
     WhenSlow,
@@ -37,7 +40,7 @@ from ._types import (
 )
 from ._unclosed import flush_when_dropped
 
-__all__ = ["Connection", "Subscription", "connect"]
+__all__ = ["Connection", "Subscription", "TopicReader", "connect"]
 
 _T = TypeVar("_T")
 
@@ -101,6 +104,10 @@ class Connection:
     async def subscribe(self, topic: str, *, when_slow: WhenSlow = "backpressure") -> Subscription:
         """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
         return Subscription(await _run(self._native.subscribe(topic, when_slow)))
+
+    async def read_topic(self, topic: str, *, name: str | None = None, start: Start = "earliest") -> TopicReader:
+        """Reads a durable topic from `start`, or from the last commit of `name`, whose last holder is fenced."""
+        return TopicReader(*await _run(self._native.read_topic(topic, name, str(start))))
 
     async def tell_table(
         self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
@@ -205,3 +212,16 @@ class Subscription:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+@final
+class TopicReader(Position):
+    """The messages of a durable topic, in the order of their offsets."""
+
+    async def read(self, timeout: float = 1.0) -> list[Record]:
+        """Returns the next messages, or none after `timeout` seconds. An interrupted read loses nothing."""
+        return self._advance(await _run(self._native.read(self.offset, timeout)))
+
+    async def commit(self, offset: int | None = None) -> None:
+        """Stores the offset at which this named reader resumes; by default that of its next message."""
+        await _run(self._native.commit(self.offset if offset is None else offset))
