@@ -30,8 +30,7 @@ fn fed_records() -> Vec<JournalRecord> {
 
 #[test]
 fn producers_are_stored_in_a_version_that_older_readers_refuse() {
-    run(async |env, _, _| {
-        let store = in_folder(&env, Path::new(FIXTURE)).await;
+    run(async |_, store, _| {
         let mut group = Group::default();
         group.checkpoint(&store, 10, &fed_part()).await;
         store.journal(&stream(2, 0)).append(&fed_records()).await.unwrap();

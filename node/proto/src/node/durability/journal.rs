@@ -307,6 +307,8 @@ impl Durable {
     /// Sends a frame once the change that was just logged is durable.
     pub fn answer_when_logged(&mut self, set: SetId, link: LinkId, frame: Vec<u8>) {
         if let Some(journal) = self.journal_of(set) {
+            journal.open.bytes += frame.len() as u64;
+            journal.pending_bytes += frame.len() as u64;
             journal.open.answers.push((link, frame));
         }
     }

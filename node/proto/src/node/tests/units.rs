@@ -2,6 +2,7 @@
 
 mod flow;
 mod key_texts;
+mod producers;
 mod runs;
 
 use ringfleet_abi::limits::HOLD_MS_MAX;
