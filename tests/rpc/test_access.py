@@ -103,17 +103,21 @@ def test_streams_end_when_their_token_no_longer_allows_them(gateway, tmp_path, n
     next(events)
     client, table = gateway.flight(tls_root_certs=gateway.roots), pa.table({"key": [1], "amount": [1]})
     options = flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {CLIENT}".encode())])
-    writer, _ = client.do_put(flight.FlightDescriptor.for_path(name, "Add"), table.schema, options)
+    to = flight.FlightDescriptor.for_path(name, "Add")
+    (writer, _), (idler, _) = (client.do_put(to, table.schema, options) for _ in range(2))
     writer.write_table(table)
-    until("the first row", lambda: gateway.metric('flight_rows_total{call="put"}') == 1)
+    idler.write_table(table)
+    until("the first rows", lambda: gateway.metric('flight_rows_total{call="put"}') == 2)
 
     write_tokens(tmp_path, operator=VIEWER, **roles)
     with refused(status, "token"):
         next(events)
     with pytest.raises(flight.FlightError, match="the first 1 rows were sent"), writer:
         writer.write_table(table)
+    with pytest.raises(flight.FlightError, match="the first 1 rows were sent"), idler:
+        idler.write_batch(table.to_batches()[0].slice(0, 0))
     state = stub.GetState(pb.GetStateRequest(set=name, key="1"), metadata=bearer(VIEWER))
-    assert json.loads(state.fields)["adds"] == 1
+    assert json.loads(state.fields)["adds"] == 2
 
 
 @pytest.mark.parametrize("flags", [["--tokens=absent"], ["--tls-cert=absent", "--tls-key=absent"]])

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from pyarrow import flight
-from support import PATIENCE, refused, until
+from support import PATIENCE, ctl, refused, until
 
 path = flight.FlightDescriptor.for_path
 
@@ -216,3 +216,11 @@ def test_a_shutdown_lets_an_upload_finish_or_says_where_it_ended(start, new_set)
         lingering.close()
     assert not isinstance(caught.value, flight.FlightUnavailableError)
     assert start().state(name, 1)["adds"] == 9
+
+
+def test_the_benchmark_checks_its_counts_and_reports_both_sides():
+    report = json.loads(ctl("bench", "flight", "--actors=5000", "--passes=2", "--rounds=1", "-o=json"))
+    [tell, put, export, get] = report["rows"]
+    assert [put["operation"], get["operation"]] == ["Flight DoPut", "Flight DoGet"]
+    for row, baseline in [(put, tell), (get, export)]:
+        assert row["times_baseline"] == pytest.approx(row["rows_per_second"] / baseline["rows_per_second"])

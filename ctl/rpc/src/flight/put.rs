@@ -106,7 +106,8 @@ async fn send(shared: &Shared, upload: &mut Upload, mut batches: Batches, key_co
             batch = batches.read() => batch?,
         };
         let Some(batch) = batch else { return Ok(()) };
-        for start in (0..batch.num_rows()).step_by(chunk_rows) {
+        // An empty batch is sent too, so that such batches cannot keep an upload open after its token is revoked.
+        for start in (0..batch.num_rows().max(1)).step_by(chunk_rows) {
             rows.clear();
             let encoded = encoder.encode(&batch.slice(start, chunk_rows.min(batch.num_rows() - start)), &mut rows);
             tokio::select! {

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use ringfleet::local::Signal;
 use ringfleet_abi::{LostReason, SetId, Verdict};
 use ringfleet_actor::prelude::*;
-use ringfleet_actors::counter::Add;
+use ringfleet_actors::counter::{Add, Read};
 use ringfleet_client::{AskError, Asked, RefusedReason, Request, TellError, UnknownReason};
 use ringfleet_web::{Error, RetryLayer, TimeoutLayer};
 use tower::{ServiceBuilder, ServiceExt, service_fn};
@@ -86,6 +86,8 @@ fn an_ask_that_a_stopped_node_has_received_is_executed_once() {
         let set = api.session().await?.set("counter").await?;
         let add = Request::new(set, 7, Add::KIND, 5_i64.to_le_bytes(), 200 * SHORT);
         cluster.local.signal("n1", Signal::STOP)?;
+        let read = Request::new(set, 7, Read::KIND, [], 200 * SHORT);
+        cluster.until("the node to stop", async || Ok(api.clone().oneshot(read.clone()).await.is_err())).await?;
         let outcome = ServiceBuilder::new().layer(RetryLayer::new(5)).service(api.clone()).oneshot(add).await;
         cluster.local.signal("n1", Signal::CONT)?;
         ensure!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
