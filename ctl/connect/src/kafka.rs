@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
-use rdkafka::{ClientConfig, ClientContext};
+use rdkafka::{ClientConfig, ClientContext, TopicPartitionList};
 use ringfleet_env::Env;
 
 use crate::failure::{Failure, Outcome};
@@ -30,8 +31,8 @@ const CONSUMER_SETTINGS: [(&str, &str); 3] =
     [("enable.auto.commit", "false"), ("auto.offset.reset", "error"), ("isolation.level", "read_committed")];
 /// A key goes to the partition that a Java producer would choose.
 const PRODUCER_DEFAULTS: [(&str, &str); 2] = [("partitioner", "murmur2_random"), ("compression.type", "lz4")];
-/// Events that one look for errors handles.
-const EVENTS_MAX: usize = 100;
+/// Events that are handled at a time. Errors queue behind all lines of the log.
+const EVENTS_MAX: usize = 100_000;
 
 /// The properties of all clients of one attempt. It holds secrets, so it has no `Debug`.
 pub(crate) struct Settings {
@@ -108,7 +109,7 @@ impl Settings {
             config.set(name, value);
         }
         config.set_log_level(RDKafkaLogLevel::Debug);
-        let events = Events { secrets: self.secrets.clone(), cause: Mutex::default(), undelivered: Mutex::default() };
+        let events = Events { secrets: self.secrets.clone(), ..Events::default() };
         match config.create_with_context(events) {
             Ok(client) => Ok(Handle(Some(client))),
             Err(KafkaError::ClientConfig(_, cause, name, _)) => {
@@ -148,9 +149,7 @@ impl<T: Send + 'static> Drop for Handle<T> {
 impl Consumer {
     /// Handles the events of a consumer that has no partitions.
     pub(crate) fn handle_events(&self) {
-        for _ in 0..EVENTS_MAX {
-            let _ = self.poll(Duration::ZERO);
-        }
+        self.context().drain(|| drop(self.poll(Duration::ZERO)));
     }
 
     /// The failure of a consumer that has no partitions.
@@ -162,7 +161,7 @@ impl Consumer {
 
 impl Producer {
     pub(crate) fn failure(&self, attempted: impl Display, error: impl Display) -> Failure {
-        (0..EVENTS_MAX).for_each(|_| self.poll(Duration::ZERO));
+        self.context().drain(|| self.poll(Duration::ZERO));
         self.context().failure(attempted, error)
     }
 
@@ -181,14 +180,26 @@ impl Producer {
 }
 
 /// What a client reports beside the results of its calls.
+#[derive(Default)]
 pub(crate) struct Events {
     secrets: Vec<String>,
+    /// Set by each event, because a poll does not say whether it handled one.
+    was_called: AtomicBool,
     /// Why a connection last failed. Calls only say that they timed out.
     cause: Mutex<Option<String>>,
     undelivered: Mutex<Vec<(usize, KafkaError)>>,
 }
 
 impl Events {
+    fn drain(&self, poll: impl Fn()) {
+        for _ in 0..EVENTS_MAX {
+            poll();
+            if !self.was_called.swap(false, Ordering::Relaxed) {
+                break;
+            }
+        }
+    }
+
     pub(crate) fn failure(&self, attempted: impl Display, error: impl Display) -> Failure {
         let text = match &*self.cause.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(cause) => format!("{error}; the last connection error was: {cause}"),
@@ -200,10 +211,12 @@ impl Events {
 
 impl ClientContext for Events {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        self.was_called.store(true, Ordering::Relaxed);
         tracing::debug!(facility, "{}", redact(&self.secrets, message));
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
+        self.was_called.store(true, Ordering::Relaxed);
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::AllBrokersDown) {
             // Without the durations and counts, the same cause reads the same.
             let cause = reason.split(" (after ").next().unwrap_or(reason);
@@ -212,12 +225,17 @@ impl ClientContext for Events {
     }
 }
 
-impl ConsumerContext for Events {}
+impl ConsumerContext for Events {
+    fn commit_callback(&self, _: Result<(), KafkaError>, _: &TopicPartitionList) {
+        self.was_called.store(true, Ordering::Relaxed);
+    }
+}
 
 impl ProducerContext for Events {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
+        self.was_called.store(true, Ordering::Relaxed);
         if let Err((error, _)) = result {
             self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).push((number, error.clone()));
         }

@@ -2,12 +2,7 @@
 //!
 //! `cargo test --release -p ringfleet-tests --features pipeline --test bench-kafka [-- RECORDS]`
 
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "it shares the modules of the tests"
-)]
+#![allow(dead_code, clippy::unwrap_used, clippy::expect_used, reason = "it shares the modules of the tests")]
 
 mod broker;
 mod rig;
@@ -46,9 +41,7 @@ fn bare(env: &Env, broker: &Broker, topic: &str, records: u64) -> Result<f64> {
     consumer.assign(&list(topic, PARTITIONS, Offset::Beginning)?)?;
     let (mut totals, mut started) = (vec![0; ACCOUNTS as usize], None);
     for _ in 0..records {
-        let record = consumer
-            .poll(PATIENCE)
-            .context("the broker has dropped records; give fewer")??;
+        let record = consumer.poll(PATIENCE).context("the broker has dropped records; give fewer")??;
         started.get_or_insert_with(|| env.now());
         let payment: Payment = serde_json::from_slice(record.payload().context("a value")?)?;
         totals[payment.account as usize] += payment.amount;
@@ -60,47 +53,22 @@ fn bare(env: &Env, broker: &Broker, topic: &str, records: u64) -> Result<f64> {
 
 /// Records per second, from the first until actors have handled the last, and the peak resident KiB.
 async fn connector(env: &Env, broker: &Broker, topic: &str, records: u64) -> Result<(f64, u64)> {
-    let set = manifest(
-        "ActorSet",
-        "counter",
-        "type: counter, shards: 16, durability: snapshot",
-    );
+    let set = manifest("ActorSet", "counter", "type: counter, shards: 16, durability: snapshot");
     let rig = Rig::start(env, &set, |config| config.workers = 2).await?;
-    let fields = format!(
-        "kafka: {}, set: counter, message: Add, key: {{field: account}}",
-        broker.spec(topic)
-    );
+    let fields = format!("kafka: {}, set: counter, message: Add, key: {{field: account}}", broker.spec(topic));
     let process = rig.connect(&source("in", &fields))?;
-    let first = process.until("in", |it| it["delivered"] != 0).await?["delivered"]
-        .as_u64()
-        .context("a count")?;
+    let first = process.until("in", |it| it["delivered"] != 0).await?["delivered"].as_u64().context("a count")?;
     let (started, mut delivered) = (env.now(), first);
     while delivered < records {
-        delivered = process
-            .until("in", |it| it["delivered"] != delivered)
-            .await?["delivered"]
-            .as_u64()
-            .context("a count")?;
+        delivered =
+            process.until("in", |it| it["delivered"] != delivered).await?["delivered"].as_u64().context("a count")?;
         env.sleep(PATIENCE / 6000).await;
     }
-    let (keys, expected) = (
-        Vec::from_iter(0..ACCOUNTS),
-        ((0..records).map(amount).sum(), records),
-    );
-    rig.cluster
-        .until("every record to count once", async || {
-            Ok(rig.counted(&keys).await? == expected)
-        })
-        .await?;
+    let (keys, expected) = (Vec::from_iter(0..ACCOUNTS), ((0..records).map(amount).sum(), records));
+    rig.cluster.until("every record to count once", async || Ok(rig.counted(&keys).await? == expected)).await?;
     let rate = (records - first) as f64 / (env.now() - started).as_secs_f64();
     let status = std::fs::read_to_string(format!("/proc/{}/status", process.child.id()))?;
-    let peak = status.lines().find_map(|line| {
-        line.strip_prefix("VmHWM:")?
-            .trim()
-            .strip_suffix(" kB")?
-            .parse()
-            .ok()
-    });
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
     Ok((rate, peak.context("the peak memory")?))
 }
 
@@ -110,47 +78,24 @@ fn amount(number: u64) -> i64 {
 
 fn main() {
     run(async |env| {
-        let small = std::env::args()
-            .nth(1)
-            .map_or(Ok(RECORDS_DEFAULT), |text| text.parse())
-            .context("RECORDS")?;
+        let small = std::env::args().nth(1).map_or(Ok(RECORDS_DEFAULT), |text| text.parse()).context("RECORDS")?;
         let (broker, mut peaks) = (Broker::start(&env)?, Vec::new());
-        println!(
-            "{:>10} {:>12} {:>12} {:>6} {:>9}",
-            "RECORDS", "BARE/S", "SOURCE/S", "RATIO", "PEAK MIB"
-        );
+        println!("{:>10} {:>12} {:>12} {:>6} {:>9}", "RECORDS", "BARE/S", "SOURCE/S", "RATIO", "PEAK MIB");
         for records in [small, 10 * small] {
             let topic = broker.topic("payments", PARTITIONS).await?;
             for number in 0..records {
-                let (account, amount, time_ms) = (
-                    number % ACCOUNTS,
-                    amount(number),
-                    1_767_225_600_000 + number,
-                );
-                let value = format!(
-                    r#"{{"account":{account},"amount":{amount},"currency":"EUR","time_ms":{time_ms}}}"#
-                );
-                broker.send(
-                    &topic,
-                    account as i32 % PARTITIONS,
-                    &account.to_string(),
-                    Some(value.as_bytes()),
-                )?;
+                let (account, amount, time_ms) = (number % ACCOUNTS, amount(number), 1_767_225_600_000 + number);
+                let value =
+                    format!(r#"{{"account":{account},"amount":{amount},"currency":"EUR","time_ms":{time_ms}}}"#);
+                broker.send(&topic, account as i32 % PARTITIONS, &account.to_string(), Some(value.as_bytes()))?;
             }
             broker.flush()?;
             let bare = bare(&env, &broker, &topic, records)?;
             let (rate, peak_kib) = connector(&env, &broker, &topic, records).await?;
-            println!(
-                "{records:>10} {bare:>12.0} {rate:>12.0} {:>6.2} {:>9}",
-                rate / bare,
-                peak_kib / 1024
-            );
+            println!("{records:>10} {bare:>12.0} {rate:>12.0} {:>6.2} {:>9}", rate / bare, peak_kib / 1024);
             peaks.push(peak_kib as f64);
         }
-        println!(
-            "peak memory at ten times the backlog: {:.2}x",
-            peaks[1] / peaks[0]
-        );
+        println!("peak memory at ten times the backlog: {:.2}x", peaks[1] / peaks[0]);
         Ok(())
     });
 }

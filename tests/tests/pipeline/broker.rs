@@ -31,9 +31,7 @@ impl Broker {
         let Ok(address) = std::env::var(VARIABLE) else {
             return Self::mock(env);
         };
-        let is_loopback = address
-            .parse::<SocketAddr>()
-            .is_ok_and(|address| address.ip().is_loopback());
+        let is_loopback = address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
         ensure!(is_loopback, "{VARIABLE} must be a loopback IP:PORT");
         Self::at(env, address, None)
     }
@@ -44,23 +42,16 @@ impl Broker {
         Self::at(env, mock.bootstrap_servers(), Some(mock))
     }
 
-    fn at(
-        env: &Env,
-        address: String,
-        mock: Option<MockCluster<'static, DefaultProducerContext>>,
-    ) -> Result<Self> {
+    /// Another client of the same broker.
+    pub fn client(&self) -> Result<Self> {
+        Self::at(&self.env, self.address.clone(), None)
+    }
+
+    fn at(env: &Env, address: String, mock: Option<MockCluster<'static, DefaultProducerContext>>) -> Result<Self> {
         let mut config = ClientConfig::new();
-        config
-            .set("bootstrap.servers", &address)
-            .set("enable.idempotence", "true")
-            .set("compression.type", "lz4");
+        config.set("bootstrap.servers", &address).set("enable.idempotence", "true").set("compression.type", "lz4");
         let producer = config.set("reconnect.backoff.max.ms", "200").create()?;
-        Ok(Self {
-            env: env.clone(),
-            address,
-            producer,
-            mock,
-        })
+        Ok(Self { env: env.clone(), address, producer, mock })
     }
 
     /// Creates a topic, and returns its name, which no earlier run has used.
@@ -70,36 +61,24 @@ impl Broker {
             mock.create_topic(&name, partitions, 1)?;
             return Ok(name);
         }
-        let admin: AdminClient<DefaultClientContext> = ClientConfig::new()
-            .set("bootstrap.servers", &self.address)
-            .create()?;
+        let admin: AdminClient<DefaultClientContext> =
+            ClientConfig::new().set("bootstrap.servers", &self.address).create()?;
         let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
-        let created = admin
-            .create_topics([&topic], &AdminOptions::new())
-            .await?
-            .remove(0);
+        let created = admin.create_topics([&topic], &AdminOptions::new()).await?.remove(0);
         created.map_err(|(name, code)| anyhow!("creating {name}: {code}"))
     }
 
     /// The `kafka` map of a manifest. The group is named like the topic.
     pub fn spec(&self, topic: &str) -> String {
-        format!(
-            "{{brokers: '{}', protocol: plaintext, topic: {topic}, group: {topic}}}",
-            self.address
-        )
+        format!("{{brokers: '{}', protocol: plaintext, topic: {topic}, group: {topic}}}", self.address)
     }
 
     /// Queues a record.
     pub fn send(&self, topic: &str, partition: i32, key: &str, value: Option<&[u8]>) -> Result<()> {
-        let mut record = BaseRecord::<str, [u8]>::to(topic)
-            .partition(partition)
-            .key(key);
+        let mut record = BaseRecord::<str, [u8]>::to(topic).partition(partition).key(key);
         record.payload = value;
         while let Err((error, unsent)) = self.producer.send(record) {
-            ensure!(
-                error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull),
-                error
-            );
+            ensure!(error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), error);
             self.producer.poll(Duration::from_millis(10));
             record = unsent;
         }
@@ -112,10 +91,7 @@ impl Broker {
 
     pub fn consumer(&self, group: &str, settings: &[(&str, &str)]) -> Result<BaseConsumer> {
         let mut config = ClientConfig::new();
-        config
-            .set("bootstrap.servers", &self.address)
-            .set("group.id", group)
-            .set("enable.auto.commit", "false");
+        config.set("bootstrap.servers", &self.address).set("group.id", group).set("enable.auto.commit", "false");
         for (name, value) in settings {
             config.set(*name, *value);
         }
@@ -124,17 +100,11 @@ impl Broker {
 
     /// Every committed record of a topic.
     pub fn read(&self, topic: &str, partitions: i32) -> Result<Vec<OwnedMessage>> {
-        let consumer = self.consumer(
-            "reader",
-            &[("enable.partition.eof", "true"), ("fetch.wait.max.ms", "1")],
-        )?;
+        let consumer = self.consumer("reader", &[("enable.partition.eof", "true"), ("fetch.wait.max.ms", "1")])?;
         consumer.assign(&list(topic, partitions, Offset::Beginning)?)?;
         let (mut records, mut ended) = (Vec::new(), std::collections::BTreeSet::new());
         while ended.len() < partitions as usize {
-            match consumer
-                .poll(PATIENCE)
-                .context("the broker does not answer")?
-            {
+            match consumer.poll(PATIENCE).context("the broker does not answer")? {
                 Err(KafkaError::PartitionEOF(partition)) => _ = ended.insert(partition),
                 record => records.push(record?.detach()),
             }
@@ -146,14 +116,11 @@ impl Broker {
 /// The first so many partitions, all at one offset.
 pub fn list(topic: &str, partitions: i32, offset: Offset) -> Result<TopicPartitionList> {
     let mut list = TopicPartitionList::new();
-    (0..partitions)
-        .try_for_each(|partition| list.add_partition_offset(topic, partition, offset))?;
+    (0..partitions).try_for_each(|partition| list.add_partition_offset(topic, partition, offset))?;
     Ok(list)
 }
 
 pub fn header(record: &OwnedMessage, name: &str) -> String {
-    let value = record
-        .headers()
-        .and_then(|headers| headers.iter().find(|header| header.key == name)?.value);
+    let value = record.headers().and_then(|headers| headers.iter().find(|header| header.key == name)?.value);
     String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
 }

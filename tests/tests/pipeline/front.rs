@@ -20,41 +20,27 @@ const AUTHENTICATION_FAILED: u8 = 58;
 pub fn start(broker: SocketAddr, folder: &Path, user: &str, password: &str) -> Result<SocketAddr> {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority
-        .distinguished_name
-        .push(DnType::CommonName, "test CA");
+    authority.distinguished_name.push(DnType::CommonName, "test CA");
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
     let key = KeyPair::generate()?;
     let leaf = CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &authority)?;
-    for (name, pem) in [
-        ("kafka-ca.crt", authority.pem()),
-        ("kafka.crt", leaf.pem()),
-        ("kafka.key", key.serialize_pem()),
-    ] {
+    for (name, pem) in
+        [("kafka-ca.crt", authority.pem()), ("kafka.crt", leaf.pem()), ("kafka.key", key.serialize_pem())]
+    {
         std::fs::write(folder.join(name), pem)?;
     }
-    let (provider, mut roots) = (
-        Arc::new(rustls::crypto::ring::default_provider()),
-        RootCertStore::empty(),
-    );
+    let (provider, mut roots) = (Arc::new(rustls::crypto::ring::default_provider()), RootCertStore::empty());
     roots.add(authority.der().clone())?;
     let tls = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(
-            WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?,
-        )
-        .with_single_cert(
-            vec![leaf.der().clone()],
-            PrivateKeyDer::Pkcs8(key.serialize_der().into()),
-        )?;
+        .with_client_cert_verifier(WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?)
+        .with_single_cert(vec![leaf.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
     let (listener, tls) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(tls));
     let (address, token) = (listener.local_addr()?, format!("\0{user}\0{password}"));
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (client, token) = (
-                StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream),
-                token.clone(),
-            );
+            let (client, token) =
+                (StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream), token.clone());
             std::thread::spawn(move || relay(client, broker, address.port(), &token));
         }
     });
@@ -75,11 +61,7 @@ fn relay(mut client: impl Read + Write, broker: SocketAddr, port: u16, token: &s
                 is_authenticated = request.ends_with(token.as_bytes());
                 // Like a careless broker, it repeats the password that it refuses.
                 let echo = request.rsplit(|byte| *byte == 0).next().unwrap();
-                let code = if is_authenticated {
-                    0
-                } else {
-                    AUTHENTICATION_FAILED
-                };
+                let code = if is_authenticated { 0 } else { AUTHENTICATION_FAILED };
                 [correlation, &[0, code, 0, echo.len() as u8], echo, &[0; 4]].concat()
             }
             _ => {
@@ -88,28 +70,9 @@ fn relay(mut client: impl Read + Write, broker: SocketAddr, port: u16, token: &s
                 let mut response = read_frame(&mut upstream)?;
                 if api == API_VERSIONS && version < 3 {
                     response[9] += 2;
-                    response.splice(
-                        10..10,
-                        [
-                            0,
-                            SASL_HANDSHAKE,
-                            0,
-                            0,
-                            0,
-                            1,
-                            0,
-                            SASL_AUTHENTICATE,
-                            0,
-                            0,
-                            0,
-                            0,
-                        ],
-                    );
+                    response.splice(10..10, [0, SASL_HANDSHAKE, 0, 0, 0, 1, 0, SASL_AUTHENTICATE, 0, 0, 0, 0]);
                 }
-                while let Some(at) = response
-                    .windows(theirs.len())
-                    .position(|window| window == theirs)
-                {
+                while let Some(at) = response.windows(theirs.len()).position(|window| window == theirs) {
                     response[at..][..ours.len()].copy_from_slice(&ours);
                 }
                 response

@@ -2,11 +2,7 @@
 //!
 //! The broker is librdkafka's mock, unless `RINGFLEET_TEST_KAFKA` names another as `127.0.0.1:PORT`.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a test fails by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod broker;
 mod front;

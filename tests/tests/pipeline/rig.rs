@@ -22,9 +22,7 @@ pub fn run<F: Future<Output = Result<()>>>(test: impl FnOnce(Env) -> F) {
 }
 
 pub fn manifest(kind: &str, name: &str, spec: &str) -> String {
-    format!(
-        "---\n{{apiVersion: ringfleet.io/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}\n"
-    )
+    format!("---\n{{apiVersion: ringfleet.io/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}\n")
 }
 
 pub fn source(name: &str, fields: &str) -> String {
@@ -32,20 +30,12 @@ pub fn source(name: &str, fields: &str) -> String {
 }
 
 pub fn sink(name: &str, topic: &str, to: &str) -> String {
-    manifest(
-        "Connector",
-        name,
-        &format!("sink: {{topic: {topic}, to: {{{to}}}}}"),
-    )
+    manifest("Connector", name, &format!("sink: {{topic: {topic}, to: {{{to}}}}}"))
 }
 
 /// A durable set that is named like its type.
 pub fn set(name: &str, fields: &str) -> String {
-    manifest(
-        "ActorSet",
-        name,
-        &format!("type: {name}, shards: 8, recovery: {{interval_ms: 300}}, {fields}"),
-    )
+    manifest("ActorSet", name, &format!("type: {name}, shards: 8, recovery: {{interval_ms: 300}}, {fields}"))
 }
 
 pub struct Rig {
@@ -57,23 +47,14 @@ pub struct Rig {
 
 impl Rig {
     /// One coordinator and one node, unless `change` asks for more.
-    pub async fn start(
-        env: &Env,
-        manifests: &str,
-        change: impl FnOnce(&mut LocalConfig),
-    ) -> Result<Self> {
+    pub async fn start(env: &Env, manifests: &str, change: impl FnOnce(&mut LocalConfig)) -> Result<Self> {
         let binary = std::env::var("RINGFLEET_TEST_BINARY").unwrap_or_else(|_| BINARY.to_owned());
         let small = |config: &mut LocalConfig| {
             (config.coordinators, config.nodes, config.workers) = (1, 1, 1);
             change(config);
         };
         let cluster = TestCluster::start(env, &binary, small).await?;
-        let rig = Self {
-            env: env.clone(),
-            config: cluster.write_contexts(cluster.local.folder())?,
-            cluster,
-            binary,
-        };
+        let rig = Self { env: env.clone(), config: cluster.write_contexts(cluster.local.folder())?, cluster, binary };
         fs::write(rig.path("sets.yaml"), manifests)?;
         rig.ctl("--deadline 60s apply -f sets.yaml")?;
         Ok(rig)
@@ -85,26 +66,14 @@ impl Rig {
 
     fn command(&self, role: &str) -> Command {
         let mut command = Command::new(&self.binary);
-        command.current_dir(self.cluster.local.folder()).args([
-            "--config",
-            &self.config,
-            "--context",
-            role,
-        ]);
+        command.current_dir(self.cluster.local.folder()).args(["--config", &self.config, "--context", role]);
         command
     }
 
     /// The output of a command that must succeed.
     pub fn ctl(&self, arguments: &str) -> Result<String> {
-        let output = self
-            .command("operator")
-            .args(arguments.split(' '))
-            .output()?;
-        ensure!(
-            output.status.success(),
-            "{arguments}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
+        let output = self.command("operator").args(arguments.split(' ')).output()?;
+        ensure!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?)
     }
 
@@ -114,48 +83,23 @@ impl Rig {
 
     pub fn connect_with(&self, manifests: &str, variables: &[(&str, &str)]) -> Result<Process> {
         let name = format!("connector-{:08x}", self.env.random_u64() as u32);
-        let (file, log) = (
-            self.path(&format!("{name}.yaml")),
-            self.path(&format!("{name}.log")),
-        );
+        let (file, log) = (self.path(&format!("{name}.yaml")), self.path(&format!("{name}.log")));
         fs::write(&file, manifests)?;
         let mut command = self.command("client");
-        command
-            .args(
-                "--deadline 5s -o json connector run --http 127.0.0.1:0 --store store -f"
-                    .split(' '),
-            )
-            .arg(file);
-        command
-            .env("NO_PROXY", "127.0.0.1")
-            .envs(variables.iter().copied());
-        let mut child = command
-            .stdout(Stdio::piped())
-            .stderr(fs::File::create(&log)?)
-            .spawn()?;
-        let printed = BufReader::new(child.stdout.take().context("a pipe")?)
-            .lines()
-            .map_while(Result::ok);
-        let address = printed
-            .filter_map(|line| Some(line.split_once("http://")?.1.split('"').next()?.to_owned()))
-            .next();
-        Ok(Process {
-            env: self.env.clone(),
-            child,
-            address: address.unwrap_or_default(),
-            log,
-        })
+        command.args("--deadline 5s -o json connector run --http 127.0.0.1:0 --store store -f".split(' ')).arg(file);
+        command.env("NO_PROXY", "127.0.0.1").envs(variables.iter().copied());
+        let mut child = command.stdout(Stdio::piped()).stderr(fs::File::create(&log)?).spawn()?;
+        let printed = BufReader::new(child.stdout.take().context("a pipe")?).lines().map_while(Result::ok);
+        let address =
+            printed.filter_map(|line| Some(line.split_once("http://")?.1.split('"').next()?.to_owned())).next();
+        Ok(Process { env: self.env.clone(), child, address: address.unwrap_or_default(), log })
     }
 
     /// The sums of the totals and of the numbers of messages of these counters.
     pub async fn counted(&self, keys: &[u64]) -> Result<(i64, u64)> {
         let (session, asks) = (self.cluster.session().await?, vec![Read {}; keys.len()]);
         let mut sums = (0, 0);
-        for reply in session
-            .ask_columns::<Counter, Read>("counter", keys, &asks, PATIENCE)
-            .await?
-            .iter()
-        {
+        for reply in session.ask_columns::<Counter, Read>("counter", keys, &asks, PATIENCE).await?.iter() {
             let count: Count = reply.map_err(Clone::clone)?.message().context("a count")?;
             sums = (sums.0 + count.total, sums.1 + count.adds);
         }
@@ -177,16 +121,12 @@ impl Process {
     }
 
     pub async fn page(&self, path: &str) -> Result<String> {
-        ringfleet::http::get(&self.env, &self.address, path, PATIENCE)
-            .await
-            .with_context(|| self.log())
+        ringfleet::http::get(&self.env, &self.address, path, PATIENCE).await.with_context(|| self.log())
     }
 
     pub async fn status(&self, name: &str) -> Result<Value> {
         let all: Vec<Value> = serde_json::from_str(&self.page("/status").await?)?;
-        all.into_iter()
-            .find(|status| status["name"] == name)
-            .context("no such connector")
+        all.into_iter().find(|status| status["name"] == name).context("no such connector")
     }
 
     /// Waits for a status of which `holds` is true.
@@ -197,29 +137,19 @@ impl Process {
             if holds(&status) {
                 return Ok(status);
             }
-            ensure!(
-                self.env.now() < deadline,
-                "the status stayed {status}\n{}",
-                self.log()
-            );
+            ensure!(self.env.now() < deadline, "the status stayed {status}\n{}", self.log());
             self.env.sleep(PATIENCE / 2000).await;
         }
     }
 
     /// Waits until it has passed on so many messages, and has no lag.
     pub async fn caught_up(&self, name: &str, delivered: u64) -> Result<Value> {
-        self.until(name, |it| {
-            it["state"] == "running" && it["delivered"] == delivered && it["lag"] == 0
-        })
-        .await
+        self.until(name, |it| it["state"] == "running" && it["delivered"] == delivered && it["lag"] == 0).await
     }
 
     /// Waits for this state, with these words in its reason.
     pub async fn reports(&self, name: &str, state: &str, words: &str) -> Result<Value> {
-        self.until(name, |it| {
-            it["state"] == state && it["reason"].as_str().is_some_and(|it| it.contains(words))
-        })
-        .await
+        self.until(name, |it| it["state"] == state && it["reason"].as_str().is_some_and(|it| it.contains(words))).await
     }
 
     /// Waits until it exits with this code, and returns its log.
@@ -235,10 +165,7 @@ impl Process {
     }
 
     pub async fn terminate(self) -> Result<String> {
-        rustix::process::kill_process(
-            rustix::process::Pid::from_child(&self.child),
-            rustix::process::Signal::TERM,
-        )?;
+        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), rustix::process::Signal::TERM)?;
         self.exits(0).await
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rdkafka::Message;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{Header, OwnedHeaders, OwnedMessage};
+use rdkafka::message::{Header, OwnedMessage};
 use rdkafka::producer::BaseRecord;
 
 use crate::failure::Outcome;

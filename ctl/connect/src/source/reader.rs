@@ -155,8 +155,8 @@ impl Reader {
     }
 }
 
-/// librdkafka reconnects by itself. The probe reports it if that takes long.
+/// librdkafka replaces a lost connection by itself. Once it has lost all, a new client is surer to recover.
 fn is_handled_by_library(code: RDKafkaErrorCode) -> bool {
-    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, OperationTimedOut, Resolve};
-    matches!(code, AllBrokersDown | BrokerTransportFailure | OperationTimedOut | Resolve)
+    use RDKafkaErrorCode::{BrokerTransportFailure, OperationTimedOut, Resolve};
+    matches!(code, BrokerTransportFailure | OperationTimedOut | Resolve)
 }

@@ -20,39 +20,22 @@ pub const TOPIC: &str = "test.notebook";
 const TEXT: &str = "=1+1 \"<é>\"";
 
 pub async fn notebook(env: &Env) -> Result<Rig> {
-    Rig::start(
-        env,
-        &(set(TOPIC, "durability: journal, key_type: text") + &manifest("Topic", TOPIC, "")),
-        |_| {},
-    )
-    .await
+    Rig::start(env, &(set(TOPIC, "durability: journal, key_type: text") + &manifest("Topic", TOPIC, "")), |_| {}).await
 }
 
 /// Publishes memos whose IDs are their offsets.
 pub async fn publish(rig: &Rig, ids: Range<u64>) -> Result<()> {
     let end = ids.end;
-    let memo = |id| json!({"key": "ann", "id": id, "text": TEXT, "urgent": true, "weight": 0.5, "wide": 1, "tags": [7]});
-    std::fs::write(
-        rig.path("memos.jsonl"),
-        String::from_iter(ids.map(|id| format!("{}\n", memo(id)))),
-    )?;
+    let memo =
+        |id| json!({"key": "ann", "id": id, "text": TEXT, "urgent": true, "weight": 0.5, "wide": 1, "tags": [7]});
+    std::fs::write(rig.path("memos.jsonl"), String::from_iter(ids.map(|id| format!("{}\n", memo(id)))))?;
     rig.ctl(&format!("--deadline 60s load {TOPIC} Memo memos.jsonl"))?;
-    rig.cluster
-        .until("the checkpoint", async || {
-            Ok(rig.cluster.client.topic(TOPIC, PATIENCE).await?.end == end)
-        })
-        .await
+    rig.cluster.until("the checkpoint", async || Ok(rig.cluster.client.topic(TOPIC, PATIENCE).await?.end == end)).await
 }
 
 /// As after a crash between a write and its commit.
 async fn forget_commits(rig: &Rig) -> Result<()> {
-    Ok(rig
-        .cluster
-        .client
-        .open_subscriber(TOPIC, "connector.out", Start::Earliest, PATIENCE)
-        .await?
-        .commit(0)
-        .await?)
+    Ok(rig.cluster.client.open_subscriber(TOPIC, "connector.out", Start::Earliest, PATIENCE).await?.commit(0).await?)
 }
 
 #[test]
@@ -60,28 +43,21 @@ async fn forget_commits(rig: &Rig) -> Result<()> {
 fn parquet_resumes_after_its_last_file_whatever_was_committed() {
     run(async |env| {
         let rig = notebook(&env).await?;
-        let (manifest, folder) = (
-            sink("out", TOPIC, "parquet: {interval: 1h, rows_max: 40}"),
-            rig.path("store/sinks/out"),
-        );
+        let (manifest, folder) =
+            (sink("out", TOPIC, "parquet: {interval: 1h, rows_max: 40}"), rig.path("store/sinks/out"));
         publish(&rig, 0..100).await?;
         let process = rig.connect(&manifest)?;
-        process
-            .until("out", |it| it["delivered"] == 80 && it["lag"] == 20)
-            .await?;
+        process.until("out", |it| it["delivered"] == 80 && it["lag"] == 20).await?;
         process.terminate().await?;
         ensure!(folder.read_dir()?.count() == 3);
 
         forget_commits(&rig).await?;
         std::fs::write(folder.join("half.parquet#1"), "PAR1")?;
         publish(&rig, 100..130).await?;
-        rig.connect(&sink("out", TOPIC, "parquet: {interval: 100ms}"))?
-            .caught_up("out", 30)
-            .await?;
+        rig.connect(&sink("out", TOPIC, "parquet: {interval: 100ms}"))?.caught_up("out", 30).await?;
         let rows = parquet_rows(&folder, &["_offset", "id", "key", "text", "_set"])?;
-        let expected = (0..130).map(|id: u64| {
-            [&id.to_string(), &id.to_string(), "ann", TEXT, TOPIC].map(str::to_owned)
-        });
+        let expected =
+            (0..130).map(|id: u64| [&id.to_string(), &id.to_string(), "ann", TEXT, TOPIC].map(str::to_owned));
         ensure!(rows == Vec::from_iter(expected), "{rows:?}");
 
         let process = rig.connect(&sink("out", TOPIC, "parquet: {interval: 100ms}"))?;
@@ -103,45 +79,26 @@ fn kafka_resumes_at_the_offset_in_its_group_and_repeats_a_refused_transaction() 
         let (rig, broker) = (notebook(&env).await?, Broker::mock(&env)?);
         let topic = broker.topic("memos", 3).await?;
         let offsets = || -> Result<Vec<u64>> {
-            broker
-                .read(&topic, 3)?
-                .iter()
-                .map(|record| Ok(header(record, "ringfleet.offset").parse()?))
-                .collect()
+            broker.read(&topic, 3)?.iter().map(|record| Ok(header(record, "ringfleet.offset").parse()?)).collect()
         };
         publish(&rig, 0..10).await?;
         // The mock forgets the offsets of transactions, so this stands for one that held the first six messages.
         let committed = list(&topic, 1, Offset::Offset(6))?;
-        committed.elements()[0].set_metadata(format!(
-            "{}/0",
-            rig.cluster.client.topic(TOPIC, PATIENCE).await?.id
-        ));
-        broker
-            .consumer(&topic, &[])?
-            .commit(&committed, CommitMode::Sync)?;
-        let process = rig.connect(&sink(
-            "out",
-            TOPIC,
-            &format!("kafka: {}", broker.spec(&topic)),
-        ))?;
+        committed.elements()[0].set_metadata(format!("{}/0", rig.cluster.client.topic(TOPIC, PATIENCE).await?.id));
+        broker.consumer(&topic, &[])?.commit(&committed, CommitMode::Sync)?;
+        let process = rig.connect(&sink("out", TOPIC, &format!("kafka: {}", broker.spec(&topic))))?;
         process.caught_up("out", 4).await?;
         ensure!(offsets()? == [6, 7, 8, 9]);
         let record = broker.read(&topic, 3)?.remove(0);
         let value: Value = serde_json::from_slice(record.payload().unwrap())?;
         ensure!(
-            record.key() == Some(&b"ann"[..])
-                && value["fields"]["text"] == TEXT
-                && value["offset"] == 6,
+            record.key() == Some(&b"ann"[..]) && value["fields"]["text"] == TEXT && value["offset"] == 6,
             "{value}"
         );
 
         // Only a transaction that carries its offset makes this request.
         let refusal = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED];
-        broker
-            .mock
-            .as_ref()
-            .unwrap()
-            .request_errors(RDKafkaApiKey::TxnOffsetCommit, &refusal);
+        broker.mock.as_ref().unwrap().request_errors(RDKafkaApiKey::TxnOffsetCommit, &refusal);
         publish(&rig, 10..11).await?;
         ensure!(process.caught_up("out", 5).await?["retries"].as_u64() >= Some(1));
         // A real broker hides the aborted copy.
