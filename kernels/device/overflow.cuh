@@ -184,8 +184,14 @@ RF_SLOW void release_held(const Params &p, Shared &s, u32 me) {
         if (s.spill_free < PEERS + 32) evict_spill(p, s, me, true);
         __syncthreads();
         if (threadIdx.x < 32) {
-            const u32 step = reroute_step(p, s, me, left);
-            if (threadIdx.x == 0) s.scratch = step;
+            // The worker cannot stop before all is released, so the block meets again only when the spill needs it.
+            u32 released = 0;
+#pragma unroll 1
+            do {
+                released += reroute_step(p, s, me, left - released);
+                __syncwarp();
+            } while (released != left && s.out_overflow[HELD] != 0 && s.spill_free >= PEERS + 32);
+            if (threadIdx.x == 0) s.scratch = released;
         }
         __syncthreads();
         left -= s.scratch;

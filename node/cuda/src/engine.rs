@@ -21,7 +21,7 @@ use super::flow::{Budget, Flow};
 use super::kernel::Resident;
 use super::memory_map::Capacity;
 use super::resizer::Resizer;
-use super::shadow::Shadows;
+use super::shadow::{Shadows, is_adopted};
 use super::start::{self, StartKernel};
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
@@ -60,6 +60,8 @@ pub struct CudaEngine {
     flow: Flow,
     resizer: Resizer,
     shadows: Shadows,
+    /// The newest version of the tables that the workers were told of.
+    announced: u32,
     /// The position up to which the copy engine has copied runs.
     pub(crate) runs_copied: u64,
     /// How often its code was changed while it ran.
@@ -113,6 +115,7 @@ impl CudaEngine {
             flow,
             resizer,
             shadows,
+            announced: 0,
             runs_copied: 0,
             changes,
             start_kernel,
@@ -191,6 +194,10 @@ impl CudaEngine {
     pub fn poll_code(&mut self) -> Result<Option<Result<String, CudaError>>, CudaError> {
         if self.shadows.is_halting() {
             // A swap would lengthen the checkpoint's pause.
+            return Ok(None);
+        }
+        if !is_adopted(&self.resident, self.announced) {
+            // A worker cannot stop while it adopts a version, which lasts as long as its held backlog or its copy of a shard needs.
             return Ok(None);
         }
         let Made { types, cubin, hurried } = match self.code.take() {
@@ -376,6 +383,7 @@ impl CudaEngine {
             }
         }
         port::set_tables_version(memory, version);
+        self.announced = version;
         Ok(())
     }
 

@@ -201,7 +201,7 @@ impl Shadows {
     }
 }
 
-fn is_adopted(gpu: &Resident, version: u32) -> bool {
+pub(crate) fn is_adopted(gpu: &Resident, version: u32) -> bool {
     (0..gpu.geometry.workers as u16).all(|worker| reached(port::tables_seen(&gpu.memory, WorkerIndex(worker)), version))
 }
 
