@@ -81,18 +81,21 @@ impl Flags {
 
     /// The flags as they stand in the envelope, shifted down by [`FLAGS_SHIFT`].
     #[must_use]
+    #[inline]
     pub const fn bits(self) -> u16 {
         self.0
     }
 
     /// Both sets of flags.
     #[must_use]
+    #[inline]
     pub const fn with(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
 
     /// Whether all flags of `other` are set.
     #[must_use]
+    #[inline]
     pub const fn has(self, other: Flags) -> bool {
         self.0 & other.0 == other.0
     }

@@ -84,18 +84,21 @@ pub struct ShardId {
 impl ShardId {
     /// The shard `index` of `set`.
     #[must_use]
+    #[inline]
     pub const fn new(set: SetId, index: ShardIndex) -> Self {
         Self { set, index }
     }
 
     /// Both halves in one word: set << 16 | index.
     #[must_use]
+    #[inline]
     pub const fn pack(self) -> u32 {
         (self.set.0 as u32) << 16 | self.index.0 as u32
     }
 
     /// The inverse of [`ShardId::pack`].
     #[must_use]
+    #[inline]
     pub const fn unpack(word: u32) -> Self {
         Self { set: SetId((word >> 16) as u16), index: ShardIndex(word as u16) }
     }
@@ -119,18 +122,21 @@ pub struct ActorId {
 impl ActorId {
     /// The actor `key` of `set`.
     #[must_use]
+    #[inline]
     pub const fn new(set: SetId, key: ActorKey) -> Self {
         Self { set, key }
     }
 
     /// The client pseudo-actor of `session`; `ask` 0 names a tell.
     #[must_use]
+    #[inline]
     pub const fn client(session: SessionId, ask: u32) -> Self {
         Self { set: SetId::CLIENT, key: (session.0 as u64) << 32 | ask as u64 }
     }
 
     /// Session and ask number, if this is a client pseudo-actor.
     #[must_use]
+    #[inline]
     pub const fn as_client(self) -> Option<(SessionId, u32)> {
         if self.set.0 == SetId::CLIENT.0 { Some((SessionId((self.key >> 32) as u32), self.key as u32)) } else { None }
     }

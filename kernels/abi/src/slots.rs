@@ -44,6 +44,12 @@ pub fn slots_for_payload(payload: &[u8]) -> usize {
     whole.iter().rposition(|chunk| *chunk != ZEROES).unwrap_or(0) + 2
 }
 
+#[inline]
+fn last_slot(payload: &[u8]) -> usize {
+    assert!(payload.len() <= BULK_BYTES_MAX, "a message has at most {BULK_BYTES_MAX} bytes");
+    slots_for_payload(payload) - 1
+}
+
 impl Envelope {
     /// The slots of a message with this header and `payload`.
     ///
@@ -51,30 +57,66 @@ impl Envelope {
     /// If the payload exceeds [`BULK_BYTES_MAX`].
     #[inline]
     pub fn split(self, payload: &[u8]) -> impl ExactSizeIterator<Item = Envelope> {
-        assert!(payload.len() <= BULK_BYTES_MAX, "a message has at most {BULK_BYTES_MAX} bytes");
-        let (last, is_bulk) = (slots_for_payload(payload) - 1, payload.len() > MESSAGE_BYTES_MAX);
-        (0..last + 1).map(move |at| {
-            let len = match at {
-                0 if is_bulk => LEN_BULK,
-                0 => (payload.len() - last * PAYLOAD_BYTES_MAX) as u16,
-                _ => LEN_CONTINUATION,
-            };
-            let after = last - at;
-            let bits = len | (after.min(SATURATED) as u16) << SLOTS_SHIFT | self.flags().bits() << FLAGS_SHIFT;
-            let kind = if at > 0 && after >= SATURATED { after as u16 } else { self.kind };
-            let mut slot = Envelope { kind, bits, payload: [0; PAYLOAD_BYTES_MAX], ..self };
-            let Some(index) = at.checked_sub(is_bulk.into()) else {
-                slot.payload[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
-                slot.payload[4..8].copy_from_slice(&(last as u32).to_le_bytes());
-                return slot;
-            };
-            let rest = &payload[index * PAYLOAD_BYTES_MAX..];
-            match rest.first_chunk() {
-                Some(chunk) => slot.payload = *chunk,
-                None => slot.payload[..rest.len()].copy_from_slice(rest),
+        let last = last_slot(payload);
+        (0..last + 1).map(move |at| self.slot(payload, at, last))
+    }
+
+    /// Appends what [`Envelope::split`] gives. The slots between the first and the last are made in a loop without branches.
+    ///
+    /// # Panics
+    /// As there.
+    #[inline]
+    pub fn split_into(self, payload: &[u8], slots: &mut impl Extend<Envelope>) {
+        let last = last_slot(payload);
+        slots.extend([self.slot(payload, 0, last)]);
+        if last > 0 {
+            let chunks = &payload.as_chunks().0[usize::from(payload.len() <= MESSAGE_BYTES_MAX)..][..last - 1];
+            slots.extend(chunks.iter().enumerate().map(|(at, chunk)| self.continuation(last - 1 - at, *chunk)));
+            slots.extend([self.slot(payload, last, last)]);
+        }
+    }
+
+    /// Slot `at` of a message whose last slot is number `last`.
+    #[inline]
+    fn slot(&self, payload: &[u8], at: usize, last: usize) -> Envelope {
+        let is_bulk = payload.len() > MESSAGE_BYTES_MAX;
+        let mut chunk = [0; PAYLOAD_BYTES_MAX];
+        match at.checked_sub(is_bulk.into()).map(|index| &payload[index * PAYLOAD_BYTES_MAX..]) {
+            Some(rest) => match rest.first_chunk() {
+                Some(whole) => chunk = *whole,
+                None => chunk[..rest.len()].copy_from_slice(rest),
+            },
+            None => {
+                chunk[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+                chunk[4..8].copy_from_slice(&(last as u32).to_le_bytes());
             }
-            slot
-        })
+        }
+        if at > 0 {
+            return self.continuation(last - at, chunk);
+        }
+        let len = if is_bulk { LEN_BULK } else { (payload.len() - last * PAYLOAD_BYTES_MAX) as u16 };
+        Envelope { bits: self.bits_of_slot(len, last), payload: chunk, ..*self }
+    }
+
+    /// A later slot of the message with this header, which `after` more slots follow.
+    #[inline(always)]
+    fn continuation(&self, after: usize, payload: [u8; PAYLOAD_BYTES_MAX]) -> Envelope {
+        let kind = if after >= SATURATED { after as u16 } else { self.kind };
+        Envelope { kind, bits: self.bits_of_slot(LEN_CONTINUATION, after), payload, ..*self }
+    }
+
+    #[inline(always)]
+    fn bits_of_slot(&self, len: u16, after: usize) -> u16 {
+        len | (after.min(SATURATED) as u16) << SLOTS_SHIFT | self.flags().bits() << FLAGS_SHIFT
+    }
+
+    /// Whether the header is exactly that of `first`'s continuation with `after` slots behind it. Cheaper than [`Envelope::continues`].
+    #[inline(always)]
+    fn is_continuation_of(&self, first: &Envelope, after: usize) -> bool {
+        let expected = first.continuation(after, self.payload);
+        let keys = (self.to_key ^ first.to_key) | (self.from_key ^ first.from_key) | (self.hlc ^ first.hlc);
+        let sets = (self.to_set ^ first.to_set) | (self.from_set ^ first.from_set);
+        keys | u64::from(sets | (self.kind ^ expected.kind) | (self.bits ^ expected.bits)) == 0
     }
 
     #[inline]
@@ -182,9 +224,13 @@ pub fn join<'a>(slots: impl IntoIterator<Item = &'a Envelope>, buffer: &mut [u8]
     let first = slots.next().filter(|first| first.begins_message())?;
     let (message, mut slot) = (buffer.get_mut(..first.message_len())?, first);
     place(first, first, message);
-    while slot.following_slots() != 0 {
-        slot = slots.next().filter(|next| next.continues(slot))?;
-        place(first, slot, message);
+    let chunks = message.as_chunks_mut().0.iter_mut().skip(usize::from(!first.is_bulk()));
+    for (after, chunk) in (1..first.slots_after()).rev().zip(chunks) {
+        slot = slots.next().filter(|next| next.is_continuation_of(first, after) || next.continues(slot))?;
+        *chunk = slot.payload;
+    }
+    if slot.following_slots() != 0 {
+        place(first, slots.next().filter(|last| last.continues(slot))?, message);
     }
     Some(message)
 }
@@ -218,6 +264,27 @@ impl Assembler {
         place(&self.first, slot, message);
         (slot.following_slots() == 0).then_some((&self.first, &*message))
     }
+
+    /// Takes the first of these slots while they continue the current message and do not end it. Returns how many.
+    #[inline]
+    pub fn push_middle(&mut self, slots: &[Envelope]) -> usize {
+        let left = self.previous.slots_after();
+        if left < 2 {
+            return 0;
+        }
+        let next = self.first.slots_after() - left + usize::from(!self.first.is_bulk());
+        let mut taken = 0;
+        for ((slot, chunk), after) in slots.iter().zip(&mut self.payload.as_chunks_mut().0[next..]).zip((1..left).rev())
+        {
+            if !slot.is_continuation_of(&self.first, after) {
+                break;
+            }
+            *chunk = slot.payload;
+            taken += 1;
+        }
+        self.previous = slots[..taken].last().copied().unwrap_or(self.previous);
+        taken
+    }
 }
 
 #[cfg(test)]
@@ -228,8 +295,15 @@ mod tests {
 
     fn message(bytes: usize, hlc: u64) -> (Vec<u8>, Vec<Envelope>) {
         let payload: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8 + 1).collect();
-        let slots = Envelope { hlc, kind: 7, ..Envelope::default() }.split(&payload).collect();
+        let slots = split(Envelope { hlc, kind: 7, ..Envelope::default() }, &payload);
         (payload, slots)
+    }
+
+    fn split(header: Envelope, payload: &[u8]) -> Vec<Envelope> {
+        let mut slots = Vec::new();
+        header.split_into(payload, &mut slots);
+        assert!(header.split(payload).eq(slots.iter().copied()));
+        slots
     }
 
     #[test]
@@ -258,7 +332,7 @@ mod tests {
         ] {
             let mut payload = message(used, 1).0;
             payload.resize(bytes, 0);
-            let slots: Vec<_> = Envelope { kind: 7, ..Envelope::default() }.split(&payload).collect();
+            let slots = split(Envelope { kind: 7, ..Envelope::default() }, &payload);
             assert!(slots.iter().map(Envelope::slots_after).eq((0..=after).rev()));
             assert!(slots.iter().all(|slot| slot.check_slot().is_ok() && slot.check().is_err()));
             assert_eq!((slots[0].kind, slots[0].message_len(), slots_for_payload(&payload)), (7, bytes, after + 1));
@@ -266,6 +340,22 @@ mod tests {
             assert_eq!(join(&slots, &mut buffer[..bytes - 1]), None);
             let whole: Vec<_> = slots.iter().filter_map(|slot| Some(assembler.push(slot)?.1.to_vec())).collect();
             assert_eq!(whole, [payload]);
+        }
+    }
+
+    #[test]
+    fn middle_slots_are_taken_together_wherever_a_stream_is_cut_and_never_past_a_gap() {
+        for bytes in [100, 512, 1000] {
+            let (payload, slots) = message(bytes, 1);
+            let (mut assembler, last) = (Assembler::default(), slots.len() - 1);
+            for cut in 1..last {
+                assert_eq!(assembler.push_middle(&slots), 0);
+                assert!(assembler.push(&slots[0]).is_none());
+                assert_eq!(assembler.push_middle(&slots[1..cut]), cut - 1);
+                assert_eq!(assembler.push_middle(&slots[cut + 1..]), 0);
+                assert_eq!(assembler.push_middle(&slots[cut..]), last - cut);
+                assert_eq!(assembler.push(&slots[last]).map(|(_, whole)| whole), Some(&payload[..]));
+            }
         }
     }
 

@@ -310,10 +310,10 @@ impl<'a> Ctx<'a> {
         let flags = if self.incoming.flags().has(Flags::TRACE) { flags.with(Flags::TRACE) } else { flags };
         let hlc = self.hlc.plus(k as u64).0;
         let pushed = if M::SLOTS == 1 {
-            self.sends.push(target, [Envelope { hlc, ..envelope(message, self.me, to, flags) }])
+            self.sends.push(target, Envelope { hlc, ..envelope(message, self.me, to, flags) })
         } else {
             let header = Envelope { hlc, ..header::<M>(self.me, to, flags) };
-            message.with_payload(|payload| self.sends.push(target, header.split(payload)))
+            message.with_payload(|payload| self.sends.push_split(target, header, payload))
         };
         // Only plain tells between actors merge: no answer to a client, publish, broadcast, timer or traced message.
         let is_tell = flags == Flags::NONE && to.set != SetId::CLIENT && !matches!(target, Target::Timer { .. });

@@ -112,17 +112,26 @@ impl SendBuffer {
         self.targets.iter().copied().zip(&self.envelopes)
     }
 
-    /// Appends the slots of one message; `false` if the buffer is full.
+    /// Appends a message of one slot; `false` if the buffer is full.
     #[inline]
-    pub(crate) fn push(&mut self, target: Target, slots: impl IntoIterator<Item = Envelope>) -> bool {
+    pub(crate) fn push(&mut self, target: Target, slot: Envelope) -> bool {
         if self.messages >= MAX_SENDS_LIMIT {
             return false;
         }
         self.messages += 1;
-        for slot in slots {
-            self.targets.push(target);
-            self.envelopes.push(slot);
+        self.targets.push(target);
+        self.envelopes.push(slot);
+        true
+    }
+
+    /// The same for a message of several slots.
+    pub(crate) fn push_split(&mut self, target: Target, header: Envelope, payload: &[u8]) -> bool {
+        if self.messages >= MAX_SENDS_LIMIT {
+            return false;
         }
+        self.messages += 1;
+        header.split_into(payload, &mut self.envelopes);
+        self.targets.resize(self.envelopes.len(), target);
         true
     }
 }

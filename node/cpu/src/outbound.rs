@@ -61,6 +61,17 @@ impl Lane {
         Pushed::Spill
     }
 
+    /// Appends all slots of a message.
+    pub(crate) fn push_message(&mut self, slots: &[Envelope], pages: &mut Pages) -> Pushed {
+        if self.spill.is_empty() && self.ring.free() as usize >= slots.len() {
+            let is_written = slots.iter().all(|slot| self.ring.push(slot));
+            assert!(is_written, "C9: a ring's free slots stay free");
+            return Pushed::Ring;
+        }
+        self.spill.push_message(slots, pages);
+        Pushed::Spill
+    }
+
     #[inline(never)]
     fn push_spill(&mut self, envelope: &Envelope, pages: &mut Pages) {
         if envelope.is_control()

@@ -83,6 +83,23 @@ impl Queue {
         self.end += 1;
     }
 
+    fn extend(&mut self, mut slots: &[Envelope], pages: &mut Pages) {
+        if self.end == 0 {
+            let (fitting, rest) = slots.split_at(slots.len().min(HEAD_MAX - self.head.len()));
+            self.head.extend(fitting);
+            slots = rest;
+        }
+        while !slots.is_empty() {
+            if self.end.is_multiple_of(PAGE) {
+                self.pages.push_back(pages.take());
+            }
+            let room = &mut self.pages[self.end / PAGE].slots()[self.end % PAGE..];
+            let (fitting, rest) = slots.split_at(slots.len().min(room.len()));
+            room[..fitting.len()].copy_from_slice(fitting);
+            (self.end, slots) = (self.end + fitting.len(), rest);
+        }
+    }
+
     /// The oldest envelopes that are contiguous.
     fn front(&mut self) -> &[Envelope] {
         match self.pages.front_mut() {
@@ -134,13 +151,23 @@ impl Overflow {
 
     /// Replies, publishes and verdicts share the queue of [`SetId::CLIENT`], which is never shed.
     #[inline]
-    pub(crate) fn push(&mut self, envelope: &Envelope, pages: &mut Pages) {
+    fn queue_of(&mut self, envelope: &Envelope) -> &mut Queue {
         let set = if envelope.to_set == SetId::CLIENT.0 { envelope.to_set } else { envelope.from_set };
         let at = self.queues.iter().position(|queue| queue.set == set).unwrap_or_else(|| {
             self.queues.push(Queue { set, ..Queue::default() });
             self.queues.len() - 1
         });
-        self.queues[at].push(envelope, pages);
+        &mut self.queues[at]
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, envelope: &Envelope, pages: &mut Pages) {
+        self.queue_of(envelope).push(envelope, pages);
+    }
+
+    /// Appends all slots of a message.
+    pub(crate) fn push_message(&mut self, slots: &[Envelope], pages: &mut Pages) {
+        self.queue_of(&slots[0]).extend(slots, pages);
     }
 
     /// Offers envelopes to `take` until it refuses one.
@@ -220,7 +247,14 @@ mod tests {
             let dice = mix64(step + 1) as usize;
             let (set, mut count) = (dice % 2, [1, HEAD_MAX, PAGE, 2 * PAGE + 7][(dice >> 8) % 4]);
             match (dice >> 16) % 8 {
-                0..4 => (0..count).for_each(|_| {
+                0..2 => {
+                    let keys = next + 1..=next + count as u64;
+                    let slot = |to_key| Envelope { from_set: set as u16, to_key, ..Envelope::default() };
+                    overflow.push_message(&Vec::from_iter(keys.clone().map(slot)), &mut pages);
+                    model[set].extend(keys);
+                    next += count as u64;
+                }
+                2..4 => (0..count).for_each(|_| {
                     next += 1;
                     overflow.push(&Envelope { from_set: set as u16, to_key: next, ..Envelope::default() }, &mut pages);
                     model[set].push_back(next);

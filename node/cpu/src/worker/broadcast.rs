@@ -49,11 +49,19 @@ impl Core {
 
     /// The slots that the broadcasts of the last handler fan out to, at most.
     pub(super) fn broadcast_slots(&self) -> usize {
-        let shards = |(target, slot): (Target, &Envelope)| match target {
-            Target::Tag(tag) if slot.is_broadcast() => Some(self.sets.get(self.sets.by_tag(tag)?)?.routes.len()),
-            _ => None,
-        };
-        self.sends.iter().filter_map(shards).sum()
+        let (mut slots, mut all) = (self.sends.iter(), 0);
+        while let Some((target, first)) = slots.next() {
+            if let Target::Tag(tag) = target
+                && first.is_broadcast()
+                && let Some(entry) = self.sets.by_tag(tag).and_then(|set| self.sets.get(set))
+            {
+                all += entry.routes.len() * (first.slots_after() + 1);
+            }
+            if let Some(continuations) = first.slots_after().checked_sub(1) {
+                slots.nth(continuations);
+            }
+        }
+        all
     }
 }
 

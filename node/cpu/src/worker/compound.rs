@@ -24,10 +24,14 @@ pub(super) enum Framing {
     Broken,
 }
 
+fn is_broken(first: &Envelope) -> bool {
+    first.is_continuation() || first.check_slot().is_err() || (first.is_control() && is_compound(first))
+}
+
 /// What begins at slot `at` of an input. `None` while the rest of the message has not arrived.
 pub(super) fn frame(input: &mut Consumer<HeapRing>, at: u32) -> Option<Framing> {
     let first = input.peek_ref(at);
-    if first.is_continuation() || first.check_slot().is_err() || (first.is_control() && is_compound(first)) {
+    if is_broken(first) {
         return Some(Framing::Broken);
     }
     let end = at + slots_of(first) as u32;
@@ -54,9 +58,11 @@ impl Core {
             return Some(1);
         }
         let origin = if is_ingress { Origin::Ingress(self.ingress_taken) } else { Origin::Ring };
-        let framing = frame(input, at)?;
+        // `join` checks the slots too.
+        let has_arrived = at + slots_of(&first) as u32 <= input.ready() && !is_broken(&first);
+        let is_whole = has_arrived || frame(input, at)? == Framing::Whole;
         let mut buffer = std::mem::take(&mut self.payload);
-        let payload = if framing == Framing::Whole {
+        let payload = if is_whole {
             buffer.resize(buffer.len().max(first.message_len().div_ceil(size_of::<u128>())), 0);
             join((at..input.ready()).map(|at| input.peek_ref(at)), bytemuck::cast_slice_mut(&mut buffer))
         } else {
@@ -65,6 +71,17 @@ impl Core {
         let slots = self.take_joined(first, payload, staged, origin);
         self.payload = buffer;
         slots
+    }
+
+    /// Takes the bulk messages that follow each other from slot `at`, and begin before slot `end`. Returns where they end.
+    #[inline(never)]
+    pub(super) fn take_bulk(&mut self, input: &mut Consumer<HeapRing>, mut at: u32, end: u32, is_ingress: bool) -> u32 {
+        while at < end && input.peek_ref(at).is_bulk() && !self.out.is_overdrawn() {
+            let staged = self.stage(input.peek_ref(at));
+            let Some(slots) = self.take_compound(input, at, is_ingress, staged) else { break };
+            at += slots;
+        }
+        at
     }
 
     /// Without a payload, `first` is a slot of no whole message.

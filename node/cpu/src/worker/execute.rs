@@ -1,6 +1,7 @@
 //! From an envelope to its handling, and what comes of it.
 #![allow(unsafe_code)]
 
+use std::ops::Range;
 use std::slice;
 use std::sync::atomic::Ordering;
 
@@ -18,7 +19,8 @@ use super::round::BATCHES_NS_MAX;
 use super::{Core, NS_PER_MS, Outbox, slots_of};
 use crate::arena::{Header, SlotRef};
 use crate::memory::HeapRing;
-use crate::sets::SetTable;
+use crate::outbound::Pushed;
+use crate::sets::{LANE_HOLD, SetTable};
 use crate::timers::Timer;
 
 /// How many messages ahead an actor is fetched from memory. A handling takes 30 to 60 ns and memory 100 to 200, so
@@ -86,14 +88,44 @@ impl Core {
         let mut taken = 0;
         self.has_closed_gate = false;
         self.folds.begin(is_ingress.then_some(self.ingress_taken));
+        loop {
+            taken = self.run_staged(input, taken, count, is_ingress, &take);
+            if self.folds.any() {
+                self.close_folds(input);
+            }
+            let staged_end = taken;
+            if taken < count {
+                taken = self.take_bulk(input, taken, count, is_ingress);
+            }
+            if taken == staged_end || taken >= count || self.out.is_overdrawn() {
+                break;
+            }
+        }
+        self.sampler.note(input, taken, self.now_ns);
+        input.release(taken);
+        self.credit_handled(self.credited.0);
+        taken
+    }
+
+    /// The part of [`Core::run`] from slot `first` up to a bulk message, whose slots need no staging. Returns where it has ended.
+    #[inline(always)]
+    fn run_staged(
+        &mut self,
+        input: &mut Consumer<HeapRing>,
+        first: u32,
+        count: u32,
+        is_ingress: bool,
+        take: &impl Fn(&mut Self, &Envelope, Staged),
+    ) -> u32 {
+        let mut taken = first;
         let mut staged = [NOTHING; AHEAD as usize];
-        for at in 0..count.min(2 * AHEAD) {
+        for at in first..count.min(first + 2 * AHEAD) {
             self.stage_table(input.peek_ref(at));
         }
-        for at in 0..count.min(AHEAD) {
-            staged[at as usize] = self.stage(input.peek_ref(at));
+        for at in first..count.min(first + AHEAD) {
+            staged[(at % AHEAD) as usize] = self.stage(input.peek_ref(at));
         }
-        for at in 0..count {
+        for at in first..count {
             if at + 2 * AHEAD < count {
                 self.stage_table(input.peek_ref(at + 2 * AHEAD));
                 // The worker has just written its ingress.
@@ -111,6 +143,9 @@ impl Core {
             }
             let envelope = input.peek_ref(at);
             if is_compound(envelope) {
+                if envelope.is_bulk() {
+                    break;
+                }
                 if self.folds.any() {
                     self.close_folds(input);
                 }
@@ -131,12 +166,6 @@ impl Core {
                 break;
             }
         }
-        if self.folds.any() {
-            self.close_folds(input);
-        }
-        self.sampler.note(input, taken, self.now_ns);
-        input.release(taken);
-        self.credit_handled(self.credited.0);
         taken
     }
 
@@ -182,7 +211,7 @@ impl Core {
 
     /// Finds the actor of a message and fetches it.
     #[inline(always)]
-    fn stage(&self, envelope: &Envelope) -> Staged {
+    pub(super) fn stage(&self, envelope: &Envelope) -> Staged {
         if let Some(entry) = self.sets.get(envelope.to_set)
             && let Some(index) = entry.map.shard_of(envelope.to_key)
             && let Some(shard) = entry.local[index.0 as usize].as_deref()
@@ -402,10 +431,12 @@ impl Core {
         self.out.counters.handled += slots_of(envelope);
         if sends > 0 {
             self.out.counters.sent += slots as u64;
-            if self.sends.has_combiners() || !self.out.combined.is_empty() {
-                self.send_all_combining(slot);
+            if ty.width != Width::Lane {
+                self.send_all_of_wide(slot);
+            } else if self.sends.has_combiners() || !self.out.combined.is_empty() {
+                self.send_combining(slot, 0..slots);
             } else {
-                self.send_all::<false>(slot);
+                self.send_slots::<false>(slot, 0..slots);
             }
         }
         if origin != Origin::Ring && envelope.flags().has(Flags::ASK) && envelope.from_client() && !replied {
@@ -430,16 +461,32 @@ impl Core {
 
     /// Out of line, so that programs without combiners keep a short loop.
     #[inline(never)]
-    fn send_all_combining(&mut self, slot: SlotRef) {
-        self.send_all::<true>(slot);
+    fn send_combining(&mut self, slot: SlotRef, slots: Range<usize>) {
+        self.send_slots::<true>(slot, slots);
     }
 
-    /// Hands on what a successful handling sent, in order. `COMBINING`: some of it may merge, or messages are buffered for merging.
+    /// Routes each bulk message once, and not slot by slot.
+    #[inline(never)]
+    fn send_all_of_wide(&mut self, slot: SlotRef) {
+        let mut at = 0;
+        while at < self.sends.slots() {
+            let (targets, envelopes) = self.sends.parts_mut();
+            let end = at + slots_of(&envelopes[at]) as usize;
+            if !envelopes[at].is_bulk() || !self.out.send_bulk(&self.sets, targets[at], &mut envelopes[at..end]) {
+                self.send_combining(slot, at..end);
+            }
+            at = end;
+        }
+    }
+
+    /// Hands on these slots of what a successful handling sent, in order. `COMBINING`: some of it may merge, or messages are buffered for merging.
     #[inline(always)]
-    fn send_all<const COMBINING: bool>(&mut self, slot: SlotRef) {
+    fn send_slots<const COMBINING: bool>(&mut self, slot: SlotRef, slots: Range<usize>) {
         let (targets, envelopes, combiners) = self.sends.parts_with_combiners();
-        let mut combiners = combiners.iter().peekable();
-        for (at, (target, envelope)) in targets.iter().zip(envelopes).enumerate() {
+        let mut combiners = combiners.iter().skip_while(|(of, _)| *of < slots.start).peekable();
+        for (at, (target, envelope)) in
+            slots.clone().zip(targets[slots.clone()].iter().zip(&mut envelopes[slots.clone()]))
+        {
             let combiner = if COMBINING { combiners.next_if(|(of, _)| *of == at) } else { None };
             let combiner = combiner.map_or(Combiner::NONE, |(_, combiner)| *combiner);
             match *target {
@@ -638,6 +685,27 @@ impl Outbox {
         if let Some(lane) = self.lanes.get(lane as usize) {
             prefetch(lane.slot_address(RING_AHEAD));
         }
+    }
+
+    /// Sends all slots of a message, unless it is held or dead.
+    fn send_bulk(&mut self, sets: &SetTable, target: Target, slots: &mut [Envelope]) -> bool {
+        let (set, key) = (slots[0].to_set, slots[0].to_key);
+        let set = if let Target::Tag(tag) = target { sets.by_tag(tag) } else { Some(set) };
+        let lane = match set {
+            Some(set) if set == SetId::CLIENT.0 => (key as u32 != 0).then_some(self.egress),
+            _ => set.and_then(|set| sets.get(set)).and_then(|it| Some(it.routes[it.map.shard_of(key)?.0 as usize])),
+        };
+        let Some((set, lane)) = set.zip(lane).filter(|(_, lane)| *lane < LANE_HOLD) else { return false };
+        // Nothing that waits to be merged may be overtaken (C3).
+        self.flush_combined(sets);
+        slots.iter_mut().for_each(|slot| slot.to_set = set);
+        let count = slots.len() as u64;
+        match self.lanes[lane as usize].push_message(slots, &mut self.pages) {
+            Pushed::Ring if lane == self.egress => self.counters.egress_out += count,
+            Pushed::Ring => self.counters.ring_out += count,
+            Pushed::Spill => self.count_spilled(count),
+        }
+        true
     }
 
     /// Sends what was held and need not be any more, oldest first; says whether there was any. Called between two batches, when routes have

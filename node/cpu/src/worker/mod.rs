@@ -313,7 +313,7 @@ impl Outbox {
         match self.lanes[lane as usize].push(envelope, &mut self.pages) {
             Pushed::Ring if lane == self.egress => self.counters.egress_out += 1,
             Pushed::Ring => self.counters.ring_out += 1,
-            Pushed::Spill => self.count_spilled(),
+            Pushed::Spill => self.count_spilled(1),
         }
     }
 
@@ -323,10 +323,10 @@ impl Outbox {
         (self.spill_used > self.spill_max) | self.is_late
     }
 
-    fn count_spilled(&mut self) {
-        self.counters.spilled += 1;
-        self.counters.spill_now += 1;
-        self.spill_used += 1;
+    fn count_spilled(&mut self, slots: u64) {
+        self.counters.spilled += slots;
+        self.counters.spill_now += slots;
+        self.spill_used += slots;
     }
 
     /// There is no lane to its shard, or none yet.
@@ -336,7 +336,7 @@ impl Outbox {
             return self.dead(envelope, DeadReason::NoSuchSet);
         }
         self.held.push(envelope, &mut self.pages);
-        self.count_spilled();
+        self.count_spilled(1);
     }
 
     /// Sends a verdict to the host. It is no message (C7).
