@@ -666,9 +666,9 @@ impl State {
         if let Ok(envelope) = Envelope::new(from, to, tell.kind, flags, tell.payload) {
             self.queue.push(envelope);
         } else if let Ok(header) = Envelope::new(from, to, tell.kind, flags, &[]) {
-            let slots = header.split(tell.payload);
-            self.continuations += slots.len() as u64 - 1;
-            self.queue.extend(slots);
+            let first = self.queue.len();
+            header.split_into(tell.payload, &mut self.queue);
+            self.continuations += (self.queue.len() - first - 1) as u64;
         }
     }
 }

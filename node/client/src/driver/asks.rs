@@ -154,8 +154,10 @@ impl Driver {
     /// Takes in a frame of replies whose lease has been checked.
     pub(super) fn handle_replies(&mut self, now: Now, node: Incarnation, mut replies: &[Envelope]) {
         // C6: what the session sends after a reply is stamped later than it. A stamp too far ahead is not merged.
-        let (stamps, is_ahead) =
-            (replies.iter().map(Envelope::stamp), |stamp| check_ahead(stamp, now.wall_ms).is_err());
+        // `now` may be old, if the driver was busy or descheduled.
+        let is_ahead =
+            |stamp| check_ahead(stamp, now.wall_ms).is_err() && check_ahead(stamp, self.env.wall_ms()).is_err();
+        let stamps = replies.iter().map(Envelope::stamp);
         let mut latest = stamps.clone().max();
         let ahead = latest.filter(|&stamp| is_ahead(stamp));
         if ahead.is_some() {
@@ -169,7 +171,10 @@ impl Driver {
             tracing::warn!(%stamp, "a reply's timestamp is too far ahead of the local clock");
         }
         while let Some(first) = replies.first() {
-            let taken = self.answer_part(replies);
+            let taken = match first.is_continuation().then(|| self.peers.get_mut(&node)).flatten() {
+                Some(peer) => peer.replies.push_middle(replies),
+                None => self.answer_part(replies),
+            };
             if taken == 0 {
                 self.handle_reply(node, *first);
             }

@@ -74,7 +74,8 @@ impl Driver {
             let mut taken = route.map_or(0, |route| self.append(route, envelopes, stamp));
             if taken == 0 {
                 self.enqueue_slot(route, &Envelope { hlc: stamp, ..*first });
-                taken = 1;
+                let route = route.filter(|_| first.is_continuation());
+                taken = 1 + route.map_or(0, |route| self.append_rest(route, envelopes, stamp));
             }
             envelopes = &envelopes[taken..];
         }
@@ -101,6 +102,15 @@ impl Driver {
             self.want_owner(shard);
         }
         taken
+    }
+
+    /// Appends the slots that follow the first of `envelopes` in its message. Returns how many.
+    fn append_rest(&mut self, route: SetRoute, envelopes: &[Envelope], stamp: u64) -> usize {
+        let (first, mut appender) = (&envelopes[0], self.outbound.appender());
+        let Some(index) = route.keys.shard_of(route.shards, first.to_key) else { return 0 };
+        let shard = ShardId::new(first.to().set, index);
+        let append = |slot: &&Envelope| appender.append(shard, &Envelope { hlc: stamp, ..**slot }, || true).is_some();
+        envelopes[1..].iter().take(first.slots_after()).take_while(append).count()
     }
 
     fn enqueue_slot(&mut self, route: Option<SetRoute>, envelope: &Envelope) {

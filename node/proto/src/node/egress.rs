@@ -250,7 +250,11 @@ impl NodeProto {
             }
             return self.dead_message(message, DeadReason::BadMessage);
         }
-        message.iter().for_each(|slot| _ = self.reply(slot));
+        self.reply(first);
+        if let Some((session, _)) = first.to().as_client().filter(|_| message.len() > 1) {
+            let (mut replier, effects) = self.replier();
+            replier.append(session, &message[1..], effects);
+        }
         self.ledger.replies_out += message.len() as u64;
     }
 
