@@ -10,8 +10,8 @@ use super::track::Track;
 use crate::driver::Stage;
 use crate::driver::wide::{ask_until, difference};
 
-/// Blocks under way at a time, each of another stream.
-const IN_FLIGHT: usize = 128;
+/// Blocks under way at a time, each of another stream. More of them would not stay in a core's cache.
+const IN_FLIGHT: usize = 32;
 
 /// Streams that take the tracks in turn: stream `key` has track `key % tracks.len()`.
 pub(super) struct Streams {

@@ -354,9 +354,12 @@ impl Range {
         for number in self.sent..end {
             let at = (view.parcels + 4 * number) as usize;
             let (picks, count) = (words[at + 2] as usize, words[at + 3] as usize);
+            for i in par(0..count) {
+                self.parcel.words[i] = self.known[words[picks + i] as usize];
+            }
             // Zeroes over the rest of the last parcel, because those do not travel.
-            for i in par(0..count.max(self.parcel.count as usize)) {
-                self.parcel.words[i] = if i < count { self.known[words[picks + i] as usize] } else { 0 };
+            for i in par(count..self.parcel.count as usize) {
+                self.parcel.words[i] = 0;
             }
             self.parcel.at = words[at + 1];
             self.parcel.count = count as u32;
@@ -403,9 +406,9 @@ impl Range {
         } else if self.phase == Phase::Product {
             for row in par(from..to) {
                 let mut sum = 0.0_f32;
-                for edge in words[offsets + row]..words[offsets + row + 1] {
-                    let weight = f32::from_bits(words[edge as usize + weights]);
-                    sum += weight * f32::from_bits(self.known[words[edge as usize] as usize]);
+                for edge in words[offsets + row] as usize..words[offsets + row + 1] as usize {
+                    let weight = f32::from_bits(words[edge.wrapping_add(weights)]);
+                    sum += weight * f32::from_bits(self.known[words[edge] as usize]);
                 }
                 self.gathered[row] = sum.to_bits();
             }
@@ -475,9 +478,9 @@ impl Range {
         let (mut dangling, mut open) = (0_u64, 0_u32);
         if self.phase == Phase::Start || self.phase == Phase::Rank {
             for i in par(0..vertices) {
-                if words[degrees + i] == 0 {
-                    dangling += (self.ranks[i] as f64 * RANK_UNIT) as i64 as u64;
-                }
+                // A branch would be mispredicted half of the time. All ranks together are one unit, so nothing wraps.
+                let units = (self.ranks[i] as f64 * RANK_UNIT) as i64 as u64;
+                dangling = dangling.wrapping_add(units.wrapping_mul((words[degrees + i] == 0) as u64));
             }
         } else if self.phase != Phase::Product {
             for i in par(0..vertices) {
