@@ -71,9 +71,11 @@ fn full_seeds_bulk_messages_take_effect_once_through_moves_and_recoveries() {
 #[ignore = "full tier: seeds"]
 fn full_seeds_records_of_producers_take_effect_once_through_takeovers_moves_and_recoveries() {
     for (scenario, event) in [("journal-producers", "producers fenced"), ("snapshot-producers", "producers rewound")] {
-        let report = run(&plan(scenario, 2, 12)).expect("no trace is written");
-        assert_recovers(&report);
-        assert!(report.ops.contains_key(event) && report.ops.contains_key("producers audited"), "{:?}", report.ops);
+        let reports = [2, 3, 4].map(|seed| run(&plan(scenario, seed, 30)).expect("no trace is written"));
+        reports.iter().for_each(assert_recovers);
+        assert!(reports.iter().all(|report| report.ops.contains_key("producers audited")));
+        // A rollback that meets a takeover needs no rewind.
+        assert!(reports.iter().any(|report| report.ops.contains_key(event)), "{:?}", reports[0].ops);
     }
 }
 
