@@ -353,7 +353,8 @@ fn folders_are_found_without_listing_them_and_a_removed_one_is_not() {
         remote.follow(|_, _, _| None);
         assert_eq!(Vec::from_iter(store.folders().await.unwrap()), [PREFIX, "journal-only", "never-committed"]);
         let requests = remote.traffic().count("list");
-        assert!(requests <= 8, "{requests}");
+        // One of them finds that there are no topics.
+        assert!(requests <= 9, "{requests}");
         for folder in [PREFIX, "journal-only"] {
             store.remove_group(folder).await.unwrap();
         }
