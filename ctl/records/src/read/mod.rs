@@ -16,8 +16,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use self::input::{Content, Progress};
-pub(crate) use self::json_lines::JsonObject;
 pub use self::input::{Input, Sniffed};
+pub(crate) use self::json_lines::JsonObject;
 pub use self::text::TextLines;
 use crate::Format;
 use crate::cell::Cell;
