@@ -1,7 +1,7 @@
 -------------------------- MODULE ProducerJournal --------------------------
 (* C3, C5: exactly-once input from one partition of a replayable source into two shards of a `journal` set. See docs/internals/producers.md.
 
-   Unlike in Producer.tla, a session outlives a recovery: it resends what was not acknowledged. Each shard has a stream of its own, so a
+   Unlike in Producer.tla, a session outlives a recovery: it resends what was not acknowledged. The shards are on different nodes, so a
    crash may keep one shard's records and lose the other's. A journal record is modelled as the state that its replay gives.          *)
 EXTENDS Naturals, Sequences
 
