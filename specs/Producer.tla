@@ -56,11 +56,12 @@ Resume(p) ==
        IN session' = [session EXCEPT ![p].cursor = IF Is("resumes_at_highest") THEN Max(got[1], got[2]) ELSE Min(got[1], got[2])]
     /\ UNCHANGED <<shard, accepted, group, part, stored, durable>>
 
+\* A client may leave out what it knows to be a repeat, but need not.
 Send(p) ==
     LET r == session[p].cursor IN
     /\ r \in 1..N /\ IsCurrent(p)
-    /\ LET isRepeat == r < session[p].got[Owner(r)] /\ ~Is("keeps_repeats")
-       IN session' = [session EXCEPT ![p].cursor = r + 1, ![p].wire[Owner(r)] = IF isRepeat THEN @ ELSE Append(@, r)]
+    /\ \E isLeftOut \in {FALSE, r < session[p].got[Owner(r)]} :
+         session' = [session EXCEPT ![p].cursor = r + 1, ![p].wire[Owner(r)] = IF isLeftOut THEN @ ELSE Append(@, r)]
     /\ UNCHANGED <<shard, accepted, group, part, stored, durable>>
 
 Advance(p, s) ==
@@ -81,7 +82,8 @@ Commits(p) ==
 
 Accept(p, s) ==
     /\ Holds(p, s) /\ session[p].wire[s] # <<>>
-    /\ accepted' = [accepted EXCEPT ![s] = Append(@, Head(session[p].wire[s]))]
+    /\ LET r == Head(session[p].wire[s])
+       IN accepted' = [accepted EXCEPT ![s] = IF r < shard[s].next /\ ~Is("keeps_repeats") THEN @ ELSE Append(@, r)]
     /\ session' = [session EXCEPT ![p].wire[s] = Tail(@)]
     /\ UNCHANGED <<shard, group, part, stored, durable>>
 

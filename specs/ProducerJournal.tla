@@ -58,7 +58,8 @@ Resume(p) ==
 Send(p) ==
     LET r == session[p].cursor IN
     /\ r \in 1..N
-    /\ session' = [session EXCEPT ![p].cursor = r + 1, ![p].sent[Owner(r)] = IF r < session[p].got[Owner(r)] THEN @ ELSE Append(@, r)]
+    /\ \E isLeftOut \in {FALSE, r < session[p].got[Owner(r)]} :
+         session' = [session EXCEPT ![p].cursor = r + 1, ![p].sent[Owner(r)] = IF isLeftOut THEN @ ELSE Append(@, r)]
     /\ UNCHANGED <<shard, accepted, unwritten, stored, crashes>>
 
 -----------------------------------------------------------------------------
@@ -86,7 +87,8 @@ Advance(p, s) ==
 Accept(p, s) ==
     LET seq == shard[s].filter[p] + Len(SelectSeq(accepted[s], LAMBDA m : m.p = p)) + 1 IN
     /\ shard[s].holder = p /\ seq \in (session[p].acked[s] + 1)..Len(session[p].sent[s])
-    /\ accepted' = [accepted EXCEPT ![s] = Append(@, [p |-> p, seq |-> seq, r |-> session[p].sent[s][seq]])]
+    /\ LET r == session[p].sent[s][seq]
+       IN accepted' = [accepted EXCEPT ![s] = Append(@, [p |-> p, seq |-> seq, r |-> r, isRepeat |-> r < shard[s].next])]
     /\ UNCHANGED <<shard, unwritten, stored, session, crashes>>
 
 \* One record has the message, its sequence number and the position.
@@ -94,7 +96,7 @@ Handle(s) ==
     /\ accepted[s] # <<>>
     /\ LET m == Head(accepted[s])
            before == shard[s]
-           after == [before EXCEPT !.handled = Append(@, m.r), !.next = Max(@, m.r + 1), !.filter[m.p] = m.seq]
+           after == [before EXCEPT !.handled = IF m.isRepeat THEN @ ELSE Append(@, m.r), !.next = Max(@, m.r + 1), !.filter[m.p] = m.seq]
            ack == Answer("ack", m.p, m.seq)
            torn == CASE Is("position_after_message") -> <<Record([after EXCEPT !.next = before.next], NoAnswer)>>
                      [] Is("position_before_message") -> <<Record([before EXCEPT !.next = after.next], NoAnswer)>>

@@ -247,6 +247,7 @@ NODE = Board(
             "Records of named producers, and refusals of one whose name has a newer holder.",
             {
                 "{{instance}} applied": f"sum by (instance) ({rate('@producer_records_total')})",
+                "{{instance}} repeats": f"sum by (instance) ({rate('@producer_repeats_total')})",
                 "{{instance}} fenced": f"sum by (instance) ({rate('@producer_fenced_total')})",
             },
         ),

@@ -30,6 +30,7 @@ pub(super) fn render(page: &Page, Producers { stats, names }: &Producers) -> Res
         by_set.with_label_values(&[set]).set(gauge(count));
     }
     page.total("ringfleet_producer_records_total", "Records of named producers that were applied", stats.records)?;
+    page.total("ringfleet_producer_repeats_total", "Records that a shard dropped as repeats", stats.repeats)?;
     page.total(
         "ringfleet_producer_fenced_total",
         "Runs and requests of fenced producers that were refused",

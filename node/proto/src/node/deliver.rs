@@ -147,7 +147,10 @@ impl NodeProto {
         let (mut good, mut has_asks) = (0, false);
         let pending = self.residence.queue_mut(device, worker).pending();
         let mut unchecked = skip as usize;
-        if let Some((block, guard)) = keeper.pass(run, self.durable.is_journaled(shard.set)) {
+        let repeats = produced.and_then(|produced| self.producers.repeats(shard, produced, unchecked));
+        if repeats.is_some() {
+            // They are taken out one by one.
+        } else if let Some((block, guard)) = keeper.pass(run, self.durable.is_journaled(shard.set)) {
             let shared = self.buffers.share(frame, &block, unchecked..block.rows());
             self.residence.queue_mut(device, worker).push_run(shared.guarded(guard));
             (good, has_asks, unchecked) = (count, run.may_ask(), block.rows());
@@ -157,8 +160,14 @@ impl NodeProto {
             (good, has_asks, unchecked) = (count, flags.has(Flags::ASK), run.header.count as usize);
         }
         let one_by_one = (unchecked < run.header.count as usize).then(|| run.envelopes(unchecked).zip(unchecked..));
+        let mut is_repeat = false;
         for (mut envelope, at) in one_by_one.into_iter().flatten() {
-            let verdict = keeper.admit(&mut envelope, run, at);
+            // The first slot decides for its whole message.
+            if keeper.following.0 == 0 {
+                is_repeat = repeats.as_ref().is_some_and(|repeats| repeats[at]);
+            }
+            let verdict = keeper.admit(&mut envelope, run, at).map_err(What::Dead);
+            let verdict = if is_repeat { Err(What::Repeats) } else { verdict };
             let queue = self.residence.queue_mut(device, worker);
             match verdict {
                 Ok(()) => {
@@ -166,15 +175,17 @@ impl NodeProto {
                     queue.push(envelope);
                     good += 1;
                 }
-                Err(reason) => {
+                Err(what) => {
                     if good > 0 {
                         queue.book(What::Messages, slot, source, client, filter, next, good);
                     }
                     next += u64::from(good);
-                    queue.book(What::Dead(reason), slot, source, client, filter, next, 1);
+                    queue.book(what, slot, source, client, filter, next, 1);
                     next += 1;
                     good = 0;
-                    self.tell_dead(now, &envelope, reason, keeper.forbids(&envelope));
+                    if let What::Dead(reason) = what {
+                        self.tell_dead(now, &envelope, reason, keeper.forbids(&envelope));
+                    }
                 }
             }
         }
@@ -210,7 +221,7 @@ impl NodeProto {
         } else {
             self.ledger.node_in += u64::from(count);
         }
-        // A run of nothing but dead letters has no position for a worker to be done with.
+        // A run of nothing but dead letters or repeats has no position for a worker to be done with.
         if good == 0 {
             self.finish_done(resident.device, resident.worker);
         }
@@ -284,6 +295,8 @@ impl NodeProto {
             let counted = counted + self.residence.queue_mut(device, worker).take_rejected(&run, counted);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
+                // The ledger has them already, from their first time.
+                What::Repeats => self.took_back(&run, counted),
                 _ => {
                     self.ledger.ingress_done += counted;
                     self.residence.account_mut(device).ingress_done += counted;
@@ -308,7 +321,7 @@ impl NodeProto {
             let counted = self.inbound.lose(run.source, run.filter, run.first_seq + count - 1, count);
             match run.what {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
-                _ if run.client => {
+                What::Messages if run.client => {
                     self.ledger.lost[reason as usize] += counted;
                     lost += counted;
                 }

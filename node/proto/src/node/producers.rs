@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   Claim:  fence the earlier holder -> its accepted messages finish -> log -> answer with the positions
-//!   a run:  of the holder? -> accepted, with its marks -> done: the positions rise, in the journal record of its messages
+//!   a run:  of the holder? -> accepted, without the repeats -> done: the positions rise, in the journal record of its messages
 //! ```
-//! A run is not compared with the positions. Its holder has them from its claim and sends nothing below, and its channel drops resends.
+//! A record below the shard's position is a repeat: it is acknowledged in its turn, and no worker sees it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ use ringfleet_abi::{Epoch, SessionId, ShardId};
 
 use super::NodeProto;
 use super::residence::{Resident, State};
-use super::worker::QueuedRun;
+use super::worker::{QueuedRun, What};
 use crate::control::NodeView;
 use crate::inbound::{FilterId, Inbound};
 use crate::peer::{LinkId, Source};
@@ -31,6 +31,8 @@ pub struct ProducerStats {
     pub names: BTreeMap<u16, u64>,
     /// Records that were applied.
     pub records: u64,
+    /// Records that were dropped because their shard had applied them.
+    pub repeats: u64,
     /// Runs and requests that were refused because their name has a newer holder.
     pub fenced: u64,
 }
@@ -64,6 +66,7 @@ struct Kept {
 pub(super) struct Producers {
     shards: BTreeMap<ShardId, Kept>,
     records: u64,
+    repeats: u64,
     fenced: u64,
 }
 
@@ -99,6 +102,21 @@ impl Producers {
         is_held && run.generation == 1 && produced.marks.is_some()
     }
 
+    /// For each envelope of a run, whether the shard has applied its record. `None` if it has none from the `skip`-th on.
+    pub fn repeats(&self, shard: ShardId, produced: Produced<'_>, skip: usize) -> Option<Vec<bool>> {
+        let (marks, positions) = (produced.marks?, &self.shards.get(&shard)?.table.entry(produced.name)?.positions);
+        let mut looked_up = None;
+        let mut is_applied = |mark: &Mark| {
+            let (partition, position) = read_mark(mark);
+            let next = match looked_up {
+                Some((last, next)) if last == partition => next,
+                _ => looked_up.insert((partition, positions.get(&partition).copied().unwrap_or(0))).1,
+            };
+            position < next
+        };
+        marks[skip..].iter().any(&mut is_applied).then(|| marks.iter().map(is_applied).collect())
+    }
+
     /// Keeps the marks of a run that was accepted from its `skip`-th envelope on.
     pub fn accept(&mut self, run: &RunHeader, filter: FilterId, skip: u32, produced: Produced<'_>) {
         let Some((kept, marks)) = self.shards.get_mut(&run.shard).zip(produced.marks) else { return };
@@ -120,9 +138,10 @@ impl Producers {
         let count = accepted.marks.len().min((run.first_seq + executed).saturating_sub(accepted.first_seq) as usize);
         accepted.first_seq += count as u64;
         let (mut marks, mut positions) = (accepted.marks.drain(..count).peekable(), Positions::new());
+        let counter = if run.what == What::Repeats { &mut self.repeats } else { &mut self.records };
         while let Some(mark) = marks.next() {
             // The slots of a long message have the same mark.
-            self.records += u64::from(marks.peek() != Some(&mark));
+            *counter += u64::from(marks.peek() != Some(&mark));
             let (partition, position) = read_mark(&mark);
             if marks.peek().is_none_or(|next| read_mark(next).0 != partition) {
                 positions.insert(partition, position.saturating_add(1));
@@ -178,13 +197,13 @@ impl NodeProto {
     #[doc(hidden)]
     #[must_use]
     pub fn producer_stats(&self) -> ProducerStats {
-        let Producers { ref shards, records, fenced } = self.producers;
+        let Producers { ref shards, records, repeats, fenced } = self.producers;
         let mut names = BTreeMap::new();
         for (shard, kept) in shards {
             let most: &mut u64 = names.entry(shard.set.0).or_default();
             *most = (*most).max(kept.table.entries().iter().filter(|entry| !entry.is_forgotten).count() as u64);
         }
-        ProducerStats { names, records, fenced }
+        ProducerStats { names, records, repeats, fenced }
     }
 
     /// The coordinator has answered the [`Poll`](crate::control::durability::GroupEvent::Poll) of a claim: whether every node that may

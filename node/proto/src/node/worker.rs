@@ -23,6 +23,8 @@ pub(super) enum What {
     Messages,
     /// Messages that are dead-lettered by the agent; they have sequences but no positions.
     Dead(DeadReason),
+    /// Records of a producer that their shard has applied before. They have no positions either.
+    Repeats,
     /// The marker that opens the gate of a shard; it has a position but no sequence.
     Marker,
 }
@@ -45,7 +47,7 @@ pub(super) struct QueuedRun {
 
 impl QueuedRun {
     fn positions(&self) -> u64 {
-        if matches!(self.what, What::Dead(_)) { 0 } else { u64::from(self.count) }
+        if matches!(self.what, What::Dead(_) | What::Repeats) { 0 } else { u64::from(self.count) }
     }
 
     fn end(&self) -> u64 {
@@ -326,7 +328,7 @@ impl WorkerQueue {
         let mut next = self.pushed_total;
         for run in std::mem::take(&mut self.runs) {
             let pushed = self.pushed_total.saturating_sub(run.start).min(run.positions());
-            let in_device = matches!(run.what, What::Dead(_)) && run.start < self.pushed_total;
+            let in_device = run.positions() == 0 && run.start < self.pushed_total;
             if (pushed > 0 && pushed == run.positions()) || in_device {
                 kept_runs.push_back(run);
                 continue;

@@ -99,3 +99,33 @@ fn the_next_holder_waits_for_the_workers_and_gets_the_position_at_which_a_device
     assert_eq!(rig.producer_response(), Some((Outcome::Done, left)));
     assert_eq!(rig.claim(LINK, SESSION), Some(Outcome::Fenced));
 }
+
+#[test]
+fn a_shard_drops_the_records_that_it_has_applied_and_acknowledges_them_in_their_turn() {
+    let (mut rig, worker) = (Rig::journaled(), WorkerIndex(shard().index.0 % 2));
+    rig.proto.allow_producers("p", true);
+    rig.claim(LINK, SESSION);
+    rig.store_segment();
+    rig.produce(1, &[10, 20]);
+    assert_eq!(rig.ingress().len(), 2);
+    rig.proto.handle_ingress_done(at_ms(1), DEVICE, worker, 2);
+    rig.store_segment();
+
+    // Long enough to be passed on unread, if it had no repeats.
+    rig.produce(3, &[5, 10, 20, 21, 30, 40]);
+    rig.produce(9, &[20]);
+    assert_eq!(rig.ingress().len(), 3);
+    rig.proto.handle_ingress_done(at_ms(1), DEVICE, worker, 5);
+    let mut logged = Vec::new();
+    while logged.last().is_none_or(|record: &JournalRecord| record.last_seq < 9) {
+        logged.extend(rig.store_segment());
+    }
+    assert_eq!(logged.iter().map(|record| record.envelopes.len()).sum::<usize>(), 3);
+    assert_eq!(rig.proto.producers.entries(shard()), [entry("feed", SESSION.0, 0, &[(3, 41)])]);
+    let stats = rig.proto.producer_stats();
+    assert_eq!((stats.records, stats.repeats), (5, 4));
+    let answers = rig.answers(at_ms(1));
+    assert!(answers.iter().any(|it| matches!(it, Answer::Ack { handled_through: 9, .. })), "{answers:?}");
+    let ledger = &rig.proto.ledger;
+    assert_eq!((ledger.client_in, ledger.ingress_done, ledger.taken_back, ledger.pending_now), (9, 5, 4, 0), "C7");
+}
