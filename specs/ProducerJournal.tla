@@ -88,7 +88,7 @@ Accept(p, s) ==
     LET seq == shard[s].filter[p] + Len(SelectSeq(accepted[s], LAMBDA m : m.p = p)) + 1 IN
     /\ shard[s].holder = p /\ seq \in (session[p].acked[s] + 1)..Len(session[p].sent[s])
     /\ LET r == session[p].sent[s][seq]
-       IN accepted' = [accepted EXCEPT ![s] = Append(@, [p |-> p, seq |-> seq, r |-> r, isRepeat |-> r < shard[s].next])]
+       IN accepted' = [accepted EXCEPT ![s] = Append(@, [p |-> p, seq |-> seq, r |-> r, isRepeat |-> r < shard[s].next /\ ~Is("keeps_repeats")])]
     /\ UNCHANGED <<shard, unwritten, stored, session, crashes>>
 
 \* One record has the message, its sequence number and the position.
@@ -100,7 +100,6 @@ Handle(s) ==
            ack == Answer("ack", m.p, m.seq)
            torn == CASE Is("position_after_message") -> <<Record([after EXCEPT !.next = before.next], NoAnswer)>>
                      [] Is("position_before_message") -> <<Record([before EXCEPT !.next = after.next], NoAnswer)>>
-                     [] Is("filter_after_message") -> <<Record([after EXCEPT !.filter = before.filter], NoAnswer)>>
                      [] OTHER -> <<>>
        IN /\ shard' = [shard EXCEPT ![s] = after]
           /\ unwritten' = [unwritten EXCEPT ![s] = Append(@ \o torn, Record(after, ack))]
