@@ -1,0 +1,96 @@
+// The documents of /console/cluster. ctl/commands/src/survey writes them.
+
+import type { Json } from "../api";
+
+export interface Row {
+  name: string;
+  shards: number;
+  shards_migrating: number;
+  actors: number | null;
+  messages_per_second: number | null;
+  client_messages_per_second: number | null;
+  dead_letters_per_second: number | null;
+  queued_messages: number | null;
+  queue_memory_ratio: number | null;
+  queue_delay_p99_seconds: number | null;
+  ask_p99_seconds: number | null;
+  busy_ratio: number | null;
+  skew: number | null;
+}
+
+export interface Place {
+  node: string;
+  device: number | null;
+}
+
+export interface Migration {
+  id: number;
+  shard: { set: string; index: number; from: Place; to: Place; cause: string };
+  phase: string;
+  finished: boolean;
+  error: string | null;
+  stats: { bytes: number; actors: number; pause_us: number };
+}
+
+export interface Member {
+  name: string;
+  state: string;
+  address: string;
+  devices: { index: number; kind: string; workers: number; lost: boolean }[];
+}
+
+export interface Checkpoint {
+  checkpoint: { id: number; time_ms: number };
+  actors: number;
+  bytes: number;
+  written_bytes: number;
+}
+
+export interface Group {
+  name: string;
+  sets: string[];
+  interval_ms: number;
+  serving: boolean;
+  checkpoints: Checkpoint[];
+  recovery: { cause: string; finished_ms: number | null; replayed: number } | null;
+  problems: string[];
+}
+
+export interface HotKey {
+  set: string;
+  key: number | bigint | string;
+  node: string;
+  messages_per_second: number;
+}
+
+export interface Overview {
+  unix_ms: number;
+  healthy: boolean;
+  problems: string[];
+  warnings: string[];
+  scrape_errors: string[];
+  cluster: Row;
+  nodes: Row[];
+  devices: Row[];
+  sets: Row[];
+  members: Member[];
+  specs: { name: string; type: string; durability: string }[];
+  coordinators: { name: string; addr: string; leader: boolean; voter: boolean; unreachable?: boolean }[];
+  migrations: Migration[];
+  hot_keys: HotKey[];
+  groups: Group[];
+  shards_version: string;
+}
+
+export interface Placement {
+  devices: string[];
+  /** By shard: a place in `devices`, or -1. */
+  sets: Record<string, number[]>;
+}
+
+export interface DeadLetters {
+  set: string;
+  reason: string;
+  count: number;
+  samples: { time: string; node: string; key: number | bigint | string; message: string; fields: Json }[];
+}
