@@ -42,6 +42,13 @@ for workload in StatefulSet/node Deployment/ctl; do
 done
 prints '[null,["tls","tmp"]]' rendered StatefulSet coordinator '.spec.template.spec | [.serviceAccountName, [.volumes[].name]]'
 
+step "nodes and the ctl pod get the store's keys, and nothing else does"
+render --values tests/all-features.yaml --set store.keysSecret=keys | to_json >"$scratch/all.json"
+for filter in '.volumes[]?.secret.secretName == "keys"' '.containers[0].volumeMounts[]?.mountPath == "/store-keys"' \
+    '.containers[0].env[]?.value == "/store-keys/keys"'; do
+    prints '["ringfleet-ctl","ringfleet-node"]' jq -c "[.[] | select(.spec.template.spec | $filter).metadata.name] | sort" "$scratch/all.json"
+done
+
 step "the chart renders valid objects"
 for values in helm/ringfleet/values.yaml tests/keyless-store.yaml tests/all-features.yaml; do
     helm lint --quiet --strict "${chart[@]}" --values "$values"
@@ -88,15 +95,36 @@ refuses gateway.tlsSecret render --set gateway.enabled=true,gateway.tokensSecret
 refuses gateway.tokensSecret render --set gateway.enabled=true,gateway.tlsSecret=tls
 refuses allowedOrigins render --set 'gateway.allowedOrigins[0]=*'
 
+step "a tenant's namespace gets its own certificate, and the gateway one for all tenants"
+tenants=(--values tests/all-features.yaml --set 'tenants={shop,risk}')
+in_shop() { jq -cr "[.[] | select(.metadata.namespace == \"shop\") | $1] | sort" "$scratch/tenants.json"; }
+render "${tenants[@]}" --set tls.provider=chart,tls.issuerRef.name= | tee "$scratch/tenants.yaml" | to_json >"$scratch/tenants.json"
+kubernetes-validate --quiet --strict -k 1.32 "$scratch/tenants.yaml"
+prints '["ringfleet-cleanup","ringfleet-controller","ringfleet-issuer"]' in_shop '.subjects[]? | select(.namespace == "prod").name'
+prints '["ringfleet-client-tls","ringfleet-context"]' in_shop 'select(.kind == "Secret" or .kind == "ConfigMap").metadata.name'
+prints 3 grep -c -e --tenants=shop,risk "$scratch/tenants.yaml"
+prints 1 grep -c 'secretName: ringfleet-all-tenants-tls' "$scratch/tenants.yaml"
+render "${tenants[@]}" --set tls.issuerRef.kind=ClusterIssuer | to_json >"$scratch/tenants.json"
+prints '["spiffe://ringfleet/test/client/ringfleet-client/tenant/shop"]' in_shop '.spec.uris[]?'
+refuses ClusterIssuer render "${tenants[@]}"
+for tenant in default prod Shop; do
+    refuses tenants render --set "tenants={$tenant}"
+done
+
 step "a connector gets its manifest and its secrets, and the store only if it writes there"
 prints 2000000 rendered ConfigMap connector-archive '.data["connector.yaml"] | fromjson.spec.sink.to.parquet.rows_max'
 prints --store=s3://backups/prod rendered Deployment connector-archive "$container.args[] | select(startswith(\"--store\"))"
 prints AWS_ACCESS_KEY_ID rendered Deployment connector-archive "$container.env[0].name"
-prints '["KAFKA_USER"]' rendered Deployment connector-payments "[$container.env[].name]"
+prints '["RINGFLEET_TRACE_ONE_IN","KAFKA_USER"]' rendered Deployment connector-payments "[$container.env[].name]"
 prints '["ringfleet-client-tls","kafka"]' rendered Deployment connector-payments '[.spec.template.spec.volumes[].secret.secretName | values]'
 prints '["ringfleet.io/manifest","team"]' rendered Deployment connector-payments '.spec.template.metadata.annotations | keys'
 refuses store.claim render --set-json 'connectors.a={"spec": {"sink": {"topic": "t", "to": {"parquet": {}}}}}'
 refuses spec render --set 'connectors.a.secrets[0]=kafka'
+
+step "gateways sample, and spans go to the collector"
+prints 1000000 rendered Deployment gateway "$container.env[0].value"
+prints --otlp=http://collector:4318 rendered Deployment trace-exporter "$container.args[2]"
+refuses otlpEndpoint render --set tracing.otlpEndpoint=collector:4318
 
 step "every alert has a passing test and a runbook entry"
 promtool test rules tests/alerts.yaml

@@ -5,6 +5,7 @@
 #   build      builds the binary from them alone
 #   demo       runs the demo with that binary
 #   tutorial   follows docs/tutorial.md with that binary; this builds and runs the crate of `ringfleet new`
+#   templates  builds, tests and runs the crate of each `ringfleet new --template`, as its README says
 #   git        installs the last commit from a git URL, and runs its demo
 #   features   compiles the binary and the released API (tests/api) without the default features, and with each one alone
 #
@@ -74,6 +75,19 @@ tutorial() {
     (cd "$workspace" && PATH="$workspace/bin:$CARGO_TARGET_DIR/debug:$PATH" bash "$scratch/tutorial.sh")
 }
 
+templates() {
+    local kind crate
+    for kind in scoring simulation kafka; do
+        crate=$workspace/my-$kind
+        rm -rf "$crate"
+        "$installed" new "$crate" --template "$kind"
+        grep -q "\"my-$kind\"" "$workspace/Cargo.toml" || sed -i "s|^members = \[|&\"my-$kind\",|" "$workspace/Cargo.toml"
+        awk '/^```/ { is_script = $0 == "```sh"; next } is_script' "$crate/README.md" >"$scratch/readme.sh"
+        (cd "$crate" && bash -ex "$scratch/readme.sh")
+    done
+    (cd "$crate" && cargo run -- connector check -f connectors.yaml)
+}
+
 git_url() {
     cargo install --locked --debug --root "$scratch/git" --git "file://$repository" --rev "$(git rev-parse HEAD)" ringfleet
     (cd "$scratch" && git/bin/ringfleet demo && git/bin/ringfleet new from-git)
@@ -82,7 +96,7 @@ git_url() {
 
 features() {
     local feature
-    for feature in "" demo grpc parquet s3 top webhook; do
+    for feature in "" demo grpc otlp parquet s3 top webhook; do
         cargo clippy -p ringfleet -p ringfleet-api-tests --no-default-features --features "$feature" -- -D warnings
     done
     if cargo tree -p ringfleet --no-default-features --edges normal --prefix none |
@@ -92,11 +106,11 @@ features() {
     fi
 }
 
-(($#)) || set -- unpack build demo tutorial git features
+(($#)) || set -- unpack build demo tutorial templates git features
 for step in "$@"; do
     echo "-- $step"
     case "$step" in
-    unpack | build | demo | tutorial | features) "$step" ;;
+    unpack | build | demo | tutorial | templates | features) "$step" ;;
     git) git_url ;;
     *) echo "unknown step '$step'" >&2 && exit 2 ;;
     esac

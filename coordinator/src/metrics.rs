@@ -1,7 +1,9 @@
 //! Metrics of a coordinator. Every name begins with `ringfleet_coordinator_`.
 
+mod audit;
 mod groups;
 mod migrations;
+mod tenants;
 mod topics;
 
 use migrations::MigrationMetrics;
@@ -67,6 +69,8 @@ pub struct Metrics {
     pub(crate) migrations: MigrationMetrics,
     groups: groups::GroupMetrics,
     topics: topics::TopicMetrics,
+    tenants: tenants::TenantMetrics,
+    audit: audit::AuditMetrics,
 }
 
 impl fmt::Debug for Metrics {
@@ -113,7 +117,10 @@ impl Metrics {
                     &["verb"],
                 ),
             )?,
-            denied: counter("ringfleet_coordinator_requests_denied_total", "Requests denied for the caller's role.")?,
+            denied: counter(
+                "ringfleet_coordinator_requests_denied_total",
+                "Requests denied for the caller's role or a revocation.",
+            )?,
             view_bytes: counter(
                 "ringfleet_coordinator_view_bytes_total",
                 "Bytes sent to placement watchers, as deltas or full directories.",
@@ -191,6 +198,8 @@ impl Metrics {
             migrations: MigrationMetrics::new(&registry)?,
             groups: groups::GroupMetrics::new(&registry)?,
             topics: topics::TopicMetrics::new(&registry)?,
+            tenants: tenants::TenantMetrics::new(&registry)?,
+            audit: audit::AuditMetrics::new(&registry)?,
             registry,
         })
     }
@@ -240,6 +249,8 @@ impl Metrics {
             set(&self.migrations.active, state.migration_views().len() as u64);
             self.groups.update(&state);
             self.topics.update(&state);
+            self.tenants.update(&state);
+            self.audit.update(&state);
             set(&self.sets, state.sets().count() as u64);
             set(&self.sessions, state.sessions().len() as u64);
             set(&self.quarantined, state.alive().filter(|member| member.quarantine_ms.is_some()).count() as u64);

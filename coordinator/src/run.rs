@@ -8,23 +8,27 @@ use crate::http;
 use crate::link::LinkTransport;
 use crate::metrics::Metrics;
 use crate::raft::{Group, GroupError};
-use crate::service::{Caller, Service, Views};
+use crate::service::{Caller, Refusals, Service, Views};
 use crate::standing::Standing;
 use crate::steward::{Leases, Steward};
 use crate::store::{Owner, Store, StoreError};
 use ringfleet_control::Role;
+use ringfleet_control::tenants::{Claims, Scope};
 use ringfleet_env::{BoxFuture, Env, TaskHandle};
 use ringfleet_link::{Alpn, BindError, Connection, Endpoint, Listener, RoleSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// Told to peers when this coordinator stops.
 const STOPPING: &str = "coordinator shutting down";
 /// How long the group may take to stop, and peers to hear that this coordinator stops.
 const GOODBYE_LIMIT: Duration = Duration::from_millis(500);
+
+/// How long the connection of a revoked certificate stays open, so that the refusal arrives.
+const REVOKED_LINGER: Duration = Duration::from_millis(250);
 
 /// Why a coordinator does not start, or stopped. One line each.
 #[derive(Debug, thiserror::Error)]
@@ -135,6 +139,7 @@ impl Coordinator {
                 leases: leases.clone(),
                 metrics,
                 views: Views::default(),
+                refusals: Refusals::default(),
             });
             let mut tasks = vec![env.spawn("accept", accept(env.clone(), listener, service.clone())).abort_on_drop()];
             let http_addr = match http {
@@ -154,6 +159,7 @@ impl Coordinator {
             tasks.push(env.spawn("succession", group.clone().succeed_silent_leader(timing)).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());
             tasks.push(env.spawn("checkpoints", service.clone().schedule_checkpoints()).abort_on_drop());
+            tasks.push(env.spawn("refusals", service.clone().report_refusals(name.clone())).abort_on_drop());
             tracing::info!(name, %addr, "coordinator started");
             Ok(Self { env, group, service, endpoint, addr, http_addr, fatal: failed, tasks })
         })
@@ -227,11 +233,34 @@ async fn accept(env: Env, mut listener: Listener, service: Arc<Service>) {
 async fn serve(connection: Connection, service: Arc<Service>) {
     let peer = connection.peer();
     let Some(role) = Role::from_name(peer.role().as_str()) else { return };
-    let caller = Arc::new(Caller { role, name: peer.name().to_owned() });
+    let key = connection.peer_key().map(str::to_owned);
+    let tenancy = peer.tenancy().clone();
+    let scope = Scope { tenant: tenancy.tenant().to_owned(), sets: tenancy.sets, topics: tenancy.topics };
+    let claims = Claims { scope, is_for_all: tenancy.is_for_all };
+    let caller = Arc::new(Caller { role, name: peer.full_name(), key, claims });
+    let (env, revoked) = (service.env.clone(), Arc::new(Notify::new()));
+    let refused = revoked.clone();
     let handler = move |request: bytes::Bytes| {
-        let (caller, service) = (caller.clone(), service.clone());
-        async move { service.handle(&caller, &request).await }
+        let (caller, service, refused) = (caller.clone(), service.clone(), refused.clone());
+        async move {
+            let reply = service.handle(&caller, &request).await;
+            if service.is_revoked(&caller) {
+                refused.notify_one();
+            }
+            reply
+        }
     };
-    let reason = connection.serve_calls(handler).await;
+    // The peer may have a new certificate by now, which only a new connection shows.
+    let close = async {
+        revoked.notified().await;
+        env.sleep(REVOKED_LINGER).await;
+        connection.close(ringfleet_link::code::REFUSED, "the certificate is revoked");
+        connection.closed().await
+    };
+    let reason = tokio::select! {
+        biased;
+        reason = connection.serve_calls(handler) => reason,
+        reason = close => reason,
+    };
     tracing::debug!(peer = %connection.peer(), %reason, "a control connection ended");
 }

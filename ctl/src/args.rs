@@ -5,17 +5,29 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, 
 use ringfleet_apps::{demo, txmon::TxmonArgs};
 use ringfleet_bench::score::ScoreArgs;
 use ringfleet_bench::start::StartArgs;
+use ringfleet_bench::tenants::TenantsArgs;
 use ringfleet_bench::topics::TopicsArgs;
 pub use ringfleet_commands::args::{GlobalArgs, LogFormat, duration};
+use ringfleet_commands::cmd::audit::AuditVerb;
+use ringfleet_commands::cmd::ca::TenancyArgs;
 use ringfleet_commands::cmd::check::CheckArgs;
 use ringfleet_commands::cmd::codegen::CodegenArgs;
 use ringfleet_commands::cmd::compile::CompileArgs;
 use ringfleet_commands::cmd::connector::ConnectorVerb;
+use ringfleet_commands::cmd::console::ConsoleArgs;
+use ringfleet_commands::cmd::credential::CredentialVerb;
+use ringfleet_commands::cmd::explain::ExplainArgs;
 use ringfleet_commands::cmd::gateway::ServingArgs;
+use ringfleet_commands::cmd::new::Template;
 use ringfleet_commands::cmd::node::TuningArgs;
 use ringfleet_commands::cmd::producer::ProducerVerb;
+use ringfleet_commands::cmd::profile::ProfileArgs;
+use ringfleet_commands::cmd::store::StoreVerb;
 use ringfleet_commands::cmd::table::TableVerb;
+use ringfleet_commands::cmd::tenant::TenantVerb;
 use ringfleet_commands::cmd::topic::{HistoryArgs, TopicVerb};
+use ringfleet_commands::cmd::trace::TraceVerb;
+use ringfleet_commands::cmd::watch_actor::WatchArgs;
 
 use crate::cmd;
 
@@ -53,6 +65,24 @@ pub(crate) enum ClusterVerb {
     /// Put, list, roll back and delete shared tables and models.
     #[command(subcommand)]
     Table(TableVerb),
+    /// Show where workers spend their time, by actor type, handler and phase.
+    Profile(ProfileArgs),
+    /// Print one actor's messages and the changes of its state, as they happen.
+    Watch(WatchArgs),
+    /// Show which input, handlers, code and table versions caused a published message.
+    Explain(ExplainArgs),
+    /// Encrypt the store, and rotate its keys.
+    #[command(subcommand)]
+    Store(StoreVerb),
+    /// Create tenants, set their quotas, and grant sets between them.
+    #[command(subcommand)]
+    Tenant(TenantVerb),
+    /// Revoke certificates, and limit how fast they may send.
+    #[command(subcommand)]
+    Credential(CredentialVerb),
+    /// Show, export and verify who changed what, and who was refused.
+    #[command(subcommand)]
+    Audit(AuditVerb),
     /// List and forget the named producers of a durable set.
     #[command(subcommand)]
     Producer(ProducerVerb),
@@ -67,12 +97,25 @@ pub(crate) enum ServiceVerb {
     /// Connect sets and topics to Kafka, Parquet files and webhooks.
     #[command(subcommand)]
     Connector(ConnectorVerb),
+    /// Follow a message through every handler that it causes.
+    #[command(subcommand)]
+    Trace(TraceVerb),
+}
+
+// The same for the console.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConsoleVerb {
+    /// Serve a live view of the cluster to a browser, in the foreground.
+    Console(ConsoleArgs),
 }
 
 /// The whole command line.
 pub(crate) fn command() -> Command {
     let command = ClusterVerb::augment_subcommands(CompilerVerb::augment_subcommands(Cli::command()));
     let command = ServiceVerb::augment_subcommands(command);
+    let command = ConsoleVerb::augment_subcommands(command);
+    let command =
+        command.mut_subcommand("ca", |ca| ca.mut_subcommand("issue", |issue| issue.args(TenancyArgs::flags())));
     #[cfg(feature = "demo")]
     let command = command
         .mut_subcommand("demo", demo::extend)
@@ -88,11 +131,13 @@ pub(crate) fn command() -> Command {
 pub(crate) struct Switches {
     #[cfg(feature = "demo")]
     pub demo: demo::Choice,
+    pub template: Template,
     pub watch: bool,
     pub check: bool,
     pub gateway: ServingArgs,
     pub node: TuningArgs,
     pub history: HistoryArgs,
+    pub tenancy: TenancyArgs,
 }
 
 impl Switches {
@@ -102,13 +147,16 @@ impl Switches {
         let gateway = matches.subcommand_matches("gateway").and_then(|flags| ServingArgs::from_arg_matches(flags).ok());
         let node = matches.subcommand_matches("node").and_then(|flags| TuningArgs::from_arg_matches(flags).ok());
         let history = matches.subcommand_matches("subscribe").and_then(|it| HistoryArgs::from_arg_matches(it).ok());
+        let issue = matches.subcommand_matches("ca").and_then(|ca| ca.subcommand_matches("issue"));
         let (gateway, node) = (gateway.unwrap_or_default(), node.unwrap_or_default());
         Self {
             #[cfg(feature = "demo")]
             demo: demo::Choice::of(matches.subcommand_matches("demo")),
+            template: Template::of(matches.subcommand_matches("new")),
             watch: is_on("get", "watch"),
             check: is_on("status", "check"),
             history: history.unwrap_or_default(),
+            tenancy: issue.and_then(|flags| TenancyArgs::from_arg_matches(flags).ok()).unwrap_or_default(),
             gateway,
             node,
         }
@@ -128,6 +176,7 @@ pub enum Verb {
     #[command(args = TxmonArgs::flags())]
     Demo(cmd::demo::DemoArgs),
     /// Create a crate with an actor, a manifest, a unit test and a client.
+    #[command(arg = Template::flag())]
     New(cmd::new::NewArgs),
     /// Manage a local development cluster.
     #[command(subcommand)]
@@ -138,7 +187,7 @@ pub enum Verb {
     /// Check this machine's GPU setup and suggest fixes.
     Doctor(cmd::doctor::DoctorArgs),
     /// Run benchmarks.
-    #[command(subcommand, subcommands = [ScoreArgs::command(), StartArgs::command(), TopicsArgs::command()])]
+    #[command(subcommand, subcommands = [ScoreArgs::command(), StartArgs::command(), TopicsArgs::command(), TenantsArgs::command()])]
     Bench(cmd::bench::BenchVerb),
     /// List or re-enable this machine's suspect devices.
     #[command(subcommand)]

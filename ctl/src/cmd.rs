@@ -210,10 +210,15 @@ pub mod migrate {
 /// `ringfleet new`
 pub mod new {
     pub use ringfleet_commands::cmd::new::NewArgs;
+    use ringfleet_commands::cmd::new::Template;
 
     /// Writes the crate. It never overwrites a file.
     pub fn run(args: &NewArgs) -> crate::error::CtlResult {
-        ringfleet_commands::cmd::new::run(args, env!("CARGO_MANIFEST_DIR").as_ref())
+        run_with(args, Template::default())
+    }
+
+    pub(crate) fn run_with(args: &NewArgs, template: Template) -> crate::error::CtlResult {
+        ringfleet_commands::cmd::new::run(args, template, env!("CARGO_MANIFEST_DIR").as_ref())
     }
 }
 

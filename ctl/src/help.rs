@@ -7,14 +7,15 @@ use crate::args;
 use crate::error::{CtlError, Exit};
 
 /// Headings and their commands. A build without a feature lacks some of them.
-const GROUPS: [(&str, &str); 8] = [
+const GROUPS: [(&str, &str); 9] = [
     ("Get started", "demo new dev doctor"),
     ("Compile for GPUs", "check codegen compile"),
-    ("Manage actor sets", "apply scale delete restart checkpoint table topic"),
+    ("Manage actor sets", "apply scale delete restart checkpoint store table topic"),
     ("Send and receive", "tell ask broadcast subscribe load producer export connector"),
-    ("Inspect", "status top get describe actor"),
+    ("Inspect", "status top profile trace watch explain console get describe actor"),
     ("Move shards", "move drain cordon uncordon rebalance"),
     ("Run a cluster", "node coordinator gateway coordinators ca device"),
+    ("Control access", "tenant credential audit"),
     ("Other", "bench config completions version"),
 ];
 

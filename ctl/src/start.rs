@@ -9,15 +9,18 @@ use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_bench::app::AppArgs;
 use ringfleet_bench::score::{self, ScoreArgs};
 use ringfleet_bench::start::{self, StartArgs};
+use ringfleet_bench::tenants::{self, TenantsArgs};
 use ringfleet_bench::topics::{self, TopicsArgs};
 use ringfleet_commands::app::{App, with_connection_error};
 use ringfleet_commands::cmd::checkpoint::{self, PruneArgs};
 use ringfleet_commands::cmd::connector::{self, ConnectorVerb};
-use ringfleet_commands::cmd::{check, codegen, compile, producer, status, table, topic, watch};
+use ringfleet_commands::cmd::{
+    audit, check, codegen, compile, console, credential, producer, status, store, table, topic, trace, watch,
+};
 use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Cli, ClusterVerb, CompilerVerb, GlobalArgs, ServiceVerb, Switches, Verb};
+use crate::args::{Cli, ClusterVerb, CompilerVerb, ConsoleVerb, GlobalArgs, ServiceVerb, Switches, Verb};
 use crate::cmd;
 use crate::cmd::device::DeviceVerb;
 use crate::error::{CtlError, CtlResult};
@@ -73,13 +76,27 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
     } else if let Some(flags) = matches.subcommand_matches("checkpoint").and_then(|it| it.subcommand_matches("prune")) {
         let args = PruneArgs::from_arg_matches(flags)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| checkpoint::prune(app, &args).await)
+    } else if matches.subcommand_name().is_some_and(ConsoleVerb::has_subcommand) {
+        let ConsoleVerb::Console(args) = ConsoleVerb::from_arg_matches(matches)?;
+        serve(GlobalArgs::from_arg_matches(matches)?, async move |app| console::run(app, args).await)
     } else if matches.subcommand_name().is_some_and(ServiceVerb::has_subcommand) {
-        let ServiceVerb::Connector(verb) = ServiceVerb::from_arg_matches(matches)?;
-        run_connector(GlobalArgs::from_arg_matches(matches)?, &verb)
+        let global = GlobalArgs::from_arg_matches(matches)?;
+        match ServiceVerb::from_arg_matches(matches)? {
+            ServiceVerb::Connector(verb) => run_connector(global, &verb),
+            ServiceVerb::Trace(verb) if verb.stays() => serve(global, async move |app| trace::run(app, &verb).await),
+            ServiceVerb::Trace(verb) => call(global, async move |app| trace::run(app, &verb).await),
+        }
     } else if matches.subcommand_name().is_some_and(ClusterVerb::has_subcommand) {
         let verb = ClusterVerb::from_arg_matches(matches)?;
         call(GlobalArgs::from_arg_matches(matches)?, async move |app| match &verb {
             ClusterVerb::Table(verb) => table::run(app, verb).await,
+            ClusterVerb::Profile(args) => ringfleet_commands::cmd::profile::run(app, args).await,
+            ClusterVerb::Watch(args) => ringfleet_commands::cmd::watch_actor::run(app, args).await,
+            ClusterVerb::Explain(args) => ringfleet_commands::cmd::explain::run(app, args).await,
+            ClusterVerb::Store(verb) => store::run(app, verb).await,
+            ClusterVerb::Tenant(verb) => ringfleet_commands::cmd::tenant::run(app, verb).await,
+            ClusterVerb::Credential(verb) => credential::run(app, verb).await,
+            ClusterVerb::Audit(verb) => audit::run(app, verb).await,
             ClusterVerb::Producer(verb) => producer::run(app, verb).await,
             ClusterVerb::Topic(verb) => topic::run(app, verb).await,
         })
@@ -89,6 +106,9 @@ fn start(matches: &ArgMatches, types: Vec<&'static TypeDescriptor>) -> Result<Ct
     } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("topics")) {
         let args = TopicsArgs::from_arg_matches(flags)?;
         bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| topics::run(app, &args).await)
+    } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("tenants")) {
+        let args = TenantsArgs::from_arg_matches(flags)?;
+        bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| tenants::run(app, &args).await)
     } else if let Some(flags) = matches.subcommand_matches("bench").and_then(|it| it.subcommand_matches("start")) {
         let args = StartArgs::from_arg_matches(flags)?;
         bench(GlobalArgs::from_arg_matches(matches)?, types, async move |app| start::run(app, &args).await)
@@ -127,12 +147,17 @@ fn run_connector(global: GlobalArgs, verb: &ConnectorVerb) -> CtlResult {
     if !matches!(verb, ConnectorVerb::Run(_)) {
         return call(global, async move |app| connector::run(app, verb).await);
     }
+    serve(global, async move |app| connector::run(app, verb).await)
+}
+
+/// As [`call`], for a command that runs until it is stopped.
+fn serve(global: GlobalArgs, command: impl AsyncFnOnce(&App) -> CtlResult) -> CtlResult {
     logging::start(&global, true)?;
     logging::start_queue()?;
     let run = |env: Env| async move {
         let _hangup = signal(SignalKind::hangup());
         let app = App::new(Vec::new(), global, env);
-        let done = connector::run(&app, verb).await;
+        let done = command(&app).await;
         app.close().await;
         done
     };
@@ -209,7 +234,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
     match verb {
         #[cfg(feature = "demo")]
         Verb::Demo(args) => ringfleet_apps::demo::run_with(app, &args, &switches.demo).await,
-        Verb::New(args) => cmd::new::run(&args),
+        Verb::New(args) => cmd::new::run_with(&args, switches.template),
         Verb::Dev(verb) => cmd::dev::run(app, &verb).await,
         Verb::Node(args) => ringfleet_commands::cmd::node::run_with(app, args, switches.node).await,
         Verb::Doctor(args) => cmd::doctor::run(app, &args),
@@ -222,7 +247,7 @@ async fn dispatch(app: &App, verb: Verb, switches: Switches) -> CtlResult {
         Verb::Bench(cmd::bench::BenchVerb::Nexmark(args)) => cmd::bench_nexmark::run(app, &args).await,
         Verb::Bench(verb) => cmd::bench::run(app, &verb),
         Verb::Device(verb) => cmd::device::run(app, &verb),
-        Verb::Ca(verb) => cmd::ca::run(app, &verb),
+        Verb::Ca(verb) => ringfleet_commands::cmd::ca::run_with(app, &verb, switches.tenancy),
         Verb::Coordinator(args) => cmd::coordinator::run(app, args).await,
         Verb::Gateway(args) => ringfleet_commands::cmd::gateway::run_with(app, args, switches.gateway).await,
         Verb::Coordinators(verb) => cmd::coordinators::run(app, &verb).await,

@@ -201,6 +201,24 @@ NODE = Board(
         Panel("Utilisation", "percentunit", "Mean busy time of workers.", {"{{instance}} {{device}}": UTILISATION}),
         Panel("Worker skew", "short", "Busiest worker over the mean.", by(DEVICE, "@device_worker_skew_ratio")),
         Panel(
+            "Workers by phase",
+            "short",
+            "Workers' worth of time in each part of their rounds.",
+            by("phase", rate("@profile_phase_seconds_total")),
+        ),
+        Panel(
+            "Workers by handler",
+            "short",
+            "Workers' worth of time in each handler.",
+            by("type, message", rate("@profile_handler_seconds_total")),
+        ),
+        Panel(
+            "Copies to and from GPUs",
+            "percentunit",
+            "Share of the time in which a copy runs.",
+            by("instance, device, direction", rate("@profile_copy_seconds_total")),
+        ),
+        Panel(
             "Stolen chunks",
             "ops",
             "Parts of parallel loops that idle GPU workers ran for others.",
@@ -230,6 +248,10 @@ NODE = Board(
             "At its last start. Any source but prebuilt or cached has waited for the compiler.",
             {"{{instance}} {{source}}": "max by (instance, source) (@gpu_start_kernel_seconds)"},
         ),
+        Panel("Spans", "ops", "Invocations of traced messages.", by("instance", rate("@spans_traced_total"))),
+        Panel("Lost spans", "ops", "Gaps in traces and provenance.", by("instance, buffer", rate("@spans_lost_total"))),
+        Panel("Provenance written", "Bps", "To the store.", by("instance", rate("@provenance_written_bytes_total"))),
+        Panel("Provenance backlog", "bytes", "Clients wait at 32 MiB.", by("instance", "@provenance_backlog_bytes")),
         Panel("Table versions", "short", "What handlers see.", by("instance, table", "@table_version")),
         Panel("Table memory", "bytes", "On the host, and again on each GPU.", by("instance, table", "@table_bytes")),
         Panel("Tables that fail to load", "short", "1 while one does.", by("instance, table", "@table_load_failing")),
@@ -252,6 +274,7 @@ NODE = Board(
             },
         ),
         Panel("Stalled subscribers", "short", "1 while one holds clients back.", by("instance", "@topic_stalled")),
+        Panel("Store keys", "short", "Nodes that encrypt with each key.", by("key", "@node_store_encrypted")),
         Panel(
             "Store faults",
             "short",
@@ -261,6 +284,19 @@ NODE = Board(
                 "{{group}} vanished": "sum by (group) (increase(@node_store_vanished_total[5m]))",
             },
         ),
+        Panel(
+            "Rate limits",
+            "percentunit",
+            "How much of its limit a credential uses. At 100% its clients wait.",
+            by("instance, credential", rate("@credential_messages_total") + " / @credential_rate_limit"),
+        ),
+        Panel(
+            "Rates of tenants",
+            "percentunit",
+            "How much of its limit a tenant uses. At 100% its clients wait.",
+            by("instance, tenant", rate("@tenant_messages_total") + " / @tenant_rate_limit"),
+        ),
+        Panel("Actors of tenants", "short", "Active ones.", by("tenant", "@tenant_actors")),
     ],
     ("instance", "ringfleet_node_ready"),
 )
@@ -310,6 +346,15 @@ COORDINATORS = Board(
         SHARDS,
         Panel("Client sessions", "short", "Open sessions.", total(leader("@coordinator_sessions"))),
         Panel("Requests", "reqps", "From nodes and clients.", by("instance", rate("@coordinator_requests_total"))),
+        Panel("Audit entries", "short", "The newest of each log.", by("log", leader("@coordinator_audit_last_entry"))),
+        Panel("Denied requests", "reqps", "For a role or a revocation.", total(rate("@coordinator_requests_denied_total"))),
+        Panel(
+            "Quotas",
+            "percentunit",
+            "How much of each a tenant has reserved.",
+            by("tenant, resource", leader("@coordinator_tenant_usage / @coordinator_tenant_quota")),
+        ),
+        Panel("Revocations", "short", "Of at most 1,024.", total(leader("@coordinator_revocations"))),
     ],
 )
 
@@ -336,6 +381,13 @@ GATEWAY = Board(
         Panel("Events", "mps", "Sent to subscribers.", by("type", rate("@gateway_events_total"))),
         Panel("Flight rows", "mps", "Told by DoPut, and exported by DoGet.", by("call", rate("@gateway_flight_rows_total"))),
         Panel("Dropped connections", "cps", "By reason.", by("reason", rate("@gateway_connections_dropped_total"))),
+        Panel(
+            "Rate limits",
+            "mps",
+            "Messages of the credentials that have one.",
+            by("credential", rate("@gateway_credential_messages_total")),
+        ),
+        Panel("Tenants at their rate", "reqps", "Got 429.", by("tenant", rate("@gateway_tenant_throttled_total"))),
     ],
     ("instance", "ringfleet_gateway_ready"),
 )

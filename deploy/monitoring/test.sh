@@ -53,7 +53,9 @@ for i in 1 2 3; do
     start node "n$i" "$net.$((i + 3))" --state "n$i/state" --coordinators "$coordinators" \
         --devices process:cpu:1 --metrics-detail device --store store
 done
-"$ringfleet" --config context.yaml --context test gateway --listen "$net.7:7480" --http "$net.7:7401" 2>gateway.log &
+token="token-0123456789abcdefghijk"
+echo "tokens: [{name: test, role: client, token: $token, messages_per_second: 1000}]" >tokens.yaml
+"$ringfleet" --config context.yaml --context test gateway --tokens tokens.yaml --listen "$net.7:7480" --http "$net.7:7401" 2>gateway.log &
 pids+=($!)
 echo "      - {targets: ['$net.7:7401'], labels: {instance: gateway}}" >>prometheus.yaml
 cat >connector.yaml <<END
@@ -65,6 +67,7 @@ echo "      - {targets: ['$net.8:7401'], labels: {instance: connector}}" >>prome
 prometheus --config.file prometheus.yaml --storage.tsdb.path data --web.listen-address "$net.1:9090" 2>prometheus.log &
 pids+=($!)
 eventually prints 3 nodes_alive
+ctl credential limit operator/me --messages-per-second 100000000
 ctl apply -f "$here/../tests/sets.yaml"
 ctl apply -f - <<END
 {apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: durable}, spec: {type: counter, shards: 6, durability: journal}}
@@ -83,7 +86,7 @@ pids+=($!)
 for node in n1 n2 n3; do
     for key in {1..20}; do
         ctl ask counter "$key" Read >/dev/null
-        curl --silent --show-error --noproxy '*' "$net.7:7480/v1/sets/counter/actors/$key" >/dev/null
+        curl --silent --show-error --noproxy '*' --oauth2-bearer "$token" "$net.7:7480/v1/sets/counter/actors/$key" >/dev/null
         sleep 0.5
     done
     ctl drain node "$node"

@@ -23,10 +23,12 @@ gateway:
   enabled: true
   tlsSecret: api-tls
   tokensSecret: api-tokens
+  oidcConfigMap: api-oidc
   clientCertificates: true
   allowedOrigins: ["https://app.example.com"]
   grpc: {enabled: true, maxFlightMiB: 16}
   extraArgs: [--max-requests=64]
+tracing: {oneIn: 1000000, otlpEndpoint: "http://collector:4318", headersSecret: collector, fields: true}
 connectors:
   payments:
     secrets: [kafka]

@@ -9,6 +9,7 @@
 #include "jobs.cuh"
 #include "pack.cuh"
 #include "steal.cuh"
+#include "timing.cuh"
 
 #if RF_PROFILE
 #define RF_PHASE(n)                                                                                                    \
@@ -20,7 +21,7 @@
         }                                                                                                              \
     } while (0)
 #else
-#define RF_PHASE(n)
+#define RF_PHASE(n) RF_TIMED(end_phase<n>(p, s, me))
 #endif
 
 // What the router relays, and the time: one lane, once a round.

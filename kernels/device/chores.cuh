@@ -1,4 +1,4 @@
-// What the block does for its shards between two batches, a bounded step in each round (C9): it sweeps tables, and removes idle actors.
+// What the block does for its shards between two batches, a bounded step in each round (C9): it sweeps tables, removes idle actors and publishes records.
 #pragma once
 #include "handle.cuh"
 
@@ -106,6 +106,9 @@ RF_SLOW void do_chores(const Params &p, Shared &s, u32 me) {
     __syncthreads();
     if (s.sweep != NONE) sweep_shard(p, s);
     if (expires) expire_actors(p, s, me);
-    if (threadIdx.x == 0) s.chores_ns = s.sweep != NONE ? 0 : s.expiry_ns;
+    if (threadIdx.x == 0) {
+        s.chores_ns = s.sweep != NONE ? 0 : s.expiry_ns;
+        publish_spans(p, s, me);
+    }
     __syncthreads();
 }

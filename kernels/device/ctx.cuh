@@ -28,7 +28,7 @@ static constexpr u32 TO_TAG = 0, TO_SET = 1, TO_TIMER = 2;
 struct Outgoing {
     Envelope envelope;
     u32 how;
-    u32 detail; // the tag of the target's set; the delay of a timer
+    u32 detail; // the tag of the target's set; the delay of a timer; of a reply, 1 if it is for the sender of the handled message
 };
 
 // Behind the state in records of types that draw random numbers and of sets that count restarts.
@@ -142,13 +142,14 @@ template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
     template <class M> RF_FN void reply(u16 kind, const M &body) {
         const u32 ask = flags_of(message) & RINGFLEET_FLAG_ASK;
         replied = true;
-        send(TO_SET, 0, message.from_set, message.from_key, kind, ask ? RINGFLEET_FLAG_REPLY : 0, body);
+        send(TO_SET, 1, message.from_set, message.from_key, kind, ask ? RINGFLEET_FLAG_REPLY : 0, body);
     }
     // The ask that is being handled will be answered later.
     RF_FN void defer() { replied = true; }
     template <class M> RF_FN void reply_to(u16 set, u64 to_key, u16 kind, const M &body) {
-        if (set == message.from_set && to_key == message.from_key) replied = true;
-        send(TO_SET, 0, set, to_key, kind, set == RINGFLEET_SET_CLIENT ? RINGFLEET_FLAG_REPLY : 0, body);
+        const bool is_answer = set == message.from_set && to_key == message.from_key;
+        if (is_answer) replied = true;
+        send(TO_SET, is_answer, set, to_key, kind, set == RINGFLEET_SET_CLIENT ? RINGFLEET_FLAG_REPLY : 0, body);
     }
     template <class M> RF_FN void publish(u32 topic_tag, u16 kind, const M &body) {
         send(TO_SET, 0, RINGFLEET_SET_CLIENT, topic_tag, kind, 0, body);

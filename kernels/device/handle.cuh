@@ -108,10 +108,12 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
                 else if (flags & (NOT_FIRST | ASIDE)) continue;
             }
             do {
+                if (times_handlers(s) && !take_turn(p, s, me, j)) continue;
                 const u32 set_index = head_of(s, j).to_set;
                 j = dispatch(p, s, me, j, chain, set_index, *set_of(s, set_index), tally);
             } while (j != NONE16);
         }
+        if (times_handlers(s)) end_turns(p, me);
         team.sync();
         if (s.later_count == 0) break;
     }

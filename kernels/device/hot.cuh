@@ -112,6 +112,12 @@ template <class A> RF_FN u32 run_together(const Params &p, Shared &s, u32 me, co
             record.store(memory);
             if (dormant) count_activation(p, s, set, m.to_key);
         }
+        if (lane < handled && may_record(s, set, m.bits)) {
+            u64 before = header.hlc & HLC_MAX;
+            if constexpr (A::PREDICTS) before = found.header.hlc;
+            if (A::FOLDS && parts > 1) stage_store(s, mine, m);
+            record_invocation<A, false>(p, s, mine, ctx, before, 0, record.words + 1);
+        }
         const u32 sends = lane < handled ? ctx.sends : 0;
         const u32 place = send_together<A>(p, s, me, ctx, sends, mine, actor.set_index, set, tally);
         if (lane < handled) retire(s, mine, place);
@@ -166,6 +172,7 @@ RF_FN void run_bucket(const Params &p, Shared &s, u32 me, u32 j) {
 #pragma unroll 1
     for (u32 turn = 1;; turn++) {
         if (!(s.bucket[j] & ASIDE)) {
+            if (times_handlers(s)) take_turn(p, s, me, j);
             const HotActor actor = {s.record[j], head_of(s, j).to_set, members_of(s, bucket, s.record[j])};
             const u32 done = dispatch_together(p, s, me, actor, *set_of(s, actor.set_index));
             if (done == actor.members.count && !actor.members.has_others) return;

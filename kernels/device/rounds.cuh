@@ -235,7 +235,7 @@ RF_FN void survey_sets(const Params &p, Shared &s) {
     for (u32 i = threadIdx.x; i < RF_SETS_MAX; i += THREADS) {
         const SetEntry entry = sets_of(p)[i];
         if (entry.shards == 0) continue;
-        atomicMax(&s.set_newest, entry.id);
+        atomicMax(&s.set_newest, (u32)entry.id);
         atomicMax(&s.set_probes, (i - entry.id) % RF_SETS_MAX + 1);
         atomicMax(&s.shards_most, (u32)entry.shards);
         atomicMax(&s.routes_end, min(entry.route_base + entry.shards, p.routes_len));
@@ -259,11 +259,15 @@ RF_FN void cache_sets(const Params &p, Shared &s, bool own) {
         if (entry.shards == 0 || entry.id > s.set_newest || has_shard_of(s, entry) != own) continue;
         if (atomicAdd(&s.sets_cached, 1) >= RF_WORKER_SETS_MAX) continue;
         u32 at = entry.id & (SETS_KNOWN - 1);
-        while (atomicCAS(&s.set_known[at], 0, entry.id) != 0) at = (at + 1) & (SETS_KNOWN - 1);
+        while (atomicCAS(&s.set_known[at], 0, (u32)entry.id) != 0) at = (at + 1) & (SETS_KNOWN - 1);
         s.sets[at] = entry;
         s.set_place[at] = i;
         if (load_relaxed(&rules_of(p)[i].is_recovering) != 0) atomicOr(&s.recovering[at / 32], 1u << at % 32);
         if (own && load_relaxed(&rules_of(p)[i].expire_after_ms) != 0) s.chores_ns = s.expiry_ns = 0;
+        const u32 probes = own ? probes_of(p, entry.id) : 0;
+        s.set_traced[at] = probes != 0 ? TRACE_BIT : 0;
+        if (probes != 0) s.has_probes = 1;
+        if (probes & RINGFLEET_SPAN_KEPT) s.keeps_spans = 1;
 #if RF_TABLES
         const u32 list = own ? load_system(&rules_of(p)[i].table_list) : 0;
         s.set_table_list[at] = (u16)list;
@@ -297,7 +301,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
         s.swept = 0;
         s.chores_ns = s.expiry_ns = ~0ull;
         for (u32 i = 0; i < SETS_KNOWN / 32; i++) s.recovering[i] = 0;
-        s.set_newest = s.set_probes = s.shards_most = s.routes_end = s.sets_cached = 0;
+        s.set_newest = s.set_probes = s.shards_most = s.routes_end = s.sets_cached = s.has_probes = s.keeps_spans = 0;
     }
     // Acquire: pairs with the router's release of the version; the tables that it stands for may be read.
     fence_gpu();
@@ -373,6 +377,9 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
             marker.bits = (RINGFLEET_FLAG_MARKER | RINGFLEET_FLAG_CONTROL) << RINGFLEET_FLAGS_SHIFT;
             send_control(p, s, me, ring, marker);
         }
+    // The host reads the records of a shard before it answers for its capture or its shadow.
+    __syncthreads();
+    if (t == 0) publish_spans(p, s, me);
     follow_shadow_order(p, s, me, heads_of(p, me));
     if (t == 0) s.later_count = 0;
     // The host may build on the new state of this worker once it reads this.

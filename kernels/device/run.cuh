@@ -3,6 +3,7 @@
 #include "combine.cuh"
 #include "restarts.cuh"
 #include "timers.cuh"
+#include "timing.cuh"
 #include "wide_bulk.cuh"
 
 // A fault and its site in one word: `Failure` in kernels/abi/src/operation.rs.
@@ -163,7 +164,10 @@ template <class A, u32 MAX, u32 SLOTS> struct Held<A, WideCtx<MAX, SLOTS>> {
     RF_FN static void reset(State &, uint4 *record, Seat *seat) { fill_bytes(*seat, record + 1, nullptr, sizeof(typename A::State)); }
     RF_FN static u32 handle(State &, uint4 *record, u32 j, const Envelope &m, WideCtx<MAX, SLOTS> &ctx, Seat *seat) {
         begin_invocation<A>(*seat, j, m, ctx);
-        return A::handle(*reinterpret_cast<typename A::State *>(record + 1), m, ctx);
+        const u64 began_ns = times_handlers(seat->s) ? timer_ns() : 0;
+        const u32 fault = A::handle(*reinterpret_cast<typename A::State *>(record + 1), m, ctx);
+        if (began_ns != 0) charge_handler(seat->p, seat->me, TAG_WIDE | handler_tag(seat->type_index, m.kind), ns_since(began_ns));
+        return fault;
     }
 };
 #endif
@@ -240,12 +244,14 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         u32 fault = Held<A>::is_too_long(m) ? FAULT_BAD_MESSAGE : Held<A>::handle(r.state, memory, this_one, m, ctx, seat);
         if (fault == FAULT_NONE) fault = ctx.fault;
         const u32 site = fault == FAULT_NONE || fault == FAULT_BAD_MESSAGE ? 0 : ctx.site;
-        if (A::BROADCASTS && fault == FAULT_NONE && fan_out_of(p, s, ctx.out, ctx.sends) > FAN_OUT_MAX) fault = FAULT_TOO_MANY_SENDS;
+        if (A::BROADCASTS && fault == FAULT_NONE && fan_out_of(p, s, ctx.out, ctx.sends, set.tenant) > FAN_OUT_MAX) fault = FAULT_TOO_MANY_SENDS;
         const bool child_failed = fault == FAULT_BAD_MESSAGE && is_child_failed(m);
         if (child_failed) fault = FAULT_CHILD_FAILED;
         if (dormant && fault != FAULT_BAD_MESSAGE) count_activation(p, s, set, m.to_key);
         u32 timers_at = 0;
         if (fault == FAULT_NONE && ctx.timers != 0 && !reserve_timers(s, ctx.timers, timers_at)) fault = FAULT_TIMER_FULL;
+        if (may_record(s, set, m.bits) && fault != FAULT_BAD_MESSAGE)
+            record_invocation<A, Held<A>::IS_WIDE>(p, s, this_one, ctx, r.header.hlc & HLC_MAX, failure_of(fault, site), Held<A>::IS_WIDE ? memory + 1 : r.words + 1);
         if (fault != FAULT_NONE) {
             // A message that no handler takes leaves the actor as it was, and activates none; any other fault fails it.
             u32 dead = RINGFLEET_DEAD_BAD_MESSAGE;
@@ -328,7 +334,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
             count(s, RF_COUNTER(actors_now), ~0u);
             count_live(p, set, m.to_key, ~0u);
         }
-    } while (j != NONE16 && head_of(s, j).to_set == set_index);
+    } while (j != NONE16 && head_of(s, j).to_set == set_index && (Held<A>::IS_WIDE || stays_in_turn(p, s, me, j)));
     if (record != NO_RECORD) {
 #pragma unroll
         for (u32 w = 0; w <= WORDS; w++) memory[w] = r.words[w];

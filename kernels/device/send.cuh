@@ -55,13 +55,14 @@ RF_FN void write_place(const Params &p, const Shared &s, u32 me, u32 place, cons
     for (u32 q = 0; q < 4; q++) to[q] = from[q];
 }
 
-// The set whose name has this tag, or 0. Tags lie in an open-addressing table; where a set was removed its id stays, and the search goes on.
-RF_FN u32 set_by_tag(const Params &p, u32 tag) {
+// C11: the set that a tenant's handlers name by this tag, or 0. An open-addressing table has tag | set << 32 | tenant << 48. Where an entry
+// was removed the word is not 0, and the search goes on.
+RF_FN u32 set_by_tag(const Params &p, u32 tag, u32 tenant) {
     const u64 *tags = reinterpret_cast<const u64 *>(p.tags);
 #pragma unroll 1
-    for (u32 at = tag & (RF_TAG_SLOTS - 1), tries = 0; tries < RF_TAG_SLOTS; at = (at + 1) & (RF_TAG_SLOTS - 1), tries++) {
+    for (u32 at = (tag + tenant * 37) & (RF_TAG_SLOTS - 1), tries = 0; tries < RF_TAG_SLOTS; at = (at + 1) & (RF_TAG_SLOTS - 1), tries++) {
         const u64 entry = tags[at];
-        if ((u32)entry == tag) return (u32)(entry >> 32);
+        if ((u32)entry == tag && (u32)(entry >> 48) == tenant) return (u16)(entry >> 32);
         if (entry == 0) return 0;
     }
     return 0;
@@ -84,6 +85,11 @@ RF_SLOW u32 route_uncached(const Params &p, const Shared &s, u32 set, u64 key, u
     return load_set(p, s, set, entry) ? route_of(p, s, entry, key) : NO_RECORD + missing;
 }
 
+RF_SLOW bool is_of_other_tenant(const Params &p, const Shared &s, u32 set, u32 tenant) {
+    SetEntry entry;
+    return !load_set(p, s, set, entry) || entry.tenant != tenant;
+}
+
 // An envelope that is no message (a verdict, an event, a marker), written straight to its place.
 RF_SLOW void send_control(const Params &p, Shared &s, u32 me, u32 ring, const Envelope &e) {
     const u32 place = reserve(p, s, me, ring);
@@ -100,7 +106,9 @@ RF_FN u32 ring_of(const Params &p, const Shared &s, Outgoing &o, u32 own_set, co
     }
     // Ask number 0 is a tell: nobody waits for an answer.
     if (o.how == TO_SET && e.to_set == RINGFLEET_SET_CLIENT) return (u32)e.to_key != 0 ? EGRESS : NO_RECORD + RINGFLEET_DEAD_NO_REPLY_TO;
-    if (o.how == TO_TAG) e.to_set = (u16)set_by_tag(p, o.detail);
+    if (o.how == TO_TAG) e.to_set = (u16)set_by_tag(p, o.detail, own.tenant);
+    // C11: a `ReplyTo` is plain data, so a reply leaves its tenant only for the sender of the handled message. The agent checks those for clients.
+    else if (o.detail == 0 && e.to_set != own_set && is_of_other_tenant(p, s, e.to_set, own.tenant)) e.to_set = RINGFLEET_SET_NONE;
     const SetEntry *set = set_of(s, e.to_set);
     if (set != nullptr) return route_of(p, s, *set, e.to_key);
     return route_uncached(p, s, e.to_set, e.to_key, o.how == TO_TAG ? RINGFLEET_DEAD_NO_SUCH_SET : RINGFLEET_DEAD_NO_REPLY_TO);

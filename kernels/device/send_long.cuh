@@ -6,12 +6,12 @@
 #include "send.cuh"
 
 // The slots that the broadcasts among a handler's sends fan out to, at most.
-RF_FN u32 fan_out_of(const Params &p, const Shared &s, const Outgoing *out, u32 sends) {
+RF_FN u32 fan_out_of(const Params &p, const Shared &s, const Outgoing *out, u32 sends, u32 tenant) {
     u32 slots = 0;
 #pragma unroll 1
     for (u32 k = 0; k < sends; k++) {
         SetEntry set;
-        if (is_broadcast(out[k].envelope.bits) && load_set(p, s, set_by_tag(p, out[k].detail), set))
+        if (is_broadcast(out[k].envelope.bits) && load_set(p, s, set_by_tag(p, out[k].detail, tenant), set))
             slots += set.shards * (following_slots(out[k].envelope.bits) + 1);
     }
     return slots;

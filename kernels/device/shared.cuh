@@ -56,6 +56,13 @@ struct KnownShard {
     u32 taken_before; // of a table that cannot grow: places that were taken before this batch, or NONE if nobody has looked
 };
 
+// Of a round that is timed (timing.cuh).
+struct Laps {
+    u64 began_ns; // the one under way
+    u32 ns[8];
+    u32 times_handlers;
+};
+
 struct Shared {
     uint4 stage[BATCH * 4];   // the batch, 16-byte chunks swizzled (chunk_at); later, in the same places, what is sent
 #if RF_COMBINE_SLOTS
@@ -76,6 +83,7 @@ struct Shared {
     u32 set_place[SETS_KNOWN];   // index in the host's table of sets
     u32 set_handled[SETS_KNOWN]; // in this round
     u32 set_cost[SETS_KNOWN];    // slots that one message to the set may send (frame.cuh)
+    u16 set_traced[SETS_KNOWN];  // the trace flag of an envelope's bits, if a probe is on for the set (spans.cuh)
 #if RF_TABLES
     u16 set_table_list[SETS_KNOWN]; // which list of shared tables its handlers see
 #endif
@@ -137,12 +145,18 @@ struct Shared {
     u32 gathered_at, gather_paused;   // its place in this batch, or NONE; a shadow is waiting
 #endif
     u16 warp_found[WARPS];
-    u64 phase[8];
+    union {
+        u64 phase[8]; // clock ticks, in a build with RF_PROFILE
+        Laps laps;
+    };
     // Of all sets of the device: the highest id, the longest probe for an id, the most shards, and the end of their routes.
     u32 set_newest, set_probes, shards_most, routes_end;
     u32 sets_cached;
     u32 unsampled; // slots taken since the last key sample (sample.cuh)
     u64 sample_ns; // when the next is due
+    u64 span_ring;                          // its address (spans.cuh)
+    u32 span_tail, span_head, spans_lost;   // reserved; read by the host, at the last look
+    u32 has_probes, keeps_spans, spans_behind; // of any of its own sets; for provenance; and it waits for the host
 #if RF_CLUSTER > 1
     uint4 near_bell[5]; // the doorbell for the workers of this cluster (bell_lanes.cuh)
 #endif

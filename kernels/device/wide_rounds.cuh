@@ -130,6 +130,7 @@ RF_FN void close_wide(const Params &p, Shared &s, u32 me, u64 began_ns) {
     w.offers_grid = w.long_loops = w.long_loops_kept = 0;
     atomicExch(&w.offers_cluster, 0);
     w.linger = LINGER_ROUNDS;
+    if (times_handlers(s)) end_lap(s, LAP_WIDE);
 }
 
 // Uniform over the block, behind the barrier that ends the other messages of the batch.
@@ -139,6 +140,7 @@ RF_SLOW void run_wide(const Params &p, Shared &s, u32 me) {
     if (threadIdx.x == 0) {
         w.listed = w.actors = w.used_to = w.scratch_bytes = 0;
         w.used_from = NONE;
+        if (times_handlers(s)) end_lap(s, PHASE_HANDLE);
         if (p.steal_reach == REACH_GRID) atomicAdd(&wide_memory(p).busy, 1);
     }
     __syncthreads();

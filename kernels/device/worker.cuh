@@ -107,6 +107,8 @@ RF_SLOW void start_worker(const Params &p, Shared &s, u32 me) {
         s.crowded = s.spill_link = s.left_dirty = s.rounds = s.hot = s.hot_next = 0;
         s.batch = s.unsampled = 0;
         s.sample_ns = 0;
+        s.has_probes = 0;
+        start_spans(p, s, me);
         s.now_ns = s.roomy_ns = timer_ns();
         for (u32 i = 0; i < 8; i++) s.phase[i] = 0;
     }
@@ -169,6 +171,7 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
         save[SAVE_JOB + 1] = s.job_next;
         save[SAVE_JOB + 2] = s.job_shard;
         save_timers(s, save);
+        publish_spans(p, s, me);
         for (u32 i = 0; i < 8; i++) reinterpret_cast<u64 *>(p.profile)[me * 8 + i] = s.phase[i];
         atomicAdd(&device_of(p)->ended, 1);
     }
@@ -197,6 +200,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             if (found.staged && leaves_to_block(s)) found.staged = false;
 #endif
             round = found.round;
+            RF_TIMED(begin_timing(s));
             if (!found.staged) {
                 // Back to the block, whose other warps wait here.
                 if (threadIdx.x == 0) {
@@ -215,6 +219,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             }
             if (p.rounds_max != 0 && round >= p.rounds_max) break;
             round++;
+            RF_TIMED(begin_timing(s));
             if (dirty && s.out_tail[EGRESS] != s.out_exported) export_egress(p, s, me);
             // The worker's own ring comes first: what a worker sends to itself would otherwise wait for a turn that a hot worker
             // gives too rarely, fill the spill, and then nobody could empty it. The others rotate, so that none is always left
@@ -282,12 +287,16 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 learn_tables(p, s, me);
                 dirty = true;
             }
-            const bool works = leased && s.frozen == 0;
+            bool works = leased && s.frozen == 0;
 #if RF_WIDE
             // Read before the next barrier, behind which the last thread may be a round ahead.
             const bool may_steal = works && s.wide.sees_offers != 0;
 #endif
-            if (works && s.now_ns >= s.chores_ns) do_chores(p, s, me);
+            if (works && s.now_ns >= s.chores_ns) {
+                do_chores(p, s, me);
+                works = s.spans_behind == 0;
+                RF_TIMED(end_timing(p, s, me, PHASE_UPKEEP));
+            }
             if (evict) evict_spill(p, s, me, false);
             if (timers_should_grow(s)) grow_timers(p, s, me, TIMER_HEADROOM);
             else if (timers_should_shrink(s)) rebuild_timers(p, s, me);
@@ -329,9 +338,13 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 if (drain || learn || evict || serve || gathers) {
                     if (threadIdx.x >= THREADS - 32) write_counters(p, s, me);
                     __syncthreads();
+                    RF_TIMED(end_timing(p, s, me, PHASE_UPKEEP));
                 }
 #if RF_WIDE
-                if (may_steal && !dirty) steal(p, s, me);
+                if (may_steal && !dirty) {
+                    steal(p, s, me);
+                    RF_TIMED(end_timing(p, s, me, PHASE_STEAL));
+                }
 #endif
                 if (limit == 0) pause_ns(500);
                 RF_PHASE(6);

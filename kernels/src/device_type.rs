@@ -267,12 +267,13 @@ impl DeviceType {
         let _ = writeln!(
             out,
             "struct Type {{\n    typedef {namespace}::State State;\n    static constexpr u32 MAX_SENDS = {namespace}::MAX_SENDS;\n    \
-             static constexpr u32 SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    {context}<MAX_SENDS, SLOTS> Context;\n    \
+             static constexpr u32 SLOTS = {}, TABLE_SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    {context}<MAX_SENDS, SLOTS> Context;\n    \
              {combiner}\n    {hot}\n    \
              RF_FN static void init(State &state) {{ {init}; }}\n    RF_FN static u32 handle(State &state, const Envelope \
              &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
              sizeof(State) == {} && MAX_SENDS == {}, \"descriptor and text agree\");\n}} // namespace {namespace}\n",
             self.message_slots(),
+            self.declared("TABLES").unwrap_or(0),
             self.may_broadcast(),
             self.state_bytes,
             self.max_sends

@@ -69,6 +69,11 @@ macro_rules! device_structs {
             }
             text.push_str(&format!("static constexpr u32 RUN_HASHED = {RUN_HASHED}, RUN_CLIENT = {RUN_CLIENT};\n"));
             text.push_str(&format!("static constexpr u32 KEY_SAMPLES = {KEY_SAMPLES}, KEY_SAMPLE_SHIFT = {KEY_SAMPLE_SHIFT};\n"));
+            for phase in Phase::ALL {
+                text.push_str(&format!("static constexpr u32 PHASE_{} = {};\n", phase.name().to_uppercase(), phase as u32));
+            }
+            text.push_str(&format!("static constexpr u32 PHASES = {}, TIMED_ROUNDS = {TIMED_ROUNDS};\n", Phase::ALL.len()));
+            text.push_str(&format!("static constexpr u32 TIMED_HANDLERS = {TIMED_HANDLERS}, ROUND_HANDLERS = {ROUND_HANDLERS};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_HALT = {SHADOW_HALT}, SHADOW_COPY = {SHADOW_COPY};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_TASKS_AT = {SHADOW_TASKS_AT};\n"));
             text
@@ -87,6 +92,44 @@ fn field_text<T: Field>(name: &str) -> String {
 pub const KEY_SAMPLE_SHIFT: u32 = 22;
 /// Samples that a worker keeps: those of a little more than a second.
 pub const KEY_SAMPLES: usize = 256;
+
+/// A worker times one round in so many (`device/timing.cuh`).
+pub const TIMED_ROUNDS: u32 = 256;
+/// Handlers whose time a GPU keeps apart. That of further ones counts only for their phase.
+pub const TIMED_HANDLERS: usize = 1024;
+/// The same within one round of one worker. The time of further ones is divided among these.
+const ROUND_HANDLERS: usize = 32;
+
+/// A part of a worker's round. The numbers are those of `RF_PHASE` in `device/worker.cuh`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// Publishes and reads the positions of rings.
+    Exchange,
+    /// Controls, overflow queues, timers, broadcasts and chores.
+    Upkeep,
+    /// Brings a batch to the worker.
+    Stage,
+    /// Finds the batch's actors.
+    Resolve,
+    /// Runs the handlers.
+    Handle,
+    /// Hands on what they have sent.
+    Send,
+    /// Runs parts of other workers' loops.
+    Steal,
+}
+
+impl Phase {
+    /// All, by their numbers.
+    pub const ALL: [Self; 7] =
+        [Self::Exchange, Self::Upkeep, Self::Stage, Self::Resolve, Self::Handle, Self::Send, Self::Steal];
+
+    /// Its label in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["exchange", "upkeep", "stage", "resolve", "handle", "send", "steal"][self as usize]
+    }
+}
 
 const WORKERS: usize = WORKERS_MAX as usize;
 const DEVICES: usize = DEVICES_MAX as usize;
@@ -125,8 +168,8 @@ device_structs! {
         spill_fresh: u64,
         /// For each worker, a buffer in which it gathers a bulk message (`device/bulk_gather.cuh`).
         gathered: u64,
-        /// Must be 0.
-        gather_spare: u64,
+        /// [`DeviceTimes`], and behind it a [`RoundTimes`] for each worker.
+        times: u64,
         /// Pages of spilled positions: the slot of each.
         spill_pages: u64,
         /// The pages of each ring, u16.
@@ -217,6 +260,14 @@ device_structs! {
         set_rules: u64,
         /// The memory of wide invocations (`device/wide_layout.cuh`); 0 for a kernel without wide types.
         wide: u64,
+        /// A ring of `span_ring_bytes` for each worker's records (`device/spans.cuh`).
+        span_rings: u64,
+        /// A power of two.
+        span_ring_bytes: u64,
+        /// A [`SpanTail`] for each worker, and behind them a u32 for each: the position up to which the host has read its ring.
+        span_positions: u64,
+        /// [`WatchedActor`] for each watched actor, and behind them a u32 by set id: the flags that a record of that set may have.
+        probes: u64,
     }
 
     /// A packed run in the host's ring (`device/expand.cuh`).
@@ -311,6 +362,44 @@ device_structs! {
         lap: u16,
     }
 
+    /// The sums over the timed rounds of all workers (`device/timing.cuh`).
+    struct DeviceTimes align(16) {
+        /// By [`Phase`].
+        phase_ns: [u64; 8],
+        /// Open addressing: 1 << 48 | the hash of the type's name << 16 | the message's kind, or 0.
+        handlers: [u64; TIMED_HANDLERS],
+        /// Beside each of them.
+        handler_ns: [u64; TIMED_HANDLERS],
+    }
+
+    /// What a worker notes about handlers during a timed round.
+    struct RoundTimes align(16) {
+        /// By warp: when its turn began.
+        turn_began_ns: [u64; 32],
+        /// By warp: whose turn it is, or 0.
+        turn_tags: [u32; 32],
+        /// The handlers so far, from the front.
+        tags: [u32; ROUND_HANDLERS],
+        /// Beside each of them, the sum of its turns.
+        ns: [u64; ROUND_HANDLERS],
+    }
+
+    /// What a worker has published of its records (`device/spans.cuh`). Both numbers wrap.
+    struct SpanTail align(8) {
+        /// The end of its records, in bytes.
+        position: u32,
+        /// Records for which it had no room.
+        lost: u32,
+    }
+
+    /// An actor that is watched.
+    struct WatchedActor align(16) {
+        /// Its set; 0: the place is free.
+        set: u64,
+        /// Its key.
+        key: u64,
+    }
+
     /// The dead letters of one set and reason.
     struct DeadLetterCell align(16) {
         /// One of the messages.
@@ -352,7 +441,9 @@ device_structs! {
         /// Tag of the parent set's name; 0: there is none.
         parent: u32,
         /// Its id.
-        id: u32,
+        id: u16,
+        /// Its tenant's number.
+        tenant: u16,
         /// Actors that one shard of a hashed set may hold.
         actors_max: u32,
     }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ringfleet_abi::DeadReason;
-use ringfleet_abi::hash::fnv1a64;
+use ringfleet_abi::hash::{fnv1a32, fnv1a64};
 use ringfleet_abi::slots::slots_for;
 
 use crate::device_type::DeviceType;
@@ -147,11 +147,13 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "shards.cuh",
     "shared.cuh",
     "shed.cuh",
+    "spans.cuh",
     "spill.cuh",
     "steal.cuh",
     "team.cuh",
     "timer_store.cuh",
     "timers.cuh",
+    "timing.cuh",
     "transfer.cuh",
     "wide_api.cuh",
     "wide_bulk.cuh",
@@ -251,6 +253,13 @@ impl Unit {
     #[must_use]
     pub fn with_clusters(mut self) -> Self {
         self.options.push(format!("-DRF_CLUSTER={}", wide::CLUSTER_BLOCKS));
+        self
+    }
+
+    /// The same without the code that times rounds for the device's profile.
+    #[must_use]
+    pub fn without_timing(mut self) -> Self {
+        self.options.push("-DRF_TIMING=0".into());
         self
     }
 
@@ -355,6 +364,11 @@ fn types_text(types: &[DeviceType]) -> String {
         "    default:\n        const u32 after = chain ? s.after[j] : NONE16;\n        bury(p, s, me, j, RINGFLEET_DEAD_NOT_RESIDENT, 0);\n        \
          return after;\n    }\n}\n",
     );
+    text.push_str("RF_FN u32 name_hash_of(u32 type_index) {\n");
+    for (index, ty) in types.iter().enumerate() {
+        let _ = writeln!(text, "    if (type_index == {index}) return {:#x}u;", fnv1a32(ty.name.as_bytes()));
+    }
+    text.push_str("    return 0;\n}\n");
     text.push_str("RF_FN bool runs_together(u32 type_index) {\n    switch (type_index) {\n");
     let together = || types.iter().enumerate().filter(|(_, ty)| ty.runs_together()).map(|(index, _)| index);
     for index in together() {

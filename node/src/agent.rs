@@ -10,6 +10,7 @@
 //! Every source of a turn is bounded (`LINK_FRAMES_PER_TURN`, the pump's backlog, the links' channels), so no source starves another, and
 //! no link another one ([`Turns`]). The loop lets the connections' own tasks run between two turns. It turns at least every [`TURN_MAX`].
 
+mod borders;
 mod migration;
 mod redeploy;
 mod storage;
@@ -45,6 +46,7 @@ use crate::{
     membership::{DeviceChange, Membership, Report, Request},
     pump::{DeviceEvent, Next, Pump, STOP_LIMIT},
     shared::{Shared, TURN_OVERDUE},
+    spans::Collector,
     storage::Storage,
     tables::Tables,
 };
@@ -146,6 +148,7 @@ pub struct Agent {
     types: TypeRegistry,
     storage: Option<Storage>,
     tables: Tables,
+    spans: Collector,
     applied_index: u64,
     released: Vec<Released>,
     shards_failed: Vec<Released>,
@@ -202,6 +205,7 @@ impl Agent {
         }
         Self {
             tables: Tables::new(&env, membership.requests.clone(), notify.clone()),
+            spans: Collector::new(shared.clone(), membership.incarnation.0, membership.provenance.clone()),
             env,
             proto,
             links: BTreeMap::new(),
@@ -314,6 +318,7 @@ impl Agent {
         self.shared.turned(now.mono_ns);
         let mut progress = self.take_membership(now);
         progress |= self.take_store_results();
+        self.spans.turn(now, self.seats.iter().filter_map(|seat| seat.pump.as_ref()), &mut self.proto);
         progress |= self.take_link_events(now);
         progress |= self.take_frames(now);
         progress |= self.feed_devices();
@@ -348,6 +353,8 @@ impl Agent {
                 let tables = self.membership.tables.borrow().clone();
                 self.tables.follow(&tables, view, &mut self.proto);
                 self.follow_topics();
+                self.follow_borders();
+                self.spans.follow(view, self.seats.iter().filter_map(|seat| seat.pump.as_ref()));
                 self.proto.handle_view(now, view);
                 self.storage.iter_mut().for_each(|storage| storage.follow(view));
                 let incarnation = self.membership.incarnation.0;
@@ -372,7 +379,7 @@ impl Agent {
             match event {
                 LinkEvent::Up(link) => {
                     tracing::info!(peer = %link.peer_name, link = %link.id, version = link.version, "link up");
-                    self.proto.link_up(now, link.id, link.peer, link.version);
+                    self.proto.link_up_in(now, link.id, link.peer, link.version, link.scope.clone());
                     link.role().into_iter().for_each(|role| self.proto.set_link_role(link.id, role));
                     self.links.insert(link.id, *link);
                 }
@@ -441,6 +448,7 @@ impl Agent {
         let seat = &mut self.seats[at];
         let Some(pump) = &seat.pump else { return false };
         let (device, place) = (pump.index(), seat.places[0]);
+        let members = (seat.known_as, (pump.workers() / seat.places.len() as u16).max(1));
         pump.take_events(egress_room, &mut self.events);
         let progress = !self.events.is_empty();
         for event in self.events.drain(..) {
@@ -464,6 +472,7 @@ impl Agent {
                     });
                     self.returns.lose(known_as, closed.device);
                 }
+                DeviceEvent::Status(status) if self.spans.handle_status(members, status, now) => {}
                 DeviceEvent::Status(status) if self.tables.handle_status(device, status) => {}
                 DeviceEvent::Status(status)
                     if self.storage.as_mut().is_some_and(|it| it.handle_status(device, pump.images(), status)) => {}
@@ -675,6 +684,7 @@ impl Agent {
             *actors.entry(known.map_or_else(|| set.to_string(), |set| set.name.clone())).or_default() += count;
         }
         self.storage.iter().for_each(|storage| storage.show(&self.proto));
+        self.report_trespasses();
         let faults = &mut self.faults;
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;
@@ -689,6 +699,7 @@ impl Agent {
             snapshot.telemetry.collect_sets(&mut self.proto, self.view.as_deref());
             for (at, seat) in self.seats.iter().enumerate() {
                 snapshot.telemetry.collect_device(&mut self.proto, at, &seat.places, seat.pump.as_ref());
+                snapshot.telemetry.collect_profiles(&self.types, &seat.places, seat.pump.as_ref());
             }
             snapshot.telemetry.update_skew(now, &devices);
             snapshot.devices = devices;
@@ -724,6 +735,9 @@ impl Agent {
             ended = Ended::Failed(NodeError::DeviceFailed { index: index.0 });
         }
         self.settle_accounts();
+        if matches!(ended, Ended::Stopped) {
+            self.spans.finish().await;
+        }
         let all_stopped = stuck.is_none();
         for pump in self.seats.drain(..).filter_map(|seat| seat.pump) {
             // Dropping a device waits for the round that its workers are in.
@@ -786,6 +800,7 @@ impl Agent {
                     seat.pump = Some(pump.map_err(|error| Ended::Failed(NodeError::Thread(error)))?);
                     (seat.failed, seat.lost_at) = (false, None);
                     seat.pump.iter().for_each(|pump| self.tables.device_back(pump));
+                    seat.pump.iter().for_each(|pump| self.spans.device_back(pump));
                     self.proto.device_back(now, device);
                 }
                 (Handle::Member(started), Some(pump)) => {

@@ -15,6 +15,7 @@ pub use ringfleet_env::{
     HTTP_CONNECTIONS_MAX as CONNECTIONS_MAX, HTTP_REQUEST_BYTES_MAX as REQUEST_BYTES_MAX,
     HTTP_REQUEST_LIMIT as REQUEST_LIMIT,
 };
+use ringfleet_proto::control::tenants::Scope;
 
 use crate::error::NodeError;
 use crate::shared::Shared;
@@ -114,13 +115,22 @@ async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri) -> impl IntoRespon
     }
 }
 
+/// C11: the keys of other tenants need a certificate (`pages`).
+fn is_public(set: &str) -> bool {
+    Scope::default().owns(set)
+}
+
 async fn dead_letters(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
-    let rows = serde_json::json!(crate::overload::dead_letters(&shared.snapshot()));
+    let mut rows = crate::overload::dead_letters(&shared.snapshot());
+    rows.iter_mut().filter(|row| !is_public(&row.set)).for_each(|row| row.samples.clear());
+    let rows = serde_json::json!(rows);
     ([(CONTENT_TYPE, "application/json")], rows.to_string())
 }
 
 async fn hot_keys(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
-    let rows = serde_json::json!(crate::hot_keys::rows(&shared.snapshot().telemetry));
+    let mut rows = crate::hot_keys::rows(&shared.snapshot().telemetry);
+    rows.retain(|row| is_public(&row.set));
+    let rows = serde_json::json!(rows);
     ([(CONTENT_TYPE, "application/json")], rows.to_string())
 }
 

@@ -32,6 +32,7 @@ pub mod devices;
 mod drain;
 pub mod error;
 pub mod faults;
+mod gate;
 #[doc(hidden)]
 pub mod gpu_identity;
 #[doc(hidden)]
@@ -45,10 +46,12 @@ mod memory;
 pub mod metrics;
 #[doc(hidden)]
 pub mod overload;
+mod pages;
 pub mod pump;
 pub mod report;
 mod run;
 pub mod shared;
+mod spans;
 #[doc(hidden)]
 pub mod storage;
 mod sync;

@@ -16,6 +16,7 @@
 //! * A busy link has several connections ([`Striper`]). The loop sees one ordered lane of each kind, and one link that is up or down.
 //! * C11: who is at the other end is what its certificate says; its `Hello` must say the same, in the view's words for a node (name and
 //!   incarnation), in the coordinator's for a client (who opened the session).
+//!   A link ends when its certificate is revoked, and the reader of a client's data keeps to its rate limit and its tenant's.
 
 use std::{
     collections::VecDeque,
@@ -35,11 +36,13 @@ use ringfleet_link::{
 };
 use ringfleet_proto::{
     Lane, LinkId, PeerIdentity,
-    control::{Failure, NodeView, RefusalCode, Verb, allowed},
+    control::tenants::{Scope, split_session_owner},
+    control::{Failure, NodeView, RefusalCode, Verb, allowed, credentials::Credential},
     wire::{self, Frame, Hello, Versions, streams::STREAMS_SINCE, transfer::PIECES_SINCE},
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use crate::gate::{self, Payer};
 use crate::{membership::Request, shared::Shared};
 
 /// Data frames of one link that wait for the loop.
@@ -89,6 +92,8 @@ pub struct Link {
     pub peer_name: String,
     /// The version of the data protocol that both ends agreed on.
     pub version: u16,
+    /// What its client may reach.
+    pub scope: Scope,
     /// Data frames that have arrived.
     pub data: mpsc::Receiver<Bytes>,
     connection: Connection,
@@ -101,6 +106,10 @@ impl Link {
     /// The role in the peer's certificate.
     pub(crate) fn role(&self) -> Option<ringfleet_proto::control::Role> {
         ringfleet_proto::control::Role::from_name(self.connection.peer().role().as_str())
+    }
+
+    pub(crate) fn credential(&self) -> Credential {
+        gate::credential(&self.connection)
     }
 
     /// Queues a frame; `false` if so much waits already that the peer does not read.
@@ -364,7 +373,7 @@ impl Links {
         match shaken {
             Ok((lanes, version)) => {
                 // The view bounds these: one for each member.
-                self.run(connection, PeerIdentity::Node { node, incarnation }, version, lanes, None).await;
+                self.run(connection, (PeerIdentity::Node { node, incarnation }, None), version, lanes, None).await;
                 Ok(())
             }
             Err(why) => {
@@ -400,6 +409,12 @@ impl Links {
         let mut lanes = connection.accept_lanes(HANDSHAKE_LIMIT).await.map_err(|error| error.to_string())?;
         let (deadline, late) = (env.now() + HANDSHAKE_LIMIT, |_| "handshake timed out".to_owned());
         let first = env.timeout_at(deadline, first_frame(&mut lanes)).await.map_err(late)??;
+        let (gate, credential) = (&self.inner.shared.gate, gate::credential(connection));
+        if gate.is_revoked(&credential) {
+            // After the hello, and with this code: that is where a client ends its session instead of dialling again.
+            connection.close(ringfleet_link::code::SESSION_EXPIRED, &credential.revoked());
+            return Err(gate.deny(env, &credential, credential.revoked()));
+        }
         if Striper::is_join(&first) {
             return self.inner.striper.join(connection, lanes, &first).await;
         }
@@ -409,7 +424,7 @@ impl Links {
                 // With a code of its own: the dialler counts it, and goes on dialling until one of them is upgraded.
                 connection.close(ringfleet_link::code::NO_COMMON_VERSION, why);
             })?;
-            self.check_identity(connection, theirs.identity).await?;
+            let scope = self.check_identity(connection, theirs.identity).await?;
             let slot = self.slot(theirs.identity)?;
             let mut bytes = Vec::new();
             wire::encode_hello(&self.hello().picking(version), &mut bytes);
@@ -417,7 +432,7 @@ impl Links {
             if version >= PIECES_SINCE && matches!(theirs.identity, PeerIdentity::Node { .. }) {
                 connection.accept_bulk_lane(&mut lanes, HANDSHAKE_LIMIT).await.map_err(|error| error.to_string())?;
             }
-            Ok::<_, String>((theirs.identity, version, slot))
+            Ok::<_, String>(((theirs.identity, scope), version, slot))
         };
         let (peer, version, slot) = env.timeout_at(deadline, shake).await.map_err(late)??;
         self.run(connection.clone(), peer, version, lanes, Some(slot)).await;
@@ -447,13 +462,14 @@ impl Links {
         })
     }
 
-    /// C11: the certificate must be that of the identity which the peer claims.
-    async fn check_identity(&self, connection: &Connection, claimed: PeerIdentity) -> Result<(), String> {
+    /// C11: the certificate must be that of the identity which the peer claims. Returns what a client's session reaches.
+    async fn check_identity(&self, connection: &Connection, claimed: PeerIdentity) -> Result<Option<Scope>, String> {
         let peer = connection.peer();
+        let deny = |why| self.inner.shared.gate.deny(&self.inner.env, &gate::credential(connection), why);
         match claimed {
             PeerIdentity::Node { node, incarnation } => {
                 if peer.role() != Role::Node {
-                    return Err(format!("{peer} says that it is a node"));
+                    return Err(deny(format!("{peer} says that it is a node")));
                 }
                 let mut view = self.inner.view.clone();
                 // A node that has just joined may be here before the view that says so; the caller bounds the wait.
@@ -463,18 +479,18 @@ impl Links {
                     .as_ref()
                     .and_then(|view| view.members.iter().find(|member| member.incarnation == incarnation.0));
                 match member {
-                    Some(member) if member.name == peer.name() && member.node == node.0 => Ok(()),
+                    Some(member) if member.name == peer.name() && member.node == node.0 => Ok(None),
                     Some(member) if member.name == peer.name() => {
                         Err(format!("{peer} says that its id is {node}, it is {}", member.node))
                     }
-                    Some(member) => Err(format!("{peer} says that it is node {}", member.name)),
+                    Some(member) => Err(deny(format!("{peer} says that it is node {}", member.name))),
                     None => Err(format!("incarnation {incarnation} is not a live member")),
                 }
             }
             PeerIdentity::Client { session } => {
                 let role = ringfleet_proto::control::Role::from_name(peer.role().as_str());
                 if !role.is_some_and(|role| allowed(role, Verb::Tell)) {
-                    return Err(format!("{peer} may not tell actors anything"));
+                    return Err(deny(format!("{peer} may not tell actors anything")));
                 }
                 let (answer, answered) = oneshot::channel();
                 let request = Request::Session { session, answer };
@@ -488,10 +504,10 @@ impl Links {
                     }
                     why
                 })?;
-                if Some(owner.role) == role && owner.name == peer.name() {
-                    Ok(())
-                } else {
-                    Err(format!("session {session} belongs to another identity than {peer}"))
+                let (name, tenant) = split_session_owner(&owner.name);
+                match gate::scope_in(connection, tenant) {
+                    Some(scope) if Some(owner.role) == role && name == peer.full_name() => Ok(Some(scope)),
+                    _ => Err(deny(format!("session {session} belongs to another identity than {peer}"))),
                 }
             }
         }
@@ -525,7 +541,7 @@ impl Links {
     async fn run(
         &self,
         connection: Connection,
-        peer: PeerIdentity,
+        (peer, scope): (PeerIdentity, Option<Scope>),
         version: u16,
         lanes: Lanes,
         slot: Option<OwnedSemaphorePermit>,
@@ -543,7 +559,10 @@ impl Links {
         let writers = [Arc::default(), answers.clone(), if bulk.is_some() { Arc::default() } else { answers }];
         let carry_bulk = self.clone().carry_bulk(id, bulk, writers[Lane::Bulk as usize].clone());
         let (up, may_begin) = oneshot::channel::<()>();
-        let read = self.clone().read(id, data_in, answers_in, data_tx);
+        let credential = gate::credential(&connection);
+        let payers =
+            scope.iter().flat_map(|it| [Payer::Holder(credential.holder.clone()), Payer::Tenant(it.tenant.clone())]);
+        let read = self.clone().read(id, payers.collect(), data_in, answers_in, data_tx);
         let write_data = writers[Lane::Data as usize].clone().write(data_out);
         let write_answers = writers[Lane::Answers as usize].clone().write(answers_out);
         let watch = {
@@ -557,6 +576,7 @@ impl Links {
                 }
                 let why = tokio::select! {
                     biased;
+                    () = links.inner.shared.gate.revoked(&credential) => credential.revoked(),
                     why = read => why,
                     why = write_data => why,
                     why = write_answers => why,
@@ -569,7 +589,8 @@ impl Links {
         };
         let task = self.inner.env.spawn("link", watch).abort_on_drop();
         let peer_name = connection.peer().to_string();
-        let link = Link { id, peer, peer_name, version, data, connection, writers, _tasks: vec![task] };
+        let scope = scope.unwrap_or_default();
+        let link = Link { id, peer, peer_name, version, scope, data, connection, writers, _tasks: vec![task] };
         if self.tell(LinkEvent::Up(Box::new(link))).await {
             // The link may be gone again already.
             let _ = up.send(());
@@ -580,15 +601,20 @@ impl Links {
     async fn read(
         self,
         id: LinkId,
+        payers: Vec<Payer>,
         mut data_in: StripedReceiver,
         answers_in: StripedReceiver,
         data: mpsc::Sender<Bytes>,
     ) -> String {
         let agent = self.inner.agent.clone();
         let read_data = async {
+            let mut throttles = Vec::from_iter(payers.into_iter().map(|payer| self.inner.shared.gate.throttle(payer)));
             loop {
                 match data_in.recv().await {
                     Ok(Some(frame)) => {
+                        for throttle in &mut throttles {
+                            throttle.admit(&self.inner.env, &frame).await;
+                        }
                         if data.send(frame).await.is_err() {
                             return "the loop has dropped the link".to_owned();
                         }

@@ -24,6 +24,7 @@ use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
 use ringfleet_proto::control::tables::{TableReport, TableView, TypeTables};
+use ringfleet_proto::control::tenants::BorderViews;
 use ringfleet_proto::control::topics::TopicViews;
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
@@ -138,6 +139,8 @@ pub enum Request {
         /// Where the answer goes.
         answer: oneshot::Sender<Result<TableView, Failure>>,
     },
+    /// Report the refusals of access that are due. Those that do not arrive wait for the next report.
+    Refusals(Arc<Shared>),
 }
 
 /// How a membership ended.
@@ -171,6 +174,10 @@ pub struct Membership {
     pub tables: watch::Receiver<Arc<TableView>>,
     /// The durable topics, as of that view or later.
     pub topics: watch::Receiver<Arc<TopicViews>>,
+    /// The sets that are granted or bounded, as of that view or later.
+    pub borders: watch::Receiver<Arc<BorderViews>>,
+    /// The sets that keep provenance, each with its retention in milliseconds, as of that view or later.
+    pub provenance: watch::Receiver<Vec<(u16, u64)>>,
     /// The sets whose idle actors are removed, as of the last renewal.
     pub expiring: watch::Receiver<Vec<(u16, u64)>>,
     /// Where requests go.
@@ -191,6 +198,8 @@ struct Channels {
     view: watch::Sender<Option<Arc<NodeView>>>,
     tables: watch::Sender<Arc<TableView>>,
     topics: watch::Sender<Arc<TopicViews>>,
+    borders: watch::Sender<Arc<BorderViews>>,
+    provenance: watch::Sender<Vec<(u16, u64)>>,
     expiring: watch::Sender<Vec<(u16, u64)>>,
     report: watch::Receiver<Report>,
     end: watch::Sender<Option<MembershipEnd>>,
@@ -215,6 +224,8 @@ impl Membership {
         let table_types = tables.iter().map(|ty| ty.actor_type.clone()).collect();
         let (tables_tx, tables) = watch::channel(Arc::default());
         let (topics_tx, topics) = watch::channel(Arc::default());
+        let (borders_tx, borders) = watch::channel(Arc::default());
+        let (provenance_tx, provenance) = watch::channel(Vec::new());
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
         let (view_tx, view) = watch::channel(None);
         let (expiring_tx, expiring) = watch::channel(Vec::new());
@@ -227,6 +238,8 @@ impl Membership {
             view: view_tx,
             tables: tables_tx,
             topics: topics_tx,
+            borders: borders_tx,
+            provenance: provenance_tx,
             expiring: expiring_tx,
             report: report_rx,
             end: end_tx,
@@ -238,7 +251,7 @@ impl Membership {
         let asking = Member { coordinators: apart, ..member.clone() };
         let (reports, reports_rx) = mpsc::channel(REPORTS_MAX);
         let tasks = vec![
-            env.spawn("renew", member.clone().renew(agent)).abort_on_drop(),
+            env.spawn("renew", member.clone().renew(agent, requests.clone())).abort_on_drop(),
             env.spawn("watch-view", member.watch(table_types)).abort_on_drop(),
             env.spawn("report-released", asking.clone().report(reports_rx)).abort_on_drop(),
             env.spawn("node-requests", asking.serve(requests_rx, reports)).abort_on_drop(),
@@ -250,6 +263,8 @@ impl Membership {
             view,
             tables,
             topics,
+            borders,
+            provenance,
             expiring,
             requests,
             report,
@@ -279,7 +294,7 @@ impl Member {
         tracing::warn!("the agent is running again");
     }
 
-    async fn renew(self, agent: Option<Arc<Shared>>) {
+    async fn renew(self, agent: Option<Arc<Shared>>, requests: mpsc::Sender<Request>) {
         let lease = Duration::from_millis(u64::from(self.joined.lease_ms));
         let period = lease / RENEWALS_PER_LEASE;
         let (mut measured, mut number) = (None, 0);
@@ -300,6 +315,7 @@ impl Member {
                     applied_index,
                     clock: measured,
                     load: report.load,
+                    have_credentials: agent.as_ref().map_or(0, |agent| agent.gate.version()),
                     deadline_ms: millis(lease),
                 }
             };
@@ -322,6 +338,13 @@ impl Member {
                     }
                     measure(granted.clock, None);
                     // Before the lease, which wakes the agent.
+                    if let Some(agent) = &agent {
+                        agent.gate.renewed(granted.credentials);
+                        if !agent.gate.refusals().is_idle() {
+                            // If there is no room, the next renewal tries again.
+                            let _ = requests.try_send(Request::Refusals(agent.clone()));
+                        }
+                    }
                     if *self.channels.expiring.borrow() != granted.expiring {
                         self.channels.expiring.send_replace(granted.expiring);
                     }
@@ -399,6 +422,8 @@ impl Member {
                 have_index,
                 wait_ms: millis(WATCH_WAIT),
                 have_topics: Some(self.channels.topics.borrow().version),
+                have_borders: Some(self.channels.borders.borrow().version),
+                have_provenance: self.channels.provenance.borrow().clone(),
             };
             match self.coordinators.long_poll(&request, WATCH_WAIT + WATCH_MARGIN).await {
                 Ok(NodeAnswer::View(view)) if view.index > have_index => {
@@ -409,6 +434,8 @@ impl Member {
                     None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
                 },
                 Ok(NodeAnswer::Topics(topics)) => drop(self.channels.topics.send_replace(Arc::new(topics))),
+                Ok(NodeAnswer::Borders(borders)) => drop(self.channels.borders.send_replace(Arc::new(borders))),
+                Ok(NodeAnswer::Provenance(sets)) => drop(self.channels.provenance.send_replace(sets)),
                 // Usually long past; a coordinator that does not wait is not asked all the time.
                 Ok(NodeAnswer::View(_) | NodeAnswer::Unchanged { .. }) => {
                     self.env.sleep_until(asked + RETRY_AFTER).await;
@@ -489,6 +516,7 @@ impl Member {
                     };
                     self.env.spawn("tables", ask).detach();
                 }
+                Request::Refusals(agent) => self.env.spawn("refusals", self.clone().report_refusals(agent)).detach(),
                 Request::Session { session, answer } => {
                     let member = self.clone();
                     // Look-ups do not wait for each other: a client at the door must not wait for a report.
@@ -596,6 +624,18 @@ impl Member {
         {
             NodeAnswer::Tables(tables) => Ok(tables),
             other => Err(Failure::Unknown { message: format!("unexpected answer to a report on tables: {other:?}") }),
+        }
+    }
+
+    async fn report_refusals(self, agent: Arc<Shared>) {
+        let refusals = agent.gate.refusals().take(self.env.wall_ms());
+        if refusals.is_empty() {
+            return;
+        }
+        let request = NodeRequest::ReportRefusals { refusals: refusals.clone(), deadline_ms: millis(REQUEST_DEADLINE) };
+        // Coordinators without an audit log refuse it.
+        if !matches!(self.coordinators.call(&request, REQUEST_DEADLINE).await, Ok(_) | Err(Failure::Refused(_))) {
+            agent.gate.refusals().put_back(refusals);
         }
     }
 

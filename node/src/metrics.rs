@@ -26,19 +26,28 @@ mod health;
 mod key_texts;
 mod overload;
 mod producers;
+mod profile;
+mod rates;
+mod spans;
 mod tables;
+mod tenants;
 mod topics;
 mod traffic;
 
 use prometheus::{CounterVec, Encoder, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
 use ringfleet_abi::{DeadReason, LostReason, WorkerCounters};
 use ringfleet_gpu::cuda::capabilities::Capabilities;
+use ringfleet_proto::control::tenants::Scope;
 
 #[doc(hidden)]
 pub use self::key_texts::KeyTexts;
 pub use self::producers::Producers;
 use crate::config::MetricsDetail;
+#[doc(hidden)]
+pub use crate::gate::{Payer, RateUsage};
 use crate::shared::Snapshot;
+#[doc(hidden)]
+pub use crate::spans::SpanStats;
 pub use crate::tables::TableStats;
 
 type Result<T> = std::result::Result<T, prometheus::Error>;
@@ -48,20 +57,31 @@ type Result<T> = std::result::Result<T, prometheus::Error>;
 /// # Errors
 /// If a metric is declared twice: a bug.
 pub fn render(snapshot: &Snapshot) -> Result<String> {
+    render_in(None, snapshot)
+}
+
+/// The page, or one tenant's part of it.
+pub(crate) fn render_in(scope: Option<&Scope>, snapshot: &Snapshot) -> Result<String> {
     let page = Page { registry: Registry::new() };
     agent(&page, snapshot)?;
     ledger(&page, snapshot)?;
     workers(&page, snapshot)?;
     durability::render(&page, &snapshot.groups)?;
+    durability::render_key(&page, snapshot.store_key.as_deref())?;
     health::render(&page, snapshot)?;
     overload::render(&page, &snapshot.overload)?;
     topics::render(&page, &snapshot.topics)?;
+    spans::render(&page, &snapshot.spans)?;
     key_texts::render(&page, &snapshot.key_texts)?;
     producers::render(&page, &snapshot.producers)?;
+    profile::render(&page, &snapshot.telemetry)?;
+    rates::render(&page, &snapshot.rates)?;
     tables::render(&page, &snapshot.tables)?;
+    tenants::render(&page, snapshot)?;
     traffic::render(&page, snapshot)?;
     let mut families = page.registry.gather();
     families.extend(traffic::histograms(snapshot));
+    scope.into_iter().for_each(|scope| tenants::confine(scope, &mut families));
     let mut text = Vec::new();
     TextEncoder::new().encode(&families, &mut text)?;
     String::from_utf8(text).map_err(|error| prometheus::Error::Msg(error.to_string()))

@@ -16,7 +16,7 @@ const SAMPLES_MAX: usize = 5;
 /// Pairs of set and reason that are told apart. Further ones count for [`NO_SET`].
 const ROWS_MAX: usize = 1024;
 /// Stands for a set that is not known. No set has this name.
-const NO_SET: &str = "-";
+pub(crate) const NO_SET: &str = "-";
 /// Between two log lines about one set.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 /// How long `status` reports a set after it was last shed or full.

@@ -387,8 +387,8 @@ impl Node {
                 () = &mut stop => return Ok(()),
                 agent = self.join() => agent?,
             };
-            let (agent, losses, links) = agent;
-            let accept = self.accept(links, agent.uploads(), agent.topic_reads())?;
+            let (mut agent, losses, links) = agent;
+            let accept = self.accept(links, agent.uploads(), agent.topic_reads(&self.config.cluster))?;
             let ended = self.run_agent(agent, losses, stop.as_mut()).await;
             // The listener must be gone before there is another one: dropping the handle would not wait for it.
             accept.abort();
@@ -531,14 +531,24 @@ impl Node {
     ) -> Result<ringfleet_env::TaskHandle, NodeError> {
         let mut listener = self
             .endpoint
-            .listen(&[(Alpn::Data, DATA_ROLES), (Alpn::Control, RoleSet::of(&[Role::Client, Role::Operator]))])
+            .listen(&[
+                (Alpn::Data, DATA_ROLES),
+                (Alpn::Control, RoleSet::of(&[Role::Client, Role::Viewer, Role::Operator])),
+            ])
             .map_err(|error| NodeError::Bind { reason: error.to_string() })?;
-        let env = self.env.clone();
+        let (env, shared) = (self.env.clone(), self.shared.clone());
+        let pages = crate::pages::Pages::new(env.clone(), shared.clone());
         let accept = async move {
             while let Some(connection) = listener.accept().await {
                 match connection.alpn() {
                     Alpn::Data => links.accepted(connection),
-                    Alpn::Control => env.spawn("calls", reads.clone().serve(connection, uploads.clone())).detach(),
+                    Alpn::Control => {
+                        env.spawn(
+                            "calls",
+                            reads.clone().serve(connection, uploads.clone(), pages.clone(), shared.clone()),
+                        )
+                        .detach();
+                    }
                 }
             }
         };

@@ -40,6 +40,8 @@ pub struct Snapshot {
     pub clock: ClockState,
     /// Why the node may not join, while it is kept out for its clock.
     pub kept_out: Option<String>,
+    /// The id of the key that its own store is written with.
+    pub store_key: Option<String>,
     /// Shards that the youngest view gives to this node.
     pub shards_owned: u64,
     /// Of these, how many no device could take.
@@ -111,6 +113,11 @@ pub struct Snapshot {
     pub producers: crate::metrics::Producers,
     /// The shared tables that it holds.
     pub tables: crate::metrics::TableStats,
+    #[doc(hidden)]
+    pub spans: crate::metrics::SpanStats,
+    /// Credentials with a rate limit.
+    #[doc(hidden)]
+    pub rates: BTreeMap<crate::metrics::Payer, crate::metrics::RateUsage>,
 }
 
 /// What incarnations of this process that were fenced have counted: totals go on, and what such an incarnation held ends as lost (C7).
@@ -236,6 +243,8 @@ pub struct Shared {
     turned_at_ns: AtomicU64,
     endpoints: Mutex<Vec<LinkMonitor>>,
     pub(crate) stripes: Arc<StripeCounters>,
+    pub(crate) gate: crate::gate::Gate,
+    pub(crate) spans: crate::spans::Spans,
     /// Connections to the health port that were refused or cut.
     pub http_refused: Arc<AtomicU64>,
     /// Links refused because there are too many, of nodes and of clients.
@@ -255,6 +264,8 @@ impl Shared {
             turned_at_ns: AtomicU64::new(env.monotonic_ns()),
             endpoints: Mutex::default(),
             stripes: Arc::default(),
+            gate: crate::gate::Gate::default(),
+            spans: crate::spans::Spans::new(env),
             http_refused: Arc::default(),
             links_refused: Default::default(),
             links_incompatible: Default::default(),
@@ -296,6 +307,8 @@ impl Shared {
         snapshot.ready = self.not_ready().is_none();
         snapshot.lease_left = snapshot.lease_end.saturating_since(self.env.now());
         snapshot.link_health = self.link_health();
+        snapshot.rates = self.gate.usage().clone();
+        snapshot.spans = self.spans.stats();
         snapshot
     }
 

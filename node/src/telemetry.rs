@@ -1,10 +1,12 @@
 //! Accumulates per-set and per-device measurements across incarnations.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ringfleet_abi::{SetId, WorkerCounters};
+use ringfleet_actor::TypeRegistry;
 use ringfleet_env::Instant;
 use ringfleet_gpu::hot_keys::HotKey;
+use ringfleet_gpu::profile::{Activity, Profile};
 use ringfleet_proto::{
     NodeProto,
     control::NodeView,
@@ -27,6 +29,10 @@ pub struct Telemetry {
     pub(crate) runs: RunStats,
     /// By the agent's device.
     pub(crate) hot_keys: BTreeMap<usize, Vec<HotKey>>,
+    /// By the device's position in the configuration. A restarted device counts from zero again.
+    pub(crate) profiles: BTreeMap<usize, Arc<Profile>>,
+    /// The names of each handler's type and message.
+    pub(crate) handlers: Arc<BTreeMap<Activity, (&'static str, &'static str)>>,
     view_index: u64,
     window_end: Instant,
 }
@@ -90,6 +96,17 @@ impl Telemetry {
                 set.handled += count.saturating_sub(set.last_handled.insert(at, count).unwrap_or(0));
             }
         }
+    }
+
+    /// Takes the profiles of a device whose members have `places` in the configuration.
+    pub(crate) fn collect_profiles(&mut self, types: &TypeRegistry, places: &[usize], pump: Option<&Pump>) {
+        if self.handlers.is_empty() {
+            let names = types.iter().flat_map(|ty| ty.kinds.iter().map(move |kind| (ty.name, kind)));
+            self.handlers =
+                Arc::new(names.map(|(ty, kind)| (Activity::handler(ty, kind.kind), (ty, kind.name))).collect());
+        }
+        let profiles = places.iter().zip(pump.map(Pump::profiles).unwrap_or_default());
+        self.profiles.extend(profiles.filter_map(|(place, profile)| Some((*place, profile?))));
     }
 
     /// Adds what has passed by reference since the last call.

@@ -4,55 +4,100 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_env::Env;
 use ringfleet_link::{Connection, Role};
+use ringfleet_proto::control::spans::SpanCall;
+use ringfleet_proto::control::tenants::{PageCall, Scope, local_name, tenant_of};
 use ringfleet_proto::control::topics::{ReadCall, ReadReply, TopicObject, TopicViews};
+use ringfleet_proto::control::{Verb, allowed};
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{Semaphore, watch};
 
+use crate::gate;
+use crate::pages::Pages;
+use crate::shared::Shared;
+use crate::spans::SpanCalls;
 use crate::tables::{Stores, Uploads};
 
 /// Objects that a node reads at once, which bounds the memory for them. Further reads wait.
 const READS_MAX: usize = 16;
 /// How long a read waits for its turn before the client is sent elsewhere.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// Also the answer for another tenant's topic.
+const UNKNOWN: &str = "it knows no topic in that folder";
 
-/// The listener admits only clients and operators to it (C11).
+/// Only clients and operators read, and only their own tenant's topics (C11).
 #[derive(Clone)]
 pub(crate) struct TopicReads {
     env: Env,
     stores: Option<Stores>,
     topics: watch::Receiver<Arc<TopicViews>>,
     turns: Arc<Semaphore>,
+    spans: SpanCalls,
 }
 
 impl TopicReads {
-    pub(crate) fn new(env: Env, stores: Option<Stores>, topics: watch::Receiver<Arc<TopicViews>>) -> Self {
-        Self { env, stores, topics, turns: Arc::new(Semaphore::new(READS_MAX)) }
+    pub(crate) fn new(
+        env: Env,
+        stores: Option<Stores>,
+        topics: watch::Receiver<Arc<TopicViews>>,
+        spans: SpanCalls,
+    ) -> Self {
+        Self { env, stores, topics, spans, turns: Arc::new(Semaphore::new(READS_MAX)) }
     }
 
-    /// Answers calls until the connection is closed. Those of an operator may also be uploads of tables.
-    pub(crate) async fn serve(self, connection: Connection, uploads: Uploads) {
+    /// Answers calls until the connection is closed or its certificate revoked. They may also be for pages, spans, or an operator's uploads.
+    pub(crate) async fn serve(self, connection: Connection, uploads: Uploads, pages: Pages, shared: Arc<Shared>) {
+        let (env, credential) = (self.env.clone(), gate::credential(&connection));
+        tokio::select! {
+            biased;
+            () = shared.gate.known() => {}
+            _ = connection.closed() => return,
+        }
         let uploads = (connection.peer().role() == Role::Operator).then_some(uploads);
+        let (caller, node) = (connection.clone(), shared.clone());
         let answer = move |request: Bytes| {
-            let (reads, uploads) = (self.clone(), uploads.clone());
+            let (reads, uploads, pages) = (self.clone(), uploads.clone(), pages.clone());
+            let (caller, node) = (caller.clone(), node.clone());
             async move {
+                if request.starts_with(PageCall::MAGIC) {
+                    return pages.reply(&caller, &request).await.into();
+                }
+                if request.starts_with(SpanCall::MAGIC) {
+                    return reads.spans.reply(&caller, &request).await.into();
+                }
                 match uploads.filter(|_| !request.starts_with(ReadCall::MAGIC)) {
-                    Some(uploads) => uploads.reply(request).await,
-                    None => reads.answer(&request).await.into(),
+                    Some(uploads) => uploads.reply(&caller, request).await,
+                    None => reads.answer(&caller, &node, &request).await.into(),
                 }
             }
         };
-        connection.serve_calls(answer).await;
+        tokio::select! {
+            biased;
+            () = shared.gate.revoked(&credential) => {
+                connection.close(ringfleet_link::code::REFUSED, &shared.gate.deny(&env, &credential, credential.revoked()));
+            }
+            _ = connection.serve_calls(answer) => {}
+        }
     }
 
-    async fn answer(&self, request: &[u8]) -> Vec<u8> {
+    async fn answer(&self, caller: &Connection, shared: &Shared, request: &[u8]) -> Vec<u8> {
         let failed = |reason: &str| ReadReply::Failed(reason.to_owned()).encode();
         let Some(call) = ReadCall::decode(request) else { return failed("it does not understand the request") };
         // C11: the store may hold other clusters' topics.
-        if !self.topics.borrow().topics.iter().any(|topic| topic.home.as_ref() == Some(&call.home)) {
-            return failed("it knows no topic in that folder");
+        let topic = self.topics.borrow().topics.iter().find(|topic| topic.home.as_ref() == Some(&call.home)).cloned();
+        let Some(topic) = topic else { return failed(UNKNOWN) };
+        let is_listed = |scope: Scope| {
+            !scope.is_limited() || scope.topics.iter().any(|name| fnv1a32(name.as_bytes()) == topic.folder.tag)
+        };
+        let credential = gate::credential(caller);
+        if !allowed(credential.holder.role, Verb::Ask)
+            || !gate::scope_in(caller, tenant_of(&topic.group)).is_some_and(is_listed)
+        {
+            shared.gate.note_trespass(&self.env, &credential, "subscribe", &topic.group);
+            return failed(UNKNOWN);
         }
         let store = self.stores.as_ref().and_then(|stores| stores.borrow().get(&call.home.store).cloned());
         let Some(store) = store else { return failed("it does not use the topic's store") };
@@ -69,10 +114,11 @@ impl TopicReads {
     }
 
     async fn read(&self, store: &Store, ReadCall { home, object }: ReadCall) -> Result<Vec<u8>, StoreError> {
-        let (publishers, messages) = match object {
+        let (mut publishers, messages) = match object {
             TopicObject::Page(page) => return Ok(ReadReply::Page(store.read_topic_page(&home, page).await?).encode()),
             TopicObject::Segment(segment) => store.read_topic_segment(&home, segment).await?,
         };
+        publishers.iter_mut().for_each(|publisher| publisher.name = local_name(&publisher.name).to_owned());
         let expand = move || {
             let mut reply = ReadReply::Segment(publishers).encode();
             reply.reserve(messages.len() * ENVELOPE_BYTES);

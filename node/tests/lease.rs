@@ -26,9 +26,13 @@ fn lead(request: &NodeRequest) -> Answer {
     Some(Ok(match request {
         NodeRequest::ReadClock => NodeAnswer::Clock(clock),
         NodeRequest::Join { .. } => NodeAnswer::Joined(JOINED),
-        NodeRequest::Renew { .. } => {
-            NodeAnswer::Granted(RenewGranted { lease_ms: JOINED.lease_ms, index: 1, clock, expiring: Vec::new() })
-        }
+        NodeRequest::Renew { .. } => NodeAnswer::Granted(RenewGranted {
+            lease_ms: JOINED.lease_ms,
+            index: 1,
+            clock,
+            expiring: Vec::new(),
+            credentials: None,
+        }),
         _ => return None,
     }))
 }

@@ -35,9 +35,13 @@ fn a_leaving_node_is_not_ready_at_once_and_live_and_gives_its_shards_up_when_the
                     NodeRequest::Join { .. } => {
                         NodeAnswer::Joined(Joined { node: 1, incarnation: 7, lease_ms: 3_000, index: 1 })
                     }
-                    NodeRequest::Renew { .. } => {
-                        NodeAnswer::Granted(RenewGranted { lease_ms: 3_000, index: 1, clock, expiring: Vec::new() })
-                    }
+                    NodeRequest::Renew { .. } => NodeAnswer::Granted(RenewGranted {
+                        lease_ms: 3_000,
+                        index: 1,
+                        clock,
+                        expiring: Vec::new(),
+                        credentials: None,
+                    }),
                     NodeRequest::WatchView { have_index: 0, .. } => NodeAnswer::View(view()),
                     NodeRequest::Leave { .. } => NodeAnswer::Done { index: 2 },
                     _ => return None,

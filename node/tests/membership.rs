@@ -30,7 +30,13 @@ const LEASE_MS: u32 = 3_000;
 const READING: ClockReading = ClockReading { coordinator: 5, wall_ms: 1_000_000, held_us: 0, base_ms: None };
 
 fn granted() -> Answer {
-    Some(Ok(NodeAnswer::Granted(RenewGranted { lease_ms: LEASE_MS, index: 1, clock: READING, expiring: Vec::new() })))
+    Some(Ok(NodeAnswer::Granted(RenewGranted {
+        lease_ms: LEASE_MS,
+        index: 1,
+        clock: READING,
+        expiring: Vec::new(),
+        credentials: None,
+    })))
 }
 
 fn view(index: u64) -> NodeView {

@@ -21,6 +21,8 @@ demo-graph       25  120  ringfleet       -
 demo-txmon       25  120  ringfleet       -
 demo-nexmark     25  120  ringfleet       -
 bench            20  120  ringfleet       -
+bench-untimed    20  120  ringfleet       -
+test-profile     20  120  on_gpu          -
 bench-start      60  240  ringfleet       -
 test-start       15  120  on_gpu          -
 nvshmem-alone     5   60  on_gpu          library
@@ -75,6 +77,9 @@ command_of() {
     alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
     bench-score) command=(python3 "$here/score.py" "$ringfleet" --devices gpu:0 --against cpu:12 --against cpu:1) ;;
     bench) command=("${device[@]}" --actors 1048576) ;;
+    # Against `bench`, what the profile costs.
+    bench-untimed) command=(env RINGFLEET_GPU_TIMING=off "${device[@]}" --actors 1048576) ;;
+    test-profile) command=("${on_gpu[@]}" conformance::profile) ;;
     bench-wavesim | bench-audio | bench-montecarlo) command=(python3 "$here/${1#bench-}.py" "$ringfleet") ;;
     bench-graph) command=(python3 "$here/graph.py" "$ringfleet" --scale 24 --degree 6) ;;
     bench-clusters) command=(env RINGFLEET_GPU_CLUSTERS=on "${device[@]}" --actors 1048576) ;;
@@ -82,7 +87,7 @@ command_of() {
     bench-ingest) command=("${ingest[@]}") ;;
     bench-ingest-copy) command=(env RINGFLEET_GPU_RUN_READS=copy "${ingest[@]}") ;;
     test-recovery) command=("${node[@]}" a_killed_device_process) ;;
-    test-conformance) command=("${on_gpu[@]}" conformance:: failures:: --skip conformance::wide) ;;
+    test-conformance) command=("${on_gpu[@]}" conformance:: failures:: --skip conformance::wide --skip conformance::profile) ;;
     test-wide-block) command=(env RINGFLEET_GPU_STEALING=block "${on_gpu[@]}" conformance::wide) ;;
     test-wide) command=("${on_gpu[@]}" conformance::wide) ;;
     test-wide-cluster) command=(env RINGFLEET_GPU_CLUSTERS=on RINGFLEET_GPU_STEALING=cluster "${on_gpu[@]}" conformance::wide) ;;

@@ -68,7 +68,8 @@ def memo(number):
 class Gateway:
     def __init__(self, *flags):
         ports = ["--listen=127.0.0.1:0", "--grpc=127.0.0.1:0", "--http=127.0.0.1:0"]
-        command = [BINARY, "gateway", "--context=dev-client", "--deadline=1m", *ports, *flags]
+        context = [] if "--context=dev" in flags else ["--context=dev-client"]
+        command = [BINARY, "gateway", *context, "--deadline=1m", *ports, *flags]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.http_url, self.health_url, self.url = (self.process.stdout.readline().split()[-1] for _ in range(3))
         self.address = self.url.split("://")[1]

@@ -110,7 +110,7 @@ def test_streams_end_when_their_token_no_longer_allows_them(gateway, tmp_path, n
     until("the first rows", lambda: gateway.metric('flight_rows_total{call="put"}') == 2)
 
     write_tokens(tmp_path, operator=VIEWER, **roles)
-    with refused(status, "token"):
+    with refused(status, "may no longer subscribe" if roles else "token"):
         next(events)
     with pytest.raises(flight.FlightError, match="the first 1 rows were sent"), writer:
         writer.write_table(table)

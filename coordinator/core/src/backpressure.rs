@@ -7,6 +7,7 @@ use crate::state::ClusterState;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::Conditions;
+use ringfleet_control::tenants::split_session_owner;
 
 impl ClusterState {
     /// A stalled subscriber comes first: full queues may only be its symptom.
@@ -37,7 +38,12 @@ impl ClusterState {
             None if conditions.waiting_set == Some(set.set) => format!("{tag:#010x}"),
             None => return None,
         };
-        let who = self.session(SessionId(session)).map(|who| format!(" of {} `{}`", who.role, who.name));
+        let who = self.session(SessionId(session));
+        // Each tenant has a topic of this tag.
+        if who.is_some_and(|who| split_session_owner(&who.name).1 != set.tenant()) {
+            return None;
+        }
+        let who = who.map(|who| format!(" of {} `{}`", who.role, who.name));
         Some(format!(
             "clients wait for a subscriber of topic {topic} that reads nothing, session {session}{} (end it, or let it skip)",
             who.unwrap_or_default()

@@ -35,6 +35,8 @@ record! {
         Tables,
         /// Not in the view: nodes get the durable topics before it.
         Topics,
+        /// The same for grants and bounds on actors.
+        Borders,
     }
 }
 
@@ -92,7 +94,7 @@ impl ClusterState {
             match part {
                 Part::Coordinators => change.coordinators = Some(self.coordinator_views()),
                 Part::Migrations => change.migrations = Some(self.migration_views()),
-                Part::Tables | Part::Topics => {}
+                Part::Tables | Part::Topics | Part::Borders => {}
                 Part::Groups => change.groups = Some(self.group_views()),
                 Part::Member(node) => match self.members.get(&node).filter(|member| member.is_alive()) {
                     Some(member) => change.members.push(member_view(member)),

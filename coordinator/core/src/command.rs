@@ -1,10 +1,12 @@
 //! What can be in the log, and what comes of it.
 
+use crate::credentials::SecurityCommand;
 use crate::groups::GroupCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
 use crate::tables::TableCommand;
 use ringfleet_abi::hash::fnv1a64;
+use ringfleet_control::audit::Origin;
 use ringfleet_control::durability::{GroupEvent, StoreReport};
 use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_control::node::Released;
@@ -20,6 +22,9 @@ record! {
         pub operation: Option<u128>,
         /// What to do.
         pub body: CommandBody,
+        /// Who asks, if it is an administrative change. Absent before [`Rules::V3`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub origin: Option<Box<Origin>>,
     }
 }
 
@@ -156,6 +161,8 @@ record! {
         Table(TableCommand),
         /// Durable topics.
         Topic(TopicVerb),
+        /// Credentials and the audit log.
+        Security(SecurityCommand),
     }
 }
 
@@ -213,6 +220,7 @@ impl CommandBody {
             ) | Self::Placement(PlacementCommand::EndHold { .. } | PlacementCommand::ForgetLosses { .. })
                 | Self::Table(_)
                 | Self::Topic(_)
+                | Self::Security(_)
         );
         // Older coordinators would skip these fields, and arrive at another state.
         let has_fields_of_v3 = match self {
@@ -225,7 +233,10 @@ impl CommandBody {
 }
 
 fn needs_v3(policy: &PlacementPolicy) -> bool {
-    policy.expire_after_ms.is_some() || policy.key_type.has_texts()
+    policy.expire_after_ms.is_some()
+        || policy.max_actors.is_some()
+        || policy.provenance_ms.is_some()
+        || policy.key_type.has_texts()
 }
 
 impl Outcome {
@@ -317,13 +328,13 @@ impl Command {
     /// A command that is idempotent by itself.
     #[must_use]
     pub const fn plain(body: CommandBody) -> Self {
-        Self { operation: None, body }
+        Self { operation: None, body, origin: None }
     }
 
     /// A command of an operation.
     #[must_use]
     pub const fn operation(operation: u128, body: CommandBody) -> Self {
-        Self { operation: Some(operation), body }
+        Self { operation: Some(operation), body, origin: None }
     }
 }
 
@@ -344,6 +355,9 @@ impl std::fmt::Display for Command {
             CommandBody::Table(TableCommand::Requested(_)) => f.write_str("a change of a table"),
             CommandBody::Table(TableCommand::Reported { incarnation, .. }) => write!(f, "tables of {incarnation}"),
             CommandBody::Topic(_) => f.write_str("a change of a durable topic"),
+            CommandBody::Security(SecurityCommand::Change(_)) => f.write_str("a change of a credential"),
+            CommandBody::Security(SecurityCommand::Tenant(_)) => f.write_str("a change of a tenant"),
+            CommandBody::Security(_) => f.write_str("an entry of the audit log"),
             CommandBody::Placement(command) => f.write_str(command.name()),
             CommandBody::ApplySet { document } | CommandBody::ApplySetWithPolicy { document, .. } => {
                 write!(f, "apply_set {}", document.metadata.name)

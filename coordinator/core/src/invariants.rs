@@ -37,10 +37,13 @@ impl ClusterState {
             groups: self.groups.clone(),
             tables: self.tables.clone(),
             topics: self.topics.clone(),
+            credentials: self.credentials.clone(),
+            tenants: self.tenants.clone(),
+            audit: crate::audit::Audit::default(),
         }
     }
 
-    /// Whether the two differ in nothing but the last record applied, sessions, and remembered operations and changes.
+    /// Whether the two differ in nothing but the last record applied, sessions, the audit logs, and remembered operations and changes.
     #[must_use]
     pub fn differs_in_tails_only(&self, other: &Self) -> bool {
         let Self {
@@ -65,6 +68,9 @@ impl ClusterState {
             groups,
             tables,
             topics,
+            credentials,
+            tenants,
+            audit: _,
         } = other;
         self.view_index == *view_index
             && self.lease_ms == *lease_ms
@@ -77,6 +83,8 @@ impl ClusterState {
             && self.groups == *groups
             && self.tables == *tables
             && self.topics == *topics
+            && self.credentials == *credentials
+            && self.tenants == *tenants
             && self.sets == *sets
             && self.members == *members
             && self.gathering == *gathering
@@ -90,6 +98,7 @@ impl ClusterState {
         self.sessions.hash_recent(kept, hasher);
         self.operations.hash_recent(kept, hasher);
         self.changes.hash_recent(kept, hasher);
+        ringfleet_control::audit::AuditLog::ALL.map(|log| self.audit_range(log)).hash(hasher);
     }
 
     /// The last session number given.
@@ -160,9 +169,9 @@ impl ClusterState {
     }
 
     fn check_sets(&self) -> Result<(), String> {
-        let tags: BTreeSet<u32> = self.sets().map(|set| set.tag).collect();
+        let tags: BTreeSet<_> = self.sets().map(|set| (set.tenant(), set.tag)).collect();
         if tags.len() != self.sets.len() {
-            return Err("C1: tags are unique".to_owned());
+            return Err("C1: tags are unique in each tenant".to_owned());
         }
         for set in self.sets() {
             let shards = self.shards_of(SetId(set.set)).count();

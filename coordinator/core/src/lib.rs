@@ -26,6 +26,8 @@
 //! | `topics` | durable topics: logs and subscribers (C5) |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`sessions`] | client sessions and whose they are (C11) |
+//! | `credentials` | revocations and rate limits (C11) |
+//! | `audit` | the audit logs |
 //! | [`validate`] | what a document and a report must be like |
 //! | [`query`] | views, directories and lists |
 //! | `backpressure` | why a set's clients wait |
@@ -48,10 +50,12 @@ macro_rules! record {
     };
 }
 
+mod audit;
 mod backpressure;
 pub mod changes;
 pub mod clocks;
 pub mod command;
+mod credentials;
 pub mod devices;
 pub mod gathering;
 #[doc(hidden)]
@@ -67,6 +71,7 @@ pub mod operations;
 #[doc(hidden)]
 pub mod placement;
 pub mod planner;
+mod provenance;
 pub mod query;
 mod rollout;
 pub mod rules;
@@ -77,12 +82,14 @@ pub mod snapshot;
 pub mod state;
 #[doc(hidden)]
 pub mod tables;
+mod tenants;
 mod topics;
 pub mod validate;
 mod wide;
 
 pub use clocks::{ClockTable, Judgement};
 pub use command::{Command, CommandBody, CommandError, Outcome};
+pub use credentials::SecurityCommand;
 pub use devices::DeviceState;
 pub use gathering::Gathering;
 pub use leases::{LeaseTable, NodeLiveness};

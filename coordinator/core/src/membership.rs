@@ -141,6 +141,8 @@ impl ClusterState {
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         self.check_wide_join(name, is_current)?;
+        self.check_enforcing_join(name, is_current)?;
+        self.check_tenant_join(name, is_current)?;
         self.check_build(name, types)?;
         // Also for a node that has been here before: whoever is gone does not count.
         if self.alive().count() >= MEMBERS_MAX {

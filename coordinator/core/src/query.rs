@@ -112,6 +112,12 @@ impl ClusterState {
         }
     }
 
+    /// The sets that have `spec.provenance`, each with it in milliseconds.
+    #[must_use]
+    pub fn provenance_sets(&self) -> Vec<(u16, u64)> {
+        self.sets.values().filter_map(|set| Some((set.set, set.placement.policy.provenance_ms?))).collect()
+    }
+
     /// The sets that have `spec.expire_after`, each with it in milliseconds.
     #[must_use]
     pub fn expiring_sets(&self) -> Vec<(u16, u64)> {

@@ -15,11 +15,13 @@ use crate::rollout::Rollout;
 use crate::rules::Rules;
 use crate::shards::{Residence, ShardRecord};
 use crate::state::ClusterState;
+use crate::tenants::list_beside;
 use crate::validate;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::{SETS_MAX, SHARDS_MAX};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_control::limits::{SETS_AT_ONCE_MAX, SHARDS_TOTAL_MAX};
+use ringfleet_control::tenants::local_name;
 use ringfleet_control::{
     ActorSet, Placement, PlacementPolicy, Refusal, RefusalCode, SetChange, SetSpec, SetState, ShardState, TypeReport,
 };
@@ -32,7 +34,7 @@ record! {
         pub set: u16,
         /// Its document, `workers` as scaled last.
         pub document: ActorSet,
-        /// Hash of its name, by which device code finds it.
+        /// Hash of its name within its tenant, by which device code finds it.
         pub tag: u32,
         /// The code it is bound to.
         pub code_hash: u64,
@@ -75,12 +77,23 @@ impl ClusterState {
         validate::document_under(self.rules, document)?;
         validate::recovery(&document.spec, &policy.recovery)?;
         self.check_expiry(document, policy)?;
+        self.check_provenance(document, policy)?;
         self.check_placement(document)?;
         self.check_policy(document, policy)?;
-        match self.set_named(&document.metadata.name).map(|record| record.set) {
-            Some(set) => self.change_set(index, set, document, policy),
-            None => self.create_set(index, document, policy),
+        if let Some(max_actors) = policy.max_actors {
+            validate::max_actors(&document.spec, max_actors)?;
+            self.check_enforced()?;
         }
+        self.check_tenant_quota(document, policy)?;
+        let known = self.set_named(&document.metadata.name).map(|it| (it.set, it.placement.policy.max_actors));
+        let outcome = match known {
+            Some((set, _)) => self.change_set(index, set, document, policy),
+            None => self.create_set(index, document, policy),
+        }?;
+        if policy.max_actors != known.and_then(|(_, max_actors)| max_actors) {
+            self.borders_changed(index);
+        }
+        Ok(outcome)
     }
 
     /// Whether `spec.expire_after` is valid and, if the set does not have it yet, every live node applies it.
@@ -113,8 +126,8 @@ impl ClusterState {
 
     fn create_set(&mut self, index: u64, document: &ActorSet, policy: &PlacementPolicy) -> Result<Outcome, Refusal> {
         let (name, spec) = (&document.metadata.name, &document.spec);
-        let tag = fnv1a32(name.as_bytes());
-        if let Some(other) = self.sets.values().find(|record| record.tag == tag) {
+        let tag = fnv1a32(local_name(name).as_bytes());
+        if let Some(other) = self.sets.values().find(|record| record.tag == tag && record.tenant() == spec.tenant) {
             let message =
                 format!("the name `{name}` has the same tag {tag:#010x} as `{}`; choose another", other.name());
             return Err(Refusal::new(RefusalCode::TagCollision, message));
@@ -493,8 +506,8 @@ impl ClusterState {
     /// The refusal for a set that is not there.
     #[must_use]
     pub fn no_set(&self, name: &str) -> Refusal {
-        let known = self.sets.values().map(SetRecord::name).collect();
-        Refusal::new(RefusalCode::UnknownSet, format!("there is no set `{name}`; known sets: {}", list(known)))
+        let known = list_beside(name, self.sets().map(SetRecord::name));
+        Refusal::new(RefusalCode::UnknownSet, format!("there is no set `{name}`; known sets: {known}"))
     }
 
     /// The set of this name.

@@ -1,7 +1,9 @@
 //! The state and the one function that changes it.
 
+use crate::audit::Audit;
 use crate::changes::{Changes, Part};
 use crate::command::{Command, CommandBody, Outcome};
+use crate::credentials::{Credentials, SecurityCommand};
 use crate::groups::Group;
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::membership::{Member, Supports};
@@ -12,6 +14,7 @@ use crate::sessions::Sessions;
 use crate::sets::SetRecord;
 use crate::shards::ShardRecord;
 use crate::tables::Tables;
+use crate::tenants::Tenants;
 use crate::topics::Topics;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::{CoordinatorView, PlacementPolicy, Refusal, RefusalCode};
@@ -58,6 +61,12 @@ record! {
         pub(crate) tables: Tables,
         #[serde(default, skip_serializing_if = "Topics::is_unused")]
         pub(crate) topics: Topics,
+        #[serde(default, skip_serializing_if = "Credentials::is_unused")]
+        pub(crate) credentials: Credentials,
+        #[serde(default, skip_serializing_if = "Audit::is_empty")]
+        pub(crate) audit: Audit,
+        #[serde(default, skip_serializing_if = "Tenants::is_unused")]
+        pub(crate) tenants: Tenants,
     }
 }
 
@@ -85,6 +94,9 @@ impl Default for ClusterState {
             groups: BTreeMap::new(),
             tables: Tables::default(),
             topics: Topics::default(),
+            credentials: Credentials::default(),
+            audit: Audit::default(),
+            tenants: Tenants::default(),
         }
     }
 }
@@ -98,12 +110,12 @@ impl ClusterState {
         assert!(index > self.applied_index, "C1: record {index} after record {}", self.applied_index);
         self.applied_index = index;
         let Some(operation) = command.operation.filter(|_| !is_on(Mutant::OperationForgotten)) else {
-            return self.execute(index, &command.body);
+            return self.execute_audited(index, command);
         };
         if let Some(outcome) = self.operations.recall(operation, &command.body) {
             return outcome;
         }
-        let outcome = self.execute(index, &command.body);
+        let outcome = self.execute_audited(index, command);
         self.operations.remember_under(self.rules, index, operation, &command.body, outcome.clone());
         outcome
     }
@@ -117,7 +129,19 @@ impl ClusterState {
         }
     }
 
-    fn execute(&mut self, index: u64, body: &CommandBody) -> Outcome {
+    fn execute_audited(&mut self, index: u64, command: &Command) -> Outcome {
+        let Some(origin) = &command.origin else { return self.execute(index, &command.body) };
+        // C11: the revocation may have entered the log after the request was admitted.
+        let outcome = if self.credential_view().is_revoked(&origin.by) {
+            Outcome::refused(RefusalCode::NotAllowed, origin.by.revoked())
+        } else {
+            self.execute_for(index, &command.body, &origin.by.holder)
+        };
+        self.audit.changed(origin, &outcome, matches!(command.body, CommandBody::Security(SecurityCommand::Started)));
+        outcome
+    }
+
+    pub(crate) fn execute(&mut self, index: u64, body: &CommandBody) -> Outcome {
         let groups_before = self.group_views();
         let outcome = match body {
             CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
@@ -149,6 +173,7 @@ impl ClusterState {
             CommandBody::Group(command) => self.execute_group(index, command),
             CommandBody::Table(command) => self.execute_table(index, command),
             CommandBody::Topic(verb) => self.execute_topic(index, verb),
+            CommandBody::Security(command) => self.execute_security(index, command),
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.scale_set(index, set, *workers, *discard_state)
             }
@@ -167,6 +192,7 @@ impl ClusterState {
         self.sweep_migrations(index);
         self.fence_groups(index);
         self.update_rollouts(index);
+        self.sweep_tenants();
         self.advance_tables(index);
         self.advance_groups(index);
         if self.group_views() != groups_before {

@@ -14,6 +14,7 @@ mod membership;
 mod migrations;
 mod placement;
 mod planner;
+mod provenance;
 mod rollout;
 mod scaling;
 mod sessions;

@@ -9,6 +9,7 @@ use ringfleet_control::limits::{
     MESSAGES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
 use ringfleet_control::tables::{TABLES_MAX, TypeTables};
+use ringfleet_control::tenants::{local_name, tenant_of};
 use ringfleet_control::{
     ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
     TypeReport,
@@ -43,6 +44,31 @@ pub fn name(what: &str, text: &str) -> Result<(), Refusal> {
     refuse(RefusalCode::BadName, message)
 }
 
+pub(crate) fn tenant(text: &str) -> Result<(), Refusal> {
+    name("tenant name", text)?;
+    if text.contains(char::is_uppercase) {
+        return refuse(RefusalCode::BadName, format!("tenant name `{text}` must be in lower case"));
+    }
+    Ok(())
+}
+
+/// Whether `text` may be the full name of something of `tenant`.
+pub(crate) fn name_in(tenant: &str, what: &str, text: &str) -> Result<(), Refusal> {
+    if tenant == TENANT_DEFAULT {
+        return name(what, text);
+    }
+    self::tenant(tenant)?;
+    if tenant_of(text) != tenant {
+        return refuse(RefusalCode::BadName, format!("{what} `{}` is not of tenant `{tenant}`", text.escape_debug()));
+    }
+    name(what, local_name(text))
+}
+
+/// Whether `text` may be the full name of something of any tenant.
+pub(crate) fn full_name(what: &str, text: &str) -> Result<(), Refusal> {
+    name_in(tenant_of(text), what, text)
+}
+
 /// Whether `text` may be an address.
 ///
 /// # Errors
@@ -72,8 +98,9 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
         let message = format!("kind `{}` is not known; this build reads `{KIND}`", document.kind);
         return refuse(RefusalCode::UnknownKind, message);
     }
-    name("set name", &document.metadata.name)?;
     let spec = &document.spec;
+    let is_of_tenant = rules >= Rules::V3 && tenant_of(&document.metadata.name) == spec.tenant;
+    name_in(if is_of_tenant { &spec.tenant } else { TENANT_DEFAULT }, "set name", &document.metadata.name)?;
     name("actor type", &spec.actor_type)?;
     let shards_max = rules.set_shards_max();
     if spec.shards == 0 || spec.shards > shards_max {
@@ -93,7 +120,10 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
                 .to_lowercase();
         return refuse(RefusalCode::UnsupportedDurability, message);
     }
-    if spec.tenant != TENANT_DEFAULT {
+    if spec.tenant != TENANT_DEFAULT && rules >= Rules::V3 {
+        tenant(&spec.tenant)?;
+    }
+    if spec.tenant != TENANT_DEFAULT && !is_of_tenant {
         let message = format!("spec.tenant `{}`: tenants are not supported; use `{TENANT_DEFAULT}`", spec.tenant);
         return refuse(RefusalCode::UnsupportedTenant, message);
     }
@@ -102,7 +132,7 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
 }
 
 pub(crate) fn recovery(spec: &SetSpec, policy: &RecoveryPolicy) -> Result<(), Refusal> {
-    let RecoveryPolicy { group, interval_ms, keep } = policy;
+    let RecoveryPolicy { group: _, interval_ms, keep } = policy;
     if spec.durability == Durability::Volatile && !policy.is_default() {
         let message = "spec.recovery needs spec.durability `snapshot` or `journal`";
         return refuse(RefusalCode::BadRequest, message.to_owned());
@@ -114,7 +144,25 @@ pub(crate) fn recovery(spec: &SetSpec, policy: &RecoveryPolicy) -> Result<(), Re
     if let Some(keep) = keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
         return refuse(RefusalCode::LimitExceeded, format!("spec.recovery.keep is {keep}; it must be 1 to {KEEP_MAX}"));
     }
-    group.iter().try_for_each(|group| name("spec.recovery.group", group))
+    if spec.durability == Durability::Volatile {
+        return Ok(());
+    }
+    name_in(&spec.tenant, "spec.recovery.group", policy.group())
+}
+
+pub(crate) fn max_actors(spec: &SetSpec, max_actors: u64) -> Result<(), Refusal> {
+    if spec.keys != Keys::Hashed {
+        return refuse(
+            RefusalCode::BadRequest,
+            "spec.max_actors is for hashed keys; dense ones have their count".to_owned(),
+        );
+    }
+    if max_actors < spec.shards.into() {
+        let message =
+            format!("spec.max_actors is {max_actors}; it must be at least spec.shards, which is {}", spec.shards);
+        return refuse(RefusalCode::BadRequest, message);
+    }
+    Ok(())
 }
 
 pub(crate) fn expiry(expire_after_ms: Option<u64>) -> Result<(), Refusal> {
@@ -191,7 +239,8 @@ fn on_failure(set: &str, spec: &SetSpec) -> Result<(), Refusal> {
     }
     match parent {
         Some(parent) if parent == set => bad(&format!(".parent is the set `{set}` itself")),
-        Some(parent) => name("spec.on_failure.parent", parent),
+        // Under earlier rules a set of another tenant has no full name, and is refused for its tenant.
+        Some(parent) => name_in(tenant_of(set), "spec.on_failure.parent", parent),
         None => Ok(()),
     }
 }

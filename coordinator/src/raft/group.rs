@@ -1,5 +1,6 @@
 //! The group as the rest of the coordinator sees it.
 
+use super::compaction::{LOG_KEPT_PART, compact};
 use super::gate::{Gate, Round};
 use super::log::{BATCH_BYTES_MAX, LogStore, LogView, LogViewer};
 use super::machine::{Machine, Published};
@@ -28,8 +29,6 @@ use tokio::sync::watch;
 pub const COMMAND_BYTES_MAX: usize = 768 << 10;
 /// Bytes of a snapshot. A larger one is not taken.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
-/// Of the records between two snapshots this part is kept behind one, for followers that are a little late.
-const LOG_KEPT_PART: u64 = 4;
 /// Between two tries to confirm leadership without a quorum.
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -157,7 +156,7 @@ pub struct Group {
     pub(crate) commit_duration: prometheus::Histogram,
     writer_task: Mutex<Option<TaskHandle>>,
     /// Behind a lock only because a handle is not `Sync`.
-    _tasks: Mutex<[TaskHandle; 2]>,
+    _tasks: Mutex<[TaskHandle; 3]>,
 }
 
 impl std::fmt::Debug for Group {
@@ -176,7 +175,8 @@ fn raft_config(cluster: &str, timing: Timing) -> Result<Arc<Config>, GroupError>
         election_timeout_max: timing.election_ms_max,
         install_snapshot_timeout: 30_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_every),
-        max_in_snapshot_log_to_keep: timing.snapshot_every / LOG_KEPT_PART,
+        // `compact` purges instead.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: timing.snapshot_every + timing.snapshot_every / LOG_KEPT_PART,
         max_payload_entries: 64,
         api_channel_size: Some(1024),
@@ -211,7 +211,7 @@ impl Group {
             let (writer, writer_task) = Writer::start(env, store);
             let log = LogStore::new(&loaded, writer.clone()).map_err(GroupError::Data)?;
             let machine = Machine::new(env, &loaded, writer.clone()).map_err(GroupError::Data)?;
-            let (published, viewer) = (machine.published(), log.viewer());
+            let (published, viewer, due) = (machine.published(), log.viewer(), machine.snapshot_due());
             let networks = Networks::new(transport.clone());
             let raft = Raft::new(id, raft_config(cluster, timing)?, networks, log, machine)
                 .await
@@ -221,6 +221,8 @@ impl Group {
             let tasks = [
                 env.spawn("read-gate", gate.clone().run(env.clone(), raft.clone())).abort_on_drop(),
                 env.spawn("leadership", follow(raft.clone(), transport.clone(), announce)).abort_on_drop(),
+                env.spawn("compaction", compact(raft.clone(), viewer.clone(), due, timing.snapshot_every))
+                    .abort_on_drop(),
             ];
             Ok(Self {
                 env: env.clone(),
@@ -327,6 +329,11 @@ impl Group {
             // Discarded by a new leader, or the group stopped: it may still have been committed.
             Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
         }
+    }
+
+    /// The leader's reply to a control request; `None` if none is known or it does not answer.
+    pub(crate) async fn call_leader(&self, request: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
+        self.transport.call(&self.leadership().leader?, request, limit).await.ok()
     }
 
     /// This coordinator's number in the group.

@@ -1,6 +1,6 @@
 //! The log as openraft wants it: all in memory, and on disk before it counts.
 //!
-//! The log is bounded by snapshots (`Group` purges what a snapshot covers), so it is kept in memory as a whole; the disk
+//! The log is bounded by snapshots (`compaction` purges what a snapshot covers), so it is kept in memory as a whole; the disk
 //! is read once, at the start. Order: every change goes through the one [`Writer`], so a vote, an append and a truncation
 //! reach the disk in the order in which openraft asked for them.
 
@@ -66,11 +66,21 @@ impl LogView<'_> {
 }
 
 /// The log without its writer, so that who keeps this does not keep the file open.
+#[derive(Clone)]
 pub(super) struct LogViewer(Arc<Mutex<Memory>>);
 
 impl LogViewer {
     pub(super) fn view(&self) -> LogView<'_> {
         LogView(self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The last record to purge, so that at most so many records and bytes remain of those that the snapshot covers.
+    pub(super) fn last_surplus(&self, snapshot: u64, records_max: u64, bytes_max: usize) -> Option<u64> {
+        let (view, mut bytes) = (self.view(), 0);
+        view.0.log.range(..=snapshot).rev().find_map(|(&index, stored)| {
+            bytes += stored.bytes;
+            (snapshot - index >= records_max || bytes > bytes_max).then_some(index)
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 //! After a start the state is that of the last snapshot; what is committed beyond it is applied again as soon as the group
 //! tells this coordinator. No read sees the gap: all are behind a ReadIndex.
 
+use super::compaction;
 use super::stored::{pack, unpack};
 use super::types::{LogId, Membership, Snapshot, SnapshotMeta, Types};
 use crate::config::Peer;
@@ -17,7 +18,7 @@ use ringfleet_coordinator_core::{ClusterState, Outcome, snapshot};
 use ringfleet_env::Env;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The state as it is shared with everybody who reads it.
 #[derive(Debug)]
@@ -62,6 +63,9 @@ pub struct Machine {
     published: Arc<Published>,
     applied: Option<LogId>,
     membership: Membership,
+    /// Of the records applied since the last snapshot began.
+    applied_bytes: usize,
+    snapshot_due: Arc<Notify>,
     current: Current,
     writer: Writer,
 }
@@ -77,6 +81,8 @@ impl Machine {
             published: Arc::new(Published::new(ClusterState::default())),
             applied: None,
             membership: Membership::default(),
+            applied_bytes: 0,
+            snapshot_due: Arc::default(),
             current: Current::default(),
             writer,
         };
@@ -94,7 +100,21 @@ impl Machine {
         self.published.clone()
     }
 
+    /// Notified while the applied records call for a snapshot.
+    pub(super) fn snapshot_due(&self) -> Arc<Notify> {
+        self.snapshot_due.clone()
+    }
+
+    fn count(&mut self, record_bytes: usize) {
+        self.applied_bytes += record_bytes;
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if compaction::is_due(self.applied_bytes, current.as_ref().map_or(0, |(_, data)| data.len())) {
+            self.snapshot_due.notify_one();
+        }
+    }
+
     fn adopt(&mut self, meta: SnapshotMeta, data: Bytes, state: ClusterState) {
+        self.applied_bytes = 0;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.published.change(|old| *old = state);
@@ -120,7 +140,10 @@ impl RaftStateMachine<Types> for Machine {
             let id = entry.log_id();
             let outcome = match entry.payload {
                 EntryPayload::Blank => Outcome::Done,
-                EntryPayload::Normal(record) => self.published.change(|state| state.apply(id.index, &record.command)),
+                EntryPayload::Normal(record) => {
+                    self.count(record.bytes.len());
+                    self.published.change(|state| state.apply(id.index, &record.command))
+                }
                 EntryPayload::Membership(membership) => {
                     let view = |(id, peer): (&u64, &Peer)| {
                         (*id, CoordinatorView { name: peer.name.clone(), addr: peer.addr.clone() })
@@ -142,6 +165,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        self.applied_bytes = 0;
         Builder {
             env: self.env.clone(),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },

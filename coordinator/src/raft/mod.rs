@@ -14,6 +14,7 @@
 //! - a restarted leader stands for election like everybody (`enable_leader_restore` is off): its leases are gone;
 //! - reads confirm leadership by a fresh heartbeat round (`ReadPolicy::ReadIndex`), never by a leader lease.
 
+mod compaction;
 mod gate;
 mod group;
 mod log;

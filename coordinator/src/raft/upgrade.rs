@@ -22,6 +22,10 @@ impl Group {
         if !command.body.exists_under(rules) {
             return Err(ProposeError::UpgradeRequired);
         }
+        // Older coordinators would skip the origin, and arrive at another state.
+        let anonymous =
+            (rules < Rules::V3 && command.origin.is_some()).then(|| Command { origin: None, ..command.clone() });
+        let command = anonymous.as_ref().unwrap_or(command);
         let bytes = if rules == Rules::V1 && !is_switch {
             command.to_archive().ok_or(ProposeError::UpgradeRequired)?
         } else {

@@ -1,13 +1,14 @@
 //! Requests of operators, viewers and clients.
 
 use super::node::odd;
-use super::{Caller, Said, Service};
+use super::{Caller, Operation, Said, Service, border};
 use crate::config::Peer;
 use crate::raft::ChangeError;
-use ringfleet_abi::SessionId;
-use ringfleet_control::{AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, RefusalCode, encode};
+use ringfleet_abi::{SessionId, SetId};
+use ringfleet_control::tenants::{Scope, session_owner};
+use ringfleet_control::{AdminAnswer, AdminReply, AdminRequest, AdminVerb, Failure, RefusalCode, Role, encode};
 use ringfleet_coordinator_core::groups::GroupCommand;
-use ringfleet_coordinator_core::query::Liveness;
+use ringfleet_coordinator_core::query::{Liveness, ShardCounts};
 use ringfleet_coordinator_core::sessions::unknown_session;
 use ringfleet_coordinator_core::validate;
 use ringfleet_coordinator_core::{ClusterState, Command, CommandBody, LeaseTable, Outcome};
@@ -16,21 +17,52 @@ use ringfleet_env::Instant;
 type Answer = Result<AdminAnswer, Failure>;
 
 impl Service {
-    pub(super) async fn admin(&self, caller: &Caller, request: AdminRequest) -> Result<Said<AdminAnswer>, Failure> {
+    pub(super) async fn admin(
+        &self,
+        caller: &Caller,
+        scope: Option<&Scope>,
+        operation: &Operation,
+        mut request: AdminRequest,
+    ) -> Result<Said<AdminAnswer>, Failure> {
         let deadline = self.deadline(request.deadline_ms);
-        let operation = request.operation;
-        if let Some(verb) = request.tables {
-            let reply = AdminReply::Tables(self.table_request(operation, *verb, deadline).await?);
-            return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
+        let mut reply = if let Some(verb) = request.tables.take() {
+            AdminReply::Tables(self.table_request(scope, operation, *verb, deadline).await?)
+        } else if let Some(verb) = request.topics.take() {
+            AdminReply::Topics(self.topic_request(operation, *verb, deadline).await?)
+        } else if let Some(verb) = request.security.take() {
+            AdminReply::Security(self.security_request(caller, operation, *verb, deadline).await?)
+        } else if let AdminVerb::Directory { have_index, wait_ms } = request.verb {
+            return self.directory(scope, have_index, wait_ms, deadline).await;
+        } else if request.key_types && request.verb == AdminVerb::Types {
+            self.confirm(deadline, "types").await?;
+            AdminReply::KeyTypes(self.group.published().state().key_types())
+        } else {
+            AdminReply::Answer(self.cluster_request(caller, scope, operation, request, deadline).await?)
+        };
+        let state = self.group.published().state();
+        if let Some(scope) = border::cutting(&state, scope) {
+            border::confine(&state, scope, &mut reply);
         }
-        if let Some(verb) = request.topics {
-            let reply = AdminReply::Topics(self.topic_request(operation, *verb, deadline).await?);
-            return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
-        }
+        drop(state);
+        Ok(match reply {
+            AdminReply::Answer(answer) => Said::Answer(answer),
+            reply => Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()),
+        })
+    }
+
+    async fn cluster_request(
+        &self,
+        caller: &Caller,
+        scope: Option<&Scope>,
+        operation: &Operation,
+        request: AdminRequest,
+        deadline: Instant,
+    ) -> Answer {
+        let owner = || scope.map_or_else(|| caller.name.clone(), |scope| session_owner(&caller.name, &scope.tenant));
         if let AdminVerb::Apply { document } | AdminVerb::ApplyWithPolicy { document, .. } = &request.verb {
             self.check_rules(document, deadline).await?;
         }
-        let answer = match request.verb {
+        match request.verb {
             AdminVerb::Apply { document } => self.write(operation, CommandBody::ApplySet { document }, deadline).await,
             AdminVerb::Scale { set, workers, discard_state } => {
                 self.write(operation, CommandBody::ScaleSet { set, workers, discard_state }, deadline).await
@@ -53,47 +85,40 @@ impl Service {
                 self.group_request(operation, GroupCommand::Restore(request), deadline).await
             }
             AdminVerb::OpenSession => {
-                let body = CommandBody::OpenSession { role: caller.role, name: caller.name.clone() };
+                let body = CommandBody::OpenSession { role: caller.role, name: owner() };
                 self.write(operation, body, deadline).await
             }
             AdminVerb::KeepSession { session } => {
-                let is_old = self.own_session(caller, session, deadline, "keep_session").await?;
+                let is_old = self.own_session((caller.role, &owner()), session, deadline, "keep_session").await?;
                 if is_old {
                     self.propose(Command::plain(CommandBody::KeepSession { session }), deadline).await?;
                 }
                 Ok(AdminAnswer::Session { session })
             }
             AdminVerb::CloseSession { session } => {
-                self.own_session(caller, session, deadline, "close_session").await?;
+                self.own_session((caller.role, &owner()), session, deadline, "close_session").await?;
                 self.propose(Command::plain(CommandBody::CloseSession { session }), deadline).await?;
                 Ok(AdminAnswer::Session { session })
             }
             AdminVerb::AddCoordinator { name, addr } => {
                 validate::name("coordinator name", &name)?;
                 validate::address("coordinator address", &addr)?;
-                let changed = self.group.add_coordinator(Peer { name, addr }, deadline).await;
-                self.changed(changed)
+                let add = async { self.changed(self.group.add_coordinator(Peer { name, addr }, deadline).await) };
+                self.audited(operation, deadline, Box::pin(add)).await
             }
             AdminVerb::RemoveCoordinator { name } => {
-                let changed = self.group.remove_coordinator(&name, deadline).await;
-                self.changed(changed)
-            }
-            AdminVerb::Directory { have_index, wait_ms } => return self.directory(have_index, wait_ms, deadline).await,
-            AdminVerb::Types if request.key_types => {
-                self.confirm(deadline, "types").await?;
-                let reply = AdminReply::KeyTypes(self.group.published().state().key_types());
-                return Ok(Said::Shared(encode(&reply).map_err(|error| super::too_long(&error))?.into()));
+                let remove = async { self.changed(self.group.remove_coordinator(&name, deadline).await) };
+                self.audited(operation, deadline, Box::pin(remove)).await
             }
             verb => {
                 self.confirm(deadline, verb.verb().name()).await?;
-                self.read(verb)
+                self.read(scope, verb)
             }
-        };
-        answer.map(Said::Answer)
+        }
     }
 
-    async fn write(&self, operation: u128, body: CommandBody, deadline: Instant) -> Answer {
-        match self.propose(Command::operation(operation, body), deadline).await? {
+    async fn write(&self, operation: &Operation, body: CommandBody, deadline: Instant) -> Answer {
+        match self.propose(operation.command(body), deadline).await? {
             Outcome::Set { set, change, index } => Ok(AdminAnswer::Set { set, change, index }),
             Outcome::Session { session } => Ok(AdminAnswer::Session { session }),
             other => Err(odd(&other)),
@@ -101,11 +126,17 @@ impl Service {
     }
 
     /// Whether this session is old; refused if it is not the caller's own, of which nobody else learns anything (C11).
-    async fn own_session(&self, caller: &Caller, number: u32, deadline: Instant, what: &str) -> Result<bool, Failure> {
+    async fn own_session(
+        &self,
+        owner: (Role, &String),
+        number: u32,
+        deadline: Instant,
+        what: &str,
+    ) -> Result<bool, Failure> {
         self.confirm(deadline, what).await?;
         let state = self.group.published().state();
         match state.session(SessionId(number)) {
-            Some(session) if (session.role, &session.name) == (caller.role, &caller.name) => Ok(state.is_old(session)),
+            Some(session) if (session.role, &session.name) == owner => Ok(state.is_old(session)),
             _ => Err(unknown_session(number).into()),
         }
     }
@@ -123,13 +154,19 @@ impl Service {
         }
     }
 
-    async fn directory(&self, have_index: u64, wait_ms: u32, deadline: Instant) -> Result<Said<AdminAnswer>, Failure> {
+    async fn directory(
+        &self,
+        scope: Option<&Scope>,
+        have_index: u64,
+        wait_ms: u32,
+        deadline: Instant,
+    ) -> Result<Said<AdminAnswer>, Failure> {
         self.confirm(deadline, "directory").await?;
         if have_index > 0 && !self.is_younger(have_index, wait_ms).await? {
             let after_wait = deadline.max(self.deadline(0));
             self.confirm(after_wait, "directory").await?;
         }
-        let said = self.news::<AdminReply, _>(have_index, |index| AdminAnswer::Unchanged { index })?;
+        let said = self.news::<AdminReply, _>(scope, have_index, |index| AdminAnswer::Unchanged { index })?;
         let Said::Shared(answer) = said else { return Ok(said) };
         let Some(answer) = self.views.room_for(&self.env, answer).await else {
             self.metrics.views_delayed.inc();
@@ -140,7 +177,7 @@ impl Service {
     }
 
     /// Answers from the state, which has just been confirmed to be current.
-    fn read(&self, verb: AdminVerb) -> Answer {
+    fn read(&self, scope: Option<&Scope>, verb: AdminVerb) -> Answer {
         let now_ns = self.env.monotonic_ns();
         let leases = self.leases.snapshot();
         let state = self.group.published().state();
@@ -161,13 +198,21 @@ impl Service {
             AdminVerb::Migrations { id } => Ok(AdminAnswer::Migrations(state.migration_infos(id)?)),
             AdminVerb::DrainStatus { node, device } => Ok(AdminAnswer::Drain(state.drain_status(&node, device)?)),
             AdminVerb::Rebalance { set, .. } => Ok(state.rebalance_plan(set.as_deref())?),
-            AdminVerb::Status => Ok(self.status(&state, &live)),
+            AdminVerb::Status => Ok(self.status(&state, border::cutting(&state, scope), &live)),
             other => Err(Failure::Unknown { message: format!("{} is not a read", other.verb()) }),
         }
     }
 
-    fn status(&self, state: &ClusterState, live: &Liveness<'_>) -> AdminAnswer {
+    fn status(&self, state: &ClusterState, scope: Option<&Scope>, live: &Liveness<'_>) -> AdminAnswer {
         let mut status = state.status(live);
+        if let Some(scope) = scope {
+            let own = state.sets().filter(|set| scope.may_read(set.name()));
+            let counts = Vec::from_iter(own.map(|set| state.shard_counts(Some(SetId(set.set)), live)));
+            let sum = |of: fn(&ShardCounts) -> u32| counts.iter().map(of).sum();
+            status.sets = counts.len() as u32;
+            (status.shards_pending, status.shards_resident) = (sum(|it| it.pending), sum(|it| it.resident));
+            (status.shards_releasing, status.shards_in_effect) = (sum(|it| it.releasing), sum(|it| it.in_effect));
+        }
         let group = self.group.status();
         status.term = group.term;
         status.last_index = group.last_index;

@@ -1,7 +1,7 @@
 //! Requests about recovery groups, and the leader's loop that proposes what the [`Scheduler`] decides.
 
 use super::node::odd;
-use super::{Caller, Service};
+use super::{Caller, Operation, Service};
 use ringfleet_control::durability::GroupEvent;
 use ringfleet_control::{ActorSet, AdminAnswer, Durability, Failure, NodeAnswer, Refusal};
 use ringfleet_coordinator_core::groups::{GroupCommand, Scheduler};
@@ -31,11 +31,11 @@ impl Service {
 
     pub(super) async fn group_request(
         &self,
-        operation: u128,
+        operation: &Operation,
         command: GroupCommand,
         deadline: Instant,
     ) -> Result<AdminAnswer, Failure> {
-        match self.propose(Command::operation(operation, CommandBody::Group(command)), deadline).await? {
+        match self.propose(operation.command(CommandBody::Group(command)), deadline).await? {
             Outcome::Requested { index } => Ok(AdminAnswer::Requested { index }),
             other => Err(odd(&other)),
         }

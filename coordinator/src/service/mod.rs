@@ -2,19 +2,24 @@
 //!
 //! ```text
 //!   bytes --> RFR1? only from a coordinator of this cluster --> Group::handle
-//!         --> RFC1: kind, verb --> allowed(role, verb)? --> deadline --> confirm or propose --> answer
+//!         --> RFC1: kind, verb --> allowed(role, verb)? --> revoked? --> border --> deadline --> confirm or propose --> answer
 //! ```
 //! Every request ends by its deadline. Reads are confirmed by a quorum after they came; writes have an outcome in the log.
 
 mod admin;
+mod border;
 mod groups;
 mod node;
+mod origin;
 mod placement;
+mod security;
 mod tables;
 mod topics;
 mod views;
 
+use origin::Operation;
 pub(crate) use placement::Balancing;
+pub use security::Refusals;
 use views::News;
 pub use views::Views;
 
@@ -23,10 +28,12 @@ use crate::raft::{self, Group, ProposeError, ReadError};
 use crate::steward::Leases;
 use bytes::Bytes;
 use ringfleet_control::codec::is_previous;
+use ringfleet_control::credentials::{Credential, Holder, SecurityVerb};
 use ringfleet_control::limits::{DEADLINE_MS_MAX, WATCH_WAIT_MS_MAX};
+use ringfleet_control::tenants::{Claims, Scope};
 use ringfleet_control::{
-    AdminReply, AdminRequest, CodecError, ControlMessage, Failure, MessageKind, NodeReply, NodeRequest, Refusal,
-    RefusalCode, Role, Verb, allowed, decode, encode, peek_kind,
+    AdminAnswer, AdminReply, AdminRequest, CodecError, ControlMessage, Failure, MessageKind, NodeAnswer, NodeReply,
+    NodeRequest, Refusal, RefusalCode, Role, Verb, allowed, decode, encode, peek_kind,
 };
 use ringfleet_coordinator_core::{Command, Outcome};
 use ringfleet_env::{BoxFuture, Env, Instant};
@@ -41,8 +48,18 @@ const DEADLINE_MS_DEFAULT: u32 = 5_000;
 pub struct Caller {
     /// The role.
     pub role: Role,
-    /// The name.
+    /// The full name.
     pub name: String,
+    /// The digest of the certificate's key.
+    pub key: Option<String>,
+    /// Its tenant, and what it may reach.
+    pub claims: Claims,
+}
+
+impl Caller {
+    fn credential(&self) -> Credential {
+        Credential { holder: Holder { role: self.role, name: self.name.clone() }, key: self.key.clone() }
+    }
 }
 
 /// Everything that answers requests.
@@ -60,6 +77,8 @@ pub struct Service {
     pub metrics: Arc<Metrics>,
     /// Answers to who follows the placement.
     pub views: Views,
+    /// Refusals of access, for the audit log.
+    pub refusals: Refusals,
 }
 
 /// What comes of a request that does not fail.
@@ -78,6 +97,7 @@ impl Service {
                 if !allowed(caller.role, Verb::Raft) {
                     tracing::warn!(role = %caller.role, name = caller.name, "rejected a Raft message from a non-coordinator");
                     self.metrics.raft_denied.inc();
+                    self.deny(caller, Verb::Raft.name(), "", "only coordinators send Raft messages".to_owned());
                     return Bytes::new();
                 }
                 return self.group.handle(request).await.into();
@@ -86,29 +106,14 @@ impl Service {
             let reply = match peek_kind(request) {
                 Ok(MessageKind::NodeRequest) => {
                     let result = match decode::<NodeRequest>(request) {
-                        Ok(request) => match self.admit(caller, request.verb()) {
-                            Ok(()) => self.node(caller, request, previous).await,
-                            Err(failure) => Err(failure),
-                        },
+                        Ok(request) => self.serve_node(caller, request, previous).await,
                         Err(e) => Err(Failure::refused(RefusalCode::BadRequest, e.to_string())),
                     };
                     reply::<NodeReply, _>(result)
                 }
                 Ok(MessageKind::AdminRequest) => {
                     let result = match decode::<AdminRequest>(request) {
-                        Ok(request) => match self.admit(caller, request.access()) {
-                            Ok(()) => self.admin(caller, request).await,
-                            Err(_) if request.tables.is_some() && request.access() != Verb::Types => {
-                                let message = format!("{} `{}` may not change tables", caller.role, caller.name);
-                                Err(Failure::refused(RefusalCode::NotAllowed, message))
-                            }
-                            Err(_) if request.topics.is_some() && request.access() != Verb::Types => {
-                                let (role, name) = (caller.role, &caller.name);
-                                let message = format!("{role} `{name}` may not make this change to a durable topic");
-                                Err(Failure::refused(RefusalCode::NotAllowed, message))
-                            }
-                            Err(failure) => Err(failure),
-                        },
+                        Ok(request) => self.serve_admin(caller, request).await,
                         Err(e) => Err(Failure::refused(RefusalCode::BadRequest, e.to_string())),
                     };
                     reply::<AdminReply, _>(result)
@@ -126,14 +131,58 @@ impl Service {
         })
     }
 
-    fn admit(&self, caller: &Caller, verb: Verb) -> Result<(), Failure> {
+    async fn serve_node(
+        &self,
+        caller: &Caller,
+        request: NodeRequest,
+        previous: bool,
+    ) -> Result<Said<NodeAnswer>, Failure> {
+        let verb = request.verb();
         self.metrics.requests.with_label_values(&[verb.name()]).inc();
-        if allowed(caller.role, verb) {
-            return Ok(());
+        if !allowed(caller.role, verb) {
+            return Err(self.deny_role(caller, verb.name(), "", verb.name()));
         }
+        self.check_certificate(caller, verb.name(), "").await?;
+        let said = self.node(caller, request, previous).await?;
+        // The state was not confirmed before, and a long poll may have waited since.
+        self.check_certificate(caller, verb.name(), "").await.map(|()| said)
+    }
+
+    async fn serve_admin(&self, caller: &Caller, mut request: AdminRequest) -> Result<Said<AdminAnswer>, Failure> {
+        let verb = request.access();
+        self.metrics.requests.with_label_values(&[verb.name()]).inc();
+        let operation = Operation::of(caller, &request, self.env.wall_ms());
+        let change = operation.origin.as_ref().map(|origin| (origin.action.as_str(), origin.target.as_str()));
+        let (action, target) = change.unwrap_or((verb.name(), ""));
+        let (action, what) = match (&request.tables, &request.topics, request.security.as_deref()) {
+            (Some(_), ..) if verb != Verb::Types => (action, Some("change tables")),
+            (None, Some(_), _) if verb != Verb::Types => (action, Some("make this change to a durable topic")),
+            (None, None, Some(SecurityVerb::Change(_))) => (action, Some("change credentials")),
+            (None, None, Some(SecurityVerb::Tenant(_))) => (action, Some("change tenants, grants or quotas")),
+            (None, None, Some(SecurityVerb::Revocations)) => ("list_revocations", Some("list revocations")),
+            (None, None, Some(SecurityVerb::Audit { .. })) => ("read_audit", Some("read the audit log")),
+            (None, None, Some(SecurityVerb::Announce { .. })) => (action, Some(action)),
+            (None, None, Some(SecurityVerb::Report(_))) if caller.role == Role::Coordinator => (action, None),
+            _ => (action, Some(verb.name())),
+        };
+        if let Some(what) = what.filter(|_| !allowed(caller.role, verb)) {
+            return Err(self.deny_role(caller, action, target, what));
+        }
+        self.check_certificate(caller, action, target).await?;
+        let scope = self.cross_border(caller, &mut request).await?;
+        // Anew, so that the audit log has the full names.
+        let operation = Operation::of(caller, &request, self.env.wall_ms());
+        let said = self.admin(caller, scope.as_ref(), &operation, request).await?;
+        // As for nodes. The state machine has checked a change, in the order of the log.
+        if change.is_none() {
+            self.check_certificate(caller, action, target).await?;
+        }
+        Ok(said)
+    }
+
+    fn deny_role(&self, caller: &Caller, action: &str, target: &str, what: &str) -> Failure {
         self.metrics.denied.inc();
-        let message = format!("{} `{}` may not {verb}", caller.role, caller.name);
-        Err(Failure::refused(RefusalCode::NotAllowed, message))
+        self.deny(caller, action, target, format!("{} `{}` may not {what}", caller.role, caller.name))
     }
 
     fn deadline(&self, deadline_ms: u32) -> Instant {
@@ -201,7 +250,12 @@ impl Service {
     }
 
     /// What brings who has the view of `have_index` up to date; 0: has none. The caller has confirmed.
-    fn news<M, A>(&self, have_index: u64, unchanged: impl FnOnce(u64) -> A) -> Result<Said<A>, Failure>
+    fn news<M, A>(
+        &self,
+        scope: Option<&Scope>,
+        have_index: u64,
+        unchanged: impl FnOnce(u64) -> A,
+    ) -> Result<Said<A>, Failure>
     where
         M: ControlMessage + From<News>,
     {
@@ -210,7 +264,7 @@ impl Service {
         if have_index > 0 && index <= have_index {
             return Ok(Said::Answer(unchanged(index)));
         }
-        let news = self.views.news::<M>(published, have_index).map_err(|e| too_long(&e))?;
+        let news = self.views.news::<M>(published, scope, have_index).map_err(|e| too_long(&e))?;
         self.metrics.view_bytes.inc_by(news.len() as u64);
         Ok(Said::Shared(news))
     }

@@ -97,19 +97,33 @@ impl Service {
                     Err(self.not_leader())
                 }
             }
-            NodeRequest::Renew { incarnation, applied_index, clock, load, deadline_ms } => {
+            NodeRequest::Renew { incarnation, applied_index, clock, load, have_credentials, deadline_ms } => {
                 if !is_on(Mutant::RenewUnconfirmed) {
                     self.confirm(self.deadline(deadline_ms), "renew").await?;
                 }
                 self.own(caller, incarnation)?;
                 let clock = clock.filter(|sample| sample.coordinator == self.group.id());
-                self.renew(caller, incarnation, received_ns, Renewal { applied_index, load }, clock, clock_here)
+                let mut answer =
+                    self.renew(caller, incarnation, received_ns, Renewal { applied_index, load }, clock, clock_here)?;
+                if let NodeAnswer::Granted(granted) = &mut answer {
+                    let state = self.group.published().state();
+                    let view = state.credential_view();
+                    granted.credentials = (view.version != have_credentials).then(|| view.clone());
+                }
+                Ok(answer)
             }
-            NodeRequest::WatchView { incarnation, have_index, wait_ms, have_topics } => {
+            NodeRequest::WatchView { incarnation, have_index, wait_ms, have_topics, have_borders, have_provenance } => {
                 let view = self.watch_view(caller, incarnation, have_index, wait_ms).await?;
-                // After the view was taken: no node may run under a view that is newer than its topics.
-                let topics = have_topics.and_then(|have| self.group.published().state().topic_views(have));
-                return Ok(topics.map_or(view, |topics| Said::Answer(NodeAnswer::Topics(topics))));
+                // After the view was taken: no node may run under a view that is newer than its topics, borders or provenance.
+                let state = self.group.published().state();
+                let topics = have_topics.and_then(|have| state.topic_views(have)).map(NodeAnswer::Topics);
+                let borders = || have_borders.and_then(|have| state.border_views(have)).map(NodeAnswer::Borders);
+                let provenance =
+                    || have_topics.map(|_| state.provenance_sets()).filter(|sets| *sets != have_provenance);
+                return Ok(topics
+                    .or_else(borders)
+                    .or_else(|| provenance().map(NodeAnswer::Provenance))
+                    .map_or(view, Said::Answer));
             }
             NodeRequest::ReportReleased { incarnation, shards, deadline_ms } => {
                 let body = CommandBody::ShardsReleased { incarnation, shards };
@@ -146,6 +160,10 @@ impl Service {
             NodeRequest::Tables { incarnation, report, deadline_ms } => {
                 self.tables_reported(caller, incarnation, report, self.deadline(deadline_ms)).await
             }
+            NodeRequest::ReportRefusals { refusals, deadline_ms } => {
+                self.record_refusals(caller, refusals, self.deadline(deadline_ms)).await?;
+                Ok(NodeAnswer::Done { index: self.group.published().state().view_index() })
+            }
             NodeRequest::LookupSession { incarnation, session, deadline_ms } => {
                 self.confirm(self.deadline(deadline_ms), "lookup_session").await?;
                 self.own(caller, incarnation)?;
@@ -176,7 +194,7 @@ impl Service {
             self.confirm(self.deadline(WATCH_CONFIRM_MS), "watch_view").await?;
             self.own(caller, incarnation)?;
         }
-        self.news::<NodeReply, _>(have_index, |index| NodeAnswer::Unchanged { index })
+        self.news::<NodeReply, _>(None, have_index, |index| NodeAnswer::Unchanged { index })
     }
 
     /// The incarnation is alive and is the caller's own (C11).
@@ -227,6 +245,7 @@ impl Service {
                     index: state.view_index(),
                     clock: self.reading(here),
                     expiring: state.expiring_sets(),
+                    credentials: None,
                 }))
             }
             Grant::Quarantined { offset_ms } => {

@@ -1,7 +1,7 @@
 //! Requests that move shards, and the leader's loop that proposes what the [`Balancer`] decides.
 
 use super::node::odd;
-use super::{Caller, Service};
+use super::{Caller, Operation, Service};
 use ringfleet_control::{
     AdminAnswer, CordonMode, Destination, Failure, MigrationEvent, MigrationReport, NodeAnswer, Usage,
 };
@@ -45,18 +45,23 @@ impl Service {
 
     async fn place(
         &self,
-        operation: Option<u128>,
+        operation: Option<&Operation>,
         command: PlacementCommand,
         deadline: Instant,
     ) -> Result<Outcome, Failure> {
-        let outcome = self.propose(Command { operation, body: CommandBody::Placement(command) }, deadline).await?;
+        let body = CommandBody::Placement(command);
+        let command = match operation {
+            Some(operation) => operation.command(body),
+            None => Command::plain(body),
+        };
+        let outcome = self.propose(command, deadline).await?;
         self.leases.balancing.changed.notify_one();
         Ok(outcome)
     }
 
     pub(super) async fn move_shard(
         &self,
-        operation: u128,
+        operation: &Operation,
         set: String,
         index: u16,
         to: Destination,
@@ -74,7 +79,7 @@ impl Service {
 
     pub(super) async fn cordon(
         &self,
-        operation: u128,
+        operation: &Operation,
         node: String,
         device: Option<u16>,
         mode: Option<CordonMode>,
@@ -86,7 +91,7 @@ impl Service {
 
     pub(super) async fn rebalance(
         &self,
-        operation: u128,
+        operation: &Operation,
         set: Option<String>,
         deadline: Instant,
     ) -> Result<AdminAnswer, Failure> {

@@ -1,8 +1,9 @@
 //! Requests about shared tables.
 
 use super::node::odd;
-use super::{Caller, Service};
+use super::{Caller, Operation, Service};
 use ringfleet_control::tables::{TableAnswer, TableReport, TableVerb};
+use ringfleet_control::tenants::Scope;
 use ringfleet_control::{Failure, NodeAnswer};
 use ringfleet_coordinator_core::tables::TableCommand;
 use ringfleet_coordinator_core::{Command, CommandBody, Outcome};
@@ -11,15 +12,18 @@ use ringfleet_env::Instant;
 impl Service {
     pub(super) async fn table_request(
         &self,
-        operation: u128,
+        scope: Option<&Scope>,
+        operation: &Operation,
         verb: TableVerb,
         deadline: Instant,
     ) -> Result<TableAnswer, Failure> {
         if let TableVerb::List { name } = &verb {
             self.confirm(deadline, "tables").await?;
-            return Ok(TableAnswer::Tables(self.group.published().state().table_infos(name.as_deref())));
+            let (state, only) = (self.group.published().state(), name.as_deref());
+            let tables = scope.map_or_else(|| state.table_infos(only), |it| state.table_infos_for(&it.tenant, only));
+            return Ok(TableAnswer::Tables(tables));
         }
-        let command = Command::operation(operation, CommandBody::Table(TableCommand::Requested(verb)));
+        let command = operation.command(CommandBody::Table(TableCommand::Requested(verb)));
         match self.propose(command, deadline).await? {
             Outcome::Requested { index } => Ok(TableAnswer::Accepted(index)),
             other => Err(odd(&other)),

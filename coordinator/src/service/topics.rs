@@ -1,7 +1,7 @@
 //! Requests about durable topics.
 
-use super::Service;
 use super::node::odd;
+use super::{Operation, Service};
 use ringfleet_control::limits::WATCH_WAIT_MS_MAX;
 use ringfleet_control::topics::{TopicAnswer, TopicChange, TopicVerb};
 use ringfleet_control::{Failure, SetChange};
@@ -12,11 +12,11 @@ use std::time::Duration;
 impl Service {
     pub(super) async fn topic_request(
         &self,
-        operation: u128,
+        operation: &Operation,
         verb: TopicVerb,
         deadline: Instant,
     ) -> Result<TopicAnswer, Failure> {
-        let operation = match &verb {
+        let command = match &verb {
             TopicVerb::List => {
                 self.confirm(deadline, "topics").await?;
                 return Ok(TopicAnswer::Topics(self.group.published().state().topic_infos()));
@@ -27,10 +27,10 @@ impl Service {
                 return Ok(TopicAnswer::Log(self.group.published().state().topic_log(name).map(Box::new)));
             }
             // Commits are frequent, and safe to repeat.
-            TopicVerb::Commit { .. } => None,
-            _ => Some(operation),
+            TopicVerb::Commit { .. } => Command::plain(CommandBody::Topic(verb)),
+            _ => operation.command(CommandBody::Topic(verb)),
         };
-        match self.propose(Command { operation, body: CommandBody::Topic(verb) }, deadline).await? {
+        match self.propose(command, deadline).await? {
             Outcome::Requested { index } => Ok(TopicAnswer::Accepted(index)),
             Outcome::Set { change: SetChange::Created, .. } => Ok(TopicAnswer::Applied(TopicChange::Created)),
             Outcome::Set { change: SetChange::Changed, .. } => Ok(TopicAnswer::Applied(TopicChange::Changed)),

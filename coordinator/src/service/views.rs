@@ -7,11 +7,11 @@
 use crate::raft::Published;
 use bytes::Bytes;
 use ringfleet_control::codec::to_previous;
+use ringfleet_control::tenants::{Scope, TENANTS_MAX};
 use ringfleet_control::{
     AdminAnswer, AdminReply, CodecError, ControlMessage, Failure, MessageKind, NodeAnswer, NodeReply, NodeView,
     ViewChange, encode, peek_kind,
 };
-use ringfleet_coordinator_core::ClusterState;
 use ringfleet_env::Env;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,6 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Answers that are kept for one placement index. One more takes the place of the oldest: who asks for that has been away for long.
 const ANSWERS_MAX: usize = 32;
+/// The same for scopes, each with its own directory.
+const SCOPES_MAX: usize = 4 * TENANTS_MAX;
 
 /// Long answers to clients and operators that are under way at once; beyond it they wait for each other. When 800 clients fetched the view of a
 /// large cluster at once, a renewal took up to 2.8 s, nearly a lease. With this bound it was 0.6 s (two busy cores, real links).
@@ -66,8 +68,10 @@ struct Shared {
 }
 
 /// The answers for the youngest placement index that somebody asked for.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Made {
+    /// `None`: the whole cluster.
+    scope: Option<Scope>,
     index: u64,
     /// Of the view.
     digest: u64,
@@ -76,10 +80,6 @@ struct Made {
 }
 
 impl Made {
-    fn of(state: &ClusterState) -> Self {
-        Self { index: state.view_index(), digest: state.node_view().digest(), answers: VecDeque::new() }
-    }
-
     fn find(&self, key: (MessageKind, u64)) -> Option<Bytes> {
         self.answers.iter().find(|shared| shared.key == key).map(|shared| shared.bytes.clone())
     }
@@ -88,7 +88,7 @@ impl Made {
 /// The answers, shared by all requests.
 #[derive(Debug)]
 pub struct Views {
-    made: Mutex<Made>,
+    made: Mutex<VecDeque<Made>>,
     /// For long answers.
     room: Arc<Semaphore>,
 }
@@ -126,7 +126,10 @@ impl Views {
     pub(super) async fn to_previous(&self, env: &Env, reply: Bytes) -> Bytes {
         let shared = {
             let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-            let shared = made.answers.iter_mut().find(|shared| shared.bytes.as_ptr() == reply.as_ptr());
+            let shared = made
+                .iter_mut()
+                .flat_map(|made| &mut made.answers)
+                .find(|shared| shared.bytes.as_ptr() == reply.as_ptr());
             shared.map(|shared| (shared.key.0, shared.previous.get_or_insert_with(|| transcode(&reply)).clone()))
         };
         let Some((kind, previous)) = shared else { return transcode(&reply) };
@@ -154,25 +157,42 @@ impl Views {
     ///
     /// # Errors
     /// When it is too long to be sent.
-    pub(super) fn news<M>(&self, published: &Published, have_index: u64) -> Result<Bytes, CodecError>
+    pub(super) fn news<M>(
+        &self,
+        published: &Published,
+        scope: Option<&Scope>,
+        have_index: u64,
+    ) -> Result<Bytes, CodecError>
     where
         M: ControlMessage + From<News>,
     {
         // Held while an answer is made: whoever else wants it would have to make it, too.
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         let state = published.state();
-        if made.index != state.view_index() {
-            *made = Made::of(&state);
-        }
+        let scope = super::border::cutting(&state, scope);
+        let view = || scope.map_or_else(|| state.node_view(), |scope| state.directory_in(scope));
+        let index = state.view_index();
+        all.retain(|made| made.index == index);
+        let at = all.iter().position(|made| made.scope.as_ref() == scope).unwrap_or_else(|| {
+            if all.len() == SCOPES_MAX {
+                all.pop_front();
+            }
+            all.push_back(Made { scope: scope.cloned(), index, digest: view().digest(), answers: VecDeque::new() });
+            all.len() - 1
+        });
+        let made = &mut all[at];
         if let Some(known) = made.find((M::KIND, have_index)) {
             return Ok(known);
         }
-        let change = state.view_change(have_index, made.digest);
+        let change = match scope {
+            Some(scope) => state.directory_change_in(scope, have_index, made.digest),
+            None => state.view_change(have_index, made.digest),
+        };
         let key = (M::KIND, change.as_ref().map_or(0, |change| change.from_index));
         if let Some(known) = made.find(key) {
             return Ok(known);
         }
-        let news = change.map_or_else(|| News::Whole(state.node_view()), News::Changed);
+        let news = change.map_or_else(|| News::Whole(view()), News::Changed);
         drop(state);
         let bytes = Bytes::from(encode(&M::from(news))?);
         if made.answers.len() == ANSWERS_MAX {

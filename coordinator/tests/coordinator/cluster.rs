@@ -4,9 +4,10 @@ use crate::memory::{CLUSTER, Cluster, LEASE_MS, PATIENCE, join, renew, renew_wit
 use ringfleet_control::node::Released;
 use ringfleet_control::{
     ActorSet, AdminAnswer, AdminRequest, AdminVerb, ClockReading, ClockSample, Failure, NodeAnswer, NodeRequest,
-    NodeState, RefusalCode, Role, SetChange, ShardState,
+    NodeState, RefusalCode, Role, SetChange, ShardState, TypeReport,
 };
 use ringfleet_coordinator::store::{Owner, Store};
+use ringfleet_coordinator_core::{Command, CommandBody};
 use ringfleet_env::Env;
 use std::future::Future;
 use std::time::Duration;
@@ -127,6 +128,8 @@ fn a_follower_that_missed_more_than_the_log_keeps_gets_a_snapshot() {
                             key_types: false,
                             tables: None,
                             topics: None,
+                            security: None,
+                            tenant: None,
                             operation,
                             deadline_ms: 10_000,
                             verb: AdminVerb::OpenSession,
@@ -157,6 +160,29 @@ fn a_follower_that_missed_more_than_the_log_keeps_gets_a_snapshot() {
 }
 
 #[test]
+fn a_few_long_records_are_compacted_like_many_short_ones() {
+    with_cluster(3, |_, cluster| async move {
+        let mut body = crate::access::join("n1", true);
+        let CommandBody::Join { types, .. } = &mut body else { unreachable!() };
+        *types = vec![TypeReport { layout: "x".repeat(200_000), ..TypeReport::default() }];
+        let leader = cluster.nodes[&cluster.leader().await].group();
+        for _ in 0..30 {
+            leader.propose(Command::plain(body.clone()), cluster.env.now() + PATIENCE).await.unwrap();
+        }
+        for group in cluster.nodes.values().map(|node| node.group()) {
+            let bytes = || {
+                let log = group.log();
+                log.ids().map(|(index, _)| log.record(index).unwrap().len()).sum::<usize>()
+            };
+            let is_compacted = || group.status().applied_index >= 30 && bytes() < 3 << 20;
+            cluster.wait_until("6 MB of records are compacted", is_compacted).await;
+            let status = group.status();
+            assert!(status.purged_index < status.snapshot_index, "some are kept for late followers: {status:?}");
+        }
+    });
+}
+
+#[test]
 fn a_leader_that_is_cut_off_grants_no_lease_and_answers_no_read() {
     with_cluster(3, |env, cluster| async move {
         let joined = cluster.join("n1", 1).await.unwrap();
@@ -177,6 +203,8 @@ fn a_leader_that_is_cut_off_grants_no_lease_and_answers_no_read() {
             key_types: false,
             tables: None,
             topics: None,
+            security: None,
+            tenant: None,
             operation: 0,
             deadline_ms: 300,
             verb: AdminVerb::Status,
@@ -207,6 +235,8 @@ fn without_a_quorum_reads_and_writes_say_so_by_their_deadline() {
                 key_types: false,
                 tables: None,
                 topics: None,
+                security: None,
+                tenant: None,
                 operation: 7,
                 deadline_ms: 700,
                 verb,
@@ -257,8 +287,14 @@ fn a_node_that_stops_renewing_is_lost_after_its_lease_and_fenced_for_good() {
         }
         assert!(elapsed_ms(&env, last_renewal_ns) >= u64::from(LEASE_MS), "C2: never before the lease has ended");
         assert_eq!(code(cluster.node_operate("n2", renew(lost.incarnation)).await), RefusalCode::Fenced);
-        let watch =
-            NodeRequest::WatchView { incarnation: lost.incarnation, have_index: 0, wait_ms: 0, have_topics: None };
+        let watch = NodeRequest::WatchView {
+            incarnation: lost.incarnation,
+            have_index: 0,
+            wait_ms: 0,
+            have_topics: None,
+            have_borders: None,
+            have_provenance: Vec::new(),
+        };
         assert_eq!(code(cluster.node_operate("n2", watch).await), RefusalCode::Fenced);
         let back = cluster.join("n2", 2).await.unwrap();
         assert_eq!(back.node, lost.node);
@@ -312,14 +348,27 @@ fn a_set_is_scaled_and_deleted_through_its_node() {
             let shards = view.shards.iter().map(|s| Released { set: s.set, index: s.index, epoch: s.epoch }).collect();
             let report = NodeRequest::ReportReleased { incarnation, shards, deadline_ms: 1000 };
             cluster.node_operate("n1", report).await.unwrap();
-            let watch = NodeRequest::WatchView { incarnation, have_index: view.index, wait_ms: 200, have_topics: None };
+            let watch = NodeRequest::WatchView {
+                incarnation,
+                have_index: view.index,
+                wait_ms: 200,
+                have_topics: None,
+                have_borders: None,
+                have_provenance: Vec::new(),
+            };
             if let NodeAnswer::ViewChanged(change) = cluster.node_operate("n1", watch).await.unwrap() {
                 view = view.changed(change).expect("it leads to the view");
             }
         }
         let have_index = view.index;
-        let watch =
-            NodeRequest::WatchView { incarnation: joined.incarnation, have_index, wait_ms: 50, have_topics: None };
+        let watch = NodeRequest::WatchView {
+            incarnation: joined.incarnation,
+            have_index,
+            wait_ms: 50,
+            have_topics: None,
+            have_borders: None,
+            have_provenance: Vec::new(),
+        };
         let unchanged = cluster.node_operate("n1", watch).await.unwrap();
         assert_eq!(unchanged, NodeAnswer::Unchanged { index: have_index });
         let leave = NodeRequest::Leave { incarnation: joined.incarnation, deadline_ms: 1000 };
@@ -333,8 +382,14 @@ fn a_waiting_watch_is_answered_when_something_changes() {
     with_cluster(1, |env, cluster| async move {
         let joined = cluster.join("n1", 1).await.unwrap();
         let incarnation = joined.incarnation;
-        let watch =
-            NodeRequest::WatchView { incarnation, have_index: joined.index, wait_ms: 10_000, have_topics: None };
+        let watch = NodeRequest::WatchView {
+            incarnation,
+            have_index: joined.index,
+            wait_ms: 10_000,
+            have_topics: None,
+            have_borders: None,
+            have_provenance: Vec::new(),
+        };
         let began_ns = env.monotonic_ns();
         let (view, created) = tokio::join!(cluster.node_operate("n1", watch), async {
             env.sleep(Duration::from_millis(100)).await;
@@ -351,7 +406,12 @@ fn a_waiting_watch_is_answered_when_something_changes() {
 fn roles_names_and_bytes_that_do_not_fit_are_refused() {
     with_cluster(1, |_, cluster| async move {
         cluster.leader().await;
-        let caller = ringfleet_coordinator::service::Caller { role: Role::Node, name: "n1".into() };
+        let caller = ringfleet_coordinator::service::Caller {
+            role: Role::Node,
+            name: "n1".into(),
+            key: None,
+            claims: Default::default(),
+        };
         let service = &cluster.nodes["c1"].service;
         assert!(service.handle(&caller, &ringfleet_coordinator::raft::ping()).await.is_empty(), "C11");
         assert_eq!(service.metrics.raft_denied.get(), 1);
@@ -361,6 +421,8 @@ fn roles_names_and_bytes_that_do_not_fit_are_refused() {
             key_types: false,
             tables: None,
             topics: None,
+            security: None,
+            tenant: None,
             operation: 1,
             deadline_ms: 1000,
             verb,
@@ -384,7 +446,12 @@ fn roles_names_and_bytes_that_do_not_fit_are_refused() {
         assert_eq!(code(cluster.node_ask("c1", "n9", &renew(joined.incarnation)).await), RefusalCode::Fenced, "C11");
 
         let service = &cluster.nodes["c1"].service;
-        let caller = |role, name: &str| ringfleet_coordinator::service::Caller { role, name: name.into() };
+        let caller = |role, name: &str| ringfleet_coordinator::service::Caller {
+            role,
+            name: name.into(),
+            key: None,
+            claims: Default::default(),
+        };
         let raft = b"RFR1\x01\0\0\0garbage";
         assert!(service.handle(&caller(Role::Node, "c1"), raft).await.is_empty(), "C11: only coordinators");
         assert!(!service.handle(&caller(Role::Coordinator, "c9"), raft).await.is_empty(), "it may lead by now");
@@ -404,6 +471,8 @@ fn sessions_are_looked_up_by_nodes() {
             key_types: false,
             tables: None,
             topics: None,
+            security: None,
+            tenant: None,
             operation: 5,
             deadline_ms: 1000,
             verb: AdminVerb::OpenSession,
@@ -433,6 +502,8 @@ fn sessions_are_kept_and_closed_by_who_opened_them_and_by_nobody_else() {
                         key_types: false,
                         tables: None,
                         topics: None,
+                        security: None,
+                        tenant: None,
                         operation: 0,
                         deadline_ms: 5000,
                         verb,

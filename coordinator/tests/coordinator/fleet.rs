@@ -69,6 +69,8 @@ impl Caller {
             key_types: false,
             tables: None,
             topics: None,
+            security: None,
+            tenant: None,
             operation,
             deadline_ms: DEADLINE_MS,
             verb: AdminVerb::Apply { document },
@@ -169,8 +171,14 @@ struct Node {
 
 impl Node {
     async fn watch(&self, have_index: u64) -> Bytes {
-        let request =
-            NodeRequest::WatchView { incarnation: self.incarnation, have_index, wait_ms: 20_000, have_topics: None };
+        let request = NodeRequest::WatchView {
+            incarnation: self.incarnation,
+            have_index,
+            wait_ms: 20_000,
+            have_topics: None,
+            have_borders: None,
+            have_provenance: Vec::new(),
+        };
         self.caller.call(encode(&request).unwrap()).await
     }
 

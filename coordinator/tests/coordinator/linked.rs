@@ -134,6 +134,8 @@ impl Asker {
             key_types: false,
             tables: None,
             topics: None,
+            security: None,
+            tenant: None,
             operation,
             deadline_ms: 250,
             verb,

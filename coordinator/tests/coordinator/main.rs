@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod access;
 mod addresses;
 mod cluster;
 mod damage;
@@ -18,4 +19,5 @@ mod slow_disk;
 mod standing;
 mod store;
 mod suite;
+mod tenants;
 mod watchers;

@@ -194,6 +194,8 @@ fn a_new_coordinator_that_hears_nothing_of_the_leader_does_not_vote() {
                 key_types: false,
                 tables: None,
                 topics: None,
+                security: None,
+                tenant: None,
                 operation,
                 deadline_ms: 1000,
                 verb: add("c4"),

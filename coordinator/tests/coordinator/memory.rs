@@ -66,7 +66,8 @@ impl Transport for Wire {
                 let reason = "no such process".to_owned();
                 return Err(TransportError::Unreachable { peer: peer.name.clone(), reason });
             };
-            let caller = Caller { role: Role::Coordinator, name: self.own.clone() };
+            let caller =
+                Caller { role: Role::Coordinator, name: self.own.clone(), key: None, claims: Default::default() };
             let round_trip = *self.net.round_trip.lock().unwrap();
             let call = async {
                 let mut reply = service.handle(&caller, &request).await.to_vec();
@@ -211,6 +212,7 @@ impl Cluster {
             leases: leases.clone(),
             metrics: Arc::new(Metrics::new().unwrap()),
             views: Views::default(),
+            refusals: Default::default(),
         });
         self.net.services.lock().unwrap().insert(name.into(), Arc::downgrade(&service));
         let (fatal, told) = tokio::sync::watch::channel(None);
@@ -239,13 +241,13 @@ impl Cluster {
     }
 
     pub async fn ask(&self, name: &str, caller: (Role, &str), request: AdminRequest) -> Result<AdminAnswer, Failure> {
-        let caller = Caller { role: caller.0, name: caller.1.into() };
+        let caller = Caller { role: caller.0, name: caller.1.into(), key: None, claims: Default::default() };
         let reply = self.nodes[name].service.handle(&caller, &encode(&request).unwrap()).await;
         decode::<AdminReply>(&reply).unwrap().into()
     }
 
     pub async fn node_ask(&self, name: &str, caller: &str, request: &NodeRequest) -> Result<NodeAnswer, Failure> {
-        let caller = Caller { role: Role::Node, name: caller.into() };
+        let caller = Caller { role: Role::Node, name: caller.into(), key: None, claims: Default::default() };
         let reply = self.nodes[name].service.handle(&caller, &encode(request).unwrap()).await;
         decode::<NodeReply>(&reply).unwrap().into()
     }
@@ -261,6 +263,8 @@ impl Cluster {
                     key_types: false,
                     tables: None,
                     topics: None,
+                    security: None,
+                    tenant: None,
                     operation,
                     deadline_ms: 1000,
                     verb: verb.clone(),
@@ -397,5 +401,12 @@ pub fn renew(incarnation: u64) -> NodeRequest {
 }
 
 pub fn renew_with_clock(incarnation: u64, clock: Option<ClockSample>) -> NodeRequest {
-    NodeRequest::Renew { incarnation, applied_index: 0, clock, load: Load::default(), deadline_ms: 500 }
+    NodeRequest::Renew {
+        incarnation,
+        applied_index: 0,
+        clock,
+        load: Load::default(),
+        have_credentials: 0,
+        deadline_ms: 500,
+    }
 }

@@ -161,12 +161,17 @@ fn a_new_cluster_has_the_newest_rules_and_answers_old_callers_in_their_format() 
             key_types: false,
             tables: None,
             topics: None,
+            security: None,
+            tenant: None,
             operation: 0,
             deadline_ms: 0,
             verb: AdminVerb::Directory { have_index: 0, wait_ms: 0 },
         };
         let request = to_previous(&encode(&request).unwrap()).unwrap();
-        let (service, caller) = (&cluster.nodes["c1"].service, Caller { role: Role::Client, name: "old".into() });
+        let (service, caller) = (
+            &cluster.nodes["c1"].service,
+            Caller { role: Role::Client, name: "old".into(), key: None, claims: Default::default() },
+        );
         let (first, second) = (service.handle(&caller, &request).await, service.handle(&caller, &request).await);
         assert!(is_previous(&first));
         assert_eq!(first.as_ptr(), second.as_ptr(), "transcoded once");

@@ -96,13 +96,15 @@ async fn follow(service: Arc<Service>, have_index: u64, to: mpsc::Sender<Bytes>)
 }
 
 async fn fetch(service: &Service, have_index: u64) -> Bytes {
-    let caller = Caller { role: Role::Client, name: "c".into() };
+    let caller = Caller { role: Role::Client, name: "c".into(), key: None, claims: Default::default() };
     let verb = AdminVerb::Directory { have_index, wait_ms: 20_000 };
     let request = AdminRequest {
         move_to: None,
         key_types: false,
         tables: None,
         topics: None,
+        security: None,
+        tenant: None,
         operation: 0,
         deadline_ms: 20_000,
         verb,

@@ -8,6 +8,7 @@ use ringfleet_commands::app::App;
 use ringfleet_commands::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM};
 use ringfleet_commands::out::{self, Table, thousands};
 use ringfleet_config::error::{CtlError, CtlResult, chain};
+use ringfleet_config::traces;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::cuda::baseline;
 use ringfleet_gpu::process::{GpuConfig, GroupDevice, Kind, ProcessDevice, Wanted, start_group};
@@ -71,9 +72,19 @@ struct Outcome {
     driver_version: u32,
     version: &'static str,
     rows: Vec<Row>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracing: Option<Tracing>,
     /// Why there are no more rows, if some are missing.
     #[serde(skip)]
     cut_short: Option<String>,
+}
+
+/// What `RINGFLEET_TRACE_ONE_IN` has caused.
+#[derive(Debug, Serialize)]
+struct Tracing {
+    one_in: u32,
+    span_bytes: u64,
+    spans_lost: u64,
 }
 
 /// Carries the verb out.
@@ -82,7 +93,7 @@ pub fn run(app: &App, verb: &BenchVerb) -> CtlResult {
         return Err(CtlError::usage("running a cluster benchmark", "it is asynchronous: call the `run` of its module"));
     };
     let attempt = "measuring the device";
-    let outcome = measure(app, args).map_err(|cause| CtlError::failed(attempt, cause))?;
+    let outcome = measure(app, args, traces::sampling()?).map_err(|cause| CtlError::failed(attempt, cause))?;
     out::print(app.global.output, &outcome, table)?;
     if let Some(cause) = outcome.cut_short {
         return Err(CtlError::failed(attempt, cause));
@@ -94,7 +105,7 @@ pub fn run(app: &App, verb: &BenchVerb) -> CtlResult {
     Err(CtlError::failed(attempt, format!("count checks failed: {}", wrong.join(", "))))
 }
 
-fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
+fn measure(app: &App, args: &DeviceArgs, trace_one_in: u32) -> Result<Outcome, String> {
     if let Some(wrong) = args.actors.iter().find(|count| !(1..=1 << 30).contains(*count)) {
         return Err(format!("{wrong} actors; 1 to {} are possible", 1_u64 << 30));
     }
@@ -162,17 +173,19 @@ fn measure(app: &App, args: &DeviceArgs) -> Result<Outcome, String> {
     if let Some(millis) = args.millis {
         plan = plan.lasting(millis);
     }
-    let mut rig = Rig::new(device, types, clock.clone());
+    let mut rig = Rig::new(device, types, clock.clone()).tracing_one_in(trace_one_in);
     let note = |what: &str| tracing::info!(target: "ringfleet::cmd::bench", %what, "measuring");
     let measured = device::run(&mut rig, &plan, &mut rows, note)
         .and_then(|()| device::tiers::run(&mut rig, &plan, wanted.kind() == Kind::Gpu, &mut rows, note));
+    let (bytes, lost) = rig.spans;
+    let tracing = (trace_one_in != 0).then_some(Tracing { one_in: trace_one_in, span_bytes: bytes, spans_lost: lost });
     let stopped = rig.stop();
     let mut ended = measured.and(stopped).map_err(|error| error.to_string());
     if let (Ok(()), Some(gpu)) = (&ended, gpu) {
         ended = launches(gpu, &*clock, &mut rows);
     }
     let version = env!("CARGO_PKG_VERSION");
-    Ok(Outcome { device: name, workers, driver_version, version, rows, cut_short: ended.err() })
+    Ok(Outcome { device: name, workers, driver_version, version, rows, tracing, cut_short: ended.err() })
 }
 
 /// What users do today instead of a message, on the same GPU, which nobody else uses now.
@@ -197,5 +210,8 @@ fn table(outcome: &Outcome) -> String {
             row.check.clone(),
         ]);
     }
-    format!("{}, {} workers\n{}", outcome.device, outcome.workers, table.render())
+    let tracing = outcome.tracing.as_ref().map_or_else(String::new, |Tracing { one_in, span_bytes, spans_lost }| {
+        format!(", one message in {one_in} traced ({span_bytes} bytes of spans, {spans_lost} spans lost)")
+    });
+    format!("{}, {} workers{tracing}\n{}", outcome.device, outcome.workers, table.render())
 }

@@ -22,6 +22,7 @@ pub mod nexmark;
 mod quic;
 pub mod score;
 pub mod start;
+pub mod tenants;
 mod testbed;
 mod threads;
 pub mod topics;

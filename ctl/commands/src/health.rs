@@ -41,8 +41,8 @@ impl fmt::Display for Health {
 /// What the leading coordinator knows.
 pub(crate) struct ClusterState {
     pub status: ClusterStatus,
-    nodes: Vec<NodeInfo>,
-    coordinators: Vec<CoordinatorInfo>,
+    pub nodes: Vec<NodeInfo>,
+    pub coordinators: Vec<CoordinatorInfo>,
     sets: Vec<SetInfo>,
     pub groups: Vec<GroupInfo>,
     /// Why clients wait, for the sets that nodes have named.

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::app::Cluster;
 use crate::cmd::tell::open_session;
 use crate::out::thousands;
-use crate::{actor_types, http};
+use crate::{actor_types, query};
 
 /// Neither command is held up for long by a node that cannot be reached.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -102,7 +102,7 @@ impl HotKeys {
 }
 
 async fn page(cluster: &Cluster, member: &MemberView) -> (String, Option<Vec<HotKeyRow>>) {
-    let text = http::get(&cluster.env, &member.http_addr, "/hotkeys", NODE_TIMEOUT).await;
+    let text = query::page(cluster, member.into(), "/hotkeys", NODE_TIMEOUT).await;
     (member.name.clone(), text.ok().and_then(|text| serde_json::from_str(&text).ok()))
 }
 

@@ -29,6 +29,7 @@ pub mod out;
 pub mod overwrite;
 pub mod query;
 pub mod settings;
+mod survey;
 mod udp_buffers;
 
 use ringfleet_config::{config, error, user_dirs, yaml};

@@ -33,18 +33,22 @@ impl Sample {
 /// A page.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Metrics {
+    /// Sorted by name, and in the order of the page within a name.
     samples: Vec<Sample>,
 }
 
 impl Metrics {
     /// Reads a page; lines that are none are skipped.
     pub fn parse(text: &str) -> Self {
-        Self { samples: text.lines().filter(|line| !line.starts_with('#')).filter_map(sample).collect() }
+        let mut samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).filter_map(sample).collect();
+        samples.sort_by(|a, b| a.name.cmp(&b.name));
+        Self { samples }
     }
 
     /// The samples of this name.
     pub fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Sample> {
-        self.samples.iter().filter(move |sample| sample.name == name)
+        let first = self.samples.partition_point(|sample| sample.name.as_str() < name);
+        self.samples[first..].iter().take_while(move |sample| sample.name == name)
     }
 
     /// The sum over all labels. 0 where there is none.

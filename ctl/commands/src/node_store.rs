@@ -34,7 +34,11 @@ pub async fn choose(env: &Env, setting: Option<&str>, cluster: &str) -> CtlResul
             let Some(data) = crate::user_dirs::data() else { return Ok(None) };
             let opened = async {
                 let options = options(&Location::Folder(data.join("stores").join(cluster)))?;
-                Store::open(env, options.backend.clone()).await.map(|_| options)
+                // A wrong key stops the node when it opens the store, and is no reason to run without one.
+                if options.backend.key_file().is_none() {
+                    Store::prepare(env, options.backend.clone()).await?;
+                }
+                Ok::<_, ringfleet_store::StoreError>(options)
             };
             let warn = |error: &_| tracing::warn!(target: "ringfleet::node_store", %error, "no store, so this node runs no durable set; set --store");
             Ok(opened.await.inspect_err(warn).ok())

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringfleet_proto::control::{
-    AdminAnswer, AdminVerb, CoordinatorInfo, Directory, NodeInfo, NodeState, SetInfo, ShardState, ShardView,
+    AdminAnswer, AdminVerb, CoordinatorInfo, Directory, MemberView, NodeInfo, NodeState, SetInfo, ShardState, ShardView,
 };
 use serde::Serialize;
 
 use crate::app::{Cluster, unexpected};
-use crate::error::CtlResult;
+use crate::error::{CtlError, CtlResult};
 use crate::http;
 use crate::metrics::Metrics;
 
@@ -52,6 +52,31 @@ pub async fn directory(cluster: &Cluster) -> CtlResult<Directory> {
     }
 }
 
+/// Where a node is: its name, and its addresses for data and for HTTP.
+pub(crate) struct PageSource<'a>(&'a str, &'a str, &'a str);
+
+impl<'a> From<&'a NodeInfo> for PageSource<'a> {
+    fn from(node: &'a NodeInfo) -> Self {
+        Self(&node.name, &node.data_addr, &node.http_addr)
+    }
+}
+
+impl<'a> From<&'a MemberView> for PageSource<'a> {
+    fn from(node: &'a MemberView) -> Self {
+        Self(&node.name, &node.data_addr, &node.http_addr)
+    }
+}
+
+/// A page of a node's health port. A tenant is not told where that is, and asks the node for its own part.
+pub(crate) async fn page(cluster: &Cluster, node: PageSource<'_>, path: &str, timeout: Duration) -> CtlResult<String> {
+    let PageSource(name, data_addr, http_addr) = node;
+    if !http_addr.is_empty() {
+        return http::get(&cluster.env, http_addr, path, timeout).await;
+    }
+    let page = cluster.client.node_page(name, data_addr, path, timeout).await;
+    page.map_err(|cause| CtlError::unreachable(format!("reading {path} of node {name}"), cause))
+}
+
 /// How long a node may take to give its metrics.
 const PAGE_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -61,7 +86,7 @@ pub async fn live_nodes_with_metrics(cluster: &Cluster) -> CtlResult<Vec<(NodeIn
     members.retain(|member| member.state == NodeState::Alive);
     let patience = cluster.time_left().min(PAGE_PATIENCE);
     let asked = members.into_iter().map(|member| async move {
-        let page = http::get(&cluster.env, &member.http_addr, "/metrics", patience).await;
+        let page = page(cluster, (&member).into(), "/metrics", patience).await;
         (member, page.ok().map(|text| Metrics::parse(&text)))
     });
     Ok(join_all(asked).await)

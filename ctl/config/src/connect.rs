@@ -133,13 +133,17 @@ fn client_with_window(env: &Env, context: &Context, window: Option<usize>) -> Ct
         .map_err(|error| CtlError::usage(&attempt, chain(&error)))?;
     let mut config = ClientConfig::new(context.cluster.coordinators.clone(), identity);
     config.window = window.unwrap_or(config.window);
-    Client::new(env, config).map_err(|error| CtlError::failed(attempt, chain(&error)))
+    let one_in = crate::traces::sampling()?;
+    let client = Client::new(env, config).map_err(|error| CtlError::failed(attempt, chain(&error)))?;
+    Ok(client.tracing_one_in(one_in))
 }
 
 /// The line and exit code of a failed call.
 pub fn call_error(attempt: &str, error: &CallError) -> CtlError {
     match error {
-        CallError::Refused(refusal) if refusal.code == RefusalCode::NotAllowed => {
+        CallError::Refused(refusal)
+            if refusal.code == RefusalCode::NotAllowed && !refusal.message.ends_with("revoked") =>
+        {
             let hint = "use a context whose credentials have another role";
             CtlError::refused(attempt, format!("{}; {hint}", refusal.message))
         }

@@ -1,10 +1,15 @@
 //! Who may do what (C11): by role in `ringfleet gateway`, and by [`Permit`] in a program that has mounted the routes.
 
-use axum::http::request::Parts;
-use ringfleet_proto::control::{Role, Verb, allowed};
+use std::sync::Arc;
 
-use crate::error::{ApiResult, Code};
+use axum::http::request::Parts;
+use ringfleet_proto::control::audit::Refused;
+use ringfleet_proto::control::{Verb, allowed};
+
+use crate::error::{ApiError, ApiResult, Code};
+use crate::principal::{Denial, Principal};
 use crate::routes::GatewayState;
+use crate::tenants::Tenant;
 
 /// What a request does with a set or topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,11 +27,21 @@ pub enum Action {
 }
 
 impl Action {
-    fn verb(self) -> Verb {
+    pub(crate) fn verb(self) -> Verb {
         match self {
             Self::Tell => Verb::Tell,
             Self::Ask | Self::Read | Self::Subscribe => Verb::Ask,
             Self::Describe => Verb::Types,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Tell => "tell",
+            Self::Ask => "ask",
+            Self::Read => "read",
+            Self::Subscribe => "subscribe",
+            Self::Describe => "describe",
         }
     }
 
@@ -93,7 +108,7 @@ impl Permit {
 }
 
 enum Caller<'a> {
-    Role(Role),
+    Principal(Principal),
     Permit(&'a Permit),
 }
 
@@ -103,21 +118,60 @@ impl GatewayState {
             let missing = || Code::Forbidden.because("the service has given this request no permit");
             return request.extensions.get().map(Caller::Permit).ok_or_else(missing);
         }
-        self.credentials.borrow().role(&self.options, request).map(Caller::Role)
+        self.principal(request).map(Caller::Principal)
     }
 
-    pub(crate) fn authenticate(&self, request: &Parts) -> ApiResult<()> {
-        self.caller(request).map(drop)
+    /// Who makes a request to `ringfleet gateway`.
+    pub(crate) fn principal(&self, request: &Parts) -> ApiResult<Principal> {
+        let credentials = self.credentials.borrow().clone();
+        credentials.identify(self, request).map_err(|denial| self.deny(denial, "authenticate", ""))
+    }
+
+    /// Has a refusal of access recorded in the cluster's audit log.
+    pub(crate) fn deny(&self, Denial { who, key, error }: Denial, action: &str, target: &str) -> ApiError {
+        if matches!(error.code, Code::Unauthenticated | Code::Forbidden) {
+            let (time_ms, key, reason) = (self.env.wall_ms(), key.unwrap_or_default(), error.message.clone());
+            let (action, target) = (action.to_owned(), target.to_owned());
+            self.security.refusals().note(Refused { time_ms, who, key, action, target, reason, count: 1 });
+        }
+        error
+    }
+
+    /// Returns the caller's tenant.
+    pub(crate) fn authenticate(&self, request: &Parts) -> ApiResult<Arc<Tenant>> {
+        match self.caller(request)? {
+            Caller::Principal(principal) => self.tenants.get(principal.grant.tenant.as_deref()),
+            Caller::Permit(_) => self.tenants.get(None),
+        }
+    }
+
+    /// Refuses a caller whose role allows the action on no set or topic at all.
+    pub(crate) fn authorize_role(&self, request: &Parts, action: Action) -> ApiResult<()> {
+        match self.caller(request)? {
+            Caller::Principal(principal) if allowed(principal.grant.role, action.verb()) => Ok(()),
+            _ => self.authorize_in(&*self.authenticate(request)?, request, action, ""),
+        }
     }
 
     /// Goes by the credentials that are valid now, so that a stream which asks again notices a revocation.
-    pub(crate) fn authorize(&self, request: &Parts, action: Action, name: &str) -> ApiResult<()> {
-        let cause = match self.caller(request)? {
-            Caller::Role(role) if allowed(role, action.verb()) => return Ok(()),
+    pub(crate) fn authorize_in(&self, tenant: &Tenant, request: &Parts, action: Action, name: &str) -> ApiResult<()> {
+        let not_allowed = |what| format!("{what} does not allow {} `{name}`", action.words());
+        let principal = match self.caller(request)? {
+            Caller::Principal(principal) => principal,
             Caller::Permit(permit) if permit.allows(action, name) => return Ok(()),
-            Caller::Role(role) => format!("the role {role} may not make this request"),
-            Caller::Permit(_) => format!("the request's permit does not allow {} `{name}`", action.words()),
+            Caller::Permit(_) => return Err(Code::Forbidden.because(not_allowed("the request's permit"))),
         };
-        Err(Code::Forbidden.because(cause))
+        let cause = if !allowed(principal.grant.role, action.verb()) {
+            format!("the role {} may not make this request", principal.grant.role)
+        } else if principal.grant.tenant.as_deref().unwrap_or(self.tenants.own.client.tenant())
+            != tenant.client.tenant()
+        {
+            "the credential has moved to another tenant".to_owned()
+        } else if !principal.grant.covers(action, name) {
+            not_allowed("the token")
+        } else {
+            return Ok(());
+        };
+        Err(self.deny(principal.deny(Code::Forbidden.because(cause)), action.name(), name))
     }
 }

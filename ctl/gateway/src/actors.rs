@@ -10,7 +10,6 @@ use serde_json::Value;
 use crate::access::Action;
 use crate::call::Call;
 use crate::error::{ApiError, ApiResult, Code};
-use crate::routes::Shared;
 
 /// An active actor.
 #[derive(Debug)]
@@ -41,14 +40,21 @@ pub async fn ask(call: &Call, set: &str, key: &str, message: &str, fields: &str)
     Ok(set.decode(reply.kind, reply.payload()))
 }
 
+/// The bytes of the reply, as the actor laid them out.
+pub(crate) async fn ask_bytes(call: &Call, set: &str, key: &str, message: &str, fields: &str) -> ApiResult<Vec<u8>> {
+    call.authorize(Action::Ask, set)?;
+    Ok(send(call, set, key, message, fields).await?.1.payload().to_vec())
+}
+
 /// Does not activate the actor.
 pub async fn state(call: &Call, set: &str, key: &str) -> ApiResult<State> {
     call.authorize(Action::Read, set)?;
+    call.spend(1)?;
     let session = call.session().await?;
     let set = call.set(&session, set).await?;
     let key = keys::find(&session, set.id(), call.key(&set, key)?, call.time_left()).await?;
     let inspecting = session.inspect(set.id(), key.hash, call.time_left());
-    let actor = outcome(&call.shared, &session, inspecting).await?;
+    let actor = outcome(call, &session, inspecting).await?;
     let actor =
         actor.ok_or_else(|| Code::NotActive.because(format!("actor {key} of `{}` is not active", set.view.name)))?;
     let fields = set.decode_state(&actor.state).map_err(|error| Code::Unavailable.because(error))?;
@@ -67,15 +73,21 @@ async fn send(call: &Call, set: &str, key: &str, message: &str, fields: &str) ->
     let (kind, layout) = set.handled(message)?;
     let key = call.key(&set, key)?;
     let payload = encode(&layout, fields).map_err(|error| Code::BadRequest.because(error))?;
+    call.spend(1)?;
     let key = keys::name(&session, set.id(), &key, call.time_left()).await?;
-    let asking = session.ask_bulk(set.id(), key, kind, &payload, call.time_left());
-    let reply = outcome(&call.shared, &session, asking).await?;
+    let asking = async {
+        match crate::traces::continued(call, &session, &set.view.name) {
+            Some(trace) => trace.ask(set.id(), key, kind, &payload, call.time_left()).await,
+            None => session.ask_bulk(set.id(), key, kind, &payload, call.time_left()).await,
+        }
+    };
+    let reply = outcome(call, &session, asking).await?;
     Ok((set, reply))
 }
 
 /// The client retries `Busy` until the deadline, and reports only that the deadline passed. Its counter says why.
 async fn outcome<T>(
-    shared: &Shared,
+    Call { shared, tenant, .. }: &Call,
     session: &Session,
     asking: impl Future<Output = Result<T, AskError>>,
 ) -> ApiResult<T> {
@@ -90,7 +102,7 @@ async fn outcome<T>(
             if matches!(error, AskError::Failed { .. }) {
                 shared.readiness.confirm(shared.env.now());
             }
-            Err(code.because(explain(&shared.client, session, &error).await))
+            Err(code.because(explain(&tenant.client, session, &error).await))
         }
     }
 }

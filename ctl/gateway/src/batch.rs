@@ -1,6 +1,7 @@
 //! Many tells of one message type: a batch, which is sent whole or not at all, and an upload of any length.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_abi::SetId;
@@ -17,6 +18,7 @@ use crate::call::Call;
 use crate::error::{ApiError, ApiResult, Code};
 use crate::routes::Shared;
 use crate::sessions::Borrowed;
+use crate::tenants::Tenant;
 
 pub(crate) const ITEMS_MAX: usize = 10_000;
 const FAILURES_LISTED_MAX: usize = 100;
@@ -77,8 +79,9 @@ pub async fn tell<I>(
             .map_err(|cause| Code::BadRequest.because(format!("item {index}: {cause}")))
     };
     let rows: ApiResult<Vec<_>> = items.into_iter().enumerate().map(located).collect();
+    let rows = rows.and_then(|rows| call.spend(count).map(|()| rows));
     if let Err(error) = async { batch.queue_all(rows?).await }.await {
-        call.shared.sessions.give_back(batch.queued.borrowed);
+        call.tenant.sessions.give_back(batch.queued.borrowed);
         return Err(error);
     }
     batch.queued.finish(&call.shared, Wait::AtMost(call.time_left())).await
@@ -100,7 +103,7 @@ impl Upload {
     /// Takes one of the places for batches.
     pub async fn open(call: &Call, set: &str, message: &str) -> ApiResult<Self> {
         call.authorize(Action::Tell, set)?;
-        let sessions = &call.shared.sessions;
+        let sessions = &call.tenant.sessions;
         let borrowed = sessions.borrow(call.time_left()).await?;
         let found = call.set(&borrowed.session, set).await.and_then(|set| {
             let (kind, layout) = set.handled(message)?;
@@ -116,7 +119,13 @@ impl Upload {
                 return Err(error);
             }
         };
-        let queued = Queued { before: borrowed.session.counters(), borrowed, set: set.id(), keys: Vec::new() };
+        let queued = Queued {
+            before: borrowed.session.counters(),
+            borrowed,
+            tenant: call.tenant.clone(),
+            set: set.id(),
+            keys: Vec::new(),
+        };
         Ok(Self { layout, keys: set.keys(call.key_form), call: call.clone(), set, kind, queued })
     }
 
@@ -130,6 +139,7 @@ impl Upload {
     /// if the future is cancelled.
     pub async fn send(&mut self, rows: &Rows) -> ApiResult<()> {
         self.call.authorize(Action::Tell, &self.set.view.name)?;
+        self.call.spend_waiting(rows.len()).await?;
         let (session, timeout) = (&self.queued.borrowed.session, self.call.timeout);
         let (set, kind) = (self.set.id(), self.kind);
         let (named, refusal) = keys::name_rows(session, set, rows, timeout).await;
@@ -192,6 +202,7 @@ impl Wait {
 
 struct Queued {
     borrowed: Borrowed,
+    tenant: Arc<Tenant>,
     set: SetId,
     /// Those of a batch. An upload keeps none.
     keys: Vec<Key>,
@@ -219,7 +230,7 @@ impl Queued {
                     shared.readiness.confirm(shared.env.now());
                 }
                 let summary = self.summary().await;
-                shared.sessions.give_back(self.borrowed);
+                self.tenant.sessions.give_back(self.borrowed);
                 let _ = report.send(Ok(summary));
             }
             Some(Err(error)) => _ = report.send(Err(Code::Lost.because(error))),
@@ -230,7 +241,7 @@ impl Queued {
                     let _ = report.send(Err(Code::Timeout.because(cause)));
                     shared.env.timeout(DRAIN_TIMEOUT, session.flush()).await
                 };
-                if !matches!(shared.sessions.while_overdue(self.set, draining).await, Ok(Ok(()))) {
+                if !matches!(self.tenant.sessions.while_overdue(self.set, draining).await, Ok(Ok(()))) {
                     let counters = session.counters();
                     tracing::warn!(set = %self.set, counters.lost, outstanding = counters.outstanding(), "gave up on a batch");
                 }

@@ -43,7 +43,7 @@ pub async fn mark_as_data(mut response: Response) -> Response {
 fn preflight() -> Response {
     let headers = [
         (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"),
-        (header::ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, last-event-id"),
+        (header::ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, last-event-id, traceparent, tracestate"),
         (header::ACCESS_CONTROL_MAX_AGE, "600"),
     ];
     (StatusCode::NO_CONTENT, headers).into_response()
@@ -60,6 +60,7 @@ fn allowed_origin(options: &Options, headers: &HeaderMap) -> ApiResult<Option<He
     let refused = || Code::Forbidden.because("requests from this web page need `ringfleet gateway --allow-origin`");
     match headers.get(ORIGIN) {
         Some(origin) if options.allowed_origins.iter().any(|allowed| allowed == origin) => Ok(Some(origin.clone())),
+        Some(origin) if options.console.is_some() && is_own(options, origin, headers) => Ok(None),
         Some(_) => Err(refused()),
         // Images, frames and links send no Origin, and could hold a subscription open.
         None if headers.get("sec-fetch-site").is_some_and(|site| site != "none" && site != "same-origin") => {
@@ -67,6 +68,12 @@ fn allowed_origin(options: &Options, headers: &HeaderMap) -> ApiResult<Option<He
         }
         None => Ok(None),
     }
+}
+
+/// Whether the page came from this gateway. Browsers name the origin of every POST, also to the page's own server.
+fn is_own(options: &Options, origin: &HeaderValue, headers: &HeaderMap) -> bool {
+    let scheme: &[u8] = if options.tls.is_some() { b"https://" } else { b"http://" };
+    headers.get(HOST).is_some_and(|host| origin.as_bytes().strip_prefix(scheme) == Some(host.as_bytes()))
 }
 
 fn is_loopback(host: &HeaderValue) -> bool {

@@ -15,6 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::access::Action;
 use crate::error::{ApiResult, Code};
 use crate::routes::Shared;
+use crate::tenants::Tenant;
 
 /// The longest timeout that a request may ask for, unless the default is longer.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -29,6 +30,8 @@ pub struct Call {
     pub shared: Shared,
     /// How its keys are read.
     pub key_form: KeyForm,
+    /// The caller's.
+    pub(crate) tenant: Arc<Tenant>,
     pub(crate) parts: Arc<Parts>,
     pub(crate) timeout: Duration,
     deadline: Instant,
@@ -38,7 +41,7 @@ pub struct Call {
 impl Call {
     /// Authenticates a request by its headers and extensions, and takes a slot for it.
     pub fn admit(shared: &Shared, parts: Parts) -> ApiResult<Self> {
-        shared.authenticate(&parts)?;
+        let tenant = shared.authenticate(&parts)?;
         let slot = shared.requests.clone().try_acquire_owned().map_err(|_| {
             Code::Busy.because(format!("the gateway has {} requests in progress", shared.options.requests_max))
         })?;
@@ -46,6 +49,7 @@ impl Call {
         Ok(Self {
             shared: shared.clone(),
             key_form: KeyForm::Auto,
+            tenant,
             parts: Arc::new(parts),
             timeout,
             deadline: shared.env.now() + timeout,
@@ -55,7 +59,12 @@ impl Call {
 
     /// Refuses unless the caller may do this with the set or topic of this name.
     pub fn authorize(&self, action: Action, name: &str) -> ApiResult<()> {
-        self.shared.authorize(&self.parts, action, name)
+        self.shared.authorize_in(&self.tenant, &self.parts, action, name)
+    }
+
+    /// Refuses early, before the name is known. The operation checks again.
+    pub fn authorize_role(&self, action: Action) -> ApiResult<()> {
+        self.shared.authorize_role(&self.parts, action)
     }
 
     /// The longest timeout that a caller may ask for.
@@ -100,12 +109,12 @@ impl Call {
     }
 
     pub(crate) async fn session(&self) -> ApiResult<Session> {
-        self.shared.sessions.shared(self.time_left()).await
+        self.tenant.sessions.shared(self.time_left()).await
     }
 
     /// The set of this name, as `session` knows it.
     pub(crate) async fn set(&self, session: &Session, name: &str) -> ApiResult<NamedSet> {
-        Ok(NamedSet::find(&self.shared.client, session, name, self.time_left()).await?)
+        Ok(NamedSet::find(&self.tenant.client, session, name, self.time_left()).await?)
     }
 
     pub(crate) fn key(&self, set: &NamedSet, key: &str) -> ApiResult<Key> {

@@ -1,8 +1,8 @@
-//! The TLS certificate and bearer tokens, reloaded when their files change, and the role of a caller (C11).
+//! The TLS certificate and bearer tokens, reloaded when their files change, and who a caller is (C11).
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::http::HeaderMap;
@@ -12,8 +12,9 @@ use ring::hmac;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_config::yaml;
 use ringfleet_env::Disk;
-use ringfleet_link::PeerId;
+use ringfleet_link::{PeerId, key_digest};
 use ringfleet_proto::control::Role;
+use ringfleet_proto::control::credentials::{Credential, Holder};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -22,15 +23,46 @@ use serde::Deserialize;
 
 use crate::Options;
 use crate::error::{ApiResult, Code};
-use crate::routes::Shared;
+use crate::oidc::Provider;
+use crate::principal::{Denial, Grant, Principal, is_for_users};
+use crate::routes::{GatewayState, Shared};
 use crate::tickets::{self, Ticket, TokenId};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const TOKEN_BYTES_MIN: usize = 24;
 
+static ANYBODY: LazyLock<Principal> = LazyLock::new(|| Principal::new("anonymous", Arc::new(Grant::of(Role::Client))));
+
 /// The certificate that a connection presented. TLS has verified it.
 #[derive(Clone, Debug)]
 pub struct ClientCertificate(pub(crate) CertificateDer<'static>);
+
+impl ClientCertificate {
+    fn identify(&self, gateway: &GatewayState) -> Result<Principal, Denial> {
+        let peer = PeerId::of_certificate(&self.0).ok().filter(|peer| peer.cluster() == gateway.options.cluster);
+        let tenancy = peer.as_ref().map(|peer| peer.tenancy().clone()).unwrap_or_default();
+        let holder =
+            peer.and_then(|peer| Some(Holder { role: Role::from_name(peer.role().as_str())?, name: peer.full_name() }));
+        let holder = holder.filter(|holder| is_for_users(holder.role)).ok_or_else(|| {
+            Code::Forbidden.because("the certificate is not of a client, viewer or operator of this cluster")
+        })?;
+        let view = gateway.security.view(gateway.env.now())?;
+        let listed = |names: &Vec<String>| tenancy.is_limited().then(|| names.clone());
+        let grant = Arc::new(Grant {
+            role: holder.role,
+            tenant: Some(tenancy.tenant().to_owned()),
+            sets: listed(&tenancy.sets),
+            topics: listed(&tenancy.topics),
+            messages_per_second: view.rate_limit(&holder),
+        });
+        let principal = Principal { who: holder.to_string().into(), key: key_digest(&self.0), grant };
+        let credential = Credential { holder, key: principal.key.clone() };
+        if view.is_revoked(&credential) {
+            return Err(principal.deny(Code::Unauthenticated.because(credential.revoked())));
+        }
+        Ok(principal)
+    }
+}
 
 /// Marks a request whose ticket is valid, with the digest of the token that signed it.
 #[derive(Clone, Debug)]
@@ -38,8 +70,8 @@ pub struct TicketHolder(Vec<u8>);
 
 /// What a bearer token stands for.
 #[derive(Debug)]
-struct Grant {
-    role: Role,
+struct Known {
+    principal: Principal,
     ticket_key: hmac::Key,
 }
 
@@ -49,7 +81,8 @@ pub struct Credentials {
     /// The same, but it negotiates HTTP/2.
     pub tls_for_grpc: Option<Arc<ServerConfig>>,
     /// Keyed by SHA-256, so that the time of a lookup says nothing about a token.
-    tokens: HashMap<Vec<u8>, Grant>,
+    tokens: HashMap<Vec<u8>, Known>,
+    oidc: Option<Provider>,
     /// The files that these were made from.
     contents: Vec<Vec<u8>>,
 }
@@ -65,7 +98,11 @@ struct TokenFile {
 struct Token {
     name: String,
     role: Role,
+    tenant: Option<String>,
     token: String,
+    sets: Option<Vec<String>>,
+    topics: Option<Vec<String>>,
+    messages_per_second: Option<u64>,
 }
 
 impl Credentials {
@@ -80,6 +117,7 @@ impl Credentials {
         if let Some(path) = &options.tokens {
             loaded.tokens = parse_tokens(&path.display().to_string(), &read(path)?)?;
         }
+        loaded.oidc = options.oidc.as_deref().map(|path| Provider::load(path, &mut read)).transpose()?;
         if let Some((chain, key)) = &options.tls {
             let client_ca = options.client_ca.as_deref().map(&mut read).transpose()?;
             let attempt = format!("using the certificate {} with the key {}", chain.display(), key.display());
@@ -94,46 +132,38 @@ impl Credentials {
 
     /// A ticket takes precedence over a bearer token, and that over a certificate. A gateway without credentials takes everybody
     /// for a client.
-    pub fn role(&self, options: &Options, request: &Parts) -> ApiResult<Role> {
-        if !options.needs_credentials() {
-            return Ok(Role::Client);
+    pub fn identify(&self, gateway: &GatewayState, request: &Parts) -> Result<Principal, Denial> {
+        if !gateway.options.needs_credentials() {
+            return Ok(ANYBODY.clone());
         }
         if let Some(TicketHolder(token)) = request.extensions.get::<TicketHolder>() {
-            return self.tokens.get(token).map(|grant| grant.role).ok_or_else(tickets::invalid);
+            return Ok(self.tokens.get(token).ok_or_else(tickets::invalid)?.principal.clone());
         }
         if request.headers.contains_key(AUTHORIZATION) {
-            let role = self.bearer(&request.headers).map(|(_, grant)| grant.role);
-            return role
-                .ok_or_else(|| Code::Unauthenticated.because("the Authorization header has no valid bearer token"));
+            let token = bearer(&request.headers).unwrap_or_default();
+            let digest = digest(token);
+            return match (self.tokens.get(&digest), &self.oidc) {
+                (Some(known), _) => Ok(known.principal.clone()),
+                (None, Some(provider)) => provider.identify(token, digest, gateway.env.wall_ms()),
+                _ => Err(Code::Unauthenticated.because("the Authorization header has no valid bearer token").into()),
+            };
         }
         let missing = "send `Authorization: Bearer TOKEN` or a client certificate";
         let peer = request.extensions.get::<ClientCertificate>();
-        let ClientCertificate(certificate) = peer.ok_or_else(|| Code::Unauthenticated.because(missing))?;
-        let peer = PeerId::of_certificate(certificate).ok().filter(|peer| peer.cluster() == options.cluster);
-        let role = peer.and_then(|peer| Role::from_name(peer.role().as_str())).filter(|role| is_for_users(*role));
-        role.ok_or_else(|| {
-            Code::Forbidden.because("the certificate is not of a client, viewer or operator of this cluster")
-        })
-    }
-
-    /// The digest and grant of a request's bearer token.
-    fn bearer(&self, headers: &HeaderMap) -> Option<(&Vec<u8>, &Grant)> {
-        let words = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ');
-        let (_, token) = words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))?;
-        self.tokens.get_key_value(&digest(token.trim()))
+        peer.ok_or_else(|| Code::Unauthenticated.because(missing))?.identify(gateway)
     }
 
     /// What signs tickets for a request's bearer token.
     pub fn signer(&self, headers: &HeaderMap) -> Option<(TokenId, hmac::Key)> {
-        let (digest, grant) = self.bearer(headers)?;
-        Some((*digest.first_chunk()?, grant.ticket_key.clone()))
+        let (digest, known) = self.tokens.get_key_value(&digest(bearer(headers)?))?;
+        Some((*digest.first_chunk()?, known.ticket_key.clone()))
     }
 
     pub fn redeem(&self, ticket: &str, topic: &str, now_unix_ms: u64) -> ApiResult<TicketHolder> {
         let ticket = Ticket::decode(ticket).ok_or_else(tickets::invalid)?;
         let signer = self.tokens.iter().find(|(digest, _)| digest.starts_with(&ticket.token));
-        let (digest, grant) = signer.ok_or_else(tickets::invalid)?;
-        ticket.verify(&grant.ticket_key, topic, now_unix_ms)?;
+        let (digest, known) = signer.ok_or_else(tickets::invalid)?;
+        ticket.verify(&known.ticket_key, topic, now_unix_ms)?;
         Ok(TicketHolder(digest.clone()))
     }
 }
@@ -163,27 +193,32 @@ pub async fn reload(shared: Shared) {
     }
 }
 
-fn is_for_users(role: Role) -> bool {
-    matches!(role, Role::Client | Role::Viewer | Role::Operator)
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let words = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ');
+    words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim())
 }
 
 fn digest(token: &str) -> Vec<u8> {
     ring::digest::digest(&ring::digest::SHA256, token.as_bytes()).as_ref().to_vec()
 }
 
-fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Grant>> {
+fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Known>> {
     let attempt = format!("reading {path}");
     let text = yaml::decode(bytes).map_err(|error| CtlError::usage(&attempt, error))?;
     // An empty file may be half-written. `tokens: []` revokes every token.
     let file: TokenFile = yaml::single(path, &text)?.ok_or_else(|| CtlError::usage(&attempt, "the file is empty"))?;
     let mut tokens = HashMap::new();
-    for Token { name, role, token } in file.tokens {
-        let grant = Grant { role, ticket_key: hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes()) };
-        let cause = if !is_for_users(role) {
-            "must have the role client, viewer or operator".to_owned()
+    for Token { name, role, tenant, token, sets, topics, messages_per_second } in file.tokens {
+        let principal = Principal::new(
+            format!("token/{name}"),
+            Arc::new(Grant { role, tenant, sets, topics, messages_per_second }),
+        );
+        let known = Known { principal, ticket_key: hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes()) };
+        let cause = if let Err(cause) = known.principal.grant.check() {
+            cause.to_owned()
         } else if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             format!("must have at least {TOKEN_BYTES_MIN} ASCII characters and no spaces")
-        } else if tokens.insert(digest(&token), grant).is_some() {
+        } else if tokens.insert(digest(&token), known).is_some() {
             "equals an earlier one".to_owned()
         } else {
             continue;
@@ -235,6 +270,8 @@ mod tests {
         for (text, cause) in [
             (String::new(), "the file is empty"),
             (format!("tokens: [{}]", good.replace("client", "node")), "token `a` must have the role"),
+            (format!("tokens: [{}]", good.replace("client", "viewer, sets: [a]")), "token `a` lists sets or topics"),
+            (format!("tokens: [{}]", good.replace("client", "client, messages_per_second: 0")), "at least 1 message"),
             (format!("tokens: [{}]", good.replace("xyz", "")), "token `a` must have at least 24"),
             (format!("tokens: [{good}, {}]", good.replace("a,", "b,")), "token `b` equals an earlier one"),
         ] {

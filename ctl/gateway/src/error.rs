@@ -7,6 +7,7 @@ use ringfleet_abi::Verdict;
 use ringfleet_client::{AskError, CallError, KeyError, RefusedReason, TellError};
 use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::chain;
+use ringfleet_proto::control::RefusalCode;
 use serde_json::{Value, json};
 
 /// The `code` of an error.
@@ -191,7 +192,13 @@ impl From<KeyError> for ApiError {
 
 impl From<CallError> for ApiError {
     fn from(error: CallError) -> Self {
-        Code::Unavailable.because(chain(&error))
+        let code = match &error {
+            CallError::Refused(it) if matches!(it.code, RefusalCode::NotAllowed | RefusalCode::UnsupportedTenant) => {
+                Code::Forbidden
+            }
+            _ => Code::Unavailable,
+        };
+        code.because(chain(&error))
     }
 }
 

@@ -39,9 +39,12 @@ impl States {
     /// Takes one of the places for batches, because an export buffers as much.
     pub async fn open(call: &Call, set: &str) -> ApiResult<Self> {
         call.authorize(Action::Read, set)?;
-        let place = call.shared.sessions.place(call.time_left()).await?;
+        let place = call.tenant.sessions.place(call.time_left()).await?;
         let session = call.session().await?;
         let set = call.set(&session, set).await?;
+        if set.view.name.contains('/') {
+            return Err(Code::Forbidden.because(format!("set `{}` is granted, which allows no reads", set.view.name)));
+        }
         let export = session.export(set.id(), call.timeout).map_err(|error| Code::of_tell(&error).because(error))?;
         Ok(Self { set, call: call.clone(), session, export, _place: place })
     }

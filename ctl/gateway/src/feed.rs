@@ -16,6 +16,7 @@ use crate::call::Call;
 use crate::credentials::Credentials;
 use crate::error::{ApiResult, Code};
 use crate::routes::Shared;
+use crate::tenants::Tenant;
 
 /// An item of a feed.
 #[derive(Debug)]
@@ -49,6 +50,7 @@ pub struct Message {
 /// One of the gateway's places for subscriptions, and who has it.
 pub(crate) struct Subscriber {
     pub shared: Shared,
+    pub tenant: Arc<Tenant>,
     request: Arc<Parts>,
     topic: String,
     credentials: watch::Receiver<Arc<Credentials>>,
@@ -63,7 +65,14 @@ impl Subscriber {
         let slot = shared.subscriptions.clone().try_acquire_owned().map_err(|_| {
             Code::Busy.because(format!("the gateway has {} open subscriptions", shared.options.subscriptions_max))
         })?;
-        Ok(Self { shared, request: call.parts.clone(), topic: topic.to_owned(), credentials, _slot: slot })
+        Ok(Self {
+            shared,
+            tenant: call.tenant.clone(),
+            request: call.parts.clone(),
+            topic: topic.to_owned(),
+            credentials,
+            _slot: slot,
+        })
     }
 
     /// Waits for `next`, unless the subscription has to end first.
@@ -76,9 +85,11 @@ impl Subscriber {
                 Ok(()) = self.credentials.changed() => {}
                 next = &mut next => return Ok(next),
             }
-            self.shared.authorize(&self.request, Action::Subscribe, &self.topic).map_err(|error| match error.code {
-                Code::Forbidden => Code::Forbidden.because("the token's role may no longer subscribe"),
-                _ => error,
+            self.shared.authorize_in(&self.tenant, &self.request, Action::Subscribe, &self.topic).map_err(|error| {
+                match error.code {
+                    Code::Forbidden => Code::Forbidden.because("the credential may no longer subscribe"),
+                    _ => error,
+                }
             })?;
         }
     }
@@ -96,7 +107,7 @@ impl Feed {
     pub async fn open(call: &Call, topic: &str, when_slow: WhenSlow) -> ApiResult<Self> {
         let subscriber = Subscriber::admit(call, topic)?;
         let session = call.session().await?;
-        check_topic(&call.shared.client, topic, call.time_left() / 2).await?;
+        check_topic(&call.tenant.client, topic, call.time_left() / 2).await?;
         let subscription = session.subscribe(topic, when_slow, call.time_left()).await;
         Ok(Self { subscriber, session, subscription: subscription.map_err(|error| Code::Unavailable.because(error))? })
     }

@@ -67,7 +67,7 @@ impl History {
     /// Takes the place of a subscription, and holds no slot of a request.
     pub async fn open(call: &Call, topic: &str, beginning: Beginning) -> ApiResult<Self> {
         let subscriber = Subscriber::admit(call, topic)?;
-        let mut reader = call.shared.client.read_topic(topic, Start::Earliest, call.timeout).await?;
+        let mut reader = call.tenant.client.read_topic(topic, Start::Earliest, call.timeout).await?;
         let info = reader.info();
         let offset = match beginning {
             Beginning::At(start) => start.offset_in(info),
@@ -115,9 +115,9 @@ impl History {
 
     /// A set that cannot be looked up now ends the history, so that the caller does not move past a message without its fields.
     async fn find(&mut self, set: &str) -> ApiResult<Option<NamedSet>> {
-        let shared = &self.subscriber.shared;
-        let session = shared.sessions.shared(shared.options.timeout).await?;
-        match NamedSet::find(&shared.client, &session, set, shared.options.timeout).await {
+        let Subscriber { shared, tenant, .. } = &self.subscriber;
+        let session = tenant.sessions.shared(shared.options.timeout).await?;
+        match NamedSet::find(&tenant.client, &session, set, shared.options.timeout).await {
             Err(LookupError::UnknownSet(_)) => Ok(None),
             found => Ok(Some(found?)),
         }
@@ -134,5 +134,21 @@ impl From<TopicError> for ApiError {
             _ => Code::Unavailable,
         };
         code.because(chain(&error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resume_token_is_refused_or_names_the_position_that_it_was_made_of() {
+        let read = |text: &str| text.parse::<Position>().ok().map(|it| (it.topic_id, it.timeline, it.offset));
+        bolero::check!().with_iterations(300).with_type().for_each(|(numbers, rest): &((u64, u64, u64), String)| {
+            let token = Position { topic_id: numbers.0, timeline: numbers.1, offset: numbers.2 }.to_string();
+            assert_eq!(read(&token), Some(*numbers));
+            assert_eq!(read(&format!("{token}.{rest}")), None);
+            assert!(read(rest).is_none() || rest.matches('.').count() == 2);
+        });
     }
 }

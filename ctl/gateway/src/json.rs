@@ -1,5 +1,7 @@
 //! The routes of actors: operations with JSON in and out.
 
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::response::IntoResponse;
 use ringfleet_abi::Hlc;
 use ringfleet_records::batch::Item;
 use ringfleet_records::{Key, Keys, Layout};
@@ -10,6 +12,9 @@ use crate::error::{ApiResult, Code, json_response};
 use crate::request::HttpCall;
 use crate::{actors, batch};
 
+/// An ask that accepts only this gets the bytes of the reply, which for an array of floats are a third of its JSON.
+const BYTES: &str = "application/octet-stream";
+
 pub async fn tell(request: HttpCall) -> ApiResult {
     let (call, path, fields) = request.with_json(Action::Tell).await?;
     actors::tell(&call, path.named("set"), path.named("key"), path.named("message"), &fields).await?;
@@ -18,6 +23,10 @@ pub async fn tell(request: HttpCall) -> ApiResult {
 
 pub async fn ask(request: HttpCall) -> ApiResult {
     let (call, path, fields) = request.with_json(Action::Ask).await?;
+    if call.parts.headers.get(ACCEPT).is_some_and(|accepted| accepted == BYTES) {
+        let reply = actors::ask_bytes(&call, path.named("set"), path.named("key"), path.named("message"), &fields);
+        return Ok(([(CONTENT_TYPE, BYTES)], reply.await?).into_response());
+    }
     let (message, fields) =
         actors::ask(&call, path.named("set"), path.named("key"), path.named("message"), &fields).await?;
     Ok(json_response(&json!({ "message": message, "fields": fields })))

@@ -12,6 +12,7 @@ pub mod batch;
 mod browser;
 mod call;
 mod connections;
+pub mod console;
 mod credentials;
 mod error;
 pub mod export;
@@ -19,16 +20,25 @@ pub mod feed;
 mod health;
 pub mod history;
 mod json;
+mod listing;
 mod metrics;
 mod mounted;
+mod oidc;
 mod openapi;
+mod principal;
+mod privilege;
+mod rates;
 mod readiness;
 mod request;
 mod routes;
+mod security;
 mod server;
 mod sessions;
+mod tables;
+mod tenants;
 mod tickets;
 mod topics;
+mod traces;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -47,16 +57,20 @@ pub use server::{Accepted, BoxError, Gateway, Grpc, Io};
 /// Where the gateway listens, whom it admits, and its limits.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// An address other than loopback needs `tls`, and `tokens` or `client_ca`.
+    /// An address other than loopback needs `tls`, and `tokens`, `oidc` or `client_ca`.
     pub listen: SocketAddr,
     /// A second port, for gRPC. The same rule applies to its address.
     pub grpc: Option<Grpc>,
+    /// Also serves the web console, whose pages may call the gateway.
+    pub console: Option<console::Console>,
     /// Where to serve probes and metrics, without TLS or credentials.
     pub health: Option<SocketAddr>,
     /// The server's certificate chain and private key, as PEM files.
     pub tls: Option<(PathBuf, PathBuf)>,
     /// A YAML file of bearer tokens and their roles.
     pub tokens: Option<PathBuf>,
+    /// A YAML file with the issuer, key set and rules for OIDC tokens.
+    pub oidc: Option<PathBuf>,
     /// Admits client certificates that this CA issued for `cluster`.
     pub client_ca: Option<PathBuf>,
     /// The name of the cluster.
@@ -82,9 +96,11 @@ impl Default for Options {
         Self {
             listen: (Ipv4Addr::LOCALHOST, 7480).into(),
             grpc: None,
+            console: None,
             health: None,
             tls: None,
             tokens: None,
+            oidc: None,
             client_ca: None,
             cluster: String::new(),
             allowed_origins: Vec::new(),
@@ -101,6 +117,6 @@ impl Default for Options {
 
 impl Options {
     fn needs_credentials(&self) -> bool {
-        self.tokens.is_some() || self.client_ca.is_some()
+        self.tokens.is_some() || self.oidc.is_some() || self.client_ca.is_some()
     }
 }

@@ -16,7 +16,8 @@ use ringfleet_env::Instant;
 use crate::error::Code;
 use crate::routes::{GatewayState, Shared};
 
-const ROUTES: [&str; 8] = ["tell", "ask", "batch", "state", "subscribe", "ticket", "openapi", "other"];
+const ROUTES: [&str; 12] =
+    ["tell", "ask", "batch", "state", "list", "table", "trace", "console", "subscribe", "ticket", "openapi", "other"];
 const BUCKETS_SECONDS: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
 
@@ -32,6 +33,12 @@ pub struct Metrics {
     pub refused: IntCounter,
     pub handshake_failed: IntCounter,
     pub credentials_stale: IntGauge,
+    pub contexts_lost: IntCounter,
+    pub rated: IntCounterVec,
+    pub throttled: IntCounterVec,
+    /// The same by tenant.
+    pub tenant_rated: IntCounterVec,
+    pub tenant_throttled: IntCounterVec,
     /// Connections that the port for probes and metrics has refused.
     pub health_refused: Arc<AtomicU64>,
 }
@@ -56,6 +63,15 @@ impl Metrics {
         let durations = HistogramOpts::new("ringfleet_gateway_request_duration_seconds", "Time until the response.");
         let durations = register(&registry, HistogramVec::new(durations.buckets(BUCKETS_SECONDS.into()), &["route"])?)?;
         let stale = IntGauge::new("ringfleet_gateway_credentials_stale", "1 while a credentials file is invalid.")?;
+        let lost =
+            IntCounter::new("ringfleet_gateway_traceparents_lost_total", "Sampled headers that no node has taken.")?;
+        let by = &["credential"];
+        let rated = counters("ringfleet_gateway_credential_messages_total", "Messages counted against a limit.", by)?;
+        let throttled = counters("ringfleet_gateway_credential_throttled_total", "Times that a limit was hit.", by)?;
+        let by = &["tenant"];
+        let tenant_rated =
+            counters("ringfleet_gateway_tenant_messages_total", "Messages counted against a limit.", by)?;
+        let tenant_throttled = counters("ringfleet_gateway_tenant_throttled_total", "Times that a limit was hit.", by)?;
         // A rate misses the first increase of a series that did not start at zero.
         for &route in ROUTES.iter().chain(routes) {
             for code in ["ok", Code::Busy.name(), Code::Lost.name(), Code::Unavailable.name(), Code::Timeout.name()] {
@@ -65,6 +81,7 @@ impl Metrics {
         Ok(Self {
             requests,
             durations,
+            contexts_lost: register(&registry, lost)?,
             messages: events.with_label_values(&["message"]),
             gaps: events.with_label_values(&["gap"]),
             rows_told: rows.with_label_values(&["put"]),
@@ -73,6 +90,10 @@ impl Metrics {
             refused: dropped.with_label_values(&["refused"]),
             handshake_failed: dropped.with_label_values(&["handshake"]),
             credentials_stale: register(&registry, stale)?,
+            rated,
+            throttled,
+            tenant_rated,
+            tenant_throttled,
             health_refused: Arc::default(),
             registry,
         })
@@ -112,6 +133,10 @@ fn route(method: &Method, path: &str) -> Option<&'static str> {
         ["v1", "sets", _, "actors", _, "ask", _] => "ask",
         ["v1", "sets", _, "tell", _] => "batch",
         ["v1", "sets", _, "actors", _] => "state",
+        ["v1", "sets", _, "actors"] => "list",
+        ["v1", "tables", _] => "table",
+        ["v1", "traces", _] | ["v1", "sets", _, "traces"] => "trace",
+        ["console", ..] => "console",
         ["v1", "topics", _] => "subscribe",
         ["v1", "topics", _, "tickets"] => "ticket",
         ["openapi.json"] => "openapi",

@@ -36,7 +36,7 @@ impl Mounted {
 
     /// The session that asks share. One that has ended is replaced.
     pub async fn session(&self) -> ApiResult<Session> {
-        self.shared.sessions.shared(self.shared.options.timeout).await
+        self.shared.tenants.own.sessions.shared(self.shared.options.timeout).await
     }
 
     /// What `/readyz` of a gateway says.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::error::{ApiResult, json_response};
 use crate::request::HttpCall;
-use crate::{batch, export};
+use crate::{batch, export, listing, traces};
 
 pub async fn serve(HttpCall { call, .. }: HttpCall) -> ApiResult {
     let mut document = Document::default();
@@ -69,8 +69,17 @@ impl Document {
 
         let state = self.schema(format!("{name}.state"), Layout::of_state(&set.ty).json_schema());
         let state = about_an_actor(set, json!({ "fields": state, "failure": { "type": ["string", "null"] } }));
+        let list = object(json!({ "actors": { "type": "array", "items": state }, "complete": { "type": "boolean" } }));
+        let mut get = operation(name, "list", "Read the states of active actors", &["timeout_ms"], content(&list));
+        add_limit(&mut get, listing::LIMIT_MAX);
+        self.paths.insert(format!("/v1/sets/{name}/actors"), json!({ "get": get }));
         let get = operation(name, "state", "Read an actor's state without activating it", &one_actor, content(&state));
         self.paths.insert(actor, json!({ "get": get }));
+
+        let list = object(json!({ "traces": spans(), "gaps": gaps() }));
+        let mut get = operation(name, "traces", "List the latest traces", &["timeout_ms"], content(&list));
+        add_limit(&mut get, traces::LIST_MAX);
+        self.paths.insert(format!("/v1/sets/{name}/traces"), json!({ "get": get }));
 
         for topic in &set.ty.topics {
             if let Some(message) = set.sent(topic.kind) {
@@ -112,6 +121,9 @@ impl Document {
             self.paths.insert(format!("/v1/topics/{topic}"), json!({ "get": get }));
         }
         let (text, count) = (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 0 }));
+        let trace = object(json!({ "id": text, "complete": { "type": "boolean" }, "spans": spans(), "gaps": gaps() }));
+        let get = operation("traces", "show", "Read a trace", &["trace", "timeout_ms"], content(&trace));
+        self.paths.insert("/v1/traces/{id}".to_owned(), json!({ "get": get }));
         let key = json!({ "type": ["integer", "string"] });
         let failure = object(json!({ "key": key, "key_hex": text, "reason": text, "message": text }));
         let failures = json!({ "type": "array", "items": failure });
@@ -139,6 +151,7 @@ impl Document {
                 "schemas": self.schemas,
                 "parameters": {
                     "key": { "name": "key", "in": "path", "required": true, "schema": text },
+                    "trace": { "name": "id", "in": "path", "required": true, "schema": text },
                     "key_form": query("key_form", choice(&["auto", "u64", "text"])),
                     "when_slow": query("when_slow", choice(&["skip", "backpressure"])),
                     "on_error": query("on_error", choice(&["status", "event"])),
@@ -172,6 +185,21 @@ fn operation(tag: &str, id: &str, summary: &str, parameters: &[&str], content: V
     })
 }
 
+fn add_limit(operation: &mut Value, maximum: impl serde::Serialize) {
+    if let Some(parameters) = operation["parameters"].as_array_mut() {
+        let schema = json!({ "type": "integer", "minimum": 1, "maximum": maximum });
+        parameters.push(json!({ "name": "limit", "in": "query", "schema": schema }));
+    }
+}
+
+fn spans() -> Value {
+    json!({ "type": "array", "items": { "type": "object", "description": "A span, as `ringfleet trace show -o json` prints it" } })
+}
+
+fn gaps() -> Value {
+    json!({ "type": "array", "items": { "type": "string" } })
+}
+
 fn reference(kind: &str, name: &str) -> Value {
     json!({ "$ref": format!("#/components/{kind}/{name}") })
 }
@@ -196,5 +224,6 @@ fn about_an_actor(set: &NamedSet, mut properties: Value) -> Value {
             properties[*name] = json!({ "type": kind });
         }
     }
+    properties["set"]["const"] = set.view.name.as_str().into();
     object(properties)
 }

@@ -65,13 +65,13 @@ pub async fn monitor(shared: Shared) {
 }
 
 async fn check(shared: &Shared) -> ApiResult<()> {
-    let session = shared.sessions.shared(CHECK_TIMEOUT).await?;
+    let session = shared.tenants.own.sessions.shared(CHECK_TIMEOUT).await?;
     // The leader answers this from memory, once a quorum has confirmed that it leads.
-    match shared.client.call(AdminVerb::KeepSession { session: session.id().0 }, CHECK_TIMEOUT).await {
+    match shared.tenants.own.client.call(AdminVerb::KeepSession { session: session.id().0 }, CHECK_TIMEOUT).await {
         Ok(_) => shared.readiness.confirm_session(shared.env.now(), &session),
         Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UnknownSession => {
             shared.readiness.revoke();
-            shared.sessions.discard().await;
+            shared.tenants.own.sessions.discard().await;
             Err(Code::Unavailable.because("the cluster has forgotten the gateway's session; opening another"))
         }
         Err(error) => Err(error.into()),

@@ -20,6 +20,7 @@ struct Query {
     timeout_ms: Option<String>,
     key_form: Option<String>,
     when_slow: Option<String>,
+    limit: Option<String>,
     /// `topics::subscribe` acts on this and on `ticket`, before there is a call.
     on_error: Option<String>,
     #[serde(rename = "ticket")]
@@ -40,6 +41,7 @@ pub struct HttpCall {
     pub call: Call,
     pub path: Parameters,
     pub when_slow: WhenSlow,
+    pub limit: Option<String>,
     body: Body,
 }
 
@@ -72,15 +74,20 @@ impl FromRequest<Shared> for HttpCall {
             .filter(|timeout| !timeout.is_zero() && *timeout <= longest)
             .ok_or_else(|| Code::BadRequest.because(format!("timeout_ms must be from 1 to {}", longest.as_millis())))?;
         call.set_timeout(timeout);
-        Ok(Self { call, path: Parameters(path), when_slow, body })
+        Ok(Self { call, path: Parameters(path), when_slow, limit: query.limit, body })
     }
 }
 
 impl HttpCall {
     /// Reads the body, if the caller may do this with the set in the path. The timeout starts anew after it.
     pub async fn with_json(self, action: Action) -> ApiResult<(Call, Parameters, String)> {
+        self.call.authorize(action, self.path.named("set"))?;
+        self.json().await
+    }
+
+    /// The same for a request that is already authorised.
+    pub async fn json(self) -> ApiResult<(Call, Parameters, String)> {
         let Self { mut call, path, body, .. } = self;
-        call.authorize(action, path.named("set"))?;
         let media_type = call.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
         if !media_type.is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case("application/json")) {
             return Err(Code::UnsupportedMediaType.because("send `Content-Type: application/json`"));

@@ -12,9 +12,11 @@ use crate::connections::Connections;
 use crate::credentials::Credentials;
 use crate::error::Code;
 use crate::metrics::{self, Metrics};
+use crate::rates::Rates;
 use crate::readiness::Readiness;
-use crate::sessions::Sessions;
-use crate::{Options, browser, health, json, openapi, tickets, topics};
+use crate::security::Security;
+use crate::tenants::Tenants;
+use crate::{Options, browser, console, health, json, listing, openapi, tables, tickets, topics, traces};
 
 /// A handle to the gateway's state.
 pub type Shared = Arc<GatewayState>;
@@ -27,9 +29,12 @@ pub struct GatewayState {
     pub options: Options,
     /// Whether callers have a permit from the program around the routes, instead of a role.
     pub(crate) is_mounted: bool,
-    pub(crate) client: Client,
-    pub(crate) sessions: Sessions,
+    /// For revocations and refusals only. A request uses the client of its tenant.
+    pub(crate) security_client: Client,
+    pub(crate) tenants: Tenants,
     pub(crate) credentials: watch::Sender<Arc<Credentials>>,
+    pub(crate) security: Security,
+    pub(crate) rates: Rates,
     pub(crate) requests: Arc<Semaphore>,
     pub(crate) subscriptions: Arc<Semaphore>,
     pub(crate) connections: Arc<Connections>,
@@ -44,9 +49,11 @@ impl GatewayState {
         Ok(Self {
             env: client.env().clone(),
             is_mounted: false,
-            sessions: Sessions::new(client.clone()),
-            client,
+            tenants: Tenants::new(&client),
+            security_client: client,
             credentials: watch::Sender::new(Arc::new(credentials)),
+            security: Security::default(),
+            rates: Rates::default(),
             requests: Arc::new(Semaphore::new(options.requests_max)),
             subscriptions: Arc::new(Semaphore::new(options.subscriptions_max)),
             connections: Connections::new(options.connections_max, metrics.evicted.clone()),
@@ -95,6 +102,12 @@ pub fn router(shared: &Shared) -> Router {
         .merge(health::probes())
         .route("/v1/topics/{topic}/tickets", post(tickets::issue))
         .route("/openapi.json", get(openapi::serve));
+    let router = router
+        .route("/v1/sets/{set}/actors", get(listing::actors))
+        .route("/v1/sets/{set}/traces", get(traces::list))
+        .route("/v1/traces/{id}", get(traces::show))
+        .route("/v1/tables/{table}", get(tables::describe).post(tables::put));
+    let router = if shared.options.console.is_some() { router.merge(console::routes()) } else { router };
     let router = with_fallbacks(router, "no such route; /openapi.json lists them")
         .layer(middleware::from_fn_with_state(shared.clone(), browser::guard));
     observed(router, shared).with_state(shared.clone())

@@ -26,7 +26,8 @@ use tower_service::Service;
 use crate::connections::{Busy, Connection};
 use crate::credentials::{self, ClientCertificate, Credentials};
 use crate::routes::{self, GatewayState, Shared};
-use crate::{Options, browser, health, readiness};
+use crate::tenants::Tenant;
+use crate::{Options, browser, health, readiness, security};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_BYTES_MAX: usize = 32 << 10;
@@ -102,7 +103,8 @@ impl Gateway {
         let grpc = grpc.transpose()?;
         let state =
             GatewayState::new(client, options, credentials).map_err(|error| CtlError::failed(attempt, error))?;
-        let GatewayState { options, client, sessions, readiness, metrics, .. } = &state;
+        let GatewayState { options, tenants, readiness, metrics, .. } = &state;
+        let Tenant { client, sessions, .. } = &*tenants.own;
         let health = options.health.map(|address| {
             let listen = || {
                 let (listener, refused) = (env.listen_tcp(address)?, metrics.health_refused.clone());
@@ -119,6 +121,7 @@ impl Gateway {
                 // If there is no node, the monitor logs that.
                 let _ = readiness.confirm_session(env.now(), &session);
                 sessions.adopt(session).await;
+                security::refresh(&state).await;
             }
             Err(error @ (CallError::Refused(_) | CallError::Identity(_))) => return Err(call_error(attempt, &error)),
             Err(error) => tracing::warn!(%error, "the cluster is not reachable yet"),
@@ -151,6 +154,7 @@ impl Gateway {
         let Self { shared, listener, grpc, health, .. } = self;
         let (env, options) = (&shared.env, &shared.options);
         let _reload = env.spawn("gateway credentials", credentials::reload(shared.clone())).abort_on_drop();
+        let _security = env.spawn("gateway security", security::follow(shared.clone())).abort_on_drop();
         let _monitor = env.spawn("gateway readiness", readiness::monitor(shared.clone())).abort_on_drop();
         let _health =
             health.map(|(_, port)| env.spawn("gateway health", health::serve(shared.clone(), port)).abort_on_drop());
@@ -178,7 +182,7 @@ impl Gateway {
 fn check(options: &Options) -> Result<(), String> {
     for address in options.grpc.iter().map(|grpc| grpc.listen).chain([options.listen]) {
         if !address.ip().is_loopback() && (options.tls.is_none() || !options.needs_credentials()) {
-            let needs = "--tls-cert and --tls-key, and --tokens or --client-certificates";
+            let needs = "--tls-cert and --tls-key, and --tokens, --oidc or --client-certificates";
             return Err(format!("{} is not a loopback address, so it needs {needs}", address.ip()));
         }
     }

@@ -59,12 +59,15 @@ pub async fn issue(HttpCall { call, path, .. }: HttpCall) -> ApiResult {
     call.authorize(Action::Subscribe, &topic)?;
     let mut signer = None;
     if shared.options.needs_credentials() {
-        let missing = || Code::Forbidden.because("a ticket is issued for a bearer token, not for a certificate");
+        let missing = || {
+            Code::Forbidden
+                .because("a ticket is issued for a bearer token of --tokens, not for a certificate or by OIDC")
+        };
         signer = Some(shared.credentials.borrow().signer(&call.parts.headers).ok_or_else(missing)?);
     }
     // `EventSource` would hide this error from its page.
     let timeout = call.time_left() / 2;
-    check_topic(&shared.client, &topic, timeout).await?;
+    check_topic(&call.tenant.client, &topic, timeout).await?;
     let expires_unix_ms = shared.env.wall_ms() + LIFETIME_MS;
     let path = call.parts.uri.path();
     let mut url = format!("{}?on_error=event", path.strip_suffix("/tickets").unwrap_or(path));

@@ -50,7 +50,8 @@ async fn authenticate(shared: &Shared, request: Request, ticket: Option<&str>) -
     if let Some(ticket) = ticket.filter(|_| shared.options.needs_credentials()) {
         let topic = Path::<String>::from_request_parts(&mut parts, shared).await;
         let Path(topic) = topic.map_err(|rejection| Code::BadRequest.because(rejection.body_text()))?;
-        let holder = shared.credentials.borrow().redeem(ticket, &topic, shared.env.wall_ms())?;
+        let holder = shared.credentials.borrow().redeem(ticket, &topic, shared.env.wall_ms());
+        let holder = holder.map_err(|error| shared.deny(error.into(), "subscribe", &topic))?;
         parts.extensions.insert(holder);
     }
     HttpCall::from_request(Request::from_parts(parts, body), shared).await

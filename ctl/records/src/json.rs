@@ -74,8 +74,15 @@ fn replace_inexact(text: &str, replacement: impl Fn(&str) -> [&str; 3]) -> Cow<'
                 }
             }
             b'-' | b'0'..=b'9' | b'N' | b'I' => {
-                while bytes.get(at).is_some_and(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)) {
+                while bytes.get(at).is_some_and(u8::is_ascii_digit) {
                     at += 1;
+                }
+                let digits_end = at;
+                while let Some(b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'+' | b'-' | b'.') = bytes.get(at) {
+                    at += 1;
+                }
+                if at == digits_end && at - start < 19 {
+                    continue;
                 }
                 let token = &text[start..at];
                 if is_inexact(token) {

@@ -18,6 +18,11 @@ impl Encoder {
     /// Appends the object in `text`, which is read as a line of JSON Lines is. After an error `rows` is as before.
     pub fn encode_json(&self, text: &str, rows: &mut Rows) -> Result<(), Error> {
         let text = text.trim_start_matches('\u{feff}').trim();
+        // A fraction in a flat member fails the parse, so most records without a point need no search for one.
+        let flat = (!text.contains('.')).then(|| Members::parse(text, self.columns())).flatten();
+        if flat.is_some_and(|members| members.is_flat() && self.encode_row(&members, rows).is_ok()) {
+            return Ok(());
+        }
         let exact = json::quote_inexact(text);
         if Members::parse(&exact, self.columns()).is_some_and(|members| self.encode_row(&members, rows).is_ok()) {
             return Ok(());
@@ -50,6 +55,10 @@ impl<'a> Members<'a> {
         // Only the tree can tell a key such as `1.0` from `"1.0"`.
         let is_key_plain = !matches!(&cells[0], Some(Cell::Text(key)) if json::is_inexact(key));
         (is_complete && is_key_plain).then_some(Self(cells))
+    }
+
+    fn is_flat(&self) -> bool {
+        !self.0.iter().any(|cell| matches!(cell, Some(Cell::Nested(_))))
     }
 }
 
@@ -178,7 +187,7 @@ mod tests {
     fn the_parser_without_a_tree_gives_what_the_tree_gives() {
         let numbers =
             ["7", "-0", "-3", "7.0", "\"7.0\"", "\"\\u0037\"", "1e99", "NaN", "null", "true", "\"\"", "[1]", "07"];
-        let pairs = ["[1,2]", "[1,2]", "[1.0,\"2\"]", "\"[1,2]\"", "{}", "3"];
+        let pairs = ["[1,2]", "[1,2]", "[1.0,\"2\"]", "[1e0,2]", "\"[1,2]\"", "{}", "3"];
         let (encoder, mut random, mut accepted) = (encoder(), SmallRng::seed_from_u64(40), 0);
         for _ in 0..3000 {
             let mut members = Vec::new();

@@ -113,8 +113,8 @@ fn admit(shared: &Shared, parts: &Parts, action: Action) -> ApiResult<Call> {
         return Err(Code::UnsupportedMediaType.because("a call is a POST of application/grpc"));
     }
     let mut call = Call::admit(shared, parts.clone())?;
-    // The name is in the message. A role applies to all names, and the operation checks again.
-    call.authorize(action, "")?;
+    // The name is in the message.
+    call.authorize_role(action)?;
     if let Some(value) = parts.headers.get("grpc-timeout") {
         let timeout = value.to_str().ok().and_then(parse_timeout);
         let timeout = timeout.ok_or_else(|| Code::BadRequest.because("the header grpc-timeout is invalid"))?;
@@ -135,5 +135,22 @@ fn parse_timeout(text: &str) -> Option<Duration> {
         "n" => Duration::from_nanos(1),
         _ => return None,
     };
-    unit.checked_mul(digits.parse().ok()?)
+    let is_valid = digits.len() <= 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    unit.checked_mul(digits.parse().ok().filter(|_| is_valid)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_has_up_to_eight_digits_and_a_unit() {
+        assert_eq!(parse_timeout("99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
+        assert_eq!(["", "S", "+5S", "123456789n", "5é", "5s"].map(parse_timeout), [None; 6]);
+        bolero::check!().with_iterations(300).with_type().for_each(|(count, text): &(u32, String)| {
+            let expected = (*count < 100_000_000).then(|| Duration::from_millis((*count).into()));
+            assert_eq!(parse_timeout(&format!("{count}m")), expected);
+            assert!(parse_timeout(text).is_none() || text.is_ascii() && text.len() <= 9);
+        });
+    }
 }

@@ -104,12 +104,18 @@ store:
   secret: ""
   # Instead of url: a ReadWriteMany PersistentVolumeClaim, mounted at /store.
   claim: ""
+  # A Secret whose key `keys` is a file of `ringfleet store add-key`. With it, a new store is encrypted.
+  keysSecret: ""
   # For nodes and the ctl pod. A private CA is trusted once its certificate is mounted in /etc/ssl/certs.
   extraEnv: []
   extraVolumes: []
   extraVolumeMounts: []
 
-# Reconciles the ActorSet resources of the release's namespace.
+# Namespaces that are tenants of their name. Each must exist, and the tenant be created with `ringfleet tenant apply`.
+# The release's namespace is the tenant `default`.
+tenants: []
+
+# Reconciles the ActorSet resources of the release's namespace and of `tenants`.
 controller:
   enabled: true
 
@@ -123,8 +129,10 @@ gateway:
   replicas: 2
   # Required. A Secret of type kubernetes.io/tls for the name that callers use.
   tlsSecret: ""
-  # Callers need a bearer token from the key tokens.yaml of this Secret, or a client certificate. Set at least one.
+  # Callers need a bearer token from the key tokens.yaml of this Secret, an OIDC token or a client certificate. Set at least one.
   tokensSecret: ""
+  # A ConfigMap with the key oidc.yaml, and the key set that it names.
+  oidcConfigMap: ""
   clientCertificates: false
   # Web origins whose pages may call the gateway.
   allowedOrigins: []
@@ -154,7 +162,20 @@ gateway:
 #   resources (default: requests of 100m and 256Mi), extraArgs, extraEnv, podAnnotations, nodeSelector, tolerations, priorityClassName.
 connectors: {}
 
-# Scheduling of the controller, issuer, ctl and cleanup pods.
+# See docs/operate/tracing.md.
+tracing:
+  # Gateways and connectors trace one in so many messages. 0: only requests with a sampled traceparent.
+  oneIn: 0
+  # Runs a pod that exports all spans to this OTLP/HTTP collector, such as http://collector:4318.
+  otlpEndpoint: ""
+  # A Secret whose key `headers` has NAME=VALUE pairs for the collector, separated by commas.
+  headersSecret: ""
+  # Whether spans include the contents of messages.
+  fields: false
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+# Scheduling of the controller, issuer, ctl, cleanup and trace exporter pods.
 auxiliary:
   resources:
     requests: {cpu: 50m, memory: 32Mi}

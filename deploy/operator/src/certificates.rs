@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::ByteString;
 use ringfleet_env::OsDisk;
-use ringfleet_link::{ClusterCa, Identity, IdentityError, Role, Validity, file};
+use ringfleet_link::{ClusterCa, Identity, IdentityError, Role, Tenancy, Validity, file};
 
 /// The data of a Secret.
 pub type Files = BTreeMap<String, ByteString>;
@@ -53,7 +53,13 @@ impl Authority {
     /// `files` with a fresh `STEM.crt` and `STEM.key` for each `(stem, name)`.
     ///
     /// A certificate is replaced if it is unreadable, in the last third of its life, or signed by an earlier CA.
-    pub fn renew(&self, mut files: Files, role: Role, holders: &[(String, String)], now_ms: u64) -> Result<Files> {
+    pub fn renew(
+        &self,
+        mut files: Files,
+        (role, tenancy): (Role, &Tenancy),
+        holders: &[(String, String)],
+        now_ms: u64,
+    ) -> Result<Files> {
         let before = files.insert(file::CA_CERTIFICATE.to_owned(), ByteString(self.bundle.clone().into()));
         let same_ca = before.is_some_and(|bundle| bundle.0.starts_with(self.ca.certificate_pem().as_bytes()));
         let needed_until_ms = Validity::from_now(now_ms, self.lifetime / 3).not_after_ms;
@@ -61,7 +67,7 @@ impl Authority {
             if same_ca && identity(&files, stem).is_ok_and(|old| old.not_after_ms() > needed_until_ms) {
                 continue;
             }
-            let issued = self.ca.issue(role, name, Validity::from_now(now_ms, self.lifetime))?;
+            let issued = self.ca.issue_in(tenancy.clone(), role, name, Validity::from_now(now_ms, self.lifetime))?;
             let contents = saved([file::CERTIFICATE, file::KEY], |folder| issued.save(&OsDisk, folder))?;
             files.extend(file_names(stem).into_iter().zip(contents));
             // A broken bundle must not reach pods that work.
@@ -100,7 +106,12 @@ mod tests {
     }
 
     fn renew(authority: &Authority, files: &Files, count: usize, second: u64) -> Result<Files> {
-        authority.renew(files.clone(), Role::Node, &pods("n", count, files), NOW_MS + second * 1000)
+        authority.renew(
+            files.clone(),
+            (Role::Node, &Tenancy::default()),
+            &pods("n", count, files),
+            NOW_MS + second * 1000,
+        )
     }
 
     #[test]
@@ -114,6 +125,16 @@ mod tests {
         let renewed = identity(&renew(&ca, &two, 1, 60).unwrap(), "n-1").unwrap();
         assert_eq!(renewed.peer().to_string(), "spiffe://ringfleet/prod/node/n-1");
         assert_eq!(renewed.not_after_ms(), NOW_MS + 150_000);
+    }
+
+    #[test]
+    fn the_certificate_of_a_namespace_has_its_tenant() {
+        let holders = [("tls".to_owned(), "app".to_owned())];
+        let files = authority("").renew(Files::new(), (Role::Client, &Tenancy::of("shop")), &holders, NOW_MS).unwrap();
+        assert_eq!(
+            identity(&files, "tls").unwrap().peer().to_string(),
+            "spiffe://ringfleet/prod/client/app/tenant/shop"
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::runtime::controller::{self, Action, Controller};
 use kube::runtime::watcher;
@@ -12,9 +13,11 @@ use kube::{Api, ResourceExt};
 use ringfleet_client::{CallError, Client, ClientConfig};
 use ringfleet_env::Env;
 use ringfleet_link::Identity;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Manifest, RefusalCode, SetInfo};
 use serde_json::json;
 
+use crate::namespaces::Namespaces;
 use crate::reconcile::{self, Cluster};
 use crate::resource::{ActorSet, Status};
 
@@ -30,7 +33,7 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Resources reconciled at once; the others wait.
 const CONCURRENCY: u16 = 8;
 
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 pub struct Args {
     /// Coordinator addresses as HOST:PORT, separated by commas.
     #[arg(long, required = true, value_delimiter = ',', value_name = "LIST")]
@@ -38,20 +41,34 @@ pub struct Args {
     /// Folder with tls.crt, tls.key and ca.crt of the role `operator`.
     #[arg(long, value_name = "FOLDER")]
     identity: PathBuf,
+    #[command(flatten)]
+    namespaces: Namespaces,
 }
 
+/// One namespace.
 struct Context {
     env: Env,
+    tenant: String,
     api: Api<ActorSet>,
     args: Args,
 }
 
 /// Reconciles until the process is stopped.
 pub async fn run(env: Env, kube: kube::Client, args: Args) {
-    let api = Api::default_namespaced(kube);
-    Controller::new(api.clone(), watcher::Config::default())
+    let contexts = apis(&kube, &args.namespaces).into_iter();
+    join_all(contexts.map(|(tenant, api)| watch(Context { env: env.clone(), tenant, api, args: args.clone() }))).await;
+}
+
+/// The ActorSets of each namespace, with its tenant.
+fn apis(kube: &kube::Client, namespaces: &Namespaces) -> Vec<(String, Api<ActorSet>)> {
+    let others = namespaces.tenants.iter().map(|tenant| (tenant.clone(), Api::namespaced(kube.clone(), tenant)));
+    others.chain([(TENANT_DEFAULT.to_owned(), Api::default_namespaced(kube.clone()))]).collect()
+}
+
+async fn watch(context: Context) {
+    Controller::new(context.api.clone(), watcher::Config::default())
         .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
-        .run(reconcile_one, |_, _, _| Action::requeue(RETRY), Arc::new(Context { env, api, args }))
+        .run(reconcile_one, |_, _, _| Action::requeue(RETRY), Arc::new(context))
         .for_each(|result| async {
             match result {
                 Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
@@ -79,11 +96,12 @@ async fn reconcile_one(resource: Arc<ActorSet>, context: Arc<Context>) -> kube::
 }
 
 /// Lets every ActorSet be deleted without a controller.
-pub async fn remove_finalizers(env: &Env, kube: kube::Client) -> kube::Result<()> {
-    let api = Api::<ActorSet>::default_namespaced(kube);
-    for resource in api.list(&ListParams::default()).await?.into_iter().filter(has_finalizer) {
-        let status = reconcile::uninstall(&resource, env.wall_ms());
-        set_finalizer(&api, &write_status(&api, &resource, &status).await?, false).await?;
+pub async fn remove_finalizers(env: &Env, kube: kube::Client, namespaces: &Namespaces) -> kube::Result<()> {
+    for (_, api) in apis(&kube, namespaces) {
+        for resource in api.list(&ListParams::default()).await?.into_iter().filter(has_finalizer) {
+            let status = reconcile::uninstall(&resource, env.wall_ms());
+            set_finalizer(&api, &write_status(&api, &resource, &status).await?, false).await?;
+        }
     }
     Ok(())
 }
@@ -104,7 +122,8 @@ async fn set_finalizer(api: &Api<ActorSet>, resource: &ActorSet, present: bool) 
 async fn write_status(api: &Api<ActorSet>, resource: &ActorSet, status: &Status) -> kube::Result<ActorSet> {
     let name = resource.name_any();
     if let Some(ready) = status.conditions.last() {
-        tracing::info!(set = name, reason = ready.reason, detail = ready.message, "status changed");
+        let namespace = resource.namespace();
+        tracing::info!(namespace, set = name, reason = ready.reason, detail = ready.message, "status changed");
     }
     api.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({"status": status}))).await
 }
@@ -117,13 +136,17 @@ impl Context {
             Ok(Client::new(&self.env, ClientConfig::new(self.args.coordinators.clone(), identity))?)
         };
         let client = connect().map_err(|error| CallError::Local(format!("{error:#}")))?;
-        let answer = client.call(verb, CALL_TIMEOUT).await;
+        let answer = client.for_tenant(&self.tenant).call(verb, CALL_TIMEOUT).await;
         client.close(CLOSE_TIMEOUT).await;
         answer
     }
 }
 
 impl Cluster for Context {
+    fn tenant(&self) -> &str {
+        &self.tenant
+    }
+
     async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError> {
         match self.call(AdminVerb::DescribeSet { name: name.to_owned() }).await {
             Ok(AdminAnswer::SetDetail(detail)) => Ok(Some(detail.info)),

@@ -11,9 +11,10 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::PostParams;
 use ringfleet_env::Env;
-use ringfleet_link::Role;
+use ringfleet_link::{Role, Tenancy};
 
 use crate::certificates::{self, Authority};
+use crate::namespaces::Namespaces;
 
 const POLL: Duration = Duration::from_secs(5);
 const PASS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,8 +27,12 @@ const HOLDERS: [(Role, &str); 4] = [
     (Role::Coordinator, "ringfleet-coordinator"),
     (Role::Node, "ringfleet-node"),
     (Role::Operator, "ringfleet-admin"),
-    (Role::Client, "ringfleet-client"),
+    (Role::Client, CLIENT),
 ];
+/// Each tenant's namespace has such a Secret too.
+const CLIENT: &str = "ringfleet-client";
+/// The gateway's, once there are tenants.
+const ALL_TENANTS: &str = "ringfleet-all-tenants";
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -43,10 +48,13 @@ pub struct Args {
     /// Further CA certificates to trust, while a CA is replaced.
     #[arg(long, env = "RINGFLEET_TRUSTED_CA", value_name = "PEM", default_value = "")]
     trusted_ca: String,
+    #[command(flatten)]
+    namespaces: Namespaces,
 }
 
 struct Issuer {
     env: Env,
+    kube: kube::Client,
     secrets: Api<Secret>,
     stateful_sets: Api<StatefulSet>,
     args: Args,
@@ -54,8 +62,8 @@ struct Issuer {
 
 /// Keeps the Secrets current until the process is stopped.
 pub async fn run(env: Env, kube: kube::Client, args: Args) {
-    let (secrets, stateful_sets) = (Api::default_namespaced(kube.clone()), Api::default_namespaced(kube));
-    let issuer = Issuer { env: env.clone(), secrets, stateful_sets, args };
+    let (secrets, stateful_sets) = (Api::default_namespaced(kube.clone()), Api::default_namespaced(kube.clone()));
+    let issuer = Issuer { env: env.clone(), kube, secrets, stateful_sets, args };
     loop {
         match env.timeout(PASS_TIMEOUT, issuer.update_all()).await {
             Ok(Ok(())) => {}
@@ -69,16 +77,21 @@ pub async fn run(env: Env, kube: kube::Client, args: Args) {
 impl Issuer {
     async fn update_all(&self) -> Result<()> {
         let authority = self.authority().await.with_context(|| format!("loading Secret {}", self.args.ca_secret))?;
-        for (role, name) in HOLDERS {
-            if let Err(error) = self.update(&authority, role, name).await {
-                tracing::error!("updating Secret {name}-tls: {error:#}");
+        let tenants = &self.args.namespaces.tenants;
+        let own = HOLDERS.map(|(role, name)| (role, name, Tenancy::default()));
+        let shared =
+            tenants.first().map(|_| (Role::Client, ALL_TENANTS, Tenancy { is_for_all: true, ..Tenancy::default() }));
+        let others = tenants.iter().map(|tenant| (Role::Client, CLIENT, Tenancy::of(tenant)));
+        for (role, name, tenancy) in own.into_iter().chain(shared).chain(others) {
+            if let Err(error) = self.update(&authority, role, name, &tenancy).await {
+                tracing::error!(tenant = tenancy.tenant, "updating Secret {name}-tls: {error:#}");
             }
         }
         Ok(())
     }
 
     async fn authority(&self) -> Result<Authority> {
-        let Args { cluster, ca_secret, days, trusted_ca } = &self.args;
+        let Args { cluster, ca_secret, days, trusted_ca, .. } = &self.args;
         let mut secret = self.secrets.get(ca_secret).await?;
         if secret.data.is_none() {
             secret.data = Some(certificates::create_ca(cluster, self.env.wall_ms())?);
@@ -91,9 +104,11 @@ impl Issuer {
         Authority::load(&secret.data.unwrap_or_default(), cluster, trusted_ca, Duration::from_hours(days * 24))
     }
 
-    async fn update(&self, authority: &Authority, role: Role, name: &str) -> Result<()> {
+    async fn update(&self, authority: &Authority, role: Role, name: &str, tenancy: &Tenancy) -> Result<()> {
         let secret_name = format!("{name}-tls");
-        let mut secret = self.secrets.get(&secret_name).await?;
+        let of_tenant = tenancy.tenant.as_ref().map(|tenant| Api::namespaced(self.kube.clone(), tenant));
+        let secrets = of_tenant.as_ref().unwrap_or(&self.secrets);
+        let mut secret = secrets.get(&secret_name).await?;
         let files = secret.data.clone().unwrap_or_default();
         let holders = if role.listens() {
             let scale = self.stateful_sets.get_scale(name).await?;
@@ -107,11 +122,11 @@ impl Issuer {
         } else {
             vec![("tls".to_owned(), name.to_owned())]
         };
-        let renewed = Some(authority.renew(files, role, &holders, self.env.wall_ms())?);
+        let renewed = Some(authority.renew(files, (role, tenancy), &holders, self.env.wall_ms())?);
         if secret.data != renewed {
             secret.data = renewed;
-            self.secrets.replace(&secret_name, &PostParams::default(), &secret).await?;
-            tracing::info!(secret = secret_name, "updated certificates");
+            secrets.replace(&secret_name, &PostParams::default(), &secret).await?;
+            tracing::info!(tenant = tenancy.tenant, secret = secret_name, "updated certificates");
         }
         Ok(())
     }

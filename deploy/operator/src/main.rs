@@ -3,6 +3,7 @@
 mod certificates;
 mod controller;
 mod issuer;
+mod namespaces;
 mod reconcile;
 mod resource;
 
@@ -11,7 +12,7 @@ use ringfleet_env::Env;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-/// Kubernetes components of Ringfleet. Each works in the namespace of its service account or kubeconfig context.
+/// Kubernetes components of Ringfleet. Each works in the namespace of its service account or kubeconfig context, and in those of --tenants.
 #[derive(Parser)]
 #[command(version)]
 enum Command {
@@ -20,7 +21,7 @@ enum Command {
     /// Issue and renew the certificates of the chart's pods.
     Issuer(issuer::Args),
     /// Remove the finalizer from every ActorSet, after the cluster has been uninstalled.
-    Cleanup,
+    Cleanup(namespaces::Namespaces),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -42,7 +43,7 @@ async fn run(env: Env, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Controller(args) => controller::run(env, kube, args).await,
         Command::Issuer(args) => issuer::run(env, kube, args).await,
-        Command::Cleanup => controller::remove_finalizers(&env, kube).await?,
+        Command::Cleanup(namespaces) => controller::remove_finalizers(&env, kube, &namespaces).await?,
     }
     Ok(())
 }

@@ -2,12 +2,15 @@
 
 use kube::ResourceExt;
 use ringfleet_client::CallError;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
+use ringfleet_proto::control::durability::GROUP_DEFAULT;
 use ringfleet_proto::control::{Durability, Manifest, SetInfo, SetState};
 
 use crate::resource::{ActorSet, Observation, Status};
 
-/// The coordinators' calls on actor sets.
+/// The coordinators' calls on the actor sets of one namespace's tenant.
 pub trait Cluster {
+    fn tenant(&self) -> &str;
     async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError>;
     /// Returns the id of the set.
     async fn apply(&self, manifest: Manifest) -> Result<u16, CallError>;
@@ -19,6 +22,10 @@ pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> 
     let mut status = resource.next_status();
     let applied = match resource.manifest() {
         Err(error) => Observation::new(Some(false), "InvalidSpec", error),
+        Ok(manifest) if ![TENANT_DEFAULT, cluster.tenant()].contains(&manifest.spec.tenant.as_str()) => {
+            let message = format!("this namespace is the tenant `{}`; leave spec.tenant out", cluster.tenant());
+            Observation::new(Some(false), "InvalidSpec", message)
+        }
         Ok(manifest) => synchronize(cluster, manifest, &mut status).await.unwrap_or_else(|error| failure(&error)),
     };
     status.set_conditions(applied, now_ms);
@@ -27,9 +34,10 @@ pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> 
 
 async fn synchronize(
     cluster: &impl Cluster,
-    manifest: Manifest,
+    mut manifest: Manifest,
     status: &mut Status,
 ) -> Result<Observation, CallError> {
+    cluster.tenant().clone_into(&mut manifest.spec.tenant);
     let name = manifest.metadata.name.clone();
     let current = cluster.describe(&name).await?;
     status.observe(current.as_ref());
@@ -55,7 +63,11 @@ async fn synchronize(
 fn is_current(set: &SetInfo, mut manifest: Manifest) -> bool {
     // A manifest without `workers` keeps the value that the set was last scaled to.
     manifest.spec.workers = manifest.spec.workers.or(set.document.spec.workers);
-    set.state != SetState::Deleting && set.manifest() == manifest
+    let mut current = set.manifest();
+    for spec in [&mut current.spec, &mut manifest.spec] {
+        spec.recovery.group.take_if(|group| group == GROUP_DEFAULT);
+    }
+    set.state != SetState::Deleting && current == manifest
 }
 
 /// Deletes the resource's set. Returns the status to show meanwhile, or `None` once the set is gone.
@@ -111,6 +123,10 @@ mod tests {
     }
 
     impl Cluster for Fake {
+        fn tenant(&self) -> &str {
+            "shop"
+        }
+
         async fn describe(&self, _: &str) -> Result<Option<SetInfo>, CallError> {
             if self.down.get() {
                 return Err(CallError::Unavailable { message: "no quorum".into() });
@@ -196,6 +212,18 @@ mod tests {
         cluster.step(&mut volatile, 1);
         cluster.set.take();
         assert_eq!(cluster.step(&mut volatile, 2), "False ShardsPending 1");
+    }
+
+    #[test]
+    fn a_set_belongs_to_the_tenant_of_its_namespace() {
+        let cluster = Fake::default();
+        let of = |tenant| ActorSet::new("a", Spec(json!({"type": "t", "shards": 4, "tenant": tenant})));
+        assert_eq!(cluster.step(&mut of("risk"), 1), "False InvalidSpec 1");
+        for mut resource in [resource(4), of("shop")] {
+            assert_eq!(cluster.step(&mut resource, 1), "False ShardsPending 1");
+            assert_eq!(cluster.set.borrow().as_ref().unwrap().document.spec.tenant, "shop");
+        }
+        assert_eq!(cluster.writes.get(), 1);
     }
 
     #[test]

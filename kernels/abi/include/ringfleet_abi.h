@@ -18,7 +18,7 @@
 #endif
 
 /* Changes with any size, offset, constant or code below. */
-#define RINGFLEET_LAYOUT_HASH 0xcb1e160c51609557ull
+#define RINGFLEET_LAYOUT_HASH 0x2baf69f81db3e6b4ull
 
 #define RINGFLEET_ENVELOPE_BYTES 64u
 #define RINGFLEET_PAYLOAD_BYTES_MAX 32u
@@ -82,6 +82,18 @@
 #define RINGFLEET_TARGET_NONE 65534u
 #define RINGFLEET_TARGET_HOLD 65533u
 #define RINGFLEET_BATCH_BUCKETS 16u
+#define RINGFLEET_WATCHES_MAX 16u
+#define RINGFLEET_SPAN_KEPT 1u
+#define RINGFLEET_SPAN_WATCHED 2u
+#define RINGFLEET_SPAN_STOPPED 4u
+#define RINGFLEET_SPAN_GPU 8u
+#define RINGFLEET_SPAN_DEAD 16u
+#define RINGFLEET_SEND_TELL 0u
+#define RINGFLEET_SEND_REPLY 1u
+#define RINGFLEET_SEND_TIMER 2u
+#define RINGFLEET_SEND_BROADCAST 3u
+#define RINGFLEET_SEND_PUBLISH 4u
+#define RINGFLEET_SEND_HOW_SHIFT 12u
 
 /* DeadReason */
 #define RINGFLEET_DEAD_NO_SUCH_SET 0u
@@ -142,7 +154,9 @@
 #define RINGFLEET_CONTROL_DROP_TABLE 21u
 #define RINGFLEET_CONTROL_CAPTURE_PIECE 22u
 #define RINGFLEET_CONTROL_SHADOW 23u
-#define RINGFLEET_CONTROL_COUNT 23u
+#define RINGFLEET_CONTROL_BORDER 24u
+#define RINGFLEET_CONTROL_PROBE 25u
+#define RINGFLEET_CONTROL_COUNT 25u
 
 /* StatusOp */
 #define RINGFLEET_STATUS_STARTED 1u
@@ -168,7 +182,9 @@
 #define RINGFLEET_STATUS_TABLE_FAILED 21u
 #define RINGFLEET_STATUS_TABLE_BOUND 22u
 #define RINGFLEET_STATUS_SHADOW 23u
-#define RINGFLEET_STATUS_COUNT 23u
+#define RINGFLEET_STATUS_SPANS 24u
+#define RINGFLEET_STATUS_SPANS_LOST 25u
+#define RINGFLEET_STATUS_COUNT 25u
 
 /* TransferError */
 #define RINGFLEET_TRANSFER_NOT_RESIDENT 1u
@@ -285,6 +301,72 @@ RINGFLEET_ASSERT(offsetof(ringfleet_status_word, op) == 0, "offset of ringfleet_
 RINGFLEET_ASSERT(offsetof(ringfleet_status_word, set) == 2, "offset of ringfleet_status_word.set");
 RINGFLEET_ASSERT(offsetof(ringfleet_status_word, small) == 4, "offset of ringfleet_status_word.small");
 RINGFLEET_ASSERT(offsetof(ringfleet_status_word, words) == 8, "offset of ringfleet_status_word.words");
+
+/* SpanHead */
+typedef struct ringfleet_span_head {
+    RINGFLEET_ALIGN(8) uint64_t to_key;
+    uint64_t from_key;
+    uint64_t sent;
+    uint16_t to_set;
+    uint16_t from_set;
+    uint16_t kind;
+    uint16_t bits;
+    uint64_t hlc;
+    uint64_t before;
+    uint64_t began_ns;
+    uint64_t failure;
+    uint32_t bytes;
+    uint32_t duration_ns;
+    uint32_t message_bytes;
+    uint16_t payload_bytes;
+    uint16_t state_bytes;
+    uint16_t sends;
+    uint16_t tables;
+    uint16_t flags;
+    uint16_t dead;
+    uint16_t device;
+    uint16_t worker;
+    uint32_t spare;
+} ringfleet_span_head;
+RINGFLEET_ASSERT(sizeof(ringfleet_span_head) == 96, "size of ringfleet_span_head");
+RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_span_head) == 8, "alignment of ringfleet_span_head");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, to_key) == 0, "offset of ringfleet_span_head.to_key");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, from_key) == 8, "offset of ringfleet_span_head.from_key");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, sent) == 16, "offset of ringfleet_span_head.sent");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, to_set) == 24, "offset of ringfleet_span_head.to_set");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, from_set) == 26, "offset of ringfleet_span_head.from_set");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, kind) == 28, "offset of ringfleet_span_head.kind");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, bits) == 30, "offset of ringfleet_span_head.bits");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, hlc) == 32, "offset of ringfleet_span_head.hlc");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, before) == 40, "offset of ringfleet_span_head.before");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, began_ns) == 48, "offset of ringfleet_span_head.began_ns");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, failure) == 56, "offset of ringfleet_span_head.failure");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, bytes) == 64, "offset of ringfleet_span_head.bytes");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, duration_ns) == 68, "offset of ringfleet_span_head.duration_ns");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, message_bytes) == 72, "offset of ringfleet_span_head.message_bytes");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, payload_bytes) == 76, "offset of ringfleet_span_head.payload_bytes");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, state_bytes) == 78, "offset of ringfleet_span_head.state_bytes");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, sends) == 80, "offset of ringfleet_span_head.sends");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, tables) == 82, "offset of ringfleet_span_head.tables");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, flags) == 84, "offset of ringfleet_span_head.flags");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, dead) == 86, "offset of ringfleet_span_head.dead");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, device) == 88, "offset of ringfleet_span_head.device");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, worker) == 90, "offset of ringfleet_span_head.worker");
+RINGFLEET_ASSERT(offsetof(ringfleet_span_head, spare) == 92, "offset of ringfleet_span_head.spare");
+
+/* SendHead */
+typedef struct ringfleet_send_head {
+    RINGFLEET_ALIGN(8) uint64_t key;
+    uint32_t detail;
+    uint16_t kind;
+    uint16_t shape;
+} ringfleet_send_head;
+RINGFLEET_ASSERT(sizeof(ringfleet_send_head) == 16, "size of ringfleet_send_head");
+RINGFLEET_ASSERT(RINGFLEET_ALIGN_OF(ringfleet_send_head) == 8, "alignment of ringfleet_send_head");
+RINGFLEET_ASSERT(offsetof(ringfleet_send_head, key) == 0, "offset of ringfleet_send_head.key");
+RINGFLEET_ASSERT(offsetof(ringfleet_send_head, detail) == 8, "offset of ringfleet_send_head.detail");
+RINGFLEET_ASSERT(offsetof(ringfleet_send_head, kind) == 12, "offset of ringfleet_send_head.kind");
+RINGFLEET_ASSERT(offsetof(ringfleet_send_head, shape) == 14, "offset of ringfleet_send_head.shape");
 
 /* WorkerCounters */
 typedef struct ringfleet_worker_counters {

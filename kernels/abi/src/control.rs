@@ -9,6 +9,7 @@
 
 use bytemuck::{Pod, Zeroable};
 
+use crate::border::Border;
 use crate::hlc::{COUNTER_BITS, Hlc};
 use crate::ids::{Epoch, SetId, ShardId, ShardIndex, WorkerIndex};
 use crate::keyspace::KeySpace;
@@ -292,6 +293,15 @@ pub enum Control {
         /// For all workers together.
         bytes: u64,
     },
+    /// Begins or ends the [recording](crate::span) of invocations whose messages are not traced. The set need not be known yet.
+    Probe {
+        /// The set.
+        set: SetId,
+        /// One actor, which is watched. `None`: all, for provenance; workers then wait while the host is behind with their records.
+        key: Option<u64>,
+        /// Whether it begins.
+        is_on: bool,
+    },
     /// Loads the data that the device was given under this ticket, in the background. Each one is answered by
     /// [`crate::Status::TableLoaded`] or [`crate::Status::TableFailed`], unless the table is dropped first.
     LoadTable {
@@ -320,6 +330,14 @@ pub enum Control {
         ticket: u64,
         /// The step.
         step: ShadowStep,
+    },
+    /// Says whose a set is (C11). The first one comes before the set's [`Control::AddSet`], so that it is never another tenant's; a set
+    /// without one has [`Border::DEFAULT`]. Later ones change everything but the tenant.
+    Border {
+        /// The set.
+        set: SetId,
+        /// Who reaches it.
+        border: Border,
     },
 }
 
@@ -357,9 +375,11 @@ closed_list! {
     /// | shed | set | | |
     /// | configure | set | is recovering | expire after ms |
     /// | actor_memory | | | bytes |
+    /// | probe | set | is on, has key | key |
     /// | load_table, drop_table | | | table |
     /// | bind_table | set | slot | table |
     /// | shadow | set | shard, step | ticket |
+    /// | border | set | tenant | guest tag and actors per shard << 32, guests, guests |
     ControlOp {
         /// [`Control::AddSet`].
         AddSet = 1, "add_set";
@@ -407,6 +427,10 @@ closed_list! {
         CapturePiece = 22, "capture_piece";
         /// [`Control::Shadow`].
         Shadow = 23, "shadow";
+        /// [`Control::Border`].
+        Border = 24, "border";
+        /// [`Control::Probe`].
+        Probe = 25, "probe";
     }
 }
 
@@ -463,10 +487,12 @@ impl Control {
             Control::Shed { .. } => ControlOp::Shed,
             Control::Configure { .. } => ControlOp::Configure,
             Control::ActorMemory { .. } => ControlOp::ActorMemory,
+            Control::Probe { .. } => ControlOp::Probe,
             Control::LoadTable { .. } => ControlOp::LoadTable,
             Control::BindTable { .. } => ControlOp::BindTable,
             Control::DropTable { .. } => ControlOp::DropTable,
             Control::Shadow { .. } => ControlOp::Shadow,
+            Control::Border { .. } => ControlOp::Border,
         }
     }
 
@@ -557,6 +583,14 @@ impl Control {
                 word.small[0] = is_recovering.into();
                 word.words[0] = expire_after_ms;
             }
+            Control::Border { set, border } => {
+                (word.set, word.small[0]) = (set.0, border.tenant);
+                word.words[..3].copy_from_slice(&border.words());
+            }
+            Control::Probe { set, key, is_on } => {
+                (word.set, word.small) = (set.0, [is_on.into(), key.is_some().into()]);
+                word.words[0] = key.unwrap_or(0);
+            }
             Control::ActorMemory { bytes } => word.words[0] = bytes,
             Control::LoadTable { table } | Control::DropTable { table } => word.words[0] = table,
             Control::BindTable { set, slot, table } => {
@@ -635,7 +669,11 @@ impl Control {
             ControlOp::Configure => {
                 Control::Configure { set: set_of(word)?, expire_after_ms: word.words[0], is_recovering: first != 0 }
             }
+            ControlOp::Border => Control::Border { set: set_of(word)?, border: Border::parse(first, word.words)? },
             ControlOp::ActorMemory => Control::ActorMemory { bytes: word.words[0] },
+            ControlOp::Probe => {
+                Control::Probe { set: set_of(word)?, key: (second != 0).then_some(word.words[0]), is_on: first != 0 }
+            }
             ControlOp::LoadTable => Control::LoadTable { table: table_of(word)? },
             ControlOp::BindTable => Control::BindTable {
                 set: set_of(word)?,
@@ -689,7 +727,7 @@ fn peer_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 30] {
+    fn all() -> [Control; 33] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -731,6 +769,9 @@ mod tests {
             Control::DropTable { table: 7 },
             Control::CapturePiece { shard, epoch: Epoch(2), bytes: u32::MAX },
             Control::Shadow { ticket: 8, step: ShadowStep::Read(Some(shard)) },
+            Control::Border { set: SetId(3), border: Border { tenant: 2, guest_tag: 9, ..Border::DEFAULT } },
+            Control::Probe { set: SetId(3), key: Some(0), is_on: true },
+            Control::Probe { set: SetId(3), key: None, is_on: false },
         ]
     }
 

@@ -16,6 +16,7 @@ use crate::ids::{SetId, ShardId, ShardIndex};
 use crate::operation::{self, ActorReport};
 use crate::reason::{DeadReason, LostReason, Verdict};
 use crate::ring::{Position, RingHeader};
+use crate::span::{self, SendHead, SpanHead};
 use crate::status::{BATCH_BUCKETS, StatusOp, StatusWord, TransferError, WorkerCounters};
 use crate::sync::AtomicU32;
 use crate::{limits, limits::PAYLOAD_BYTES_MAX};
@@ -228,6 +229,18 @@ const WORDS: &[Constant<'static>] = constants![
     TARGET_NONE = TARGET_NONE,
     TARGET_HOLD = TARGET_HOLD,
     BATCH_BUCKETS = BATCH_BUCKETS,
+    WATCHES_MAX = span::WATCHES_MAX,
+    SPAN_KEPT = span::SPAN_KEPT,
+    SPAN_WATCHED = span::SPAN_WATCHED,
+    SPAN_STOPPED = span::SPAN_STOPPED,
+    SPAN_GPU = span::SPAN_GPU,
+    SPAN_DEAD = span::SPAN_DEAD,
+    SEND_TELL = span::SEND_TELL,
+    SEND_REPLY = span::SEND_REPLY,
+    SEND_TIMER = span::SEND_TIMER,
+    SEND_BROADCAST = span::SEND_BROADCAST,
+    SEND_PUBLISH = span::SEND_PUBLISH,
+    SEND_HOW_SHIFT = span::SEND_HOW_SHIFT,
 ];
 
 const CONSTANTS: [Constant<'static>; LIMITS.len() + WORDS.len()] = {
@@ -260,6 +273,32 @@ pub const LAYOUT: Layout<'static> = Layout {
         structure!(RingHeader as "ringfleet_ring_header" { tail: Position, head: Position }),
         structure!(ControlWord as "ringfleet_control_word" { op: u16, set: u16, small: [u16; 2], words: [u64; 7] }),
         structure!(StatusWord as "ringfleet_status_word" { op: u16, set: u16, small: [u16; 2], words: [u64; 7] }),
+        structure!(SpanHead as "ringfleet_span_head" {
+            to_key: u64,
+            from_key: u64,
+            sent: u64,
+            to_set: u16,
+            from_set: u16,
+            kind: u16,
+            bits: u16,
+            hlc: u64,
+            before: u64,
+            began_ns: u64,
+            failure: u64,
+            bytes: u32,
+            duration_ns: u32,
+            message_bytes: u32,
+            payload_bytes: u16,
+            state_bytes: u16,
+            sends: u16,
+            tables: u16,
+            flags: u16,
+            dead: u16,
+            device: u16,
+            worker: u16,
+            spare: u32,
+        }),
+        structure!(SendHead as "ringfleet_send_head" { key: u64, detail: u32, kind: u16, shape: u16 }),
         structure!(WorkerCounters as "ringfleet_worker_counters" {
             ingress_done: u64,
             ingress_in: u64,

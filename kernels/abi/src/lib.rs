@@ -17,6 +17,7 @@
 //! | [`keyspace`] | from a key to its shard | C1 |
 //! | [`ring`] | the bounded single-producer single-consumer queue | C3, C9 |
 //! | [`control`], [`status`] | what the host tells a device, what a device answers | C2, C9 |
+//! | [`span`] | records of handler invocations, for tracing and provenance | C6 |
 //! | [`reason`] | the closed lists of why a message was not handled | C4, C7 |
 //! | [`random`] | what actors draw | |
 //! | [`limits`] | every bound, with the proof between them | C9 |
@@ -36,6 +37,7 @@ pub const C_HEADER: &str = include_str!("../include/ringfleet_abi.h");
 pub mod answer;
 #[doc(hidden)]
 pub mod backoff;
+pub mod border;
 pub mod combine;
 pub mod control;
 pub mod envelope;
@@ -54,10 +56,12 @@ pub mod reason;
 pub mod ring;
 pub mod shadow;
 pub mod slots;
+pub mod span;
 pub mod status;
 mod sync;
 
 pub use answer::VerdictBody;
+pub use border::Border;
 pub use combine::Combiner;
 pub use control::{Control, ControlWord, RestartBudget, RestartMode, RouteTarget};
 pub use envelope::{Envelope, Flags};

@@ -8,6 +8,7 @@ use crate::limits::{ENVELOPE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::operation::Failure;
 use crate::reason::{DeadReason, closed_list};
 use crate::shadow::ShadowStep;
+use crate::span::SpanPiece;
 
 /// An event of a device. Bounded: when nobody polls, events that can be derived again are merged, never lost silently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +152,13 @@ pub enum Status {
         /// False if it has failed.
         is_done: bool,
     },
+    /// Part of the [records](crate::span) of a worker. Those of a shard come before the answer to its capture or its shadow.
+    Spans(SpanPiece),
+    /// A worker had no room for so many records since its last report.
+    SpansLost {
+        /// How many.
+        count: u64,
+    },
 }
 
 /// Dead letters of one set and reason, with one sample. `kind` and `hlc` are both 0 if there is no sample.
@@ -264,6 +272,8 @@ closed_list! {
     /// | table_loaded, table_failed | | | table |
     /// | table_bound | set | slot | table |
     /// | shadow | set | shard, step | ticket, is done |
+    /// | spans | | worker, length and whether it is the first and the last << 8 | the bytes |
+    /// | spans_lost | | | count |
     StatusOp {
         /// [`Status::Started`].
         Started = 1, "started";
@@ -311,6 +321,10 @@ closed_list! {
         TableBound = 22, "table_bound";
         /// [`Status::Shadow`].
         Shadow = 23, "shadow";
+        /// [`Status::Spans`].
+        Spans = 24, "spans";
+        /// [`Status::SpansLost`].
+        SpansLost = 25, "spans_lost";
     }
 }
 
@@ -381,6 +395,8 @@ impl Status {
             }
             Status::Blocked { worker } => plain(StatusOp::Blocked, worker.0, 0),
             Status::DeadLetters(letters) => letters.encode(),
+            Status::Spans(piece) => piece.encode(),
+            Status::SpansLost { count } => plain(StatusOp::SpansLost, 0, count),
             Status::TableLoaded { table } => plain(StatusOp::TableLoaded, 0, table),
             Status::TableFailed { table } => plain(StatusOp::TableFailed, 0, table),
             Status::TableBound { set, slot, table } => {
@@ -433,6 +449,8 @@ impl Status {
             StatusOp::Backlog => Status::Backlog { worker: WorkerIndex(first), set: SetId(word.set), messages: value },
             StatusOp::Blocked => Status::Blocked { worker: WorkerIndex(first) },
             StatusOp::DeadLetters => Status::DeadLetters(DeadLetters::parse(word)?),
+            StatusOp::Spans => Status::Spans(SpanPiece::parse(word)?),
+            StatusOp::SpansLost => Status::SpansLost { count: value },
             StatusOp::TableLoaded => Status::TableLoaded { table: value },
             StatusOp::TableFailed => Status::TableFailed { table: value },
             StatusOp::TableBound => Status::TableBound { set: SetId(word.set), slot: first, table: value },
@@ -590,6 +608,8 @@ mod tests {
             Status::TableFailed { table: 22 },
             Status::TableBound { set: SetId(23), slot: 3, table: u64::MAX },
             Status::Shadow { ticket: 24, step: ShadowStep::Halt, is_done: true },
+            Status::Spans(SpanPiece::of(WorkerIndex(25), &[26; 64], 56)),
+            Status::SpansLost { count: 27 },
         ];
         assert_eq!(all.len(), StatusOp::COUNT);
         for status in all {

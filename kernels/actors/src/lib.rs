@@ -7,6 +7,7 @@
 //! | [`counter`] | `counter`: state, tells and asks |
 //! | [`hop`], [`hotspot`], [`roam`], [`courier`] | `hop`, `hotspot`, `roam`, `courier`: the benchmarks |
 //! | [`wide`] | `swarm`: the benchmark of parallel loops |
+//! | [`scorer`] | `scorer`: scores rows with any model of up to 64 features |
 //! | [`bank`] | `bank`: transfers whose total must be conserved |
 //! | [`sums`] | `sums`: keyed sums, with or without a combiner |
 //! | [`stress`] | `stress.fanin`, `stress.forktree`, `stress.multiplier`: bursts and overload |
@@ -30,6 +31,7 @@ pub mod nexmark;
 #[doc(hidden)]
 pub mod parcel;
 pub mod roam;
+pub mod scorer;
 pub mod stress;
 pub mod sums;
 pub mod txmon;

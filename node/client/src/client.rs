@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use ringfleet_abi::{SessionId, SetId};
 use ringfleet_env::Env;
-use ringfleet_link::{BindError, Endpoint, Identity, LinkConfig, Striper, Striping};
+use ringfleet_link::{Alpn, BindError, Endpoint, Expect, Identity, LinkConfig, Role, Striper, Striping};
+use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use ringfleet_proto::control::durability::StoreReport;
+use ringfleet_proto::control::tenants::PageCall;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, KeyType};
 use ringfleet_proto::wire::Versions;
 use tokio::sync::watch;
@@ -56,6 +58,7 @@ pub struct Client {
     coordinators: Coordinators,
     window: usize,
     versions: Versions,
+    trace_one_in: u32,
     /// Each session that has not ended has a receiver; what is sent ends it.
     sessions: Arc<watch::Sender<()>>,
 }
@@ -95,16 +98,65 @@ impl Client {
             Err(_) if first.is_none() => bind(IpAddr::V4(Ipv4Addr::UNSPECIFIED))?,
             bound => bound?,
         };
-        let coordinators = Coordinators::new(env.clone(), endpoint.clone(), coordinators);
+        let coordinators =
+            Coordinators::new(env.clone(), endpoint.clone(), coordinators, identity.peer().tenancy().clone());
         let sessions = Arc::new(watch::Sender::new(()));
         let striper = Striper::new(endpoint.clone(), striping, Arc::default());
-        Ok(Self { env: env.clone(), endpoint, striper, coordinators, window: window.max(1), versions, sessions })
+        Ok(Self {
+            env: env.clone(),
+            endpoint,
+            striper,
+            coordinators,
+            window: window.max(1),
+            versions,
+            trace_one_in: 0,
+            sessions,
+        })
+    }
+
+    /// The same client, whose new sessions and producers [trace one in so many messages](Session::trace_one_in).
+    #[must_use]
+    pub fn tracing_one_in(self, messages: u32) -> Self {
+        Self { trace_one_in: messages, ..self }
     }
 
     /// The runtime, clock and network that the client uses.
     #[must_use]
     pub fn env(&self) -> &Env {
         &self.env
+    }
+
+    /// The tenant of its sessions: that of its certificate, unless [`Client::for_tenant`] has chosen another.
+    #[must_use]
+    pub fn tenant(&self) -> &str {
+        self.coordinators.tenant()
+    }
+
+    /// A client that sees only this tenant, by that tenant's own names. It shares sockets with this one, and closes with it.
+    ///
+    /// Another tenant than the certificate's needs an administrator's certificate, or one for all tenants. Otherwise every call is refused.
+    #[must_use]
+    pub fn for_tenant(&self, tenant: &str) -> Self {
+        Self { coordinators: self.coordinators.for_tenant(tenant), ..self.clone() }
+    }
+
+    /// Sessions and readers stay in one tenant, also those of an administrator.
+    pub(crate) fn confined(&self) -> Self {
+        self.for_tenant(self.tenant())
+    }
+
+    /// This tenant's part of a page of a node's health port.
+    #[doc(hidden)]
+    pub async fn node_page(&self, node: &str, data_addr: &str, path: &str, limit: Duration) -> Result<String, String> {
+        let deadline = self.env.now() + limit;
+        let dialling = self.endpoint.connect_to(data_addr, Alpn::Control, Expect::named(Role::Node, node), limit);
+        let connection = dialling.await.map_err(|error| error.to_string())?;
+        let call = PageCall { tenant: self.tenant().to_owned(), path: path.to_owned() };
+        let reply = connection.call(call.encode(), deadline - self.env.now()).await;
+        connection.close(ringfleet_link::code::NORMAL, "the page is read");
+        let reply = reply.map_err(|error| error.to_string())?;
+        let text = String::from_utf8_lossy(reply.get(1..).unwrap_or_default());
+        if reply.starts_with(b"+") { Ok(text.into_owned()) } else { Err(text.replace(char::is_control, " ")) }
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -134,6 +186,12 @@ impl Client {
     #[doc(hidden)]
     pub async fn move_group(&self, group: String, to: StoreReport, limit: Duration) -> Result<AdminAnswer, CallError> {
         self.coordinators.call_with(AdminVerb::Checkpoint { group }, Some(to), limit).await
+    }
+
+    /// Makes a request about credentials or the audit log.
+    #[doc(hidden)]
+    pub async fn security(&self, verb: SecurityVerb, limit: Duration) -> Result<SecurityAnswer, CallError> {
+        self.coordinators.security(verb, limit).await
     }
 
     /// Refuses a topic as [`Session::subscribe`] does.
@@ -166,17 +224,20 @@ impl Client {
     /// # Errors
     /// [`CallError`].
     pub async fn session(&self, limit: Duration) -> Result<Session, CallError> {
-        let deadline = self.env.now() + limit;
+        let (deadline, client) = (self.env.now() + limit, self.confined());
         // First: a session that is opened and cannot be used would be left behind.
-        let directory = self.directory(limit).await?;
-        let session = match self.call(AdminVerb::OpenSession, deadline - self.env.now()).await? {
+        let directory = client.directory(limit).await?;
+        let session = match client.call(AdminVerb::OpenSession, deadline - self.env.now()).await? {
             AdminAnswer::Session { session } => SessionId(session),
             other => return Err(unexpected(&other)),
         };
         let dialler =
             Dialler { endpoint: self.endpoint.clone(), striper: self.striper.clone(), versions: self.versions };
         let running = self.sessions.subscribe();
-        Ok(Session::start(&self.env, dialler, &self.coordinators, session, directory, self.window, running))
+        let session =
+            Session::start(&self.env, dialler, &client.coordinators, session, directory, self.window, running);
+        session.trace_one_in(self.trace_one_in);
+        Ok(session)
     }
 
     /// Ends all sessions and waits until they are closed, then closes every connection and waits until the peers have been told; at most

@@ -16,8 +16,10 @@ use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_env::{Env, Instant};
-use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role};
+use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role, Tenancy};
 use ringfleet_proto::control::codec::exchange;
+use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::tables::{TableAnswer, TableVerb};
 use ringfleet_proto::control::topics::{TopicAnswer, TopicVerb};
@@ -47,6 +49,10 @@ pub(crate) struct Coordinators {
     /// The addresses that this program was started with.
     configured: Arc<[String]>,
     state: Arc<Mutex<State>>,
+    /// What the certificate says.
+    tenancy: Arc<Tenancy>,
+    /// The tenant that requests are made for, if they name one.
+    acting_for: Option<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
@@ -60,6 +66,8 @@ struct State {
     open: HashMap<String, Connection>,
     /// By set id. Neither ever changes its meaning.
     key_types: HashMap<u16, KeyType>,
+    /// Whether the coordinators have shown that they know tenants.
+    has_tenants: bool,
 }
 
 /// What is known of a call in work.
@@ -101,8 +109,21 @@ enum Next {
 }
 
 impl Coordinators {
-    pub(crate) fn new(env: Env, endpoint: Endpoint, addrs: Vec<String>) -> Self {
-        Self { env, endpoint, configured: addrs.into(), state: Arc::default() }
+    pub(crate) fn new(env: Env, endpoint: Endpoint, addrs: Vec<String>, tenancy: Tenancy) -> Self {
+        let (configured, tenancy) = (addrs.into(), Arc::new(tenancy));
+        Self { env, endpoint, configured, state: Arc::default(), tenancy, acting_for: None }
+    }
+
+    pub(crate) fn for_tenant(&self, tenant: &str) -> Self {
+        Self { acting_for: Some(tenant.into()), ..self.clone() }
+    }
+
+    pub(crate) fn tenant(&self) -> &str {
+        self.acting_for.as_deref().unwrap_or(self.tenancy.tenant())
+    }
+
+    pub(crate) fn tenancy(&self) -> &Tenancy {
+        &self.tenancy
     }
 
     /// Whom to try, in turn: the coordinators of the youngest directory, then the others that this program was started with.
@@ -192,9 +213,31 @@ impl Coordinators {
         }
     }
 
-    /// Gives the request its operation and deadline. Never returns [`AdminReply::Failed`].
-    async fn request(&self, mut request: AdminRequest, limit: Duration) -> Result<AdminReply, CallError> {
+    pub(crate) async fn security(&self, verb: SecurityVerb, limit: Duration) -> Result<SecurityAnswer, CallError> {
+        match self.request(AdminRequest { security: Some(Box::new(verb)), ..plain(AdminVerb::Types) }, limit).await? {
+            AdminReply::Security(answer) => Ok(answer),
+            _ => Err(CallError::Refused(Refusal::upgrade_required("the request"))),
+        }
+    }
+
+    /// Never returns [`AdminReply::Failed`].
+    async fn request(&self, request: AdminRequest, mut limit: Duration) -> Result<AdminReply, CallError> {
+        // C11: an older coordinator would skip the tenant, and act in `default`.
+        if self.acting_for.as_deref().is_some_and(|tenant| tenant != TENANT_DEFAULT) && !self.lock().has_tenants {
+            let deadline = self.env.now() + limit;
+            let probe = AdminRequest { security: Some(Box::new(SecurityVerb::Tenants)), ..plain(AdminVerb::Types) };
+            if !matches!(Box::pin(self.send(probe, limit)).await?, AdminReply::Security(_)) {
+                return Err(CallError::Refused(Refusal::upgrade_required("a tenant")));
+            }
+            (self.lock().has_tenants, limit) = (true, deadline - self.env.now());
+        }
+        self.send(request, limit).await
+    }
+
+    /// Gives the request its tenant, operation and deadline.
+    async fn send(&self, mut request: AdminRequest, limit: Duration) -> Result<AdminReply, CallError> {
         let deadline = self.env.now() + limit;
+        request.tenant = self.acting_for.as_deref().map(str::to_owned);
         // A long poll is silent for as long as it was asked to wait.
         let patience = match (&request.verb, request.topics.as_deref()) {
             (AdminVerb::Directory { wait_ms, .. }, _) | (_, Some(TopicVerb::Log { wait_ms, .. })) => {
@@ -324,7 +367,12 @@ impl Coordinators {
                 self.prefetch(&answer);
                 return Try::Final(Ok(AdminReply::Answer(answer)));
             }
-            Ok(reply @ (AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_))) => {
+            Ok(
+                reply @ (AdminReply::KeyTypes(_)
+                | AdminReply::Tables(_)
+                | AdminReply::Topics(_)
+                | AdminReply::Security(_)),
+            ) => {
                 return Try::Final(Ok(reply));
             }
             Ok(AdminReply::Failed(failure)) => failure,
@@ -390,5 +438,5 @@ enum Dial {
 }
 
 fn plain(verb: AdminVerb) -> AdminRequest {
-    AdminRequest { operation: 0, deadline_ms: 0, verb, move_to: None, key_types: false, tables: None, topics: None }
+    AdminRequest::plain(verb)
 }

@@ -38,7 +38,7 @@ use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::limits::{LEASE_GRACE_MS, MESSAGE_SLOTS_MAX, SET_SHARDS_MAX};
 use ringfleet_abi::operation::Failure;
 use ringfleet_abi::slots::Assembler;
-use ringfleet_abi::{ActorId, Envelope, Flags, HlcClock, Incarnation, LostReason, SessionId, ShardId, Verdict};
+use ringfleet_abi::{ActorId, Envelope, Flags, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
 use ringfleet_proto::map::IdMap;
@@ -60,6 +60,7 @@ use crate::link::{self, Dialler, LinkTask};
 use crate::session::{Counters, SetRoute, Shared};
 use crate::single::{Received, Waiter};
 use crate::streams::Streams;
+use crate::trace::Sampler;
 
 /// How long one long poll of the directory waits. Short enough to notice a leader that died meanwhile.
 const WATCH_WAIT: Duration = Duration::from_secs(2);
@@ -78,8 +79,7 @@ const KEEP_AGAIN: Duration = Duration::from_secs(1);
 /// How long telling the coordinators that the session is in use, or over, may take.
 const KEEP_LIMIT: Duration = Duration::from_secs(3);
 /// What the users of a session are told that the cluster has forgotten.
-const EXPIRED: &str =
-    "the cluster has evicted it; unacknowledged messages may or may not have been handled; open a new one";
+const EXPIRED: &str = "the cluster has evicted it or revoked its certificate; unacknowledged messages may or may not have been handled; open a new one";
 /// What waits in the inbox. Beyond it the readers of links wait, and through them the nodes.
 const INBOX_MAX: usize = 1024;
 /// Inputs handled in one turn, so that the queue of the handles gets its turn, too.
@@ -165,7 +165,7 @@ struct Driver {
     last_link: u64,
     inbox: mpsc::Receiver<Input>,
     sender: mpsc::Sender<Input>,
-    clock: HlcClock,
+    sampler: Sampler,
     asks: Asks,
     /// The asks of the queue that is being taken.
     sent: Vec<(u32, Sent)>,
@@ -252,7 +252,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         last_link: 0,
         inbox,
         sender,
-        clock: HlcClock::default(),
+        sampler: Sampler::default(),
         asks: Asks::default(),
         sent: Vec::new(),
         early: BTreeMap::new(),
@@ -444,7 +444,7 @@ impl Driver {
             let last = at + taken[at].slots_after();
             taken[at..=last].iter_mut().for_each(|slot| slot.from_key = from.key);
         }
-        self.enqueue(&taken, columns);
+        self.enqueue(&mut taken, columns);
         taken.clear();
         self.taken = taken;
         if has_given_up {
@@ -635,7 +635,7 @@ impl Driver {
             Input::Expired => {
                 // No new one in its place: what is outstanding may have been handled under this number, and filters know it by no other (C3).
                 // Whether to send it again is its user's to say.
-                tracing::warn!(session = %self.shared.session, "the cluster has evicted this session");
+                tracing::warn!(session = %self.shared.session, "the cluster has ended this session");
                 self.shared.end(EXPIRED);
                 self.is_expired = true;
             }
@@ -727,7 +727,7 @@ impl Driver {
                             .report_failed(&failed, (self.is_extended && version < STREAMS_SINCE).then_some(version));
                     }
                 }
-                if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.clock.last().wall_ms() {
+                if replies.lease_end_ms.saturating_add(LEASE_GRACE_MS) < self.shared.clock.last().wall_ms() {
                     tracing::warn!(%incarnation, "dropped replies sent after their node's lease expired");
                 } else {
                     self.handle_replies(now, incarnation, &envelopes);

@@ -115,6 +115,11 @@ impl Exporting {
 
     /// `Some(Ok(None))` at the end. A batch may be empty.
     fn take(&mut self) -> Option<Result<Option<StateBatch>, StreamError>> {
+        // Nodes would have it retry for ever.
+        if self.set.name.contains('/') {
+            let reason = format!("set {} is granted, which allows messages and no reads", self.set.name);
+            return Some(Err(StreamError::Refused { reason }));
+        }
         let Some(part) = self.parts.front_mut() else { return Some(Ok(None)) };
         let Some(batch) = part.batches.pop_front() else {
             let exists = self.directory.sets.iter().any(|set| set.set == self.set.set);

@@ -34,10 +34,13 @@ mod send;
 mod service;
 mod session;
 mod single;
+#[doc(hidden)]
+pub mod spans;
 mod streams;
 mod subscription;
 pub mod tables;
 pub mod topics;
+mod trace;
 mod unflushed;
 
 pub use batch::{Replies, ReplyRef};
@@ -54,6 +57,7 @@ pub use producer::{PartitionInfo, Producer, ProducerError, ProducerInfo, Record}
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;
 pub use ringfleet_link::Striping;
+pub use ringfleet_proto::control::spans::TraceId;
 pub use ringfleet_proto::control::{InvalidKey, KeyType};
 pub use ringfleet_proto::subscription::{Gap, GapReason};
 pub use ringfleet_proto::wire::streams::StateRow;
@@ -61,3 +65,4 @@ pub use service::{Ask, Request};
 pub use session::{Counters, Reply, Session, Tell};
 pub use single::BulkReply;
 pub use subscription::{Event, Published, Subscription, TopicOf, TypedSubscription, WhenSlow};
+pub use trace::Trace;

@@ -134,7 +134,10 @@ async fn open(target: &Target) -> Result<(Connection, Lanes, u16), End> {
     encode_hello(&Hello::new(*versions, identity, target.placement_index), &mut hello);
     let lost = |error: FrameError| match connection.close_reason() {
         // What the node wrote when it refused says more than that the stream is gone.
-        Some(reason) if reason.is_of(code::SESSION_EXPIRED) => End::Expired,
+        Some(reason) if reason.is_of(code::SESSION_EXPIRED) => {
+            tracing::warn!(addr, %reason, "the node has refused this session for good");
+            End::Expired
+        }
         Some(reason) => {
             if reason.is_of(code::NO_COMMON_VERSION) {
                 tracing::warn!(addr, %reason, "this client cannot talk to this node");

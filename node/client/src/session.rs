@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::limits::{BULK_BYTES_MAX, MESSAGE_BYTES_MAX};
 use ringfleet_abi::{
-    ActorId, ActorKey, DeadReason, Envelope, Flags, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
+    ActorId, ActorKey, DeadReason, Envelope, Flags, HlcClock, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
 };
 use ringfleet_actor::{Accepts, ActorRef, AnyActor, AnyMessage};
 use ringfleet_env::Env;
@@ -154,6 +155,9 @@ pub(crate) struct Shared {
     pub(crate) session: SessionId,
     pub(crate) window: u64,
     pub(crate) coordinators: Coordinators,
+    /// The latest timestamp that it has heard, or given to a traced message.
+    pub(crate) clock: HlcClock,
+    pub(crate) trace_one_in: AtomicU32,
     directory: Mutex<Arc<Directory>>,
     state: Mutex<State>,
     /// Apart from `state`, because a caller holds it for a whole batch of keys.
@@ -235,6 +239,8 @@ impl Session {
             session,
             window: window as u64,
             coordinators: coordinators.clone(),
+            clock: HlcClock::default(),
+            trace_one_in: AtomicU32::new(0),
             directory: Mutex::new(directory.clone()),
             state: Mutex::default(),
             recent: Mutex::default(),
@@ -268,7 +274,7 @@ impl Session {
         self.shared.directory()
     }
 
-    /// Whether the cluster has evicted the session, or its client was closed. Open a new session to continue.
+    /// Whether the cluster has evicted the session or revoked its certificate, or its client was closed. Open a new session to continue.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.shared.lock().ended.is_some()

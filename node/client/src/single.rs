@@ -49,6 +49,10 @@ pub struct BulkReply {
 }
 
 impl BulkReply {
+    pub(crate) fn of(Answer { reply, .. }: Answer) -> Self {
+        Self { kind: reply.kind, reply }
+    }
+
     /// The encoded message.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
@@ -118,16 +122,31 @@ impl Session {
         payload: &[u8],
         limit: Duration,
     ) -> Result<BulkReply, AskError> {
-        let reply = self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await?.reply;
-        Ok(BulkReply { kind: reply.kind, reply })
+        self.request(Tell { set, key, kind, payload }, Flags::ASK, limit).await.map(BulkReply::of)
     }
 
     /// An ask or an operation.
-    pub(crate) async fn request(&self, tell: Tell<'_>, flags: Flags, limit: Duration) -> Result<Answer, AskError> {
+    pub(crate) fn request<'a>(
+        &'a self,
+        tell: Tell<'a>,
+        flags: Flags,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Answer, AskError>> + 'a {
+        self.request_traced(tell, flags, limit, None)
+    }
+
+    /// `trace` is the timestamp of a traced ask.
+    pub(crate) async fn request_traced(
+        &self,
+        tell: Tell<'_>,
+        flags: Flags,
+        limit: Duration,
+        trace: Option<u64>,
+    ) -> Result<Answer, AskError> {
         let limit = if is_on(Mutant::AskLate) { limit * 2 } else { limit };
         let deadline = self.shared.env.now() + limit;
         loop {
-            let obstacle = match self.shared.take_ask(&tell, flags, deadline) {
+            let obstacle = match self.shared.take_ask(&tell, flags, deadline, trace) {
                 Ok(Some(waiting)) => return waiting.ended().await,
                 Ok(None) => None,
                 Err(TellError::NoSuchSet { set }) => Some(set),
@@ -156,7 +175,13 @@ fn not_sent(error: TellError) -> AskError {
 
 impl Shared {
     /// Puts an ask into the queue; `None` if there is no room.
-    fn take_ask(&self, tell: &Tell<'_>, flags: Flags, deadline: Instant) -> Result<Option<Waiting<'_>>, TellError> {
+    fn take_ask(
+        &self,
+        tell: &Tell<'_>,
+        flags: Flags,
+        deadline: Instant,
+        trace: Option<u64>,
+    ) -> Result<Option<Waiting<'_>>, TellError> {
         let (end, receiver) = oneshot::channel();
         let mut state = self.lock();
         state.check_open()?;
@@ -167,6 +192,9 @@ impl Shared {
         let (at, is_first) = (state.queue.len(), state.waiters.is_empty());
         state.waiters.push((at, Waiter { end, deadline }));
         state.push(ActorId::client(self.session, 0), tell, flags);
+        if let Some(stamp) = trace {
+            crate::trace::mark(&mut state.queue[at..], stamp);
+        }
         drop(state);
         if is_first {
             self.work.notify_one();

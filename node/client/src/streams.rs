@@ -58,7 +58,7 @@ impl Drop for Registered {
     fn drop(&mut self) {
         let mut open = lock(&self.0);
         open.error.get_or_insert_with(|| StreamError::Ended {
-            reason: "its client was closed, or it was evicted".to_owned(),
+            reason: "its client was closed, it was evicted, or its certificate was revoked".to_owned(),
         });
         open.wake();
     }

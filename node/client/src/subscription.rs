@@ -167,6 +167,10 @@ pub(crate) async fn check_topic(
     topic: &str,
     timeout: Duration,
 ) -> Result<(), StreamError> {
+    let tenancy = coordinators.tenancy();
+    if tenancy.is_limited() && tenancy.topics.iter().all(|listed| listed != topic) {
+        return Err(StreamError::Refused { reason: format!("the certificate does not list the topic `{topic}`") });
+    }
     let Ok(AdminAnswer::Types(types)) = coordinators.call(AdminVerb::Types, timeout).await else { return Ok(()) };
     let known: BTreeSet<&str> = types.iter().flat_map(|ty| &ty.report.topics).map(|it| it.name.as_str()).collect();
     if known.contains(topic) {

@@ -225,8 +225,9 @@ impl Client {
     /// # Errors
     /// [`TopicError::Unknown`] or [`TopicError::Call`]. The first read checks the offset.
     pub async fn read_topic(&self, topic: &str, start: Start, timeout: Duration) -> Result<TopicReader, TopicError> {
-        let (info, log) = self.topic_log(topic, 0, Duration::ZERO, timeout).await?;
-        Ok(TopicReader::new(self.clone(), start.offset_in(&info), (info, log), None, timeout))
+        let client = self.confined();
+        let (info, log) = client.topic_log(topic, 0, Duration::ZERO, timeout).await?;
+        Ok(TopicReader::new(client, start.offset_in(&info), (info, log), None, timeout))
     }
 
     /// A reader that resumes at the offset last committed under its name, or at `if_new`. The name's previous holder is fenced.
@@ -241,14 +242,15 @@ impl Client {
         if_new: Start,
         timeout: Duration,
     ) -> Result<TopicReader, TopicError> {
-        let (before, subscriber) = (self.topic(topic, timeout).await?, subscriber.to_owned());
+        let client = self.confined();
+        let (before, subscriber) = (client.topic(topic, timeout).await?, subscriber.to_owned());
         let (name, id, offset) = (topic.to_owned(), before.id, if_new.offset_in(&before));
         let open = TopicVerb::Open { name, id, subscriber: subscriber.clone(), offset };
-        let epoch = self.change_topic(open, timeout).await?;
-        let (info, log) = self.topic_log(topic, 0, Duration::ZERO, timeout).await?;
+        let epoch = client.change_topic(open, timeout).await?;
+        let (info, log) = client.topic_log(topic, 0, Duration::ZERO, timeout).await?;
         let held = info.subscribers.iter().find(|it| it.name == subscriber && it.epoch == epoch).cloned();
         let held = held.ok_or(TopicError::Fenced { subscriber })?;
-        Ok(TopicReader::new(self.clone(), held.offset, (info, log), Some(held), timeout))
+        Ok(TopicReader::new(client, held.offset, (info, log), Some(held), timeout))
     }
 
     /// Restores a checkpoint that has topics. Returns the log record of the request.

@@ -181,6 +181,7 @@ impl NodeRequest {
             | NodeRequest::ReportFailed { .. }
             | NodeRequest::ReportProfile { .. }
             | NodeRequest::Tables { .. }
+            | NodeRequest::ReportRefusals { .. }
             | NodeRequest::ReportUsage { .. } => Verb::ReportPlacement,
         }
     }

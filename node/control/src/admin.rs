@@ -1,6 +1,7 @@
 //! What an operator, a viewer or a client asks of the coordinator (C1: every answer is linearizable).
 
 use super::change::ViewChange;
+use super::credentials::{SecurityAnswer, SecurityVerb};
 use super::document::ActorSet;
 use super::durability::{GroupInfo, RestoreRequest, StoreReport};
 use super::evolution::BuildInfo;
@@ -36,17 +37,39 @@ wire! {
         /// The same for durable topics.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub topics: Option<Box<TopicVerb>>,
+        /// The same for credentials and the audit log.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub security: Option<Box<SecurityVerb>>,
+        /// The tenant that the caller acts for. Absent: that of its certificate, or all for an administrator. An older coordinator ignores this.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub tenant: Option<String>,
     }
 }
 
 impl AdminRequest {
+    /// A request for `verb` alone, still without its operation and deadline.
+    #[must_use]
+    pub const fn plain(verb: AdminVerb) -> Self {
+        Self {
+            operation: 0,
+            deadline_ms: 0,
+            verb,
+            move_to: None,
+            key_types: false,
+            tables: None,
+            topics: None,
+            security: None,
+            tenant: None,
+        }
+    }
+
     /// The verb whose roles may make this request.
     #[must_use]
     pub fn access(&self) -> super::Verb {
         match (&self.tables, &self.topics) {
             (Some(tables), _) => tables.verb(),
             (None, Some(topics)) => topics.verb(),
-            (None, None) => self.verb.verb(),
+            (None, None) => self.security.as_ref().map_or(self.verb.verb(), |security| security.verb()),
         }
     }
 }
@@ -482,6 +505,8 @@ wire! {
         Tables(TableAnswer),
         /// To [`AdminRequest::topics`].
         Topics(TopicAnswer),
+        /// To [`AdminRequest::security`].
+        Security(SecurityAnswer),
     }
 }
 
@@ -499,7 +524,7 @@ impl From<AdminReply> for Result<AdminAnswer, Failure> {
         match reply {
             AdminReply::Answer(answer) => Ok(answer),
             AdminReply::Failed(failure) => Err(failure),
-            AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_) => {
+            AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_) | AdminReply::Security(_) => {
                 Err(Failure::Unknown { message: "the reply belongs to another request".to_owned() })
             }
         }

@@ -279,6 +279,11 @@ fn fallback(request: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
     let previous = to_previous(request).ok();
     let refusal = || Refusal::upgrade_required("the request").into();
     match decode::<AdminRequest>(request) {
+        // Such a cluster has no other tenant.
+        Ok(mut wanted) if wanted.tenant.as_deref() == Some(super::document::TENANT_DEFAULT) => {
+            wanted.tenant = None;
+            fallback(&encode(&wanted).unwrap_or_default())
+        }
         Ok(wanted) => previous
             .filter(|bytes| decode::<AdminRequest>(bytes).is_ok_and(|sent| sent == wanted))
             .ok_or_else(|| encode(&AdminReply::Failed(refusal())).unwrap_or_default()),

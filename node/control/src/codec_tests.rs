@@ -88,6 +88,8 @@ fn apply() -> AdminRequest {
         key_types: false,
         tables: None,
         topics: None,
+        security: None,
+        tenant: None,
         operation: 1 << 100,
         deadline_ms: 1000,
         verb: AdminVerb::Apply { document: ActorSet::new("flights.carrier", "flights.carrier") },

@@ -24,7 +24,7 @@ use ringfleet_abi::{KeySpace, RestartMode};
 pub const API_VERSION: &str = "ringfleet.io/v1alpha1";
 /// The `kind` of an actor set.
 pub const KIND: &str = "ActorSet";
-/// The only tenant of this build.
+/// The tenant of everything that names none.
 pub const TENANT_DEFAULT: &str = "default";
 
 exported! {
@@ -190,7 +190,7 @@ pub fn restart_mode(restart: Restart, on_failure: Option<&OnFailure>) -> Restart
             Restart::Restart => RestartMode::Restart,
         };
     };
-    let parent = on_failure.parent.as_ref().map_or(0, |name| fnv1a32(name.as_bytes()));
+    let parent = on_failure.parent.as_ref().map_or(0, |name| fnv1a32(super::tenants::local_name(name).as_bytes()));
     match (on_failure.policy, on_failure.max_restarts) {
         (FailurePolicy::Restart, Some(restarts)) => {
             RestartMode::Limited { restarts, window_ms: on_failure.window_ms.unwrap_or(u32::MAX), parent }

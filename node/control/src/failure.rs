@@ -49,7 +49,7 @@ refusal_codes! {
     FieldFixed = "field_fixed";
     /// The cluster's rules have no durable sets.
     UnsupportedDurability = "unsupported_durability";
-    /// Tenants are not supported.
+    /// There is no such tenant.
     UnsupportedTenant = "unsupported_tenant";
     /// Another set's name has the same tag.
     TagCollision = "tag_collision";

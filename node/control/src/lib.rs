@@ -27,8 +27,12 @@
 //! | [`durability`] | Recovery groups, checkpoints and journal streams |
 //! | [`tables`] | Shared tables: versions, switches and uploads |
 //! | [`topics`] | Durable topics: logs, segments and subscribers |
+//! | [`spans`] | Calls to nodes about traces, watched actors and provenance |
 //! | [`failure`] | Failures and refusal codes |
 //! | [`access`] | The table of roles and verbs (C11) |
+//! | [`credentials`], [`pace`] | Revocations and rate limits (C11) |
+//! | [`tenants`] | Full names, scopes, grants and quotas (C11) |
+//! | [`audit`], [`refusals`] | The audit logs, and refusals on their way there |
 //! | [`limits`] | Bounds on names and lists (C9) |
 //!
 //! These structs are the wire format, so ids are plain integers. Accessors return the newtypes of `ringfleet-abi`.
@@ -57,10 +61,12 @@ macro_rules! exported {
 pub mod access;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod admin;
+pub mod audit;
 pub mod change;
 pub mod clock;
 pub mod codec;
 mod conditions;
+pub mod credentials;
 mod digest;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod document;
@@ -75,10 +81,14 @@ pub mod limits;
 mod manifest;
 pub mod migration;
 pub mod node;
+pub mod pace;
 pub mod placement;
+pub mod refusals;
 pub mod report;
 mod shape;
+pub mod spans;
 pub mod tables;
+pub mod tenants;
 pub mod topics;
 pub mod view;
 

@@ -54,6 +54,12 @@ exported! {
         /// How long an actor may be idle before it is removed, in milliseconds. A manifest writes it with a unit, such as `30m`.
         #[serde(rename = "expire_after", default, skip_serializing_if = "Option::is_none", with = "duration_text")]
         pub expire_after_ms: Option<u64>,
+        /// See [`PlacementPolicy::max_actors`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub max_actors: Option<u64>,
+        /// How long the set's provenance is kept, in milliseconds; `None`: it has none. A manifest writes it with a unit, such as `7d`.
+        #[serde(rename = "provenance", default, skip_serializing_if = "Option::is_none", with = "duration_text")]
+        pub provenance_ms: Option<u64>,
         /// See [`SetSpec::restart`].
         #[serde(default)]
         pub restart: Restart,
@@ -117,6 +123,8 @@ impl Manifest {
             durability,
             recovery,
             expire_after_ms,
+            max_actors,
+            provenance_ms,
             restart,
             on_failure,
             tenant,
@@ -124,8 +132,17 @@ impl Manifest {
         let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
         let placement = Placement { nodes };
         let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
-        let policy =
-            PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery, expire_after_ms };
+        let policy = PlacementPolicy {
+            device,
+            strategy,
+            colocate_with,
+            rebalance,
+            key_type,
+            recovery,
+            expire_after_ms,
+            max_actors,
+            provenance_ms,
+        };
         (ActorSet { api_version, kind, metadata, spec }, policy)
     }
 }
@@ -136,8 +153,17 @@ impl ActorSet {
     pub fn with_policy(self, policy: PlacementPolicy) -> Manifest {
         let Self { api_version, kind, metadata, spec } = self;
         let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
-        let PlacementPolicy { device, strategy, colocate_with, rebalance, key_type, recovery, expire_after_ms } =
-            policy;
+        let PlacementPolicy {
+            device,
+            strategy,
+            colocate_with,
+            rebalance,
+            key_type,
+            recovery,
+            expire_after_ms,
+            max_actors,
+            provenance_ms,
+        } = policy;
         let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
         let spec = ManifestSpec {
             actor_type,
@@ -149,6 +175,8 @@ impl ActorSet {
             durability,
             recovery,
             expire_after_ms,
+            max_actors,
+            provenance_ms,
             restart,
             on_failure,
             tenant,

@@ -30,8 +30,10 @@
 //! declared lost in the ordinary way, and its next join is refused as `clock_off` until its clock is right.
 
 use super::Role;
+use super::audit::Refused;
 use super::change::ViewChange;
 use super::clock::{ClockReading, ClockSample};
+use super::credentials::CredentialView;
 use super::durability::{GroupEvent, GroupProgress, StoreReport};
 use super::failure::Failure;
 use super::migration::{DrainStatus, MigrationReport};
@@ -89,6 +91,9 @@ wire! {
             clock: Option<ClockSample>,
             /// What it is carrying.
             load: Load,
+            /// The version of the revocations and rate limits at hand.
+            #[serde(default, skip_serializing_if = "super::placement::is_default")]
+            have_credentials: u64,
             /// How long the answer is of use.
             deadline_ms: u32,
         },
@@ -103,6 +108,12 @@ wire! {
             /// The version of the durable topics at hand. If there is a later one, that is the answer. Older nodes give none.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             have_topics: Option<u64>,
+            /// The same for the sets' borders.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            have_borders: Option<u64>,
+            /// The [`NodeAnswer::Provenance`] at hand. If it is out of date, that is the answer, unless `have_topics` is absent.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            have_provenance: Vec<(u16, u64)>,
         },
         /// These shards are flushed and no longer executed.
         ReportReleased {
@@ -203,6 +214,13 @@ wire! {
             /// How long to wait for the answer.
             deadline_ms: u32,
         },
+        /// Refusals of access, for the audit log. Coordinators of release 2b89472 refuse it.
+        ReportRefusals {
+            /// The refusals.
+            refusals: Vec<Refused>,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
     }
 }
 
@@ -277,6 +295,9 @@ wire! {
         /// The sets that have `spec.expire_after`, each with it in milliseconds. The view is released, and has no room for it.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub expiring: Vec<(u16, u64)>,
+        /// The revocations and rate limits, if the node has another version of them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub credentials: Option<CredentialView>,
     }
 }
 
@@ -287,7 +308,7 @@ wire! {
         pub session: u32,
         /// Role of the certificate.
         pub role: Role,
-        /// Name of the certificate.
+        /// As [`session_owner`](super::tenants::session_owner) gives it.
         pub name: String,
     }
 }
@@ -332,6 +353,10 @@ wire! {
         Tables(TableView),
         /// To a watch: the durable topics have changed. The view is released, and has no room for them.
         Topics(super::topics::TopicViews),
+        /// The same for grants and for bounds on actors.
+        Borders(super::tenants::BorderViews),
+        /// To a watch: the sets that have `spec.provenance`, each with it in milliseconds.
+        Provenance(Vec<(u16, u64)>),
     }
 }
 

@@ -73,6 +73,12 @@ exported! {
         /// How long an actor may be idle before it is removed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub expire_after_ms: Option<u64>,
+        /// The most actors of a set with hashed keys. Each shard holds an equal share.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max_actors: Option<u64>,
+        /// How long the records of its invocations are kept in the store.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub provenance_ms: Option<u64>,
     }
 }
 

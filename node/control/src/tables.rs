@@ -292,6 +292,9 @@ wire! {
         pub uploads: Vec<(u64, TableVersion)>,
         /// Folders that nothing refers to any more, each after the identity of its store; that is empty if it is not known.
         pub garbage: Vec<(String, String)>,
+        /// The tenant of each upload that is not of `default`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub upload_tenants: Vec<(u64, String)>,
     }
 }
 

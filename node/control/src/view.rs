@@ -128,7 +128,7 @@ exported! {
         pub set: u16,
         /// Its name.
         pub name: String,
-        /// Hash of the name, by which device code finds the set.
+        /// Hash of the name within its tenant, by which device code finds the set.
         pub tag: u32,
         /// Its actor type.
         pub actor_type: String,

@@ -14,6 +14,7 @@ use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::{TypeDescriptor, Width};
 use ringfleet_device::hot_keys::HotKey;
+use ringfleet_device::profile::Profile;
 use ringfleet_device::tables::SharedTable;
 use ringfleet_env::{Clock, Env, TaskHandle};
 use ringfleet_runs::{Bundle, Queue, Run};
@@ -234,6 +235,10 @@ macro_rules! through_the_port {
 
             fn hot_keys(&self) -> Vec<HotKey> {
                 self.port.hot_keys.keys()
+            }
+
+            fn profile(&self) -> Option<Arc<Profile>> {
+                self.port.profile.as_ref().map(|(profile, _)| profile.clone())
             }
 
             fn check_workers(&mut self, now_ns: u64) {

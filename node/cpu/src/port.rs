@@ -25,6 +25,8 @@ use ringfleet_abi::{
 };
 use ringfleet_actor::TableData;
 use ringfleet_device::hot_keys::HotKeyWindow;
+use ringfleet_device::profile::{Activity, Profile, Spent};
+use ringfleet_device::spans::SpanQueue;
 use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 use crate::device::Full;
@@ -33,7 +35,7 @@ use crate::parker::publish_fence;
 use crate::pass::Pass;
 use crate::sets::{SetCount, ShardMap};
 use crate::sync::AtomicU64;
-use crate::worker::{DevicePage, HostShadows, HostTables, phase, run_marker};
+use crate::worker::{DevicePage, HostShadows, HostTables, collect_spans, phase, run_marker};
 
 /// Events made by the port itself that wait to be polled; at the bound, controls are refused.
 const EVENTS_MAX: usize = 4096;
@@ -110,6 +112,7 @@ pub(crate) struct Port {
     tables: HostTables,
     shadows: HostShadows,
     events: VecDeque<Status>,
+    spans: SpanQueue,
     pass: Pass,
     /// What is left in each worker's egress of what was there when the pass came to it.
     left: Vec<Option<u32>>,
@@ -119,6 +122,8 @@ pub(crate) struct Port {
     watched: Vec<Watched>,
     looked_ns: u64,
     pub(crate) hot_keys: HotKeyWindow,
+    /// As of the last check of the workers, and the time of the first.
+    pub(crate) profile: Option<(Arc<Profile>, u64)>,
     stall_ns: u64,
     stopped: bool,
     /// Whether workers were told to sort their egress.
@@ -139,6 +144,7 @@ impl Port {
             tables: HostTables::default(),
             shadows: HostShadows::default(),
             events: VecDeque::from([started]),
+            spans: SpanQueue::default(),
             pass: Pass::over(workers),
             left: vec![None; workers],
             fenced: true,
@@ -147,6 +153,7 @@ impl Port {
             watched: vec![Watched::default(); workers],
             looked_ns: 0,
             hot_keys: HotKeyWindow::default(),
+            profile: None,
             stall_ns,
             stopped: false,
             is_sorted: false,
@@ -347,7 +354,16 @@ impl Port {
         }
     }
 
+    /// The records that a worker wrote before a status come before it.
     pub(crate) fn poll_status(&mut self) -> Option<Status> {
+        self.spans.pop().or_else(|| {
+            let status = self.poll_event();
+            collect_spans(&self.page.workers, &mut self.spans);
+            self.spans.before(status)
+        })
+    }
+
+    fn poll_event(&mut self) -> Option<Status> {
         if let Some(event) = self.events.pop_front() {
             return Some(event);
         }
@@ -392,9 +408,20 @@ impl Port {
         self.ends.len() as u16
     }
 
+    fn gather_profile(&mut self, now_ns: u64) {
+        let began_ns = self.profile.as_ref().map_or(now_ns, |(_, began_ns)| *began_ns);
+        let mut profile = Profile::default();
+        for worker in &self.page.workers {
+            profile.add(Activity::Elapsed, Spent::ns(now_ns.saturating_sub(began_ns)));
+            profile.extend(worker.times.lock().iter());
+        }
+        self.profile = Some((Arc::new(profile), began_ns));
+    }
+
     /// C9: a round ends. A worker that is neither asleep nor at its end, and begins no round, is stuck in one, or its thread does not
     /// run.
     pub(crate) fn check_workers(&mut self, now_ns: u64) {
+        self.gather_profile(now_ns);
         if self.hot_keys.is_over(now_ns) {
             self.hot_keys.close(now_ns, self.page.workers.iter().map(|worker| worker.key_samples.take()));
         }

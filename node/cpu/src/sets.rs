@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringfleet_abi::border::tag_home;
 use ringfleet_abi::{
-    DeadReason, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
+    Border, DeadReason, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
 };
 use ringfleet_actor::{TableData, TypeDescriptor};
 pub(crate) use ringfleet_device::shard_map::ShardMap;
@@ -57,8 +58,13 @@ pub(crate) struct SetEntry {
     pub(crate) combiners: Box<[(u16, ringfleet_abi::Combiner)]>,
     /// The shared tables that its handlers see.
     pub(crate) tables: Vec<TableData>,
+    /// Their versions, by slot.
+    pub(crate) table_versions: Vec<u32>,
+    /// Whether a [`ringfleet_abi::Control::Probe`] is on for it, or for one of its actors.
+    pub(crate) is_probed: bool,
     pub(crate) restart: RestartBudget,
     pub(crate) actors_per_shard: u32,
+    pub(crate) border: Border,
     /// As [`ringfleet_abi::Control::Configure`] has said.
     pub(crate) expire_after_ms: u64,
     pub(crate) is_recovering: bool,
@@ -131,8 +137,12 @@ pub(crate) struct NewSet {
 #[derive(Debug, Default)]
 pub(crate) struct SetTable {
     entries: Vec<Option<Box<SetEntry>>>,
-    /// Open addressing over a power of two, at most half full: tag and set; tag 0 is empty (no name has it).
-    tags: Vec<(u32, u16)>,
+    /// Open addressing over a power of two, at most half full: tag, tenant and set; tag 0 is empty (no name has it).
+    tags: Vec<(u32, u16, u16)>,
+    /// Those that have come ahead of their sets.
+    borders: BTreeMap<SetId, Border>,
+    /// Whether some set is not of the tenant `default`.
+    pub(crate) has_tenants: bool,
     max_sends: u32,
     /// The shards of the largest set.
     pub(crate) shards_most: usize,
@@ -172,18 +182,27 @@ impl SetTable {
         self.get(envelope.to_set).and_then(route) == Some(LANE_HOLD)
     }
 
-    /// The set whose name has this tag.
+    /// C11: the set that a tenant's handlers name by this tag.
     #[inline]
-    pub(crate) fn by_tag(&self, tag: u32) -> Option<u16> {
+    pub(crate) fn by_tag(&self, tag: u32, tenant: u16) -> Option<u16> {
         let mask = self.tags.len().checked_sub(1)?;
-        let mut at = tag as usize & mask;
+        let mut at = tag_home(tag, tenant) as usize & mask;
         loop {
             match self.tags[at] {
-                (0, _) => return None,
-                (found, set) if found == tag => return Some(set),
+                (0, ..) => return None,
+                (found, of, set) if (found, of) == (tag, tenant) => return Some(set),
                 _ => at = (at + 1) & mask,
             }
         }
+    }
+
+    /// As [`ringfleet_abi::Control::Border`] says.
+    pub(crate) fn set_border(&mut self, set: SetId, border: Border) {
+        match self.get_mut(set.0) {
+            Some(entry) => entry.border = Border { tenant: entry.border.tenant, ..border },
+            None => _ = self.borders.insert(set, border),
+        }
+        self.index();
     }
 
     /// Makes a set known; one that is known already stays as it is, but for a policy that may change.
@@ -206,8 +225,11 @@ impl SetTable {
             tables: Vec::new(),
             restart: new.restart.budget(),
             actors_per_shard: new.actors_per_shard,
+            border: self.borders.remove(&new.set).unwrap_or(Border::DEFAULT),
             expire_after_ms: 0,
             is_recovering: false,
+            table_versions: Vec::new(),
+            is_probed: false,
             expiry_ns: 0,
             arena: SlotArena::new(layout),
             routes: vec![LANE_NONE; new.shards as usize].into(),
@@ -278,16 +300,20 @@ impl SetTable {
         // A handling that fails sends nothing but its escalation.
         let sends = |entry: &SetEntry| Some(entry.ty?.max_sends.max(u32::from(entry.restart.parent != 0)));
         self.max_sends = self.entries.iter().flatten().filter_map(|entry| sends(entry)).max().unwrap_or(0);
-        let known = self.entries.iter().flatten().count();
+        self.has_tenants = self.entries.iter().flatten().any(|entry| entry.border.tenant != 0);
+        let known: usize = self.entries.iter().flatten().map(|entry| 1 + entry.border.guests().count()).sum();
         let size = (known * 2 + 1).next_power_of_two();
-        self.tags = vec![(0, 0); size];
+        self.tags = vec![(0, 0, 0); size];
         for (at, entry) in self.entries.iter().enumerate() {
             let Some(entry) = entry else { continue };
-            let mut place = entry.tag as usize & (size - 1);
-            while self.tags[place].0 != 0 {
-                place = (place + 1) & (size - 1);
+            let guests = entry.border.guests().map(|guest| (entry.border.guest_tag, guest));
+            for (tag, tenant) in guests.chain([(entry.tag, entry.border.tenant)]) {
+                let mut place = tag_home(tag, tenant) as usize & (size - 1);
+                while self.tags[place].0 != 0 {
+                    place = (place + 1) & (size - 1);
+                }
+                self.tags[place] = (tag, tenant, at as u16);
             }
-            self.tags[place] = (entry.tag, at as u16);
         }
     }
 }
@@ -336,15 +362,15 @@ mod tests {
     #[test]
     fn sets_are_found_by_tag_until_they_are_removed() {
         let mut sets = SetTable::default();
-        assert_eq!(sets.by_tag(5), None);
+        assert_eq!(sets.by_tag(5, 0), None);
         for set in 1..40u16 {
             sets.add(new_set(set, u32::from(set) << 16), &SetCounts::default());
         }
         for set in 1..40u16 {
-            assert_eq!(sets.by_tag(u32::from(set) << 16), Some(set));
+            assert_eq!(sets.by_tag(u32::from(set) << 16, 0), Some(set));
         }
         sets.remove(SetId(7), &SetCounts::default());
-        assert_eq!(sets.by_tag(7 << 16), None);
+        assert_eq!(sets.by_tag(7 << 16, 0), None);
         assert!(sets.get(7).is_none() && sets.get(8).is_some());
     }
 

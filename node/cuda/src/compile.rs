@@ -123,6 +123,7 @@ fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
             "{file} is version {major}.{minor}; put libnvrtc.so.13 on the library path"
         )));
     }
+    let _range = super::nvtx::Range::begin("compile");
     let main = c_strings([unit.main.as_str(), MAIN_NAME].into_iter())?;
     let texts = c_strings(unit.headers.iter().map(|(_, text)| text.as_str()))?;
     let names = c_strings(unit.headers.iter().map(|(name, _)| name.as_str()))?;

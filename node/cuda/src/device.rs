@@ -24,6 +24,7 @@ use super::port::{self, EgressPort, IngressPort};
 use ringfleet_device::device::{CodeChanges, Device, Full};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::image::Images;
+use ringfleet_device::profile::Profile;
 use ringfleet_device::shm::runs::RunPort;
 use ringfleet_device::tables::SharedTable;
 use ringfleet_runs::{Bundle, Part, Queue};
@@ -176,7 +177,9 @@ impl Device for CudaDevice {
     }
 
     fn poll_status(&mut self) -> Option<Status> {
-        if let Some(event) = self.events.pop_front().or_else(|| self.egress.take_event()) {
+        if let Some(event) =
+            self.events.pop_front().or_else(|| self.egress.take_event()).or_else(|| self.engine.poll_spans())
+        {
             return Some(event);
         }
         let has_failed = !self.stopping && (self.engine.poll_code().is_err() || self.engine.copy_runs().is_err());
@@ -234,6 +237,10 @@ impl Device for CudaDevice {
 
     fn hot_keys(&self) -> Vec<HotKey> {
         self.engine.hot_keys()
+    }
+
+    fn profile(&self) -> Option<Arc<Profile>> {
+        self.engine.profiler.profile().cloned()
     }
 
     fn code_changes(&self) -> CodeChanges {

@@ -12,12 +12,14 @@ use std::sync::Arc;
 use bytemuck::Pod;
 
 use super::capabilities::Capabilities;
+use super::copy_timer::{CopyTimer, TimedCopy};
 use super::doctor::{CAPABILITY_MIN, DRIVER_MIN};
 use super::error::CudaError;
 use super::fitness::Fitness;
 use super::nvml::Nvml;
 use super::sys;
 use ringfleet_device::host_memory::HostPart;
+use ringfleet_device::profile::{Direction, Profile};
 use ringfleet_device::shm::shared::SharedMap;
 
 pub(crate) fn check(call: &'static str, result: u32) -> Result<(), CudaError> {
@@ -411,6 +413,7 @@ impl DeviceMemory {
         self.gpu.make_current()?;
         // SAFETY: the range was checked, and the source outlives the copy, which is waited for.
         unsafe {
+            let _timed = stream.time_copy(Direction::ToDevice, bytes.len());
             check(
                 "cuMemcpyHtoDAsync",
                 sys::cuMemcpyHtoDAsync_v2(
@@ -429,6 +432,7 @@ impl DeviceMemory {
         assert!(offset + bytes <= self.bytes.min(from.bytes()), "C9: a copy beyond the end of device memory");
         self.gpu.make_current()?;
         let (to, from) = (self.address + offset as u64, from.at::<u8>(offset).cast_const().cast());
+        let _timed = stream.time_copy(Direction::ToDevice, bytes);
         // SAFETY: both ranges were checked.
         check("cuMemcpyHtoDAsync", unsafe { sys::cuMemcpyHtoDAsync_v2(to, from, bytes, stream.stream) })
     }
@@ -455,6 +459,7 @@ impl DeviceMemory {
         self.gpu.make_current()?;
         // SAFETY: as in `write`.
         unsafe {
+            let _timed = stream.time_copy(Direction::ToHost, bytes.len());
             check(
                 "cuMemcpyDtoHAsync",
                 sys::cuMemcpyDtoHAsync_v2(
@@ -609,6 +614,8 @@ impl Drop for PinnedMemory {
 /// A queue of work for the GPU.
 #[derive(Debug)]
 pub struct Stream {
+    /// Declared before the GPU, so its events go before their context.
+    timer: Option<CopyTimer>,
     gpu: Arc<Gpu>,
     stream: sys::CUstream,
 }
@@ -630,7 +637,23 @@ impl Stream {
         check("cuStreamCreate", unsafe {
             sys::cuStreamCreate(&raw mut stream, sys::CUstream_flags::CU_STREAM_NON_BLOCKING as u32)
         })?;
-        Ok(Self { gpu: gpu.clone(), stream })
+        Ok(Self { timer: None, gpu: gpu.clone(), stream })
+    }
+
+    /// The same, and its copies to and from the host are counted and timed.
+    pub(crate) fn timed(gpu: &Arc<Gpu>) -> Result<Self, CudaError> {
+        let mut stream = Self::new(gpu)?;
+        stream.timer = Some(CopyTimer::new()?);
+        Ok(stream)
+    }
+
+    fn time_copy(&self, direction: Direction, bytes: usize) -> Option<TimedCopy<'_>> {
+        self.timer.as_ref()?.begin(self.stream, direction, bytes)
+    }
+
+    /// Its copies so far, if it is timed.
+    pub(crate) fn copies(&self) -> Profile {
+        self.timer.as_ref().map(CopyTimer::totals).unwrap_or_default()
     }
 
     /// For calls that only one module makes.
@@ -645,7 +668,9 @@ impl Stream {
     pub fn synchronize(&self) -> Result<(), CudaError> {
         self.gpu.make_current()?;
         // SAFETY: the stream lives as long as `self`.
-        check("cuStreamSynchronize", unsafe { sys::cuStreamSynchronize(self.stream) })
+        check("cuStreamSynchronize", unsafe { sys::cuStreamSynchronize(self.stream) })?;
+        self.timer.iter().for_each(CopyTimer::collect);
+        Ok(())
     }
 
     /// Whether everything queued is done.

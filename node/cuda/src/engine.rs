@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringfleet_abi::{Control, SetId, Status, WorkerIndex};
+use ringfleet_abi::{Control, SetId, ShadowStep, Status, WorkerIndex};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
 use ringfleet_kernels::geometry::TABLE_LIST_BYTES;
@@ -20,14 +20,17 @@ use super::error::CudaError;
 use super::flow::{Budget, Flow};
 use super::kernel::Resident;
 use super::memory_map::Capacity;
+use super::profile::Profiler;
 use super::resizer::Resizer;
 use super::shadow::{Shadows, is_adopted};
+use super::spans::Spans;
 use super::start::{self, StartKernel};
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
 use super::{peers, port};
 use ringfleet_device::device::{CodeChanges, Full};
 use ringfleet_device::hot_keys::HotKey;
+use ringfleet_device::profile::HostPhase;
 use ringfleet_device::shm::shared::SharedMap;
 use ringfleet_device::tables::SharedTable;
 
@@ -56,10 +59,12 @@ pub struct CudaEngine {
     pub resident: Resident,
     pub(crate) tables: Tables,
     pub transfers: Transfers,
+    pub profiler: Profiler,
     pub(crate) code: Code,
     flow: Flow,
     resizer: Resizer,
     shadows: Shadows,
+    spans: Spans,
     /// The newest version of the tables that the workers were told of.
     announced: u32,
     /// The position up to which the copy engine has copied runs.
@@ -111,10 +116,12 @@ impl CudaEngine {
         let mut engine = Self {
             tables,
             transfers,
+            profiler: Profiler::new(clock.clone())?,
             code,
             flow,
             resizer,
             shadows,
+            spans: Spans::default(),
             announced: 0,
             runs_copied: 0,
             changes,
@@ -180,6 +187,10 @@ impl CudaEngine {
                 self.flow.shed(set);
                 return Ok(());
             }
+            Control::Probe { set, key, is_on } => {
+                self.spans.probe(set, key, is_on);
+                return Ok(());
+            }
             other => other,
         };
         self.transfers.submit(control, &mut self.tables)
@@ -221,6 +232,7 @@ impl CudaEngine {
             // A set of a type that was there and not in use has come since: this code has not what runs now. It is made anew.
             return Ok(None);
         }
+        let _phase = self.profiler.begin(HostPhase::Swap);
         let began_ns = self.clock.monotonic_ns();
         self.suspend()?;
         let ended_ns = self.clock.monotonic_ns();
@@ -323,22 +335,34 @@ impl CudaEngine {
 
     /// Carries on with the controls that were taken.
     pub fn advance(&mut self) -> Result<(), CudaError> {
+        let phase = self.shadows.is_busy().then(|| self.profiler.begin(HostPhase::Checkpoint));
         self.shadows.step(&self.resident, &mut self.tables)?;
+        drop(phase);
+        let now_ns = self.clock.monotonic_ns();
+        // Also during a halt: a worker may wait for room before it can finish a broadcast.
+        self.spans.step(&self.resident, now_ns)?;
         if self.shadows.is_halting() {
             return self.announce();
         }
-        let now_ns = self.clock.monotonic_ns();
+        self.spans.write_probes(&self.resident, &mut self.tables)?;
         self.flow.step(&self.resident, &mut self.tables, now_ns)?;
+        self.profiler.step(&self.resident, now_ns)?;
         self.resizer.step(&self.resident, &mut self.tables, &self.transfers.under_way(), now_ns)?;
+        let phase = self.transfers.is_copying().then(|| self.profiler.begin(HostPhase::Transfer));
         self.transfers.step(&self.resident, &mut self.tables, &*self.clock)?;
+        drop(phase);
         let (arena, copy) = (&self.resident.memory.arena, &self.resident.copy);
-        self.tables.upload_piece(|offset, piece| arena.write(offset, piece, copy))?;
+        self.tables.upload_piece(|offset, piece| {
+            let _phase = self.profiler.begin(HostPhase::Upload);
+            arena.write(offset, piece, copy)
+        })?;
         self.announce()
     }
 
     /// Makes the copies that are due and announces the version that they make.
     fn announce(&mut self) -> Result<(), CudaError> {
         let Some((writes, version)) = self.tables.take_changes() else { return Ok(()) };
+        let _phase = self.profiler.begin(HostPhase::Announce);
         let (memory, copy) = (&self.resident.memory, &self.resident.copy);
         for write in writes {
             match write {
@@ -411,11 +435,26 @@ impl CudaEngine {
         self.flow.hot_keys.keys()
     }
 
+    /// The next part of the records that have been collected. They are many, and need no [`CudaEngine::advance`] each.
+    pub fn poll_spans(&mut self) -> Option<Status> {
+        self.spans.queue.pop()
+    }
+
     /// The next thing that the workers have carried out.
     pub fn poll_tables(&mut self) -> Option<Status> {
-        let answer = self.shadows.poll_answer().or_else(|| self.transfers.poll_answer());
-        if let Some(answer) = answer.or_else(|| self.flow.poll_status()) {
-            return Some(answer);
+        if let Some(status) = self.poll_spans() {
+            return Some(status);
+        }
+        match self.shadows.poll_answer().or_else(|| self.transfers.poll_answer()) {
+            // Other steps of a shadow lie within the checkpoint's pause.
+            Some(answer @ (Status::Captured { .. } | Status::Shadow { step: ShadowStep::Read(_), .. })) => {
+                return self.spans.before(&self.resident, answer);
+            }
+            Some(answer) => return Some(answer),
+            None => {}
+        }
+        if let Some(status) = self.flow.poll_status() {
+            return Some(status);
         }
         let memory = &self.resident.memory;
         self.tables.poll(|worker| port::tables_seen(memory, worker), |worker| port::routes_flushed(memory, worker))

@@ -18,6 +18,7 @@ use super::driver::{DeviceMemory, Gpu, Module, Stream};
 use super::error::CudaError;
 use super::memory_map::{Capacity, MemoryMap};
 use super::nvshmem::Heap;
+use super::profile::wants_timing;
 use super::{sharing, sys};
 use ringfleet_device::shm::shared::SharedMap;
 
@@ -30,6 +31,7 @@ pub(crate) fn unit_of(
 ) -> Result<Unit, CudaError> {
     let arch = Arch { major: gpu.capability.0, minor: gpu.capability.1 };
     let unit = Unit::new(geometry, arch, variant, types)?;
+    let unit = if wants_timing()? { unit } else { unit.without_timing() };
     Ok(if sharing::has_clusters(gpu.capability)? { unit.with_clusters() } else { unit })
 }
 
@@ -124,7 +126,7 @@ impl Resident {
         capacity: &Capacity,
         shared: Option<&Arc<SharedMap>>,
     ) -> Result<Self, CudaError> {
-        let (run, copy) = (Stream::new(&gpu)?, Stream::new(&gpu)?);
+        let (run, copy) = (Stream::new(&gpu)?, if wants_timing()? { Stream::timed(&gpu)? } else { Stream::new(&gpu)? });
         let memory = MemoryMap::new(&gpu, &geometry, capacity, shared)?;
         Ok(Self { memory, module, run, copy, geometry, shared_bytes, blocks, wide, heap: None, gpu })
     }

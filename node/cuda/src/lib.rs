@@ -20,6 +20,8 @@
 //! | `resizer` | grows and shrinks the tables of hashed shards |
 //! | `run_copies` | brings packed runs to the router with the copy engine |
 //! | `pool`, `flow`, `dead_letters` | memory for overflow and timers; its budget; reports of dead letters |
+//! | `spans` | probes, and the records of traced and watched invocations |
+//! | `profile`, `copy_timer`, `nvtx` | where workers, host and copies spend their time; ranges for Nsight Systems |
 //! | `sys`, `fitness` | entry points of driver and NVRTC; whether a GPU suits the kernel |
 //! | [`types`] | the device code of actor types |
 //! | [`look`], [`doctor`] | what a machine has, without making a context; what is missing |
@@ -46,11 +48,14 @@ pub mod memory_map;
 pub mod nvshmem;
 pub mod peers;
 pub mod prebuilt;
+#[doc(hidden)]
+pub mod profile;
 pub mod sharing;
 pub mod start;
 pub mod types;
 
 mod code;
+mod copy_timer;
 mod dead_letters;
 #[doc(hidden)]
 pub mod engine;
@@ -58,6 +63,7 @@ mod fitness;
 mod flow;
 mod hot_keys;
 mod nvml;
+mod nvtx;
 mod pieces;
 mod pool;
 mod ranges;
@@ -65,6 +71,7 @@ mod records;
 mod resizer;
 mod run_copies;
 mod shadow;
+mod spans;
 mod staging;
 #[cfg(test)]
 pub(crate) mod stand_in;

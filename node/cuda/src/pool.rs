@@ -6,10 +6,13 @@ use ringfleet_abi::DeadReason;
 use ringfleet_abi::limits::OVERFLOW_DEFAULT;
 use ringfleet_kernels::Geometry;
 use ringfleet_kernels::geometry::{POOL_PAGE_BYTES, SETS_PER_DEVICE_MAX};
-use ringfleet_kernels::layout::{DeadLetterCell, KEY_SAMPLES, KeySample, OverflowQueue, Params, PoolHeader, Timer};
+use ringfleet_kernels::layout::{
+    DeadLetterCell, DeviceTimes, KEY_SAMPLES, KeySample, OverflowQueue, Params, PoolHeader, RoundTimes, Timer,
+};
 
 use super::driver::{DeviceMemory, Gpu, Stream};
 use super::error::CudaError;
+use super::spans::SpanMemory;
 
 const POOL_BYTES_MIN: u64 = 4 << 20;
 /// 2^30 messages. Ring positions are compared modulo 2^32, so a queue must stay below 2^31.
@@ -29,6 +32,8 @@ pub(crate) struct Pool {
     pub(crate) dead_letters: DeviceMemory,
     pub(crate) handled: DeviceMemory,
     pub(crate) key_samples: DeviceMemory,
+    pub(crate) times: DeviceMemory,
+    pub(crate) spans: SpanMemory,
     /// The most timers that one worker can hold, fixed slots included.
     pub(crate) worker_timers: usize,
     /// The pool's part of the launch parameters.
@@ -55,6 +60,8 @@ impl Pool {
         let dead_letters = device(DEAD_LETTER_CELLS * size_of::<DeadLetterCell>())?;
         let handled = device(SETS_PER_DEVICE_MAX as usize * 8)?;
         let key_samples = device(workers * KEY_SAMPLES * size_of::<KeySample>())?;
+        let times = device(size_of::<DeviceTimes>() + workers * size_of::<RoundTimes>())?;
+        let spans = SpanMemory::new(gpu, workers, bytes / 8)?;
         let limits = PoolHeader { message_limit: OVERFLOW_DEFAULT as u32, ..PoolHeader::default() };
         header.write(0, &[limits], &Stream::new(gpu)?)?;
         let params = Params {
@@ -67,15 +74,27 @@ impl Pool {
             dead_letters: dead_letters.address(),
             handled: handled.address(),
             key_samples: key_samples.address(),
+            times: times.address(),
             pool_pages,
             pool_pages_usable: pool_pages - pool_pages / 16,
             pool_pages_queued: pool_pages - pool_pages / 8,
             pool_pages_timers,
             timer_pages_max,
-            ..Params::default()
+            ..spans.params()
         };
         let worker_timers = (geometry.timer_slots + timer_pages_max * PAGE_TIMERS) as usize;
         let rest = [pages, links, queues, timer_pages];
-        Ok(Self { header, backlog, dead_letters, handled, key_samples, worker_timers, params, _rest: rest })
+        Ok(Self {
+            header,
+            backlog,
+            dead_letters,
+            handled,
+            key_samples,
+            times,
+            spans,
+            worker_timers,
+            params,
+            _rest: rest,
+        })
     }
 }

@@ -7,6 +7,7 @@
 use std::mem::offset_of;
 use std::sync::atomic::Ordering;
 
+use ringfleet_device::profile::HostPhase;
 use ringfleet_device::shm::port::word64;
 use ringfleet_kernels::layout::{DevicePage, HostPage};
 
@@ -38,6 +39,7 @@ impl CudaEngine {
         if tail <= self.runs_copied {
             return Ok(false);
         }
+        let _phase = self.profiler.begin(HostPhase::Runs);
         let size = memory.host_runs.part().bytes() as u64;
         let mut from = self.runs_copied.max(tail.saturating_sub(size));
         while from < tail {

@@ -9,10 +9,10 @@ use std::sync::LazyLock;
 
 pub(crate) use cudarc::driver::sys::{
     CU_MEMHOSTALLOC_DEVICEMAP, CU_MEMHOSTALLOC_PORTABLE, CU_MEMHOSTREGISTER_DEVICEMAP, CU_MEMHOSTREGISTER_PORTABLE,
-    CUcontext, CUdevice, CUdevice_attribute, CUdeviceptr, CUfunction, CUfunction_attribute, CUgraph, CUgraphExec,
-    CUlaunchConfig, CUmemAccess_flags, CUmemAccessDesc, CUmemAllocationGranularity_flags, CUmemAllocationHandleType,
-    CUmemAllocationProp, CUmemAllocationType, CUmemGenericAllocationHandle, CUmemLocationType, CUmodule, CUstream,
-    CUstream_flags, CUstreamCaptureMode, CUuuid,
+    CUcontext, CUdevice, CUdevice_attribute, CUdeviceptr, CUevent, CUfunction, CUfunction_attribute, CUgraph,
+    CUgraphExec, CUlaunchConfig, CUmemAccess_flags, CUmemAccessDesc, CUmemAllocationGranularity_flags,
+    CUmemAllocationHandleType, CUmemAllocationProp, CUmemAllocationType, CUmemGenericAllocationHandle,
+    CUmemLocationType, CUmodule, CUstream, CUstream_flags, CUstreamCaptureMode, CUuuid,
 };
 pub(crate) use cudarc::nvrtc::sys::nvrtcProgram;
 use libloading::Library;
@@ -63,6 +63,10 @@ entry_points! {
     cuDevicePrimaryCtxRetain(pctx: *mut CUcontext, dev: CUdevice);
     cuDeviceTotalMem_v2(bytes: *mut usize, dev: CUdevice);
     cuDriverGetVersion(driver_version: *mut c_int);
+    cuEventCreate(ph_event: *mut CUevent, flags: c_uint);
+    cuEventDestroy_v2(h_event: CUevent);
+    cuEventElapsedTime_v2(p_milliseconds: *mut f32, h_start: CUevent, h_end: CUevent);
+    cuEventRecord(h_event: CUevent, h_stream: CUstream);
     cuFuncSetAttribute(hfunc: CUfunction, attrib: CUfunction_attribute, value: c_int);
     cuGetErrorString(error: u32, p_str: *mut *const c_char);
     cuGraphDestroy(h_graph: CUgraph);

@@ -18,6 +18,7 @@
 //! A route commit writes the table that no worker reads: it is refused ([`Full`]) until the commit before has been flushed. Only the end of a
 //! hold is written to the table in use, at once; and, while no kernel runs, that routes to an absent device lead to egress.
 
+mod borders;
 mod growth;
 mod lending;
 mod shared;
@@ -27,12 +28,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ringfleet_abi::control::{TARGET_EGRESS, TARGET_HOLD, TARGET_NONE, TYPE_NONE};
 use ringfleet_abi::limits::GROUP_WORKERS_MAX;
 use ringfleet_abi::{
-    Control, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, Status, WorkerIndex,
+    Border, Control, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, Status,
+    WorkerIndex,
 };
 use ringfleet_kernels::device_type::Record;
-use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX, SHARDS_PER_WORKER_MAX, TAG_SLOTS};
+use ringfleet_kernels::geometry::{SETS_PER_DEVICE_MAX, SETS_PER_WORKER_MAX, SHARDS_PER_WORKER_MAX};
 use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
 
+use self::borders::tag_entry;
 use self::growth::{Resizing, first_places};
 use self::lending::Loans;
 pub(crate) use self::shared::Bound;
@@ -86,6 +89,10 @@ struct HostSet {
     place: u16,
     /// Where the entry of its tag is.
     tag_place: usize,
+    /// The tenants that it is granted to, each with the place of its entry.
+    guests: Vec<(u16, usize)>,
+    /// As it was added; its border may allow fewer.
+    actors_per_shard: u32,
     keys: KeySpace,
     shards: u16,
     /// Of the table that controls index; `None`: nothing here runs it.
@@ -147,6 +154,8 @@ pub(crate) struct Tables {
     /// Assignments that wait for them or for a shared table, in order.
     coming: VecDeque<(ShardId, Epoch, WorkerIndex)>,
     sets: BTreeMap<SetId, HostSet>,
+    /// Those that have come ahead of their sets.
+    borders: BTreeMap<SetId, Border>,
     routes: Vec<u16>,
     /// No set has ever had routes from here on.
     routes_end: usize,
@@ -183,6 +192,7 @@ impl Tables {
             wanted: BTreeSet::new(),
             coming: VecDeque::new(),
             sets: BTreeMap::new(),
+            borders: BTreeMap::new(),
             next_routes: Vec::new(),
             absent: 0,
             indices: Ranges::new(u64::from(shards)),
@@ -231,6 +241,10 @@ impl Tables {
                 self.change_rules(set, |rules| *rules = SetRules { expire_after_ms, is_recovering, ..*rules });
                 Ok(())
             }
+            Control::Border { set, border } => {
+                self.set_border(set, border);
+                Ok(())
+            }
             Control::LoadTable { table } => {
                 self.load_table(table);
                 Ok(())
@@ -251,6 +265,7 @@ impl Tables {
             | Control::Resume
             | Control::Budget { .. }
             | Control::Shed { .. }
+            | Control::Probe { .. }
             | Control::ActorMemory { .. }
             | Control::Stop => Ok(()),
         }
@@ -501,10 +516,11 @@ impl Tables {
         // Workers probe in the same order (`place_of_set` in `device/resolve.cuh`).
         let mut places = (0..SETS_PER_DEVICE_MAX).map(|step| ((u32::from(set.0) + step) % SETS_PER_DEVICE_MAX) as u16);
         let Some(place) = places.find(is_free) else { return Ok(()) };
+        let border = self.borders.get(&set).copied().unwrap_or(Border::DEFAULT);
+        let Some(tag_place) = self.tag_place(tag, border.tenant) else { return Ok(()) };
         let Some(route_base) = self.indices.take(u64::from(shards)) else { return Ok(()) };
         self.routes_end = self.routes_end.max(route_base as usize + usize::from(shards));
         let route_base = route_base as u32;
-        let tag_place = self.tag_place(tag);
         let ty = ty.filter(|_| capacity.is_some());
         let loaded = ty.and_then(|index| self.loaded[usize::from(index)]);
         let record = record.unwrap_or(Record { units: 1, keeps: false });
@@ -517,13 +533,16 @@ impl Tables {
             restarts: budget.restarts,
             window_ms: budget.window_ms,
             parent: budget.parent,
-            id: u32::from(set.0),
-            actors_max: actors_per_shard,
+            id: set.0,
+            tenant: border.tenant,
+            actors_max: actors_per_shard.min(border.actors_per_shard),
             ..SetEntry::of_keys(keys, shards)
         };
         let known = HostSet {
             place,
             tag_place,
+            guests: Vec::new(),
+            actors_per_shard,
             keys,
             shards,
             ty,
@@ -537,7 +556,9 @@ impl Tables {
         self.sets.insert(set, known);
         self.wanted.extend(ty.filter(|_| loaded.is_none()));
         self.change(Some(TableWrite::Set(place, entry)));
-        self.change(Some(TableWrite::Tag(tag_place, u64::from(tag) | u64::from(set.0) << 32)));
+        self.change(Some(TableWrite::Tag(tag_place, tag_entry(tag, border.tenant, set))));
+        self.set_border(set, border);
+        self.borders.remove(&set);
         Ok(())
     }
 
@@ -551,6 +572,7 @@ impl Tables {
 
     fn remove_set(&mut self, set: SetId) -> Result<(), Full> {
         let Some(known) = self.set(set) else {
+            self.borders.remove(&set);
             self.unbind_tables(set);
             return Ok(());
         };
@@ -560,6 +582,7 @@ impl Tables {
             return if self.commit.is_some() { Err(Full) } else { Ok(()) };
         }
         let (base, shards, place, tag_place) = (known.route_base, known.shards, known.place, known.tag_place);
+        self.withdraw_grants(set, |_| true);
         if self.sets.remove(&set).is_some_and(|known| known.rules.is_some()) {
             self.change(Some(TableWrite::Rules(place, SetRules::default())));
         }
@@ -718,16 +741,6 @@ impl Tables {
     fn give_back(&mut self, shard: ShardId, extent: Extent) {
         let units = self.set(shard.set).map_or(0, |set| set.units(extent.capacity));
         self.arena.give_back(extent.base, units);
-    }
-
-    /// Where a tag gets its entry: the first place from its own on that no set has. Workers read the table at any time, so an entry stays where
-    /// it is as long as its set is here (C3).
-    fn tag_place(&self, tag: u32) -> usize {
-        let mut at = tag as usize % TAG_SLOTS;
-        while self.sets.values().any(|set| set.tag_place == at) {
-            at = (at + 1) % TAG_SLOTS;
-        }
-        at
     }
 
     fn set(&self, set: SetId) -> Option<&HostSet> {

@@ -35,6 +35,7 @@
 //! number of looks, then in growing steps. Both are the driver's business; the device only says which.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::task::Waker;
 
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
@@ -42,6 +43,7 @@ use ringfleet_runs::{Bundle, Part, Queue};
 
 use crate::hot_keys::HotKey;
 use crate::image::Images;
+use crate::profile::Profile;
 use crate::tables::SharedTable;
 
 /// A queue to the device is full; try again after it has made progress. Nothing was queued.
@@ -187,6 +189,12 @@ pub trait Device: Send {
     #[doc(hidden)]
     fn hot_keys(&self) -> Vec<HotKey> {
         Vec::new()
+    }
+
+    /// Where it has spent its time, up to a moment ago; `None` if it cannot say now. It needs calls of [`Device::check_workers`].
+    #[doc(hidden)]
+    fn profile(&self) -> Option<Arc<Profile>> {
+        None
     }
 
     /// How often the code that runs the actors was changed while they ran, and for how long they stood still for it, since the device started.

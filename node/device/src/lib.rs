@@ -15,8 +15,12 @@ pub mod image;
 #[doc(hidden)]
 pub mod pass;
 #[doc(hidden)]
+pub mod profile;
+#[doc(hidden)]
 pub mod shard_map;
 pub mod shm;
+#[doc(hidden)]
+pub mod spans;
 #[doc(hidden)]
 pub mod sync;
 pub mod tables;

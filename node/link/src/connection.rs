@@ -4,6 +4,7 @@ use std::{fmt, future::poll_fn, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{ConnectionError, VarInt};
 use ringfleet_env::{Env, LaneConnection, LaneEnd};
+use rustls_pki_types::CertificateDer;
 
 use crate::{Alpn, FrameReceiver, FrameSender, PeerId};
 
@@ -51,6 +52,7 @@ pub(crate) enum Inner {
 struct About {
     env: Env,
     peer: PeerId,
+    peer_key: Option<String>,
     alpn: Alpn,
 }
 
@@ -62,12 +64,23 @@ impl fmt::Debug for Connection {
 
 impl Connection {
     pub(crate) fn new(env: Env, inner: Inner, peer: PeerId, alpn: Alpn) -> Self {
-        Self { inner, about: Arc::new(About { env, peer, alpn }) }
+        let chain = match &inner {
+            Inner::Quic(inner) => inner.peer_identity(),
+            Inner::Lanes(_) => None,
+        };
+        let chain = chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let peer_key = chain.and_then(|chain| crate::key_digest(chain.first()?));
+        Self { inner, about: Arc::new(About { env, peer, peer_key, alpn }) }
     }
 
     /// Who the other side has proven to be.
     pub fn peer(&self) -> &PeerId {
         &self.about.peer
+    }
+
+    /// The digest of the key that it has proven that with. A simulator's lanes have none.
+    pub fn peer_key(&self) -> Option<&str> {
+        self.about.peer_key.as_deref()
     }
 
     /// The protocol spoken.

@@ -14,7 +14,7 @@ use ringfleet_env::Disk;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::{BadName, CertificateFault, PeerId, Role, check_name};
+use crate::{BadName, CertificateFault, PeerId, Role, Tenancy, check_name};
 
 /// File names of an identity in its folder: those of a Kubernetes TLS secret.
 pub mod file {
@@ -132,7 +132,19 @@ impl ClusterCa {
 
     /// Makes a key and a certificate for one process.
     pub fn issue(&self, role: Role, name: &str, validity: Validity) -> Result<Identity, IdentityError> {
-        let peer = PeerId::new(&self.cluster, role, name)?;
+        self.issue_in(Tenancy::default(), role, name, validity)
+    }
+
+    /// The same for a user or program of a tenant.
+    #[doc(hidden)]
+    pub fn issue_in(
+        &self,
+        tenancy: Tenancy,
+        role: Role,
+        name: &str,
+        validity: Validity,
+    ) -> Result<Identity, IdentityError> {
+        let peer = PeerId::new(&self.cluster, role, name)?.with_tenancy(tenancy).map_err(IdentityError::Issue)?;
         let issuer = Issuer::from_ca_cert_der(&self.certificate, KeyPair::from_pem(&self.key_pem)?)?;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = params(validity);

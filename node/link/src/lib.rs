@@ -32,8 +32,8 @@
 //! ```
 //!
 //! Deliberately absent: reconnecting (who dials again, and when, differs between agents, clients and
-//! coordinators), session tickets and 0-RTT, revocation lists (certificates are short-lived and
-//! renewed by [`Endpoint::renew_identity`]), names of DNS, and QUIC datagrams.
+//! coordinators), session tickets and 0-RTT, revocation lists (listeners compare
+//! [`Connection::peer_key`] with the cluster's own), names of DNS, and QUIC datagrams.
 
 mod address;
 mod alpn;
@@ -56,6 +56,7 @@ mod role;
 mod runtime;
 mod sockets;
 mod stripes;
+mod tenancy;
 mod tls;
 
 pub use address::check_dialable;
@@ -73,7 +74,8 @@ pub use frames::{FrameError, FrameReceiver, FrameSender};
 pub use health::{LinkHealth, LinkMonitor};
 pub use identity::{ClusterCa, Identity, IdentityError, Validity, file};
 pub use lanes::{Lanes, LanesError};
-pub use peer::{BadName, NAME_BYTES_MAX, PeerId, check_name};
+pub use peer::{BadName, NAME_BYTES_MAX, PeerId, check_name, key_digest};
 pub use role::{Role, RoleSet};
 pub use stripes::{StripeCounters, StripedLanes, StripedReceiver, StripedSender, Striper, Stripes, Striping};
+pub use tenancy::Tenancy;
 pub use tls::{CertificateFault, Expect};

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use rustls_pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use crate::{CertificateFault, Role};
+use crate::{CertificateFault, Role, Tenancy};
 
 /// The longest name of a cluster or process; a longer one is refused when it is made and when it
 /// is read. Names appear in metrics, file names and Kubernetes objects, whose limit this is.
@@ -14,13 +14,14 @@ pub const NAME_BYTES_MAX: usize = 63;
 /// What every identity begins with.
 const SPIFFE_PREFIX: &str = "spiffe://ringfleet/";
 
-/// Who a process is: `spiffe://ringfleet/<cluster>/<role>/<name>`, the only URI among the
-/// alternative names of its certificate.
+/// Who a process is: `spiffe://ringfleet/<cluster>/<role>/<name>` and its [`Tenancy`], the only URI
+/// among the alternative names of its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PeerId {
     cluster: String,
     role: Role,
     name: String,
+    tenancy: Box<Tenancy>,
 }
 
 /// A name that cannot stand in an identity.
@@ -52,7 +53,24 @@ impl PeerId {
     pub fn new(cluster: &str, role: Role, name: &str) -> Result<Self, BadName> {
         check_name(cluster)?;
         check_name(name)?;
-        Ok(Self { cluster: cluster.to_owned(), role, name: name.to_owned() })
+        Ok(Self { cluster: cluster.to_owned(), role, name: name.to_owned(), tenancy: Box::default() })
+    }
+
+    pub(crate) fn with_tenancy(self, tenancy: Tenancy) -> Result<Self, String> {
+        tenancy.check(self.role)?;
+        Ok(Self { tenancy: Box::new(tenancy), ..self })
+    }
+
+    /// Its tenant, and what it may reach there.
+    #[doc(hidden)]
+    pub fn tenancy(&self) -> &Tenancy {
+        &self.tenancy
+    }
+
+    /// `TENANT/NAME`, or its name in the tenant `default`.
+    #[doc(hidden)]
+    pub fn full_name(&self) -> String {
+        self.tenancy.tenant.as_ref().map_or_else(|| self.name.clone(), |tenant| format!("{tenant}/{}", self.name))
     }
 
     /// The cluster it belongs to.
@@ -65,7 +83,7 @@ impl PeerId {
         self.role
     }
 
-    /// Its name, unique within cluster and role.
+    /// Its name, unique within cluster, tenant and role.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -95,9 +113,17 @@ impl PeerId {
     }
 }
 
+/// The SHA-256 of a certificate's `SubjectPublicKeyInfo`, in hex, by which it is revoked. `None` if it cannot be parsed.
+#[doc(hidden)]
+pub fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    let digest = ring::digest::digest(&ring::digest::SHA256, certificate.public_key().raw);
+    Some(digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SPIFFE_PREFIX}{}/{}/{}", self.cluster, self.role, self.name)
+        write!(f, "{SPIFFE_PREFIX}{}/{}/{}{}", self.cluster, self.role, self.name, self.tenancy)
     }
 }
 
@@ -110,12 +136,13 @@ impl FromStr for PeerId {
         let shown = || uri.chars().take(200).collect::<String>();
         let path = uri.strip_prefix(SPIFFE_PREFIX).ok_or_else(|| format!("is of a foreign kind: {:?}", shown()))?;
         let mut parts = path.split('/');
-        let (Some(cluster), Some(role), Some(name), None) = (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
+        let (Some(cluster), Some(role), Some(name)) = (parts.next(), parts.next(), parts.next()) else {
             return Err(format!("is not <cluster>/<role>/<name>: {:?}", shown()));
         };
         let role = Role::parse(role).ok_or_else(|| format!("has an unknown role: {:?}", shown()))?;
-        Self::new(cluster, role, name).map_err(|e| format!("has a bad name: {e}"))
+        let tenancy = Tenancy::parse(parts).ok_or_else(|| format!("is not <cluster>/<role>/<name>: {:?}", shown()))?;
+        let peer = Self::new(cluster, role, name).map_err(|e| format!("has a bad name: {e}"))?;
+        peer.with_tenancy(tenancy).map_err(|cause| format!("has a bad tenant or limit: {cause}"))
     }
 }
 
@@ -128,6 +155,10 @@ mod tests {
         let id = PeerId::new("prod-1", Role::Node, "n1.rack_2").unwrap();
         assert_eq!(id.to_string(), "spiffe://ringfleet/prod-1/node/n1.rack_2");
         assert_eq!(id.to_string().parse(), Ok(id));
+        for rest in ["tenant/shop", "tenant/shop/set/A/set/b/topic/t", "topic/t", "all-tenants"] {
+            let uri = format!("spiffe://ringfleet/c/client/n/{rest}");
+            assert_eq!(uri.parse::<PeerId>().unwrap().to_string(), uri);
+        }
     }
 
     #[test]
@@ -137,6 +168,13 @@ mod tests {
             "spiffe://ringfleet/",
             "spiffe://ringfleet/c/node",
             "spiffe://ringfleet/c/node/n/more",
+            "spiffe://ringfleet/c/node/n/tenant/shop",
+            "spiffe://ringfleet/c/client/n/tenant",
+            "spiffe://ringfleet/c/client/n/tenant/default",
+            "spiffe://ringfleet/c/client/n/tenant/shop/tenant/risk",
+            "spiffe://ringfleet/c/client/n/tenant/shop/all-tenants",
+            "spiffe://ringfleet/c/client/n/set/",
+            "spiffe://ringfleet/c/operator/n/set/a",
             "spiffe://ringfleet/c/node/",
             "spiffe://ringfleet//node/n",
             "spiffe://ringfleet/c/admin/n",

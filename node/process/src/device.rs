@@ -37,6 +37,7 @@ use ringfleet_device::config::CpuDeviceConfig;
 use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::image::Images;
+use ringfleet_device::profile::Profile;
 use ringfleet_device::shm::lease::Lease;
 use ringfleet_device::shm::port::{self, EgressPort, IngressPort};
 use ringfleet_device::shm::runs::RunPort;
@@ -697,6 +698,11 @@ impl Device for ProcessDevice {
     fn hot_keys(&self) -> Vec<HotKey> {
         self.map.ask_counters();
         if self.is_distrusted() { Vec::new() } else { self.map.read_hot_keys() }
+    }
+
+    fn profile(&self) -> Option<Arc<Profile>> {
+        self.map.ask_counters();
+        if self.is_distrusted() { None } else { ringfleet_device::shm::profile::read(&self.map).map(Arc::new) }
     }
 
     fn code_changes(&self) -> CodeChanges {

@@ -24,7 +24,7 @@ use ringfleet_cpu::CpuDevice;
 use ringfleet_device::device::{Device, Full};
 use ringfleet_device::image::Images;
 use ringfleet_device::shm::port::word64;
-use ringfleet_device::shm::runs;
+use ringfleet_device::shm::{profile, runs};
 use ringfleet_device::tables::SharedTable;
 
 /// Envelopes carried for one worker at a time.
@@ -196,6 +196,7 @@ impl Engine for CpuEngine {
         if now_ns >= self.check_at_ns {
             self.check_at_ns = now_ns + CHECK_EVERY_NS;
             self.device.check_workers(now_ns);
+            profile::write(&self.map, &self.device.profile().unwrap_or_default());
         }
         if words.lease_ns != self.lease_ns && self.device.submit(Control::Lease { deadline_ns: words.lease_ns }).is_ok()
         {

@@ -60,6 +60,7 @@ use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Trans
 use ringfleet_device::hot_keys::{HotKey, hottest};
 use ringfleet_device::image::Images;
 use ringfleet_device::pass::Pass;
+use ringfleet_device::profile::Profile;
 use ringfleet_device::tables::SharedTable;
 
 /// The most GPUs of a group.
@@ -290,6 +291,12 @@ impl<M: Member + ?Sized> GroupDevice<M> {
         })
     }
 
+    /// [`Device::profile`] at each place.
+    #[doc(hidden)]
+    pub fn profiles_by_member(&self) -> impl Iterator<Item = Option<std::sync::Arc<Profile>>> {
+        (0..self.members.len()).map(|member| self.member(member)?.profile())
+    }
+
     /// Whether something holds of each member that is there.
     fn of_all(&self, holds: &[bool]) -> bool {
         self.members.iter().zip(holds).all(|(member, holds)| member.is_none() || *holds)
@@ -494,7 +501,9 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                 self.note_shadow_answer(member, ticket, step, is_done);
                 return self.poll_shadow_answer();
             }
+            Status::Spans(piece) => Status::Spans(piece.of_worker(self.number(member, piece.worker))),
             Status::DeadLetters(_)
+            | Status::SpansLost { .. }
             | Status::Restored { .. }
             | Status::TransferFailed { .. }
             | Status::AssignFailed { .. }

@@ -24,6 +24,8 @@ use ringfleet_cuda::start::StartKernel;
 use ringfleet_cuda::types::device_type;
 use ringfleet_device::device::Full;
 use ringfleet_device::image::Images;
+use ringfleet_device::profile::{HostPhase, Profile};
+use ringfleet_device::shm;
 use ringfleet_device::tables::SharedTable;
 
 /// The device code of an actor type, made from the text of its handlers; `None` if it cannot be (a type without macros).
@@ -59,6 +61,8 @@ pub(crate) struct GpuEngine {
     /// Index of each type of the registry in this build of device code.
     built: Vec<Option<u16>>,
     words: Vec<u64>,
+    /// The profile that is in the shared memory.
+    shown: Arc<Profile>,
     stopping: bool,
     stopped: bool,
     failed: Option<String>,
@@ -86,7 +90,17 @@ impl GpuEngine {
         }
         let engine = CudaEngine::start(gpu, geometry, &code, capacity, cache, clock, Owner::Process(host))?;
         let words = vec![0; usize::from(engine.workers()) * (COUNTERS_STRIDE as usize / 8)];
-        Ok(Self { engine, map, built, words, stopping: false, stopped: false, failed: None, said: None })
+        Ok(Self {
+            engine,
+            map,
+            built,
+            words,
+            shown: Arc::default(),
+            stopping: false,
+            stopped: false,
+            failed: None,
+            said: None,
+        })
     }
 
     /// The sizes that the kernel of this GPU has in a group of so many devices, if they are those of the shared memory. The smallest GPU
@@ -141,6 +155,9 @@ impl Engine for GpuEngine {
     }
 
     fn poll_status(&mut self) -> Option<Status> {
+        if let Some(status) = self.engine.poll_spans() {
+            return Some(status);
+        }
         if self.stopping {
             let over = !self.stopped && !matches!(self.engine.has_ended(), Ok(false));
             self.stopped |= over;
@@ -168,6 +185,7 @@ impl Engine for GpuEngine {
     }
 
     fn copy_counters(&mut self) {
+        let _phase = self.engine.profiler.begin(HostPhase::Counters);
         let (counters, copy) = (&self.engine.resident.memory.counters, &self.engine.resident.copy);
         let read = counters.read(0, &mut self.words, copy);
         self.note(read);
@@ -185,6 +203,10 @@ impl Engine for GpuEngine {
         self.note(handled);
         self.map.write_hot_keys(&self.engine.hot_keys());
         self.map.write_changes(&self.engine.changes);
+        if let Some(profile) = self.engine.profiler.profile().filter(|profile| !Arc::ptr_eq(profile, &self.shown)) {
+            shm::profile::write(&self.map, profile);
+            self.shown = profile.clone();
+        }
     }
 
     fn change_peer(&mut self, peer: u32, fabric: Option<(BorrowedFd<'_>, u64)>) -> Option<PeerAnswer> {

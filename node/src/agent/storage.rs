@@ -25,10 +25,11 @@ impl Agent {
         Uploads { stores: self.storage.as_ref().map(Storage::stores), view, requests }
     }
 
-    /// What serves reads of durable topics while this incarnation lasts.
-    pub(crate) fn topic_reads(&self) -> TopicReads {
+    /// What serves reads of durable topics and of spans while this incarnation lasts.
+    pub(crate) fn topic_reads(&mut self, cluster: &str) -> TopicReads {
         let stores = self.storage.as_ref().map(|storage| storage.stores().1);
-        TopicReads::new(self.env.clone(), stores, self.membership.topics.clone())
+        let spans = self.spans.serve(cluster, self.types.clone(), self.uploads(), self.notify.clone());
+        TopicReads::new(self.env.clone(), stores, self.membership.topics.clone(), spans)
     }
 
     /// Call it before the protocol gets a view.

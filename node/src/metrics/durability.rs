@@ -46,3 +46,9 @@ pub(super) fn render(page: &Page, groups: &BTreeMap<String, GroupMetrics>) -> Re
     }
     Ok(())
 }
+
+pub(super) fn render_key(page: &Page, key: Option<&str>) -> Result<()> {
+    let encrypted = page.gauge("ringfleet_node_store_encrypted", "1 if the store is written with a key", &["key"])?;
+    encrypted.with_label_values(&[key.unwrap_or("none")]).set(i64::from(key.is_some()));
+    Ok(())
+}

@@ -47,6 +47,7 @@ use std::{
 use ringfleet_abi::{Control, DeviceIndex, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
 use ringfleet_env::{Env, Instant, TaskEnd};
 use ringfleet_gpu::hot_keys::HotKey;
+use ringfleet_gpu::profile::Profile;
 use ringfleet_gpu::{
     CodeChanges, Device,
     image::Images,
@@ -130,7 +131,7 @@ struct ToDevice {
 struct FromDevice {
     events: VecDeque<DeviceEvent>,
     egress_waiting: usize,
-    /// Flow-control statuses. They overtake `events`, because the agent needs them most when it takes no egress.
+    /// Flow-control statuses and spans. They overtake `events`, because the agent needs them also when it takes no egress.
     urgent: Vec<Status>,
 }
 
@@ -148,6 +149,7 @@ struct Shared {
     actors: Mutex<BTreeMap<SetId, u64>>,
     handled: Mutex<BTreeMap<SetId, u64>>,
     hot_keys: Mutex<Vec<HotKey>>,
+    profiles: Mutex<Vec<Option<Arc<Profile>>>>,
     changes: Mutex<Vec<CodeChanges>>,
     /// Set by the agent with every hand-over, so that a pump about to sleep looks again.
     work_waits: AtomicBool,
@@ -228,6 +230,7 @@ impl Pump {
             actors: Mutex::default(),
             handled: Mutex::default(),
             hot_keys: Mutex::default(),
+            profiles: Mutex::default(),
             changes: Mutex::default(),
             work_waits: AtomicBool::new(false),
             asked: AtomicBool::new(false),
@@ -372,6 +375,11 @@ impl Pump {
     /// The actors that got the most messages in the last second.
     pub(crate) fn hot_keys(&self) -> Vec<HotKey> {
         lock(&self.shared.hot_keys).clone()
+    }
+
+    /// Where the device has spent its time, by member; `None` for one that could not say at the last look.
+    pub(crate) fn profiles(&self) -> Vec<Option<Arc<Profile>>> {
+        lock(&self.shared.profiles).clone()
     }
 
     /// Changes of the device's code since it started, by member.

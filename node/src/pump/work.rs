@@ -225,6 +225,10 @@ impl Pumping {
             self.check_at = now + LOOK_EVERY;
             self.device.check_workers(now.as_ns());
             *lock(&self.shared.hot_keys) = self.device.hot_keys();
+            *lock(&self.shared.profiles) = match &self.device {
+                Driven::Whole(device) => vec![device.profile()],
+                Driven::Group(group) => group.profiles_by_member().collect(),
+            };
         }
         let mut progress = self.take_orders(now);
         progress |= self.exchange();
@@ -444,9 +448,11 @@ impl Pumping {
             match status {
                 Status::RouteFlushed { version } => self.flushed = self.flushed.max(Some(version)),
                 Status::Shadow { step: ShadowStep::Halt, .. } => self.halted = Some(status),
-                Status::Backlog { .. } | Status::Blocked { .. } | Status::DeadLetters(_) => {
-                    lock(&self.shared.from_device).urgent.push(status)
-                }
+                Status::Backlog { .. }
+                | Status::Blocked { .. }
+                | Status::DeadLetters(_)
+                | Status::Spans(_)
+                | Status::SpansLost { .. } => lock(&self.shared.from_device).urgent.push(status),
                 Status::WorkerLost { worker } => {
                     let event = self.remove_member(worker).unwrap_or(DeviceEvent::Status(status));
                     lock(&self.shared.from_device).events.push_back(event);

@@ -29,6 +29,7 @@ pub(super) enum Source {
     Journal,
     Topics,
     Upload,
+    Keys,
     Scan,
     Cleanup,
 }

@@ -3,6 +3,7 @@
 mod cleanup;
 mod context;
 mod journal;
+mod keys;
 mod load;
 mod moves;
 mod published;
@@ -43,7 +44,8 @@ pub(crate) async fn open(env: &Env, options: &StoreOptions, timeout: Duration) -
     loop {
         match Store::open(env, options.backend.clone()).await {
             Ok(store) => {
-                tracing::info!(location, id = store.id(), "store opened");
+                let key = store.writing_key().map(String::from);
+                tracing::info!(location, id = store.id(), key, "store opened");
                 return Ok(store);
             }
             Err(error @ StoreError::Unavailable { .. }) if env.now() < deadline => {
@@ -123,6 +125,8 @@ struct Common {
     agent: Arc<Notify>,
     /// Whether the cluster has ever had a durable topic.
     has_topics: Arc<AtomicBool>,
+    /// What is wrong with the key file.
+    key_problem: watch::Sender<Option<String>>,
 }
 
 impl Common {
@@ -154,13 +158,16 @@ impl Tasks {
         let common = Arc::new(Common { store, ..common.clone() });
         let context = Arc::new(Context::new(common, group.name.clone(), group.prefix.clone()));
         context.count(|_| {});
-        let reports = vec![
+        let mut reports = vec![
             spawn(&context, "store-problems", context.clone().report_problems()),
             spawn(&context, "retention", cleanup::run(context.clone())),
             spawn(&context, "scan", scan::run(context.clone())),
             spawn(&context, "topics", published::run(context.clone())),
             spawn(&context, "topic-retention", cleanup::run_topics(context.clone())),
         ];
+        if context.common.store.keyring().is_some() {
+            reports.push(spawn(&context, "key-problem", keys::show_problem(context.clone())));
+        }
         Self { context, uploader: Arc::default(), journal: None, upload: None, load: None, reports, recovery: None }
     }
 
@@ -235,6 +242,7 @@ pub(crate) struct Storage {
     groups: BTreeMap<String, Tasks>,
     /// By prefix, the group's store, and whether this node has that.
     followers: BTreeMap<(String, String, bool), TaskHandle>,
+    _keys: Option<TaskHandle>,
 }
 
 impl Storage {
@@ -246,11 +254,23 @@ impl Storage {
     ) -> Self {
         let (sender, outcomes) = mpsc::unbounded_channel();
         let stores = watch::Sender::new([(store.id().to_owned(), store.clone())].into());
-        let has_topics = Arc::default();
-        let common =
-            Arc::new(Common { env, store, stores, types, requests, shared, outcomes: sender, agent, has_topics });
+        let (has_topics, key_problem) = Default::default();
+        let common = Arc::new(Common {
+            env,
+            store,
+            stores,
+            types,
+            requests,
+            shared,
+            outcomes: sender,
+            agent,
+            has_topics,
+            key_problem,
+        });
+        let follow = |_| common.env.spawn("store-keys", keys::follow(common.clone(), incarnation)).abort_on_drop();
+        let keys = common.store.keyring().map(follow);
         let reads = shadow::Reads::default();
-        Self { common, incarnation, outcomes, reads, groups: BTreeMap::new(), followers: BTreeMap::new() }
+        Self { common, incarnation, outcomes, reads, groups: BTreeMap::new(), followers: BTreeMap::new(), _keys: keys }
     }
 
     /// The node's own store, and all that it has opened.

@@ -74,6 +74,11 @@ impl Follower {
             return Err(StoreError::Unusable("this node finds another store there than the operator did".to_owned()));
         }
         let store = Store::open(env, backend).await?;
+        if self.common.store.writing_key().is_some() && store.writing_key().is_none() {
+            let reason =
+                "it is not encrypted, but this node's own store is; run `ringfleet store encrypt --offline` on it";
+            return Err(StoreError::Unusable(reason.to_owned()));
+        }
         tracing::warn!(
             group = self.group,
             location = wanted.location,

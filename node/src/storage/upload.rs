@@ -18,6 +18,8 @@ use crate::report::type_report;
 
 /// How long a failing request is repeated. Retrying spares the group another pause, but migrations wait meanwhile.
 const RETRY_FOR: Duration = Duration::from_secs(10);
+/// How long a part waits for the node's provenance before its checkpoint fails.
+const PROVENANCE_WAIT: Duration = Duration::from_secs(30);
 
 /// What a group keeps between checkpoints.
 #[derive(Default)]
@@ -80,6 +82,11 @@ impl Uploader {
         {
             let _problem = Attempts::new(context, Source::Upload);
             published::flush(context, checkpoint, Some(&store).filter(|_| is_moved)).await?;
+        }
+        // What the checkpoint commits to durable topics can be explained. A group that moves may be leaving a store that has failed.
+        let provenance = context.common.env.timeout(PROVENANCE_WAIT, context.common.shared.spans.flush());
+        if !is_moved && provenance.await.is_err() {
+            return Err(StoreError::Unusable("the node's provenance is not in the store".to_owned()));
         }
         let progress =
             context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet, is_moved }).await;

@@ -15,6 +15,7 @@ use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::tables::SharedTable;
 use ringfleet_proto::NodeProto;
 use ringfleet_proto::control::tables::{HeldTable, TableReport, TableView};
+use ringfleet_proto::control::tenants::local_name;
 use ringfleet_proto::control::{Failure, NodeView};
 use ringfleet_store::Store;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -155,7 +156,8 @@ impl Tables {
     ) -> impl Iterator<Item = ((SetId, u16), TableDescriptor)> {
         view.sets.iter().filter(|set| table.sets.contains(&set.set)).filter_map(|set| {
             let declared = self.types.by_name(&set.actor_type)?.tables();
-            let (slot, descriptor) = (0..).zip(declared).find(|(_, descriptor)| descriptor.name() == table.name)?;
+            let (slot, descriptor) =
+                (0..).zip(declared).find(|(_, descriptor)| descriptor.name() == local_name(&table.name))?;
             Some(((set.set_id(), slot), descriptor))
         })
     }

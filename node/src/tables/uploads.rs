@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringfleet_link::Connection;
 use ringfleet_proto::control::NodeView;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::tables::{TableReport, TableView, UploadCall, encode_upload_reply};
 use ringfleet_store::Store;
 use tokio::sync::{mpsc, watch};
@@ -11,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use super::{Stores, exchange};
 use crate::membership::Request;
 
-/// Only operators' calls reach it (C11).
+/// Only operators' calls reach it, and only the uploads of their own tenant (C11).
 #[derive(Clone)]
 pub(crate) struct Uploads {
     /// The store that the node was started with, and all that it has opened.
@@ -22,12 +24,12 @@ pub(crate) struct Uploads {
 
 impl Uploads {
     /// The reply to an [`UploadCall`].
-    pub(crate) async fn reply(&self, request: Bytes) -> Bytes {
-        encode_upload_reply(self.answer(request).await.as_deref()).into()
+    pub(crate) async fn reply(&self, caller: &Connection, request: Bytes) -> Bytes {
+        encode_upload_reply(self.answer(caller, request).await.as_deref()).into()
     }
 
     /// The store that a group has moved to, or else the node's own.
-    fn store(&self) -> Result<Store, String> {
+    pub(crate) fn store(&self) -> Result<Store, String> {
         let (own, opened) =
             self.stores.as_ref().ok_or("it has no store, which tables need (start the nodes with --store)")?;
         let view = self.view.borrow().clone();
@@ -40,14 +42,17 @@ impl Uploads {
     }
 
     /// Returns the identity of the store.
-    async fn answer(&self, request: Bytes) -> Result<String, String> {
+    async fn answer(&self, caller: &Connection, request: Bytes) -> Result<String, String> {
         let (call, data) = UploadCall::decode(&request).ok_or("it does not understand the request")?;
         let store = self.store()?;
         match call {
             UploadCall::Probe => {}
             UploadCall::Chunk { upload, chunk } => {
-                let uploads = self.exchange(TableReport::default()).await?.uploads;
-                let found = uploads.iter().find(|(number, _)| *number == upload);
+                let TableView { uploads, upload_tenants, .. } = self.exchange(TableReport::default()).await?;
+                let tenant = upload_tenants.iter().find(|(number, _)| *number == upload);
+                let is_own =
+                    crate::gate::scope_in(caller, tenant.map_or(TENANT_DEFAULT, |(_, tenant)| tenant)).is_some();
+                let found = uploads.iter().find(|(number, _)| *number == upload && is_own);
                 let (_, version) = found.ok_or("another upload of the table has begun since this one")?;
                 if chunk >= version.chunks() || data.len() as u64 != version.chunk_bytes(chunk) {
                     return Err(format!("part {chunk} of {} bytes does not belong to the upload", data.len()));

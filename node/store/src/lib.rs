@@ -5,8 +5,10 @@
 
 mod backend;
 mod delta;
+mod encryption;
 mod error;
 mod frame;
+mod identity;
 mod index;
 mod journal;
 mod keys;
@@ -15,6 +17,7 @@ mod location;
 mod manifest;
 mod part_reader;
 mod part_writer;
+mod provenance;
 mod retention;
 mod retry;
 mod scan;
@@ -29,11 +32,13 @@ mod verify;
 
 pub use backend::{Backend, BackendFuture, MemoryBackend, Page, PutMode};
 pub use bytes::Bytes;
+pub use encryption::{Census, KEYS_VARIABLE, KeyId, KeyReport, Keyring};
 pub use error::StoreError;
 pub use journal::JournalWriter;
 pub use location::Location;
 pub use part_reader::PartReader;
 pub use part_writer::{ImageSource, PartWriter};
+pub use provenance::{ProvenanceHome, ProvenanceSegment, SPREAD_MS as PROVENANCE_SPREAD_MS};
 pub use store::Store;
 pub use tables::TableDigest;
 pub use topics::TopicSegment;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::StoreError;
-use crate::backend::{Backend, Folder};
+use crate::backend::{Backend, Folder, Keyed};
+use crate::{KEYS_VARIABLE, StoreError};
 
 /// A store as users name it: a path, `file:///path` or `s3://bucket/prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Location {
 }
 
 impl Location {
-    /// The backend for this location. Sends no request.
+    /// The backend for this location, with the key file in [`KEYS_VARIABLE`]. Sends no request.
     ///
     /// # Errors
     /// [`StoreError::Unusable`] if the settings are incomplete.
@@ -37,7 +37,12 @@ impl Location {
             #[cfg(not(feature = "s3"))]
             Self::S3 { .. } => Err("this program was built without the feature `s3`".to_owned()),
         };
-        backend.map_err(|reason| StoreError::Unusable(format!("cannot use the store {self}: {reason}")))
+        let backend =
+            backend.map_err(|reason| StoreError::Unusable(format!("cannot use the store {self}: {reason}")))?;
+        Ok(match std::env::var_os(KEYS_VARIABLE).filter(|path| !path.is_empty()) {
+            Some(path) => Arc::new(Keyed { backend, key_file: path.into() }),
+            None => backend,
+        })
     }
 }
 

@@ -129,11 +129,7 @@ impl PartReader {
 
     async fn blob(&self, blob: Blob) -> Result<Bytes, StoreError> {
         let (key, start) = (self.pack_key(&blob), u64::from(blob.offset));
-        let bytes = self.store.get(&key, Some(start..start + u64::from(blob.bytes))).await?;
-        if frame::checksum(&bytes) != blob.checksum {
-            return Err(StoreError::corrupt(&key, "its checksum does not match"));
-        }
-        Ok(bytes)
+        self.store.get_piece(&key, start..start + u64::from(blob.bytes), blob.checksum).await
     }
 
     async fn read(&self, content: &Content) -> Result<Vec<u8>, StoreError> {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use ringfleet_proto::control::durability::StreamRef;
 
-use crate::{Store, StoreError, keys};
+use crate::identity::Identity;
+use crate::{PutMode, Store, StoreError, keys};
 
 /// The key of the object that an error is about, unless the store itself has failed.
 fn lost(checked: Result<Option<String>, StoreError>) -> Result<Option<String>, StoreError> {
@@ -48,7 +49,8 @@ impl Store {
     pub async fn restore_identity(&self) -> Result<Option<String>, StoreError> {
         let Some(key) = lost(self.get(keys::IDENTITY, None).await.map(|_| None))? else { return Ok(None) };
         self.page(keys::MANIFESTS, "").await?;
-        self.create(keys::IDENTITY, crate::store::identity(self.id())).await?;
+        let identity = Identity::new(self.id(), self.writing_key());
+        self.put_stored(keys::IDENTITY, identity.encode(), PutMode::Create).await?;
         Ok(Some(key))
     }
 }

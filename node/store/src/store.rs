@@ -2,15 +2,16 @@
 
 use std::io::ErrorKind;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfleet_env::Env;
-use serde::{Deserialize, Serialize};
 
 use crate::backend::{Backend, BackendFuture, Page, PutMode};
-use crate::frame::VERSION;
+use crate::encryption::Encryption;
+use crate::identity::Identity;
 use crate::retry::Retries;
 use crate::{StoreError, keys};
 
@@ -19,43 +20,52 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a failing request is repeated, unless [`Store::with_retries`] says otherwise.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
-#[derive(Serialize, Deserialize)]
-struct Identity {
-    format: u32,
-    id: String,
-}
-
 /// An open store. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(crate) env: Env,
     backend: Arc<dyn Backend>,
     id: Arc<str>,
+    pub(crate) encryption: Arc<Encryption>,
     retries: Retries,
 }
 
 impl Store {
-    /// Opens a store for writing, and gives it an identity if it is new. Repeats no request.
+    /// Opens a store for writing, and gives it an identity if it is new. A new store is encrypted if there is a key file. Repeats no request.
     ///
     /// # Errors
-    /// [`StoreError::Unusable`] if a setting is wrong, or if the store ignores conditional writes, on which fencing depends.
+    /// [`StoreError::Unusable`] if a setting or a key is wrong, or if the store ignores conditional writes, on which fencing depends.
     pub async fn open(env: &Env, backend: Arc<dyn Backend>) -> Result<Self, StoreError> {
-        let store = Self::unopened(env, backend);
+        let store = Self::open_with_any_keys(env, backend).await?;
+        store.check_keys().map(|()| store)
+    }
+
+    /// [`Store::open`] for a process that only keeps files of its own beside the store's objects, and so needs no key.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub async fn prepare(env: &Env, backend: Arc<dyn Backend>) -> Result<(), StoreError> {
+        Self::open_with_any_keys(env, backend).await.map(drop)
+    }
+
+    async fn open_with_any_keys(env: &Env, backend: Arc<dyn Backend>) -> Result<Self, StoreError> {
+        let store = Self::unopened(env, backend).await?;
         let id = format!("{:016x}{:016x}", env.random_u64(), env.random_u64());
 
-        let stored = match store.get(keys::IDENTITY, None).await {
+        let stored = match store.get_stored(keys::IDENTITY, None).await {
             Ok(stored) => stored,
             Err(_) => {
-                store.create(keys::IDENTITY, identity(&id)).await?;
-                store.get(keys::IDENTITY, None).await?
+                let identity = Identity::new(&id, store.keyring().and_then(|keyring| keyring.ids().pop()));
+                store.put_stored(keys::IDENTITY, identity.encode(), PutMode::Create).await?;
+                store.get_stored(keys::IDENTITY, None).await?
             }
         };
-        let id = parse_identity(&stored)?;
-        if store.create(keys::IDENTITY, stored).await? {
+        let identity = Identity::parse(&stored)?;
+        if store.put_stored(keys::IDENTITY, stored, PutMode::Create).await? {
             let reason = "the store ignores conditional writes (If-None-Match), so it cannot fence a failed node";
             return Err(StoreError::Unusable(reason.to_owned()));
         }
-        Ok(store.opened(id))
+        Ok(store.opened(&identity))
     }
 
     /// Opens an existing store without writing to it. Repeats no request.
@@ -63,17 +73,19 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if there is none.
     pub async fn attach(env: &Env, backend: Arc<dyn Backend>) -> Result<Self, StoreError> {
-        let store = Self::unopened(env, backend);
-        let id = parse_identity(&store.get(keys::IDENTITY, None).await?)?;
-        Ok(store.opened(id))
+        let store = Self::unopened(env, backend).await?;
+        let identity = Identity::parse(&store.get_stored(keys::IDENTITY, None).await?)?;
+        Ok(store.opened(&identity))
     }
 
-    fn unopened(env: &Env, backend: Arc<dyn Backend>) -> Self {
-        Self { env: env.clone(), backend, id: "".into(), retries: Retries::lasting(Duration::ZERO) }
+    async fn unopened(env: &Env, backend: Arc<dyn Backend>) -> Result<Self, StoreError> {
+        let encryption = Arc::new(Encryption::load(env, backend.key_file().map(Path::to_owned)).await?);
+        Ok(Self { env: env.clone(), backend, id: "".into(), encryption, retries: Retries::lasting(Duration::ZERO) })
     }
 
-    fn opened(self, id: Arc<str>) -> Self {
-        Self { id, retries: Retries::lasting(RETRY_FOR), ..self }
+    fn opened(self, identity: &Identity) -> Self {
+        self.encryption.follow(identity);
+        Self { id: identity.id.as_str().into(), retries: Retries::lasting(RETRY_FOR), ..self }
     }
 
     /// A clone that repeats a request until `limit` has passed since its first failure.
@@ -124,21 +136,34 @@ impl Store {
 
     /// An attempt that has failed may still take effect later, so a key must never be given other bytes.
     pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.request(("write", key), None, || self.backend.put(key, bytes.clone(), PutMode::Overwrite)).await.map(drop)
+        self.write(key, bytes, PutMode::Overwrite).await.map(drop)
     }
 
     /// [`Store::put`] of several byte strings as one object.
     pub(crate) async fn put_joined(&self, key: &str, parts: &[Bytes]) -> Result<(), StoreError> {
+        let outgoing = self.encrypt(key, parts).await?;
+        let parts = outgoing.encrypted.as_ref().map_or(parts, std::slice::from_ref);
         self.request(("write", key), None, || self.backend.put_joined(&self.env, key, parts)).await.map(drop)
     }
 
     /// Writes an object unless it exists. Returns whether it did; if not, the object may be that of an attempt whose answer was lost.
     pub(crate) async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, StoreError> {
-        let send = || self.backend.put(key, bytes.clone(), PutMode::Create);
-        Ok(self.request(("write", key), Some(ErrorKind::AlreadyExists), send).await?.is_some())
+        self.write(key, bytes, PutMode::Create).await
     }
 
-    pub(crate) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+    async fn write(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<bool, StoreError> {
+        let outgoing = self.encrypt(key, std::slice::from_ref(&bytes)).await?;
+        self.put_stored(key, outgoing.encrypted.clone().unwrap_or(bytes), mode).await
+    }
+
+    /// Writes these very bytes, without encrypting them. Returns whether it did.
+    pub(crate) async fn put_stored(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<bool, StoreError> {
+        let answer = (mode == PutMode::Create).then_some(ErrorKind::AlreadyExists);
+        Ok(self.request(("write", key), answer, || self.backend.put(key, bytes.clone(), mode)).await?.is_some())
+    }
+
+    /// Reads an object as it is stored, without decrypting it.
+    pub(crate) async fn get_stored(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
         let send = || self.backend.get(key, range.clone());
         let read = self.request(("read", key), Some(ErrorKind::NotFound), send).await?;
         read.ok_or_else(|| StoreError::Missing { key: key.to_owned() })
@@ -154,18 +179,5 @@ impl Store {
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), StoreError> {
         let Some(first) = keys.first() else { return Ok(()) };
         self.request(("delete", first), None, || self.backend.delete(keys.to_vec())).await.map(drop)
-    }
-}
-
-/// The content of `store.json`.
-pub(crate) fn identity(id: &str) -> Bytes {
-    serde_json::to_vec(&Identity { format: VERSION, id: id.to_owned() }).expect("plain data encodes into memory").into()
-}
-
-fn parse_identity(bytes: &[u8]) -> Result<Arc<str>, StoreError> {
-    match serde_json::from_slice(bytes) {
-        Ok(Identity { format: VERSION, id }) => Ok(id.into()),
-        Ok(Identity { format, .. }) => Err(StoreError::TooNew { key: keys::IDENTITY.to_owned(), version: format }),
-        Err(_) => Err(StoreError::corrupt(keys::IDENTITY, "it does not hold a store's identity")),
     }
 }

@@ -10,7 +10,7 @@ use ringfleet_proto::control::tables::{TableVersion, hex_digest};
 
 use crate::{Store, StoreError};
 
-const TABLES: &str = "tables";
+pub(crate) const TABLES: &str = "tables";
 const READS_MAX: usize = 8;
 
 fn key(folder: &str, chunk: u64) -> String {
@@ -63,12 +63,9 @@ impl Store {
     pub fn table_chunks<'a>(&'a self, version: &'a TableVersion) -> impl Stream<Item = Result<Bytes, StoreError>> + 'a {
         let read = move |chunk| async move {
             let key = key(&version.folder, chunk);
-            let bytes = self.get(&key, None).await?;
-            if bytes.len() as u64 == version.chunk_bytes(chunk) {
-                Ok(bytes)
-            } else {
-                Err(StoreError::corrupt(&key, "it has the wrong size"))
-            }
+            let has_size = |bytes: &[u8]| bytes.len() as u64 == version.chunk_bytes(chunk);
+            let bytes = self.get_expecting(&key, &has_size).await?;
+            if has_size(&bytes) { Ok(bytes) } else { Err(StoreError::corrupt(&key, "it has the wrong size")) }
         };
         iter(0..version.chunks()).map(read).buffered(READS_MAX)
     }

@@ -1,11 +1,13 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
+mod encryption;
 mod key_texts;
 #[cfg(feature = "s3")]
 mod minio;
 mod outages;
 mod packed;
 mod producers;
+mod provenance;
 mod topics;
 mod virtual_time;
 

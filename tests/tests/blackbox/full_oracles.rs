@@ -7,8 +7,13 @@ use crate::support::BINARY;
 
 /// Runs a script with the `python3` on the `PATH`, which needs `tests/oracles/requirements.txt`. One also needs hledger.
 fn oracle(script: &str) {
+    oracle_of(script, Path::new(BINARY));
+}
+
+/// The same for a script that reads a file.
+pub fn oracle_of(script: &str, file: &Path) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("oracles").join(script);
-    let output = Command::new("python3").arg(script).arg(BINARY).output().expect("python3 is installed");
+    let output = Command::new("python3").arg(script).arg(file).output().expect("python3 is installed");
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{stdout}\n{stderr}");
 }

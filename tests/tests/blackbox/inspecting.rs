@@ -1,4 +1,4 @@
-//! `status`, `top` and `get --watch` against real processes.
+//! `status`, `top`, `profile` and `get --watch` against real processes.
 
 use std::process::Stdio;
 
@@ -55,6 +55,31 @@ fn top_attributes_a_hot_actor_to_its_set_and_device() {
             for figure in ["actors", "messages_per_second", "client_messages_per_second", "ask_p99_seconds"] {
                 ensure!((set[figure].as_f64() > Some(0.0)) == (set["name"] == RELAY), "{figure}: {said}");
             }
+        }
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn profile_names_the_handler_under_load_and_a_node_that_is_not_there() {
+    run(async |env| -> Result<()> {
+        let cluster = TestCluster::start(&env, BINARY, smallest).await?;
+        let streams = Streams::prepare(&cluster, 1).await?;
+        let load = async { while streams.at(RELAY, 0).await.is_ok() {} };
+        let (code, said) = tokio::select! {
+            said = ctl(&cluster, "profile -o json --duration 1s --node n1") => said?,
+            () = load => anyhow::bail!("an ask failed"),
+        };
+        let profile: Value = serde_json::from_str(&said)?;
+        ensure!(code == 0 && profile["devices"][0]["node"] == "n1" && profile["totals"][0]["kind"] == "cpu", "{said}");
+        let rows = profile["totals"][0]["workers"].as_array().context("rows")?;
+        let types: Vec<_> = rows.iter().filter_map(|row| row["actor_type"].as_str()).collect();
+        let shares: f64 = rows.iter().filter_map(|row| row["share"].as_f64()).sum();
+        ensure!(types == ["test.stage"] && rows.iter().any(|row| row["phase"] == "send"), "{said}");
+        ensure!((shares - 1.0).abs() < 1e-6, "{said}");
+        for (flags, error) in [("--node n9", "no live node `n9`"), ("--duration 10ms", "must be at least 1s")] {
+            let (code, said) = ctl(&cluster, &format!("profile {flags}")).await?;
+            ensure!(code != 0 && said.contains(error), "{said}");
         }
         cluster.stop().await
     });

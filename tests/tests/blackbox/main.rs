@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod access;
 mod apps;
 mod bad_input;
 mod bench;
@@ -29,6 +30,7 @@ mod roles;
 mod support;
 mod table_files;
 mod tables;
+mod tenants;
 mod terminal;
 mod versions;
 mod web;

@@ -3,6 +3,7 @@
 use ringfleet_link::{ClusterCa, PeerId, Role as LinkRole, Validity};
 use ringfleet_proto::control::codec::to_previous;
 use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
+use ringfleet_proto::control::tenants::PageCall;
 use ringfleet_proto::control::{
     ActorSet, AdminAnswer, AdminReply, AdminRequest, AdminVerb, ClockReading, ClockSample, ControlMessage, DeviceKind,
     DeviceReport, Failure, FieldReport, GpuReport, Joined, Keys, LinkReport, Load, MessageReport, NodeAnswer,
@@ -74,7 +75,14 @@ fn node_requests() -> Vec<NodeRequest> {
             clock: Some(ClockSample { coordinator: 9, number: 1, offset_ms: -312, error_ms: 2, base_ms: Some(5) }),
             deadline_ms: 5,
         },
-        NodeRequest::Renew { incarnation: 1, applied_index: 2, clock: None, load: Load::default(), deadline_ms: 5 },
+        NodeRequest::Renew {
+            incarnation: 1,
+            applied_index: 2,
+            clock: None,
+            load: Load::default(),
+            have_credentials: 0,
+            deadline_ms: 5,
+        },
         NodeRequest::ReportReleased { incarnation: 1, shards, deadline_ms: 5 },
         NodeRequest::ReportDevice { incarnation: 1, device: 0, generation: 2, up: true, deadline_ms: 5 },
         NodeRequest::LookupSession { incarnation: 1, session: 2, deadline_ms: 5 },
@@ -115,6 +123,8 @@ fn admin_requests() -> Vec<AdminRequest> {
         key_types: false,
         tables: None,
         topics: None,
+        security: None,
+        tenant: None,
         operation: 1 << 100,
         deadline_ms: 5,
         verb,
@@ -212,12 +222,17 @@ fn identities_in_certificates() {
     };
     let mut seeds: Vec<Vec<u8>> = LinkRole::ALL.into_iter().map(certificate).collect();
     seeds.push(b"spiffe://ringfleet/test/node/n1".to_vec());
+    seeds.push(b"spiffe://ringfleet/test/client/a/tenant/shop/set/s/topic/t".to_vec());
+    seeds.push(PageCall { tenant: "shop".into(), path: "/metrics".into() }.encode());
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
         if let Ok(text) = std::str::from_utf8(&bytes)
             && let Ok(peer) = text.parse::<PeerId>()
         {
             assert_eq!(peer.to_string(), text, "an identity has one spelling");
+        }
+        if let Some(call) = bounded(&bytes, PER_BYTE, || PageCall::decode(&bytes)) {
+            assert_eq!(PageCall::decode(&call.encode()), Some(call));
         }
         let certificate = bytes.as_slice().into();
         if let Ok(peer) = bounded(&bytes, 512, || PeerId::of_certificate(&certificate)) {

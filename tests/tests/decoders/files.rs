@@ -65,3 +65,29 @@ fn rows_of_text_files() {
         assert!(read(std::fs::read(path).unwrap(), &Options::default()).iter().eq(rows.iter()));
     });
 }
+
+/// A record of a stream takes a parser of its own, which must agree with that of files.
+#[test]
+fn single_json_records() {
+    let seeds = [
+        r#"{"key":1,"at_ms":-1e3,"x":[1,2.0],"name":"\"1.5"}"#,
+        r#"{"name":"é","more":{"a":NaN},"x":"[3,4]","at_ms":9007199254740993,"key":18446744073709551615}"#,
+    ];
+    let seeds = seeds.map(|seed| seed.as_bytes().to_vec());
+    let encoder = Encoder::new(&layout(), "key", &Keys::new(KeyForm::Auto, "t")).unwrap();
+    let encode = |bytes: &[u8]| {
+        let mut rows = Rows::new();
+        let outcome = encoder.encode_json(str::from_utf8(bytes).ok()?, &mut rows);
+        assert_eq!(rows.len(), usize::from(outcome.is_ok()));
+        outcome.ok().map(|()| rows)
+    };
+    assert!(seeds.iter().all(|seed| encode(seed).is_some()));
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        // In a file, a line ends the record, and these bytes suggest another encoding.
+        if let Some(rows) = encode(&bytes).filter(|_| !bytes.iter().any(u8::is_ascii_control)) {
+            let options = Options { format: Some(Format::JsonLines), ..Options::default() };
+            assert!(read(bytes, &options).iter().eq(rows.iter()));
+        }
+    });
+}

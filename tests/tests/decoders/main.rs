@@ -16,6 +16,7 @@ mod files;
 mod key_texts;
 mod node;
 mod producers;
+mod spans;
 mod table_files;
 mod text;
 mod topics;

@@ -1,6 +1,6 @@
 //! The Kafka source against a bare consumer that parses the same records, and its peak memory at ten times the backlog.
 //!
-//! `cargo test --release -p ringfleet-tests --features pipeline --test bench-kafka [-- RECORDS]`
+//! `cargo test --release -p ringfleet-tests --features pipeline --test bench-kafka [-- [RECORDS] [--json]]`
 
 #![allow(dead_code, clippy::unwrap_used, clippy::expect_used, reason = "it shares the modules of the tests")]
 
@@ -33,6 +33,14 @@ const TUNING: [(&str, &str); 4] = [
 struct Payment {
     account: u64,
     amount: i64,
+}
+
+#[derive(serde::Serialize)]
+struct Row {
+    records: u64,
+    bare_per_second: f64,
+    per_second: f64,
+    peak_kib: u64,
 }
 
 /// Records per second, from the first to the last, parsed straight into a struct.
@@ -76,11 +84,19 @@ fn amount(number: u64) -> i64 {
     (number * 7919 % 50_000) as i64
 }
 
+fn print_table(rows: &[Row]) {
+    println!("{:>10} {:>12} {:>12} {:>6} {:>9}", "RECORDS", "BARE/S", "SOURCE/S", "RATIO", "PEAK MIB");
+    for &Row { records, bare_per_second: bare, per_second: rate, peak_kib } in rows {
+        println!("{records:>10} {bare:>12.0} {rate:>12.0} {:>6.2} {:>9}", rate / bare, peak_kib / 1024);
+    }
+    println!("peak memory at ten times the backlog: {:.2}x", rows[1].peak_kib as f64 / rows[0].peak_kib as f64);
+}
+
 fn main() {
     run(async |env| {
-        let small = std::env::args().nth(1).map_or(Ok(RECORDS_DEFAULT), |text| text.parse()).context("RECORDS")?;
-        let (broker, mut peaks) = (Broker::start(&env)?, Vec::new());
-        println!("{:>10} {:>12} {:>12} {:>6} {:>9}", "RECORDS", "BARE/S", "SOURCE/S", "RATIO", "PEAK MIB");
+        let (json, counts): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|word| word == "--json");
+        let small = counts.first().map_or(Ok(RECORDS_DEFAULT), |text| text.parse()).context("RECORDS")?;
+        let (broker, mut rows) = (Broker::start(&env)?, Vec::new());
         for records in [small, 10 * small] {
             let topic = broker.topic("payments", PARTITIONS).await?;
             for number in 0..records {
@@ -90,12 +106,15 @@ fn main() {
                 broker.send(&topic, account as i32 % PARTITIONS, &account.to_string(), Some(value.as_bytes()))?;
             }
             broker.flush()?;
-            let bare = bare(&env, &broker, &topic, records)?;
-            let (rate, peak_kib) = connector(&env, &broker, &topic, records).await?;
-            println!("{records:>10} {bare:>12.0} {rate:>12.0} {:>6.2} {:>9}", rate / bare, peak_kib / 1024);
-            peaks.push(peak_kib as f64);
+            let bare_per_second = bare(&env, &broker, &topic, records)?;
+            let (per_second, peak_kib) = connector(&env, &broker, &topic, records).await?;
+            rows.push(Row { records, bare_per_second, per_second, peak_kib });
         }
-        println!("peak memory at ten times the backlog: {:.2}x", peaks[1] / peaks[0]);
+        if json.is_empty() {
+            print_table(&rows);
+        } else {
+            println!("{}", serde_json::to_string(&rows)?);
+        }
         Ok(())
     });
 }

@@ -125,7 +125,7 @@ impl Process {
     }
 
     pub async fn status(&self, name: &str) -> Result<Value> {
-        let all: Vec<Value> = serde_json::from_str(&self.page("/status").await?)?;
+        let all: Vec<Value> = serde_json::from_str(&self.page("/status").await.with_context(|| self.log())?)?;
         all.into_iter().find(|status| status["name"] == name).context("no such connector")
     }
 

@@ -83,7 +83,7 @@ fn walk(folder: &Path, visit: &mut dyn FnMut(&Path)) {
     paths.sort();
     for path in paths {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if name.starts_with('.') || name == "target" {
+        if name.starts_with('.') || name == "target" || name == "node_modules" {
             continue;
         }
         visit(&path);

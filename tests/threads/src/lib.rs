@@ -15,7 +15,7 @@ pub mod loom;
 pub mod shuttle;
 
 /// What the sources name as `crate::config`, `crate::device`, `crate::image`, `crate::hot_keys`, `crate::host_memory`.
-pub(crate) use ringfleet_device::hot_keys;
+pub(crate) use ringfleet_device::{hot_keys, profile};
 pub(crate) use ringfleet_gpu::{config, device, image};
 pub(crate) mod host_memory {
     pub(crate) use crate::loom::memory::{HostMemory, HostPart};

@@ -297,7 +297,7 @@ impl ClusterState {
     }
 
     fn no_group(&self, name: &str) -> Refusal {
-        let known = crate::sets::list(self.groups.keys().map(String::as_str).collect());
+        let known = crate::tenants::list_beside(name, self.groups.keys().map(String::as_str));
         let name: String = name.escape_debug().take(100).collect();
         Refusal::new(RefusalCode::UnknownGroup, format!("there is no recovery group `{name}`; known groups: {known}"))
     }

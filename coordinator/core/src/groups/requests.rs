@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Journal streams that a restore may replay.
 const RESTORED_STREAMS_MAX: usize = 4096;
-/// Bytes of a group's folder name, at most: two names and a number.
-const PREFIX_BYTES_MAX: usize = 160;
+/// Bytes of a group's folder name, at most: the names of cluster, tenant and group, and a number.
+const PREFIX_BYTES_MAX: usize = 224;
 /// Stores that a refusal lists.
 const STORES_LISTED_MAX: usize = 4;
 
@@ -83,7 +83,7 @@ impl ClusterState {
         // Clusters of one name may share a store. Nodes draw their boot numbers at random.
         let boots = self.alive().flat_map(|member| member.boot.to_le_bytes());
         let unique = fnv1a64(&boots.chain(index.to_le_bytes()).collect::<Vec<_>>());
-        let prefix = format!("{}-{name}-{unique:016x}", self.cluster);
+        let prefix = format!("{}-{}-{unique:016x}", self.cluster, name.replace('/', "."));
         let new = || Group { prefix, store, saved: true, ..Group::default() };
         let has_key_texts = self.sets[&set].has_key_texts();
         let has_topics = self.topics.has_any_of(name);

@@ -131,7 +131,9 @@ impl ClusterState {
             let parent = spec.on_failure.as_ref().and_then(|on_failure| on_failure.parent.as_deref());
             let named = tags.get(spec.actor_type.as_str());
             let receives = |to: &&SetRecord| {
-                to.set != from.set && (parent == Some(to.name()) || named.is_some_and(|tags| tags.contains(&to.tag)))
+                to.set != from.set
+                    && to.tenant() == from.tenant()
+                    && (parent == Some(to.name()) || named.is_some_and(|tags| tags.contains(&to.tag)))
             };
             edges.extend(active().filter(receives).map(|to| (from, to)));
         }

@@ -17,6 +17,7 @@ const FAILURES_MAX: u32 = 3;
 pub(crate) enum Obstacle<'a> {
     Down,
     NotListed,
+    Reserved,
     WrongKind,
     Stopping,
     Cordoned(CordonMode),
@@ -38,7 +39,10 @@ pub(crate) enum Obstacle<'a> {
 impl Obstacle<'_> {
     /// Whether shards that are there must leave.
     pub(crate) const fn evicts(self) -> bool {
-        matches!(self, Self::NotListed | Self::WrongKind | Self::Stopping | Self::Cordoned(CordonMode::Drain))
+        matches!(
+            self,
+            Self::NotListed | Self::Reserved | Self::WrongKind | Self::Stopping | Self::Cordoned(CordonMode::Drain)
+        )
     }
 
     /// Whether a migration on its way there is aborted. Another shard's failure is no reason to, nor is a hold.
@@ -57,6 +61,7 @@ impl Obstacle<'_> {
             | Self::OtherLoads { .. }
             | Self::Failed(_) => RefusalCode::TargetClosed,
             Self::NotListed
+            | Self::Reserved
             | Self::WrongKind
             | Self::OtherCode
             | Self::OtherStore
@@ -73,6 +78,9 @@ impl Obstacle<'_> {
         match self {
             Self::Down => format!("{node}/{device} is down (see the node's log)"),
             Self::NotListed => format!("{node} is not in the set's placement.nodes (add it to the manifest)"),
+            Self::Reserved => {
+                format!("{node} is not among the nodes of the set's tenant (see `ringfleet tenant list`)")
+            }
             Self::WrongKind => format!("{node}/{device} is the wrong kind of device (change placement.device)"),
             Self::Stopping => format!("{node} is stopping (wait until it has restarted)"),
             Self::Cordoned(_) => {
@@ -135,6 +143,8 @@ impl ClusterState {
         let knows_all_sets = report.kind == DeviceKind::Cpu || member.placement.profile.large_clusters;
         Some(if !allows(&set.document.spec.placement, member) {
             Obstacle::NotListed
+        } else if self.tenants.excludes(set, member) {
+            Obstacle::Reserved
         } else if let (DeviceChoice::Gpu, DeviceKind::Cpu) | (DeviceChoice::Cpu, DeviceKind::Gpu) =
             (set.placement.policy.device, report.kind)
         {

@@ -184,7 +184,8 @@ impl ClusterState {
     }
 
     fn plan_move(&self, name: &str, index: u16, to: &Destination) -> Result<Move, Refusal> {
-        validate::name("set name", name)?;
+        let check = if self.is_shared() { validate::full_name } else { validate::name };
+        check("set name", name)?;
         let set = &self.sets[&self.active_set(name)?];
         if index >= set.document.spec.shards {
             return bad(format!("set `{name}` has shards 0 to {}", set.document.spec.shards - 1));
@@ -293,7 +294,7 @@ impl ClusterState {
     pub(crate) fn check_policy(&self, document: &ActorSet, policy: &PlacementPolicy) -> Result<(), Refusal> {
         const FIELD: &str = "spec.placement.colocate_with";
         let (name, Some(other)) = (&document.metadata.name, &policy.colocate_with) else { return Ok(()) };
-        validate::name(FIELD, other)?;
+        validate::name_in(&document.spec.tenant, FIELD, other)?;
         if other == name {
             return bad(format!("{FIELD} names the set itself"));
         }

@@ -103,6 +103,17 @@ impl Tables {
         self.by_name.is_empty() && self.garbage.is_empty()
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.by_name.keys().map(String::as_str)
+    }
+
+    /// The size of a table's largest version that is retained or being uploaded.
+    pub(crate) fn bytes_max(&self, name: &str) -> u64 {
+        let Some(table) = self.by_name.get(name) else { return 0 };
+        let versions = table.versions.iter().chain(table.upload.as_ref().map(|(_, version)| version));
+        versions.map(|version| version.bytes).max().unwrap_or(0)
+    }
+
     fn discard(&mut self, versions: impl IntoIterator<Item = TableVersion>) {
         self.garbage.extend(versions.into_iter().map(|version| (version.store, version.folder)));
         self.garbage.drain(..self.garbage.len().saturating_sub(GARBAGE_MAX));

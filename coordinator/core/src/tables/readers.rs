@@ -9,6 +9,7 @@ use crate::state::ClusterState;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::TypeReport;
 use ringfleet_control::tables::{TableReport, TableSchema, TypeTables};
+use ringfleet_control::tenants::{full_name, local_name, tenant_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Characters of a node's text that are kept.
@@ -21,7 +22,7 @@ impl Member {
     }
 
     fn schema_for(&self, set: &SetRecord, name: &str) -> Option<&TableSchema> {
-        self.declared(&set.document.spec.actor_type).iter().find(|table| table.name == name)
+        self.declared(&set.document.spec.actor_type).iter().find(|table| table.name == local_name(name))
     }
 }
 
@@ -41,7 +42,10 @@ impl ClusterState {
 
     /// Whether a build of the set's type reads the table. While no live node has the type, those that are gone count.
     pub(super) fn reads(&self, set: &SetRecord, name: &str) -> bool {
-        let actor_type = &set.document.spec.actor_type;
+        if set.tenant() != tenant_of(name) {
+            return false;
+        }
+        let (actor_type, name) = (&set.document.spec.actor_type, local_name(name));
         let is_carried = self.alive().any(|member| member.actor_type(actor_type).is_some());
         let members = self.members().filter(|member| member.is_alive() || !is_carried);
         let mut types = members.flat_map(|member| member.placement.tables.declared.iter());
@@ -51,6 +55,7 @@ impl ClusterState {
     pub(super) fn readers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a SetRecord> {
         let mut by_type = BTreeMap::new();
         self.sets()
+            .filter(move |set| set.tenant() == tenant_of(name))
             .filter(move |&set| *by_type.entry(&set.document.spec.actor_type).or_insert_with(|| self.reads(set, name)))
     }
 
@@ -71,7 +76,7 @@ impl ClusterState {
     /// What a new version must hold: what running actors expect, or else what the node that joined last does.
     pub(super) fn table_schema<'a>(&'a self, name: &'a str) -> Option<&'a TableSchema> {
         self.participants(name).find_map(|(set, member)| member.schema_for(set, name)).or_else(|| {
-            let declared = self.declared_tables().filter(|(_, schema)| schema.name == name);
+            let declared = self.declared_tables().filter(|(_, schema)| schema.name == local_name(name));
             declared.max_by_key(|(member, _)| member.incarnation).map(|(_, schema)| schema)
         })
     }
@@ -87,7 +92,7 @@ impl ClusterState {
     fn tables_on<'a>(&'a self, member: &'a Member, set: &SetRecord) -> impl Iterator<Item = (&'a String, &'a Table)> {
         let declared =
             if self.tables.by_name.is_empty() { &[] } else { member.declared(&set.document.spec.actor_type) };
-        declared.iter().filter_map(|schema| self.tables.by_name.get_key_value(&schema.name))
+        declared.iter().filter_map(|schema| self.tables.by_name.get_key_value(&full_name(set.tenant(), &schema.name)))
     }
 
     /// The first current version that a node lacks for a set, with the node's reason if it has given one.

@@ -5,6 +5,7 @@ use crate::changes::Part;
 use crate::sets::list;
 use crate::state::ClusterState;
 use ringfleet_control::tables::{SwitchPhase, TABLE_BYTES_MAX, TABLES_MAX, TableVerb, TableVersion};
+use ringfleet_control::tenants::local_name;
 use ringfleet_control::{Refusal, RefusalCode};
 
 fn refuse<T>(message: String) -> Result<T, Refusal> {
@@ -23,11 +24,11 @@ impl ClusterState {
     }
 
     fn no_table<T>(&self, name: &str) -> Result<T, Refusal> {
-        if self.declared_tables().any(|(_, schema)| schema.name == name) {
+        if self.declared_tables().any(|(_, schema)| schema.name == local_name(name)) {
             return refuse(format!("table `{name}` has no version yet"));
         }
+        let known = crate::tenants::list_beside(name, self.tables.names());
         let name: String = name.escape_debug().take(100).collect();
-        let known = list(self.tables.by_name.keys().map(String::as_str).collect());
         refuse(format!("there is no table `{name}`; known tables: {known}"))
     }
 
@@ -50,6 +51,8 @@ impl ClusterState {
             let message = format!("{bytes} bytes are too many for a table; the limit is {} GiB", TABLE_BYTES_MAX >> 30);
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
+        crate::validate::full_name("table name", name)?;
+        self.check_table_quota(name, bytes)?;
         if self.tables.by_name.len() >= TABLES_MAX && !self.tables.by_name.contains_key(name) {
             let message = format!("the cluster has reached its limit of {TABLES_MAX} tables; delete one first");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));

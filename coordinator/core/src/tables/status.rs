@@ -2,16 +2,24 @@
 
 use super::Table;
 use crate::state::ClusterState;
+use ringfleet_control::document::TENANT_DEFAULT;
 use ringfleet_control::tables::{HeldTable, SwitchInfo, TableInfo, TableView};
+use ringfleet_control::tenants::{full_name, tenant_of};
 use std::collections::BTreeSet;
 
 impl ClusterState {
     /// The tables that exist or that a live node declares, by name; or only the one with this name.
     #[must_use]
     pub fn table_infos(&self, only: Option<&str>) -> Vec<TableInfo> {
-        let declared = self.declared_tables().map(|(_, schema)| &schema.name);
-        let names: BTreeSet<&String> = self.tables.by_name.keys().chain(declared).collect();
-        let names = names.into_iter().filter(|name| only.is_none_or(|only| only == *name));
+        self.table_infos_for(only.map_or(TENANT_DEFAULT, tenant_of), only)
+    }
+
+    /// The same, with the declared tables as those of `tenant`.
+    #[must_use]
+    pub fn table_infos_for(&self, tenant: &str, only: Option<&str>) -> Vec<TableInfo> {
+        let declared = self.declared_tables().map(|(_, schema)| full_name(tenant, &schema.name));
+        let names: BTreeSet<String> = self.tables.by_name.keys().cloned().chain(declared).collect();
+        let names = names.iter().filter(|name| only.is_none_or(|only| only == *name));
         names.map(|name| self.table_info(name, self.tables.by_name.get(name).unwrap_or(&Table::default()))).collect()
     }
 
@@ -50,8 +58,11 @@ impl ClusterState {
             }));
         }
         held.sort_by_key(|held| held.ticket);
+        let tenant =
+            |(name, table): (&String, &Table)| Some((table.upload.as_ref()?.0, name.split_once('/')?.0.to_owned()));
         TableView {
             held,
+            upload_tenants: self.tables.by_name.iter().filter_map(tenant).collect(),
             uploads: self.tables.by_name.values().filter_map(|table| table.upload.clone()).collect(),
             garbage: self.tables.garbage.iter().cloned().collect(),
         }

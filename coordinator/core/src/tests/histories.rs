@@ -88,7 +88,7 @@ pub fn take(cluster: &mut Cluster, step: &Step) {
             let mut document = document(&set_name(*set), TYPES[usize::from(*actor_type)], *shards);
             document.spec.workers = *workers;
             document.spec.placement.nodes = nodes.iter().map(|name| format!("n{name}")).collect();
-            Command { operation: operation.map(u128::from), body: CommandBody::ApplySet { document } }
+            Command { operation: operation.map(u128::from), body: CommandBody::ApplySet { document }, origin: None }
         }
         Step::Scale { set, workers, discard } => {
             Command::plain(CommandBody::ScaleSet { set: set_name(*set), workers: *workers, discard_state: *discard })

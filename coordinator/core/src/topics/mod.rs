@@ -67,6 +67,10 @@ impl Topics {
         self.version == 0
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.by_name.keys().map(String::as_str)
+    }
+
     fn of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Topic> {
         self.by_name.values().filter(move |topic| topic.spec.group == group)
     }

@@ -7,7 +7,9 @@ use crate::sets::list;
 use crate::state::ClusterState;
 use crate::validate;
 use ringfleet_abi::hash::{fnv1a32, fnv1a64};
+use ringfleet_control::document::TENANT_DEFAULT;
 use ringfleet_control::durability::RestoreRequest;
+use ringfleet_control::tenants::{local_name, tenant_of};
 use ringfleet_control::topics::{Folder, Home, SUBSCRIBERS_MAX, StoredTopic, TOPICS_MAX, TopicSpec, TopicVerb};
 use ringfleet_control::{Refusal, RefusalCode, SetChange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,19 +31,21 @@ fn shown(name: &str) -> String {
 }
 
 fn folder(index: u64, spec: &TopicSpec) -> Folder {
-    Folder { since: index, tag: fnv1a32(spec.name.as_bytes()) }
+    Folder { since: index, tag: fnv1a32(local_name(&spec.name).as_bytes()) }
 }
 
 fn check_spec(spec: &TopicSpec) -> Result<(), Refusal> {
-    let is_plain = spec.name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_'));
-    if !is_plain || !(1..=NAME_BYTES_MAX).contains(&spec.name.len()) {
+    let tenant = tenant_of(&spec.name);
+    let name = if tenant == TENANT_DEFAULT { &spec.name } else { local_name(&spec.name) };
+    let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_'));
+    if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         let rule = format!("1 to {NAME_BYTES_MAX} lower-case letters, digits, `.`, `-` or `_`");
         return refuse(RefusalCode::BadName, format!("topic name `{}` must be {rule}", shown(&spec.name)));
     }
     if spec.retention_ms < RETENTION_MS_MIN || spec.retention_bytes < RETENTION_BYTES_MIN {
         return refuse(RefusalCode::BadRequest, "spec.retention must be at least 1s and 1KiB".to_owned());
     }
-    validate::name("spec.group", &spec.group)
+    validate::name_in(tenant, "spec.group", &spec.group)
 }
 
 fn check_subscriber(name: &str) -> Result<(), Refusal> {
@@ -121,7 +125,7 @@ impl ClusterState {
     }
 
     fn topic_mut(&mut self, name: &str) -> Result<&mut Topic, Refusal> {
-        let known = list(self.topics.by_name.keys().map(String::as_str).collect());
+        let known = crate::tenants::list_beside(name, self.topics.names());
         self.topics.by_name.get_mut(name).ok_or_else(|| {
             let message = format!("there is no durable topic `{}`; known ones: {known}", shown(name));
             Refusal::new(RefusalCode::BadRequest, message)
@@ -174,7 +178,9 @@ impl ClusterState {
             return refuse(RefusalCode::LimitExceeded, message);
         }
         let TopicSpec { name, group, .. } = topic.spec.clone();
-        if let Some((twin, _)) = self.topics.by_name.iter().find(|(_, other)| other.folder.tag == topic.folder.tag) {
+        self.check_tenant(tenant_of(&name))?;
+        let mut beside = self.topics.by_name.iter().filter(|(other, _)| tenant_of(other) == tenant_of(&name));
+        if let Some((twin, _)) = beside.find(|(_, other)| other.folder.tag == topic.folder.tag) {
             return refuse(
                 RefusalCode::BadName,
                 format!("topics `{name}` and `{twin}` have the same hash; rename one"),

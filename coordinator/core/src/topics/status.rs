@@ -4,6 +4,7 @@ use super::Topic;
 use crate::sets::{SetRecord, list};
 use crate::state::ClusterState;
 use ringfleet_control::SetState;
+use ringfleet_control::tenants::{local_name, tenant_of};
 use ringfleet_control::topics::{TopicInfo, TopicLog, TopicView, TopicViews};
 use std::collections::BTreeSet;
 
@@ -54,11 +55,15 @@ impl ClusterState {
     fn topic_warnings(&self, topic: &Topic) -> Vec<String> {
         let (name, group) = (&topic.spec.name, topic.spec.group.as_str());
         let types = self.alive().flat_map(|member| &member.types);
-        let types = types.filter(|ty| ty.topics.iter().any(|published| published.name == *name));
+        let types = types.filter(|ty| ty.topics.iter().any(|published| published.name == local_name(name)));
         let types: BTreeSet<&str> = types.map(|ty| ty.name.as_str()).collect();
         let publishes =
             |set: &&SetRecord| set.state == SetState::Active && types.contains(set.document.spec.actor_type.as_str());
-        let outside = self.sets().filter(publishes).filter(|set| set.group() != Some(group));
+        let outside = self
+            .sets()
+            .filter(|set| set.tenant() == tenant_of(name))
+            .filter(publishes)
+            .filter(|set| set.group() != Some(group));
         let outside: BTreeSet<&str> = outside.map(SetRecord::name).collect();
         let mut warnings = Vec::new();
         if types.is_empty() {

@@ -4,6 +4,7 @@ mod client;
 mod files;
 mod generate;
 mod ledger;
+mod page;
 mod read;
 mod report;
 mod results;

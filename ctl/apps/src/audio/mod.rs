@@ -2,6 +2,7 @@
 
 pub(crate) mod bench;
 mod client;
+mod spectrogram;
 #[cfg(test)]
 mod tests;
 mod track;
@@ -56,7 +57,7 @@ impl EffectName {
 /// The flags of `demo --app audio`.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct AudioArgs {
-    /// audio: the folder for the resulting WAV files.
+    /// audio: the folder for the resulting WAV files and their spectrograms.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// audio: lower steady noise, split stereo into direct and ambient sound, or only transform [default: denoise].
@@ -108,6 +109,8 @@ impl Audio {
     fn write(&self, folder: &Folder, track: &Track, output: &[[f32; 2]]) -> CtlResult {
         let name = |part: &str| format!("{}-{part}.wav", track.name);
         folder.write(&name(self.effect.meaning().1), |file| track.write(file, output.iter().copied()))?;
+        let picture = format!("{}-spectrogram.svg", track.name);
+        folder.write(&picture, |file| spectrogram::write(file, track, output, self.effect.meaning().1))?;
         if track.clean.is_some() {
             folder.write(&name("input"), |file| track.write(file, track.samples.iter().copied()))?;
         }
@@ -201,7 +204,7 @@ impl Application for Audio {
         out::write_text(&format!("{}{more}\n", table.render()))?;
         match &audio.out {
             Some(folder) => out::say(format_args!("wrote the results to {}", folder.0.display())),
-            None => out::say("--out DIR would write the results as WAV files"),
+            None => out::say("--out DIR would write the results as WAV files, with spectrograms"),
         }
         let what = "every block of every stream matches a serial computation bit for bit";
         checks.check(what, received.wrong.is_none(), || received.wrong.clone().unwrap_or_default());

@@ -6,6 +6,7 @@ use clap::{Arg, ArgMatches, Args, Command, ValueEnum};
 use ringfleet_config::error::{CtlError, CtlResult};
 
 use super::AppName;
+use super::serve::ServeArgs;
 use crate::accnet::AccnetArgs;
 use crate::audio::AudioArgs;
 use crate::graph::ranges::GraphArgs;
@@ -56,7 +57,9 @@ impl Name {
     }
 
     fn takes(self, flag: &Arg) -> bool {
-        self.flags().iter().any(|own| own.get_id() == flag.get_id())
+        let has_page = matches!(self, Self::Wavesim | Self::Txmon | Self::Procint | Self::Accnet);
+        let serving = if has_page { flags_of::<ServeArgs>() } else { Vec::new() };
+        self.flags().iter().chain(&serving).any(|own| own.get_id() == flag.get_id())
     }
 
     fn text(self) -> String {
@@ -82,7 +85,7 @@ pub fn extend(demo: Command) -> Command {
             None => demo.arg(flag),
         };
     }
-    demo
+    demo.args(flags_of::<ServeArgs>())
 }
 
 /// What the command line of `demo` says beyond `DemoArgs`. The default says nothing.
@@ -109,7 +112,7 @@ impl Choice {
         let typed = matches.get_raw("app").and_then(|mut values| values.next()?.to_str()).unwrap_or_default();
         let name = Name::from_str(typed, false).map_err(|error| CtlError::usage(ATTEMPT, error))?;
         let is_given = |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
-        let mut flags = Name::value_variants().iter().flat_map(|name| name.flags());
+        let mut flags = Name::value_variants().iter().flat_map(|name| name.flags()).chain(flags_of::<ServeArgs>());
         let Some(stray) = flags.find(|flag| is_given(flag) && !name.takes(flag)) else { return Ok(name) };
         let owners = Name::value_variants().iter().filter(|name| name.takes(&stray)).map(|name| name.text());
         let (flag, owners) = (stray.get_long().unwrap_or_default(), Vec::from_iter(owners).join(" or "));

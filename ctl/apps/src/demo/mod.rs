@@ -21,6 +21,7 @@ mod crash;
 mod leader;
 mod quiet;
 mod reshape;
+mod serve;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -44,10 +45,11 @@ use crate::audio::Audio;
 use crate::demo::accounting::Accounting;
 use crate::demo::choice::Name;
 use crate::demo::quiet::{node_pages, wait_quiet};
+use crate::demo::serve::ServeArgs;
 use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
 use crate::driver::progress::Progress;
-use crate::driver::{Application, Stage};
+use crate::driver::{Application, Served, Stage};
 use crate::graph::ranges::{GraphArgs, Ranges};
 use crate::montecarlo::Montecarlo;
 use crate::procint::Procint;
@@ -129,31 +131,55 @@ pub async fn run_with(app: &App, args: &DemoArgs, choice: &Choice) -> CtlResult 
             _ => demonstrate(app, args, graph::Graph::open(input)?).await,
         },
         Name::Txmon => match Txmon::open(input, &choice.flags()?)? {
-            Some(txmon) => demonstrate(app, args, txmon).await,
+            Some(txmon) => show(app, args, choice, txmon).await,
             None => Ok(()),
         },
         Name::Nexmark => demonstrate(app, args, nexmark::Nexmark::open(input)?).await,
         Name::Wavesim => match Wavesim::open(input, &choice.flags()?)? {
-            Some(wavesim) => demonstrate(app, args, wavesim).await,
+            Some(wavesim) => show(app, args, choice, wavesim).await,
             None => Ok(()),
         },
         Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &choice.flags()?)?).await,
         Name::Audio => demonstrate(app, args, Audio::open(input, &choice.flags()?)?).await,
-        Name::Procint => demonstrate(app, args, Procint::open(input, &choice.flags()?)?).await,
-        Name::Accnet => demonstrate(app, args, Accnet::open(input, &choice.flags()?)?).await,
+        Name::Procint => show(app, args, choice, Procint::open(input, &choice.flags()?)?).await,
+        Name::Accnet => show(app, args, choice, Accnet::open(input, &choice.flags()?)?).await,
     }
 }
 
-async fn demonstrate<A: Application>(app: &App, args: &DemoArgs, application: A) -> CtlResult {
+/// Demonstrates an application that has a page, or serves that.
+async fn show<A: Served>(app: &App, args: &DemoArgs, choice: &Choice, application: A) -> CtlResult {
+    let ServeArgs { serve: Some(port), span } = choice.flags()? else {
+        return demonstrate(app, args, application).await;
+    };
+    let page = application.page()?;
+    let (folder, config) = configure(app, args, args.nodes)?;
+    let mut cluster = LocalCluster::create(&app.env, &config)?;
+    let outcome = tokio::select! {
+        outcome = Box::pin(serve::run(app, args, (port, span), (application, page), &mut cluster)) => outcome,
+        () = asked_to_stop() => Ok(()),
+    };
+    let stopped = cluster.stop_all(STOP_PATIENCE).await;
+    drop(cluster);
+    let finished = finish(folder, args.keep || outcome.is_err());
+    outcome.and(stopped).and(finished)
+}
+
+/// A temporary folder, and a cluster in it with devices for so many nodes.
+fn configure(app: &App, args: &DemoArgs, nodes_max: u16) -> CtlResult<(TempDir, LocalConfig)> {
     let folder = tempfile::Builder::new().prefix("ringfleet-demo-").tempdir();
     let folder = folder.map_err(|error| CtlError::failed("making a temporary folder", error))?;
     let mut config = LocalConfig::new(folder.path().to_owned(), NAME);
     config.coordinators = args.coordinators;
     config.nodes = args.nodes;
     config.workers = args.workers;
-    config.devices = announce_devices(&args.devices, args.nodes + u16::from(args.nodes > 1), args.workers)?;
+    config.devices = announce_devices(&args.devices, nodes_max, args.workers)?;
     config.proxied = args.chaos;
     config.log = app.global.log.clone().unwrap_or(config.log);
+    Ok((folder, config))
+}
+
+async fn demonstrate<A: Application>(app: &App, args: &DemoArgs, application: A) -> CtlResult {
+    let (folder, config) = configure(app, args, args.nodes + u16::from(args.nodes > 1))?;
     let spare_devices = config.devices.get(usize::from(args.nodes)).map_or("cpu", String::as_str);
     let mut cluster = LocalCluster::create(&app.env, &config)?;
     let (outcome, interrupted) = tokio::select! {
@@ -199,14 +225,7 @@ async fn story<A: Application>(
     cluster.wait_ready(app.env.now() + START_PATIENCE).await?;
 
     let mut operator = Cluster::of(&app.env, &cluster.context(Role::Operator), CALL_PATIENCE)?;
-    for mut located in document::parse(A::SETS.0, &application.sets())? {
-        located.set.spec.durability = if args.volatile { Durability::Volatile } else { Durability::Journal };
-        // A GPU compiles the set's type first.
-        operator.deadline = app.env.now() + START_PATIENCE;
-        let name = located.set.metadata.name.clone();
-        apply::apply(&operator, located.set, &located.place, true).await?;
-        out::say(format_args!("applied {name}"));
-    }
+    apply_sets(app, args, &application, &mut operator).await?;
 
     let client = Cluster::of(&app.env, &cluster.context(Role::Client), CALL_PATIENCE)?;
     let session = tell::open_session(&client).await?;
@@ -265,6 +284,18 @@ async fn story<A: Application>(
     client.client.close(GOODBYE_LIMIT).await;
     operator.client.close(GOODBYE_LIMIT).await;
     Ok(checks)
+}
+
+async fn apply_sets<A: Application>(app: &App, args: &DemoArgs, application: &A, operator: &mut Cluster) -> CtlResult {
+    for mut located in document::parse(A::SETS.0, &application.sets())? {
+        located.set.spec.durability = if args.volatile { Durability::Volatile } else { Durability::Journal };
+        // A GPU compiles the set's type first.
+        operator.deadline = app.env.now() + START_PATIENCE;
+        let name = located.set.metadata.name.clone();
+        apply::apply(operator, located.set, &located.place, true).await?;
+        out::say(format_args!("applied {name}"));
+    }
+    Ok(())
 }
 
 /// Checks acknowledgements, results and the conservation sum, and prints the results.

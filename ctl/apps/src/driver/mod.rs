@@ -8,6 +8,7 @@ pub(crate) mod feed;
 pub(crate) mod half_way;
 pub(crate) mod input;
 pub(crate) mod output;
+pub(crate) mod plot;
 pub(crate) mod progress;
 pub(crate) mod stream;
 pub(crate) mod subscriber;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use ringfleet_client::{Client, Session};
 use ringfleet_config::error::CtlResult;
 use ringfleet_env::Env;
+use ringfleet_gateway::console::Page;
 
 use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
@@ -66,4 +68,21 @@ pub(crate) trait Application {
 
     /// Asks for the results when nothing is in flight, prints them, and checks them against another computation.
     async fn judge(told: Self::Told, stage: &Stage<'_>, checks: &mut Checks) -> CtlResult;
+}
+
+/// An application with a page in the console, for `--serve`. `ctl/console/src/apps` has the pages.
+pub(crate) trait Served: Application {
+    /// How long its input is spread out by default.
+    const SPAN: Duration = Duration::from_secs(60);
+
+    /// The page's data. Fails if the page cannot show this input.
+    fn page(&self) -> CtlResult<Page>;
+
+    /// What must be done before the page is opened.
+    async fn prepare(&self, _stage: &Stage<'_>) -> CtlResult {
+        Ok(())
+    }
+
+    /// Streams the input, while the page is open.
+    async fn feed(self, stage: &Stage<'_>) -> CtlResult;
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod bench;
 mod client;
+mod convergence;
 mod read;
 mod report;
 
@@ -46,7 +47,7 @@ pub(crate) struct MontecarloArgs {
     /// montecarlo: Decimal mark of the files, `.` or `,`.
     #[arg(long, value_name = "MARK", value_parser = decimal_mark)]
     decimal_mark: Option<char>,
-    /// montecarlo: Folder for positions.csv and risk.csv.
+    /// montecarlo: Folder for positions.csv, risk.csv and convergence.svg.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -131,6 +132,8 @@ impl Application for Montecarlo {
         });
         let same = difference.is_none();
         checks.check("all sums match a serial computation bit for bit", same, || difference.unwrap_or_default());
-        told.out.map_or(Ok(()), |folder| report::save(&told.valuation, &folder))
+        let Some(folder) = told.out else { return Ok(()) };
+        report::save(&told.valuation, &folder)?;
+        folder.write("convergence.svg", |file| convergence::write(file, &told.valuation))
     }
 }

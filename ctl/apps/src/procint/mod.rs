@@ -5,6 +5,7 @@ mod files;
 mod generate;
 mod log;
 mod model;
+mod page;
 mod report;
 mod results;
 mod serial;

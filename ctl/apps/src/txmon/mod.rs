@@ -3,6 +3,7 @@
 mod features;
 mod generate;
 mod ledger;
+mod page;
 mod plan;
 mod read;
 mod report;

@@ -28,9 +28,14 @@ fn failed(error: impl std::error::Error) -> CtlError {
 
 /// Streams the ledger, and notes in the policies which versions they became. Returns the number of closed days.
 pub(super) async fn stream(scenario: &mut Scenario, stage: &Stage<'_>) -> CtlResult<u64> {
+    install(&mut scenario.policies[0], 0, stage).await?;
+    post(scenario, stage, true).await
+}
+
+/// Streams the ledger under the rules in force, which it replaces half-way if it `switches`.
+pub(super) async fn post(scenario: &mut Scenario, stage: &Stage<'_>, switches: bool) -> CtlResult<u64> {
     let Stage { env, session, progress, half_way, span_min, .. } = *stage;
     let set = session.set(ACCOUNTS).await.map_err(failed)?;
-    install(&mut scenario.policies[0], 0, stage).await?;
     let (started, total, mut days) = (env.now(), scenario.ledger.len(), 0);
     for step in steps(scenario) {
         match step {
@@ -50,6 +55,7 @@ pub(super) async fn stream(scenario: &mut Scenario, stage: &Stage<'_>) -> CtlRes
                     }
                 }
             }
+            Step::Switch if !switches => {}
             Step::Switch => {
                 half_way.reach();
                 half_way.wait_done().await;
@@ -68,7 +74,7 @@ pub(super) async fn stream(scenario: &mut Scenario, stage: &Stage<'_>) -> CtlRes
     Ok(days)
 }
 
-async fn install(policy: &mut Policy, posted: usize, stage: &Stage<'_>) -> CtlResult {
+pub(super) async fn install(policy: &mut Policy, posted: usize, stage: &Stage<'_>) -> CtlResult {
     let began = stage.env.now();
     let put = async |table: NewTable<'_>| {
         let put = stage.operator.put_table(table.note("ringfleet demo"), STALL_PATIENCE).await;

@@ -2,6 +2,7 @@
 
 pub(crate) mod bench;
 mod client;
+mod page;
 mod picture;
 mod report;
 mod scene;

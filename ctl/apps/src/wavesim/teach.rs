@@ -34,11 +34,11 @@ pub(super) enum Way {
 pub(super) const WAYS: [Way; 5] = [Way::Cell, Way::Row, Way::Barrier, Way::Race, Way::Actors];
 
 impl Way {
-    fn name(self) -> String {
+    pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    fn explanation(self) -> &'static str {
+    pub(super) fn explanation(self) -> &'static str {
         match self {
             Self::All => "",
             Self::Cell => "One worker updates one cell after the other. This is the reference.",

@@ -440,12 +440,14 @@ fn flight(rig: &mut Rig, load: &Load, actors: u64, messages: u64, steps: u32) ->
     let nine_tenths = before + messages * u64::from(steps) / 10 * 9;
     let mut handled = began;
     rig.until("the messages in flight", LIMIT_NS, |rig| {
+        rig.take_spans();
         let total = rig.device.total();
         handled = total.handled;
         handled >= nine_tenths || self::gone(&total) > gone
     })?;
     let (ended_ns, ended) = (rig.now_ns(), handled);
     rig.until("the last message", LIMIT_NS, |rig| {
+        rig.take_spans();
         let total = rig.device.total();
         total.handled >= goal || self::gone(&total) > gone
     })?;

@@ -1,5 +1,6 @@
 //! A device with one set at a time, driven by the bench.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use ringfleet_abi::hash::fnv1a32;
@@ -60,6 +61,11 @@ pub struct Rig {
     pub(super) shards: u16,
     version: u64,
     out: Vec<Envelope>,
+    /// One in so many of its messages is traced; 0: none.
+    trace_one_in: u32,
+    made: Cell<u32>,
+    /// Bytes of spans that it has taken, and spans that the workers had no room for.
+    pub(crate) spans: (u64, u64),
 }
 
 impl Rig {
@@ -71,7 +77,26 @@ impl Rig {
         let granted = device.submit(Control::Lease { deadline_ns });
         debug_assert!(granted.is_ok(), "a lease is always taken");
         let shards = SHARDS_MIN.next_multiple_of(device.workers());
-        Self { device, clock, types, set: SetId(0), shards, version: 0, out: vec![Envelope::default(); 4096] }
+        let (out, made) = (vec![Envelope::default(); 4096], Cell::new(0));
+        Self { device, clock, types, set: SetId(0), shards, version: 0, out, trace_one_in: 0, made, spans: (0, 0) }
+    }
+
+    /// Traces one in so many of its messages, with all that they cause, and takes the spans as a node does.
+    #[must_use]
+    pub fn tracing_one_in(self, messages: u32) -> Self {
+        Self { trace_one_in: messages, ..self }
+    }
+
+    /// For measurements, during which no other status is due.
+    #[inline]
+    pub(super) fn take_spans(&mut self) {
+        while let Some(status) = (self.trace_one_in != 0).then(|| self.device.poll_status()).flatten() {
+            match status {
+                Status::Spans(piece) => self.spans.0 += piece.bytes().len() as u64,
+                Status::SpansLost { count } => self.spans.1 += count,
+                _ => {}
+            }
+        }
     }
 
     /// Nanoseconds of the clock.
@@ -264,12 +289,18 @@ impl Rig {
 
     /// An envelope from the bench's session; ask number 0 is a tell.
     pub(super) fn message<M: Message>(&self, key: u64, ask: u32, message: &M) -> Envelope {
-        let flags = if ask == 0 { Flags::NONE } else { Flags::ASK };
+        let mut flags = if ask == 0 { Flags::NONE } else { Flags::ASK };
+        if self.trace_one_in != 0
+            && self.made.replace((self.made.get() + 1) % self.trace_one_in) == self.trace_one_in / 2
+        {
+            flags = flags.with(Flags::TRACE);
+        }
         message.to_envelope(ActorId::client(SessionId(1), ask), ActorId::new(self.set, key), flags)
     }
 
     /// Takes what the device gives and forgets it; says how many.
     pub(super) fn drain(&mut self) -> usize {
+        self.take_spans();
         self.device.poll_egress(&mut self.out)
     }
 

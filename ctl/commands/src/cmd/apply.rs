@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_client::topics::{TopicChange, TopicSpec};
+use ringfleet_proto::control::tenants::full_name;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy, SetChange, SetState};
 use serde::Serialize;
 
@@ -149,7 +150,9 @@ pub async fn apply_with_policy(
     place: &str,
     wait: bool,
 ) -> CtlResult<Applied> {
-    let name = document.metadata.name.clone();
+    let (tenant, name) = (&document.spec.tenant, &document.metadata.name);
+    // An administrator knows the sets of other tenants by their full names.
+    let name = if tenant == cluster.client.tenant() { name.clone() } else { full_name(tenant, name) };
     let attempt = applying(&name, place);
     let (set, change) = match cluster.call(&attempt, AdminVerb::apply(document, policy)).await? {
         AdminAnswer::Set { set, change, .. } => (set, change),

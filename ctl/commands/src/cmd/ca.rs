@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, Subcommand};
-use ringfleet_link::{ClusterCa, IdentityError, Role, Validity, file};
+use clap::{Arg, Args, Command, Subcommand};
+use ringfleet_link::{ClusterCa, IdentityError, Role, Tenancy, Validity, file};
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 
 use crate::app::App;
 use crate::error::{CtlError, CtlResult, chain};
@@ -62,11 +63,41 @@ pub struct IssueArgs {
     pub days: u32,
 }
 
+/// The flags for which the released [`IssueArgs`] has no room.
+#[derive(Clone, Debug, Default, Args)]
+pub struct TenancyArgs {
+    /// The holder's tenant [default: default].
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Limit a client to these sets, and to the topics of --topics.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    sets: Vec<String>,
+    /// Limit a client to these topics, and to the sets of --sets.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Let a client act for every tenant, as a shared gateway must.
+    #[arg(long, conflicts_with_all = ["tenant", "sets", "topics"])]
+    all_tenants: bool,
+}
+
+impl TenancyArgs {
+    /// The flags, to add to the subcommand.
+    pub fn flags() -> Vec<Arg> {
+        // Help lists them after the others.
+        Self::augment_args(Command::new("issue").next_display_order(100)).get_arguments().cloned().collect()
+    }
+}
+
 /// Carries the verb out.
 pub fn run(app: &App, verb: &CaVerb) -> CtlResult {
+    run_with(app, verb, TenancyArgs::default())
+}
+
+/// As [`run`], with the further flags.
+pub fn run_with(app: &App, verb: &CaVerb, tenancy: TenancyArgs) -> CtlResult {
     match verb {
         CaVerb::Create(args) => create(app, args),
-        CaVerb::Issue(args) => issue(app, args),
+        CaVerb::Issue(args) => issue(app, args, tenancy),
     }
 }
 
@@ -80,12 +111,16 @@ fn create(app: &App, args: &CreateArgs) -> CtlResult {
     Ok(())
 }
 
-fn issue(app: &App, args: &IssueArgs) -> CtlResult {
+fn issue(app: &App, args: &IssueArgs, tenancy: TenancyArgs) -> CtlResult {
     let (role, name) = (args.role, &args.name);
     let attempt = format!("issuing a certificate for {role} {name}");
+    let TenancyArgs { tenant, sets, topics, all_tenants: is_for_all } = tenancy;
+    let tenancy = Tenancy { sets, topics, is_for_all, ..Tenancy::of(tenant.as_deref().unwrap_or(TENANT_DEFAULT)) };
+    tenancy.check(role).map_err(|cause| CtlError::usage(&attempt, cause))?;
     let disk = app.env.disk();
     let ca = ClusterCa::load(&*disk, &args.place.dir).map_err(|error| failure(&attempt, &error))?;
-    let identity = ca.issue(role, name, validity(app, args.days)).map_err(|error| failure(&attempt, &error))?;
+    let identity =
+        ca.issue_in(tenancy, role, name, validity(app, args.days)).map_err(|error| failure(&attempt, &error))?;
     let folder = args.identity.clone().unwrap_or_else(|| name.into());
     refuse_existing(&attempt, [file::KEY, file::CERTIFICATE, file::CA_CERTIFICATE].map(|name| folder.join(name)))?;
     identity.save(&*disk, &folder).map_err(|error| failure(&attempt, &error))?;

@@ -111,6 +111,8 @@ fn set_page(detail: &SetDetail, more: Vec<(&str, String)>) -> String {
     ];
     let expiry = info.policy.expire_after_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
     lines.extend(expiry.map(|after| ("expire after", after.to_string())));
+    let kept = info.policy.provenance_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
+    lines.extend(kept.map(|kept| ("provenance", kept.to_string())));
     lines.extend(super::rollout::properties(detail));
     lines.extend(more);
     out::properties(&lines)

@@ -89,6 +89,7 @@ async fn restart_one(app: &App, args: &ActorArgs) -> CtlResult {
     let cluster = app.cluster()?;
     let open = OpenSet::open(&cluster, &attempt, &args.set).await?;
     let (key, OpenSet { session, set, .. }) = (open.key(&cluster, &attempt, args).await?, open);
+    super::audit::announce(&cluster, &attempt, "restart_actor", format!("{} {key}", set.name)).await?;
     if !session
         .restart(set.set_id(), key.hash, cluster.time_left())
         .await
@@ -104,6 +105,7 @@ async fn restart_all(app: &App, name: &str) -> CtlResult {
     let attempt = format!("restarting the failed actors of {name}");
     let (cluster, timeout) = (app.cluster()?, app.global.deadline);
     let OpenSet { session, set, .. } = OpenSet::open(&cluster, &attempt, name).await?;
+    super::audit::announce(&cluster, &attempt, "restart_failed", name.to_owned()).await?;
     let mut failed =
         session.failed_actors(set.set_id(), timeout).map_err(|error| CtlError::refused(&attempt, chain(&error)))?;
     let mut restarted = 0;

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, value_parser};
+use ringfleet_gateway::console::Console;
 use ringfleet_gateway::{Gateway, Grpc, Options};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
@@ -23,7 +24,7 @@ const FLIGHT_MIB_DEFAULT: u16 = 64;
 /// Arguments of `gateway`.
 #[derive(Debug, Args)]
 pub struct GatewayArgs {
-    /// Address to listen on. Any but loopback needs TLS, and --tokens or --client-certificates.
+    /// Address to listen on. Any but loopback needs TLS, and --tokens, --oidc or --client-certificates.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7480")]
     pub listen: SocketAddr,
     /// The server's certificate chain (PEM).
@@ -53,8 +54,11 @@ pub struct GatewayArgs {
 }
 
 /// The flags for which the released [`GatewayArgs`] has no room.
-#[derive(Clone, Copy, Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct ServingArgs {
+    /// YAML file with the issuer, key set and rules for OIDC tokens.
+    #[arg(long, value_name = "FILE")]
+    oidc: Option<PathBuf>,
     /// Serve /metrics, /livez and /readyz on this address, without TLS or credentials.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
@@ -102,6 +106,11 @@ pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
 
 /// As [`run`], with the further flags.
 pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> CtlResult {
+    serve(app, args, serving, None).await
+}
+
+pub(super) async fn serve(app: &App, args: GatewayArgs, serving: ServingArgs, console: Option<Console>) -> CtlResult {
+    let has_console = console.is_some();
     if serving.print_proto {
         return out::write_text(grpc_support()?.0);
     }
@@ -112,9 +121,11 @@ pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> Ctl
     let options = Options {
         listen: args.listen,
         grpc,
+        console,
         health: serving.http,
         tls: args.tls_cert.zip(args.tls_key),
         tokens: args.tokens,
+        oidc: serving.oidc,
         client_ca: args.client_certificates.then_some(cluster.ca),
         cluster: cluster.name,
         allowed_origins: args.allow_origin,
@@ -138,6 +149,10 @@ pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> Ctl
     };
     let url = gateway.url();
     let (mut value, mut text) = (json!({ "url": url }), format!("listening on {url}\n"));
+    if has_console {
+        text += &format!("open {url}/console/\n");
+        value["console_url"] = format!("{url}/console/").into();
+    }
     if let Some(url) = gateway.health_url() {
         text += &format!("probes and metrics on {url}\n");
         value["http_url"] = url.into();

@@ -17,7 +17,7 @@ use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format, Table, thousands};
 use crate::query::{directory, nodes};
-use crate::{actor_types, http};
+use crate::{actor_types, query};
 
 const ATTEMPT: &str = "listing dead letters";
 /// Samples shown per set and reason.
@@ -110,7 +110,7 @@ async fn name_keys(cluster: &Cluster, sets: &[SetView], rows: &mut [Row]) -> Ctl
 }
 
 async fn page(cluster: &Cluster, node: &NodeInfo) -> CtlResult<Vec<DeadLetterRow>> {
-    let text = http::get(&cluster.env, &node.http_addr, "/deadletters", cluster.time_left().min(NODE_TIMEOUT)).await?;
+    let text = query::page(cluster, node.into(), "/deadletters", cluster.time_left().min(NODE_TIMEOUT)).await?;
     serde_json::from_str(&text).map_err(|error| CtlError::failed("decoding its answer", error))
 }
 

@@ -36,6 +36,7 @@ pub async fn run(app: &App, verb: &ProducerVerb) -> CtlResult {
         }
         ProducerVerb::Forget { set, name } => {
             let attempt = format!("forgetting producer {name}");
+            super::audit::announce(&cluster, &attempt, "forget_producer", format!("{set} {name}")).await?;
             let forgotten = cluster.client.forget_producer(set, name, timeout).await;
             if !forgotten.map_err(|error| explain(&attempt, &error))? {
                 return Err(CtlError::refused(

@@ -69,8 +69,8 @@ impl Destination for Files {
             store.ok_or_else(|| Failure::fatal("finding the store", "set parquet.store, or RINGFLEET_STORE"))?;
         let location: Location = store.parse().map_err(failure)?;
         let backend = location.backend().map_err(failure)?;
-        // It refuses a store that ignores conditional writes.
-        Store::open(context.env, backend.clone()).await.map_err(failure)?;
+        // It refuses a store that ignores conditional writes. Other programs read the files, so they are never encrypted.
+        Store::prepare(context.env, backend.clone()).await.map_err(failure)?;
         let folder = format!("sinks/{}", context.name);
         if let Location::Folder(root) = location {
             let path = root.join(&folder);

@@ -19,7 +19,9 @@ from ._errors import (
     StreamError,
     UnknownOutcomeError,
 )
+from ._local import LocalCluster
 from ._native import __version__
+from ._scorer import Scorer
 from ._tables import TableInfo, TableSwitch, TableVersion
 from ._types import ArrowStream, Gap, Published, Record, Reply, State, Table
 
@@ -34,10 +36,12 @@ __all__ = [
     "FencedError",
     "Gap",
     "InvalidError",
+    "LocalCluster",
     "Published",
     "Record",
     "RefusedError",
     "Reply",
+    "Scorer",
     "State",
     "StreamError",
     "Subscription",

@@ -84,7 +84,7 @@ def as_file(data: Any) -> str | bytes | None:
     if isinstance(data, bytes | bytearray):
         return bytes(data)
     if is_a(data, "xgboost", "XGBModel"):
-        return _xgboost_wrapper(data)
+        return xgboost_wrapper(data, "ubj")
     if is_a(data, "xgboost", "Booster"):
         return bytes(data.save_raw("ubj"))
     if is_a(data, "lightgbm", "LGBMModel") or is_a(data, "lightgbm", "Booster"):
@@ -108,13 +108,13 @@ def as_file(data: Any) -> str | bytes | None:
     return file.getvalue()
 
 
-def _xgboost_wrapper(model: Any) -> bytes:
+def xgboost_wrapper(model: Any, format: str) -> bytes:
     if model.missing is not None and not math.isnan(model.missing):
         raise InvalidError(f"the model takes {model.missing} for a missing value, but handlers use NaN")
     booster = model.get_booster().copy()
     # As in the wrapper's own file, this says that predictions end at the best round.
     booster.set_attr(scikit_learn="{}")
-    return bytes(booster.save_raw("ubj"))
+    return bytes(booster.save_raw(format))
 
 
 def _write_array(file: Any, value: Any, label: str) -> None:

@@ -84,8 +84,15 @@ spec:
                     group: {type: string, description: "Sets of one group recover together; `default` by default. Fixed."}
                     interval_ms: {type: integer, minimum: 100, maximum: 4294967295, description: Time between checkpoints.}
                     keep: {type: integer, minimum: 1, maximum: 1000, description: Checkpoints that are retained.}
+                max_actors:
+                  description: The most actors of a hashed set. A tenant with a quota of actors or memory needs it.
+                  type: integer
+                  minimum: 1
                 expire_after:
                   description: Removes actors that have handled no message for this long, such as `30m` or `7d`.
+                  type: string
+                provenance:
+                  description: Records every handler invocation in the store, and keeps it for this long, such as `7d`.
                   type: string
                 restart:
                   description: What happens to a failed actor in a set without `on_failure`.
@@ -101,7 +108,7 @@ spec:
                     window_ms: {type: integer, minimum: 1, maximum: 4294967295, description: Length of the window.}
                     parent: {type: string, description: Set that failures escalate to.}
                 tenant:
-                  description: Only `default` is supported.
+                  description: That of the namespace. Leave it out.
                   type: string
             status:
               type: object

@@ -102,6 +102,7 @@ spec:
             # By reference, so that resizing the coordinators does not restart the nodes.
             - {name: COORDINATORS, valueFrom: {configMapKeyRef: {name: ringfleet-context, key: coordinators}}}
             {{- include "ringfleet.storeEnv" $root | nindent 12 }}
+            {{- include "ringfleet.keysEnv" $root | nindent 12 }}
             {{- end }}
             {{- with $values.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -130,12 +131,14 @@ spec:
             - {name: tmp, mountPath: /tmp}
             {{- if eq $role "node" }}
             {{- include "ringfleet.storeMounts" (list $root false) | nindent 12 }}
+            {{- include "ringfleet.keysMount" $root | nindent 12 }}
             {{- end }}
       volumes:
         {{- include "ringfleet.tlsVolume" (initial .) | nindent 8 }}
         - {name: tmp, emptyDir: {}}
         {{- if eq $role "node" }}
         {{- include "ringfleet.storeVolumes" $root | nindent 8 }}
+        {{- include "ringfleet.keysVolume" $root | nindent 8 }}
         {{- end }}
         {{- if not $persistent }}
         - {name: data, emptyDir: {}}

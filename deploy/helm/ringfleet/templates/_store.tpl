@@ -61,3 +61,22 @@
   {{- .name | default (empty .create | ternary "" "ringfleet-node") }}
 {{- end }}
 {{- end }}
+
+{{/* (root). The store's key file, as items of `env`, `volumeMounts` and `volumes`. Connectors do not get it. Without a subPath, pods see changes. */}}
+{{- define "ringfleet.keysEnv" -}}
+{{- if .Values.store.keysSecret }}
+- {name: RINGFLEET_STORE_KEYS, value: /store-keys/keys}
+{{- end }}
+{{- end }}
+
+{{- define "ringfleet.keysMount" -}}
+{{- if .Values.store.keysSecret }}
+- {name: store-keys, mountPath: /store-keys, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "ringfleet.keysVolume" -}}
+{{- with .Values.store.keysSecret }}
+- {name: store-keys, secret: {secretName: {{ quote . }}, defaultMode: 288}}
+{{- end }}
+{{- end }}

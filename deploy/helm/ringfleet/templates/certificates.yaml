@@ -3,6 +3,7 @@
 {{- if $tls.issuerRef.name }}{{ fail "tls.issuerRef needs tls.provider=cert-manager" }}{{ end }}
 {{- /* `ca` stays when caSecret is set, so that a rollback finds the generated CA. */}}
 {{- $secrets := list "ca" "coordinator-tls" "node-tls" "admin-tls" "client-tls" }}
+{{- if .Values.tenants }}{{ $secrets = append $secrets "all-tenants-tls" }}{{ end }}
 {{- range $secrets }}
 # Filled by the issuer.
 apiVersion: v1
@@ -37,6 +38,9 @@ rules:
             - --cluster={{ include "ringfleet.cluster" . }}
             - --ca-secret={{ $tls.caSecret | default "ringfleet-ca" }}
             - --days={{ $tls.days }}
+            {{- with .Values.tenants }}
+            - --tenants={{ join "," . }}
+            {{- end }}
           {{- with $tls.trustedCa }}
           env:
             - {name: RINGFLEET_TRUSTED_CA, value: {{ quote . }}}
@@ -48,15 +52,9 @@ rules:
 {{- else }}
 {{- if not $tls.issuerRef.name }}{{ fail "tls.provider=cert-manager needs tls.issuerRef.name" }}{{ end }}
 {{- if or $tls.caSecret $tls.trustedCa }}{{ fail "tls.caSecret and tls.trustedCa need tls.provider=chart" }}{{ end }}
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata: {{- include "ringfleet.metadata" (list . "client") | nindent 2 }}
-spec:
-  secretName: ringfleet-client-tls
-  commonName: ringfleet-client
-  uris: ["spiffe://ringfleet/{{ include "ringfleet.cluster" . }}/client/ringfleet-client"]
-  usages: [digital signature, client auth]
-  duration: {{ mul $tls.days 24 }}h
-  privateKey: {algorithm: ECDSA, size: 256, encoding: PKCS8, rotationPolicy: Always}
-  issuerRef: {{ toJson $tls.issuerRef }}
+{{ include "ringfleet.certificate" (list . "client" .Release.Namespace "") }}
+{{- if .Values.tenants }}
+---
+{{ include "ringfleet.certificate" (list . "all-tenants" .Release.Namespace "/all-tenants") }}
+{{- end }}
 {{- end }}

@@ -6,6 +6,13 @@ rules:
   - {apiGroups: [ringfleet.io], resources: [actorsets], verbs: [list, patch]}
   - {apiGroups: [ringfleet.io], resources: [actorsets/status], verbs: [patch]}
 ---
+{{- range .Values.tenants }}
+{{ include "ringfleet.tenantRole" (list $ "cleanup" $hook .) }}
+rules:
+  - {apiGroups: [ringfleet.io], resources: [actorsets], verbs: [list, patch]}
+  - {apiGroups: [ringfleet.io], resources: [actorsets/status], verbs: [patch]}
+---
+{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata: {{- include "ringfleet.metadata" (list . "cleanup") | nindent 2 }}
@@ -20,4 +27,7 @@ spec:
         - name: cleanup
           {{- include "ringfleet.container" (list . .Values.auxiliary) | nindent 10 }}
           command: [ringfleet-operator, cleanup]
+          {{- with .Values.tenants }}
+          args: ["--tenants={{ join "," . }}"]
+          {{- end }}
 {{- end }}

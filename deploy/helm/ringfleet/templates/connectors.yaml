@@ -52,6 +52,9 @@ spec:
             {{- if $usesStore }}
             {{- include "ringfleet.storeEnv" $ | nindent 12 }}
             {{- end }}
+            {{- with ($.Values.tracing).oneIn }}
+            - {name: RINGFLEET_TRACE_ONE_IN, value: {{ int64 . | quote }}}
+            {{- end }}
             {{- range $connector.extraEnv }}
             - {{ toJson . }}
             {{- end }}

@@ -13,6 +13,9 @@ rules:
           args:
             - --identity=/etc/ringfleet/tls
             - --coordinators={{ include "ringfleet.coordinators" . }}
+            {{- with .Values.tenants }}
+            - --tenants={{ join "," . }}
+            {{- end }}
           volumeMounts:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
       volumes: {{- include "ringfleet.tlsVolume" (list . "operator") | nindent 8 }}

@@ -1,20 +1,8 @@
-{{- $cluster := include "ringfleet.cluster" . | quote }}
 # How nodes, the ctl pod and applications find the cluster.
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "ringfleet.metadata" (list . "context") | nindent 2 }}
-data:
-  coordinators: {{ include "ringfleet.coordinators" . | quote }}
-  config.yaml: |
-    currentContext: {{ $cluster }}
-    contexts:
-      - {name: {{ $cluster }}, cluster: {{ $cluster }}, credentials: pod}
-    clusters:
-      - name: {{ $cluster }}
-        coordinators: {{ include "ringfleet.coordinators" . | splitList "," | toJson }}
-        ca: /etc/ringfleet/tls/ca.crt
-    credentials:
-      - {name: pod, certificate: /etc/ringfleet/tls/tls.crt, key: /etc/ringfleet/tls/tls.key}
+{{ include "ringfleet.contextData" . }}
 {{- if .Values.ctl.enabled }}
 ---
 {{ include "ringfleet.deployment" (list . "ctl") }}
@@ -29,13 +17,16 @@ data:
           env:
             - {name: RINGFLEET_CONFIG, value: /etc/ringfleet/context/config.yaml}
             {{- include "ringfleet.storeEnv" . | nindent 12 }}
+            {{- include "ringfleet.keysEnv" . | nindent 12 }}
           volumeMounts:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
             - {name: context, mountPath: /etc/ringfleet/context, readOnly: true}
             - {name: tmp, mountPath: /tmp}
-            {{- include "ringfleet.storeMounts" (list . true) | nindent 12 }}
+            {{- include "ringfleet.storeMounts" (list . (not .Values.store.keysSecret)) | nindent 12 }}
+            {{- include "ringfleet.keysMount" . | nindent 12 }}
       volumes: {{- include "ringfleet.tlsVolume" (list . "operator") | nindent 8 }}
         - {name: context, configMap: {name: ringfleet-context}}
         - {name: tmp, emptyDir: {}}
         {{- include "ringfleet.storeVolumes" . | nindent 8 }}
+        {{- include "ringfleet.keysVolume" . | nindent 8 }}
 {{- end }}

@@ -1,8 +1,8 @@
 {{- $gateway := .Values.gateway | default dict }}
 {{- if $gateway.enabled }}
 {{- if not $gateway.tlsSecret }}{{ fail "gateway.enabled needs gateway.tlsSecret" }}{{ end }}
-{{- if not (or $gateway.tokensSecret $gateway.clientCertificates) }}
-{{- fail "gateway.enabled needs gateway.tokensSecret or gateway.clientCertificates" }}
+{{- if not (or $gateway.tokensSecret $gateway.oidcConfigMap $gateway.clientCertificates) }}
+{{- fail "gateway.enabled needs gateway.tokensSecret, gateway.oidcConfigMap or gateway.clientCertificates" }}
 {{- end }}
 {{- $grpc := $gateway.grpc | default dict }}
 {{- $metadata := include "ringfleet.metadata" (list . "gateway") }}
@@ -57,6 +57,9 @@ spec:
             {{- if $gateway.tokensSecret }}
             - --tokens=/etc/ringfleet/tokens/tokens.yaml
             {{- end }}
+            {{- if $gateway.oidcConfigMap }}
+            - --oidc=/etc/ringfleet/oidc/oidc.yaml
+            {{- end }}
             {{- if $gateway.clientCertificates }}
             - --client-certificates
             {{- end }}
@@ -70,6 +73,9 @@ spec:
             {{- range $gateway.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          {{- with (.Values.tracing).oneIn }}
+          env: [{name: RINGFLEET_TRACE_ONE_IN, value: {{ int64 . | quote }}}]
+          {{- end }}
           ports:
             - {name: https, containerPort: 7480}
             - {name: http, containerPort: 7401, protocol: TCP}
@@ -93,15 +99,21 @@ spec:
             {{- if $gateway.tokensSecret }}
             - {name: tokens, mountPath: /etc/ringfleet/tokens, readOnly: true}
             {{- end }}
+            {{- if $gateway.oidcConfigMap }}
+            - {name: oidc, mountPath: /etc/ringfleet/oidc, readOnly: true}
+            {{- end }}
       volumes:
         # A required key delays the mount until the issuer has filled the Secret. 288 is 0440.
         - name: tls
           secret:
-            secretName: ringfleet-client-tls
+            secretName: ringfleet-{{ if .Values.tenants }}all-tenants{{ else }}client{{ end }}-tls
             defaultMode: 288
             items: [{key: ca.crt, path: ca.crt}, {key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
         - {name: context, configMap: {name: ringfleet-context}}
         - {name: server, secret: {secretName: {{ quote $gateway.tlsSecret }}, defaultMode: 288}}
+        {{- with $gateway.oidcConfigMap }}
+        - {name: oidc, configMap: {name: {{ quote . }}}}
+        {{- end }}
         {{- with $gateway.tokensSecret }}
         - {name: tokens, secret: {secretName: {{ quote . }}, defaultMode: 288}}
         {{- end }}

@@ -8,6 +8,9 @@ spec: {{- toYaml $own | nindent 2 }}
   ingress:
     - ports: [{port: 7400, protocol: UDP}]
       from: {{- prepend .Values.networkPolicy.clients $own | toYaml | nindent 8 }}
+        {{- range .Values.tenants }}
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: {{ quote . }}}}
+        {{- end }}
     - ports: [{port: 7401, protocol: TCP}]
       from: {{- prepend .Values.networkPolicy.monitoring $own | toYaml | nindent 8 }}
 {{- end }}

@@ -165,7 +165,7 @@ impl Driver {
         }
         if let Some(stamp) = latest.filter(|_| !is_on(Mutant::ReplyNotMerged)) {
             // No stamp is ahead of its own time.
-            let _ = self.clock.merge(stamp, stamp.wall_ms());
+            let _ = self.shared.clock.merge(stamp, stamp.wall_ms());
         }
         if let Some(stamp) = ahead {
             tracing::warn!(%stamp, "a reply's timestamp is too far ahead of the local clock");

@@ -3,21 +3,24 @@
 use ringfleet_abi::{Envelope, Flags, ShardId};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::outbound::EnqueueError;
-use ringfleet_runs::{Bundle, Column, Destination};
+use ringfleet_runs::{Bundle, Column, Destination, Run};
 
 use super::Driver;
 use super::asks::Sent;
 use crate::columns::{Columns, Queued};
 use crate::session::SetRoute;
+use crate::trace::mark;
 
 const WINDOW_BOUNDS_CHANNELS: &str = "C9: the session's window bounds what its outbound holds";
 
 impl Driver {
     /// Takes plain envelopes, and the columns between them, in order.
-    pub(super) fn enqueue(&mut self, envelopes: &[Envelope], queued: Vec<Queued>) {
+    pub(super) fn enqueue(&mut self, envelopes: &mut [Envelope], queued: Vec<Queued>) {
+        self.sampler.follow(&self.shared);
+        self.sampler.sample(&self.shared, envelopes);
         // C6: later than every reply so far. Sequence numbers order a session's messages, so they share the stamp until the next
         // reply, and a run states it once. Without the wall clock: nodes refuse what is ahead of theirs.
-        let (stamp, mut done) = (self.clock.last().plus(1).0, 0);
+        let (stamp, mut done) = (self.shared.clock.last().plus(1).0, 0);
         for Queued { after, columns } in queued {
             self.enqueue_plain(&envelopes[done..after], stamp);
             match columns {
@@ -25,7 +28,11 @@ impl Driver {
                 Columns::Gathered(rows) => {
                     match rows.sort() {
                         Some(bundle) => self.enqueue_bundle(bundle, stamp),
-                        None => self.enqueue_plain(&rows.envelopes().collect::<Vec<_>>(), stamp),
+                        None => {
+                            let mut envelopes: Vec<_> = rows.envelopes().collect();
+                            self.sampler.sample(&self.shared, &mut envelopes);
+                            self.enqueue_plain(&envelopes, stamp);
+                        }
                     }
                     self.spare = Some(rows);
                 }
@@ -46,24 +53,37 @@ impl Driver {
         for (destination, mut run) in bundle.runs {
             let Destination::Shard(shard) = destination else { unreachable!("a client sends to shards only") };
             run.base.hlc = stamp;
-            let (asks, position) = (self.sent.len(), self.outbound.waiting(shard) as u64);
-            if run.base.envelope().flags().has(Flags::ASK) {
-                let position = position + self.left.get(&shard.pack()).copied().unwrap_or_default();
-                let numbers =
-                    run.column(Column::Sender, 0..run.len()).as_chunks().0.iter().map(|it| u32::from_le_bytes(*it));
-                self.sent.extend(numbers.zip((position..).map(|position| Sent {
-                    shard,
-                    position,
-                    is_extended: false,
-                })));
-            }
-            match self.outbound.enqueue_run(shard, run) {
-                Ok(0) => self.want_owner(shard),
-                Ok(_) => {}
-                Err(run) => {
-                    self.sent.truncate(asks);
-                    self.enqueue_plain(&run.iter().collect::<Vec<_>>(), stamp);
+            // A traced message leaves its run, so that the others need no columns for flags and timestamps.
+            while let Some(row) = self.sampler.choose(&self.shared, run.len()) {
+                let mut traced = [run.get(row)];
+                mark(&mut traced, self.shared.trace_stamp());
+                if row > 0 {
+                    self.enqueue_run(shard, run.slice(0..row), stamp);
                 }
+                self.enqueue_plain(&traced, stamp);
+                run.skip(row + 1);
+            }
+            if !run.is_empty() {
+                self.enqueue_run(shard, run, stamp);
+            }
+        }
+    }
+
+    #[inline]
+    fn enqueue_run(&mut self, shard: ShardId, run: Run, stamp: u64) {
+        let (asks, position) = (self.sent.len(), self.outbound.waiting(shard) as u64);
+        if run.base.envelope().flags().has(Flags::ASK) {
+            let position = position + self.left.get(&shard.pack()).copied().unwrap_or_default();
+            let numbers =
+                run.column(Column::Sender, 0..run.len()).as_chunks().0.iter().map(|it| u32::from_le_bytes(*it));
+            self.sent.extend(numbers.zip((position..).map(|position| Sent { shard, position, is_extended: false })));
+        }
+        match self.outbound.enqueue_run(shard, run) {
+            Ok(0) => self.want_owner(shard),
+            Ok(_) => {}
+            Err(run) => {
+                self.sent.truncate(asks);
+                self.enqueue_plain(&run.iter().collect::<Vec<_>>(), stamp);
             }
         }
     }
@@ -73,7 +93,7 @@ impl Driver {
             let route = self.routes.get(&first.to_set).copied();
             let mut taken = route.map_or(0, |route| self.append(route, envelopes, stamp));
             if taken == 0 {
-                self.enqueue_slot(route, &Envelope { hlc: stamp, ..*first });
+                self.enqueue_slot(route, &stamped(first, stamp));
                 let route = route.filter(|_| first.is_continuation());
                 taken = 1 + route.map_or(0, |route| self.append_rest(route, envelopes, stamp));
             }
@@ -88,8 +108,7 @@ impl Driver {
         for envelope in envelopes.iter().take_while(|envelope| envelope.to_set == set.0 && envelope.check().is_ok()) {
             let Some(index) = route.keys.shard_of(route.shards, envelope.to_key) else { break };
             let shard = ShardId::new(set, index);
-            let stamped = Envelope { hlc: stamp, ..*envelope };
-            let Some(at) = appender.append(shard, &stamped, || true) else { break };
+            let Some(at) = appender.append(shard, &stamped(envelope, stamp), || true) else { break };
             note_ask(&mut self.sent, &self.left, shard, at, envelope);
             if at == 0 {
                 self.refilled.push(shard);
@@ -109,7 +128,7 @@ impl Driver {
         let (first, mut appender) = (&envelopes[0], self.outbound.appender());
         let Some(index) = route.keys.shard_of(route.shards, first.to_key) else { return 0 };
         let shard = ShardId::new(first.to().set, index);
-        let append = |slot: &&Envelope| appender.append(shard, &Envelope { hlc: stamp, ..**slot }, || true).is_some();
+        let append = |slot: &&Envelope| appender.append(shard, &stamped(slot, stamp), || true).is_some();
         envelopes[1..].iter().take(first.slots_after()).take_while(append).count()
     }
 
@@ -135,6 +154,12 @@ impl Driver {
             self.want(owner);
         }
     }
+}
+
+/// A traced message has its timestamp already.
+#[inline(always)]
+fn stamped(envelope: &Envelope, stamp: u64) -> Envelope {
+    Envelope { hlc: if envelope.hlc == 0 { stamp } else { envelope.hlc }, ..*envelope }
 }
 
 /// Records where an ask lies whose first slot was appended at `at`.

@@ -53,7 +53,7 @@ impl Core {
         while let Some((target, first)) = slots.next() {
             if let Target::Tag(tag) = target
                 && first.is_broadcast()
-                && let Some(entry) = self.sets.by_tag(tag).and_then(|set| self.sets.get(set))
+                && let Some(entry) = self.sets.by_tag(tag, self.tenant).and_then(|set| self.sets.get(set))
             {
                 all += entry.routes.len() * (first.slots_after() + 1);
             }

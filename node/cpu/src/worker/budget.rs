@@ -184,6 +184,7 @@ impl Outbox {
     pub(super) fn dead(&mut self, envelope: &Envelope, reason: DeadReason) {
         if !envelope.is_continuation() {
             self.count_dead(DeadLetters::of(envelope, reason, slots_of(envelope)));
+            self.recorder.dead(envelope, reason);
         }
     }
 

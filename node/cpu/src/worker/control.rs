@@ -36,6 +36,7 @@ impl Worker {
                 let ty = type_index.and_then(|at| self.types.get(at as usize).copied());
                 let counts = &self.page.workers[self.core.index as usize].sets;
                 self.core.sets.add(NewSet { set, tag, ty, keys, shards, actors_per_shard, restart }, counts);
+                self.core.note_probes(set);
             }
             Control::RemoveSet { set } => self.core.sets.remove(set, &self.page.workers[self.core.index as usize].sets),
             Control::Assign { shard, epoch, .. } => self.core.assign(shard, epoch),
@@ -73,7 +74,12 @@ impl Worker {
             Control::Configure { set, expire_after_ms, is_recovering } => {
                 self.core.configure(set, expire_after_ms, is_recovering);
             }
-            Control::BindTable { set, .. } => self.bind_table(set),
+            Control::Border { set, border } => self.core.sets.set_border(set, border),
+            Control::Probe { set, key, is_on } => {
+                self.core.out.recorder.probes.set(set, key, is_on);
+                self.core.note_probes(set);
+            }
+            Control::BindTable { set, slot, .. } => self.bind_table(set, slot.into()),
             // The port keeps the tickets.
             Control::LoadTable { .. } | Control::DropTable { .. } => {}
             Control::Shadow { ticket, step } => self.take_shadow_step(ticket, step),
@@ -107,6 +113,12 @@ impl Worker {
 }
 
 impl Core {
+    fn note_probes(&mut self, set: SetId) {
+        if let Some(entry) = self.sets.get_mut(set.0) {
+            entry.is_probed = self.out.recorder.probes.of_set(set) != 0;
+        }
+    }
+
     fn assign(&mut self, shard: ShardId, epoch: Epoch) {
         let worker = WorkerIndex(self.index);
         let failed = Status::AssignFailed { shard, epoch };

@@ -350,6 +350,7 @@ impl Core {
         let shard = entry.local[index.0 as usize].as_deref_mut().ok_or(DeadReason::NotResident)?;
         let slot = match entry.is_recovering {
             true => shard.insert(&mut entry.arena, envelope.to_key),
+            false if shard.live >= entry.border.actors_per_shard => return Err(DeadReason::ShardFull),
             false => shard.activate(&mut entry.arena, envelope.to_key),
         };
         let slot = slot.map_err(|_| DeadReason::ShardFull)?;
@@ -396,10 +397,16 @@ impl Core {
         if !long.is_empty() {
             ctx.set_payload(long);
         }
+        let mut is_recorded = false;
         if let Some(entry) = self.sets.get(envelope.to_set) {
             ctx.set_tables(&entry.tables);
+            self.tenant = entry.border.tenant;
+            is_recorded = envelope.flags().has(Flags::TRACE) | entry.is_probed;
+            if is_recorded {
+                self.out.recorder.begin(envelope, long, header.hlc(), &entry.table_versions);
+            }
         }
-        let outcome = (ty.handle)(state, envelope, &mut ctx);
+        let outcome = self.stopwatch.handle(ty, state, envelope, &mut ctx);
         let (stopped, replied, site) = (ctx.stopped(), ctx.replied(), ctx.fault_site());
         if ty.width != Width::Lane {
             self.note_wide(envelope);
@@ -427,10 +434,16 @@ impl Core {
             self.fail(envelope, slot, ty, origin, Fault::TimerFull, 0);
             return true;
         }
+        if is_recorded {
+            self.out.recorder.end(hlc, &mut self.sends, state, stopped);
+        }
         self.credited.1 += 1;
         self.out.counters.handled += slots_of(envelope);
         if sends > 0 {
             self.out.counters.sent += slots as u64;
+            if self.sets.has_tenants {
+                self.confine_replies(envelope);
+            }
             if ty.width != Width::Lane {
                 self.send_all_of_wide(slot);
             } else if self.sends.has_combiners() || !self.out.combined.is_empty() {
@@ -446,6 +459,21 @@ impl Core {
             self.remove(envelope, slot);
         }
         true
+    }
+
+    /// C11: a `ReplyTo` is plain data, so a reply leaves its tenant only for the sender of the message that was `handled`.
+    /// The agent checks those for clients.
+    #[inline(never)]
+    fn confine_replies(&mut self, handled: &Envelope) {
+        let (targets, envelopes) = self.sends.parts_mut();
+        for (target, reply) in targets.iter().zip(envelopes) {
+            if matches!(target, Target::Set(_))
+                && self.sets.get(reply.to_set).is_some_and(|entry| entry.border.tenant != self.tenant)
+                && reply.to() != handled.from()
+            {
+                reply.to_set = SetId::NONE.0;
+            }
+        }
     }
 
     /// A wide actor's handler has returned.
@@ -472,7 +500,9 @@ impl Core {
         while at < self.sends.slots() {
             let (targets, envelopes) = self.sends.parts_mut();
             let end = at + slots_of(&envelopes[at]) as usize;
-            if !envelopes[at].is_bulk() || !self.out.send_bulk(&self.sets, targets[at], &mut envelopes[at..end]) {
+            if !envelopes[at].is_bulk()
+                || !self.out.send_bulk(&self.sets, (targets[at], self.tenant), &mut envelopes[at..end])
+            {
                 self.send_combining(slot, at..end);
             }
             at = end;
@@ -490,7 +520,7 @@ impl Core {
             let combiner = if COMBINING { combiners.next_if(|(of, _)| *of == at) } else { None };
             let combiner = combiner.map_or(Combiner::NONE, |(_, combiner)| *combiner);
             match *target {
-                Target::Tag(tag) => match self.sets.by_tag(tag) {
+                Target::Tag(tag) => match self.sets.by_tag(tag, self.tenant) {
                     Some(set) => {
                         envelope.to_set = set;
                         if envelope.is_broadcast() {
@@ -504,7 +534,7 @@ impl Core {
                     }
                     None => self.out.dead(envelope, DeadReason::NoSuchSet),
                 },
-                Target::Set(SetId::NONE) => self.out.dead(envelope, DeadReason::NoReplyTo),
+                Target::Set(_) if envelope.to_set == SetId::NONE.0 => self.out.dead(envelope, DeadReason::NoReplyTo),
                 Target::Set(_) if COMBINING => self.out.combine(&self.sets, envelope, combiner),
                 Target::Set(_) => self.out.send(&self.sets, envelope),
                 Target::Timer { delay_ms } => {
@@ -540,6 +570,7 @@ impl Core {
     ) {
         let child_failed = fault == Fault::BadMessage && envelope.is_child_failed();
         if fault == Fault::BadMessage && !child_failed {
+            self.out.recorder.fail(0, None);
             return self.dead_letter(
                 envelope,
                 origin,
@@ -555,6 +586,7 @@ impl Core {
         // SAFETY: as in `handle`.
         let (header, keep) = unsafe { (&mut *slot.header.as_ptr(), &mut *slot.keep.as_ptr()) };
         let failed_at = Hlc(header.hlc());
+        self.out.recorder.fail(failed_at.0, Some(failure));
         let restarted = budget.take(&mut keep.window, failed_at);
         if restarted {
             self.restart(envelope, slot, ty);
@@ -601,7 +633,7 @@ impl Core {
         self.out.counters.sent += 1;
         self.out.counters.escalations += 1;
         let mut told = Envelope::child_failed(envelope.to(), hlc, envelope.flags().has(Flags::TRACE));
-        match self.sets.by_tag(parent) {
+        match self.sets.by_tag(parent, self.tenant) {
             Some(set) => {
                 told.to_set = set;
                 self.out.combine(&self.sets, &told, Combiner::NONE);
@@ -688,9 +720,9 @@ impl Outbox {
     }
 
     /// Sends all slots of a message, unless it is held or dead.
-    fn send_bulk(&mut self, sets: &SetTable, target: Target, slots: &mut [Envelope]) -> bool {
+    fn send_bulk(&mut self, sets: &SetTable, (target, tenant): (Target, u16), slots: &mut [Envelope]) -> bool {
         let (set, key) = (slots[0].to_set, slots[0].to_key);
-        let set = if let Target::Tag(tag) = target { sets.by_tag(tag) } else { Some(set) };
+        let set = if let Target::Tag(tag) = target { sets.by_tag(tag, tenant) } else { Some(set) };
         let lane = match set {
             Some(set) if set == SetId::CLIENT.0 => (key as u32 != 0).then_some(self.egress),
             _ => set.and_then(|set| sets.get(set)).and_then(|it| Some(it.routes[it.map.shard_of(key)?.0 as usize])),

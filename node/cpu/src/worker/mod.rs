@@ -65,6 +65,8 @@ mod round;
 mod runs;
 mod sample;
 mod shadow;
+mod spans;
+mod stopwatch;
 mod tables;
 mod transfer;
 
@@ -87,6 +89,9 @@ pub(crate) use self::runs::{Intake, Packer, run_marker};
 use self::sample::{KeySamples, Sampler};
 pub(crate) use self::shadow::HostShadows;
 use self::shadow::{Copied, Halt, SpareImages};
+pub(crate) use self::spans::collect_spans;
+use self::spans::{Recorder, SpanTray};
+use self::stopwatch::{Stopwatch, Times};
 pub(crate) use self::tables::HostTables;
 use crate::config::CpuDeviceConfig;
 use crate::counters::CountersPage;
@@ -128,6 +133,8 @@ pub(crate) struct WorkerPage {
     /// Actors by set.
     pub(crate) sets: SetCounts,
     pub(crate) key_samples: KeySamples,
+    pub(crate) times: Times,
+    spans: SpanTray,
     /// Its parts of shadows, by ticket, until the port has seen its answer.
     copied: Mutex<BTreeMap<u64, Copied>>,
 }
@@ -252,8 +259,11 @@ struct Core {
     now_ns: u64,
     /// The set of the last handler, and the messages that it has not been credited with yet.
     credited: (u16, u64),
+    /// The tenant of the last handler, in which the targets of its sends are looked up.
+    tenant: u16,
     folds: Folds,
     sampler: Sampler,
+    stopwatch: Stopwatch,
     /// A gate has closed since the messages at hand were staged.
     has_closed_gate: bool,
     /// The input that is being read.
@@ -294,6 +304,7 @@ struct Outbox {
     /// A wide actor has used up the time of this round.
     is_late: bool,
     counters: WorkerCounters,
+    recorder: Recorder,
 }
 
 impl Core {
@@ -393,6 +404,7 @@ impl Worker {
             spill_used: 0,
             is_late: false,
             counters: WorkerCounters::default(),
+            recorder: Recorder::new(clock.clone()),
         };
         let core = Core {
             index,
@@ -410,8 +422,10 @@ impl Worker {
             hlc_max: 0,
             now_ns,
             credited: (0, 0),
+            tenant: 0,
             folds: Folds::default(),
             sampler: Sampler::new(page.workers[usize::from(index)].key_samples.clone()),
+            stopwatch: Stopwatch::new(page.workers[usize::from(index)].times.clone(), clock.clone(), now_ns),
             has_closed_gate: false,
             source: 0,
             expansions: BTreeMap::new(),

@@ -6,6 +6,7 @@ use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, OVERLOAD_AFTER_MS};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::status::BATCH_BUCKETS;
 use ringfleet_abi::{Hlc, SetId};
+use ringfleet_device::profile::Phase;
 
 use super::{NS_PER_MS, Round, Worker, phase};
 use crate::parker::publish_fence;
@@ -49,6 +50,7 @@ impl Worker {
         let since_last_ns = now_ns.saturating_sub(self.last_round_ns);
         self.last_round_ns = now_ns;
         self.core.now_ns = now_ns;
+        self.core.stopwatch.begin_round(now_ns);
         let controls = self.take_controls();
         let now_ns = self.core.now_ns;
         if self.ended || self.page.stop.load(Ordering::Acquire) {
@@ -75,6 +77,7 @@ impl Worker {
         let fired = self.core.fire_timers(self.timer_quota());
         let searched = self.core.expire();
         self.note_stall(moved, since_last_ns);
+        self.core.stopwatch.lap(Phase::Upkeep);
         let taken = self.take_batches(now_ns);
         self.note_markers();
 
@@ -83,7 +86,11 @@ impl Worker {
             return Round::Idle { until_ns: u64::MAX };
         }
         self.report_flow();
-        if did { Round::Worked } else { self.resting() }
+        if !did {
+            return self.resting();
+        }
+        self.core.stopwatch.end_round();
+        Round::Worked
     }
 
     /// Inputs of which there is room for all that they may send; of clients' only while that leaves half of the fixed spill to what
@@ -129,6 +136,7 @@ impl Worker {
     /// Takes a batch, and further ones while that only makes the runs to other devices longer.
     fn take_batches(&mut self, begun_ns: u64) -> u32 {
         self.core.out.is_late = false;
+        self.core.out.recorder.look(&self.page.workers[self.core.index as usize].spans);
         let mut taken = self.take_batch();
         for batches in 1..BATCHES_MAX {
             let is_full = taken >= batches * self.batch;
@@ -143,7 +151,11 @@ impl Worker {
 
     /// Takes inputs and handles them: a batch at most, and only as many as have room. Says how many slots and copies of broadcasts that were.
     fn take_batch(&mut self) -> u32 {
+        if self.core.out.recorder.is_behind() {
+            return 0;
+        }
         self.intake.fill();
+        self.core.stopwatch.lap(Phase::Stage);
         let sources = self.inputs.len();
         let (refused, crowded) = (self.core.out.counters.refused, self.is_crowded_for_long());
         let (mut taken, mut next_first) = (0, None);
@@ -171,6 +183,7 @@ impl Worker {
             next_first = self.core.out.is_late.then_some(at + 1);
         }
         self.core.out.flush_combined(&self.core.sets);
+        self.core.stopwatch.lap(Phase::Handle);
         self.first = next_first.unwrap_or(self.first + 1) % sources;
         let overload = crowded && self.core.out.counters.refused > refused;
         self.core.out.counters.overload_rounds += u64::from(overload);
@@ -230,6 +243,7 @@ impl Worker {
             return false;
         }
         let workers = self.page.workers.len();
+        self.core.driver_news |= self.core.out.recorder.hand_over(&self.page.workers[self.core.index as usize].spans);
         self.packer.pack(
             &self.core.out.lanes[workers],
             &self.core.sets,
@@ -305,7 +319,8 @@ impl Worker {
 
     fn resting(&self) -> Round {
         let out = &self.core.out;
-        if out.lanes.iter().any(|lane| lane.is_spilling()) || self.quota(From::Clients) == 0 {
+        if out.lanes.iter().any(|lane| lane.is_spilling()) || self.quota(From::Clients) == 0 || out.recorder.is_behind()
+        {
             return Round::Blocked;
         }
         let timer_ns = self

@@ -66,9 +66,11 @@ impl HostTables {
 
 impl Worker {
     /// Handlers find a table by its name, so it replaces the one of the same tag.
-    pub(super) fn bind_table(&mut self, set: SetId) {
+    pub(super) fn bind_table(&mut self, set: SetId, slot: usize) {
         let data = self.tables.try_recv().expect("the port sends a bind's data before the bind");
         if let Some(entry) = self.core.sets.get_mut(set.0) {
+            entry.table_versions.resize(entry.table_versions.len().max(slot + 1), 0);
+            entry.table_versions[slot] = data.version();
             entry.tables.retain(|old| old.tag() != data.tag());
             entry.tables.push(data);
         }

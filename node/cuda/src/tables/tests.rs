@@ -194,7 +194,7 @@ fn the_tags_of_other_sets_stay_where_they_are_when_one_is_removed() {
         });
         tags.collect::<Vec<_>>()
     };
-    let slots = TAG_SLOTS as u32;
+    let slots = ringfleet_kernels::geometry::TAG_SLOTS as u32;
     let add = |id: u16| Control::AddSet {
         set: SetId(id),
         tag: 5 + u32::from(id) * slots,
@@ -275,7 +275,7 @@ fn sets_follow_their_type_to_its_place_in_new_code() {
         tables.submit(add).expect("room");
         let (writes, _) = tables.take_changes().expect("a change");
         writes.iter().find_map(|write| match write {
-            TableWrite::Set(_, entry) if entry.id == u32::from(id) => Some((entry.type_index, entry.record_units)),
+            TableWrite::Set(_, entry) if entry.id == id => Some((entry.type_index, entry.record_units)),
             _ => None,
         })
     };

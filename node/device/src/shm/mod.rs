@@ -4,6 +4,8 @@
 pub mod lease;
 pub mod port;
 #[doc(hidden)]
+pub mod profile;
+#[doc(hidden)]
 pub mod rings;
 pub mod runs;
 pub mod shape;

@@ -63,6 +63,7 @@ pub struct Parts {
     pub(crate) captured: Part,
     pub(crate) counters: Part,
     pub(crate) actors: Part,
+    pub(crate) profile: Part,
     pub(crate) dest: Part,
     pub(crate) ingress: Part,
     pub(crate) runs: Part,
@@ -147,6 +148,7 @@ impl Shape {
         let counters = next(workers * COUNTERS_STRIDE as usize);
         // Two tables by set: actors, then handled messages. Behind them two words for each hot key.
         let actors = next(2 * (SETS_COUNTED + crate::hot_keys::HOT_KEYS_MAX) * 8);
+        let profile = next((1 + crate::profile::ACTIVITIES_MAX) * 32);
         let dest = next(self.host_ingress_slots as usize * 4);
         let ingress = next(slots(self.host_ingress_slots));
         let runs = next(slots(self.host_ingress_slots));
@@ -160,6 +162,7 @@ impl Shape {
             captured,
             counters,
             actors,
+            profile,
             dest,
             ingress,
             runs,

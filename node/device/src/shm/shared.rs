@@ -153,6 +153,10 @@ impl SharedMap {
         self.part(self.parts.runs)
     }
 
+    pub(super) fn profile(&self) -> HostPart {
+        self.part(self.parts.profile)
+    }
+
     fn part(&self, part: Part) -> HostPart {
         HostPart::new(self.base.as_ptr().wrapping_add(part.at), part.bytes)
     }

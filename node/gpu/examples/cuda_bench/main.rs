@@ -112,7 +112,7 @@ impl World {
             .collect();
         let set = SetEntry {
             route_base: 0,
-            id: u32::from(SET),
+            id: SET,
             tag: ty.tag(),
             record_units: ty.record_units(),
             type_index: type_index as u16,

@@ -83,7 +83,9 @@ fn library() -> PathBuf {
         .output();
     match output {
         Ok(output) if output.status.success() => {
-            for copy in [compiler, folder.join("libnvshmem_host.so.3"), unversioned] {
+            for copy in
+                [compiler, folder.join("libnvshmem_host.so.3"), folder.join("libnvtx3interop.so.1"), unversioned]
+            {
                 std::fs::copy(&driver, copy).expect("the folder is writable");
             }
             folder

@@ -160,13 +160,13 @@ fn as_a_started_process() {
 }
 
 /// The first is a CPU device, which handles one message after another.
-fn rigs() -> impl Iterator<Item = Rig> {
+pub fn rigs() -> impl Iterator<Item = Rig> {
     let config = CpuDeviceConfig { ring_slots: 64, egress_slots: 64, ..CpuDeviceConfig::DEFAULT };
     every_device::start(module_path!(), &types(), config).into_iter().map(Rig::new)
 }
 
 /// The third shard is routed to the host. A GPU has its optimised kernel afterwards, for only that has the warp path.
-fn deploy(rig: &mut Rig, name: &str, restart: RestartMode) -> Set {
+pub fn deploy(rig: &mut Rig, name: &str, restart: RestartMode) -> Set {
     rig.restart = restart;
     let set = rig.deploy(name, KeySpace::Dense { count: 3 * SHARD }, 3, SHARD as u32);
     rig.submit(Control::Route { shard: set.shard(2), target: RouteTarget::Egress });
@@ -185,7 +185,7 @@ fn deploy(rig: &mut Rig, name: &str, restart: RestartMode) -> Set {
 }
 
 /// Pushes, waits until nothing is in flight, and returns what came out.
-fn finish(rig: &mut Rig, slots: &[Envelope]) -> Vec<Envelope> {
+pub fn finish(rig: &mut Rig, slots: &[Envelope]) -> Vec<Envelope> {
     rig.push(slots);
     let pushed = rig.pushed;
     rig.counts("the last message", |total| total.ingress_done == pushed && total.in_flight() == 0);

@@ -8,11 +8,14 @@ mod combine;
 mod fleet;
 mod growth;
 mod hot;
+mod profile;
 mod readers;
 mod rig;
 mod runs;
 mod shadow;
+mod spans;
 mod tables;
+mod tenants;
 mod wide;
 
 use std::collections::BTreeMap;
@@ -49,7 +52,8 @@ fn types() -> Vec<&'static TypeDescriptor> {
         readers::Scorer,
         hot::Hub,
         hot::Meter,
-        hot::LargeMeter
+        hot::LargeMeter,
+        tenants::Stranger
     ]
 }
 

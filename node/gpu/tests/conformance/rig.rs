@@ -61,6 +61,7 @@ pub struct Rig {
     pub statuses: Vec<Status>,
     /// Whether egress is taken.
     pub drains: bool,
+    pub takes_statuses: bool,
     /// Slots pushed so far.
     pub pushed: u64,
     /// Of the shards that are captured and restored.
@@ -80,7 +81,18 @@ impl Rig {
 
     pub fn with_types(device: Box<dyn Device>, types: Vec<&'static TypeDescriptor>) -> Self {
         let (statuses, out, restart) = (Vec::new(), Vec::new(), RestartMode::Stop);
-        let mut rig = Self { device, statuses, drains: true, pushed: 0, epoch: EPOCH, restart, out, version: 0, types };
+        let mut rig = Self {
+            device,
+            statuses,
+            drains: true,
+            takes_statuses: true,
+            pushed: 0,
+            epoch: EPOCH,
+            restart,
+            out,
+            version: 0,
+            types,
+        };
         rig.submit(Control::Lease { deadline_ns: SystemClock.monotonic_ns() + 3_600_000_000_000 });
         rig
     }
@@ -119,7 +131,7 @@ impl Rig {
         let (deadline, mut out) = (Deadline::new(), [Envelope::default(); 7]);
         while !done(self) {
             deadline.look_again(what);
-            self.statuses.extend(std::iter::from_fn(|| self.device.poll_status()));
+            self.statuses.extend(std::iter::from_fn(|| self.takes_statuses.then(|| self.device.poll_status())?));
             while self.drains && self.take_egress(&mut out) {}
         }
     }

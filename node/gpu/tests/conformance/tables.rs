@@ -23,7 +23,7 @@ const MANY: usize = 300_000;
 /// `every_device::start` gives so many CPU devices before the GPUs.
 const CPU_DEVICES: usize = 2;
 
-fn shared(table: impl AnyTable, version: u32, bytes: &[u8]) -> SharedTable {
+pub fn shared(table: impl AnyTable, version: u32, bytes: &[u8]) -> SharedTable {
     let mut buffer = TableBuffer::new(bytes.len() as u64).expect("memory");
     buffer.bytes_mut().copy_from_slice(bytes);
     buffer.finish(&table.descriptor(), version).expect("valid rows")
@@ -38,7 +38,7 @@ fn zeroes(bytes: u64) -> SharedTable {
     TableBuffer::new(bytes).and_then(|buffer| buffer.finish(&NUMBERS.descriptor(), 1)).expect("memory")
 }
 
-fn slot_of(set: Set, tag: u32) -> u16 {
+pub fn slot_of(set: Set, tag: u32) -> u16 {
     let tables: Vec<TableDescriptor> = types()[usize::from(set.id.0) - 1].tables();
     tables.iter().position(|table| table.tag() == tag).expect("the type reads it") as u16
 }
@@ -67,7 +67,7 @@ impl Rig {
         Status::TableBound { set: set.id, slot, table }
     }
 
-    fn switch(&mut self, set: Set, table: u64, data: &SharedTable) {
+    pub fn switch(&mut self, set: Set, table: u64, data: &SharedTable) {
         let bound = self.begin_switch(set, table, data);
         self.wait_for(bound);
     }

@@ -236,6 +236,7 @@ EMULATOR_API void emulator_drop(void *kernel) { delete (std::function<void()> *)
 #define blockDim (emulator::block->threads)
 
 inline void __syncthreads() { emulator::wait_at(0, blockDim.x); }
+inline unsigned __activemask() { return 1u << emulator::block->now->lane; }
 inline void __syncwarp(unsigned mask = ~0u) { emulator::Met met(mask, 0); }
 template <class T> T __shfl_sync(unsigned mask, T value, unsigned from) {
     return emulator::value_of<T>(emulator::Met(mask, emulator::bits_of(value)).values[from % emulator::LANES]);

@@ -1,6 +1,7 @@
 // libcuda.so, libnvrtc.so and NVSHMEM (nvshmem.h) in one, whose GPUs are CPUs: as much of each as Ringfleet calls. A "cubin" is a library for the CPU, made by the
 // C++ compiler from the same device code with gpu.h in CUDA's place.
 #include <atomic>
+#include <chrono>
 #include <condition_variable>
 #include <cstdio>
 #include <cstdlib>
@@ -407,6 +408,41 @@ int cuStreamSynchronize(Stream *stream) {
 int cuStreamQuery(Stream *stream) {
     std::lock_guard<std::mutex> held(stream->lock);
     return stream->running ? NOT_READY : OK;
+}
+
+typedef std::chrono::steady_clock::time_point Event;
+int cuEventCreate(Event **event, unsigned) {
+    *event = new Event;
+    return OK;
+}
+int cuEventDestroy_v2(Event *event) {
+    delete event;
+    return OK;
+}
+int cuEventRecord(Event *event, Stream *stream) {
+    stream->wait();
+    *event = std::chrono::steady_clock::now();
+    return OK;
+}
+int cuEventElapsedTime_v2(float *ms, Event *begin, Event *end) {
+    if (*begin == Event() || *end < *begin) return INVALID;
+    *ms = std::chrono::duration<float, std::milli>(*end - *begin).count();
+    return OK;
+}
+
+// NVTX: the first range of each name that a thread has ended is a line of the file in RINGFLEET_EMULATED_RANGES.
+static thread_local std::vector<Text> open_ranges;
+int nvtxRangePushA(const char *name) {
+    open_ranges.push_back(name);
+    return (int)open_ranges.size() - 1;
+}
+int nvtxRangePop() {
+    static thread_local std::set<Text> seen;
+    if (open_ranges.empty()) std::abort();
+    const char *file = std::getenv("RINGFLEET_EMULATED_RANGES");
+    if (file != nullptr && seen.insert(open_ranges.back()).second) std::ofstream(file, std::ios::app) << open_ranges.back() + "\n";
+    open_ranges.pop_back();
+    return (int)open_ranges.size();
 }
 
 int cuModuleLoadData(void **module, const void *image) {

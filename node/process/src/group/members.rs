@@ -21,6 +21,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfleet_abi::{Control, RouteTarget, SetId, ShardId, WorkerIndex};
+use ringfleet_device::spans::Probes;
 
 use super::{GroupDevice, Held, Member};
 use crate::handshake::PeerAnswer;
@@ -70,6 +71,9 @@ pub(super) struct Known {
     sets: BTreeMap<SetId, Control>,
     /// The last [`Control::Configure`] of each.
     rules: BTreeMap<SetId, Control>,
+    /// The last [`Control::Border`] of each.
+    borders: BTreeMap<SetId, Control>,
+    probes: Probes,
     routes: BTreeMap<ShardId, RouteTarget>,
     /// Whether some route of the last commit is a hold.
     holds: bool,
@@ -82,7 +86,9 @@ impl Known {
         match control {
             Control::AddSet { set, .. } => _ = self.sets.insert(set, control),
             Control::Configure { set, .. } if self.sets.contains_key(&set) => _ = self.rules.insert(set, control),
+            Control::Border { set, .. } => _ = self.borders.insert(set, control),
             Control::RemoveSet { set } => {
+                self.borders.remove(&set);
                 self.sets.remove(&set);
                 self.rules.remove(&set);
                 self.routes.retain(|shard, _| shard.set != set);
@@ -91,6 +97,7 @@ impl Known {
                 _ = self.routes.insert(shard, target)
             }
             Control::RouteCommit { .. } => self.holds = self.routes.values().any(|target| *target == RouteTarget::Hold),
+            Control::Probe { set, key, is_on } => self.probes.set(set, key, is_on),
             Control::Lease { .. } => self.lease = Some(control),
             Control::Pause | Control::Resume => self.pause = Some(control),
             _ => {}
@@ -238,9 +245,11 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             }
             Step::ItOpens => {
                 let routes = self.known.routes.iter().map(|(&shard, &target)| Control::Route { shard, target });
-                let sets = self.known.sets.values().chain(self.known.rules.values());
+                let sets = self.known.borders.values().chain(self.known.sets.values()).chain(self.known.rules.values());
                 let tables = self.tables.replay(&mut *device, member, self.members.len());
-                Some(Step::Learns(sets.copied().chain(tables).chain(routes).collect()))
+                let none = Probes::default();
+                let probes = self.known.probes.since(&none);
+                Some(Step::Learns(probes.chain(sets.copied()).chain(tables).chain(routes).collect()))
             }
             Step::Learns(mut controls) => {
                 while controls.pop_front_if(|control| device.submit(*control).is_ok()).is_some() {}

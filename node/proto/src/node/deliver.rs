@@ -6,6 +6,7 @@
 //! ```text
 //!   sender fenced by the view            ChannelLost(SenderFenced), and the link is closed
 //!   frame past its lease end + 250 ms    Busy at first                      the lease may have been renewed since
+//!   client: set not its to reach         ChannelLost(SetDeleted)            (borders)
 //!   set not in the view                  ChannelLost(SetDeleted)
 //!   paused for a migration               Busy
 //!   shard not resident at that epoch     Moved with the epoch and node of the view
@@ -83,6 +84,8 @@ impl NodeProto {
                 self.lost(source, &run, LostReason::SenderFenced);
             } else if late {
                 answer_busy(&mut self.inbound, source, &run.header);
+            } else if header.source.is_client() && !self.may_send(link, run.header.shard.set) {
+                self.lost(source, &run, LostReason::SetDeleted);
             } else if !self.with_durable(|durable, cx| durable.defer(source, &header, &run, cx)) {
                 self.deliver_run(now, source, header.source, (&run, produced), &mut frame);
             }
@@ -137,11 +140,13 @@ impl NodeProto {
         let session = if let Source::Client(session) = of { Some(session) } else { None };
         let link = session.and_then(|session| self.links.get(self.links.to_client(session)?));
         let (is_old, role) = link.map_or((false, Role::Node), |link| (link.version < STREAMS_SINCE, link.role));
+        let is_guest = link.is_some_and(|link| link.visitor.tenant != self.links.borders.tenant_of(shard.set));
         let (keys, shards, wall_ms) = (set.keys, set.shards, now.wall_ms);
         let handled = set.type_index.and_then(|ty| self.longest_messages.get(usize::from(ty)).copied());
         let fitting = self.residence.queue_mut(device, worker).bulk_bytes_max();
         let (bulk_bytes_max, following) = (handled.map_or(fitting, |bytes| bytes.min(fitting)), (0, Ok(())));
-        let mut keeper = Gatekeeper { shard, keys, shards, session, wall_ms, is_old, role, bulk_bytes_max, following };
+        let mut keeper =
+            Gatekeeper { shard, keys, shards, session, wall_ms, is_old, role, is_guest, bulk_bytes_max, following };
         let count = run.header.count - skip;
         let mut next = self.inbound.next_seq(filter);
         let (mut good, mut has_asks) = (0, false);

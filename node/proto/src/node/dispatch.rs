@@ -226,12 +226,14 @@ impl NodeProto {
         match request {
             Request::Subscribe { id, topic, skip, from, consumed } => {
                 let to = (link, self.links.version_of(link) >= crate::wire::PACKED_SINCE);
-                if !self.topics.subscribe((session, id), to, topic, skip, from.map(|from| (from, consumed))) {
+                let visitor = self.links.get(link).map(|link| &link.visitor).filter(|it| it.may_subscribe(topic));
+                let (topic, from) = (visitor.map(|it| (it.tenant, topic)), from.map(|from| (from, consumed)));
+                if !topic.is_some_and(|topic| self.topics.subscribe((session, id), to, topic, skip, from)) {
                     self.effects.refuse_request(link, id, Refusal::TooMany);
                 }
             }
             Request::Scan { id, shard, from_key, failed_only } => {
-                if !self.scans.start(link, id, shard, from_key, failed_only) {
+                if !self.may_read(link, shard.set) || !self.scans.start(link, id, shard, from_key, failed_only) {
                     self.effects.refuse_request(link, id, Refusal::Retry);
                 }
             }
@@ -301,9 +303,19 @@ impl NodeProto {
         for (&set, slots) in self.durable.congested() {
             *congested.to_mut().entry(set).or_default() += slots;
         }
+        self.held_back.iter().for_each(|set| *congested.to_mut().entry(*set).or_default() += 1);
         let congested = &*congested;
         let mut cx = flow::Context { now: *now, residence, links, congested, outbound, ledger, dead_letters, effects };
         self.flow.regulate(&mut cx);
+    }
+
+    /// Makes the clients of these sets wait, until the next call (C9).
+    #[doc(hidden)]
+    pub fn hold_back(&mut self, sets: Vec<ringfleet_abi::SetId>) {
+        if self.held_back != sets {
+            self.held_back = sets;
+            self.flow.mark_stale();
+        }
     }
 
     /// Sets the memory budget that devices and channels share for queued messages and timers (C9).

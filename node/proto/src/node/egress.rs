@@ -48,15 +48,17 @@ impl NodeProto {
             }
             (Destination::Session(session), _) => {
                 let is_held = from.map_or_else(|| self.durable.has_journal(), |set| self.durable.is_journaled(set));
+                // C11: the border is checked by the sender's set, so a run of several sets is expanded unless all are of one tenant.
+                let is_mixed = from.is_none() && self.links.borders.is_shared();
                 let (mut replier, effects) = self.replier();
-                if is_held || run.len() < REPLY_RUN_MIN || !replier.send_run(session, &run, effects) {
+                if is_held || is_mixed || run.len() < REPLY_RUN_MIN || !replier.send_run(session, &run, effects) {
                     return Some(run);
                 }
                 self.acks.flush();
             }
             (Destination::Topic(tag), Some(set)) => {
                 self.durable.publish_run(tag, set, &run);
-                self.topics.publish_run(tag, set, run);
+                self.topics.publish_run((self.links.borders.tenant_of(set), tag), set, run);
             }
             (Destination::Topic(_), None) => return Some(run),
         }
@@ -219,7 +221,7 @@ impl NodeProto {
         }
         self.ledger.replies_out += message.len() as u64;
         self.durable.publish(topic, message);
-        self.topics.publish(topic, message);
+        self.topics.publish((self.links.borders.tenant_of(SetId(message[0].from_set)), topic), message);
     }
 
     fn link_of(&self, reply: &Envelope) -> Option<LinkId> {
@@ -240,6 +242,9 @@ impl NodeProto {
             }
             return;
         };
+        if self.links.get(link).is_some_and(|link| !self.links.borders.may_hear(&link.visitor, first)) {
+            return self.dead_message(message, DeadReason::NoReplyTo);
+        }
         if self.is_too_long(message) {
             let ask = Envelope { to_set: first.from_set, to_key: first.from_key, ..*first };
             let ask = Envelope { from_set: first.to_set, from_key: first.to_key, ..ask };

@@ -28,6 +28,8 @@ pub(super) struct Gatekeeper {
     /// Whether it is a client whose version has only plain one-slot messages.
     pub is_old: bool,
     pub role: Role,
+    /// Whether it is a client of a tenant that the set is granted to.
+    pub is_guest: bool,
     /// The largest bulk message that the set's type handles and its worker's ingress ring holds.
     pub bulk_bytes_max: usize,
     /// Slots left of the current message, and the decision on its first.
@@ -111,7 +113,8 @@ impl Gatekeeper {
     }
 
     pub fn forbids(&self, envelope: &Envelope) -> bool {
-        envelope.is_operation() && envelope.kind == OPERATION_RESTART && !allowed(self.role, Verb::Restart)
+        envelope.is_operation()
+            && (self.is_guest || envelope.kind == OPERATION_RESTART && !allowed(self.role, Verb::Restart))
     }
 
     #[inline]
@@ -193,6 +196,7 @@ mod tests {
                     wall_ms: 1000,
                     is_old: false,
                     role,
+                    is_guest: false,
                     bulk_bytes_max: 0,
                     following: (0, Ok(())),
                 };

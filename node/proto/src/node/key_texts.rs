@@ -221,11 +221,16 @@ impl NodeProto {
         let mut frame = self.effects.spare_frame();
         match request {
             Request::Name { id, set, is_renewal, list, .. } => {
+                // As for a set that does not exist.
+                let set = if self.may_send(link, set) { set } else { SetId::NONE };
                 Response::Named { id, refused: self.name_keys(set, list, is_renewal) }.encode(&mut frame);
             }
             Request::Lookup { id, set, keys: wanted } => {
-                Response::Texts { id, found: keys(wanted).map(|key| self.look_up(set, key)).collect() }
-                    .encode(&mut frame);
+                // A guest learns no text, and shows the hashes.
+                let is_guest = self.is_guest(link, set);
+                let set = if is_guest || self.may_read(link, set) { set } else { SetId::NONE };
+                let found = keys(wanted).map(|key| if is_guest { Lookup::Unnamed } else { self.look_up(set, key) });
+                Response::Texts { id, found: found.collect() }.encode(&mut frame);
             }
         }
         self.effects.answer(link, frame);

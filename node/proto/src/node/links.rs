@@ -5,12 +5,14 @@
 use std::collections::VecDeque;
 
 use ringfleet_abi::backoff::Backoff;
-use ringfleet_abi::{Incarnation, SessionId};
+use ringfleet_abi::{Envelope, Incarnation, SessionId};
 
+use super::borders::{Borders, Visitor};
 use super::buffers::FrameBytes;
 use super::effects::Effects;
 use super::{NodeProto, ProtocolError};
 use crate::action::Action;
+use crate::control::tenants::Scope;
 use crate::control::{NodeView, Role};
 use crate::limits::{CONNECT_MS_FIRST, CONNECT_MS_MAX, HELD_FRAMES_MAX, VIEW_WAIT_MS_MAX};
 use crate::map::IdMap;
@@ -26,6 +28,8 @@ pub(super) struct Link {
     /// The version of the data protocol that both ends agreed on.
     pub version: u16,
     pub role: Role,
+    /// Of a client.
+    pub visitor: Visitor,
     /// Whether the log says that its version is too old for what actors send.
     pub warned: bool,
     /// Frames that wait for a younger view or for the own lease, in order.
@@ -79,6 +83,8 @@ pub(super) struct Links {
     members: IdMap<u64, ()>,
     /// The newest view that a peer has made this node ask for.
     asked_index: u64,
+    /// Which sets their clients reach.
+    pub borders: Borders,
 }
 
 impl Links {
@@ -103,6 +109,14 @@ impl Links {
     #[inline]
     pub fn to_client(&self, session: SessionId) -> Option<LinkId> {
         self.clients.get(&session.0).copied()
+    }
+
+    /// The link of a session, unless the reply is from a set that its client must not hear (C11).
+    #[inline]
+    pub fn for_reply(&mut self, session: SessionId, reply: &Envelope) -> Option<(LinkId, &mut Link)> {
+        let id = *self.clients.get(&session.0)?;
+        let link = self.all.get_mut(&id.0)?;
+        self.borders.may_hear(&link.visitor, reply).then_some((id, link))
     }
 
     /// The connected sessions, in ascending order.
@@ -149,6 +163,12 @@ impl Links {
 impl NodeProto {
     /// A link is up: the shell has checked certificate, session and Hello, and agreed on this version of the data protocol.
     pub fn link_up(&mut self, now: Now, link: LinkId, peer: PeerIdentity, version: u16) {
+        self.link_up_in(now, link, peer, version, Scope::default());
+    }
+
+    /// The same for a client that reaches this scope, and not all of the tenant `default`.
+    #[doc(hidden)]
+    pub fn link_up_in(&mut self, now: Now, link: LinkId, peer: PeerIdentity, version: u16, scope: Scope) {
         assert!(link != super::SELF_LINK, "the highest link id is the node's link to itself");
         let old = match peer {
             PeerIdentity::Node { incarnation, .. } => self.links.nodes.get(&incarnation.0).copied(),
@@ -157,9 +177,18 @@ impl NodeProto {
         if let Some(old) = old {
             self.close(now, old, CloseReason::Replaced);
         }
-        let (held, replies) = (VecDeque::new(), Vec::new());
-        let fresh =
-            Link { peer, version, role: Role::Client, warned: false, held, held_until_ns: 0, replies, marks: None };
+        let (held, replies, visitor) = (VecDeque::new(), Vec::new(), self.links.borders.visitor(scope));
+        let fresh = Link {
+            peer,
+            version,
+            role: Role::Client,
+            visitor,
+            warned: false,
+            held,
+            held_until_ns: 0,
+            replies,
+            marks: None,
+        };
         self.links.all.insert(link.0, fresh);
         self.inbound.set_link(peer.source(), Some(link));
         match peer {

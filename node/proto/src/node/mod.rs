@@ -38,6 +38,7 @@
 //! retried: a reply whose client does not connect soon (`parked`) is a dead letter, and its ask ends as Unknown at its deadline (C4).
 
 mod acks;
+mod borders;
 mod buffers;
 mod dead_letters;
 mod deliver;
@@ -68,6 +69,8 @@ use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Incarnation, LostReason, 
 use ringfleet_runs::{Bundle, Queue};
 
 use self::acks::Acks;
+#[doc(hidden)]
+pub use self::borders::Trespass;
 #[doc(hidden)]
 pub use self::buffers::RunStats;
 use self::buffers::{Buffers, FrameBytes};
@@ -214,6 +217,8 @@ pub struct NodeProto {
     migrations: Migrations,
     durable: Durable,
     topics: Topics,
+    /// Sets whose clients wait for a queue outside the protocol.
+    held_back: Vec<SetId>,
     scans: Scans,
     dictionaries: Dictionaries,
     producers: Producers,
@@ -250,6 +255,7 @@ impl NodeProto {
             migrations: Migrations::default(),
             durable: Durable::default(),
             topics: Topics::default(),
+            held_back: Vec::new(),
             scans: Scans::default(),
             dictionaries: Dictionaries::default(),
             producers: Producers::default(),
@@ -275,6 +281,7 @@ impl NodeProto {
             return;
         }
         self.links.see_members(view);
+        self.see_borders(view);
         self.outbound.handle_view(now, view);
         self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);

@@ -231,7 +231,8 @@ impl NodeProto {
         self.inbound.source(Source::Client(session), link, self.now.mono_ns);
         let (id, shard) = (request.id, request.shard);
         let mut response = Response { id, shard, status: Status::Done, cut: 0, entries: Vec::new() };
-        match self.serve_producer(session, request, &mut response) {
+        let admitted = if self.may_read(link, shard.set) { Ok(request) } else { Err(Status::Retry) };
+        match admitted.and_then(|request| self.serve_producer(session, request, &mut response)) {
             Ok(true) => return self.durable.answer_when_logged(shard.set, link, response.encode()),
             Ok(false) => {}
             Err(status) => response.status = status,

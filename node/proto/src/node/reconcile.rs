@@ -79,6 +79,8 @@ impl NodeProto {
             | Status::Backlog { .. }
             | Status::Blocked { .. }
             | Status::DeadLetters(_)
+            | Status::Spans(_)
+            | Status::SpansLost { .. }
             | Status::TableLoaded { .. }
             | Status::TableFailed { .. }
             | Status::TableBound { .. }

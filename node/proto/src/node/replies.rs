@@ -96,10 +96,10 @@ impl<'a> Replier<'a> {
         self.append(session, std::slice::from_ref(envelope), effects)
     }
 
-    /// Sends a run of replies behind the session's begun frame. False if the session has no link that takes packed frames.
+    /// Sends a run of one set's replies behind the session's begun frame. False if the session has no link that takes packed frames.
     pub fn send_run(&mut self, session: SessionId, run: &Run, effects: &mut Effects) -> bool {
-        let Some(id) = self.links.to_client(session) else { return false };
-        let Some(link) = self.links.get_mut(id).filter(|link| link.version >= PACKED_SINCE) else { return false };
+        let found = self.links.for_reply(session, &run.base.envelope());
+        let Some((id, link)) = found.filter(|(_, link)| link.version >= PACKED_SINCE) else { return false };
         if !link.replies.is_empty() {
             let frame = finish(link, effects);
             effects.answer(id, frame);
@@ -119,10 +119,11 @@ impl<'a> Replier<'a> {
         true
     }
 
-    /// Appends to the session's begun frame, and sends each frame that is full. False if the session has no link.
+    /// Appends one set's replies to the session's begun frame, and sends each frame that is full. False if the session has no link.
     pub fn append(&mut self, session: SessionId, mut replies: &[Envelope], effects: &mut Effects) -> bool {
-        let Some(id) = self.links.to_client(session) else { return false };
-        let Some(link) = self.links.get_mut(id) else { return false };
+        let Some((id, link)) = replies.first().and_then(|first| self.links.for_reply(session, first)) else {
+            return false;
+        };
         while !replies.is_empty() {
             if link.replies.is_empty() {
                 link.replies = effects.spare_frame();

@@ -28,6 +28,9 @@ const GRACE_NS: u64 = 10_000 * NS_PER_MS;
 /// How long a subscriber may hold clients back without reading before operators are told.
 const STALL_NS: u64 = 2_000 * NS_PER_MS;
 
+/// The number of a tenant and the tag of a name. No tenant can name another's topic (C11).
+pub(super) type TopicKey = (u16, u32);
+
 /// A subscriber with backpressure that holds clients back and reads nothing.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,9 +167,9 @@ impl Topic {
 /// All topics of a node.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
-    topics: BTreeMap<u32, Topic>,
+    topics: BTreeMap<TopicKey, Topic>,
     /// The topic of each subscription.
-    tags: BTreeMap<(SessionId, u64), u32>,
+    tags: BTreeMap<(SessionId, u64), TopicKey>,
     view: u64,
     is_idle: bool,
     /// Devices lost so far. Each may have held messages of any topic.
@@ -182,18 +185,18 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    fn topic(&mut self, tag: u32) -> &mut Topic {
+    fn topic(&mut self, tag: TopicKey) -> &mut Topic {
         self.is_dirty = true;
         self.topics.entry(tag).or_default()
     }
 
     /// Appends a whole message.
-    pub fn publish(&mut self, tag: u32, message: &[Envelope]) {
+    pub fn publish(&mut self, tag: TopicKey, message: &[Envelope]) {
         self.append(tag, SetId(message[0].from_set), 1).extend(message.iter().copied());
     }
 
     /// Appends a run of one set's messages by reference.
-    pub fn publish_run(&mut self, tag: u32, set: SetId, run: Run) {
+    pub fn publish_run(&mut self, tag: TopicKey, set: SetId, run: Run) {
         self.append(tag, set, run.len() as u64).push_run(run);
     }
 
@@ -203,7 +206,7 @@ impl Topics {
     }
 
     /// Books so many messages, and returns the log that the caller must add them to.
-    fn append(&mut self, tag: u32, set: SetId, messages: u64) -> &mut Queue {
+    fn append(&mut self, tag: TopicKey, set: SetId, messages: u64) -> &mut Queue {
         self.stats.published += messages;
         let (view, losses) = (self.view, self.losses);
         let topic = self.topic(tag);
@@ -239,7 +242,7 @@ impl Topics {
         &mut self,
         key: (SessionId, u64),
         (link, is_packed): (LinkId, bool),
-        tag: u32,
+        tag: TopicKey,
         skip: bool,
         from: Option<(u64, u64)>,
     ) -> bool {
@@ -315,7 +318,7 @@ impl Topics {
     fn find_stall(&mut self, now_ns: u64, lag: usize) -> Option<u64> {
         let mut due_ns = None;
         self.stats.stall = None;
-        for (&tag, topic) in &mut self.topics {
+        for (&(_, tag), topic) in &mut self.topics {
             let blocking =
                 topic.subscribers.iter().filter(|(_, subscriber)| !subscriber.skip && topic.slots.len() > lag);
             let slowest =

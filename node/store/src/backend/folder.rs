@@ -12,6 +12,7 @@ use ringfleet_env::Env;
 
 use super::objects::Objects;
 use super::{Backend, BackendFuture, Page, PutMode, direct};
+use crate::identity::Identity;
 use crate::keys;
 
 /// A file system creates missing folders, so after an unmount, writes would succeed in the wrong place and listings would be empty.
@@ -49,7 +50,7 @@ impl Folder {
 
     async fn check_identity(&self) -> io::Result<()> {
         match self.synced.get(keys::IDENTITY, None).await {
-            Ok(bytes) if *self.identity.get_or_init(|| bytes.clone()) == bytes => Ok(()),
+            Ok(bytes) if Identity::is_same_store(self.identity.get_or_init(|| bytes.clone()), &bytes) => Ok(()),
             Ok(_) => Err(io::Error::other("its folder now holds a different store")),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(io::Error::other("its folder was moved, emptied or unmounted"))

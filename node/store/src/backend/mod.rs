@@ -2,6 +2,7 @@
 
 mod direct;
 mod folder;
+mod keyed;
 mod memory;
 mod objects;
 #[cfg(feature = "s3")]
@@ -12,12 +13,14 @@ mod s3_errors;
 use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::pin::Pin;
 
 use bytes::Bytes;
 use ringfleet_env::Env;
 
 pub(crate) use folder::Folder;
+pub(crate) use keyed::Keyed;
 pub use memory::MemoryBackend;
 
 /// The result of a [`Backend`] operation.
@@ -53,6 +56,11 @@ impl Page {
 ///
 /// An error of the kind [`io::ErrorKind::InvalidInput`] says that a setting is wrong. A store that gets one does not open.
 pub trait Backend: Send + Sync + Debug {
+    /// The file with the keys of the store, if this process has one.
+    fn key_file(&self) -> Option<&Path> {
+        None
+    }
+
     /// Writes an object atomically. On success it is durable.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()>;
 

@@ -183,6 +183,48 @@ fn a_changed_segment_or_page_with_a_right_checksum_never_panics() {
     });
 }
 
+fn long_queue() -> Queue {
+    (0..100).flat_map(|number| messages(number).iter().collect::<Vec<_>>()).collect()
+}
+
+#[test]
+fn the_stored_compressed_segment_is_readable() {
+    run(async |_, store, backend| {
+        let object = std::fs::read(format!("{FIXTURE}-compressed.bin")).unwrap();
+        assert!(object.len() < long_queue().len() * 8);
+        let (topic, mut entry) = (empty(&store), segment(0).segment);
+        entry.digest = frame::digest(&object);
+        backend.objects().insert(crate::topics::key(home(&topic), TopicObject::Segment(entry)), object.into());
+        let (sets, read) = store.read_topic_segment(home(&topic), entry).await.unwrap();
+        assert!(sets == publishers() && read.iter().eq(long_queue().iter()));
+    });
+}
+
+#[test]
+fn a_long_segment_is_compressed_and_no_damage_makes_its_reader_panic() {
+    let queue = long_queue();
+    let long = TopicSegment::new(segment(0).segment.id, publishers(), &queue);
+    assert!((long.segment.bytes as usize) < queue.len() * 8, "{} bytes", long.segment.bytes);
+    run(async |_, store, backend| {
+        let topic = empty(&store);
+        store.write_topic_segment(PREFIX, FOLDER, &long).await.unwrap();
+        assert!(store.read_topic_segment(home(&topic), long.segment).await.unwrap().1.iter().eq(queue.iter()));
+
+        let key = crate::topics::key(home(&topic), TopicObject::Segment(long.segment));
+        let (whole, mut refused) = (backend.objects()[&key].clone(), 0);
+        for at in 0..whole.len() - 8 {
+            let mut bytes = whole[..whole.len() - 8].to_vec();
+            bytes[at] ^= 0xff;
+            let mut entry = long.segment;
+            entry.digest = frame::checksum(&bytes);
+            bytes.extend(entry.digest.to_le_bytes());
+            backend.objects().insert(key.clone(), bytes.into());
+            refused += usize::from(store.read_topic_segment(home(&topic), entry).await.is_err());
+        }
+        assert!(refused > whole.len() / 4, "{refused}");
+    });
+}
+
 /// The fixture retains the last entry of its page, and one of its tail.
 async fn write_fixture(store: &Store) {
     let mut topic = topic_of(store, 65).await;

@@ -1,7 +1,7 @@
 //! The objects of durable topics, below `topics/GROUP/SINCE-TAG/`.
 //!
 //! ```text
-//!   segments/ERA-STAMP-NODE-NUMBER   its publishers, and its messages as packed runs. The keys sort as the offsets do
+//!   segments/ERA-STAMP-NODE-NUMBER   its publishers, and its messages as packed runs, compressed. The keys sort as the offsets do
 //!   pages/N                          64 entries of the log
 //! ```
 
@@ -25,11 +25,19 @@ pub(crate) const VERSION: u32 = segment::PACKED;
 const REQUESTS_MAX: usize = 8;
 /// No node writes a larger segment, and a reader allocates no more.
 const SEGMENT_SLOTS_MAX: usize = 1 << 18;
+/// A slot takes less, even in a block of its own.
+const SLOT_BYTES_MAX: usize = 128;
+/// A smaller body takes one block of a disk either way.
+const COMPRESS_FROM_BYTES: usize = 4 << 10;
+const ZSTD_LEVEL: i32 = 1;
 
 #[derive(Serialize, Deserialize)]
 struct SegmentHeader {
     publishers: Vec<Publisher>,
     slots: u32,
+    /// If the body is a Zstandard frame: the length of its content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    plain_bytes: Option<u32>,
 }
 
 impl Header for SegmentHeader {
@@ -88,21 +96,38 @@ impl TopicSegment {
     #[must_use]
     pub fn new(id: SegmentId, publishers: Vec<Publisher>, messages: &Queue) -> Self {
         assert!(messages.len() <= SEGMENT_SLOTS_MAX, "C9: a segment of {} slots", messages.len());
-        let header = SegmentHeader { publishers, slots: messages.len() as u32 };
-        let write = |body: &mut Vec<u8>| segment::write(messages, VERSION, body);
-        let object = frame::encode_with(&header, VERSION, segment::bytes(messages, VERSION), write);
+        let mut plain = Vec::with_capacity(segment::bytes(messages, VERSION));
+        segment::write(messages, VERSION, &mut plain);
+        let compressed = compress(&plain);
+        let plain_bytes = compressed.is_some().then_some(plain.len() as u32);
+        let (header, body) =
+            (SegmentHeader { publishers, slots: messages.len() as u32, plain_bytes }, compressed.unwrap_or(plain));
+        let object = frame::encode_with(&header, VERSION, body.len(), |object| object.extend_from_slice(&body));
         let (messages, bytes, digest) = (messages.messages() as u32, object.len() as u32, frame::digest(&object));
         Self { segment: Segment { id, messages, bytes, digest }, object }
     }
 }
 
+/// `None` if that saves nothing.
+fn compress(plain: &[u8]) -> Option<Vec<u8>> {
+    let compressed = (plain.len() >= COMPRESS_FROM_BYTES).then(|| zstd::bulk::compress(plain, ZSTD_LEVEL))?;
+    compressed.ok().filter(|compressed| compressed.len() < plain.len())
+}
+
+fn decode_messages(body: &[u8], slots: usize, plain_bytes: Option<usize>) -> Option<Queue> {
+    if slots > SEGMENT_SLOTS_MAX || plain_bytes.is_some_and(|bytes| bytes > slots * SLOT_BYTES_MAX) {
+        return None;
+    }
+    let plain = plain_bytes.map(|bytes| zstd::bulk::decompress(body, bytes)).transpose().ok()?;
+    segment::read(&mut plain.as_deref().unwrap_or(body), slots)
+}
+
 fn decode_segment(key: &str, object: &[u8], digest: u64) -> Result<(Vec<Publisher>, Queue), StoreError> {
-    let (SegmentHeader { publishers, slots }, mut body) = frame::decode(key, object)?;
+    let (SegmentHeader { publishers, slots, plain_bytes }, body) = frame::decode(key, object)?;
     if frame::digest(object) != digest {
         return Err(StoreError::corrupt(key, "it is not the segment that was committed"));
     }
-    let slots = Some(slots as usize).filter(|slots| *slots <= SEGMENT_SLOTS_MAX);
-    let messages = slots.and_then(|slots| segment::read(&mut body, slots));
+    let messages = decode_messages(body, slots as usize, plain_bytes.map(|bytes| bytes as usize));
     Ok((publishers, messages.ok_or_else(|| StoreError::corrupt(key, "its messages are malformed"))?))
 }
 

@@ -311,7 +311,7 @@ mod tests {
     fn how_a_coordinator_comes_to_a_state_that_another_one_has_had_is_looked_at() {
         let open = |state: &mut ClusterState, index| {
             let body = CommandBody::OpenSession { role: Role::Client, name: "a1".to_owned() };
-            state.apply(index, &Command { operation: None, body });
+            state.apply(index, &Command::plain(body));
         };
         let named = |name: &str| {
             let view = CoordinatorView { name: name.to_owned(), addr: "10.0.0.1:7400".to_owned() };
@@ -343,7 +343,7 @@ mod tests {
             for number in 1..=YOUNGEST as u64 + 1 {
                 let name = if number == 1 { oldest } else { "a2" }.to_owned();
                 let body = CommandBody::OpenSession { role: Role::Client, name };
-                state.apply(number, &Command { operation: Some(u128::from(number)), body });
+                state.apply(number, &Command::operation(u128::from(number), body));
             }
             state
         };

@@ -2,13 +2,16 @@
 
 mod bulk;
 mod commands;
+mod encryption;
 mod kills;
 mod methods;
 mod minio;
 mod producers;
+mod provenance;
 mod room;
 mod s3_settings;
 mod shutdown;
+mod soak;
 mod store_faults;
 mod topics;
 mod traps;

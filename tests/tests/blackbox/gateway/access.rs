@@ -12,6 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{Events, Gateway, answer, http_client, ok, refused};
+use crate::access::says;
 use crate::operations::{ctl, smallest};
 use crate::support::{BINARY, run};
 
@@ -68,6 +69,14 @@ fn callers_get_the_role_of_their_token_or_certificate() {
         let page = gateway.get("/v1/topics/test.notebook").header("origin", origin).send().await?;
         ensure!(page.status() == 200 && page.headers()["access-control-allow-credentials"] == "true");
         drop(page);
+        says(&cluster, "ca issue client app", 0, "").await?;
+        let own = std::mem::replace(&mut gateway.http, with_certificate(&folder.join("app"))?);
+        let mut revoked = Events::open(gateway.get("/v1/topics/test.notebook")).await?;
+        says(&cluster, "credential revoke --certificate app/tls.crt", 0, "is revoked").await?;
+        ensure!(revoked.next().await?.1["error"]["code"] == "unauthenticated");
+        refused(gateway.post(READ, "{}"), 401, "client `app` is revoked").await?;
+        gateway.http = own;
+        ok(gateway.post(READ, "{}")).await?;
         let validity = Validity::from_now(env.wall_ms(), PATIENCE);
         let stranger = ClusterCa::create("test", validity)?.issue(Role::Operator, "stranger", validity)?;
         stranger.save(&*env.disk(), &folder.join("stranger"))?;

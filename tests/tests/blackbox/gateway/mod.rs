@@ -4,6 +4,8 @@ mod access;
 mod floats;
 mod keys;
 mod operating;
+mod tokens;
+mod traces;
 
 use std::process::Stdio;
 
@@ -19,9 +21,9 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use super::operations::{command, smallest};
 use super::support::{BINARY, run};
 
-struct Gateway {
+pub struct Gateway {
     process: tokio::process::Child,
-    url: String,
+    pub url: String,
     health_url: Option<String>,
     http: Client,
 }
@@ -43,7 +45,11 @@ pub fn http_client(
 
 impl Gateway {
     async fn start(cluster: &TestCluster, flags: &str) -> Result<Self> {
-        let line = format!("gateway --listen 127.0.0.1:0 --context client --deadline 1m {flags}");
+        Self::start_as(cluster, "gateway --context client", flags).await
+    }
+
+    pub async fn start_as(cluster: &TestCluster, server: &str, flags: &str) -> Result<Self> {
+        let line = format!("{server} --listen 127.0.0.1:0 --deadline 1m {flags}");
         let mut process = tokio::process::Command::from(command(cluster, line.trim())?);
         let mut process = process.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let mut lines = BufReader::new(process.stdout.take().context("stdout")?).lines();
@@ -57,11 +63,11 @@ impl Gateway {
         Ok(Self { process, url, health_url, http: http_client(rustls::RootCertStore::empty(), None)? })
     }
 
-    fn get(&self, path: &str) -> RequestBuilder {
+    pub fn get(&self, path: &str) -> RequestBuilder {
         self.http.get(format!("{}{path}", self.url))
     }
 
-    fn post(&self, path: &str, body: impl ToString) -> RequestBuilder {
+    pub fn post(&self, path: &str, body: impl ToString) -> RequestBuilder {
         self.http.post(format!("{}{path}", self.url)).header("content-type", "application/json").body(body.to_string())
     }
 }
@@ -205,8 +211,9 @@ fn topics_stream_in_order_and_openapi_describes_them() {
         let api = ok(gateway.get("/openapi.json")).await?;
         let paths: Vec<_> =
             api["paths"].as_object().context("paths")?.keys().map(|path| path.replace("/v1/sets/notes", "")).collect();
-        let of_set = ["/actors/{key}", "/actors/{key}/ask/Memo", "/actors/{key}/tell/Memo", "/tell/Memo"];
-        ensure!(paths == [&of_set[..], &[topic, "/v1/topics/test.notebook/tickets"]].concat(), "{paths:?}");
+        let of_set = ["/actors", "/actors/{key}", "/actors/{key}/ask/Memo", "/actors/{key}/tell/Memo", "/tell/Memo"];
+        let others = ["/traces", topic, "/v1/topics/test.notebook/tickets", "/v1/traces/{id}"];
+        ensure!(paths == [&of_set[..], &others].concat(), "{paths:?}");
         ensure!(references(&api).iter().all(|reference| api.pointer(&reference[1..]).is_some()), "{api}");
         ensure!(api["components"]["schemas"]["notes.Memo"]["properties"]["urgent"]["type"] == "boolean", "{api}");
 

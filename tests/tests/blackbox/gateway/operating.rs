@@ -21,7 +21,7 @@ impl Gateway {
     }
 
     /// The sum of the series of `ringfleet_gateway_NAME` that have these labels.
-    async fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Result<f64> {
+    pub(super) async fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Result<f64> {
         let page = Metrics::parse(&self.health("/metrics").await?.text().await?);
         let name = format!("ringfleet_gateway_{name}");
         ensure!(page.has(&name), "no {name}");

@@ -211,7 +211,11 @@ impl<'a> Cast<'a> {
                 NodeReply::Failed(failure) => failure,
             },
             MessageKind::AdminReply => match decode::<AdminReply>(&reply)? {
-                AdminReply::Answer(_) | AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_) => {
+                AdminReply::Answer(_)
+                | AdminReply::KeyTypes(_)
+                | AdminReply::Tables(_)
+                | AdminReply::Topics(_)
+                | AdminReply::Security(_) => {
                     return Ok(Outcome::Accepted);
                 }
                 AdminReply::Failed(failure) => failure,

@@ -1,7 +1,7 @@
 //! Every cell of the one table of roles and verbs, over the wire, against a live cluster (C11).
 //!
 //! First every cell that says no, with requests that would change something if they were executed, under the name of somebody who
-//! may: the role alone decides. Each is refused, and the cluster is as it was: the log, the sets, the members, what actors hold. Then
+//! may: the role alone decides. Each is refused, and the cluster is as it was: the log of changes, the sets, the members, what actors hold. Then
 //! every cell that says yes. Certificates that are of no role here are refused before any byte of an application.
 
 mod cast;
@@ -12,6 +12,8 @@ use anyhow::{Result, ensure};
 use ringfleet::local::Kind;
 use ringfleet_actors::counter::{Count, Counter, Read};
 use ringfleet_link::{Alpn, CertificateFault, ClusterCa, ConnectError, Role as LinkRole, Validity};
+use ringfleet_proto::control::audit::{AuditLog, Link};
+use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Keys, Role, Verb, allowed};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
@@ -34,7 +36,8 @@ pub enum Outcome {
 #[derive(Debug, PartialEq, Eq)]
 struct Facts {
     term: u64,
-    last_index: u64,
+    /// The log itself grows by the entries about the refusals.
+    changes: Link,
     placement_index: u64,
     sets: String,
     members: Vec<(String, u64)>,
@@ -56,14 +59,11 @@ impl Facts {
             counts.push(session.ask_of(Counter::at(key), &Read {}, PATIENCE).await?);
         }
         let sets = format!("{sets:?}");
-        Ok(Self {
-            term: status.term,
-            last_index: status.last_index,
-            placement_index: status.index,
-            sets,
-            members,
-            counts,
-        })
+        let audit = SecurityVerb::Audit { log: AuditLog::Changes, after: 0 };
+        let SecurityAnswer::Audit(page) = cluster.client.security(audit, PATIENCE).await? else {
+            anyhow::bail!("no audit log")
+        };
+        Ok(Self { term: status.term, changes: page.head, placement_index: status.index, sets, members, counts })
     }
 }
 

@@ -42,6 +42,8 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
                 key_types: false,
                 tables: None,
                 topics: None,
+                security: None,
+                tenant: None,
                 operation,
                 deadline_ms,
                 verb,
@@ -57,9 +59,16 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
         Verb::ReadClock => node(NodeRequest::ReadClock),
         Verb::Renew => {
             let (applied_index, load) = (0, Load::default());
-            node(NodeRequest::Renew { incarnation, applied_index, clock: None, load, deadline_ms })
+            node(NodeRequest::Renew { incarnation, applied_index, clock: None, load, have_credentials: 0, deadline_ms })
         }
-        Verb::WatchView => node(NodeRequest::WatchView { incarnation, have_index: 0, wait_ms: 0, have_topics: None }),
+        Verb::WatchView => node(NodeRequest::WatchView {
+            incarnation,
+            have_index: 0,
+            wait_ms: 0,
+            have_topics: None,
+            have_borders: None,
+            have_provenance: Vec::new(),
+        }),
         Verb::ReportReleased => {
             let shards = vec![Released { set: about.set_id, index: 0, epoch: 1 }];
             node(NodeRequest::ReportReleased { incarnation, shards, deadline_ms })

@@ -11,6 +11,7 @@ mod verify;
 use clap::Subcommand;
 
 pub use self::prune::{PruneArgs, prune};
+pub(crate) use self::source::{attach, store_error, store_of_groups};
 use crate::app::App;
 use crate::error::CtlResult;
 

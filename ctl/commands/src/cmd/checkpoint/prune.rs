@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use clap::{Args, Command};
 use ringfleet_proto::control::durability::GroupInfo;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb};
-use ringfleet_store::{Location, Store, StoreError};
+use ringfleet_store::{Location, StoreError};
 use serde::Serialize;
 
-use super::source::{attach, newest, store_error};
-use crate::app::{App, Cluster, unexpected};
+use super::source::{attach, newest, require_all_groups, store_error, store_of_groups};
+use crate::app::{App, unexpected};
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table, thousands};
 use crate::{groups, node_store};
@@ -50,11 +50,15 @@ struct Row {
 /// Lists or deletes the folders that no group of the cluster uses.
 pub async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
     let mut cluster = app.cluster()?;
+    require_all_groups(&cluster, ATTEMPT)?;
     let name = match cluster.call(ATTEMPT, AdminVerb::Status).await? {
         AdminAnswer::Status(status) => status.cluster,
         other => return Err(unexpected(ATTEMPT, &other)),
     };
-    let store = open(app, &cluster, args.store.as_ref()).await?;
+    let store = match &args.store {
+        Some(location) => attach(&app.env, location).await?,
+        None => store_of_groups(app, &cluster, ATTEMPT).await?,
+    };
     let failed = |error: StoreError| store_error(ATTEMPT, &error);
     let (stored, checkpoints) = (store.folders().await.map_err(failed)?, store.list().await.map_err(failed)?);
     // After the listing, so that a group that is created meanwhile does not count as deleted.
@@ -116,23 +120,6 @@ pub async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
         );
     }
     ended
-}
-
-async fn open(app: &App, cluster: &Cluster, given: Option<&Location>) -> CtlResult<Store> {
-    if let Some(location) = given {
-        return attach(&app.env, location).await;
-    }
-    let stores: BTreeSet<_> =
-        groups::list(cluster).await?.into_iter().map(|group| (group.store.id, group.store.location)).collect();
-    let Some((id, location)) = stores.first().filter(|_| stores.len() == 1) else {
-        return Err(CtlError::usage(ATTEMPT, "the cluster's groups use no store, or several; name one with --store"));
-    };
-    let elsewhere = |cause: &dyn std::fmt::Display| {
-        CtlError::failed(ATTEMPT, format!("{cause}; if the store has another path on this machine, use --store"))
-    };
-    let location = node_store::location(location).map_err(|cause| elsewhere(&cause))?;
-    let store = attach(&app.env, &location).await.map_err(|error| elsewhere(&error))?;
-    if store.id() == id { Ok(store) } else { Err(elsewhere(&format_args!("{location} is not the cluster's store"))) }
 }
 
 /// The stored folders that no group needs, or those of them that are `named`.

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use ringfleet_proto::control::durability::{RestoreRequest, StoredSet};
+use ringfleet_proto::control::tenants::{full_name, tenant_of};
 use ringfleet_proto::control::{AdminVerb, DeviceChoice, DeviceKind, NodeInfo, NodeState};
 use ringfleet_store::{Location, StoreError};
 
@@ -70,7 +71,8 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
         }
         super::tables::restore(app, &cluster.client, &store, &attempt, &manifest.tables).await?;
     }
-    let (mut sets, group) = (manifest.sets, args.group.clone().unwrap_or(manifest.group));
+    let group = full_name(tenant_of(&manifest.group), args.group.as_deref().unwrap_or(&manifest.group));
+    let mut sets = manifest.sets;
     for stored in &mut sets {
         fit(stored, &nodes).into_iter().for_each(out::say);
         let policy = &mut stored.policy.recovery;

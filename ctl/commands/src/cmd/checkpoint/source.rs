@@ -1,24 +1,53 @@
 //! Finds checkpoints in a store by the names that users give.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringfleet_env::Env;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef};
 use ringfleet_store::{Location, Store, StoreError};
 
+use crate::app::{App, Cluster};
 use crate::error::{CtlError, CtlResult};
+use crate::{groups, node_store};
 
-pub(super) fn store_error(attempt: &str, error: &StoreError) -> CtlError {
+pub(crate) fn store_error(attempt: &str, error: &StoreError) -> CtlError {
     match error {
+        // Waiting brings no key.
+        StoreError::Unavailable { action: "decrypt" | "encrypt", .. } => CtlError::failed(attempt, error),
         StoreError::Unavailable { .. } => CtlError::unreachable(attempt, error),
         _ => CtlError::failed(attempt, error),
     }
 }
 
 /// Opens a store for reading.
-pub(super) async fn attach(env: &Env, location: &Location) -> CtlResult<Store> {
+pub(crate) async fn attach(env: &Env, location: &Location) -> CtlResult<Store> {
     let attached = async { Store::attach(env, location.backend()?).await };
     attached.await.map_err(|error| store_error(&format!("opening the store {location}"), &error))
+}
+
+/// A tenant knows only its own groups, and would take those of the others for deleted.
+pub(super) fn require_all_groups(cluster: &Cluster, attempt: &str) -> CtlResult {
+    if cluster.client.tenant() == TENANT_DEFAULT {
+        return Ok(());
+    }
+    Err(CtlError::refused(attempt, "the store holds all tenants' data, so this is for the cluster's administrators"))
+}
+
+/// Opens the one store of the cluster's groups for reading.
+pub(crate) async fn store_of_groups(app: &App, cluster: &Cluster, attempt: &str) -> CtlResult<Store> {
+    require_all_groups(cluster, attempt)?;
+    let stores: BTreeSet<_> =
+        groups::list(cluster).await?.into_iter().map(|group| (group.store.id, group.store.location)).collect();
+    let Some((id, location)) = stores.first().filter(|_| stores.len() == 1) else {
+        return Err(CtlError::usage(attempt, "the cluster's groups use no store, or several; name one with --store"));
+    };
+    let elsewhere = |cause: &dyn std::fmt::Display| {
+        CtlError::failed(attempt, format!("{cause}; if the store has another path on this machine, use --store"))
+    };
+    let location = node_store::location(location).map_err(|cause| elsewhere(&cause))?;
+    let store = attach(&app.env, &location).await.map_err(|error| elsewhere(&error))?;
+    if store.id() == id { Ok(store) } else { Err(elsewhere(&format_args!("{location} is not the cluster's store"))) }
 }
 
 /// The newest checkpoint of each folder, by folder.

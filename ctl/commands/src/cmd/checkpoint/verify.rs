@@ -3,7 +3,7 @@
 use clap::Args;
 use indicatif::HumanBytes;
 use ringfleet_proto::control::durability::CheckpointRef;
-use ringfleet_store::{Location, Store, Verified};
+use ringfleet_store::{Location, Store, StoreError, Verified};
 use serde::Serialize;
 
 use super::source::{attach, find, newest, store_error};
@@ -28,6 +28,9 @@ pub struct VerifyArgs {
 struct Row {
     checkpoint: String,
     intact: bool,
+    /// Whether all that is wrong is that objects cannot be decrypted with these keys.
+    #[serde(skip)]
+    needs_key: bool,
     shards: u64,
     actors: u64,
     bytes: u64,
@@ -38,9 +41,10 @@ struct Row {
 impl Row {
     fn new(prefix: &str, id: u64, verified: Verified) -> Self {
         let Verified { shards, actors, bytes, journal_messages, problems } = verified;
+        let needs_key = problems.iter().all(|it| matches!(it, StoreError::Unavailable { action: "decrypt", .. }));
         let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
         let (checkpoint, intact) = (format!("{prefix}/{id}"), problems.is_empty());
-        Self { checkpoint, intact, shards, actors, bytes, journal_messages, problems }
+        Self { checkpoint, intact, needs_key, shards, actors, bytes, journal_messages, problems }
     }
 
     async fn read(store: &Store, checkpoint: &CheckpointRef) -> Self {
@@ -67,7 +71,12 @@ pub(super) async fn run(app: &App, args: &VerifyArgs) -> CtlResult {
         for row in rows {
             table.row([
                 row.checkpoint.clone(),
-                if row.intact { "intact" } else { "corrupt" }.to_owned(),
+                match (row.intact, row.needs_key) {
+                    (true, _) => "intact",
+                    (false, true) => "needs key",
+                    (false, false) => "corrupt",
+                }
+                .to_owned(),
                 thousands(row.shards),
                 thousands(row.actors),
                 HumanBytes(row.bytes).to_string(),

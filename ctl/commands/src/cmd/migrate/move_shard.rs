@@ -29,7 +29,7 @@ pub enum MoveVerb {
 }
 
 fn shard(text: &str) -> Result<(String, u16), &'static str> {
-    let parsed = text.split_once('/').and_then(|(set, index)| Some((set.to_owned(), index.parse().ok()?)));
+    let parsed = text.rsplit_once('/').and_then(|(set, index)| Some((set.to_owned(), index.parse().ok()?)));
     parsed.ok_or("expected a set and a shard index, such as counter/3")
 }
 

@@ -3,7 +3,7 @@
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, CordonMode, MigrationInfo, MigrationPhase, NodeInfo, SetInfo};
 
 use crate::app::{App, Cluster, unexpected};
-use crate::error::CtlResult;
+use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table, thousands};
 
 /// Current and recent migrations, by id.
@@ -19,6 +19,9 @@ pub async fn list(cluster: &Cluster) -> CtlResult<Vec<MigrationInfo>> {
 pub(super) async fn one(cluster: &Cluster, attempt: &str, verb: AdminVerb) -> CtlResult<MigrationInfo> {
     match cluster.call(attempt, verb).await? {
         AdminAnswer::Migrations(mut found) if found.len() == 1 => Ok(found.remove(0)),
+        AdminAnswer::Migrations(found) if found.is_empty() => {
+            Err(CtlError::refused(attempt, "this tenant has no migration of that number"))
+        }
         other => Err(unexpected(attempt, &other)),
     }
 }

@@ -1,6 +1,7 @@
 //! `ringfleet new NAME`: a crate with an actor, its manifest, a unit test and a client.
 
 mod source;
+mod templates;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,19 +9,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use self::source::Source;
+pub use self::templates::Template;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
-
-/// Paths in the new crate, and their templates.
-const FILES: [(&str, &str); 7] = [
-    ("Cargo.toml", include_str!("template/Cargo.toml.in")),
-    ("README.md", include_str!("template/README.md.in")),
-    ("sets.yaml", include_str!("template/sets.yaml.in")),
-    ("src/lib.rs", include_str!("template/lib.rs.in")),
-    ("src/main.rs", include_str!("template/main.rs.in")),
-    ("examples/client.rs", include_str!("template/client.rs.in")),
-    (".gitignore", "/target\n"),
-];
 
 /// Rust's keywords, its built-in crates, and the folders that Cargo keeps beside a binary.
 const RESERVED: &str = "abstract alloc as async await become box break build const continue core crate deps do dyn else \
@@ -42,7 +33,7 @@ pub struct NewArgs {
 /// Writes the crate. It never overwrites a file.
 ///
 /// `built_from` is the folder that the `ringfleet` crate was compiled from. It need not exist on this machine.
-pub fn run(args: &NewArgs, built_from: &Path) -> CtlResult {
+pub fn run(args: &NewArgs, template: Template, built_from: &Path) -> CtlResult {
     let folder = &args.name;
     let attempt = format!("creating {}", folder.display());
     let name = crate_name(folder).map_err(|cause| CtlError::usage(&attempt, cause))?;
@@ -51,7 +42,7 @@ pub fn run(args: &NewArgs, built_from: &Path) -> CtlResult {
     if folder.symlink_metadata().is_ok() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(CtlError::usage(attempt, "it already exists and is not an empty folder"));
     }
-    write(folder, name, &source, built_from).map_err(|error| CtlError::failed(attempt, error))?;
+    write(folder, name, template, &source, built_from).map_err(|error| CtlError::failed(attempt, error))?;
     out::say(format_args!("created the crate {name} in {}; its README.md has the next steps", folder.display()));
     Ok(())
 }
@@ -68,9 +59,11 @@ fn crate_name(folder: &Path) -> Result<&str, String> {
     Ok(name)
 }
 
-fn write(folder: &Path, name: &str, source: &Source, built_from: &Path) -> std::io::Result<()> {
-    for (path, template) in FILES {
-        let text = template
+fn write(folder: &Path, name: &str, template: Template, source: &Source, built_from: &Path) -> std::io::Result<()> {
+    for (path, text) in template.files() {
+        let text = text
+            .replace("{{actor}}", template.actor())
+            .replace("{{features}}", template.more_features())
             .replace("{{name}}", name)
             .replace("{{crate}}", &name.replace('-', "_"))
             .replace("{{source}}", &source.dependency());
@@ -94,17 +87,29 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let args = NewArgs { name: home.path().join("my-app"), from: None };
         let ctl = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        run(&args, ctl).unwrap();
+        run(&args, Template::Counter, ctl).unwrap();
         let read = |path: &str| fs::read_to_string(args.name.join(path)).unwrap();
-        assert!(FILES.iter().all(|(path, _)| !read(path).contains("{{")));
         assert!(read("Cargo.toml").contains(&format!("path = \"{}\"", ctl.display())));
         assert!(read("src/main.rs").contains("my_app::Counter"));
         assert!(read("Cargo.lock").contains("name = \"ringfleet\""));
-        crate::document::parse("sets.yaml", &read("sets.yaml")).unwrap();
 
         fs::write(args.name.join("src/lib.rs"), "edited").unwrap();
-        assert!(run(&args, ctl).unwrap_err().text.contains("already exists"));
+        assert!(run(&args, Template::Counter, ctl).unwrap_err().text.contains("already exists"));
         assert_eq!(read("src/lib.rs"), "edited");
+    }
+
+    #[test]
+    fn every_template_is_filled_in_and_its_manifests_parse() {
+        for &template in <Template as clap::ValueEnum>::value_variants() {
+            let home = tempfile::tempdir().unwrap();
+            let args = NewArgs { name: home.path().join("app"), from: Some("0.1".to_owned()) };
+            run(&args, template, home.path()).unwrap();
+            let read = |path: &str| fs::read_to_string(args.name.join(path)).unwrap();
+            assert!(template.files().iter().all(|(path, _)| !read(path).contains("{{")));
+            assert!(read("src/lib.rs").contains(&format!("pub struct {} ", template.actor())));
+            assert_eq!(read("Cargo.toml").contains("\"kafka\""), template == Template::Kafka);
+            crate::document::parse_all("sets.yaml", &read("sets.yaml")).unwrap();
+        }
     }
 
     #[test]

@@ -1,10 +1,7 @@
 //! `ringfleet top`: a live view of rates, queues, skew and migrations.
 //!
-//! `sample` reads the cluster, `report` turns two samples into rates, `tables` formats them, and `screen` draws them.
+//! `crate::survey` reads the cluster, `tables` formats its reports, and `screen` draws them.
 
-mod rates;
-mod report;
-mod sample;
 mod screen;
 mod tables;
 mod terminal;
@@ -14,12 +11,12 @@ use std::time::Duration;
 
 use clap::Args;
 
-use self::report::Report;
-use self::sample::Sample;
 use crate::app::App;
 use crate::args::duration;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format};
+use crate::survey::report::Report;
+use crate::survey::sample::Sample;
 
 /// Nodes refresh their counters this often when idle, so shorter intervals would show noise.
 const INTERVAL_MIN: Duration = ringfleet_node::agent::TURN_MAX;

@@ -9,9 +9,9 @@ use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::Line;
 use ratatui::widgets::{RenderDirection, Row, Sparkline, Table, Tabs};
 
-use super::report::Report;
 use super::tables::{self, Order, Section};
 use crate::error::CtlResult;
+use crate::survey::report::Report;
 
 const TABS: [&str; 6] = ["1 All", "2 Nodes", "3 Devices", "4 Sets", "5 Migrations", "6 Keys"];
 const FIGURE_WIDTH: u16 = 6;
@@ -141,9 +141,9 @@ fn shorten(name: &str, width: usize) -> String {
 mod tests {
     use ratatui::{Terminal, backend::TestBackend};
 
-    use super::super::report;
     use super::*;
     use crate::error::CtlError;
+    use crate::survey::report;
 
     fn large_cluster() -> Screen {
         let rows = |prefix: &str, count: u32| {

@@ -2,10 +2,10 @@
 
 use ringfleet_proto::control::MigrationInfo;
 
-use super::report::{Report, Row};
 use crate::cmd::migrate::show;
 use crate::hot_keys::HotKey;
 use crate::out::Table;
+use crate::survey::report::{Report, Row};
 
 /// Of migrations and of hot keys; `get migrations` and `describe set` list the rest.
 const PLAIN_ROWS_MAX: usize = 10;

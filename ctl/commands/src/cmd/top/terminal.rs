@@ -6,12 +6,12 @@ use std::time::Duration;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use tokio::sync::mpsc;
 
-use super::report::Report;
-use super::sample::Sample;
 use super::screen::Screen;
 use crate::app::Cluster;
 use crate::error::{CtlError, CtlResult};
 use crate::settings::asked_to_stop;
+use crate::survey::report::Report;
+use crate::survey::sample::Sample;
 
 /// The view is marked stale when the coordinators take longer. A leader election fits into it.
 const STALE_AFTER: Duration = Duration::from_secs(3);

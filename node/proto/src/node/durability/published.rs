@@ -59,20 +59,26 @@ impl Outbox {
 /// What the groups have in common.
 #[derive(Debug, Default)]
 pub(super) struct Publishing {
-    /// The durable topics, by tag.
-    topics: BTreeMap<u32, TopicView>,
+    /// The durable topics, by tag. Several tenants may have one of the same name.
+    topics: BTreeMap<u32, Vec<TopicView>>,
     last_number: u64,
     /// Slots beyond the limit, by set of their group.
     congested: BTreeMap<SetId, u64>,
     is_full: bool,
 }
 
+/// The topic of this tag that stores what a group publishes.
+#[inline]
+fn topic_of<'a>(topics: &'a BTreeMap<u32, Vec<TopicView>>, tag: u32, group: &str) -> Option<&'a TopicView> {
+    topics.get(&tag)?.iter().find(|topic| topic.group == group)
+}
+
 impl Durable {
     pub fn set_topics(&mut self, topics: &[TopicView]) {
-        let topics: BTreeMap<_, _> = topics.iter().map(|topic| (topic.folder.tag, topic.clone())).collect();
-        let before = std::mem::replace(&mut self.publishing.topics, topics);
-        let folder = |topics: &BTreeMap<u32, TopicView>, tag: &u32| topics.get(tag).map(|topic| topic.folder);
-        for outbox in self.groups.iter_mut().map(|group| &mut group.outbox) {
+        let before = std::mem::take(&mut self.publishing.topics);
+        topics.iter().for_each(|topic| self.publishing.topics.entry(topic.folder.tag).or_default().push(topic.clone()));
+        for Group { outbox, view, .. } in &mut self.groups {
+            let folder = |topics, tag: &u32| topic_of(topics, *tag, &view.name).map(|topic| topic.folder);
             outbox.open.retain(|tag, _| folder(&before, tag) == folder(&self.publishing.topics, tag));
             outbox.open_slots = outbox.open.values().map(|open| open.messages.len()).sum();
         }
@@ -81,12 +87,12 @@ impl Durable {
     /// The queue for so many slots, if the topic stores what this set publishes.
     #[inline]
     fn open_for(&mut self, tag: u32, set: SetId, slots: usize) -> Option<&mut Queue> {
-        let topic = self.publishing.topics.get(&tag)?;
+        let topics = self.publishing.topics.get(&tag)?;
         let at = self.role(set).group?;
         let group = self.groups.get_mut(at)?;
         // C5: until the old shards have stopped and the devices are flushed, a message is of the abandoned timeline.
         let is_abandoned = matches!(group.phase, Phase::Stopping(_)) || group.shards.is_empty();
-        if is_abandoned || topic.group != group.view.name {
+        if is_abandoned || topics.iter().all(|topic| topic.group != group.view.name) {
             return None;
         }
         group.outbox.open_slots += slots;
@@ -121,7 +127,9 @@ impl Durable {
         let stamp = group.cut.map_or(residence.view_index(), |cut| cut.id - 1);
         let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
         for (tag, Open { mut messages, sets }) in std::mem::take(&mut group.outbox.open) {
-            let Some(&TopicView { folder, era, .. }) = self.publishing.topics.get(&tag) else { continue };
+            let Some(&TopicView { folder, era, .. }) = topic_of(&self.publishing.topics, tag, &group.view.name) else {
+                continue;
+            };
             let has_texts = group.shards.iter().any(|&it| sets.contains(&it.set) && dictionaries.of(it).is_some());
             // With its texts, a segment must fit into one reply to a reader.
             let most = if has_texts { SEGMENT_SLOTS / 4 } else { SEGMENT_SLOTS };

@@ -204,6 +204,8 @@ pub(super) struct Residence {
     actor_bytes: Option<u64>,
     /// `spec.expire_after` in milliseconds, by set.
     expiring: IdMap<u16, u64>,
+    /// By set, unless it is the default.
+    borders: IdMap<u16, ringfleet_abi::Border>,
     /// The ticket of the table in each slot of a set.
     tables: BTreeMap<(SetId, u16), u64>,
 
@@ -241,6 +243,7 @@ impl Residence {
             actors_per_shard: config.actors_per_shard,
             actor_bytes: None,
             expiring: IdMap::default(),
+            borders: IdMap::default(),
             tables: BTreeMap::new(),
             view_index: 0,
             applied_index: 0,

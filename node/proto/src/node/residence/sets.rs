@@ -1,6 +1,6 @@
 //! The node's copy of the view's sets and placement, and which sets each device knows (C1).
 
-use ringfleet_abi::{Control, DeviceIndex, Envelope, KeySpace, RouteTarget, SetId, ShardId};
+use ringfleet_abi::{Border, Control, DeviceIndex, Envelope, KeySpace, RouteTarget, SetId, ShardId};
 
 use super::{Placed, Residence};
 use crate::action::Action;
@@ -119,6 +119,16 @@ impl Residence {
         }
     }
 
+    /// Tells the devices that know a set if its border has changed. The others hear it ahead of the set.
+    pub fn set_border(&mut self, set: SetId, border: Border, effects: &mut Effects) {
+        if self.borders.get(&set.0).unwrap_or(&Border::DEFAULT) != &border {
+            self.borders.insert(set.0, border);
+            for (device, _) in (0..).zip(&self.devices).filter(|(_, port)| port.knows(set)) {
+                self.submit(DeviceIndex(device), Control::Border { set, border }, effects);
+            }
+        }
+    }
+
     /// Gives a set's handlers a table, also on devices that learn of the set later.
     pub fn bind_table(&mut self, set: SetId, slot: u16, table: u64, effects: &mut Effects) {
         if self.tables.insert((set, slot), table) != Some(table) {
@@ -173,6 +183,9 @@ impl Residence {
 
     fn tell_set(&mut self, device: DeviceIndex, id: SetId, effects: &mut Effects) {
         let Some(set) = self.set(id) else { return };
+        if let Some(&border) = self.borders.get(&id.0) {
+            self.submit(device, Control::Border { set: id, border }, effects);
+        }
         let control = Control::AddSet {
             set: id,
             tag: set.tag,
@@ -207,6 +220,7 @@ impl Residence {
             }
             is_any_gone = true;
             self.sets[at] = None;
+            self.borders.remove(&set.0);
             self.resident_of.remove_set(set);
             self.tables.retain(|(bound, _), _| *bound != set);
             self.device_epochs.retain(|shard, _| shard.set != set);

@@ -303,6 +303,8 @@ impl Device {
             }
             Control::Pause | Control::Resume | Control::Stop | Control::Budget { .. } | Control::Shed { .. } => {}
             Control::Configure { .. }
+            | Control::Border { .. }
+            | Control::Probe { .. }
             | Control::LoadTable { .. }
             | Control::BindTable { .. }
             | Control::DropTable { .. }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use ringfleet_proto::control::{Location, MigrationInfo, NodeInfo, SetView, ShardState};
+use ringfleet_proto::control::{Location, MigrationInfo, NodeInfo, SetView};
 use serde::Serialize;
 
 use super::rates::{Selection, Window};
 use super::sample::Sample;
+use super::shard_counts::ShardCounts;
 use crate::health::Health;
 use crate::hot_keys::HotKey;
 
@@ -50,26 +51,27 @@ impl Report {
     pub(crate) fn new(before: Option<&Sample>, now: &Sample) -> Self {
         let window = |incarnation| Some((before.and_then(|old| old.scrape(incarnation)), now.scrape(incarnation)?));
         let all: Vec<Window<'_>> = now.scrapes.keys().copied().filter_map(window).collect();
+        let shards = ShardCounts::of(&now.directory);
+        let cluster = Row { shards: shards.total(), ..workers(&Selection::new(&all)) };
         let mut report = Self {
             health: now.state.health(),
-            cluster: placed(now, now.state.status.cluster.clone(), workers(&Selection::new(&all)), |_, _, _| true),
+            cluster: placed(now, now.state.status.cluster.clone(), cluster, |_, _, _| true),
             migrations: now.migrations.clone(),
             hot_keys: now.hot_keys.clone(),
             ..Self::default()
         };
         for node in now.state.live_nodes() {
-            report.add_node(now, node, window(node.incarnation));
+            report.add_node(now, &shards, node, window(node.incarnation));
         }
         for set in &now.directory.sets {
-            let shards = now.directory.shards.iter().filter(|shard| shard.set == set.set);
-            let owners: BTreeSet<u64> = shards.map(|shard| shard.incarnation).collect();
-            let windows: Vec<Window<'_>> = owners.into_iter().filter_map(window).collect();
-            report.sets.push(placed(now, set.name.clone(), set_row(set, &windows), |id, _, _| id == set.set));
+            let windows: Vec<Window<'_>> = shards.owners(set.set).filter_map(window).collect();
+            let row = Row { shards: shards.of_set(set.set), ..set_row(set, &windows) };
+            report.sets.push(placed(now, set.name.clone(), row, |id, _, _| id == set.set));
         }
         report
     }
 
-    fn add_node(&mut self, now: &Sample, node: &NodeInfo, window: Option<Window<'_>>) {
+    fn add_node(&mut self, now: &Sample, shards: &ShardCounts, node: &NodeInfo, window: Option<Window<'_>>) {
         if let Some(Err(error)) = now.scrapes.get(&node.incarnation) {
             self.scrape_errors.push(format!("no metrics from {}: {error}", node.name));
         }
@@ -77,23 +79,23 @@ impl Report {
         let running = window.iter().flat_map(|(_, scrape)| scrape.metrics.named("ringfleet_device_code_changes_total"));
         let positions: BTreeSet<u16> = running.filter_map(|sample| sample.label("device")?.parse().ok()).collect();
         let selection = Selection::new(window.as_slice());
-        self.nodes.push(placed(now, node.name.clone(), workers(&selection), |_, owner, _| owner == node.incarnation));
+        let row = Row { shards: shards.on_node(node.incarnation), ..workers(&selection) };
+        self.nodes.push(placed(now, node.name.clone(), row, |_, owner, _| owner == node.incarnation));
         for index in node.devices.iter().map(|device| device.index) {
             let label = positions.iter().nth(index.into()).unwrap_or(&index).to_string();
-            let row = workers(&selection.with("device", &label));
+            let row =
+                Row { shards: shards.on_device(node.incarnation, index), ..workers(&selection.with("device", &label)) };
             let here = |_, owner, device| (owner, device) == (node.incarnation, index);
             self.devices.push(placed(now, format!("{}/{index}", node.name), row, here));
         }
     }
 }
 
-/// Names a row, and counts the shards and migrations that `selects` picks by set, incarnation and device.
+/// Names a row, and counts the migrations that `selects` picks by set, incarnation and device.
 fn placed(now: &Sample, name: String, row: Row, selects: impl Fn(u16, u64, u16) -> bool) -> Row {
-    let owned = now.directory.shards.iter().filter(|shard| shard.state != ShardState::Pending);
-    let shards = owned.filter(|shard| selects(shard.set, shard.incarnation, shard.device));
     let at = |set, end: Location| selects(set, end.incarnation, end.device);
     let moving = now.directory.migrations.iter().filter(|m| at(m.set, m.source) || at(m.set, m.target));
-    Row { name, shards: shards.count() as u64, shards_migrating: moving.count() as u64, ..row }
+    Row { name, shards_migrating: moving.count() as u64, ..row }
 }
 
 /// The figures of all workers in a selection.

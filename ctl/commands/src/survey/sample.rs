@@ -13,7 +13,6 @@ use crate::app::{Cluster, call_error, unexpected};
 use crate::error::CtlResult;
 use crate::health::ClusterState;
 use crate::hot_keys::{HotKey, HotKeys};
-use crate::http;
 use crate::metrics::Metrics;
 use crate::query;
 
@@ -47,8 +46,12 @@ impl Sample {
             _ => Arc::new(query::directory(cluster).await?),
         };
         let migrations = migrations(cluster).await?;
-        let scrapes = state.live_nodes().map(|node| scrape(cluster, node));
-        let scrapes: BTreeMap<_, _> = stream::iter(scrapes).buffer_unordered(SCRAPES_MAX).collect().await;
+        let pages = state.live_nodes().map(|node| scrape(cluster, node));
+        let pages: Vec<_> = stream::iter(pages).buffer_unordered(SCRAPES_MAX).collect().await;
+        // Only now, or the time that one large page takes to parse would count against the timeouts of the others.
+        let parse = |(at, text): (_, String)| Scrape { at, metrics: Metrics::parse(&text) };
+        let scrapes: BTreeMap<_, _> =
+            pages.into_iter().map(|(incarnation, page)| (incarnation, page.map(parse))).collect();
         let has_hot_keys = |member: &MemberView| {
             let scrape = scrapes.get(&member.incarnation).and_then(|scrape| scrape.as_ref().ok());
             scrape.is_some_and(|scrape| scrape.metrics.named(HOTTEST_KEY).any(|sample| sample.value > 0.0))
@@ -77,7 +80,7 @@ async fn migrations(cluster: &Cluster) -> CtlResult<Vec<MigrationInfo>> {
     }
 }
 
-async fn scrape(cluster: &Cluster, node: &NodeInfo) -> (u64, CtlResult<Scrape>) {
-    let page = http::get(&cluster.env, &node.http_addr, "/metrics?detail=device", SCRAPE_TIMEOUT).await;
-    (node.incarnation, page.map(|text| Scrape { at: cluster.env.now(), metrics: Metrics::parse(&text) }))
+async fn scrape(cluster: &Cluster, node: &NodeInfo) -> (u64, CtlResult<(Instant, String)>) {
+    let page = query::page(cluster, node.into(), "/metrics?detail=device", SCRAPE_TIMEOUT).await;
+    (node.incarnation, page.map(|text| (cluster.env.now(), text)))
 }

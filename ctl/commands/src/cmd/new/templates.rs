@@ -1,0 +1,70 @@
+//! The files of each kind of new crate.
+
+use clap::{Arg, ArgMatches, ValueEnum};
+
+/// What a new crate starts as.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Template {
+    /// One small actor and a client.
+    #[default]
+    Counter,
+    /// Cards that score their payments with an XGBoost model.
+    Scoring,
+    /// Heat that spreads along a rod, with a reduction after each step.
+    Simulation,
+    /// Payments from Kafka, and alerts back to it, exactly once.
+    Kafka,
+}
+
+/// Paths in the new crate with their texts: those of every template, then those in the folder of this one.
+macro_rules! files {
+    ($folder:literal $(, $extra:literal)*) => {
+        &[
+            ("Cargo.toml", include_str!("template/Cargo.toml.in")),
+            ("src/main.rs", include_str!("template/main.rs.in")),
+            (".gitignore", "/target\n"),
+            ("README.md", include_str!(concat!("template/", $folder, "/README.md.in"))),
+            ("sets.yaml", include_str!(concat!("template/", $folder, "/sets.yaml.in"))),
+            ("src/lib.rs", include_str!(concat!("template/", $folder, "/lib.rs.in"))),
+            ("examples/client.rs", include_str!(concat!("template/", $folder, "/client.rs.in"))),
+            $(($extra, include_str!(concat!("template/", $folder, "/", $extra, ".in"))),)*
+        ]
+    };
+}
+
+impl Template {
+    /// `--template`, for which the released `NewArgs` has no room.
+    pub fn flag() -> Arg {
+        let flag = Arg::new("template").long("template").value_name("KIND").help("What the crate starts as");
+        flag.value_parser(clap::value_parser!(Self)).default_value("counter")
+    }
+
+    /// The value of [`Template::flag`].
+    pub fn of(flags: Option<&ArgMatches>) -> Self {
+        flags.and_then(|flags| flags.get_one("template").copied()).unwrap_or_default()
+    }
+
+    pub(super) fn files(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Counter => files!("counter"),
+            Self::Scoring => files!("scoring", "model.json", "train.py"),
+            Self::Simulation => files!("simulation"),
+            Self::Kafka => files!("kafka", "connectors.yaml"),
+        }
+    }
+
+    /// The struct of its actor type.
+    pub(super) fn actor(self) -> &'static str {
+        match self {
+            Self::Counter => "Counter",
+            Self::Scoring => "Card",
+            Self::Simulation => "Cell",
+            Self::Kafka => "Account",
+        }
+    }
+
+    /// What follows the features that every crate has.
+    pub(super) fn more_features(self) -> &'static str {
+        if self == Self::Kafka { ", \"kafka\"" } else { "" }
+    }
+}

@@ -1,0 +1,128 @@
+"""A cluster on this machine that lasts as long as a `with` block, and never longer than the interpreter."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import weakref
+from collections.abc import Mapping
+from importlib import metadata
+from pathlib import Path
+from typing import final
+
+from ._blocking import Connection, connect
+from ._errors import ConfigError, Error, InvalidError, RefusedError, UnknownOutcomeError
+
+# By the exit code of the command.
+_ERRORS: dict[int, type[Error]] = {2: InvalidError, 3: RefusedError, 4: UnknownOutcomeError}
+
+# Its input ends when the interpreter does, also by SIGKILL. `dev down` fails while an interrupted `dev up` still runs.
+_JANITOR = """
+read -r _
+for _ in $(seq 60); do
+    [ -d "$2/dev" ] && [ -n "$(ls "$2/dev")" ] || break
+    "$1" --config "$2/config.yaml" dev down --dir "$2/dev" && break
+    sleep 1
+done
+rm -rf "$2"
+"""
+
+
+def _find_binary(given: str | os.PathLike[str] | None) -> str:
+    """The command of this very wheel comes first: a notebook's environment is often not on the PATH."""
+    candidates = [given or "ringfleet"]
+    if given is None:
+        files = next((found.files for found in metadata.distributions(name="ringfleet")), None) or []
+        candidates[:0] = [str(file.locate()) for file in files if file.parts[-2:] == ("bin", "ringfleet")]
+    for candidate in candidates:
+        if path := shutil.which(candidate):
+            return os.path.abspath(path)
+    raise ConfigError(
+        f"cannot find the command {os.fspath(candidates[-1])}; install the release wheel, or pass `binary`"
+    )
+
+
+def _stop(janitor: subprocess.Popen[bytes], owner: int) -> None:
+    # A forked child must not stop its parent's cluster. It holds the pipe open too, hence the line.
+    if os.getpid() == owner:
+        janitor.communicate(b"\n")
+
+
+@final
+class LocalCluster:
+    """Starts a coordinator and nodes as processes, in a temporary folder. The command line's contexts are left alone.
+
+    `devices` is as in `ringfleet dev up`. `binary` is a build with your own actor types; by default it is the wheel's.
+    """
+
+    def __init__(
+        self,
+        *,
+        nodes: int = 1,
+        workers: int = 2,
+        devices: str = "auto",
+        binary: str | os.PathLike[str] | None = None,
+    ) -> None:
+        self._binary = _find_binary(binary)
+        self._environment = {name: value for name, value in os.environ.items() if name != "RINGFLEET_CONTEXT"}
+        self._connections: list[Connection] = []
+        folder = Path(tempfile.mkdtemp(prefix="ringfleet-"))
+        self.config = folder / "config.yaml"
+        """The file of its contexts, for `ringfleet --config`."""
+        janitor = subprocess.Popen(
+            ["/bin/sh", "-c", _JANITOR, "sh", self._binary, folder],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            env=self._environment,
+            start_new_session=True,
+        )
+        self._stop = weakref.finalize(self, _stop, janitor, os.getpid())
+        # The long lease lets a node outlast a machine that is busy with training.
+        shape = ["--coordinators=1", f"--nodes={nodes}", f"--workers={workers}", f"--devices={devices}"]
+        try:
+            self.run("dev", "up", f"--dir={folder / 'dev'}", "--lease-ms=30000", *shape)
+        except BaseException:
+            self._stop()
+            raise
+
+    def run(self, *arguments: str, input: str = "") -> str:
+        """Runs a `ringfleet` command on this cluster, and returns what it has printed."""
+        if not self._stop.alive:
+            raise RefusedError("the local cluster is closed")
+        deadline = [] if any(it.startswith("--deadline") for it in arguments) else ["--deadline=1m"]
+        command = [self._binary, f"--config={self.config}", *deadline, *arguments]
+        done = subprocess.run(command, input=input, capture_output=True, text=True, env=self._environment, check=False)
+        if done.returncode != 0:
+            cause = done.stderr.rpartition("error: ")[2].strip() or f"exit code {done.returncode}"
+            raise _ERRORS.get(done.returncode, Error)(cause)
+        return done.stdout
+
+    def apply(self, name: str, spec: Mapping[str, object]) -> None:
+        """Creates or updates an actor set from the `spec` of its manifest, and waits until it runs."""
+        manifest = {"apiVersion": "ringfleet.io/v1alpha1", "kind": "ActorSet", "metadata": {"name": name}}
+        self.run("apply", "-f", "-", input=json.dumps({**manifest, "spec": dict(spec)}))
+
+    def connect(self, *, timeout: float = 60.0) -> Connection:
+        """Connects as the operator. The connection is closed with the cluster."""
+        if not self._stop.alive:
+            raise RefusedError("the local cluster is closed")
+        self._connections.append(connect("dev", config=self.config, timeout=timeout))
+        return self._connections[-1]
+
+    def close(self) -> None:
+        """Flushes the connections, stops the processes, and deletes all state."""
+        self.__exit__(None)
+
+    def __enter__(self) -> LocalCluster:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            while self._connections:
+                self._connections.pop().__exit__(kind)
+        finally:
+            self._stop()

@@ -1,0 +1,94 @@
+//! The provenance that is not in the store yet, as segments of one set each (C9).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use ringfleet_abi::span::SpanRecord;
+use ringfleet_abi::{Hlc, SetId};
+use ringfleet_proto::control::NodeView;
+use ringfleet_store::PROVENANCE_SPREAD_MS;
+
+/// A segment ends at this size.
+const SEGMENT_BYTES: usize = 2 << 20;
+/// With more, the clients of the sets that keep provenance wait.
+const CONGESTED_BYTES: usize = 32 << 20;
+/// Further records are lost. It holds what actors still cause when their clients already wait.
+const BYTES_MAX: usize = 256 << 20;
+
+/// What a new segment is told.
+pub(super) struct Keeping<'a> {
+    pub view: &'a Arc<NodeView>,
+    pub incarnation: u64,
+    pub keep_ms: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Segment {
+    pub number: u64,
+    pub set: SetId,
+    /// It names the sets, also if they are deleted before the segment is written.
+    pub view: Arc<NodeView>,
+    pub incarnation: u64,
+    pub keep_ms: u64,
+    pub records: Vec<u8>,
+    first_ms: u64,
+    last_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    open: BTreeMap<SetId, Segment>,
+    /// They stay here until they are stored, so the writer of a later incarnation can go on.
+    sealed: VecDeque<Arc<Segment>>,
+    /// The number of the newest segment.
+    pub newest: u64,
+    bytes: usize,
+}
+
+impl Backlog {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn is_congested(&self) -> bool {
+        self.bytes > CONGESTED_BYTES
+    }
+
+    /// Returns false if there is no room.
+    pub(super) fn add(&mut self, record: &SpanRecord<'_>, keeping: &Keeping<'_>) -> bool {
+        if self.bytes > BYTES_MAX {
+            return false;
+        }
+        let (set, head) = (SetId(record.head.to_set), &record.head);
+        let (first_ms, last_ms) = (Hlc(head.hlc).wall_ms(), Hlc(head.last()).wall_ms());
+        let is_full = |open: &Segment| {
+            let spread_ms = open.last_ms.max(last_ms) - open.first_ms.min(first_ms);
+            spread_ms >= PROVENANCE_SPREAD_MS
+                || open.records.len() >= SEGMENT_BYTES
+                || open.view.index != keeping.view.index
+        };
+        if self.open.get(&set).is_some_and(is_full) {
+            self.sealed.extend(self.open.remove(&set).map(Arc::new));
+        }
+        let open = self.open.entry(set).or_insert_with(|| {
+            self.newest += 1;
+            let (view, incarnation, keep_ms) = (keeping.view.clone(), keeping.incarnation, keeping.keep_ms);
+            Segment { number: self.newest, set, view, incarnation, keep_ms, records: Vec::new(), first_ms, last_ms }
+        });
+        (open.first_ms, open.last_ms) = (open.first_ms.min(first_ms), open.last_ms.max(last_ms));
+        open.records.extend_from_slice(record.bytes);
+        self.bytes += record.bytes.len();
+        true
+    }
+
+    /// Seals the open segments. Returns all that are not stored.
+    pub(super) fn seal(&mut self) -> Vec<Arc<Segment>> {
+        self.sealed.extend(std::mem::take(&mut self.open).into_values().map(Arc::new));
+        self.sealed.iter().cloned().collect()
+    }
+
+    /// The first so many of those are stored.
+    pub(super) fn forget(&mut self, count: usize) {
+        self.bytes -= self.sealed.drain(..count).map(|segment| segment.records.len()).sum::<usize>();
+    }
+}
