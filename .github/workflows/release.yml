@@ -1,0 +1,55 @@
+# A tag vVERSION builds and checks the release files, publishes the crates, and drafts a release. Started by hand, it publishes nothing.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  files:
+    # The files need this system's glibc or a later one.
+    runs-on: ubuntu-22.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: rustup update stable
+      - name: The tag is the version
+        if: github.event_name == 'push'
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: pip install 'maturin>=1.9,<2' wheel
+      - run: deploy/release/build.sh --features grpc "$RUNNER_TEMP/release"
+      - run: deploy/release/check.sh "$RUNNER_TEMP/release"
+      # Cargo orders the crates by their dependencies, and builds each from its archive.
+      - run: cargo publish --workspace --locked --dry-run
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          path: ${{ runner.temp }}/release
+
+  publish:
+    if: github.event_name == 'push'
+    needs: files
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+          path: ${{ runner.temp }}/release
+      - run: rustup update stable
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md "$RUNNER_TEMP"/release/*
+        env:
+          GH_TOKEN: ${{ github.token }}
+      - run: cargo publish --workspace --locked --no-verify
+        env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}

@@ -1,0 +1,79 @@
+#!/usr/bin/env bash
+# Builds the files of a release for this machine's architecture: an archive of the command, a wheel that carries it too, and SHA256SUMS.
+#
+# Usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] FOLDER
+#   --profile, --features   for Cargo; the profile is `release` by default
+#   --binary                a `ringfleet` that is built already
+#   --wheel                 a wheel of ctl/python that is built already
+#
+# Needs binutils, and python3 after `pip install maturin wheel`. FOLDER must be new or empty.
+set -euo pipefail
+repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+fail() {
+    echo "error: $*" >&2
+    exit 2
+}
+
+profile=release features="" binary="" wheel=""
+while (($# > 1)); do
+    case "$1" in
+    --profile) profile=$2 ;;
+    --features) features=$2 ;;
+    --binary) binary=$(realpath -e "$2") ;;
+    --wheel) wheel=$(realpath -e "$2") ;;
+    *) fail "unknown option '$1'" ;;
+    esac
+    shift 2
+done
+[[ $# == 1 && "$1" != -* ]] || fail "usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] FOLDER"
+out=$(realpath -m "$1")
+[[ ! -e "$out" || -z "$(ls -A "$out")" ]] || fail "$out is not empty"
+# Before the long build.
+python3 -c 'import wheel' 2>/dev/null || fail "python3 lacks the package 'wheel'"
+[[ -n "$wheel" ]] || command -v maturin >/dev/null || fail "maturin is not on the PATH"
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+cd "$repository"
+
+if [[ -z "$binary" ]]; then
+    cargo build --locked -p ringfleet --bin ringfleet --profile "$profile" --features "$features"
+    binary=$(realpath -e "${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/ringfleet")
+fi
+if [[ -z "$wheel" ]]; then
+    maturin build --locked --manifest-path ctl/python/Cargo.toml --profile "$profile" --out "$scratch/client"
+    wheel=$(echo "$scratch"/client/*.whl)
+fi
+
+version=$("$binary" --version | cut -d ' ' -f 2)
+name=ringfleet-$version-$(uname -m)-linux
+files=$scratch/$name
+mkdir -p "$files/completions" "$out"
+strip -o "$files/ringfleet" "$binary"
+"$binary" completions bash >"$files/completions/ringfleet.bash"
+"$binary" completions zsh >"$files/completions/_ringfleet"
+"$binary" completions fish >"$files/completions/ringfleet.fish"
+# The demo's data is in the binary.
+licenses=(LICENSE kernels/actors/data/wordnet-3.0.LICENSE)
+cp "${licenses[@]}" CHANGELOG.md "$files"
+chmod -R u=rwX,go=rX "$files"
+tar --sort=name --owner=0 --group=0 --numeric-owner -czf "$out/$name.tar.gz" -C "$scratch" "$name"
+
+python3 -m wheel unpack --dest "$scratch/wheel" "$wheel" >/dev/null
+package=$scratch/wheel/ringfleet-$version
+[[ -d "$package" ]] || fail "$wheel is not of version $version"
+strip "$package"/ringfleet/*.so
+install -D "$files/ringfleet" "$package/ringfleet-$version.data/scripts/ringfleet"
+install -D -m 644 -t "$package/ringfleet-$version.dist-info/licenses" "${licenses[@]}"
+# maturin has seen only the extension. The command may need a newer glibc, and must need no library that manylinux lacks.
+headers=$(objdump -p "$files/ringfleet" "$package"/ringfleet/*.so)
+others=$(awk '$1 == "NEEDED" && $2 !~ /^(ld-linux.*|lib(c|m|dl|rt|pthread|gcc_s|z|stdc\+\+)\.so.*)$/ { print $2 }' <<<"$headers" | xargs)
+platform=manylinux_$(grep -oP 'GLIBC_\K2\.\d+' <<<"$headers" | sort -V | tail -n 1 | tr . _)
+if [[ -n "$others" ]]; then
+    echo "warning: these files need $others, so the wheel is not a manylinux one" >&2
+    platform=linux
+fi
+python3 -m wheel pack --dest-dir "$out" "$package" >/dev/null
+python3 -m wheel tags --remove --platform-tag "${platform}_$(uname -m)" "$out"/*.whl >/dev/null
+
+cd "$out"
+sha256sum -- *.tar.gz *.whl | tee SHA256SUMS

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Installs each file of build.sh into a clean place, and runs it there: check.sh FOLDER [DEMO_ARGUMENT...]
+set -euo pipefail
+example=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../ctl/python/examples/scoring.py")
+release=$(realpath -e "${1:?usage: check.sh FOLDER [DEMO_ARGUMENT...]}")
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+export XDG_CONFIG_HOME=$scratch/config XDG_DATA_HOME=$scratch/data XDG_STATE_HOME=$scratch/state
+unset RINGFLEET_CONFIG RINGFLEET_CONTEXT PYTHONPATH
+(cd "$release" && sha256sum --check --strict SHA256SUMS)
+cd "$scratch"
+
+echo "-- the archive"
+mkdir archive
+tar -xzf "$release"/*.tar.gz --strip-components 1 -C archive
+bash -n archive/completions/ringfleet.bash
+archive/ringfleet demo "${@:2}"
+
+echo "-- the wheel"
+python3 -m venv venv
+install=(venv/bin/pip install --quiet --disable-pip-version-check --no-compile)
+"${install[@]}" --no-index "$release"/*.whl
+venv/bin/ringfleet demo "${@:2}"
+"${install[@]}" pandas pyarrow scikit-learn xgboost-cpu
+cp "$example" .
+time venv/bin/python scoring.py
