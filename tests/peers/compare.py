@@ -30,7 +30,7 @@ def positive(text: str) -> int:
     return int(text)
 
 
-def arguments() -> argparse.Namespace:
+def arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--ringfleet", default="target/release/ringfleet", help="a release build")
     parser.add_argument("--nats-server", default="nats-server", help="the NATS server")
@@ -39,7 +39,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--workers", type=positive, default=1, help="Ringfleet's CPU workers, and Flink's parallelism")
     parser.add_argument("--seconds", type=positive, default=3, help="duration of each row of tells or asks")
     parser.add_argument("--events", type=positive, default=2_000_000, help="NEXMark events")
-    args = parser.parse_args()
+    args = parser.parse_args(words)
     packages = f"run pip install -r {Path(__file__).with_name('requirements.txt')}"
     for is_needed, found, advice in [
         (True, shutil.which(args.ringfleet), f"{args.ringfleet} was not found: run cargo build --release, or pass --ringfleet"),
@@ -82,7 +82,8 @@ def print_table(title: str, rows: list[list[str]]) -> None:
         print("  ".join([first.ljust(widths[0]), *cells, last]).rstrip(), flush=True)
 
 
-def compare_messages(args: argparse.Namespace) -> None:
+def message_rates(args: argparse.Namespace) -> list[Rate]:
+    """Ringfleet's rates, followed by those of the peers."""
     with running("ringfleet bench cluster"):
         flags = ["--clients", args.clients, "--devices", f"cpu:{args.workers}", "--duration", f"{args.seconds}s"]
         report = bench(args, "cluster", "--rows", ",".join(ROWS), "--actors", ACTORS, "--batch", BATCH, *flags)
@@ -94,6 +95,11 @@ def compare_messages(args: argparse.Namespace) -> None:
     if "ray" in args.peers:
         with running("Ray") as folder:
             rates += ray_peer.measure(folder, args.clients, args.seconds)
+    return rates
+
+
+def compare_messages(args: argparse.Namespace) -> None:
+    rates = message_rates(args)
     for name in ROWS:
         ours, *peers = (rate for rate in rates if rate.versus == name)
         if not peers:
@@ -135,7 +141,7 @@ def compare_nexmark(args: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    args = arguments()
+    args = arguments(sys.argv[1:])
     print(f"cores: {len(os.sched_getaffinity(0))}, clients: {args.clients}, workers: {args.workers}, no durability")
     if {"nats", "ray"} & set(args.peers):
         compare_messages(args)

@@ -1,0 +1,176 @@
+"""The measurements behind each table of docs/performance.md. A failed check or a missing peer raises an error."""
+
+import argparse
+import importlib
+import json
+import os
+import subprocess
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import compare
+import flink_peer
+import graph
+import numpy as np
+import score
+from compare import bench
+from figure_tables import Figure
+from workload import PeerError
+
+MIB = 1 << 20
+Figures = Iterator[Figure]
+
+
+def by(field: str, rows: list[dict[str, Any]]) -> dict[Any, dict[str, Any]]:
+    return {row[field]: row for row in rows}
+
+
+def applications(args: argparse.Namespace) -> Figures:
+    """One worker, against one thread of the program that would do the job otherwise."""
+    with tempfile.TemporaryDirectory() as folder:
+        saved = Path(folder)
+        trees = by("row", bench(args, "score", "--devices", "cpu:1", "--rows", "scorer,trees", "--save", saved)["rows"])["trees"]
+        if not (xgboost := score.xgboost_rates(saved)):
+            raise PeerError("XGBoost is not installed")
+        yield Figure("Scoring, from client to alert", trees["per_second"], "events/s", "XGBoost", xgboost["xgboost, one thread"])
+
+        report = bench(args, "nexmark", "--events", args.events, "--workers", 1, "--save", saved)
+        expected = Counter((saved / "rows.txt").read_text(encoding="utf-8").splitlines())
+        with compare.running("Flink") as scratch:
+            flink = flink_peer.measure(scratch, saved / "events.csv", expected, 1)
+        theirs = args.events / (flink.queries.cpu_seconds - flink.reading.cpu_seconds)
+        yield Figure("NEXMark, five queries", args.events / report["cpu_seconds"], "events per CPU second", "Flink SQL", theirs)
+
+        rows = bench(args, "app", "graph", "--devices", "cpu:1", "--save", saved)["rows"]
+        rounds = rows[0]["count"] // ((saved / "columns.u32").stat().st_size // 4)
+        scipy = graph.rates(saved, rounds, np, importlib.import_module("scipy.sparse"), lambda: None)
+        for row in rows:
+            yield Figure(row["row"], row["per_second"], "edges/s", "SciPy", scipy[row["row"]])
+
+
+def simulations(args: argparse.Namespace) -> Figures:
+    for words in [["wavesim"], ["wavesim", "--volume"], ["audio"], ["montecarlo"]]:
+        for row in bench(args, "app", *words, "--devices", "cpu:1")["rows"]:
+            yield Figure(f"`{words[0]}`, {row['row']}", row["per_second"], f"{row['unit']}/s", "serial loop", row["serial_per_second"])
+
+
+def scoring(args: argparse.Namespace) -> Figures:
+    rows = by("row", bench(args, "score", "--devices", "cpu:1", "--rows", "latency,pause")["rows"])
+    latency, calm = rows["latency"], rows["pause-none"]["max_us"] / 1000
+    if not latency["is_rate_reached"]:
+        raise PeerError(f"scoring did not reach {latency['offered_per_second']:,} events/s")
+    for name, field in [("median", "p50_us"), ("p99", "p99_us")]:
+        yield Figure(f"Event to alert at {latency['offered_per_second']:,} events/s, {name}", latency[field] / 1000, "ms")
+    for name, row in [("is uploaded", "pause-put"), ("is switched", "pause-switch")]:
+        yield Figure(f"Longest gap between answers while a 100 MB table {name}", rows[row]["max_us"] / 1000, "ms", "no new table", calm)
+
+
+def peers(args: argparse.Namespace) -> Figures:
+    rates = compare.message_rates(args)
+    for row, name in [("tells", "Tells"), ("asks", "Single asks"), ("batched-asks", "Batched asks")]:
+        ours, *others = (rate for rate in rates if rate.versus == row)
+        for other in others:
+            yield Figure(f"{name}: {other.system}", ours.per_second, "messages/s", other.system.split()[0], other.per_second)
+
+
+def cluster(args: argparse.Namespace) -> Figures:
+    rows = by("row", bench(args, "cluster")["rows"])
+    for row, name, unit, baseline in [
+        ("tells", "Client tells", "messages/s", "bare QUIC"),
+        ("columns", "`tell_columns`", "messages/s", "bare QUIC"),
+        ("link", "Node to node", "messages/s", "bare QUIC"),
+        ("asks", "Single asks", "messages/s", "tells"),
+        ("batched-asks", "`ask_many`", "messages/s", "tells"),
+        ("bank-zipf", "Bank with Zipf 1.1 keys", "messages/s", "uniform keys"),
+        ("sums-zipf", "Sums with Zipf 1.1 keys", "messages/s", "uniform keys"),
+        ("sums-combined", "The same with a combiner", "messages/s", "uniform keys"),
+        ("pagerank", "PageRank, an actor per vertex", "edges/s", "serial loop"),
+        ("pagerank-combined", "PageRank with a combiner", "edges/s", "serial loop"),
+    ]:
+        yield Figure(name, rows[row]["per_second"], unit, baseline, rows[rows[row]["baseline"]]["per_second"])
+    long, short = (rows[row]["bytes_per_second"] / MIB for row in ("long", "short"))
+    yield Figure("Payload of 256-byte messages", long, "MiB/s", "32-byte messages", short)
+    for name, field in [("median", "p50_us"), ("p99", "p99_us")]:
+        yield Figure(f"Time of an ask at 10,000/s, {name}", rows["latency"][field], "µs", "bare QUIC", rows["quic-latency"][field])
+
+
+def durability(args: argparse.Namespace) -> Figures:
+    volatile, *durable = bench(args, "durability", "--duration", "20s")
+    for run in durable:
+        kind = f"`{run['durability']}`"
+        for name, field, unit, scale in [
+            ("actor to actor", "actor_messages_per_second", "messages/s", 1),
+            ("client tells", "tells_per_second", "messages/s", 1),
+            ("peak memory of an agent", "peak_bytes", "MiB", MIB),
+        ]:
+            yield Figure(f"{kind}: {name}", run[field] / scale, unit, "volatile", volatile[field] / scale)
+        yield Figure(f"{kind}: pause for a checkpoint", run["pause_ms_median"], "ms")
+        yield Figure(f"{kind}: SIGKILL of a node to the first answer", run["recovery_seconds"], "s")
+
+
+def migration(args: argparse.Namespace) -> Figures:
+    report = bench(args, "migrate", "--moves", 10)
+    moves, drain = report["moves"], report["drain"]
+    steps = sum(moves[f"{step}_ms"] for step in ("capture", "transfer", "commit", "restore"))
+    yield Figure("Pause of a shard of 10,000 actors", moves["pause_ms"], "ms", "capture, transfer, commit and restore", steps)
+    yield Figure("Another set during moves", moves["others_during_per_second"], "messages/s", "between moves", moves["others_between_per_second"])
+    yield Figure("Drain of 1 GiB", drain["bytes"] / drain["seconds"] / MIB, "MiB/s", "bare QUIC", report["quic_bytes_per_second"] / MIB)
+    yield Figure("Peak memory of the source", drain["source_peak_bytes"] / MIB, "MiB", "before the drain", drain["source_before_bytes"] / MIB)
+
+
+def against_its_baseline(row: dict[str, Any], name: str, baseline: str) -> Figure:
+    return Figure(name, row["rows_per_second"], "rows/s", baseline, row["rows_per_second"] / row["times_baseline"])
+
+
+def files(args: argparse.Namespace) -> Figures:
+    rows = by("operation", bench(args, "files"))
+    for verb, baseline in [("load", "client tells"), ("export", "asking each key")]:
+        for extension, name in [("csv", "CSV"), ("jsonl", "JSON Lines"), ("parquet", "Parquet")]:
+            yield against_its_baseline(rows[f"{verb} {extension}"], f"`{verb}`, {name}", baseline)
+        peaks = (rows[f"{verb} parquet"][field] / MIB for field in ("peak_bytes", "peak_bytes_at_a_tenth"))
+        yield Figure(f"Peak memory of `{verb}`, Parquet", next(peaks), "MiB", "a tenth of the rows", next(peaks))
+
+
+def pipelines(args: argparse.Namespace) -> Figures:
+    flight = by("operation", bench(args, "flight")["rows"])
+    yield against_its_baseline(flight["Flight DoPut"], "Flight `DoPut`", "`tell_columns`")
+    yield against_its_baseline(flight["Flight DoGet"], "Flight `DoGet`", "the client's `export`")
+    small, large = json.loads(subprocess.check_output([args.bench_kafka, "--json"]))
+    for row in (small, large):
+        yield Figure(f"Kafka source, {row['records']:,} records", row["per_second"], "records/s", "bare consumer", row["bare_per_second"])
+    yield Figure("Its peak memory", large["peak_kib"] / 1024, "MiB", "a tenth of the records", small["peak_kib"] / 1024)
+    for row in bench(args, "topics", "--duration", "5s"):
+        name = f"A durable topic that gets one message in {row['one_in']}"
+        yield Figure(name, row["durable"]["tells_per_second"], "tells/s", "live topic", row["baseline_tells_per_second"])
+
+
+def tenants(args: argparse.Namespace) -> Figures:
+    rows = by("name", bench(args, "tenants", "--rounds", 3, "--duration", "2s"))
+    for row, name, unit, baseline in [
+        ("checks: tells/s of a client", "Client tells in a tenant", "messages/s", "no tenants"),
+        ("checks: tells/s of handlers", "Actor to actor in a tenant", "messages/s", "no tenants"),
+        ("neighbour: tells/s", "Tells beside a tenant that offers ten times its limit", "messages/s", "alone"),
+        ("neighbour: p99 of an ask, us", "Time of an ask beside it, p99", "µs", "alone"),
+    ]:
+        yield Figure(name, rows[row]["measured"], unit, baseline, rows[row]["baseline"])
+
+
+def tracing(args: argparse.Namespace) -> Figures:
+    def rates() -> dict[Any, dict[str, Any]]:
+        return by("row", bench(args, "cluster", "--rows", "tells,batched-asks,bank", "--duration", "2s")["rows"])
+
+    untraced = rates()
+    # This process ends with the section.
+    os.environ["RINGFLEET_TRACE_ONE_IN"] = "10000"
+    traced = rates()
+    for row, name in [("tells", "Client tells"), ("batched-asks", "`ask_many`"), ("bank", "Actor to actor")]:
+        yield Figure(name, traced[row]["per_second"], "messages/s", "untraced", untraced[row]["per_second"])
+
+
+SECTIONS: dict[str, Callable[[argparse.Namespace], Figures]] = {
+    section.__name__: section
+    for section in (applications, simulations, scoring, peers, cluster, durability, migration, files, pipelines, tenants, tracing)
+}

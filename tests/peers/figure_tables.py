@@ -1,0 +1,62 @@
+"""Figures with their baselines, and the Markdown tables that show their medians."""
+
+import re
+from dataclasses import dataclass
+from statistics import median
+
+MARKED_TABLE = re.compile(r"^(<!-- figures: ([\w-]+) -->\n)(?:.+\n)*", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Figure:
+    """One checked result of one run. The baseline has the same unit, and is from the same run."""
+
+    row: str
+    value: float
+    unit: str
+    baseline: str = ""
+    baseline_value: float | None = None
+
+
+Run = list[Figure]
+
+
+def rounded(value: float, digits: int) -> str:
+    """With so many significant digits, and thousands separators."""
+    scientific = f"{value:.{digits - 1}e}"
+    return f"{float(scientific):,.{max(0, digits - 1 - int(scientific.partition('e')[2]))}f}"
+
+
+def amount(value: float, unit: str) -> str:
+    return f"{rounded(value / 1e6, 3)} M {unit}" if value >= 1e6 else f"{rounded(value, 3)} {unit}"
+
+
+def ratio(value: float) -> str:
+    return rounded(value, 3 if 1 <= value < 2 else 2)
+
+
+def cells(figures: tuple[Figure, ...]) -> list[str]:
+    """One row, from its figure in each run. The ratio is the median of the runs' ratios."""
+    first = figures[0]
+    if any((figure.row, figure.baseline) != (first.row, first.baseline) for figure in figures):
+        raise ValueError(f"the runs differ in the row `{first.row}`")
+    ours = amount(median(figure.value for figure in figures), first.unit)
+    pairs = [(figure.value, figure.baseline_value) for figure in figures if figure.baseline_value]
+    if not pairs:
+        return [first.row, ours, "", ""]
+    ratios = [value / baseline for value, baseline in pairs]
+    spread = f" ({ratio(min(ratios))} to {ratio(max(ratios))})" if len(ratios) > 1 else ""
+    theirs = amount(median(baseline for _, baseline in pairs), first.unit)
+    return [first.row, ours, f"{first.baseline}: {theirs}", f"{ratio(median(ratios))}x{spread}"]
+
+
+def table(runs: list[Run]) -> str:
+    rows = [cells(figures) for figures in zip(*runs, strict=True)]
+    return "| | Ringfleet | Baseline | Ratio |\n|---|---|---|---|\n" + "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def filled(page: str, blocks: dict[str, str]) -> str:
+    """The page, with each block in place of the paragraph that starts with its marker."""
+    if unmatched := {name for _, name in MARKED_TABLE.findall(page)} ^ set(blocks):
+        raise ValueError(f"these sections lack a marker in the page, or a measurement: {', '.join(sorted(unmatched))}")
+    return MARKED_TABLE.sub(lambda match: match[1] + blocks[match[2]], page)

@@ -1,0 +1,92 @@
+"""Measures the CPU figures of docs/performance.md on one commit, then rewrites the page's tables and plots.
+
+Each run is saved in figures.json when it ends, so an interrupted script goes on where it stopped. Runs of another commit or machine
+are discarded. The page changes only when every section has all its runs.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import astuple
+from pathlib import Path
+from typing import Any
+
+import compare
+from figure_sections import SECTIONS
+from figure_tables import Figure, filled, table
+from workload import PeerError
+
+ROOT = Path(__file__).resolve().parents[2]
+RESULTS = Path(__file__).with_suffix(".json")
+PAGE = ROOT / "docs/performance.md"
+
+
+def git(*words: str) -> str:
+    return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()
+
+
+def build() -> tuple[str, str]:
+    """The commit's `ringfleet` with every feature, and the Kafka benchmark."""
+    if changed := git("status", "--porcelain", "--", "*.rs", "*.cu", "*.cuh", "*.toml", "*.lock"):
+        sys.exit(f"error: figures are those of a commit, but these files differ from it:\n{changed}")
+    targets = ["-p", "ringfleet", "-p", "ringfleet-tests", "--bin", "ringfleet", "--test", "bench-kafka"]
+    # The benchmark's crate links the simulator, which nothing here runs.
+    options = ["--features", "ringfleet-tests/pipeline", "--config", "profile.release.package.ringfleet-sim.opt-level=0"]
+    command = ["cargo", "build", "--release", *targets, *options, "--message-format=json-render-diagnostics"]
+    messages = map(json.loads, subprocess.check_output(command, cwd=ROOT).splitlines())
+    programs = {message["target"]["name"]: message["executable"] for message in messages if message.get("executable")}
+    return programs["ringfleet"], programs["bench-kafka"]
+
+
+def origin() -> dict[str, Any]:
+    names = [line.partition(":")[2].strip() for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")]
+    return {"commit": git("rev-parse", "--short", "HEAD"), "processor": next(iter(names), os.uname().machine), "cores": len(os.sched_getaffinity(0))}
+
+
+def measure(section: str, args: argparse.Namespace) -> list[Figure]:
+    return list(SECTIONS[section](args))
+
+
+def write_page(results: dict[str, Any], runs: int) -> None:
+    blocks = {name: table([[Figure(*row) for row in run] for run in saved[-runs:]]) for name, saved in results["sections"].items()}
+    method = "A release build of commit {commit}, on {cores} cores ({processor}).".format(**results["origin"])
+    blocks["origin"] = f"{method} Runs of each row: {runs}.\n"
+    PAGE.write_text(filled(PAGE.read_text(encoding="utf-8"), blocks), encoding="utf-8")
+    subprocess.run([sys.executable, ROOT / "docs/plots/draw.py"], check=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--runs", type=compare.positive, default=3, help="runs of each section (default: 3)")
+    parser.add_argument("--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), help="measure only these sections now")
+    options = parser.parse_args()
+    ringfleet, bench_kafka = build()
+    args = compare.arguments(["--ringfleet", ringfleet, "--events", "1000000"])
+    args.bench_kafka = bench_kafka
+    results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
+    if results.get("origin") != origin():
+        results = {"origin": origin(), "sections": {}}
+    saved = {name: results["sections"].setdefault(name, []) for name in SECTIONS}
+    # Round by round, so that a slow phase of the machine does not get all runs of one section.
+    for name in [name for run in range(options.runs) for name in options.only if len(saved[name]) <= run]:
+        print(f"{name}, run {len(saved[name]) + 1}", file=sys.stderr)
+        try:
+            # A process for each run, because Flink's JVM stays until its caller ends.
+            with ProcessPoolExecutor(1) as pool:
+                figures = pool.submit(measure, name, args).result()
+        except (PeerError, subprocess.CalledProcessError) as error:
+            sys.exit(f"error: {name}: {error}")
+        print(table([figures]), flush=True)
+        saved[name].append([astuple(figure) for figure in figures])
+        RESULTS.write_text(json.dumps(results, ensure_ascii=False).replace("], [", "],\n[") + "\n", encoding="utf-8")
+    if lacking := [name for name, runs in saved.items() if len(runs) < options.runs]:
+        print(f"the page is unchanged, because these sections lack runs: {', '.join(lacking)}", file=sys.stderr)
+    else:
+        write_page(results, options.runs)
+
+
+if __name__ == "__main__":
+    main()
