@@ -6,6 +6,8 @@ use std::time::Duration;
 use ringfleet_abi::{DeadLetters, DeadReason, SetId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::NodeView;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
+use ringfleet_proto::control::tenants::tenant_of;
 use ringfleet_proto::node::FlowReport;
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +80,8 @@ pub struct Overload {
     pub sets: BTreeMap<String, SetQueues>,
     /// Whether samples keep their payload. The HTTP port has no authentication.
     keep_payloads: bool,
+    /// Whether a view has had a set of another tenant than the default one. A row without a set may then count theirs (C11).
+    has_tenants: bool,
     /// The most in use since the heap was last trimmed, and when use was last near that.
     burst: (u64, Instant),
     dead: BTreeMap<(String, DeadReason), DeadLetterRow>,
@@ -111,6 +115,7 @@ impl Overload {
         self.peak_bytes = self.peak_bytes.max(report.peak_bytes);
         self.trim_after_burst(env);
         let sets = view.map_or(&[][..], |view| &view.sets);
+        self.meet(sets.iter().map(|set| &set.name[..]));
         let queues = |set: SetId| SetQueues {
             backlog: report.backlog.get(&set).copied().unwrap_or(0),
             backpressure: report.pressure.all || report.pressure.sets.contains_key(&set),
@@ -151,6 +156,10 @@ impl Overload {
         }
     }
 
+    fn meet<'a>(&mut self, mut sets: impl Iterator<Item = &'a str>) {
+        self.has_tenants = self.has_tenants || sets.any(|set| tenant_of(set) != TENANT_DEFAULT);
+    }
+
     /// Returns the row's new count.
     fn record(&mut self, set: &str, letters: &DeadLetters, time_ms: u64) -> u64 {
         let mut key = (set.to_owned(), letters.reason);
@@ -159,7 +168,7 @@ impl Overload {
         }
         let row = self.dead.entry(key).or_insert_with_key(|(set, reason)| row(set, *reason, 0));
         row.count = row.count.saturating_add(letters.count);
-        if (letters.kind, letters.hlc) != (0, 0) {
+        if (letters.kind, letters.hlc) != (0, 0) && !(self.has_tenants && row.set == NO_SET) {
             let payload = letters.payload.get(..letters.len.into()).filter(|_| self.keep_payloads).map(<[u8]>::to_vec);
             let (key, key_hex) = (letters.key, format!("{:#018x}", letters.key));
             row.samples.push_front(DeadLetterSample { key, key_hex, kind: letters.kind, time_ms, payload });
@@ -202,4 +211,25 @@ pub(crate) fn dead_letters(snapshot: &Snapshot) -> Vec<DeadLetterRow> {
         row(NO_SET, reason, known.fold(counted, u64::saturating_sub))
     });
     dead.values().cloned().chain(unattributed).filter(|row| row.count > 0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::Envelope;
+
+    use super::*;
+
+    #[test]
+    fn the_public_row_without_a_set_keeps_no_samples_once_there_are_tenants() {
+        let sample = Envelope { kind: 1, hlc: 1, ..bytemuck::Zeroable::zeroed() };
+        let (mut overload, letters) = (Overload::new(0, true), DeadLetters::of(&sample, DeadReason::NoSuchSet, 1));
+        let mut samples_after = |view: &str, set: &str| {
+            overload.meet([view].into_iter());
+            overload.record(set, &letters, 0);
+            overload.dead[&(set.to_owned(), letters.reason)].samples.len()
+        };
+        assert_eq!(samples_after("counter", NO_SET), 1);
+        assert_eq!(samples_after("shop/counter", "shop/counter"), 1);
+        assert_eq!(samples_after("counter", NO_SET), 1, "the message may be for the tenant's deleted set");
+    }
 }

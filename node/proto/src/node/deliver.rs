@@ -22,8 +22,8 @@ use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
-    DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, Hlc, LostReason, NodeId, ShardId, Verdict, VerdictBody,
-    WorkerIndex,
+    DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, Hlc, LostReason, NodeId, SetId, ShardId, Verdict,
+    VerdictBody, WorkerIndex,
 };
 use ringfleet_runs::Part;
 
@@ -189,7 +189,7 @@ impl NodeProto {
                     next += 1;
                     good = 0;
                     if let What::Dead(reason) = what {
-                        self.tell_dead(now, &envelope, reason, keeper.forbids(&envelope));
+                        self.tell_dead(now, shard.set, &envelope, reason, keeper.forbids(&envelope));
                     }
                 }
             }
@@ -233,8 +233,9 @@ impl NodeProto {
     }
 
     /// Tells a client that its message is not one.
-    fn tell_dead(&mut self, now: Now, envelope: &Envelope, reason: DeadReason, is_forbidden: bool) {
-        self.dead_letters.note(DeadLetters::of(envelope, reason, 1));
+    fn tell_dead(&mut self, now: Now, set: SetId, envelope: &Envelope, reason: DeadReason, is_forbidden: bool) {
+        // C11: only the run's set has been checked. The envelope may name a set of another tenant.
+        self.dead_letters.note(DeadLetters { set, ..DeadLetters::of(envelope, reason, 1) });
         if envelope.from_client() && !envelope.is_continuation() {
             let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { 0 };
             let fault = if is_forbidden { FAULT_NOT_ALLOWED } else { fault };

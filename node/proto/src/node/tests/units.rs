@@ -211,6 +211,8 @@ fn what_no_actor_may_get_is_dead_lettered_in_its_turn() {
     let acks = rig.answers(at_ms(2));
     let all = Answer::Ack { shard: shard(), generation: 1, accepted_through: 8, handled_through: 8 };
     assert_eq!(acks.last(), Some(&all));
+    let sets: Vec<_> = rig.proto.take_flow_report().dead.iter().map(|letters| letters.set).collect();
+    assert_eq!(sets, [shard().set; 4], "a client cannot file dead letters under a set that it only names");
 }
 
 #[test]
