@@ -19,11 +19,15 @@ RF_FN u64 *span_tail_of(const Params &p, u32 me) { return reinterpret_cast<u64 *
 // Whether a message to a set that set_of() has returned may need a record.
 RF_FN bool may_record(const Shared &s, const SetEntry &set, u32 bits) { return ((bits | s.set_traced[(u32)(&set - s.sets)]) & TRACE_BIT) != 0; }
 
+// Acquire: the host's copy of what lies before this position had ended when it wrote it.
+RF_FN u32 span_head_of(const Params &p, u32 me) { return load_acquire_system(reinterpret_cast<const u32 *>(span_tail_of(p, WORKERS)) + me); }
+
 // One thread, when a kernel starts.
 RF_FN void start_spans(const Params &p, Shared &s, u32 me) {
     const u64 told = load_relaxed(span_tail_of(p, me));
     s.span_ring = p.span_rings + me * p.span_ring_bytes;
-    s.span_tail = s.span_head = (u32)told;
+    s.span_tail = (u32)told;
+    s.span_head = span_head_of(p, me);
     s.spans_lost = (u32)(told >> 32);
 }
 
@@ -35,10 +39,12 @@ RF_SLOW void publish_spans(const Params &p, Shared &s, u32 me) {
         fence_system();
         store_system(span_tail_of(p, me), tail);
     }
-    // Acquire: the host's copy of what lies before this position had ended when it wrote it.
-    s.span_head = load_acquire_system(reinterpret_cast<const u32 *>(span_tail_of(p, WORKERS)) + me);
+    s.span_head = span_head_of(p, me);
+    const bool is_filling = s.span_tail - s.span_head > p.span_ring_bytes / 4;
+    // Else the next record would find the ring as full as it is now, however long ago the host has emptied it.
+    if (is_filling) s.chores_ns = min(s.chores_ns, s.now_ns + SPANS_WAIT_NS);
     // C9: a worker that keeps provenance takes no batch while the host is behind, and looks again in each round.
-    s.spans_behind = s.keeps_spans != 0 && s.span_tail - s.span_head > p.span_ring_bytes / 4;
+    s.spans_behind = s.keeps_spans != 0 && is_filling;
     if (s.spans_behind) s.chores_ns = 0;
 }
 

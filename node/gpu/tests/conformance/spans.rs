@@ -184,6 +184,12 @@ fn records_that_nobody_takes_are_counted_as_lost_but_those_of_provenance_wait() 
         let (bytes, lost) = rig.spans(set);
         assert!(lost > 0 && SpanRecord::all(&bytes).count() as u64 + lost == 4 * left, "{lost} lost");
 
+        rig.push(&streams);
+        rig.counts("untraced streams", |total| total.handled == 2 * left * (1 + STREAM_SLOTS));
+        rig.push(&traced(set.tell(3, &blob)));
+        rig.counts("a traced message", |total| total.handled == 2 * left * (1 + STREAM_SLOTS) + 16);
+        assert_eq!(records(&rig.spans(set)).len(), 1, "the buffer has room again");
+
         rig.probe(set, None, true);
         rig.takes_statuses = false;
         rig.push(&streams);
@@ -195,7 +201,7 @@ fn records_that_nobody_takes_are_counted_as_lost_but_those_of_provenance_wait() 
         });
         rig.takes_statuses = true;
         rig.push(&set.tell(3, &blob));
-        rig.counts("the streams", |total| total.handled == 2 * left * (1 + STREAM_SLOTS) + 16);
+        rig.counts("the streams", |total| total.handled == 3 * left * (1 + STREAM_SLOTS) + 32);
         assert_eq!(records(&rig.spans(set)).len() as u64, 4 * left + 1);
     }
 }
