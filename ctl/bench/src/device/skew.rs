@@ -49,7 +49,7 @@ fn measure(rig: &mut Rig, plan: &Plan, actors: u64, work: Work, zipf: bool) -> R
     let chains = (plan.in_flight / (ADDS_PER_STEP + 1)).clamp(1, chains_max) as u32;
     let before = rig.deploy(name, actors)?;
     tell(rig, &Open { accounts: actors })?;
-    rig.settled_after(&before, actors)?;
+    let opened = rig.settled_after(&before, actors)?;
 
     let (began_ns, until_ms) = (rig.now_ns(), rig.clock.wall_ms() + plan.millis);
     let mut chain = Start::new(actors as u32, chains, u32::MAX, zipf).chain;
@@ -70,7 +70,7 @@ fn measure(rig: &mut Rig, plan: &Plan, actors: u64, work: Work, zipf: bool) -> R
     let ((first, first_ns), (last, last_ns)) = (look_at(plan.millis / 4), look_at(plan.millis * 9 / 10));
     let mut per_second = (last - first) as f64 * 1e9 / (last_ns - first_ns) as f64;
     rig.until("the end of the chains", LIMIT_NS + plan.millis * 1_000_000, |rig| rig.clock.wall_ms() > until_ms)?;
-    let ended = rig.settled()?;
+    let ended = rig.settled_after(&opened, 1)?;
 
     tell(rig, &Audit { accounts: actors })?;
     rig.settled_after(&ended, 2 * actors - 1)?;
