@@ -472,7 +472,7 @@ impl Agent {
                     });
                     self.returns.lose(known_as, closed.device);
                 }
-                DeviceEvent::Status(status) if self.spans.handle_status(members, status, now) => {}
+                DeviceEvent::Status(status) if self.spans.handle_status(members, status, now, &mut self.proto) => {}
                 DeviceEvent::Status(status) if self.tables.handle_status(device, status) => {}
                 DeviceEvent::Status(status)
                     if self.storage.as_mut().is_some_and(|it| it.handle_status(device, pump.images(), status)) => {}

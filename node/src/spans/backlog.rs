@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ringfleet_abi::span::SpanRecord;
 use ringfleet_abi::{Hlc, SetId};
 use ringfleet_proto::control::NodeView;
+use ringfleet_proto::control::durability::GroupView;
 use ringfleet_store::PROVENANCE_SPREAD_MS;
 
 /// A segment ends at this size.
@@ -35,6 +36,13 @@ pub(super) struct Segment {
     last_ms: u64,
 }
 
+impl Segment {
+    /// The recovery group of its set.
+    pub(super) fn group(&self) -> Option<&GroupView> {
+        self.view.groups.iter().find(|group| group.sets.contains(&self.set.0))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     open: BTreeMap<SetId, Segment>,
@@ -52,6 +60,13 @@ impl Backlog {
 
     pub(super) fn is_congested(&self) -> bool {
         self.bytes > CONGESTED_BYTES
+    }
+
+    /// The number of a recovery group's newest segment, or 0.
+    pub(super) fn newest_of(&self, group: &str) -> u64 {
+        let segments = self.open.values().chain(self.sealed.iter().map(|segment| &**segment));
+        let own = segments.filter(|segment| segment.group().is_some_and(|it| it.name == group));
+        own.map(|segment| segment.number).max().unwrap_or(0)
     }
 
     /// Returns false if there is no room.

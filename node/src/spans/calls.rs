@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfleet_abi::span::WATCHES_MAX;
@@ -134,8 +133,7 @@ impl SpanCalls {
     fn watch(&self, actor: ActorId, cursor: Option<u64>) -> SpanReply {
         let shared = &self.keeper.shared;
         let batch = shared.spans.lock().watches.poll(actor, cursor, shared.env.now());
-        shared.spans.is_stale.store(true, Ordering::Relaxed);
-        self.keeper.agent.notify_one();
+        self.keeper.wake_collector();
         batch.ok_or_else(|| refused(format!("it watches {WATCHES_MAX} other actors, which is the most")))
     }
 

@@ -89,6 +89,8 @@ impl Collector {
         let has_store = self.keeper.as_ref().is_some_and(|keeper| keeper.uploads.stores.is_some());
         self.keep_ms =
             self.provenance.borrow().iter().filter(|_| has_store).map(|&(set, ms)| (SetId(set), ms)).collect();
+        // The clients of a set that keeps provenance no more need not wait.
+        self.shared.spans.is_stale.store(true, Ordering::Relaxed);
         let has_work = !self.keep_ms.is_empty() || self.shared.spans.lock().backlog.bytes() > 0;
         if let Some(keeper) = self.keeper.as_ref().filter(|_| has_work) {
             self.writer
@@ -114,13 +116,14 @@ impl Collector {
             self.wall_offset_ns = offset_ns;
         }
         let spans = &self.shared.spans;
-        // Relaxed: the lock orders what it announces.
         if self.watches_at <= at || spans.is_stale.load(Ordering::Relaxed) {
             let mut state = spans.lock();
-            spans.is_stale.store(false, Ordering::Relaxed);
+            // Acquire: the writer advances `stored` outside the lock, and then sets the flag.
+            spans.is_stale.swap(false, Ordering::Acquire);
             self.watches_at = state.watches.expire(at);
             let (watched, is_congested) = (state.watches.actors().collect(), state.backlog.is_congested());
             drop(state);
+            proto.handle_provenance_stored(*spans.stored.borrow());
             proto.hold_back(self.keep_ms.keys().copied().filter(|_| is_congested).collect());
             self.tell(Probes { kept: self.probes.kept.clone(), watched }, pumps);
         }
@@ -130,13 +133,12 @@ impl Collector {
         }
     }
 
-    /// One node does it for all: the oldest that has shards.
+    /// One node does it for all: the oldest that has shards with provenance. Without one, each node that has a store does.
     fn expire(&mut self) {
         let Some((keeper, view)) = self.keeper.as_ref().zip(self.view.as_ref()) else { return };
         let owners = view.shards.iter().filter(|shard| self.keep_ms.contains_key(&SetId(shard.set)));
         let owners = owners.map(|shard| shard.incarnation).filter(|incarnation| *incarnation != 0);
-        let oldest = owners.min().or_else(|| view.members.iter().map(|member| member.incarnation).min());
-        if oldest == Some(self.incarnation) {
+        if owners.min().is_none_or(|oldest| oldest == self.incarnation) {
             let keep_ms =
                 view.sets.iter().filter_map(|set| Some((set.name.clone(), *self.keep_ms.get(&set.set_id())?)));
             let task = keeper.clone().expire(keep_ms.collect());
@@ -145,11 +147,17 @@ impl Collector {
     }
 
     /// Returns whether the status was about spans. `first` is the device or the first member of the group, and `each` the workers of one.
-    pub(crate) fn handle_status(&mut self, (first, each): (DeviceIndex, u16), status: Status, now: Now) -> bool {
+    pub(crate) fn handle_status(
+        &mut self,
+        (first, each): (DeviceIndex, u16),
+        status: Status,
+        now: Now,
+        proto: &mut NodeProto,
+    ) -> bool {
         match status {
             Status::Spans(piece) => {
                 if let Some(records) = self.assemble(first, &piece) {
-                    self.sort(records, (first.0 + piece.worker.0 / each, piece.worker.0 % each), now);
+                    self.sort(records, (first.0 + piece.worker.0 / each, piece.worker.0 % each), now, proto);
                 }
             }
             Status::SpansLost { count } => {
@@ -172,7 +180,7 @@ impl Collector {
         if piece.is_last || records.len() > RECORDS_BYTES_MAX { self.partial.remove(&key) } else { None }
     }
 
-    fn sort(&mut self, mut records: Vec<u8>, (device, worker): (u16, u16), now: Now) {
+    fn sort(&mut self, mut records: Vec<u8>, (device, worker): (u16, u16), now: Now, proto: &mut NodeProto) {
         let mut at = 0;
         while let Some(SpanRecord { mut head, .. }) = SpanRecord::parse(&records[at..]) {
             (head.device, head.worker) = (device, worker);
@@ -205,6 +213,7 @@ impl Collector {
                 }
                 let has_room = state.backlog.add(&record, &Keeping { view, incarnation: self.incarnation, keep_ms });
                 *if has_room { &mut state.stats.kept } else { &mut state.stats.lost[1] } += 1;
+                proto.handle_provenance_opened(SetId(record.head.to_set), state.backlog.newest);
             }
         }
         spans.opened.send_if_modified(|opened| std::mem::replace(opened, state.backlog.newest) != state.backlog.newest);

@@ -81,7 +81,17 @@ impl Spans {
     /// Completes once the provenance that the node has now is in the store.
     pub(crate) async fn flush(&self) {
         let opened = *self.opened.borrow();
+        self.until_stored(opened).await;
+    }
+
+    /// The same for the sets of one recovery group.
+    pub(crate) async fn flush_group(&self, group: &str) {
+        let opened = self.lock().backlog.newest_of(group);
+        self.until_stored(opened).await;
+    }
+
+    async fn until_stored(&self, segment: u64) {
         // The sender is in `self`, so the wait cannot fail.
-        let _ = self.stored.subscribe().wait_for(|stored| *stored >= opened).await;
+        let _ = self.stored.subscribe().wait_for(|stored| *stored >= segment).await;
     }
 }

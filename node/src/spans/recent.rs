@@ -116,6 +116,8 @@ impl Recent {
         let ranges = causes.iter().filter(|it| it.first <= it.last);
         let found = ranges
             .flat_map(|it| self.by_cause.range((it.set, it.key, it.first, 0)..=(it.set, it.key, it.last, u64::MAX)));
+        // Causes that do not overlap stay below this. Others must not hold the lock for longer.
+        let found = found.take(BYTES_MAX / ENTRY_BYTES);
         let records = found.filter_map(|(.., cursor)| self.entries[(cursor - self.first) as usize].record());
         self.batch(records.filter(|record| is_readable(SetId(record.head.to_set))))
     }

@@ -54,18 +54,23 @@ impl Keeper {
                 let mut state = spans.lock();
                 state.backlog.forget(chunk.len());
                 state.stats.written_bytes += bytes as u64;
-                spans.is_stale.store(true, Ordering::Relaxed);
-                self.agent.notify_one();
+                self.wake_collector();
             }
             spans.stored.send_replace(newest);
+            self.wake_collector();
             env.sleep_until(began + INTERVAL).await;
         }
+    }
+
+    pub(super) fn wake_collector(&self) {
+        self.shared.spans.is_stale.store(true, Ordering::Release);
+        self.agent.notify_one();
     }
 
     /// Returns the bytes that were written.
     async fn store_until_done(&self, segments: &[Arc<Segment>], listed: &mut BTreeSet<(String, String)>) -> usize {
         let (keeper, segments) = (self.clone(), segments.to_vec());
-        let encode = move || Vec::from_iter(segments.iter().filter_map(|segment| keeper.encode(segment)));
+        let encode = move || Vec::from_iter(segments.into_iter().filter_map(|it| Some((keeper.encode(&it)?, it))));
         let encoded = self.shared.env.run_blocking(encode).await;
         let mut has_failed = false;
         while let Err(error) = self.store(&encoded, listed).await {
@@ -75,24 +80,36 @@ impl Keeper {
             }
             self.shared.env.sleep(RETRY_AFTER).await;
         }
-        encoded.iter().map(ProvenanceSegment::bytes).sum()
+        encoded.iter().map(|(encoded, _)| encoded.bytes()).sum()
+    }
+
+    /// The store that the segment's group has now, which may have moved since. A volatile set shares that of the tables.
+    fn store_of(&self, segment: &Segment) -> Result<Store, String> {
+        let of_group = || {
+            let (name, view) = (&segment.group()?.name, self.uploads.view.borrow().clone()?);
+            let group = view.groups.iter().find(|group| group.name == *name)?;
+            self.uploads.stores.as_ref()?.1.borrow().get(&group.store).cloned()
+        };
+        Ok(of_group().map_or_else(|| self.uploads.store(), Ok)?.without_retries())
     }
 
     async fn store(
         &self,
-        segments: &[ProvenanceSegment],
+        segments: &[(ProvenanceSegment, Arc<Segment>)],
         listed: &mut BTreeSet<(String, String)>,
     ) -> Result<(), String> {
-        // A group may have moved to another store meanwhile.
-        let store = self.uploads.store()?.without_retries();
-        let entry = |segment: &ProvenanceSegment| (store.id().to_owned(), segment.hour.clone());
-        let writes: Vec<_> =
-            segments.iter().map(|it| store.write_provenance(it, listed.contains(&entry(it)))).collect();
+        let stores = segments.iter().map(|(_, segment)| self.store_of(segment)).collect::<Result<Vec<_>, _>>()?;
+        let (mut writes, mut entries) = (Vec::new(), Vec::new());
+        for ((encoded, _), store) in segments.iter().zip(&stores) {
+            let entry = (store.id().to_owned(), encoded.hour.clone());
+            writes.push(store.write_provenance(encoded, listed.contains(&entry)));
+            entries.push(entry);
+        }
         try_join_all(writes).await.map_err(|error| error.to_string())?;
         if listed.len() > LISTED_MAX {
             listed.clear();
         }
-        listed.extend(segments.iter().map(entry));
+        listed.extend(entries);
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use crate::report::type_report;
 
 /// How long a failing request is repeated. Retrying spares the group another pause, but migrations wait meanwhile.
 const RETRY_FOR: Duration = Duration::from_secs(10);
-/// How long a part waits for the node's provenance before its checkpoint fails.
+/// How long a part waits for its group's provenance before its checkpoint fails.
 const PROVENANCE_WAIT: Duration = Duration::from_secs(30);
 
 /// What a group keeps between checkpoints.
@@ -84,9 +84,10 @@ impl Uploader {
             published::flush(context, checkpoint, Some(&store).filter(|_| is_moved)).await?;
         }
         // What the checkpoint commits to durable topics can be explained. A group that moves may be leaving a store that has failed.
-        let provenance = context.common.env.timeout(PROVENANCE_WAIT, context.common.shared.spans.flush());
+        let provenance = context.common.shared.spans.flush_group(&context.group);
+        let provenance = context.common.env.timeout(PROVENANCE_WAIT, provenance);
         if !is_moved && provenance.await.is_err() {
-            return Err(StoreError::Unusable("the node's provenance is not in the store".to_owned()));
+            return Err(StoreError::Unusable("the group's provenance is not in the store".to_owned()));
         }
         let progress =
             context.report(GroupEvent::Uploaded { checkpoint, part, time_ms, segment, is_quiet, is_moved }).await;

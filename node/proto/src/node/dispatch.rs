@@ -160,6 +160,18 @@ impl NodeProto {
         self.durable.handle_published(prefix, through);
     }
 
+    /// A set has provenance in a segment up to this one, which is not stored yet. Call it before the status that follows the records.
+    #[doc(hidden)]
+    pub fn handle_provenance_opened(&mut self, set: ringfleet_abi::SetId, segment: u64) {
+        self.durable.handle_provenance_opened(set, segment);
+    }
+
+    /// The node's segments of provenance up to this one are stored.
+    #[doc(hidden)]
+    pub fn handle_provenance_stored(&mut self, through: u64) {
+        self.durable.handle_provenance_stored(through);
+    }
+
     /// Sets the least time between the starts of two journal writes of a group.
     #[doc(hidden)]
     pub fn set_journal_interval(&mut self, interval: std::time::Duration) {

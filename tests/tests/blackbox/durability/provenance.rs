@@ -9,7 +9,7 @@ use ringfleet_tests::cluster::TestCluster;
 use serde_json::{Value, json};
 
 use super::traps::objects;
-use super::{ctl, host, printed, small, start_nodes};
+use super::{add_to_counters, ctl, host, printed, small, start_nodes};
 use crate::full_oracles::oracle_of;
 use crate::support::{BINARY, run};
 
@@ -127,6 +127,39 @@ fn an_alert_is_explained_by_its_input_code_and_tables_also_after_every_process_w
         ensure!(printed(&cluster, "explain txmon.v2.case 7", 3)?.contains("keeps no provenance"));
 
         a_chain_is_followed_through_the_sets_that_keep_provenance(&cluster).await
+    });
+}
+
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_unstored_provenance_keeps_its_shard_from_leaving_and_delays_no_other_group() {
+    run(async |env| {
+        let cluster = TestCluster::start(&env, BINARY, small).await?;
+        let spec = |group| format!("durability: snapshot, recovery: {{group: {group}, interval_ms: 3600000}}");
+        let (kept, other) = (spec("kept") + ", provenance: 1h", spec("other"));
+        declare(&cluster, &[("counter", &kept), ("nexmark.window", &other)], "")?;
+        printed(&cluster, "drain node n2", 0)?;
+        printed(&cluster, "uncordon n2", 0)?;
+        printed(&cluster, "rebalance nexmark.window", 0)?;
+        let obstacle = cluster.local.folder().join("store/provenance");
+        fs::write(&obstacle, "")?;
+        add_to_counters(&cluster).await?;
+
+        printed(&cluster, "checkpoint create other", 0)?;
+        let before = cluster.shards("counter").await?;
+        printed(&cluster, "move shard counter/0 --to n2 --no-wait", 0)?;
+        let has_stalled = async || Ok(cluster.last_logs().contains("or its provenance"));
+        cluster.until("the migration to stall", has_stalled).await?;
+        ensure!(cluster.shards("counter").await?[0].0 == before[0].0, "the shard has left");
+
+        fs::remove_file(obstacle)?;
+        let has_moved = async || {
+            ctl(&cluster, "move shard counter/0 --to n2")?;
+            Ok(cluster.shards("counter").await?[0].0 != before[0].0)
+        };
+        cluster.until("the move", has_moved).await?;
+        ensure!(!objects(&cluster, "provenance").is_empty() && add_to_counters(&cluster).await? == 40);
+        cluster.stop().await
     });
 }
 

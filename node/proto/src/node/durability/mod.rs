@@ -11,6 +11,7 @@ mod cut;
 mod journal;
 mod paused;
 mod producers;
+mod provenance;
 mod published;
 mod recovery;
 mod replies;
@@ -23,6 +24,7 @@ use ringfleet_abi::{DeviceIndex, Envelope, SetId, ShardId};
 use self::cut::{Cut, Upload};
 use self::journal::Journal;
 use self::paused::Paused;
+use self::provenance::Provenance;
 use self::published::{Outbox, Publishing};
 use self::recovery::Recovery;
 use self::replies::Unclaimed;
@@ -204,6 +206,7 @@ pub(super) struct Durable {
     last_actors: BTreeMap<ShardId, u32>,
     unclaimed: Unclaimed,
     publishing: Publishing,
+    provenance: Provenance,
     jobs: VecDeque<Job>,
     wake_ns: Option<u64>,
     /// The least time between the starts of two journal writes of a group.

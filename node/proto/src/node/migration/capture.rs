@@ -89,6 +89,7 @@ impl Migration {
         // C5: once the shard has left, no checkpoint waits for this node, and its loss rolls nothing back.
         if !self.is_target {
             self.published = cx.durable.flush_published(shard.set, cx.residence, cx.dictionaries);
+            self.provenance = cx.durable.provenance_mark(shard.set);
         }
         if !is_on(Mutant::MigrationLeavesMessages) {
             let select = |envelope: &Envelope| (cx.residence.sender(envelope) == Some(shard)).then_some(0);
@@ -107,7 +108,9 @@ impl Migration {
         if self.marks.len() < waiting {
             self.progress_ns = cx.now.mono_ns;
         }
-        let is_done = self.marks.is_empty() && cx.durable.has_stored(shard.set, self.published);
+        let is_done = self.marks.is_empty()
+            && cx.durable.has_stored(shard.set, self.published)
+            && cx.durable.has_stored_provenance(self.provenance);
         if !is_done && !self.view.phase.is_decided() {
             return None;
         }

@@ -136,6 +136,8 @@ struct Migration {
     marks: Vec<Mark>,
     /// The last segment of a durable topic that may have messages of the shard.
     published: u64,
+    /// The same for its provenance.
+    provenance: u64,
     /// Senders that were refused during the pause, with the generations of their channels.
     refused: BTreeMap<Source, u32>,
     /// The staging slot of a move between two members of a group.
@@ -171,6 +173,7 @@ impl Migration {
             in_custody: is_source,
             marks: Vec::new(),
             published: 0,
+            provenance: 0,
             refused: BTreeMap::new(),
             slot: None,
             upload: None,
@@ -259,7 +262,9 @@ impl Migration {
             _ if self.view.phase != MigrationPhase::Transferring || self.failed => return,
             Step::Serving => "the shard is not running or the target is unreachable",
             Step::Pausing(_) | Step::Flushing(_) => "the source's device did not drain its queues",
-            Step::Recalling if self.marks.is_empty() => "the store did not take what the shard has published",
+            Step::Recalling if self.marks.is_empty() => {
+                "the store did not take what the shard has published, or its provenance"
+            }
             Step::Recalling => "a receiver did not acknowledge the shard's messages",
             Step::Capturing => return,
             _ if self.upload.is_some() => "the target did not acknowledge the image",
