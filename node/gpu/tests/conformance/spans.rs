@@ -181,14 +181,15 @@ fn records_that_nobody_takes_are_counted_as_lost_but_those_of_provenance_wait() 
         rig.push(&traced(streams.clone()));
         rig.counts("the streams", |total| total.handled == left * (1 + STREAM_SLOTS));
         rig.takes_statuses = true;
-        let (bytes, lost) = rig.spans(set);
-        assert!(lost > 0 && SpanRecord::all(&bytes).count() as u64 + lost == 4 * left, "{lost} lost");
-
+        rig.until("the loss", |rig| rig.statuses.iter().any(|status| matches!(status, Status::SpansLost { .. })));
+        // No capture in between: it would tell the worker that the buffer has room again.
         rig.push(&streams);
         rig.counts("untraced streams", |total| total.handled == 2 * left * (1 + STREAM_SLOTS));
         rig.push(&traced(set.tell(3, &blob)));
         rig.counts("a traced message", |total| total.handled == 2 * left * (1 + STREAM_SLOTS) + 16);
-        assert_eq!(records(&rig.spans(set)).len(), 1, "the buffer has room again");
+        let (bytes, lost) = rig.spans(set);
+        assert!(lost > 0 && SpanRecord::all(&bytes).count() as u64 + lost == 4 * left + 1, "{lost} lost");
+        assert!(SpanRecord::all(&bytes).any(|record| words(record.payload) == blob.words), "the last record is lost");
 
         rig.probe(set, None, true);
         rig.takes_statuses = false;

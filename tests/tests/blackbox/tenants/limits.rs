@@ -1,5 +1,7 @@
 //! Quotas, rates and reserved nodes.
 
+use std::fs;
+
 use anyhow::{Result, ensure};
 use ringfleet::metrics::Metrics;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
@@ -94,6 +96,24 @@ async fn rates(cluster: &TestCluster, shop: &User<'_>, risk: &User<'_>) -> Resul
     Ok(())
 }
 
+/// Uses the gateway's certificate of `rates`.
+async fn oidc_rule(cluster: &TestCluster, shop: &User<'_>, risk: &User<'_>) -> Result<()> {
+    let key: Value = serde_json::from_str(include_str!("../../../fixtures/oidc/key.json"))?;
+    let settings = json!({
+        "issuer": "https://id.example.com", "audience": "ringfleet", "keys": "keys.json", "claim": "groups",
+        "rules": [{ "value": "admins", "role": "client", "tenant": "risk" }],
+    });
+    fs::write(cluster.local.folder().join("keys.json"), json!({ "keys": [key] }).to_string())?;
+    fs::write(cluster.local.folder().join("oidc.yaml"), settings.to_string())?;
+    let gateway =
+        Gateway::start_as(cluster, "gateway --config gateway.config --context operator", "--oidc oidc.yaml").await?;
+    let add = gateway.post("/v1/sets/counter/actors/3/tell/Add", json!({ "amount": 7001 }));
+    ok(add.bearer_auth(include_str!("../../../fixtures/oidc/token.txt").trim())).await?;
+    risk.says("ask counter 3 Read", 0, "7001").await?;
+    ensure!(!shop.says("ask counter 3 Read", 0, "").await?.contains("7001"));
+    Ok(())
+}
+
 async fn reserved_nodes(cluster: &TestCluster, shop: &User<'_>, risk: &User<'_>) -> Result<()> {
     says(cluster, "tenant apply shop --nodes n2", 0, "").await?;
     says(cluster, "tenant apply risk --nodes n2", 3, "reserved for tenant `shop`").await?;
@@ -114,6 +134,7 @@ fn a_tenant_keeps_to_its_quotas_its_rate_and_its_nodes_and_loses_nothing() {
         let (shop, risk) = (User::operator(&cluster, "shop").await?, User::operator(&cluster, "risk").await?);
         quotas(&cluster, &shop).await?;
         rates(&cluster, &shop, &risk).await?;
+        oidc_rule(&cluster, &shop, &risk).await?;
         reserved_nodes(&cluster, &shop, &risk).await
     });
 }
