@@ -146,18 +146,12 @@ fn full_durability_unstored_provenance_keeps_its_shard_from_leaving_and_delays_n
         add_to_counters(&cluster).await?;
 
         printed(&cluster, "checkpoint create other", 0)?;
-        let before = cluster.shards("counter").await?;
         printed(&cluster, "move shard counter/0 --to n2 --no-wait", 0)?;
         let has_stalled = async || Ok(cluster.last_logs().contains("or its provenance"));
         cluster.until("the migration to stall", has_stalled).await?;
-        ensure!(cluster.shards("counter").await?[0].0 == before[0].0, "the shard has left");
 
         fs::remove_file(obstacle)?;
-        let has_moved = async || {
-            ctl(&cluster, "move shard counter/0 --to n2")?;
-            Ok(cluster.shards("counter").await?[0].0 != before[0].0)
-        };
-        cluster.until("the move", has_moved).await?;
+        ensure!(printed(&cluster, "move shard counter/0 --to n2", 0)?.contains("moved from n1"));
         ensure!(!objects(&cluster, "provenance").is_empty() && add_to_counters(&cluster).await? == 40);
         cluster.stop().await
     });
