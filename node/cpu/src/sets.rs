@@ -141,8 +141,6 @@ pub(crate) struct SetTable {
     tags: Vec<(u32, u16, u16)>,
     /// Those that have come ahead of their sets.
     borders: BTreeMap<SetId, Border>,
-    /// Whether some set is not of the tenant `default`.
-    pub(crate) has_tenants: bool,
     max_sends: u32,
     /// The shards of the largest set.
     pub(crate) shards_most: usize,
@@ -180,6 +178,13 @@ impl SetTable {
     pub(crate) fn holds(&self, envelope: &Envelope) -> bool {
         let route = |entry: &SetEntry| Some(entry.routes[entry.map.shard_of(envelope.to_key)?.0 as usize]);
         self.get(envelope.to_set).and_then(route) == Some(LANE_HOLD)
+    }
+
+    /// C11: a `ReplyTo` is plain data, so a reply leaves its tenant only for the sender of the message that was `handled`.
+    /// The agent checks those for clients.
+    #[inline]
+    pub(crate) fn is_forbidden(&self, reply: &Envelope, tenant: u16, handled: &Envelope) -> bool {
+        self.get(reply.to_set).is_some_and(|entry| entry.border.tenant != tenant) && reply.to() != handled.from()
     }
 
     /// C11: the set that a tenant's handlers name by this tag.
@@ -300,7 +305,6 @@ impl SetTable {
         // A handling that fails sends nothing but its escalation.
         let sends = |entry: &SetEntry| Some(entry.ty?.max_sends.max(u32::from(entry.restart.parent != 0)));
         self.max_sends = self.entries.iter().flatten().filter_map(|entry| sends(entry)).max().unwrap_or(0);
-        self.has_tenants = self.entries.iter().flatten().any(|entry| entry.border.tenant != 0);
         let known: usize = self.entries.iter().flatten().map(|entry| 1 + entry.border.guests().count()).sum();
         let size = (known * 2 + 1).next_power_of_two();
         self.tags = vec![(0, 0, 0); size];

@@ -6,7 +6,7 @@ use std::slice;
 use std::sync::atomic::Ordering;
 
 use ringfleet_abi::envelope::FLAGS_SHIFT;
-use ringfleet_abi::limits::BROADCAST_SLOTS_MAX;
+use ringfleet_abi::limits::{BROADCAST_SLOTS_MAX, SET_SHARDS_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{
     Combiner, Consumer, DeadReason, Draws, Envelope, Failure, Flags, Hlc, RestartMode, SetId, Verdict,
@@ -417,7 +417,8 @@ impl Core {
             return fault != Fault::BadMessage || envelope.is_child_failed();
         }
         let (sends, slots) = (self.sends.len(), self.sends.slots());
-        if sends > 0
+        const { assert!(SET_SHARDS_MAX as usize <= BROADCAST_SLOTS_MAX, "the copies of one slot always fit") };
+        if slots > 1
             && slots * self.sets.shards_most > BROADCAST_SLOTS_MAX
             && self.broadcast_slots() > BROADCAST_SLOTS_MAX
         {
@@ -441,15 +442,15 @@ impl Core {
         self.out.counters.handled += slots_of(envelope);
         if sends > 0 {
             self.out.counters.sent += slots as u64;
-            if self.sets.has_tenants {
-                self.confine_replies(envelope);
-            }
             if ty.width != Width::Lane {
-                self.send_all_of_wide(slot);
+                self.send_all_of_wide(envelope, slot);
             } else if self.sends.has_combiners() || !self.out.combined.is_empty() {
-                self.send_combining(slot, 0..slots);
+                self.send_combining(envelope, slot, 0..slots);
+            } else if slots == 1 {
+                // The constant range removes the loop.
+                self.send_slots::<false>(envelope, slot, 0..1);
             } else {
-                self.send_slots::<false>(slot, 0..slots);
+                self.send_slots::<false>(envelope, slot, 0..slots);
             }
         }
         if origin != Origin::Ring && envelope.flags().has(Flags::ASK) && envelope.from_client() && !replied {
@@ -459,21 +460,6 @@ impl Core {
             self.remove(envelope, slot);
         }
         true
-    }
-
-    /// C11: a `ReplyTo` is plain data, so a reply leaves its tenant only for the sender of the message that was `handled`.
-    /// The agent checks those for clients.
-    #[inline(never)]
-    fn confine_replies(&mut self, handled: &Envelope) {
-        let (targets, envelopes) = self.sends.parts_mut();
-        for (target, reply) in targets.iter().zip(envelopes) {
-            if matches!(target, Target::Set(_))
-                && self.sets.get(reply.to_set).is_some_and(|entry| entry.border.tenant != self.tenant)
-                && reply.to() != handled.from()
-            {
-                reply.to_set = SetId::NONE.0;
-            }
-        }
     }
 
     /// A wide actor's handler has returned.
@@ -489,21 +475,22 @@ impl Core {
 
     /// Out of line, so that programs without combiners keep a short loop.
     #[inline(never)]
-    fn send_combining(&mut self, slot: SlotRef, slots: Range<usize>) {
-        self.send_slots::<true>(slot, slots);
+    fn send_combining(&mut self, handled: &Envelope, slot: SlotRef, slots: Range<usize>) {
+        self.send_slots::<true>(handled, slot, slots);
     }
 
     /// Routes each bulk message once, and not slot by slot.
     #[inline(never)]
-    fn send_all_of_wide(&mut self, slot: SlotRef) {
+    fn send_all_of_wide(&mut self, handled: &Envelope, slot: SlotRef) {
         let mut at = 0;
         while at < self.sends.slots() {
             let (targets, envelopes) = self.sends.parts_mut();
             let end = at + slots_of(&envelopes[at]) as usize;
             if !envelopes[at].is_bulk()
+                || matches!(targets[at], Target::Set(_)) && self.sets.is_forbidden(&envelopes[at], self.tenant, handled)
                 || !self.out.send_bulk(&self.sets, (targets[at], self.tenant), &mut envelopes[at..end])
             {
-                self.send_combining(slot, at..end);
+                self.send_combining(handled, slot, at..end);
             }
             at = end;
         }
@@ -511,7 +498,7 @@ impl Core {
 
     /// Hands on these slots of what a successful handling sent, in order. `COMBINING`: some of it may merge, or messages are buffered for merging.
     #[inline(always)]
-    fn send_slots<const COMBINING: bool>(&mut self, slot: SlotRef, slots: Range<usize>) {
+    fn send_slots<const COMBINING: bool>(&mut self, handled: &Envelope, slot: SlotRef, slots: Range<usize>) {
         let (targets, envelopes, combiners) = self.sends.parts_with_combiners();
         let mut combiners = combiners.iter().skip_while(|(of, _)| *of < slots.start).peekable();
         for (at, (target, envelope)) in
@@ -534,7 +521,11 @@ impl Core {
                     }
                     None => self.out.dead(envelope, DeadReason::NoSuchSet),
                 },
-                Target::Set(_) if envelope.to_set == SetId::NONE.0 => self.out.dead(envelope, DeadReason::NoReplyTo),
+                Target::Set(set) if set == SetId::NONE || self.sets.is_forbidden(envelope, self.tenant, handled) => {
+                    // The other tenant must not see the dead letter either.
+                    envelope.to_set = SetId::NONE.0;
+                    self.out.dead(envelope, DeadReason::NoReplyTo);
+                }
                 Target::Set(_) if COMBINING => self.out.combine(&self.sets, envelope, combiner),
                 Target::Set(_) => self.out.send(&self.sets, envelope),
                 Target::Timer { delay_ms } => {
