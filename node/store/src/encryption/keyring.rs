@@ -88,8 +88,9 @@ impl Keyring {
         if bytes.contains(&0) {
             return Err("it is binary or UTF-16; expected UTF-8 text with keys in hex".to_owned());
         }
-        let (text, mut keyring) = (String::from_utf8_lossy(bytes), Self { keys: Vec::new(), allows_plaintext: false });
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
+        let mut keyring = Self { keys: Vec::new(), allows_plaintext: false };
+        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').split(['\n', '\r'])) {
             match line.split('#').next().unwrap_or_default().trim() {
                 "" => {}
                 PLAINTEXT => keyring.allows_plaintext = true,

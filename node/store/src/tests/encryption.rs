@@ -251,6 +251,15 @@ fn a_rewrite_leaves_and_counts_what_it_cannot_decrypt() {
 }
 
 #[test]
+fn a_comment_in_a_key_file_ends_at_any_line_break() {
+    for end in ["\n", "\r\n", "\r"] {
+        let text = format!("{OLD} # old{end}{NEW}{end}");
+        assert_eq!(Keyring::parse(text.as_bytes()).unwrap().ids(), [id(OLD), id(NEW)], "{end:?}");
+        assert!(Keyring::parse((text + "x").as_bytes()).is_err_and(|error| error.starts_with("line 3")));
+    }
+}
+
+#[test]
 fn a_key_file_that_breaks_leaves_the_keys_as_they_were() {
     Rig::run(async |rig| {
         let store = rig.open(&[OLD]).await;
