@@ -54,12 +54,16 @@ for i in 1 2 3; do
         --devices process:cpu:1 --metrics-detail device --store store
 done
 token="token-0123456789abcdefghijk"
-echo "tokens: [{name: test, role: client, token: $token, messages_per_second: 1000}]" >tokens.yaml
+cat >tokens.yaml <<END
+tokens:
+  - {name: test, role: client, token: $token, messages_per_second: 1000}
+  - {name: shop, role: client, token: shop-$token, tenant: shop}
+END
 "$ringfleet" --config context.yaml --context test gateway --tokens tokens.yaml --listen "$net.7:7480" --http "$net.7:7401" 2>gateway.log &
 pids+=($!)
 echo "      - {targets: ['$net.7:7401'], labels: {instance: gateway}}" >>prometheus.yaml
 cat >connector.yaml <<END
-{apiVersion: ringfleet.io/v1alpha1, kind: Connector, metadata: {name: files}, spec: {sink: {topic: txmon.alerts, to: {parquet: {}}}}}
+{apiVersion: ringfleet.io/v1alpha1, kind: Connector, metadata: {name: files}, spec: {sink: {topic: nexmark.q4, to: {parquet: {}}}}}
 END
 "$ringfleet" --config context.yaml --context test connector run -f connector.yaml --store store --http "$net.8:7401" 2>connector.log &
 pids+=($!)
@@ -68,11 +72,14 @@ prometheus --config.file prometheus.yaml --storage.tsdb.path data --web.listen-a
 pids+=($!)
 eventually prints 3 nodes_alive
 ctl credential limit operator/me --messages-per-second 100000000
+eventually ctl tenant apply shop --sets 2 --messages-per-second 1000
 ctl apply -f "$here/../tests/sets.yaml"
 ctl apply -f - <<END
 {apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: durable}, spec: {type: counter, shards: 6, durability: journal}}
 ---
 {apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: txmon.v2.account}, spec: {type: txmon.v2.account, shards: 3}}
+---
+{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: counter}, spec: {type: counter, shards: 3, tenant: shop}}
 ---
 {apiVersion: ringfleet.io/v1alpha1, kind: Topic, metadata: {name: nexmark.q4}}
 END
@@ -86,7 +93,9 @@ pids+=($!)
 for node in n1 n2 n3; do
     for key in {1..20}; do
         ctl ask counter "$key" Read >/dev/null
-        curl --silent --show-error --noproxy '*' --oauth2-bearer "$token" "$net.7:7480/v1/sets/counter/actors/$key" >/dev/null
+        for bearer in "$token" "shop-$token"; do
+            curl --silent --show-error --noproxy '*' --oauth2-bearer "$bearer" "$net.7:7480/v1/sets/counter/actors/$key" >/dev/null
+        done
         sleep 0.5
     done
     ctl drain node "$node"
@@ -96,4 +105,4 @@ done
 wait "${pids[-1]}"
 
 step "queries"
-python3 "$here/verify.py" "http://$net.1:9090" --gateway --connectors
+python3 "$here/verify.py" "http://$net.1:9090" --gateway --connectors --tenants

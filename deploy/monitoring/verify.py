@@ -43,10 +43,17 @@ def main() -> int:
     parser.add_argument("--job", default="ringfleet")
     parser.add_argument("--gateway", action="store_true", help="also check the queries about gateways")
     parser.add_argument("--connectors", action="store_true", help="also check the queries about connectors")
+    parser.add_argument("--tenants", action="store_true", help="also check the queries about tenants with quotas and rate limits")
     parser.add_argument("--gpus", action="store_true", help="also check the queries about GPUs")
     args = parser.parse_args()
     values = VARIABLES | {"$job": args.job}
-    optional = {"ringfleet_gateway_": args.gateway, "ringfleet_connector_": args.connectors, "ringfleet_gpu_": args.gpus}
+    optional = {
+        "ringfleet_gateway_": args.gateway,
+        "ringfleet_connector_": args.connectors,
+        "_tenant_": args.tenants,
+        "ringfleet_gpu_": args.gpus,
+        "ringfleet_profile_copy_": args.gpus,
+    }
     wanted = (text for text in expressions() if all(is_on or name not in text for name, is_on in optional.items()))
     queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in wanted})
     try:
