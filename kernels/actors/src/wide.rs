@@ -65,7 +65,7 @@ impl Swarm {
     }
 }
 
-/// The types of this module. They are not among [`crate::types`], whose start kernel could not have them.
+/// The types of this module. They are not among [`crate::types()`], whose start kernel could not have them.
 #[must_use]
 pub fn types() -> Vec<&'static TypeDescriptor> {
     types![Swarm]

@@ -1,5 +1,5 @@
 //! The kernel that a device process starts with. It has all lane types, so that none of their sets waits for the compiler
-//! ([`crate::code`]). Wide types are compiled when they are first used, so a program that has some starts as fast as one that has none.
+//! (the module `code`). Wide types are compiled when they are first used, so a program that has some starts as fast as one that has none.
 //!
 //! It is the first of these that loads: a [`prebuilt`] one, a fast-compile build of those types, and a kernel without types.
 
