@@ -122,8 +122,7 @@ impl Document<'_, '_> {
         if let Ok(tree) = &self.tree
             && !self.rewritten.is_empty()
         {
-            let mut text = String::new();
-            tree.write(&mut text, &mut 1);
+            let text = tree.to_yaml();
             let was_empty =
                 |cause: String| self.rewritten.iter().any(|key| cause.ends_with(&format!("missing field `{key}`")));
             match singleton_map_recursive::deserialize(Deserializer::from_str(&text)) {
@@ -188,6 +187,24 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok(Some(Sample { name: "1.10".into(), count: 3, peers: vec![] })), "{text}");
         }
+    }
+
+    #[test]
+    fn aliases_keep_their_value_beside_merge_keys_and_empty_values() {
+        let text =
+            "a: &a {name: &n x, count: 1, peers: &p [*n, y]}\nb: {<<: *a, count: 2}\nc: *a\n*n : {peers: *p, name: }\n";
+        let found: std::collections::BTreeMap<String, Sample> = single("f", text).unwrap().unwrap();
+        let sample = |name: &str, count| Sample { name: name.into(), count, peers: vec!["x".into(), "y".into()] };
+        let expected = [("a", sample("x", 1)), ("b", sample("x", 2)), ("c", sample("x", 1)), ("x", sample("", 0))];
+        assert_eq!(found, expected.map(|(key, sample)| (key.to_owned(), sample)).into());
+    }
+
+    #[test]
+    fn merge_keys_copy_a_limited_number_of_entries() {
+        let entries: String = (0..1024).map(|key| format!("{key}: 0,")).collect();
+        // The comment makes the file long enough for the limit on aliases.
+        let text = format!("#{}\n<<: [&m {{{entries}}}{}]\n", " ".repeat(1 << 17), ", *m".repeat(1024));
+        assert_eq!(read(&text), Err("f:2: merge keys copy more than 1048576 entries".into()));
     }
 
     #[test]

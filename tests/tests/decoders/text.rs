@@ -23,14 +23,24 @@ const SET: &str = "apiVersion: ringfleet.io/v1alpha1\nkind: ActorSet\nmetadata: 
 
 const ON_FAILURE: &str = "on_failure: { policy: restart, max_restarts: 3, window_ms: 60000, parent: a.c }";
 
+const ALIASES: &str =
+    "a: &a [x, x, x, x]\nb: &b [*a, *a, *a, *a]\nc: &c [*b, *b, *b, *b]\nd: &d [*c, *c, *c, *c]\nkind: [*d, *d]\n";
+
+#[test]
+fn an_empty_value_or_a_merge_key_does_not_expand_aliases() {
+    for rest in ["e:\n", "<<: {e: f}\n"] {
+        let text = format!("{ALIASES}{rest}");
+        let error = bounded(text.as_bytes(), 1024, || document::parse("sets.yaml", &text)).unwrap_err().to_string();
+        assert!(error.starts_with("sets.yaml:1: unknown field `a`"), "{error}");
+    }
+}
+
 #[test]
 fn actor_sets() {
-    let bomb =
-        "a: &a [x, x, x, x]\nb: &b [*a, *a, *a, *a]\nc: &c [*b, *b, *b, *b]\nd: &d [*c, *c, *c, *c]\nkind: [*d, *d]\n";
     let escalates = SET.replace("restart: restart", ON_FAILURE);
     let topic = "apiVersion: v\nkind: Topic\nmetadata: {name: a}\nspec: {retention: {age: 1h 30m, size: 1.5GiB}}\n";
     let seeds =
-        texts(&[SET, &escalates, &format!("# two\n---\n{SET}---\n{SET}"), bomb, "{[{[", "a: !!binary x", topic]);
+        texts(&[SET, &escalates, &format!("# two\n---\n{SET}---\n{SET}"), ALIASES, "{[{[", "a: !!binary x", topic]);
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
         let Ok(text) = std::str::from_utf8(&bytes) else { return };

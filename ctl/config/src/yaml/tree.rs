@@ -1,6 +1,6 @@
 //! Resolves merge keys and drops empty values, keeping each scalar's spelling and line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::rc::Rc;
 
@@ -10,6 +10,8 @@ use granit_parser::{Event, ParseResult, ScalarStyle, Tag};
 const DEPTH_MAX: usize = 64;
 /// Aliases may expand a file to this many times its size.
 const EXPANSION_MAX: usize = 64;
+/// The most entries that the merge keys of one file may copy. Aliases copy nothing.
+const MERGED_MAX: usize = 1 << 20;
 
 /// A line and what is wrong there.
 pub(super) type Fault = (usize, String);
@@ -47,35 +49,59 @@ impl Node {
         entries.iter().find(|[key, _]| key.text() == Some(name)).map(|[_, value]| &**value)
     }
 
-    /// Appends the node in flow style, on its original line. `line` is the line at which `out` ends.
-    pub(super) fn write(&self, out: &mut String, line: &mut usize) {
-        out.extend((*line..self.line).map(|_| '\n').chain([' ']));
-        *line = self.line.max(*line);
-        if let Some(tag) = &self.tag {
-            let _ = write!(out, "!<{tag}> ");
+    /// The node in flow style, with each part on its original line.
+    pub(super) fn to_yaml(self: &Rc<Self>) -> String {
+        let mut writer = Writer { out: String::new(), line: 1, anchors: BTreeMap::new() };
+        writer.write(self);
+        writer.out
+    }
+}
+
+/// Writes a shared node once and aliases for its other uses, so that aliases cost no memory when the text is parsed.
+struct Writer {
+    out: String,
+    /// The line at which `out` ends.
+    line: usize,
+    anchors: BTreeMap<*const Node, usize>,
+}
+
+impl Writer {
+    fn write(&mut self, node: &Rc<Node>) {
+        self.out.extend((self.line..node.line).map(|_| '\n').chain([' ']));
+        self.line = node.line.max(self.line);
+        if Rc::strong_count(node) > 1 {
+            let next = self.anchors.len();
+            let anchor = *self.anchors.entry(Rc::as_ptr(node)).or_insert(next);
+            let _ = write!(self.out, "{}{anchor} ", if anchor == next { '&' } else { '*' });
+            if anchor != next {
+                return;
+            }
+        }
+        if let Some(tag) = &node.tag {
+            let _ = write!(self.out, "!<{tag}> ");
         }
         let is_word = |text: &str| text != "-" && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-._".contains(c));
-        match &self.value {
-            _ if self.is_null() => out.push('~'),
-            Value::Scalar { text, plain: true } if is_word(text) => out.push_str(text),
-            Value::Scalar { text, .. } => out.push_str(&serde_json::Value::from(text.as_str()).to_string()),
+        match &node.value {
+            _ if node.is_null() => self.out.push('~'),
+            Value::Scalar { text, plain: true } if is_word(text) => self.out.push_str(text),
+            Value::Scalar { text, .. } => self.out.push_str(&serde_json::Value::from(text.as_str()).to_string()),
             Value::List(items) => {
-                out.push('[');
+                self.out.push('[');
                 for item in items {
-                    item.write(out, line);
-                    out.push(',');
+                    self.write(item);
+                    self.out.push(',');
                 }
-                out.push(']');
+                self.out.push(']');
             }
             Value::Map(entries) => {
-                out.push('{');
+                self.out.push('{');
                 for [key, value] in entries.iter().filter(|[_, value]| !value.is_null()) {
-                    key.write(out, line);
-                    out.push(':');
-                    value.write(out, line);
-                    out.push(',');
+                    self.write(key);
+                    self.out.push(':');
+                    self.write(value);
+                    self.out.push(',');
                 }
-                out.push('}');
+                self.out.push('}');
             }
         }
     }
@@ -87,13 +113,15 @@ pub(super) struct Reader<E> {
     anchors: BTreeMap<usize, Rc<Node>>,
     /// How much more aliases may add.
     budget: usize,
+    /// Entries that merge keys have copied.
+    merged: usize,
     /// The last document's merge keys and keys without a value.
     pub(super) rewritten: Vec<String>,
 }
 
 impl<'a, E: Iterator<Item = ParseResult<'a>>> Reader<E> {
     pub(super) fn new(events: E, file_bytes: usize) -> Self {
-        Self { events, anchors: BTreeMap::new(), budget: file_bytes * EXPANSION_MAX, rewritten: Vec::new() }
+        Self { events, anchors: BTreeMap::new(), budget: file_bytes * EXPANSION_MAX, merged: 0, rewritten: Vec::new() }
     }
 
     /// The next document, if there is one.
@@ -144,16 +172,18 @@ impl<'a, E: Iterator<Item = ParseResult<'a>>> Reader<E> {
             written.iter().cloned().partition(|[key, _]| key.is_plain(&["<<"]));
         let special = merges.iter().chain(entries.iter().filter(|[_, value]| value.is_null()));
         self.rewritten.extend(special.filter_map(|[key, _]| key.text().map(str::to_owned)));
-        for [_, merged] in &merges {
+        let own = written.iter().filter(|[key, _]| !merges.is_empty() && !key.is_plain(&["<<"]));
+        let mut keys: BTreeSet<_> = own.map(|[key, _]| key.text()).collect();
+        for [marker, merged] in &merges {
             for map in if let Value::List(maps) = &merged.value { maps } else { std::slice::from_ref(merged) } {
                 let Value::Map(more) = &map.value else {
                     return Err((map.line, "expected a mapping or a list of mappings after `<<`".to_owned()));
                 };
-                for entry in more {
-                    if entries.iter().all(|[key, _]| key.text() != entry[0].text()) {
-                        entries.push(entry.clone());
-                    }
+                self.merged += more.len();
+                if self.merged > MERGED_MAX {
+                    return Err((marker.line, format!("merge keys copy more than {MERGED_MAX} entries")));
                 }
+                entries.extend(more.iter().filter(|&[key, _]| keys.insert(key.text())).cloned());
             }
         }
         Ok(Value::Map(entries))
