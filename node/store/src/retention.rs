@@ -58,7 +58,7 @@ impl Store {
         if oldest.is_some() {
             sweep.journal(oldest.as_ref()).await;
         }
-        sweep.finish()
+        sweep.finish().await
     }
 
     /// The keys of the packs that a checkpoint refers to.
@@ -77,12 +77,12 @@ impl Store {
     pub async fn remove_group(&self, prefix: &str) -> Result<usize, StoreError> {
         let mut sweep = Sweep::new(self, prefix);
         if !sweep.manifests(&|_| true).await?.is_empty() {
-            return sweep.finish();
+            return sweep.finish().await;
         }
         sweep.data(&|_| true, &BTreeSet::new()).await;
         sweep.journal(None).await;
         sweep.delete_below(crate::topics::TOPICS, &|_| true).await;
-        sweep.finish()
+        sweep.finish().await
     }
 }
 
@@ -107,7 +107,9 @@ impl<'a> Sweep<'a> {
         result.map_err(|error| _ = self.first_error.get_or_insert(error)).ok()
     }
 
-    fn finish(self) -> Result<usize, StoreError> {
+    async fn finish(mut self) -> Result<usize, StoreError> {
+        let removed = self.store.remove_unfinished().await;
+        self.note(removed);
         self.first_error.map_or(Ok(self.deleted), Err)
     }
 

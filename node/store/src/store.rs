@@ -180,4 +180,13 @@ impl Store {
         let Some(first) = keys.first() else { return Ok(()) };
         self.request(("delete", first), None, || self.backend.delete(keys.to_vec())).await.map(drop)
     }
+
+    /// See [`Backend::remove_unfinished`].
+    pub(crate) async fn remove_unfinished(&self) -> Result<(), StoreError> {
+        self.backend.remove_unfinished(&self.env).await.map_err(|error| StoreError::Unavailable {
+            action: "delete",
+            key: "unfinished files".to_owned(),
+            reason: error.to_string(),
+        })
+    }
 }

@@ -9,6 +9,7 @@ mod packed;
 mod producers;
 mod provenance;
 mod topics;
+mod unfinished;
 mod virtual_time;
 
 use std::io;

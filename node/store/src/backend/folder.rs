@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
@@ -11,9 +13,12 @@ use object_store::prefix::PrefixStore;
 use ringfleet_env::Env;
 
 use super::objects::Objects;
-use super::{Backend, BackendFuture, Page, PutMode, direct};
+use super::{Backend, BackendFuture, Page, PutMode, direct, unfinished};
 use crate::identity::Identity;
 use crate::keys;
+
+/// How long a collection waits for the search for unfinished files, which then goes on by itself.
+const SEARCH_WAIT: Duration = Duration::from_secs(5);
 
 /// A file system creates missing folders, so after an unmount, writes would succeed in the wrong place and listings would be empty.
 /// Each operation therefore checks that the store's identity file is still there.
@@ -24,6 +29,8 @@ pub(crate) struct Folder {
     /// For deletions, which need not be durable.
     unsynced: Objects,
     identity: OnceLock<Bytes>,
+    /// The monotonic time from which unfinished files are searched for again.
+    next_search_ns: AtomicU64,
 }
 
 impl Folder {
@@ -37,6 +44,7 @@ impl Folder {
             synced: at_root(LocalFileSystem::new().with_fsync(true)),
             unsynced: at_root(LocalFileSystem::new().with_automatic_cleanup(true)),
             identity: OnceLock::new(),
+            next_search_ns: AtomicU64::new(0),
         })
     }
 
@@ -121,5 +129,19 @@ impl Backend for Folder {
 
     fn delete<'a>(&'a self, keys: Vec<String>) -> BackendFuture<'a, ()> {
         self.unsynced.delete(keys)
+    }
+
+    fn remove_unfinished<'a>(&'a self, env: &'a Env) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            let now_ns = env.monotonic_ns();
+            let postpone = |due_ns| (due_ns <= now_ns).then(|| now_ns + unfinished::AGE.as_nanos() as u64);
+            if self.next_search_ns.fetch_update(Relaxed, Relaxed, postpone).is_err() {
+                return Ok(());
+            }
+            let cutoff = UNIX_EPOCH + Duration::from_millis(env.wall_ms()).saturating_sub(unfinished::AGE);
+            let root = self.path.clone();
+            let search = env.run_blocking(move || unfinished::remove(&root, cutoff));
+            env.timeout(SEARCH_WAIT, search).await.unwrap_or(Ok(()))
+        })
     }
 }

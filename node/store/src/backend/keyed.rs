@@ -44,4 +44,8 @@ impl Backend for Keyed {
     fn delete<'a>(&'a self, keys: Vec<String>) -> BackendFuture<'a, ()> {
         self.backend.delete(keys)
     }
+
+    fn remove_unfinished<'a>(&'a self, env: &'a Env) -> BackendFuture<'a, ()> {
+        self.backend.remove_unfinished(env)
+    }
 }

@@ -9,6 +9,7 @@ mod objects;
 pub(crate) mod s3;
 #[cfg(feature = "s3")]
 mod s3_errors;
+mod unfinished;
 
 use std::fmt::Debug;
 use std::io;
@@ -86,4 +87,9 @@ pub trait Backend: Send + Sync + Debug {
 
     /// Deletes those of the objects that exist. One that cannot be deleted does not keep the others.
     fn delete<'a>(&'a self, keys: Vec<String>) -> BackendFuture<'a, ()>;
+
+    /// Frees what the writes of killed processes have left outside any object. Limits its own rate and time.
+    fn remove_unfinished<'a>(&'a self, _env: &'a Env) -> BackendFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
 }
