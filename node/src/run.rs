@@ -1,6 +1,7 @@
 //! From a configuration to a running agent, incarnation after incarnation.
 
-use std::{future::Future, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::sync::{Arc, OnceLock};
+use std::{future::Future, net::SocketAddr, pin::pin, time::Duration};
 
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{BoxFuture, Env};
@@ -33,6 +34,8 @@ use crate::{
 
 /// How long one request to join waits before it is repeated.
 const JOIN_TRY: Duration = Duration::from_secs(5);
+/// How long a stopping node waits for the answer to a join that it has sent.
+const JOIN_GRACE: Duration = Duration::from_secs(2);
 /// Between two tries of a node that is kept out because of its clock.
 const KEPT_OUT_PAUSE: Duration = Duration::from_secs(1);
 /// Readings of the leader's clock before a join; the best one counts.
@@ -198,6 +201,14 @@ struct Join {
     types: Vec<TypeReport>,
     answer: oneshot::Sender<Result<Membership, NodeError>>,
     tables: Vec<ringfleet_proto::control::tables::TypeTables>,
+    fate: Arc<OnceLock<JoinFate>>,
+}
+
+/// Which came first: the first request of a join, or the signal to stop. Two threads race to set it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JoinFate {
+    Sent,
+    Withdrawn,
 }
 
 /// What runs on the membership's thread.
@@ -299,7 +310,10 @@ impl Control {
         let mut told = String::new();
         loop {
             let answer = match self.read_clock(&coordinators).await {
-                Ok(clock) => coordinators.call(&request(clock), JOIN_TRY).await,
+                Ok(clock) => match join.fate.get_or_init(|| JoinFate::Sent) {
+                    JoinFate::Sent => coordinators.call(&request(clock), JOIN_TRY).await,
+                    JoinFate::Withdrawn => return Err(self.refused("the node is stopping".to_owned())),
+                },
                 Err(failure) => Err(failure),
             };
             let last = match answer {
@@ -379,17 +393,11 @@ struct Node {
 }
 
 impl Node {
-    async fn incarnations(&mut self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeError> {
-        let mut stop = pin!(stop);
+    async fn incarnations(&mut self, mut stop: BoxFuture<'static, ()>) -> Result<(), NodeError> {
         loop {
-            let agent = tokio::select! {
-                biased;
-                () = &mut stop => return Ok(()),
-                agent = self.join() => agent?,
-            };
-            let (mut agent, losses, links) = agent;
+            let Some((mut agent, losses, links)) = self.join_unless_stopped(&mut stop).await? else { return Ok(()) };
             let accept = self.accept(links, agent.uploads(), agent.topic_reads(&self.config.cluster))?;
-            let ended = self.run_agent(agent, losses, stop.as_mut()).await;
+            let ended = self.run_agent(agent, losses, &mut stop).await;
             // The listener must be gone before there is another one: dropping the handle would not wait for it.
             accept.abort();
             accept.await;
@@ -415,12 +423,7 @@ impl Node {
 
     /// Runs the loop as a task: on the thread that whoever wakes it runs on, mostly, instead of one that has to be woken for it. Where
     /// links have several connections it moves to a thread of its own under load. Devices that it loses are started again meanwhile.
-    async fn run_agent(
-        &mut self,
-        agent: Agent,
-        losses: Losses,
-        stop: std::pin::Pin<&mut (impl Future<Output = ()> + Send)>,
-    ) -> Ended {
+    async fn run_agent(&mut self, agent: Agent, losses: Losses, stop: &mut BoxFuture<'static, ()>) -> Ended {
         let (ask_to_stop, asked) = oneshot::channel();
         let (tell, mut ended) = oneshot::channel();
         let (drain, drain_timeout, mut stopping) = (agent.drain(), self.drain_timeout, false);
@@ -462,8 +465,28 @@ impl Node {
         }
     }
 
+    /// Returns `None` if the node is stopped first. A join that was sent is finished all the same, and `stop` stays ready, so that the
+    /// agent leaves. Otherwise the coordinators would keep its name and its new shards until its lease ends.
+    async fn join_unless_stopped(
+        &mut self,
+        stop: &mut BoxFuture<'static, ()>,
+    ) -> Result<Option<(Agent, Losses, Links)>, NodeError> {
+        let (env, fate) = (self.env.clone(), Arc::new(OnceLock::new()));
+        let mut join = pin!(self.join(fate.clone()));
+        tokio::select! {
+            biased;
+            () = &mut *stop => {}
+            joined = &mut join => return joined.map(Some),
+        }
+        *stop = Box::pin(std::future::ready(()));
+        Ok(match fate.get_or_init(|| JoinFate::Withdrawn) {
+            JoinFate::Sent => env.timeout(JOIN_GRACE, join).await.ok().and_then(Result::ok),
+            JoinFate::Withdrawn => None,
+        })
+    }
+
     /// Joins as a new incarnation, with new devices: whatever the old ones held belongs to nobody.
-    async fn join(&mut self) -> Result<(Agent, Losses, Links), NodeError> {
+    async fn join(&mut self, fate: Arc<OnceLock<JoinFate>>) -> Result<(Agent, Losses, Links), NodeError> {
         // Before the lease begins: a GPU takes its time. They do nothing before it.
         let started = self.devices.start(&self.shared).await?;
         let boot = u128::from(self.env.random_u64()) << 64 | u128::from(self.env.random_u64());
@@ -472,7 +495,7 @@ impl Node {
         let devices = started.iter().map(|device| device.report.clone()).collect();
         let types = self.devices.types_of(&started);
         let tables = crate::tables::declarations(&self.types);
-        self.joins.send(Join { boot, devices, types, tables, answer }).await.map_err(|_| stopped())?;
+        self.joins.send(Join { boot, devices, types, tables, answer, fate }).await.map_err(|_| stopped())?;
         let membership = answered.await.map_err(|_| stopped())??;
         let notify = Arc::new(Notify::new());
         let links_config = LinksConfig {
