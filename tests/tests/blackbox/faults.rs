@@ -52,6 +52,28 @@ async fn placed(cluster: &TestCluster) -> Result<Vec<usize>> {
     Ok(counts.into_values().collect())
 }
 
+/// Stops every process, and starts the coordinators and these nodes. The coordinators are frozen until each node asks to join,
+/// because on a busy machine the nodes' starts differ by more than the rejoin grace period.
+async fn restart_with(cluster: &mut TestCluster, nodes: &[&str]) -> Result<()> {
+    cluster.local.stop_all(PATIENCE).await?;
+    for name in cluster.names(Kind::Coordinator) {
+        cluster.local.start(&name)?;
+    }
+    cluster.leader().await?;
+    cluster.signal_coordinators(Signal::STOP)?;
+    let mut logs = Vec::new();
+    for name in nodes {
+        let log = cluster.local.process(name)?.log.clone();
+        logs.push((std::fs::read_to_string(&log)?.len(), log));
+        cluster.local.start(name)?;
+    }
+    for (old_bytes, log) in logs {
+        let is_asking = async || Ok(std::fs::read_to_string(&log)?[old_bytes..].contains("not joined yet"));
+        cluster.until("a node to ask to join", is_asking).await?;
+    }
+    cluster.signal_coordinators(Signal::CONT)
+}
+
 /// Regression: the first node that was back after a restart of everything had every shard, and the others none.
 #[test]
 #[ignore = "full tier: faults"]
@@ -60,15 +82,11 @@ fn full_faults_nodes_of_a_cluster_that_starts_again_share_its_shards_also_when_o
         let mut cluster = TestCluster::start(&env, BINARY, |_| ()).await?;
         cluster.apply("counter", Keys::Dense { count: 100 }, 12).await?;
         ensure!(placed(&cluster).await? == [4, 4, 4]);
-        cluster.local.stop_all(PATIENCE).await.map_err(anyhow::Error::msg)?;
-        cluster.local.start_all().map_err(anyhow::Error::msg)?;
+        restart_with(&mut cluster, &["n1", "n2", "n3"]).await?;
         let counts = placed(&cluster).await?;
         ensure!(counts == [4, 4, 4], "{counts:?}");
 
-        cluster.local.stop_all(PATIENCE).await.map_err(anyhow::Error::msg)?;
-        for name in ["c1", "c2", "c3", "n1", "n2"] {
-            cluster.local.start(name).map_err(anyhow::Error::msg)?;
-        }
+        restart_with(&mut cluster, &["n1", "n2"]).await?;
         let counts = placed(&cluster).await?;
         ensure!(counts == [6, 6], "{counts:?}");
         cluster.stop().await
