@@ -159,6 +159,7 @@ pub async fn run(env: &Env, executable: &str, options: &Options) -> Result<Strin
         proxies: &proxies,
         ended: Vec::new(),
         ending: Vec::new(),
+        waits_for_ends: options.each,
     };
     let all = async {
         tokio::join!(
@@ -245,12 +246,14 @@ struct Inflicting<'a> {
     ended: Vec<Event>,
     /// What is over and may have made a process end all the same: ending takes a while. Until when.
     ending: Vec<(Instant, Event)>,
+    /// Whether a coordinator's disk fault lasts until the coordinator has ended.
+    waits_for_ends: bool,
 }
 
 impl Inflicting<'_> {
     /// Lets all of them happen until `over`, and ends every one.
     async fn run(&mut self, plan: &Plan, over: &AtomicBool) -> Result<()> {
-        let begun = self.env.now();
+        let mut begun = self.env.now();
         let mut steps: Vec<(Duration, bool, usize)> = Vec::new();
         for (index, event) in plan.events.iter().enumerate() {
             steps.extend([(event.at, true, index), (event.at + event.lasts, false, index)]);
@@ -264,6 +267,9 @@ impl Inflicting<'_> {
             }
             self.look_after_all()?;
             let event = &plan.events[index];
+            if !begins && self.waits_for_ends && event.process.starts_with('c') && event.fault.ends_coordinators() {
+                begun += self.wait_for_end(&event.process).await?;
+            }
             self.step(event, begins).await.with_context(|| format!("{event}"))?;
         }
         while !self.ending.is_empty() {
@@ -271,6 +277,15 @@ impl Inflicting<'_> {
             self.env.sleep(Duration::from_millis(50)).await;
         }
         Ok(())
+    }
+
+    /// Returns how long it waited. A full disk fails no write until the database has used up its free pages, which can take dozens of commits.
+    async fn wait_for_end(&mut self, name: &str) -> Result<Duration> {
+        let since = self.env.now();
+        while self.local.is_running(name)? && self.env.now() < since + PATIENCE / 2 {
+            self.env.sleep(Duration::from_millis(50)).await;
+        }
+        Ok(self.env.now() - since)
     }
 
     fn look_after_all(&mut self) -> Result<()> {
