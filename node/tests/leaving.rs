@@ -75,7 +75,7 @@ fn a_node_that_is_stopped_after_it_has_sent_its_join_leaves() {
 }
 
 #[test]
-fn a_stop_neither_waits_for_a_silent_coordinator_nor_lets_a_join_begin() {
+fn a_stop_gives_up_on_an_unanswered_join_and_sends_no_new_one() {
     assert_eq!(stop_during(is_join, false).into_iter().filter(is_join).count(), 1);
     let requests = stop_during(|request| matches!(request, NodeRequest::ReadClock), true);
     assert!(!requests.iter().any(is_join), "{requests:?}");
