@@ -28,7 +28,7 @@ test-start       15  120  on_gpu          -
 nvshmem-alone     5   60  on_gpu          library
 bench-ingest     40  150  ringfleet       -
 bench-ingest-copy 40 150  ringfleet       -
-test-recovery    20  120  gpus            -
+test-recovery    30  120  gpus            -
 test-conformance 55  300  on_gpu          -
 test-transfer    10  300  on_gpu          -
 test-wide-block  60  300  on_gpu          -

@@ -6,6 +6,7 @@ mod apps;
 #[path = "../../../node/gpu/tests/common/emulated.rs"]
 mod emulated;
 mod moves;
+mod pipeline;
 mod recovery;
 mod reductions;
 #[path = "../blackbox/support.rs"]

@@ -11,7 +11,7 @@ use crate::support::run;
 use crate::{binary, emulated};
 
 /// Runs a part of a test. One that fails or hangs shows the cluster's counts and logs.
-async fn part<T>(cluster: &TestCluster, what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn part<T>(cluster: &TestCluster, what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     println!("{what}");
     let limit = Duration::from_secs(emulated::sized(30, 300));
     let outcome = cluster.env.timeout(limit, work).await.with_context(|| format!("{what} took over {limit:?}"));
