@@ -622,6 +622,9 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "journal-zombies",
         about: "journal writers miss a rollback or lose their lease while a client still reaches them",
         processes: 2,
+        // A writer is sealed under its lease only by the recovery of a shard that has left it, about 1 s after a device fails.
+        migrates: true,
+        lease_ms: 2500,
         fault_every_ms: 3000,
         faults: &[Kind::Strand, Kind::Strand, Kind::CutLink],
         ..JOURNAL
