@@ -73,14 +73,16 @@ fn without_a_mutant_the_same_runs_find_nothing() {
     }
 }
 
-/// It is found within its bound, and first by the check that says this.
+/// It is found within its bound, and first by the check that says this. A run in which the coordinators themselves notice a lost
+/// record does not count: it ends before a check has seen anything.
 fn is_found_as(name: &str, said: &str) {
     let mutant = Mutant::by_name(name).expect("it is in the list");
     let entry = mutant.entry();
     let scenario = by_name(entry.scenario).expect("a test looks that it exists");
     let (depth, seconds, mutant) = (entry.depth, entry.seconds, Some(mutant));
     let plan = |seed| Plan { seed, scenario, depth, seconds, mutant, trace: None, every_step: false };
-    let found = (1..=entry.seeds).find_map(|seed| run(&plan(seed)).expect("no trace is written").violation);
+    let mut findings = (1..=entry.seeds).filter_map(|seed| run(&plan(seed)).expect("no trace is written").violation);
+    let found = findings.find(|found| !found.contains("after acknowledging it"));
     assert!(found.as_ref().is_some_and(|found| found.starts_with(said)), "{name}: {found:?}");
 }
 

@@ -38,8 +38,8 @@ fn full_mutants_a_disk_that_forgets_syncs_is_found() {
 #[test]
 #[ignore = "full tier: mutants"]
 fn full_mutants_a_disk_that_is_as_it_once_was_is_found() {
-    // Our check, or in builds with debug assertions openraft's own, whichever a seed meets first.
-    is_found(Mutant::OldDisk, 1, &["C1: leader completeness", "log reversion"]);
+    // The leader notices, and the coordinator stops before it can count towards a quorum.
+    is_found(Mutant::OldDisk, 1, &["after acknowledging it"]);
 }
 
 #[test]
