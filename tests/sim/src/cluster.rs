@@ -75,8 +75,12 @@ fn devices(processes: u16) -> Vec<DeviceConfig> {
 /// What may wait at a node.
 #[must_use]
 pub fn bounds(scenario: &Scenario) -> Bounds {
+    // The budget bounds unsent messages, and a link's window the sent ones. Only this load fills the windows of stalled links.
+    // With three connections a window is twice as wide.
+    let windows = usize::from(scenario.nodes.saturating_sub(1)) * 2 * ringfleet_proto::limits::PEER_WINDOW;
+    let sent = if scenario.is_short_of_memory() { windows } else { scenario.outbound_max() };
     Bounds {
-        outbound: scenario.outbound_max() as u64 + scenario.queue_budget(),
+        outbound: sent as u64 + scenario.queue_budget(),
         pending: DEVICE.workers as u64 * ringfleet_proto::limits::PENDING_WORKER_MAX as u64,
         spill: DEVICE.workers as u64 * DEVICE.spill_slots as u64 + scenario.queue_budget(),
         timers: DEVICE.workers as u64 * DEVICE.timers_max as u64,
