@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringfleet_coordinator::service::Service;
 
 use crate::checks::Violation;
-use crate::checks::c7_conservation::{Counted, check_sum, check_undisturbed};
+use crate::checks::c7_conservation::{Counted, check_sum, check_undisturbed, is_at_rest};
 use crate::cluster::{Cluster, Replacing};
 use crate::exec::{WORLD, current_host, lock};
 use crate::faults::{FAULTS_MIN, Nemesis};
@@ -31,6 +31,8 @@ const END_LIMIT: Duration = Duration::from_secs(60);
 const MEMBERS_LIMIT: Duration = Duration::from_secs(20);
 /// Virtual time until nothing moves any more, once everything is acknowledged.
 const QUIET_LIMIT: Duration = Duration::from_secs(5);
+/// Virtual time after which a node's published counters show what it has done. It publishes every 20 ms while it works.
+const COUNTERS_AGE_MAX: Duration = Duration::from_millis(50);
 /// Virtual time until every lost device is back: the longest pause after a fault, and a start.
 const DEVICES_LIMIT: Duration = Duration::from_secs(12);
 /// Between two looks at what the run waits for.
@@ -330,7 +332,15 @@ impl Director {
             return cluster.violation(format!("C8: migrations do not end: {:?}", moving()));
         }
         let nodes = || cluster.agents().iter().map(|(_, shared)| counted(shared)).collect::<Vec<_>>();
-        self.wait(QUIET_LIMIT, || nodes().iter().all(|node| node.check_quiet().is_ok())).await;
+        let env = cluster.world.env();
+        let deadline = env.now() + QUIET_LIMIT;
+        while env.now() < deadline {
+            let before = nodes();
+            env.sleep(COUNTERS_AGE_MAX).await;
+            if is_at_rest(&before, &nodes()) {
+                break;
+            }
+        }
         let nodes = nodes();
         nodes.iter().filter(|node| node.shed() > 0).for_each(|_| cluster.counts.op("node shed"));
         let mut checked = nodes.iter().try_for_each(|node| node.check_quiet());

@@ -25,7 +25,7 @@ pub struct Bounds {
 }
 
 /// One node at one moment.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counted {
     /// Its name.
     pub node: String,
@@ -101,6 +101,13 @@ impl Counted {
     }
 }
 
+/// Whether two readings of all nodes, some time apart, are equal and quiet.
+///
+/// One quiet reading proves nothing: counters are published late, so it may predate messages that are in flight now.
+pub(crate) fn is_at_rest(before: &[Counted], now: &[Counted]) -> bool {
+    before == now && now.iter().all(|node| node.check_quiet().is_ok())
+}
+
 /// The sum of a quiet cluster of which all that was ever counted is at hand: no process has ended.
 ///
 /// # Errors
@@ -138,6 +145,18 @@ mod tests {
         let ledger = Ledger { client_in: 5, ingress_done: 5, ..Ledger::default() };
         let workers = WorkerCounters { ingress_in: 5, handled: 5, ingress_done: 5, ..WorkerCounters::default() };
         Counted { node: "n1".into(), ledger, workers }
+    }
+
+    #[test]
+    fn a_cluster_is_at_rest_only_after_two_equal_quiet_readings() {
+        let (quiet, mut later, mut busy) = ([counted()], [counted()], [counted()]);
+        later[0].ledger.client_in += 1;
+        later[0].ledger.ingress_done += 1;
+        later[0].check_quiet().unwrap();
+        busy[0].ledger.outbound_now = 1;
+        assert!(is_at_rest(&quiet, &quiet));
+        assert!(!is_at_rest(&quiet, &later));
+        assert!(!is_at_rest(&busy, &busy));
     }
 
     #[test]
