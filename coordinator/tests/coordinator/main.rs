@@ -1,7 +1,6 @@
 //! Everything that is tested of this crate alone: groups over memory and over real links, the store, the messages.
 //!
-//! None of it stands beside the code that it tests: a crate with unit tests is compiled a second time for them, and of all crates this one,
-//! with openraft in it, takes longest.
+//! The crate has no unit tests, since they would compile it, and its instances of openraft's generics, a second time.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
