@@ -96,7 +96,7 @@ git_url() {
 
 features() {
     local feature
-    for feature in "" demo grpc otlp parquet s3 top webhook; do
+    for feature in "" actix demo grpc otlp parquet s3 top webhook; do
         cargo clippy -p ringfleet -p ringfleet-api-tests --no-default-features --features "$feature" -- -D warnings
     done
     if cargo tree -p ringfleet --no-default-features --edges normal --prefix none |

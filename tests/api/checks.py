@@ -9,7 +9,7 @@ from syntax import Generics, Unwritable, Writer, angled, condition, identifier
 # Traits that are unstable, or that programs do not use as bounds.
 IGNORED_TRAITS = {"Drop", "Freeze", "RefUnwindSafe", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin", "UnwindSafe"}
 # Programs spawn the futures of these crates, so those are checked to be `Send`.
-SPAWNED = ("ringfleet_client", "ringfleet_config", "ringfleet_env")
+SPAWNED = ("ringfleet_client", "ringfleet_config", "ringfleet_env", "ringfleet_web")
 # The functions there whose futures were not `Send` when they were released.
 NOT_SEND: set[str] = set()
 
@@ -134,6 +134,9 @@ class Checks:
     def _alias(self, writer: Writer) -> list[str]:
         generics = self._declaration(writer)
         target = writer.inferred(self.item.inner["type"])
+        # An alias of an associated type leaves out the bound that a function needs.
+        if projection := self.item.inner["type"].get("qualified_path"):
+            generics.predicates.append(f"{writer.type(projection['self_type'])}: {writer.path(projection['trait'])}")
         return [f"fn f{generics.declared}(v: *mut {writer.this}){generics.where} {{ let _: *mut {target} = v; }}"]
 
     def _member(self, item: Item, locate: Callable[[Writer], tuple[Generics, str]]) -> None:

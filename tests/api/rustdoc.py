@@ -13,11 +13,12 @@ Json = Any
 Key = tuple[str, tuple[str, ...]]
 
 FORMAT_VERSION = 57
-RELEASED = ("ringfleet", "ringfleet_actor", "ringfleet_client", "ringfleet_env")
+RELEASED = ("ringfleet", "ringfleet_actor", "ringfleet_client", "ringfleet_env", "ringfleet_web")
 # Its macros are only named, so its JSON is not needed.
 MACROS = "ringfleet_macros"
-# The feature of `ringfleet` that turns on each feature of our crates. `tokio` is always on.
-FEATURES = {"demo": "demo", "parquet": "parquet", "arrow": "parquet", "s3": "s3", "top": "top"}
+# The feature of tests/api that turns on each feature of our crates. `tokio` is always on.
+FEATURES = {name: name for name in ("actix", "demo", "grpc", "kafka", "otlp", "parquet", "s3", "top", "webhook")}
+FEATURES["arrow"] = "parquet"
 
 
 class Crate:

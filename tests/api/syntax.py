@@ -8,17 +8,25 @@ from rustdoc import Api, Crate, Json, Key, Name
 
 # Third-party crates that the test depends on, by the crate that defines their items.
 THIRD_PARTY = {
+    "actix_web": "actix_web",
+    "axum": "axum",
     "bytemuck": "bytemuck",
     "clap_builder": "clap",
     "clap_complete": "clap_complete",
     "serde": "serde",
     "serde_core": "serde",
     "serde_json": "serde_json",
+    "tower_layer": "tower",
     "tower_service": "tower_service",
 }
+# The feature of the test that an optional one of them needs.
+OPTIONAL = {"actix_web": "actix"}
 # rustdoc gives the path of a definition, which is often private. An item whose path starts with a key is public in its value.
 MODULES = {
+    "axum_core::extract": "axum::extract",
+    "axum_core::response": "axum::response",
     "core::sync::atomic": "std::sync::atomic",
+    "futures_core::future": "futures_util::future",
     "std::sync::mpsc": "std::sync::mpsc",
     "std::os::fd": "std::os::fd",
     "std::os::unix::net": "std::os::unix::net",
@@ -31,6 +39,7 @@ MODULES = {
     "tokio::sync::oneshot": "tokio::sync::oneshot",
     "tokio::sync::watch": "tokio::sync::watch",
     "tokio::time": "tokio::time",
+    "tower::retry": "tower::retry",
 }
 KEYWORDS = {"as", "fn", "in", "loop", "match", "mod", "move", "ref", "type", "use", "where"}
 
@@ -132,6 +141,8 @@ class Writer:
         if key is None:
             raise Unwritable("a private item")
         if not self.api.is_ours(key):
+            if feature := OPTIONAL.get(key[1][0]):
+                self.features.add(feature)
             return foreign_path(key[1])
         names: list[Name] = self.api.names.get(key, [])
         if not names:

@@ -9,6 +9,10 @@ mod macros;
 #[allow(unused, deprecated, unsafe_code, type_alias_bounds, clippy::all, reason = "generated code that is never called")]
 mod release_2b89472;
 
+#[rustfmt::skip]
+#[allow(unused, deprecated, unsafe_code, type_alias_bounds, clippy::all, reason = "generated code that is never called")]
+mod release_5e14d803;
+
 /// Stands for a value of any type.
 #[allow(dead_code, reason = "only dead code calls it")]
 const fn any<T>() -> T {

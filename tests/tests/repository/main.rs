@@ -5,6 +5,7 @@ mod architecture;
 mod documents;
 mod metrics;
 mod mutants;
+mod python_api;
 mod stability;
 mod style;
 mod text;
