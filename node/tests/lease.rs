@@ -17,7 +17,7 @@ use ringfleet_node::{coordinators::Coordinators, membership::Membership};
 use ringfleet_proto::control::{ClockReading, Joined, NodeAnswer, NodeRequest, RenewGranted};
 use tokio::sync::oneshot;
 
-use crate::common::{Answer, Cluster, Coordinator, run};
+use crate::common::{Answer, Cluster, Coordinator, run, run_in_virtual_time};
 
 const JOINED: Joined = Joined { node: 1, incarnation: 7, lease_ms: 1_200, index: 1 };
 
@@ -74,7 +74,7 @@ impl Net for FlakyDns {
 
 #[test]
 fn a_new_leader_that_was_never_dialled_renews_the_lease_while_dns_is_down() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let down = Arc::new(AtomicBool::new(false));
         let net = Arc::new(FlakyDns { env: env.clone(), down: down.clone() });
         let cluster = Cluster::new(&Env::new(EnvParts { net, ..env.parts().clone() }));

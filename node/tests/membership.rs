@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener, UdpSocket},
+    net::{SocketAddr, TcpListener},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Answer, Cluster, Coordinator, LONG, run};
+use crate::common::{Answer, Cluster, Coordinator, LONG, run, run_in_virtual_time};
 use ringfleet_abi::{DeviceIndex, SessionId};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{BoxFuture, Env, EnvParts, Net, UdpBinding};
@@ -79,7 +79,7 @@ async fn leased(env: &Env, member: &mut Membership) -> ringfleet_node::membershi
 
 #[test]
 fn a_lease_counts_from_when_the_renewal_was_sent_and_not_from_its_answer() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let (release, held) = tokio::sync::watch::channel(false);
         let coordinator = Coordinator::start(&cluster, "c1", move |request| {
@@ -96,7 +96,7 @@ fn a_lease_counts_from_when_the_renewal_was_sent_and_not_from_its_answer() {
         let deadline = env.now() + LONG;
         while !coordinator.seen().iter().any(|seen| renewed(seen).is_some()) {
             assert!(env.now() < deadline, "no renewal");
-            tokio::task::yield_now().await;
+            env.sleep(Duration::from_millis(1)).await;
         }
         release.send_replace(true);
         let lease = leased(&env, &mut member).await;
@@ -110,7 +110,7 @@ fn a_lease_counts_from_when_the_renewal_was_sent_and_not_from_its_answer() {
 
 #[test]
 fn a_renewal_tried_again_is_made_anew() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let mute = Coordinator::start(&cluster, "c1", |_| async { None });
         let leader = Coordinator::start(&cluster, "c2", |request| async move { leads(&request, 1) });
@@ -136,7 +136,7 @@ fn a_renewal_tried_again_is_made_anew() {
 
 #[test]
 fn the_named_leader_is_asked_though_it_is_not_in_the_list() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let leader = Coordinator::start(&cluster, "c2", |request| async move { leads(&request, 1) });
         let addr = leader.addr.clone();
@@ -151,7 +151,7 @@ fn the_named_leader_is_asked_though_it_is_not_in_the_list() {
 
 #[test]
 fn coordinators_that_a_view_names_are_asked_when_all_others_are_gone() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let fresh = Coordinator::start(&cluster, "c4", |request| async move { leads(&request, 2) });
         let replaced = Arc::new(AtomicBool::new(false));
@@ -184,7 +184,7 @@ fn coordinators_that_a_view_names_are_asked_when_all_others_are_gone() {
 
 #[test]
 fn changes_lead_from_view_to_view_and_one_that_does_not_fit_to_the_whole_one() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let coordinator = Coordinator::start(&cluster, "c1", |request| async move {
             let NodeRequest::WatchView { have_index, .. } = request else { return leads(&request, 0) };
@@ -219,7 +219,7 @@ fn changes_lead_from_view_to_view_and_one_that_does_not_fit_to_the_whole_one() {
 
 #[test]
 fn a_leader_without_a_quorum_is_left() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let lonely = Coordinator::start(&cluster, "c1", |_| async {
             Some(Err(Failure::Unavailable { message: "no quorum".to_owned() }))
@@ -230,7 +230,7 @@ fn a_leader_without_a_quorum_is_left() {
     });
 }
 
-/// The system's sockets, behind a name service that takes its time.
+/// Sockets behind a name service that takes its time.
 #[derive(Debug)]
 struct SlowNames {
     env: Env,
@@ -259,28 +259,21 @@ impl Net for SlowNames {
 fn resolving_and_dialling_share_one_limit() {
     const LIMIT: Duration = Duration::from_millis(700);
     const RESOLVING: Duration = Duration::from_millis(500);
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let net = Arc::new(SlowNames { env: env.clone(), takes: RESOLVING });
         let slow = Env::new(EnvParts { net, ..env.parts().clone() });
         let cluster = Cluster::new(&slow);
         // Nobody answers there.
-        let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        let addrs = [silent.local_addr().expect("bound").to_string()];
-        let mut fastest = Duration::MAX;
-        // A busy machine may add to one of them.
-        for _ in 0..3 {
-            let coordinators = Coordinators::new(&slow, cluster.endpoint(Role::Node, "n1"), &addrs);
-            let began = env.now();
-            coordinators.call(&NodeRequest::ReadClock, LIMIT).await.expect_err("nobody is there");
-            fastest = fastest.min(env.now() - began);
-        }
-        assert!(fastest >= LIMIT && fastest < LIMIT + RESOLVING / 2, "{fastest:?} for a limit of {LIMIT:?}");
+        let coordinators = Coordinators::new(&slow, cluster.endpoint(Role::Node, "n1"), &["127.0.0.1:1".to_owned()]);
+        let began = env.now();
+        coordinators.call(&NodeRequest::ReadClock, LIMIT).await.expect_err("nobody is there");
+        assert_eq!(env.now() - began, LIMIT);
     });
 }
 
 #[test]
 fn view_and_lease_follow_when_the_leader_falls_silent() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let killed = Arc::new(AtomicBool::new(false));
         let dead = killed.clone();
@@ -304,8 +297,8 @@ fn view_and_lease_follow_when_the_leader_falls_silent() {
         let killed_at = env.now();
         env.timeout(LONG, member.view.wait_for(has(2))).await.expect("in time").expect("a view");
         let took = env.now().saturating_since(killed_at);
-        // 1.25 s by the constants, more on a busy machine. A long poll that waits for the dead leader to the end takes 12 s.
-        assert!(took < Duration::from_secs(6), "{took:?} without views");
+        // 1.25 s by the constants. A long poll that waits for the dead leader to the end takes 12 s.
+        assert!(took < Duration::from_secs(2), "{took:?} without views");
         member.lease.borrow_and_update();
         leased(&env, &mut member).await;
     });
@@ -314,14 +307,14 @@ fn view_and_lease_follow_when_the_leader_falls_silent() {
 /// Found in the profile of `sim --scenario cluster --depth t2`: up to four of five handshakes were of nodes that looked for a leader.
 #[test]
 fn nodes_without_a_leader_do_not_dial_for_every_question() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let all = ["c1", "c2", "c3"].map(|name| Coordinator::start(&cluster, name, |_| async { follows(None) }));
         let _member = join(&env, &cluster, &all.each_ref());
         let deadline = env.now() + LONG;
         while all.iter().any(|coordinator| coordinator.seen().len() < 20) {
             assert!(env.now() < deadline, "not all are asked again and again");
-            tokio::task::yield_now().await;
+            env.sleep(Duration::from_millis(1)).await;
         }
         // One each, and another for every time that this machine stood still.
         let dials = all.each_ref().map(Coordinator::dials);
@@ -331,7 +324,7 @@ fn nodes_without_a_leader_do_not_dial_for_every_question() {
 
 #[test]
 fn a_call_does_not_stay_with_a_coordinator_that_was_set_aside() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         // It leaves the first call without an answer, and tells the second that it does not lead.
         let asked = Arc::new(AtomicBool::new(false));
@@ -358,7 +351,7 @@ fn a_call_does_not_stay_with_a_coordinator_that_was_set_aside() {
 
 #[test]
 fn a_dial_that_the_deadline_cuts_short_does_not_hide_a_certificate_error() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let coordinator = Coordinator::start(&Cluster::new(&env), "c1", |_| async { None });
         let stranger = Cluster::new(&env).endpoint(Role::Node, "n1");
         let coordinators = Coordinators::new(&env, stranger, std::slice::from_ref(&coordinator.addr));
@@ -374,7 +367,7 @@ fn a_dial_that_the_deadline_cuts_short_does_not_hide_a_certificate_error() {
 
 #[test]
 fn a_fenced_incarnation_is_told_and_asks_no_more() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let coordinator = Coordinator::start(&cluster, "c1", |request| async move {
             match request {
@@ -391,7 +384,7 @@ fn a_fenced_incarnation_is_told_and_asks_no_more() {
 
 #[test]
 fn a_report_that_nobody_hears_does_not_hold_up_a_client_at_the_door() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let coordinator = Coordinator::start(&cluster, "c1", |request| async move {
             match request {
@@ -415,7 +408,7 @@ fn a_report_that_nobody_hears_does_not_hold_up_a_client_at_the_door() {
 
 #[test]
 fn a_quarantined_node_says_its_clock_and_goes_on_when_it_is_let_go() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let let_go = Arc::new(AtomicBool::new(false));
         let open = let_go.clone();
@@ -460,7 +453,7 @@ fn a_quarantined_node_says_its_clock_and_goes_on_when_it_is_let_go() {
 
 #[test]
 fn a_device_s_loss_is_reported_until_it_is_heard_and_before_its_return() {
-    run(2, async |env| {
+    run_in_virtual_time(async |env| {
         let cluster = Cluster::new(&env);
         let tries = Arc::new(std::sync::atomic::AtomicU32::new(0));
         let counter = tries.clone();

@@ -485,15 +485,11 @@ async fn ask_by_ask(env: &Env, device: Box<dyn Device>, asks: u32) -> Duration {
 
 #[test]
 fn agent_pump_and_workers_wake_each_other() {
-    // Somebody who waited for his next look each time would need 300 times 100 ms.
-    for tasks in [false, true] {
-        let took = Env::run_tokio(2, |env| async move {
-            let device = cpu_device(&env, tasks);
-            ask_by_ask(&env, device, 300).await
-        });
-        let took = took.expect("a runtime");
-        assert!(took < Duration::from_secs(15), "{took:?} for 300 asks, tasks {tasks}");
-    }
+    // A missed wake-up costs 100 ms, until the next look.
+    let took = ringfleet_virtual_time::run(async |env| ask_by_ask(&env, cpu_device(&env, true), 300).await);
+    assert!(took < Duration::from_millis(100), "{took:?} for 300 asks");
+    // With threads only the agent has no next look. Shuttle covers the others (`tests/threads`).
+    crate::common::run(2, async |env| ask_by_ask(&env, cpu_device(&env, false), 300).await);
 }
 
 /// What a [`Gpu`] has and says.

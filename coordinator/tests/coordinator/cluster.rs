@@ -6,18 +6,18 @@ use ringfleet_control::{
     ActorSet, AdminAnswer, AdminRequest, AdminVerb, ClockReading, ClockSample, Failure, NodeAnswer, NodeRequest,
     NodeState, RefusalCode, Role, SetChange, ShardState, TypeReport,
 };
+use ringfleet_coordinator::raft::within;
 use ringfleet_coordinator::store::{Owner, Store};
 use ringfleet_coordinator_core::{Command, CommandBody};
 use ringfleet_env::Env;
 use std::future::Future;
 use std::time::Duration;
 
+/// Runs a test in virtual time, so that no lease or election depends on the machine's speed.
 pub fn with_cluster<F: Future<Output = ()>>(count: usize, test: impl FnOnce(Env, Cluster) -> F) {
-    Env::run_tokio(2, |env| async move {
-        let cluster = Cluster::start(&env, count).await;
-        test(env, cluster).await;
-    })
-    .unwrap();
+    let runtime = ringfleet_virtual_time::Runtime::new();
+    let env = runtime.env();
+    within(env, || runtime.block_on(async { test(env.clone(), Cluster::start(env, count).await).await }));
 }
 
 pub fn code<T: std::fmt::Debug>(result: Result<T, Failure>) -> RefusalCode {
@@ -55,7 +55,9 @@ fn a_killed_leader_is_replaced_within_two_seconds_and_nothing_is_lost() {
 
 #[test]
 fn a_killed_leader_is_replaced_where_every_sync_takes_a_quarter_of_a_second() {
-    with_cluster(3, |env, mut cluster| async move {
+    // A sync blocks a thread, so this test needs real time.
+    let test = async |env: Env| {
+        let mut cluster = Cluster::start(&env, 3).await;
         cluster.leader().await;
         cluster.sync_time.set(Duration::from_millis(250));
         for _ in 0..3 {
@@ -66,7 +68,8 @@ fn a_killed_leader_is_replaced_where_every_sync_takes_a_quarter_of_a_second() {
             println!("{next} leads {} ms after the kill of {leader}", elapsed_ms(&env, began_ns));
             cluster.boot(&leader).await;
         }
-    });
+    };
+    Env::run_tokio(2, test).unwrap();
 }
 
 #[test]
@@ -548,7 +551,7 @@ fn a_leader_that_stops_as_planned_hands_over_before_it_is_missed() {
         let led = |node: &crate::memory::Node| node.group().leadership().leads;
         while !cluster.nodes.iter().any(|(name, node)| *name != leader && led(node)) {
             assert!(env.now() < give_up, "nobody else leads");
-            // On a machine that is busy nobody may answer in time, and then it has handed over to nobody.
+            // If nobody answers in time, it has handed over to nobody.
             cluster.nodes[&leader].group().hand_over().await;
             env.sleep(Duration::from_millis(5)).await;
         }
@@ -639,8 +642,9 @@ fn a_node_whose_clock_is_off_is_quarantined_lost_and_kept_out_until_it_is_right(
 #[test]
 fn a_leader_whose_own_clock_is_off_quarantines_nobody() {
     with_cluster(3, |env, mut cluster| async move {
-        // Whoever leads now is started again with a clock that is 5 s behind, and leads again.
-        let wrong = cluster.leader().await;
+        // One is started again with a clock that is 5 s behind, and comes to lead: a leader hands over to the last by name.
+        let wrong = "c3".to_owned();
+        cluster.leader().await;
         cluster.kill(&wrong).await;
         cluster.skewed.insert(wrong.clone(), -5_000);
         cluster.boot(&wrong).await;
@@ -651,6 +655,7 @@ fn a_leader_whose_own_clock_is_off_quarantines_nobody() {
                 break;
             }
             assert!(env.now() < give_up, "it does not come to lead");
+            env.sleep(Duration::from_millis(20)).await;
             cluster.nodes[&leader].group().hand_over().await;
         }
         // A node with a right clock is 5 s ahead of this leader's.

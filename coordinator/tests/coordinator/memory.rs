@@ -14,7 +14,7 @@ use ringfleet_coordinator::standing::Standing;
 use ringfleet_coordinator::steward::{Leases, Steward};
 use ringfleet_coordinator::store::{Owner, Store};
 use ringfleet_coordinator::transport::{Transport, TransportError};
-use ringfleet_env::{BoxFuture, Clock, Disk, Env, SystemClock, TaskHandle};
+use ringfleet_env::{BoxFuture, Clock, Disk, Env, TaskHandle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
@@ -87,19 +87,20 @@ impl Transport for Wire {
     }
 }
 
-/// The machine's clock, with a wrong wall clock.
+/// The test's clock, with a wrong wall clock.
 #[derive(Debug)]
 struct Skewed {
+    env: Env,
     ahead_ms: i64,
 }
 
 impl Clock for Skewed {
     fn monotonic_ns(&self) -> u64 {
-        SystemClock.monotonic_ns()
+        self.env.monotonic_ns()
     }
 
     fn wall_ms(&self) -> u64 {
-        SystemClock.wall_ms().saturating_add_signed(self.ahead_ms)
+        self.env.wall_ms().saturating_add_signed(self.ahead_ms)
     }
 }
 
@@ -194,7 +195,7 @@ impl Cluster {
 
     pub async fn boot(&mut self, name: &str) {
         let env = match self.skewed.get(name) {
-            Some(&ahead_ms) => self.env.with_clock(Arc::new(Skewed { ahead_ms })),
+            Some(&ahead_ms) => self.env.with_clock(Arc::new(Skewed { env: self.env.clone(), ahead_ms })),
             None => self.env.clone(),
         };
         let owner = Owner { cluster: self.name.into(), name: name.into() };

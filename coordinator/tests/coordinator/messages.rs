@@ -42,7 +42,7 @@ fn wrong_headers_and_damaged_bodies_are_errors_and_never_panics() {
     other[4] = 9;
     assert!(decode::<Letter>(&other).unwrap_err().contains("version 9"));
     assert!(decode::<Letter>(b"RFC1____").unwrap_err().contains("not a Raft message"));
-    for seed in 0..20_000u64 {
+    for seed in ringfleet_seed::seeds(20_000) {
         let mut bytes = good.clone();
         let at = 8 + (mix64(seed) as usize) % (bytes.len() - 8);
         bytes[at] = mix64(!seed) as u8;
@@ -70,7 +70,7 @@ fn whatever_is_read_can_be_written_and_read_again() {
     let [first, second] = letters;
     let seeds = [first, second, encode(&reply).expect("plain data")];
     assert!(decode::<RaftReply>(&seeds[2]).is_ok(), "and a reply");
-    bolero::check!().with_test_time(std::time::Duration::from_secs(5)).with_max_len(256).for_each(|plan: &[u8]| {
+    ringfleet_seed::fuzz!(inputs: 20_000, max_len: 256, |plan| {
         for seed in &seeds {
             let mut bytes = seed.clone();
             for &[at, byte] in plan.as_chunks().0 {

@@ -1,7 +1,7 @@
 //! Thousands who follow the placement: what a change costs, and who does not wait for it (C2, C9).
 
 use crate::cluster::with_cluster;
-use crate::memory::{LEASE_MS, PATIENCE, renew};
+use crate::memory::{PATIENCE, renew};
 use bytes::Bytes;
 use ringfleet_control::limits::SHARDS_TOTAL_MAX;
 use ringfleet_control::{
@@ -42,19 +42,14 @@ fn a_change_is_told_once_for_thousands_who_follow_and_no_renewal_waits_for_them(
         cluster.join("n2", 2).await.unwrap();
         let changed = env.now();
         let granted = cluster.node_operate("n1", renew(joined.incarnation)).await.unwrap();
-        let renewed = env.now() - changed;
         assert!(matches!(granted, NodeAnswer::Granted(_)));
-        assert!(renewed < Duration::from_millis(u64::from(LEASE_MS)), "C2: a renewal took {renewed:?}");
+        assert_eq!(env.now(), changed, "C2: the renewal waited");
         let mut answers = Vec::new();
         while answers.len() < WATCHERS {
             answers.push(told.recv().await.unwrap());
         }
-        let answered = env.now() - changed;
         let answer = &answers[0];
-        println!(
-            "{WATCHERS} follow {SHARDS_TOTAL_MAX} shards and a node joins: {} bytes each, all told after {answered:?}, a renewal after {renewed:?}",
-            answer.len()
-        );
+        println!("{WATCHERS} follow {SHARDS_TOTAL_MAX} shards and a node joins: {} bytes each", answer.len());
         assert!(answers.iter().all(|other| other.as_ptr() == answer.as_ptr()), "made once, sent from one memory");
         let Ok(AdminReply::Answer(AdminAnswer::DirectoryChanged(change))) = decode(answer) else { panic!() };
         assert_eq!(have.changed(change), Some(cluster.directory().await));

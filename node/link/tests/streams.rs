@@ -217,7 +217,7 @@ fn a_stream_given_up_by_its_reader_tells_the_writer() {
 
 #[test]
 fn a_silent_peer_is_noticed_by_the_idle_timeout() {
-    run(async |env| {
+    ringfleet_virtual_time::run(async |env| {
         let pair = Pair::new(&env);
         let config = LinkConfig {
             idle_timeout: Duration::from_millis(1500),
@@ -225,7 +225,7 @@ fn a_silent_peer_is_noticed_by_the_idle_timeout() {
             ..LinkConfig::LOOPBACK
         };
         let identity = pair.identity(Role::Node, "peer");
-        // The peer has a thread of its own, which is then lost without a word.
+        // The peer has a task of its own, which is then lost without a word.
         let (addr, inner) = (pair.server.local_addr().unwrap(), env.clone());
         let config_there = config.clone();
         let peer = env
@@ -285,7 +285,7 @@ fn calls_are_answered_each_on_its_own() {
 
 #[test]
 fn a_call_to_a_silent_peer_ends_at_its_deadline() {
-    run(async |env| {
+    ringfleet_virtual_time::run(async |env| {
         let mut pair = Pair::new(&env);
         let (_endpoint, near, far) = pair.connect().await;
         let server = env.spawn("server", async move {
@@ -296,8 +296,7 @@ fn a_call_to_a_silent_peer_ends_at_its_deadline() {
         let end = near.call(&b"anybody?"[..], limit).await;
         assert_eq!(end, Err(CallError::Deadline { limit, sent: true }));
         assert!(!end.unwrap_err().is_unsent());
-        let took = env.now() - start;
-        assert!(took >= limit && took < LONG, "{took:?}");
+        assert_eq!(env.now() - start, limit);
         assert_eq!(
             near.call(vec![0; FRAME_BYTES_MAX + 1], LONG).await,
             Err(CallError::RequestTooLarge { bytes: FRAME_BYTES_MAX + 1 })

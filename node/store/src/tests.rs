@@ -10,7 +10,6 @@ mod producers;
 mod provenance;
 mod topics;
 mod unfinished;
-mod virtual_time;
 
 use std::io;
 use std::ops::Range;
@@ -479,8 +478,7 @@ fn fuzz_objects() {
     let (objects, written) = stored.unwrap();
     let [plain, packed] = [0, 1].map(|number| keys::segment(&stream(2, 0), number));
     let targets = [keys::index(PREFIX, 10, 7), plain, packed, keys::manifest(PREFIX, 10)];
-    let test_time = std::time::Duration::from_millis(500);
-    bolero::check!().with_test_time(test_time).with_max_len(12).for_each(|plan: &[u8]| {
+    ringfleet_seed::fuzz!(inputs: 500, max_len: 12, |plan| {
         run(async |_, store, backend| {
             let key = &targets[plan.len() % 4];
             let mut bytes = objects[key][..objects[key].len() - 8].to_vec();

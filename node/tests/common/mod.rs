@@ -29,6 +29,11 @@ pub fn run<T>(threads: usize, body: impl AsyncFnOnce(Env) -> T) -> T {
     .expect("a runtime")
 }
 
+/// Runs a test body in virtual time, over a network in memory.
+pub fn run_in_virtual_time<T>(body: impl AsyncFnOnce(Env) -> T) -> T {
+    ringfleet_virtual_time::run(async |env| env.timeout(2 * LONG, body(env.clone())).await.expect("the test hangs"))
+}
+
 /// Who issues certificates.
 pub struct Cluster {
     pub env: Env,

@@ -1,4 +1,4 @@
-//! A session against a scripted coordinator and a scripted node over real links on loopback.
+//! A session against a scripted coordinator and a scripted node, over QUIC links in virtual time.
 
 mod batches;
 mod closing;
@@ -6,7 +6,7 @@ mod columns;
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -349,6 +349,11 @@ fn answer(node: &Arc<FakeNode>) -> impl Fn(AdminRequest) -> AdminReply + Clone +
 }
 
 fn run<F: Future<Output = ()>>(main: impl FnOnce(Env) -> F) {
+    ringfleet_virtual_time::run(async |env| env.timeout(3 * LIMIT, main(env.clone())).await.expect("in time"));
+}
+
+/// For a test of the system's sockets, or of races between threads.
+fn run_in_real_time<F: Future<Output = ()>>(main: impl FnOnce(Env) -> F) {
     Env::run_tokio(2, |env| {
         let limited = env.clone();
         let main = main(env);
@@ -467,7 +472,7 @@ impl Net for BothFamilies {
 
 #[test]
 fn who_listens_on_ipv4_alone_is_found_by_a_name_that_has_an_address_of_ipv6_too() {
-    run(|env| async move {
+    run_in_real_time(|env| async move {
         let env = Env::new(EnvParts { net: Arc::new(BothFamilies(env.clone())), ..env.parts().clone() });
         // Called by a name the client takes a socket of both families, by an address one of IPv4.
         for host in ["c1.test", "127.0.0.1"] {
@@ -490,17 +495,10 @@ fn a_call_keeps_its_deadline_where_names_are_resolved_slowly() {
         let slow = Env::new(EnvParts { net, ..env.parts().clone() });
         let fake = Fake::new(&slow);
         // Nobody answers there.
-        let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        let mut fastest = Duration::MAX;
-        // A busy machine may add to one of them.
-        for _ in 0..3 {
-            let client = fake.client(vec![silent.local_addr().expect("bound").to_string()], 8);
-            let began = env.now();
-            let ended = client.call(AdminVerb::Delete { set: "x".to_owned() }, LIMIT).await.expect_err("nobody");
-            assert!(matches!(ended, CallError::Unreachable { .. }), "C4: nothing was sent: {ended}");
-            fastest = fastest.min(env.now() - began);
-        }
-        assert!(fastest < LIMIT + RESOLVING / 2, "{fastest:?} for a limit of {LIMIT:?}");
+        let (client, began) = (fake.client(vec!["127.0.0.1:1".to_owned()], 8), env.now());
+        let ended = client.call(AdminVerb::Delete { set: "x".to_owned() }, LIMIT).await.expect_err("nobody");
+        assert!(matches!(ended, CallError::Unreachable { .. }), "C4: nothing was sent: {ended}");
+        assert!(env.now() - began <= LIMIT, "{:?} for a limit of {LIMIT:?}", env.now() - began);
     });
 }
 
@@ -653,7 +651,7 @@ fn an_ask_that_no_node_took_by_its_deadline_is_provably_not_executed_and_leaves_
 fn asks_that_are_taken_back_while_acknowledgements_come_take_nothing_else_back() {
     const TELLS: u64 = 400;
     const DROPPED_ASKS: usize = 20_000;
-    run(|env| async move {
+    run_in_real_time(|env| async move {
         let mut fake = Fake::new(&env);
         let node = fake.node();
         // Each frame of answers acknowledges some messages and has the others sent again.

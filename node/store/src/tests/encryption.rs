@@ -289,8 +289,7 @@ fn arbitrary_key_files_and_objects_are_refused_without_a_panic() {
         rig.open(&[OLD]).await.put(PACK, "bytes".into()).await.unwrap();
         stored = rig.objects()[PACK].clone();
     });
-    let test_time = std::time::Duration::from_millis(300);
-    bolero::check!().with_test_time(test_time).with_max_len(200).for_each(|bytes: &[u8]| {
+    ringfleet_seed::fuzz!(inputs: 200, max_len: 200, |bytes| {
         assert!(Keyring::parse(bytes).ok().is_none_or(|keyring| keyring.ids().len() <= bytes.len() / 64));
         Rig::run(async |rig| {
             let store = rig.open(&[OLD]).await;

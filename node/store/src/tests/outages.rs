@@ -117,7 +117,7 @@ impl Backend for Remote {
 }
 
 fn run(test: impl AsyncFnOnce(Env, Store, Arc<Remote>)) {
-    virtual_time::run(async |env| {
+    ringfleet_virtual_time::run(async |env| {
         let remote = Arc::new(Remote { env: env.clone(), inner: MemoryBackend::default(), traffic: Mutex::default() });
         let store = Store::open(&env, remote.clone()).await.unwrap();
         test(env, store, remote).await;

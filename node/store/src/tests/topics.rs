@@ -162,8 +162,7 @@ fn a_changed_segment_or_page_with_a_right_checksum_never_panics() {
     });
     let (home, objects) = stored.unwrap();
     let keys = [TopicObject::Page(0), TopicObject::Segment(segment(0).segment)].map(|it| crate::topics::key(&home, it));
-    let test_time = std::time::Duration::from_millis(300);
-    bolero::check!().with_test_time(test_time).with_max_len(12).for_each(|plan: &[u8]| {
+    ringfleet_seed::fuzz!(inputs: 200, max_len: 12, |plan| {
         run(async |_, store, backend| {
             let key = &keys[plan.len() % 2];
             let mut bytes = objects[key][..objects[key].len() - 8].to_vec();
