@@ -144,9 +144,13 @@ mod tests {
     #[test]
     fn a_resume_token_is_refused_or_names_the_position_that_it_was_made_of() {
         let read = |text: &str| text.parse::<Position>().ok().map(|it| (it.topic_id, it.timeline, it.offset));
-        bolero::check!().with_iterations(300).with_type().for_each(|(numbers, rest): &((u64, u64, u64), String)| {
+        let mut rng = ringfleet_seed::Rng::seeded();
+        ringfleet_seed::fuzz!(inputs: 300, max_len: 64, |plan| {
+            // Numbers of every width.
+            let mut number = || rng.draw() >> rng.below(64);
+            let (numbers, rest) = ((number(), number(), number()), &*String::from_utf8_lossy(plan));
             let token = Position { topic_id: numbers.0, timeline: numbers.1, offset: numbers.2 }.to_string();
-            assert_eq!(read(&token), Some(*numbers));
+            assert_eq!(read(&token), Some(numbers));
             assert_eq!(read(&format!("{token}.{rest}")), None);
             assert!(read(rest).is_none() || rest.matches('.').count() == 2);
         });

@@ -74,7 +74,7 @@ fn jumping_wall_ms(seed: u64, thread: u64, n: u64, jump_ms: u64) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 12, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(12))]
 
     #[test]
     fn threads_share_a_clock_and_no_stamp_is_given_twice(seed: u64, jump_ms in 0u64..2_000, merge_percent in 0u64..100) {

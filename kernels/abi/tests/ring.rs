@@ -115,7 +115,7 @@ fn consume(mut consumer: Consumer<Heap>, count: u64, mut dice: Dice) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(24))]
 
     #[test]
     fn two_threads_exchange_everything_whole_and_in_order(

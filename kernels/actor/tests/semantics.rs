@@ -184,7 +184,7 @@ fn runs() -> impl Strategy<Value = Vec<Run>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(2_000))]
 
     #[test]
     fn a_handler_is_plain_rust_that_cannot_panic(runs in runs()) {

@@ -173,7 +173,7 @@ fn graphs() -> impl Strategy<Value = Graph> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!())]
 
     #[test]
     fn any_graph_gives_what_the_serial_computation_gives(graph in graphs(), rounds in 0..6_u32) {
@@ -189,7 +189,7 @@ fn spread(graph: &Graph, by: u32) -> Graph {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(48))]
 
     /// Nothing is taken for granted but the order of what one actor sends to another: a slow one may be as slow as it likes.
     #[test]

@@ -448,7 +448,7 @@ fn dense_ledger(seed: u64) -> Ledger {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(64))]
 
     #[test]
     fn any_ledger_gives_what_the_serial_computation_gives(ledger in dense(400)) {

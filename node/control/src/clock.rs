@@ -64,6 +64,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(ringfleet_seed::cases!())]
+
         #[test]
         fn the_true_offset_lies_within_the_error_bound(
             true_us in 1_000_000_000u64..2_000_000_000,

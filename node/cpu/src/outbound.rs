@@ -169,6 +169,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ringfleet_seed::cases!())]
+
         #[test]
         fn a_lane_delivers_what_was_pushed_in_order(steps in prop::collection::vec((0..20u32, 0..12u32), 1..100)) {
             let (producer, mut consumer) = HeapRing::ends(8).expect("memory");

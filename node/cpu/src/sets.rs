@@ -329,6 +329,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ringfleet_seed::cases!())]
+
         #[test]
         fn shards_are_those_of_the_key_space(
             count in prop_oneof![1..10_000u64, (1u64 << 32) - 2..(1 << 32) + 3, Just(u64::MAX), 1..u64::MAX],

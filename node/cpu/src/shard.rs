@@ -412,6 +412,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ringfleet_seed::cases!())]
+
         #[test]
         fn a_hashed_shard_holds_what_was_activated_and_not_stopped(ops in ops()) {
             check(false, ops)?;

@@ -217,6 +217,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ringfleet_seed::cases!())]
+
         #[test]
         fn the_table_is_a_map_and_its_chains_stay_sound(ops in ops()) {
             let mut pieces = Pieces::new();

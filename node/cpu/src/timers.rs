@@ -280,6 +280,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ringfleet_seed::cases!())]
+
         #[test]
         fn timers_leave_by_time_and_equal_ones_in_the_order_they_were_set(
             start in prop_oneof![Just(0u64), Just((1u64 << 32) - 300), 0..1u64 << 40],

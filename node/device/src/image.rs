@@ -562,24 +562,22 @@ mod tests {
     fn fuzz_image() {
         let whole = image(&[actor(10), actor(19)], told(10));
         let body = &whole.bytes()[..whole.bytes().len() - DIGEST_BYTES];
-        bolero::check!().with_test_time(std::time::Duration::from_secs(5)).with_max_len(48).for_each(
-            |plan: &[u8]| {
-                let mut bytes = body.to_vec();
-                for &[what, low, high, byte] in plan.as_chunks().0 {
-                    let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
-                    match what % 8 {
-                        0 => bytes.truncate(at + 1),
-                        1 => bytes.extend_from_within(at..),
-                        2 => bytes.insert(at, byte),
-                        _ => bytes[at] = byte,
-                    }
+        ringfleet_seed::fuzz!(inputs: 100_000, max_len: 48, |plan| {
+            let mut bytes = body.to_vec();
+            for &[what, low, high, byte] in plan.as_chunks().0 {
+                let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
+                match what % 8 {
+                    0 => bytes.truncate(at + 1),
+                    1 => bytes.extend_from_within(at..),
+                    2 => bytes.insert(at, byte),
+                    _ => bytes[at] = byte,
                 }
-                let image = seal(bytes);
-                let _ = image.clone().read();
-                if let Ok(contents) = image.open(&schema(), WALL_MS) {
-                    assert!(contents.actors().all(|(actor, state)| (10..20).contains(&actor.key) && state.len() == 16));
-                }
-            },
-        );
+            }
+            let image = seal(bytes);
+            let _ = image.clone().read();
+            if let Ok(contents) = image.open(&schema(), WALL_MS) {
+                assert!(contents.actors().all(|(actor, state)| (10..20).contains(&actor.key) && state.len() == 16));
+            }
+        });
     }
 }

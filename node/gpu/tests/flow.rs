@@ -77,7 +77,7 @@ fn run_by_dice(rig: &mut Rig, config: &CpuDeviceConfig, dice: &mut Dice, advance
 
 #[test]
 fn per_pair_order_holds_through_full_rings_whatever_the_schedule() {
-    for seed in 0..12 {
+    for seed in ringfleet_seed::seeds(12) {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 65536, ..tiny(3) };
         let mut rig = Rig::without_budget(&config, &peers());
@@ -105,7 +105,7 @@ fn route(rig: &mut Rig, version: u64, shards: std::ops::Range<u16>, target: impl
 
 #[test]
 fn per_pair_order_holds_while_messages_for_some_shards_are_held() {
-    for seed in 0..12 {
+    for seed in ringfleet_seed::seeds(12) {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 65536, ..tiny(3) };
         let mut rig = Rig::without_budget(&config, &peers());
@@ -171,7 +171,7 @@ fn no_worker_sheds_because_of_a_hold() {
 #[test]
 fn overload_ends_every_jam_and_only_leaves_gaps_that_are_counted() {
     let mut shed = 0;
-    for seed in 0..12 {
+    for seed in ringfleet_seed::seeds(12) {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 80, ..tiny(2) };
         let mut rig = Rig::without_budget(&config, &peers());
@@ -410,7 +410,7 @@ fn shard_marker(key: u64) -> Envelope {
 /// A driver that keeps what it sent to one shard until it is acknowledged, and sends again from the first refused on.
 #[test]
 fn nothing_of_a_session_overtakes_through_refusals_and_gates() {
-    for seed in 0..20 {
+    for seed in ringfleet_seed::seeds(20) {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 80, ingress_slots: 1024, ..tiny(2) };
         let mut rig = Rig::without_budget(&config, &peers());
@@ -509,7 +509,7 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(48))]
 
     #[test]
     fn conservation_holds_after_every_step(acts in acts(), spill in 70..400u32) {

@@ -82,7 +82,7 @@ fn threads_with_narrow_rings_give_the_same() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(24))]
 
     #[test]
     fn any_graph_on_any_number_of_workers_gives_what_the_serial_computation_gives(

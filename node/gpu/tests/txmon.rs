@@ -78,7 +78,7 @@ fn threads_with_narrow_rings_give_the_same() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 16, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(16))]
 
     #[test]
     fn any_seed_on_any_number_of_workers_gives_what_the_serial_computation_gives(

@@ -481,7 +481,7 @@ pub(crate) mod tests {
     #[test]
     fn packets_from_outside_are_read_or_refused() {
         let packets = packets();
-        bolero::check!().with_test_time(Duration::from_secs(5)).with_max_len(256).for_each(|plan: &[u8]| {
+        ringfleet_seed::fuzz!(inputs: 20_000, max_len: 256, |plan| {
             let Some((&which, changes)) = plan.split_first() else { return };
             let mut bytes = packets.get(usize::from(which) % (packets.len() + 1)).map_or(changes.to_vec(), Vec::clone);
             for &[low, high, byte] in changes.as_chunks().0 {

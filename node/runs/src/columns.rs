@@ -348,7 +348,6 @@ impl<'a> Block<'a> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
     use ringfleet_abi::limits::ENVELOPE_BYTES;
     use ringfleet_abi::{ActorId, SessionId, SetId};
 
@@ -396,7 +395,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(5), ..ProptestConfig::default() })]
+        #![proptest_config(ringfleet_seed::cases!())]
 
         /// Each word of the envelopes varies in its own number of low bits.
         #[test]

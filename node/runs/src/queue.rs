@@ -378,7 +378,6 @@ impl Eq for Queue {}
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
     use crate::{Block, Buffer, Meter};
@@ -431,7 +430,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(7), cases: 128, ..ProptestConfig::default() })]
+        #![proptest_config(ringfleet_seed::cases!(128))]
 
         #[test]
         fn it_behaves_as_a_list_of_envelopes(steps in prop::collection::vec((0..12, 0..90usize, 0..90usize), 1..40)) {

@@ -1,7 +1,7 @@
 //! Every decoder of bytes from outside: an error, never a panic, with bounded memory, and what is decoded can be written again.
 //!
-//! Each test is a fuzz target. `cargo test` feeds it [`FUZZ_INPUTS`] inputs from a fixed seed, then its corpus (`__fuzz__/<test>/corpus`
-//! and `crashes`). `.ci/run --full fuzz` adds random inputs for [`FUZZ_MS`]. A failure among those prints the seed that
+//! Each test is a fuzz target. `cargo test` feeds it [`FUZZ_INPUTS`] seeded inputs, then its corpus (`__fuzz__/<test>/corpus`
+//! and `crashes`). `.ci/run --full fuzz` adds random inputs for 5 s. A failure among those prints the seed that
 //! reproduces it (`BOLERO_RANDOM_SEED`) and the smallest input that it could find. docs/internals/testing.md says how to run one for longer.
 //!
 //! Random bytes do not get past a magic or a digest. So the input is a plan ([`feed`]): which valid message to begin with, and what to
@@ -22,37 +22,16 @@ mod text;
 mod topics;
 mod wire;
 
-use std::time::Duration;
-
-use ringfleet_sim::rng::{Purpose, Rng};
-
-/// The longest that a target runs.
-pub const FUZZ_MS: Duration = Duration::from_secs(5);
 /// Seeded inputs of each target.
 pub const FUZZ_INPUTS: usize = 300;
 
 /// Runs a target: `$plan` is the input.
 macro_rules! fuzz {
-    (|$plan:ident| $body:expr) => {{
-        #[allow(unused_mut, reason = "only some targets keep state")]
-        let mut target = |$plan: &[u8]| $body;
-        for plan in $crate::seeded_plans() {
-            target(&plan);
-        }
-        // BOLERO_RANDOM_ITERATIONS overrides the zero.
-        bolero::check!().with_test_time($crate::FUZZ_MS).with_iterations(0).with_max_len(512).for_each(target)
-    }};
+    (|$plan:ident| $body:expr) => {
+        ringfleet_seed::fuzz!(inputs: $crate::FUZZ_INPUTS, max_len: 512, |$plan| $body)
+    };
 }
 pub(crate) use fuzz;
-
-/// The same plans in every run. Most are short, because a few changes get further into a decoder than many.
-pub fn seeded_plans() -> impl Iterator<Item = Vec<u8>> {
-    let mut rng = Rng::new(1, Purpose::Work);
-    (0..FUZZ_INPUTS).map(move |_| {
-        let longest = 4 << rng.between(1, 7);
-        (0..rng.below(longest)).map(|_| rng.draw().to_le_bytes()[0]).collect()
-    })
-}
 
 /// Values that are wrong in interesting ways.
 const EXTREMES: [u32; 8] = [0, 1, 2, 0x7fff_ffff, 0x8000_0000, u32::MAX, 0xffff, 64];

@@ -55,7 +55,7 @@ fn a_chunk_of_odd_length_and_the_header_of_a_pipe_change_no_sample() {
 #[test]
 fn fuzz_wav_files() {
     let seeds = [wav(1, 16, SampleFormat::Int, &[8192_i16, -4096]), wav(2, 32, SampleFormat::Float, &[-1.0_f32, 0.5])];
-    bolero::check!().with_iterations(200).with_max_len(9).for_each(|plan: &[u8]| {
+    ringfleet_seed::fuzz!(inputs: 200, max_len: 9, |plan| {
         let Some((seed, edits)) = plan.split_first() else { return };
         let mut bytes = seeds[usize::from(*seed) % seeds.len()].clone();
         for [at, byte] in edits.as_chunks().0 {

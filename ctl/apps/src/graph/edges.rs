@@ -327,7 +327,7 @@ mod tests {
             "from;to\na;b\n",
             "%%MatrixMarket matrix coordinate real symmetric\n3 3 1\n2 1 4\n",
         ];
-        bolero::check!().with_iterations(200).with_max_len(9).for_each(|plan: &[u8]| {
+        ringfleet_seed::fuzz!(inputs: 200, max_len: 9, |plan| {
             let Some((seed, edits)) = plan.split_first() else { return };
             let mut bytes = seeds[usize::from(*seed) % seeds.len()].as_bytes().to_vec();
             for &[at, byte] in edits.as_chunks().0 {

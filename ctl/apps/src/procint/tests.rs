@@ -169,7 +169,7 @@ fn a_wrong_log_or_model_is_named_with_its_line() {
 
 #[test]
 fn damaged_xes_is_refused_or_gives_events_with_cases() {
-    bolero::check!().with_iterations(300).with_max_len(12).for_each(|plan: &[u8]| {
+    ringfleet_seed::fuzz!(inputs: 300, max_len: 12, |plan| {
         let mut bytes = XES.as_bytes().to_vec();
         for [high, low, byte] in plan.as_chunks().0 {
             let at = usize::from(u16::from_be_bytes([*high, *low])) % bytes.len();

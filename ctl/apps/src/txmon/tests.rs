@@ -241,10 +241,10 @@ fn the_new_rules_begin_exactly_at_their_default_thresholds() {
 #[test]
 fn a_fan_in_waits_for_its_receipts_and_is_the_same_in_any_order() {
     let receipt = |seq: u32| Receipt { payer: seq, cents: 50_000, seq, day: u32::from(seq > 5), is_transfer: true };
-    for seed in 0..20 {
+    for seed in ringfleet_seed::seeds(20) {
         let (mut bank, mut order) = (Bank::default(), Vec::from_iter(1..=25));
         bank.install(&by_default(Vec::new()).policies[0]);
-        order.sort_by_key(|seq| mix64(100 * seed + u64::from(*seq)));
+        order.sort_by_key(|seq| mix64(seed.wrapping_mul(100).wrapping_add(u64::from(*seq))));
         let mut missing = 20;
         for seq in order {
             bank.send(0, &receipt(seq));

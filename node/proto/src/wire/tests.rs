@@ -266,6 +266,8 @@ fn counts_that_lie_are_refused_before_anything_is_read() {
 }
 
 proptest! {
+    #![proptest_config(ringfleet_seed::cases!())]
+
     #[test]
     fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
         if let Ok(frame) = decode(&bytes) {

@@ -35,11 +35,10 @@ pub fn schedules(count: usize, scenario: impl Fn() + Send + Sync + Clone + 'stat
         config.silence_warnings = true;
         config
     };
-    Runner::new(RandomScheduler::new_from_seed(SEED, count / 2), config()).run(scenario.clone());
-    Runner::new(PctScheduler::new_from_seed(SEED, PREEMPTIONS, count - count / 2), config()).run(scenario);
+    let seed = ringfleet_seed::seed();
+    Runner::new(RandomScheduler::new_from_seed(seed, count / 2), config()).run(scenario.clone());
+    Runner::new(PctScheduler::new_from_seed(seed, PREEMPTIONS, count - count / 2), config()).run(scenario);
 }
 
-/// Any number: schedules are the same in every run.
-const SEED: u64 = 0x5249_4e47;
 /// Changes of the thread that goes first, in the second half.
 const PREEMPTIONS: usize = 3;

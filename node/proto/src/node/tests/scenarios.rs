@@ -7,9 +7,9 @@ use super::net::{End, Faults, Net, STEP_NS, Shape, shard_of};
 use crate::limits::HELD_FRAMES_MAX;
 use crate::now::NS_PER_MS;
 
-pub fn seeds(few: u64) -> std::ops::Range<u64> {
+pub fn seeds(few: u64) -> impl Iterator<Item = u64> {
     let many = std::env::var("RINGFLEET_SEEDS").ok().and_then(|text| text.parse().ok());
-    0..many.unwrap_or(few)
+    ringfleet_seed::seeds(many.unwrap_or(few))
 }
 
 /// Clients tell as fast as they may for so many steps.
