@@ -1,6 +1,6 @@
 //! A durable `bank` under load, and the audit that finds any lost or repeated deposit or transfer (C5).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -14,6 +14,7 @@ use ringfleet_env::Env;
 use ringfleet_link::Role;
 use ringfleet_proto::control::durability::GroupInfo;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, Durability, Keys, Manifest};
+use ringfleet_seed::Rng;
 
 use crate::cluster::{PATIENCE, TestCluster};
 
@@ -31,6 +32,7 @@ pub struct Bank {
     sessions: [Session; 2],
     deposited: Cell<i64>,
     chains: Cell<u32>,
+    rng: RefCell<Rng>,
 }
 
 /// The manifest of the set.
@@ -74,7 +76,8 @@ impl Bank {
         apply::apply_with_policy(&operator, set, policy, "the test", true).await?;
         let sessions = [cluster.session().await?, cluster.session().await?];
         sessions[0].tell_to(Account::at(0), &Open { accounts: ACCOUNTS.into() }).await?;
-        let bank = Self { env: cluster.env.clone(), sessions, deposited: Cell::new(0), chains: Cell::new(0) };
+        let (env, rng) = (cluster.env.clone(), RefCell::new(Rng::seeded()));
+        let bank = Self { env, sessions, deposited: Cell::new(0), chains: Cell::new(0), rng };
         bank.audit().await?;
         Ok(bank)
     }
@@ -101,20 +104,24 @@ impl Bank {
         &self.sessions[0]
     }
 
+    fn random_below(&self, bound: u64) -> u64 {
+        self.rng.borrow_mut().below(bound)
+    }
+
     fn chain(&self) -> Chain {
         Chain { until_ms: u64::MAX, seed: self.chains.get(), rounds: ROUNDS, accounts: ACCOUNTS, skew: 0.0 }
     }
 
     /// Amounts are random, so that a lost deposit and a repeated one do not cancel out.
     fn credit(&self) -> Credit {
-        let amount = 1 + self.env.random_below(1 << 32).cast_signed();
+        let amount = 1 + self.random_below(1 << 32).cast_signed();
         self.deposited.set(self.deposited.get() + amount);
         Credit { chain: self.chain(), amount }
     }
 
     /// Starts a chain of transfers, tells a deposit, and asks for another. Returns when all three are acknowledged.
     pub async fn deposit(&self, client: usize) -> Result<()> {
-        let (session, any) = (&self.sessions[client], || Account::at(self.env.random_below(ACCOUNTS.into())));
+        let (session, any) = (&self.sessions[client], || Account::at(self.random_below(ACCOUNTS.into())));
         self.chains.set(self.chains.get() + 1);
         session.tell_to(any(), &Debit { chain: self.chain() }).await?;
         session.tell_to(any(), &self.credit()).await?;
@@ -137,7 +144,7 @@ impl Bank {
         let load = async |client| {
             while !is_over.get() {
                 self.deposit(client).await?;
-                self.env.sleep(Duration::from_millis(self.env.random_below(PAUSE_MS_MAX))).await;
+                self.env.sleep(Duration::from_millis(self.random_below(PAUSE_MS_MAX))).await;
             }
             anyhow::Ok(())
         };

@@ -18,8 +18,15 @@ use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, Keys, NodeInfo}
 
 /// How long anything may take that is not itself what a test measures. Machines that run tests are slow and busy.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The lease of a test's cluster: long enough that no node loses it on a busy machine. Nodes renew it every 5 s.
+pub const STEADY_LEASE_MS: u32 = 30_000;
 /// Between two looks at a condition.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
+
+/// The default lease of 3 s instead of [`STEADY_LEASE_MS`], for a test that waits for a lease to end.
+pub fn short_lease(config: &mut LocalConfig) {
+    config.lease_ms = None;
+}
 
 /// A running cluster.
 pub struct TestCluster {
@@ -48,6 +55,7 @@ impl TestCluster {
         let folder = tempfile::Builder::new().prefix("ringfleet-test-").tempdir()?;
         let mut config = LocalConfig::new(folder.path().join("cluster"), "test");
         config.executable = Some(PathBuf::from(executable));
+        config.lease_ms = Some(STEADY_LEASE_MS);
         change(&mut config);
         let mut local = LocalCluster::create(env, &config).map_err(anyhow::Error::msg)?;
         before(&local)?;

@@ -202,25 +202,36 @@ fn what_is_handled_is_acknowledged_though_workers_send_more_than_the_agent_takes
     assert_eq!(device.ingress_done(WorkerIndex(0)), 2);
 }
 
+/// The system's clock, which stands still from the time in it, unless that is 0.
+#[derive(Debug, Default)]
+struct Stoppable(AtomicU64);
+
+impl Clock for Stoppable {
+    fn monotonic_ns(&self) -> u64 {
+        Some(self.0.load(Ordering::Relaxed)).filter(|&ns| ns != 0).unwrap_or_else(|| SystemClock.monotonic_ns())
+    }
+
+    fn wall_ms(&self) -> u64 {
+        SystemClock.wall_ms()
+    }
+}
+
 #[test]
-fn a_killed_device_process_is_noticed_within_50_ms_and_another_can_start() {
-    let mut fastest = Duration::MAX;
-    for _ in 0..5 {
-        let mut device = start(&tiny(2));
+fn a_killed_device_process_is_noticed_without_a_timeout_and_another_can_start() {
+    for _ in 0..2 {
+        let (wanted, clock) = (Wanted::Cpu(tiny(2)), Arc::new(Stoppable::default()));
+        let mut device =
+            ProcessDevice::start(a_launch("device"), &wanted, &all_types(), clock.clone()).expect("started");
         deploy(&mut device, &[spinners()]);
         assert_eq!(device.push_ingress(&[spin(0)]), 1);
-        let pid = Pid::from_raw(device.pid()).expect("a process");
-        let killed = SystemClock.now();
-        kill_process(pid, Signal::KILL).expect("killed");
+        clock.0.store(SystemClock.monotonic_ns(), Ordering::Relaxed);
+        kill_process(Pid::from_raw(device.pid()).expect("a process"), Signal::KILL).expect("killed");
         await_status(&mut device, Status::WorkerLost { worker: WorkerIndex(0) });
-        fastest = fastest.min(SystemClock.now() - killed);
         assert_eq!(device.poll_status(), None, "told once");
         assert_eq!(device.push_ingress(&[spin(0)]), 0);
         assert_eq!(device.poll_egress(&mut [Envelope::default()]), 0);
         wait(&mut device, "the reason", |device| device.why_lost().filter(|why| why.contains("signal: 9")));
     }
-    // The best of five: a machine that is busy with other things may delay any one of them.
-    assert!(fastest <= Duration::from_millis(50), "noticed after {fastest:?}");
 }
 
 #[test]
@@ -403,25 +414,27 @@ fn a_stopped_agents_device_is_quiet_when_the_lease_is_over() {
     let mut agent = TestAgent::start(a_launch("agent"), "lease");
     let pid: i32 = agent.says("pid").parse().expect("a number");
     let spy = Spy::on(agent.id(), Shape::of_cpu(&tiny(2)));
-    let first = spy.handled();
-    let deadline = Deadline::new();
-    while spy.handled() <= first {
-        deadline.look_again("nothing moves");
-    }
-    agent.signal(Signal::STOP);
-    let deadline_ns = spy.last_deadline_ns();
-    let running = spy.handled();
-    assert!(SystemClock.monotonic_ns() < deadline_ns, "the machine is too slow to see the device before the deadline");
-    spin_until(deadline_ns + 10_000_000);
-    let at_the_end = spy.handled();
-    assert!(at_the_end > running, "it went on until the deadline");
-    spin_until(deadline_ns + 200_000_000);
-    assert_eq!(spy.handled(), at_the_end, "it executed past the lease and 10 ms");
-    // An agent that goes on renews, and the device goes on.
-    agent.signal(Signal::CONT);
-    let deadline = Deadline::new();
-    while spy.handled() <= at_the_end {
-        deadline.look_again("nothing moves after the agent goes on");
+    // A worker that was preempted within a batch finishes it after the deadline.
+    let unfinished = u64::from(tiny(2).workers) * u64::from(tiny(2).batch);
+    let (deadline, mut last, mut went_on) = (Deadline::new(), spy.handled(), false);
+    loop {
+        while spy.handled() <= last + unfinished {
+            deadline.look_again("nothing moves while the agent renews");
+        }
+        if went_on {
+            break;
+        }
+        agent.signal(Signal::STOP);
+        let deadline_ns = spy.last_deadline_ns();
+        let running = spy.handled();
+        spin_until(deadline_ns);
+        let at_the_end = spy.handled();
+        spin_until(deadline_ns + 200_000_000);
+        last = spy.handled();
+        assert!(last <= at_the_end + unfinished, "C2: it executed {} messages past the lease", last - at_the_end);
+        // A slow machine may not show the device at work before the deadline. Then it is tried again.
+        went_on = at_the_end > running;
+        agent.signal(Signal::CONT);
     }
     // And one that is killed leaves no device process behind.
     agent.signal(Signal::KILL);

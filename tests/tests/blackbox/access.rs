@@ -9,7 +9,7 @@ use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::{Client, ClientConfig, Session};
 use ringfleet_link::{Identity, Role};
 use ringfleet_proto::control::{AdminVerb, Keys};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 use serde_json::{Value, json};
 
 use crate::operations::{ctl, smallest};
@@ -56,7 +56,11 @@ async fn until_ended(cluster: &TestCluster, session: &Session) -> Result<()> {
 #[test]
 fn a_revoked_certificate_loses_its_sessions_and_no_other_does() {
     run(async |env| -> Result<()> {
-        let cluster = TestCluster::start(&env, BINARY, smallest).await?;
+        let cluster = TestCluster::start(&env, BINARY, |config| {
+            smallest(config);
+            short_lease(config);
+        })
+        .await?;
         cluster.apply("counter", Keys::Hashed, 1).await?;
         let (lost, renewed) = (client(&cluster, "app", "lost").await?, client(&cluster, "app", "renewed").await?);
         let (old, new) = (lost.session(PATIENCE).await?, renewed.session(PATIENCE).await?);

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Context as _, Result, bail, ensure};
 use ringfleet::local::Host;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, NodeInfo, NodeState};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 use ringfleet_tests::faults::preload::Library;
 
 use super::support::{BINARY, Streams, run};
@@ -28,6 +28,7 @@ fn a_node_whose_clock_is_off_gets_no_lease_until_it_is_right_again() {
         let folder = tempfile::tempdir()?;
         let words = Library::build(folder.path())?.words("n3")?;
         let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            short_lease(config);
             let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
             let host = Host { ip: here, proxy_ip: here, wrap: Vec::new() };
             config.hosts = vec![host; usize::from(config.coordinators + config.nodes)];

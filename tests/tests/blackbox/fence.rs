@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ringfleet::local::Signal;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_proto::control::NodeState;
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 
 use super::support::{BINARY, Streams, run};
 
 #[test]
 fn a_node_that_is_paused_beyond_its_lease_joins_anew_and_its_messages_are_accounted_for() {
     run(async |env| -> Result<()> {
-        let mut cluster = TestCluster::start(&env, BINARY, |_| ()).await?;
+        let mut cluster = TestCluster::start(&env, BINARY, short_lease).await?;
         let mut streams = Streams::prepare(&cluster, 64).await?;
         streams.send(50).await?;
         streams.session.flush().await?;
@@ -19,11 +20,12 @@ fn a_node_that_is_paused_beyond_its_lease_joins_anew_and_its_messages_are_accoun
         // Under load, so that it holds something when it stops: from clients, from nodes, and for nodes.
         streams.send(200).await?;
         cluster.local.signal("n2", Signal::STOP).map_err(anyhow::Error::msg)?;
-        let stopped_at = env.now();
-        while env.now() < stopped_at + Duration::from_secs(6) {
+        let is_lost = async || {
             // Streams to the paused node fill the client's window, so this may wait until they are reported lost.
             let _ = env.timeout(Duration::from_millis(100), streams.send(1)).await;
-        }
+            Ok(cluster.node("n2").await?.state == NodeState::Lost)
+        };
+        cluster.until("the paused node to be declared lost", is_lost).await?;
         cluster.local.signal("n2", Signal::CONT).map_err(anyhow::Error::msg)?;
         cluster
             .until("the paused node to join anew", async || {

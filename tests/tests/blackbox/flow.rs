@@ -11,19 +11,24 @@ use ringfleet_actors::counter::{Add, Counter};
 use ringfleet_actors::stress::{Burst, FanIn, ForkTree, Reached, ReachedAsked};
 use ringfleet_env::Env;
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 
 use crate::support::{BINARY, Streams, run};
 
+/// The lease of the full tier's test of a paused node.
 const LEASE: Duration = Duration::from_secs(6);
 const ONE: &[&str] = &["cpu:2"];
 const THREE: &[&str] = &["cpu:2", "process:cpu:2", "cpu:1"];
 
 /// A node for each of `devices`.
 async fn start(env: &Env, devices: &[&str], args: &[&str]) -> Result<TestCluster> {
+    start_with_lease(env, devices, args, STEADY_LEASE_MS).await
+}
+
+async fn start_with_lease(env: &Env, devices: &[&str], args: &[&str], lease_ms: u32) -> Result<TestCluster> {
     TestCluster::start(env, BINARY, |config| {
         (config.coordinators, config.nodes) = (1, devices.len() as u16);
-        config.lease_ms = Some(LEASE.as_millis() as u32);
+        config.lease_ms = Some(lease_ms);
         config.devices = devices.iter().map(|device| (*device).to_owned()).collect();
         config.node_args = args.iter().map(|arg| (*arg).to_owned()).collect();
     })
@@ -87,18 +92,20 @@ fn full_load_bank_fork_tree_and_fan_in_lose_nothing() {
 }
 
 /// The client never stops sending, so without backpressure it would exhaust the budget.
-async fn paused_node(env: Env, in_flight: u32, budget_mib: &str, pause: Duration) -> Result<()> {
-    let mut cluster = start(&env, THREE, &["--queue-memory-mib", budget_mib]).await?;
+async fn paused_node(env: Env, in_flight: u32, budget_mib: &str, pause: Duration, lease_ms: u32) -> Result<()> {
+    let mut cluster = start_with_lease(&env, THREE, &["--queue-memory-mib", budget_mib], lease_ms).await?;
     cluster.apply("bank", Keys::Dense { count: 10_000 }, 24).await?;
     cluster.apply_set(ringfleet_tests::actors::RELAY, "test.stage", Keys::Hashed, 8, &["n1", "n2"]).await?;
     cluster.apply_set(ringfleet_tests::actors::SINK, "test.stage", Keys::Hashed, 8, &["n3"]).await?;
     let mut streams = Streams { session: cluster.session().await?, count: 64, sent: 0 };
     let bank = Bank::new(&env, cluster.session().await?, 10_000, PATIENCE);
     bank.start(in_flight, false, pause + LEASE / 3).await.map_err(Error::msg)?;
-    // Begins right after a renewal, so that the lease outlasts the pause.
-    let lease_end = async || Ok::<_, Error>(cluster.pages().await?[2].sum("ringfleet_node_lease_end_ns"));
-    let before = lease_end().await?;
-    cluster.until("a renewal", async || Ok(lease_end().await? != before)).await?;
+    if 2 * pause > Duration::from_millis(lease_ms.into()) {
+        // Begins right after a renewal, so that the lease outlasts the pause.
+        let lease_end = async || Ok::<_, Error>(cluster.pages().await?[2].sum("ringfleet_node_lease_end_ns"));
+        let before = lease_end().await?;
+        cluster.until("a renewal", async || Ok(lease_end().await? != before)).await?;
+    }
     cluster.local.signal("n3", Signal::STOP).map_err(Error::msg)?;
     let until = env.now() + pause;
     let load = async {
@@ -121,13 +128,13 @@ async fn paused_node(env: Env, in_flight: u32, budget_mib: &str, pause: Duration
 
 #[test]
 fn a_paused_node_slows_its_senders_and_costs_no_message() {
-    run(|env| paused_node(env, 20_000, "16", LEASE / 3));
+    run(|env| paused_node(env, 20_000, "16", LEASE / 3, STEADY_LEASE_MS));
 }
 
 #[test]
 #[ignore = "full tier: load"]
 fn full_load_a_node_paused_for_two_thirds_of_its_lease_costs_no_message() {
-    run(|env| paused_node(env, 1_000_000, "256", LEASE * 2 / 3));
+    run(|env| paused_node(env, 1_000_000, "256", LEASE * 2 / 3, LEASE.as_millis() as u32));
 }
 
 /// The most memory that a node's processes have had.

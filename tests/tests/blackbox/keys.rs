@@ -10,7 +10,7 @@ use ringfleet_actor::Message as _;
 use ringfleet_actors::counter::Add;
 use ringfleet_client::{KeyError, Session};
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 use ringfleet_tests::scribe::{Note, SCRIBE, Scribe};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -231,7 +231,7 @@ fn texts_survive_a_migration_a_crash_and_a_restore_into_another_cluster() {
 
         let new = TestCluster::start(&env, BINARY, |config| {
             sharing(config);
-            (config.nodes, config.lease_ms) = (1, None);
+            (config.nodes, config.lease_ms) = (1, Some(STEADY_LEASE_MS));
         })
         .await?;
         // The restored set gets another id than it had.

@@ -44,10 +44,12 @@ fn a_coordinator_that_is_down_costs_the_others_a_few_lines() {
         let lines = || std::fs::read_to_string(&log).map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>());
         let before = lines()?.len();
         cluster.local.kill(&dead).await.map_err(anyhow::Error::msg)?;
+        let is_named =
+            async || Ok(lines()?[before..].iter().any(|line| line.contains("coordinator") && line.contains(&dead)));
+        cluster.until("a line about the dead coordinator", is_named).await?;
         // What is measured is what is said in this time.
         env.sleep(DOWN).await;
         let said = lines()?.split_off(before);
-        ensure!(said.iter().any(|line| line.contains("coordinator") && line.contains(&dead)), "not a word: {said:#?}");
         ensure!(said.len() <= LINES_MAX, "{} lines in {DOWN:?}, the first: {:#?}", said.len(), &said[..LINES_MAX]);
         cluster.stop().await
     });

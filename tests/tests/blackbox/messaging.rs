@@ -14,7 +14,7 @@ use ringfleet_client::{
     TypedSubscription, WhenSlow,
 };
 use ringfleet_proto::control::{ActorSet, Destination, Durability, Keys, PlacementPolicy, RebalanceMode};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 use ringfleet_tests::scribe::{ARCHIVE, AwaitMark, LastNote, Mark, NOTES, Note, SCRIBE, Scribe, Spill, spill_location};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -80,8 +80,11 @@ async fn read_note(notes: &mut TypedSubscription<Note>, last: &mut BTreeMap<u64,
 #[test]
 fn long_messages_publishes_broadcasts_and_exports_survive_migrations_a_join_and_a_drain() {
     run(async |env| -> Result<()> {
-        let mut cluster =
-            TestCluster::start(&env, BINARY, |config| (config.coordinators, config.nodes) = (1, 2)).await?;
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            short_lease(config);
+            (config.coordinators, config.nodes) = (1, 2);
+        })
+        .await?;
         apply(&cluster, &[SCRIBE, ARCHIVE]).await?;
         let (session, reader, operator) = (cluster.session().await?, cluster.session().await?, operator(&cluster));
         let mut notes = reader.subscribe_to(NOTES, WhenSlow::Backpressure, PATIENCE).await?;
@@ -338,8 +341,11 @@ fn an_export_resumes_on_another_node_without_a_hole_or_a_repeat() {
 #[test]
 fn a_subscriber_is_told_of_a_recovery_before_the_replay_repeats_long_messages() {
     run(async |env| -> Result<()> {
-        let mut cluster =
-            TestCluster::start(&env, BINARY, |config| (config.coordinators, config.nodes) = (1, 2)).await?;
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            short_lease(config);
+            (config.coordinators, config.nodes) = (1, 2);
+        })
+        .await?;
         let mut set = ActorSet::new(SCRIBE, SCRIBE);
         (set.spec.shards, set.spec.durability) = (SHARDS, Durability::Journal);
         ringfleet::cmd::apply::apply(&operator(&cluster), set, "the test", true).await?;

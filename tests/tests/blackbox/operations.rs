@@ -205,9 +205,9 @@ fn undialable_addresses_are_refused_at_start() {
 #[test]
 fn apply_waits_for_no_lease_renewal_and_for_no_set_before_it_sends_the_next() {
     run(async |env| -> Result<()> {
-        // Nodes renew every 10 s.
+        // Nodes renew every 100 s.
         let cluster = TestCluster::start(&env, BINARY, |config| {
-            (config.coordinators, config.nodes, config.workers, config.lease_ms) = (1, 1, 1, Some(60_000));
+            (config.coordinators, config.nodes, config.workers, config.lease_ms) = (1, 1, 1, Some(600_000));
         })
         .await?;
         let apply = |deadline: &str, sets: &[(&str, &str)]| -> Result<std::process::Output> {
@@ -225,10 +225,10 @@ fn apply_waits_for_no_lease_renewal_and_for_no_set_before_it_sends_the_next() {
         };
         // With regular renewals alone, the second would wait a whole period.
         for name in ["first", "second"] {
-            let output = apply("8s", &[(name, "")])?;
+            let output = apply("60s", &[(name, "")])?;
             ensure!(output.status.success(), "{output:?}");
         }
-        let output = apply("1s", &[("homeless", "device: gpu"), ("later", "")])?;
+        let output = apply("5s", &[("homeless", "device: gpu"), ("later", "")])?;
         ensure!(output.status.code() == Some(4) && output.stdout == b"later created\n", "{output:?}");
         ensure!(String::from_utf8(output.stderr)?.contains("applying homeless"));
         cluster.stop().await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use ringfleet_proto::control::{AdminVerb, Durability};
 use ringfleet_tests::bank::{self, Bank};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 
 use crate::support::run;
 use crate::{binary, emulated};
@@ -23,6 +23,7 @@ pub(crate) async fn part<T>(cluster: &TestCluster, what: &str, work: impl Future
 fn a_killed_device_process_loses_no_acknowledged_deposit() {
     run(async |env| {
         let mut cluster = TestCluster::start(&env, binary(), |config| {
+            short_lease(config);
             (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
         })
         .await?;

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use ringfleet::local::{Kind, LocalConfig};
 use ringfleet_env::Env;
 use ringfleet_proto::control::{AdminVerb, Durability};
+use ringfleet_seed::Rng;
 use ringfleet_tests::bank::{self, Bank};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
@@ -18,23 +19,23 @@ const AUDIT_EVERY: u32 = 10;
 const INTERVAL_MS: u32 = 300;
 
 /// Kills a random node that has shards.
-async fn kill_owner(cluster: &mut TestCluster) -> Result<()> {
+async fn kill_owner(cluster: &mut TestCluster, rng: &mut Rng) -> Result<()> {
     let directory = cluster.client.directory(PATIENCE).await?;
     let owned =
         directory.shards.iter().filter_map(|shard| directory.members.iter().find(|node| node.node == shard.node));
     let owners: Vec<_> = owned.collect();
-    let victim = owners.get(cluster.env.random_below(owners.len().max(1) as u64) as usize);
+    let victim = owners.get(rng.below(owners.len().max(1) as u64) as usize);
     Ok(cluster.local.kill(&victim.context("no node has a shard")?.name).await?)
 }
 
 /// One kill at a random moment of the checkpoint interval, often during migrations, and sometimes with more than one victim.
-async fn kill_and_recover(cluster: &mut TestCluster, bank: &Bank, number: u32) -> Result<u64> {
+async fn kill_and_recover(cluster: &mut TestCluster, bank: &Bank, rng: &mut Rng, number: u32) -> Result<u64> {
     let env = cluster.env.clone();
     bank.served(4).await;
     cluster.client.call(AdminVerb::Rebalance { set: None, dry_run: false }, PATIENCE).await?;
-    env.sleep(Duration::from_millis(env.random_below(2 * u64::from(INTERVAL_MS)))).await;
+    env.sleep(Duration::from_millis(rng.below(2 * u64::from(INTERVAL_MS)))).await;
     let before = bank::last_recovery(&cluster.client).await?;
-    kill_owner(cluster).await?;
+    kill_owner(cluster, rng).await?;
     match number % 8 {
         2 => {
             for name in cluster.names(Kind::Node) {
@@ -44,8 +45,8 @@ async fn kill_and_recover(cluster: &mut TestCluster, bank: &Bank, number: u32) -
         4 => {
             let has_begun = async || Ok(bank::last_recovery(&cluster.client).await? > before);
             cluster.until("the recovery to begin", has_begun).await?;
-            env.sleep(Duration::from_millis(env.random_below(600))).await;
-            kill_owner(cluster).await?;
+            env.sleep(Duration::from_millis(rng.below(600))).await;
+            kill_owner(cluster, rng).await?;
         }
         6 => {
             let leader = cluster.leader().await?;
@@ -64,13 +65,14 @@ async fn survive(env: &Env, kills: u32, change: impl FnOnce(&mut LocalConfig)) -
     })
     .await?;
     let bank = Bank::open_for_recoveries(&cluster, bank::manifest(Durability::Journal, INTERVAL_MS)).await?;
-    let (started, mut replayed) = (env.now(), 0);
+    let (started, mut replayed, mut rng) = (env.now(), 0, Rng::seeded());
     for first in (1..=kills).step_by(AUDIT_EVERY as usize) {
         let last = kills.min(first + AUDIT_EVERY - 1);
         let faults = async {
             for number in first..=last {
-                replayed +=
-                    kill_and_recover(&mut cluster, &bank, number).await.with_context(|| format!("kill {number}"))?;
+                replayed += kill_and_recover(&mut cluster, &bank, &mut rng, number)
+                    .await
+                    .with_context(|| format!("kill {number}"))?;
             }
             Ok(())
         };

@@ -11,6 +11,7 @@ use ringfleet_client::{Producer, ProducerError};
 use ringfleet_env::Env;
 use ringfleet_proto::control::{AdminVerb, Durability, KeyType, Keys};
 use ringfleet_proto::producer::{NAMES_MAX, PARTITIONS_MAX};
+use ringfleet_seed::Rng;
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use tokio::io::AsyncWriteExt as _;
 
@@ -232,6 +233,7 @@ async fn load_through_kills(env: &Env, durability: Durability) -> Result<()> {
     (set.spec.durability, set.spec.recovery.interval_ms, set.spec.key_type) = (durability, Some(300), KeyType::Text);
     apply(&cluster, &set)?;
     let load = "load counter Add adds.csv --producer nightly --deadline 60s";
+    let mut rng = Rng::seeded();
     for kill in 1..=KILLS {
         let text = csv(kill * ROWS).replace('\n', "\nuser ");
         std::fs::write(cluster.local.folder().join("adds.csv"), text.trim_end_matches("user "))?;
@@ -243,9 +245,9 @@ async fn load_through_kills(env: &Env, durability: Durability) -> Result<()> {
         let before = applied(&cluster).await?;
         let mut loading = tokio::process::Command::from(command(&cluster, load)?).kill_on_drop(true).spawn()?;
         cluster.until("the load to get further", async || Ok(applied(&cluster).await? > before)).await?;
-        env.sleep(Duration::from_millis(env.random_below(50))).await;
+        env.sleep(Duration::from_millis(rng.below(50))).await;
         if kill % 3 != 0 {
-            let victim = if kill % 4 == 0 { cluster.leader().await? } else { format!("n{}", 1 + env.random_below(2)) };
+            let victim = if kill % 4 == 0 { cluster.leader().await? } else { format!("n{}", 1 + rng.below(2)) };
             cluster.local.kill(&victim).await?;
             start_nodes(&mut cluster).await?;
         }

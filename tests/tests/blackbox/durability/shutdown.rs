@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use ringfleet::local::{Kind, Signal};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 
 use super::{add_to_counters, apply, counters, small, start_nodes, stop_nodes};
 use crate::support::{BINARY, run};
@@ -12,7 +12,7 @@ fn a_snapshot_set_keeps_its_state_when_coordinators_and_nodes_are_signalled_toge
     run(async |env| {
         let mut cluster = TestCluster::start(&env, BINARY, |config| {
             small(config);
-            (config.coordinators, config.lease_ms) = (3, None);
+            (config.coordinators, config.lease_ms) = (3, Some(STEADY_LEASE_MS));
         })
         .await?;
         apply(&cluster, &counters())?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::Kind;
 use ringfleet_proto::control::{AdminVerb, Durability};
+use ringfleet_seed::Rng;
 use ringfleet_tests::bank::{self, Bank};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 
@@ -65,7 +66,7 @@ fn is_flat(samples: &[u64], slack: u64) -> bool {
 }
 
 /// Gives the victim shards, lets the load run, kills it, and waits for the recovery.
-async fn round(cluster: &mut TestCluster, bank: &Bank, victim: &str) -> Result<()> {
+async fn round(cluster: &mut TestCluster, bank: &Bank, rng: &mut Rng, victim: &str) -> Result<()> {
     let env = cluster.env.clone();
     // A node that keeps failing would wait minutes for shards.
     printed(cluster, &format!("uncordon {victim}"), 0)?;
@@ -77,7 +78,7 @@ async fn round(cluster: &mut TestCluster, bank: &Bank, victim: &str) -> Result<(
     };
     cluster.until("a shard to move to the victim", has_shards).await?;
     bank.served(4).await;
-    env.sleep(CALM + Duration::from_millis(env.random_below(INTERVAL_MS.into()))).await;
+    env.sleep(CALM + Duration::from_millis(rng.below(INTERVAL_MS.into()))).await;
     let before = bank::last_recovery(&cluster.client).await?;
     cluster.local.kill(victim).await?;
     start_nodes(cluster).await?;
@@ -98,9 +99,10 @@ fn full_soak_memory_descriptors_and_the_store_stay_flat() {
         let mut victims = cluster.names(Kind::Node);
         let watched = [cluster.names(Kind::Coordinator), vec![victims.remove(0)]].concat();
         let (mut series, mut kills, mut deposits) = (Series::new(), 0, 0);
+        let mut rng = Rng::seeded();
         while env.now() < end || kills < 8 {
             let audited = async {
-                bank.during(round(&mut cluster, &bank, &victims[kills % victims.len()])).await?;
+                bank.during(round(&mut cluster, &bank, &mut rng, &victims[kills % victims.len()])).await?;
                 bank.audit().await
             }
             .await;

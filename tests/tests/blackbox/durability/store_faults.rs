@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::Kind;
 use ringfleet_proto::control::Durability;
 use ringfleet_tests::bank::{self, Bank};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
 use super::minio::Minio;
@@ -59,7 +59,7 @@ fn a_store_that_is_absent_full_or_corrupt_holds_clients_back_until_it_is_repaire
     run(async |env| {
         let mut cluster = TestCluster::start(&env, BINARY, |config| {
             small(config);
-            config.lease_ms = None;
+            config.lease_ms = Some(STEADY_LEASE_MS);
             config.hosts = vec![host(&["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""]); 3];
         })
         .await?;
@@ -187,7 +187,7 @@ fn nodes_that_do_not_share_a_store_get_no_durable_set() {
         let other = tempfile::tempdir()?;
         let cluster = TestCluster::start(&env, BINARY, |config| {
             small(config);
-            (config.nodes, config.lease_ms) = (3, None);
+            (config.nodes, config.lease_ms) = (3, Some(STEADY_LEASE_MS));
             let with = |store: &str| host(&["env", &format!("RINGFLEET_STORE={store}")]);
             config.hosts = vec![host(&[]), host(&[]), with(&other.path().display().to_string()), with("none")];
         })

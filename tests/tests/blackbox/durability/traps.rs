@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::{Kind, LocalConfig};
 use ringfleet_proto::control::Durability;
 use ringfleet_tests::bank::{self, Bank};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 use ringfleet_tests::faults::preload::Library;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
@@ -47,7 +47,7 @@ fn prune_deletes_a_deleted_group_only_when_told_to_and_never_a_running_one() {
     run(async |env| {
         let cluster = TestCluster::start(&env, BINARY, |config| {
             small(config);
-            (config.nodes, config.lease_ms) = (1, None);
+            (config.nodes, config.lease_ms) = (1, Some(STEADY_LEASE_MS));
         })
         .await?;
         apply(&cluster, &super::counters())?;

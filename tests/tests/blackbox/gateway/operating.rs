@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::metrics::Metrics;
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -82,7 +82,11 @@ fn a_gateway_is_ready_only_while_the_cluster_has_a_node() {
 #[ignore = "full tier: faults"]
 fn full_faults_a_gateway_is_not_ready_without_its_cluster_and_serves_a_new_one() {
     run(async |env| -> Result<()> {
-        let mut cluster = TestCluster::start(&env, BINARY, smallest).await?;
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            smallest(config);
+            short_lease(config);
+        })
+        .await?;
         cluster.apply_set("notes", "test.notebook", Keys::Hashed, 1, &[]).await?;
         let gateway = Gateway::start(&cluster, HTTP).await?;
         ok(gateway.post(TELL, note(1))).await?;

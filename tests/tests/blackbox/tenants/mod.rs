@@ -12,7 +12,7 @@ use ringfleet::config::{ConfigFile, ContextEntry};
 use ringfleet_client::{Client, ClientConfig};
 use ringfleet_env::Env;
 use ringfleet_link::{Identity, Role};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
 use serde_json::{Value, json};
 
 use crate::access::says;
@@ -21,6 +21,7 @@ use crate::support::BINARY;
 /// A cluster with the tenants `shop` and `risk`.
 async fn shared(env: &Env, store: &Path, nodes: u16) -> Result<TestCluster> {
     let cluster = TestCluster::start(env, BINARY, |config| {
+        short_lease(config);
         (config.coordinators, config.nodes, config.workers) = (1, nodes, 2);
         config.node_args = vec!["--store".to_owned(), store.display().to_string()];
     })
