@@ -6,6 +6,7 @@ mod documents;
 mod metrics;
 mod mutants;
 mod python_api;
+mod repeatable;
 mod stability;
 mod style;
 mod text;
