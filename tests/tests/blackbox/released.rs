@@ -1,4 +1,6 @@
-//! Contexts, certificates, node state, code hashes and layouts of the releases.
+//! Clusters, contexts, certificates, node state, code hashes and layouts of the releases.
+
+mod clusters;
 
 use std::path::Path;
 use std::process::Command;
