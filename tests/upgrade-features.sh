@@ -1,0 +1,63 @@
+#!/usr/bin/env bash
+# Upgrades a cluster of release 5e14d803 one process at a time, and rolls it back. After each stage both builds' CLIs add to, and check,
+# text keys with a producer, a durable topic and its sink, a wide actor, tables, provenance, a tenant and the audit log, in an encrypted store.
+# Usage: tests/upgrade-features.sh OLD_BINARY NEW_BINARY [FIRST_PORT]
+set -euo pipefail
+old=$(realpath "$1") new=$(realpath "$2") port=${3:-21600} coordinators=3
+# shellcheck source=tests/release-cluster.sh
+source "$(dirname "${BASH_SOURCE[0]}")/release-cluster.sh"
+
+# expect COUNT PATTERN ARGUMENT...: so many lines of the command's JSON, without spaces, match.
+expect() {
+    ctl -o json "${@:3}" | tr -d ' ' >answer.json
+    [[ $(grep -cE "$2" answer.json) == "$1" ]] || { echo "${*:3}: expected $1 of $2 in $(<answer.json)" && false; }
+}
+check() {
+    for cli in "$old" "$new"; do
+        work
+        archive
+        expect 50 "\"key\":\"user-[0-9]+\".*\"total\":$rounds," export named
+        expect 1 "\"total\":$rounds\b" --context ann ask orders 7 Read
+        expect 1 "\"times\":$rounds\b" ask swarm 1 StirredAsked
+        expect "$rounds" '"offset":' subscribe nexmark.q4 --from earliest --to-end
+        expect 1 '"offset":' subscribe nexmark.q4 --name report --from earliest --to-end
+        expect 1 "\"price\":$((5 * (rounds + 1)))\b" subscribe nexmark.q4 --from $((rounds - 1)) --to-end
+        # The first alert was recorded by the old build, and the last by whichever runs now.
+        for round in 1 "$rounds"; do expect 1 "\"txmon.model\":$round\b" explain txmon.v2.account "$round"; done
+        expect 1 laptoplost credential list
+        ctl audit export --after "$(wc -l <audit.jsonl)" >more.jsonl
+        cat more.jsonl >>audit.jsonl
+        ctl audit verify audit.jsonl >/dev/null
+    done
+    echo "ok: $1"
+}
+# replace NAME SIGNAL BUILD: restarts a process with that build. A message just before it is in no checkpoint.
+replace() {
+    cli=$old
+    ctl --context ann tell orders 8 Add '{"amount": 1}' >/dev/null
+    replaced=$((replaced + 1))
+    stop "$1" "$2"
+    start "$1" "$3"
+    ready "$1"
+    expect 1 "\"total\":$replaced\b" --context ann ask orders 8 Read
+    [[ $1 == c* ]] || ctl rebalance >/dev/null
+}
+
+cli=$old replaced=0
+create c1 c2 c3 n1 n2
+declare_all
+touch audit.jsonl
+check "the release"
+replace c1 TERM "$new"
+replace c2 TERM "$new"
+check "two coordinators upgraded"
+replace c3 TERM "$new"
+replace n1 TERM "$new"
+check "all coordinators upgraded, and one node by migration"
+replace n2 KILL "$new"
+check "the other node upgraded after a crash"
+replace n1 TERM "$old"
+check "one node rolled back by migration"
+replace n2 KILL "$old"
+for name in c1 c2 c3; do replace "$name" TERM "$old"; done
+check "everything rolled back"
