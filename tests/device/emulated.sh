@@ -5,14 +5,10 @@
 set -euo pipefail
 
 sources="$(cd "$(dirname "${BASH_SOURCE[0]}")/../../node/gpu/tests/emulator" && pwd)"
-folder="$(cd "$sources/../../../.." && pwd)/target/emulator"
-mkdir -p "$folder"
-cp "$sources"/{gpu.h,memory.cuh} "$folder/"
-c++ -std=gnu++17 -O1 -fPIC -shared -pthread -o "$folder/libcuda.so" "$sources/library.cpp"
-cp "$folder/libcuda.so" "$folder/libnvrtc.so.13"
-cp "$folder/libcuda.so" "$folder/libnvshmem_host.so.3"
-# What was compiled by another emulator is not found there.
-rm -rf "$folder/tmp"
-mkdir "$folder/tmp"
+# Device code that was compiled by another emulator is not found there.
+folder="$(cd "$sources/../../../.." && pwd)/target/emulator/$(cat "$sources"/* | cksum | cut -d' ' -f1)"
+mkdir -p "$folder/tmp"
+[[ -e "$folder/built" ]] || cp "$sources"/* "$folder/"
+bash "$folder/build.sh"
 export RINGFLEET_EMULATED_GPUS="${RINGFLEET_EMULATED_GPUS:-1}"
 LD_LIBRARY_PATH="$folder" TMPDIR="$folder/tmp" RINGFLEET_REQUIRE_GPU=1 "$@"

@@ -3,16 +3,23 @@
 //! anything is, and what memory that is ordered as weakly as a GPU's would do.
 #![allow(dead_code)]
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use ringfleet_abi::hash::fnv1a64;
 
 /// How many GPUs are emulated, in the processes that have some.
 const GPUS: &str = "RINGFLEET_EMULATED_GPUS";
 
-const FILES: [(&str, &str); 4] = [
+const FILES: [(&str, &str); 8] = [
+    ("build.sh", include_str!("../emulator/build.sh")),
+    ("context.h", include_str!("../emulator/context.h")),
+    ("faults.h", include_str!("../emulator/faults.h")),
+    ("launch.h", include_str!("../emulator/launch.h")),
     ("gpu.h", include_str!("../emulator/gpu.h")),
     ("memory.cuh", include_str!("../emulator/memory.cuh")),
     ("nvshmem.h", include_str!("../emulator/nvshmem.h")),
@@ -40,57 +47,119 @@ pub fn run_with(gpus: u32, multiprocessors: u32, variables: &[(&str, &str)], mod
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let prefix = module.split_once("::").map(|(_binary, path)| format!("{path}::")).unwrap_or_default();
-    let folder = library();
+    let errors = scratch_path("errors");
     let program = std::env::current_exe().expect("this test has a file");
     let output = Command::new(program)
         .args(["--exact", "--include-ignored", "--test-threads", "1"])
         .args(tests.iter().map(|test| format!("{prefix}{test}")))
-        .env("LD_LIBRARY_PATH", &folder)
-        // Device code that is compiled by another emulator is not found there.
-        .env("TMPDIR", &folder)
-        .env("XDG_CACHE_HOME", &folder)
-        .env(GPUS, gpus.to_string())
-        .env("RINGFLEET_EMULATED_MULTIPROCESSORS", multiprocessors.to_string())
+        .envs(self::variables(gpus, multiprocessors))
+        .env("RINGFLEET_EMULATED_ERRORS", &errors)
         .env_remove("RINGFLEET_NVSHMEM")
         .envs(variables.iter().copied())
-        .env("RINGFLEET_REQUIRE_GPU", "1")
-        .env("RINGFLEET_REQUIRE_GPUS", gpus.to_string())
         .output()
         .expect("this test can be started");
     let said = String::from_utf8_lossy(&output.stdout);
     let all = format!("{} passed", tests.len());
-    assert!(output.status.success() && said.contains(&all), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+    let errors = std::fs::read_to_string(&errors).inspect(|_| _ = std::fs::remove_file(&errors)).unwrap_or_default();
+    let passed = output.status.success() && said.contains(&all) && errors.is_empty();
+    assert!(passed, "{said}\n{}\n{errors}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// The environment in which a process finds `gpus` emulated GPUs.
+pub fn variables(gpus: u32, multiprocessors: u32) -> Vec<(OsString, OsString)> {
+    let folder = library();
+    // Device code that was compiled by another emulator is not found in these.
+    let folders = ["LD_LIBRARY_PATH", "TMPDIR", "XDG_CACHE_HOME"].map(|name| (name.into(), folder.into()));
+    let numbers = [
+        (GPUS, gpus),
+        ("RINGFLEET_EMULATED_MULTIPROCESSORS", multiprocessors),
+        ("RINGFLEET_REQUIRE_GPU", 1),
+        ("RINGFLEET_REQUIRE_GPUS", gpus),
+    ];
+    folders.into_iter().chain(numbers.map(|(name, number)| (name.into(), number.to_string().into()))).collect()
+}
+
+/// A file of fault rules, which all processes with [`Faults::variable`] follow. docs/internals/testing.md lists the rules.
+pub struct Faults(String);
+
+impl Faults {
+    pub fn new() -> Self {
+        let faults = Self(scratch_path("faults"));
+        faults.remove_files();
+        faults
+    }
+
+    pub fn variable(&self) -> (&'static str, &str) {
+        ("RINGFLEET_EMULATED_FAULTS", &self.0)
+    }
+
+    /// Replaces all rules; one per line. Occasions are counted by a rule's text, so one that has fired `once` does not fire again.
+    pub fn set(&self, rules: &str) {
+        let next = format!("{}.next", self.0);
+        std::fs::write(&next, rules).and_then(|()| std::fs::rename(&next, &self.0)).expect("the folder is writable");
+    }
+
+    /// Removes all rules, which ends every hang.
+    pub fn clear(&self) {
+        self.set("");
+    }
+
+    /// The rule of each fault that has happened.
+    pub fn fired(&self) -> Vec<String> {
+        std::fs::read_to_string(format!("{}.fired", self.0)).unwrap_or_default().lines().map(String::from).collect()
+    }
+
+    /// Waits until at least `count` faults have happened.
+    pub fn await_fired(&self, count: usize) {
+        for _ in 0..60_000 {
+            if self.fired().len() >= count {
+                return;
+            }
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
+        panic!("{count} faults did not happen, only {:?}", self.fired());
+    }
+
+    fn remove_files(&self) {
+        for ending in ["", ".fired", ".occasions"] {
+            let _ = std::fs::remove_file(format!("{}{ending}", self.0));
+        }
+    }
+}
+
+impl Drop for Faults {
+    fn drop(&mut self) {
+        self.remove_files();
+    }
+}
+
+/// A path that no other running test has.
+fn scratch_path(name: &str) -> String {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    format!("{}/emulated-{name}-{}-{count}", env!("CARGO_TARGET_TMPDIR"), std::process::id())
 }
 
 /// The folder with the library under all its names. It is made once.
-fn library() -> PathBuf {
-    let sources: String = FILES.iter().map(|(_, text)| *text).collect();
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("emulator-{:016x}", fnv1a64(sources.as_bytes())));
-    let (driver, compiler) = (folder.join("libcuda.so"), folder.join("libnvrtc.so.13"));
-    // An older toolkit's unversioned library, which must not be the one that is loaded.
-    let unversioned = folder.join("libnvrtc.so");
-    if unversioned.exists() {
-        return folder;
-    }
-    std::fs::create_dir_all(&folder).expect("the folder can be made");
-    for (name, text) in FILES {
-        std::fs::write(folder.join(name), text).expect("the folder is writable");
-    }
-    let output = Command::new("c++")
-        .args(["-std=gnu++17", "-O1", "-Wall", "-Wextra", "-Werror", "-fPIC", "-shared", "-pthread", "-o"])
-        .arg(&driver)
-        .arg(folder.join("library.cpp"))
-        .output();
-    match output {
-        Ok(output) if output.status.success() => {
-            for copy in
-                [compiler, folder.join("libnvshmem_host.so.3"), folder.join("libnvtx3interop.so.1"), unversioned]
-            {
-                std::fs::copy(&driver, copy).expect("the folder is writable");
+pub fn library() -> &'static Path {
+    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
+    FOLDER.get_or_init(|| {
+        let sources: String = FILES.iter().map(|(_, text)| *text).collect();
+        let name = format!("emulator-{:016x}", fnv1a64(sources.as_bytes()));
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        if !folder.exists() {
+            // Renamed when it is whole, since another test process may do the same.
+            let copy = PathBuf::from(scratch_path("sources"));
+            std::fs::create_dir_all(&copy).expect("the folder can be made");
+            for (name, text) in FILES {
+                std::fs::write(copy.join(name), text).expect("the folder is writable");
             }
-            folder
+            if std::fs::rename(&copy, &folder).is_err() {
+                let _ = std::fs::remove_dir_all(copy);
+            }
         }
-        Ok(output) => panic!("{}", String::from_utf8_lossy(&output.stderr)),
-        Err(error) => panic!("this test needs a C++ compiler: {error}"),
-    }
+        let built = Command::new("bash").arg(folder.join("build.sh")).output().expect("bash can be started");
+        assert!(built.status.success(), "the emulator did not build: {}", String::from_utf8_lossy(&built.stderr));
+        folder
+    })
 }

@@ -15,6 +15,8 @@
 #include <utility>
 #include <vector>
 
+#include "launch.h"
+
 struct uint2 {
     unsigned x, y;
 };
@@ -65,6 +67,7 @@ struct Block {
     std::vector<Fiber *> barriers[BARRIERS];
     std::vector<Group> groups; // GROUPS for each warp
     const std::function<void()> *kernel = nullptr;
+    Launch *launch = nullptr;
     unsigned char *memory = nullptr; // shared by its threads
 
     void push(Fiber *fiber) { ready[(head + count++) % ready.size()] = fiber; }
@@ -112,8 +115,39 @@ inline void yield() {
     leave();
 }
 
+inline void sleep_us(long us) {
+    const timespec pause = {0, us * 1000};
+    nanosleep(&pause, nullptr);
+}
+
+// Stands still while the block is to hang, and ends it if the kernel is to fault.
+inline void obey_faults() {
+    const Launch &launch = *block->launch;
+    while (block->at.x < HUNG_BLOCKS_MAX && launch.is_hung[block->at.x] && !launch.is_killed) sleep_us(2000);
+    if (launch.is_killed) emulator_switch(&block->now->stack, block->outside);
+}
+
+inline void delay_handler(unsigned kind) {
+    if (!block->launch->slows_handlers) return;
+    const auto now_ms = [] {
+        timespec now;
+        clock_gettime(CLOCK_MONOTONIC, &now);
+        return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+    };
+    const long end = now_ms() + block->launch->handler_delay_ms(block->launch, kind);
+    for (; now_ms() < end && block->launch->slows_handlers; yield()) {
+        obey_faults();
+        sleep_us(200);
+    }
+}
+
+inline bool corrupts(unsigned kind, bool is_reply) {
+    return block->launch->corrupts_messages && block->launch->corrupts(block->launch, kind, is_reply);
+}
+
 // Whoever looks at memory again and again lets the others go on.
 inline void polled() {
+    obey_faults();
     if (++block->polls % 16 == 0) yield();
     if (block->polls % 4096 == 0) sched_yield();
 }
@@ -175,7 +209,7 @@ inline void begin() {
     leave();
 }
 
-inline void run_block(const std::function<void()> &kernel, uint3 at, uint3 grid, uint3 threads) {
+inline void run_block(const std::function<void()> &kernel, Launch *launch, uint3 at, uint3 grid, uint3 threads) {
     const unsigned size = threads.x;
     Block b;
     b.fibers.resize(size);
@@ -184,6 +218,7 @@ inline void run_block(const std::function<void()> &kernel, uint3 at, uint3 grid,
     b.alive = size;
     b.at = at, b.grid = grid, b.threads = threads;
     b.kernel = &kernel;
+    b.launch = launch;
     b.memory = (unsigned char *)std::aligned_alloc(128, SHARED_BYTES);
     std::memset(b.memory, 0xa5, SHARED_BYTES); // nobody may rely on what was there
     const int flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE;
@@ -199,7 +234,8 @@ inline void run_block(const std::function<void()> &kernel, uint3 at, uint3 grid,
     b.now = b.pop();
     emulator_switch(&b.outside, b.now->stack);
     block = nullptr;
-    std::free(b.memory);
+    // After a fault, another block of the cluster may still touch it.
+    if (!launch->is_killed) std::free(b.memory);
     munmap(stacks, STACK_BYTES * size);
 }
 
@@ -226,8 +262,8 @@ template <class T> T value_of(uint64_t bits) {
 } // namespace emulator
 
 #define EMULATOR_API extern "C" __attribute__((visibility("default")))
-EMULATOR_API void emulator_run(void *kernel, uint3 at, uint3 grid, uint3 threads) {
-    emulator::run_block(*(std::function<void()> *)kernel, at, grid, threads);
+EMULATOR_API void emulator_run(void *kernel, emulator::Launch *launch, uint3 at, uint3 grid, uint3 threads) {
+    emulator::run_block(*(std::function<void()> *)kernel, launch, at, grid, threads);
 }
 EMULATOR_API void emulator_drop(void *kernel) { delete (std::function<void()> *)kernel; }
 

@@ -3,31 +3,45 @@
 #include <atomic>
 #include <chrono>
 #include <condition_variable>
+#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <fstream>
 #include <functional>
 #include <iterator>
 #include <link.h>
 #include <map>
 #include <mutex>
-#include <regex>
 #include <set>
 #include <string>
+#include <sys/file.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <thread>
 #include <unistd.h>
 #include <vector>
+
+#include "launch.h"
 
 typedef unsigned long long Address;
 typedef std::string Text;
 
 namespace {
 
-enum Result { OK = 0, INVALID = 1, NO_MEMORY = 2, BAD_IMAGE = 200, NOT_FOUND = 500, NOT_READY = 600 };
-enum Attribute { MULTIPROCESSORS = 16, CAPABILITY_MAJOR = 75, WATCHDOG = 17, SHARED_BYTES = 97, SHAREABLE = 103, CLUSTERS = 120, MPS = 133 };
+enum Result {
+    OK = 0, INVALID = 1, NO_MEMORY = 2, BAD_IMAGE = 200, NOT_FOUND = 500, NOT_READY = 600, ILLEGAL_ADDRESS = 700, OUT_OF_RESOURCES = 701,
+    UNKNOWN = 999
+};
+enum Attribute {
+    MULTIPROCESSORS = 16, WATCHDOG = 17, RESIDENT_THREADS = 39, CAPABILITY_MAJOR = 75, SHARED_BYTES = 97, SHAREABLE = 103, CLUSTERS = 120,
+    MPS = 133
+};
+constexpr int FUNCTION_LOCAL_BYTES = 3, LIMIT_STACK_BYTES = 0, COMPILATION_FAILED = 6;
+// Of the persistent kernel, unless a fault rule says otherwise.
+constexpr size_t KERNEL_STACK_BYTES = 2048;
 // For a missing device: a code that no released driver has, as a newer driver may return.
 constexpr int NO_DEVICE = 54321;
 
@@ -42,8 +56,6 @@ unsigned multiprocessors() {
     return count == nullptr ? 4 : std::atoi(count);
 }
 
-constexpr size_t MEMORY_BYTES = 4ull << 30;
-
 int gpus() {
     const char *count = std::getenv("RINGFLEET_EMULATED_GPUS");
     return count == nullptr ? 1 : std::atoi(count);
@@ -56,9 +68,29 @@ Text read(const Text &path) {
 
 void write(const Text &path, const Text &text) { std::ofstream(path, std::ios::binary) << text; }
 
+void append(const Text &path, const Text &line) { std::ofstream(path, std::ios::app) << line + "\n"; }
+
+// Ends the process. The file in RINGFLEET_EMULATED_ERRORS fails the test, even if that expects to lose a device process.
+[[noreturn]] void fail(const Text &why) {
+    std::fprintf(stderr, "emulated GPU: %s\n", why.c_str());
+    if (const char *errors = std::getenv("RINGFLEET_EMULATED_ERRORS")) append(errors, why);
+    std::abort();
+}
+
+// Excludes other threads and processes.
+struct FileLock {
+    const int file;
+    explicit FileLock(const Text &path) : file(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0666)) { flock(file, LOCK_EX); }
+    ~FileLock() {
+        // A process that was forked meanwhile may still have the descriptor.
+        flock(file, LOCK_UN);
+        close(file);
+    }
+};
+
 // Appends a line to the file in RINGFLEET_EMULATED_LOG, by which tests count the calls of all processes.
 void log_call(const Text &line) {
-    if (const char *log = std::getenv("RINGFLEET_EMULATED_LOG")) std::ofstream(log, std::ios::app) << line + "\n";
+    if (const char *log = std::getenv("RINGFLEET_EMULATED_LOG")) append(log, line);
 }
 
 // Logs a build. If there is a file LOG.allowed, the n-th build waits until that holds a number of at least n.
@@ -80,9 +112,45 @@ Text folder() {
     return path.substr(0, path.rfind('/'));
 }
 
-void replace(Text &text, const Text &from, const Text &to) {
+} // namespace
+
+#include "faults.h"
+// It needs the rules.
+#include "context.h"
+
+namespace {
+
+// The places in our device code where the emulator steps in.
+struct Patch {
+    const char *file, *from, *to;
+};
+constexpr Patch PATCHES[] = {
+    {"router.cuh", "asm volatile(\"bar.sync %0,%1;\" ::\"r\"(barrier), \"r\"(threads) : \"memory\")", "emulator::wait_at(barrier, threads)"},
+    {"run.cuh", "if (fault == FAULT_NONE) fault = ctx.fault;", "emulator::delay_handler(m.kind); if (fault == FAULT_NONE) fault = ctx.fault;"},
+    {"ctx.cuh", "both.body = body;", "both.body = body; both.words[0] ^= bytes != 0 && emulator::corrupts(kind, flags & RINGFLEET_FLAG_REPLY);"},
+};
+
+// Lets the driver look at the launch parameters of the persistent kernel.
+constexpr char PERSISTENT[] = R"(
+EMULATOR_API bool emulator_is_ending() {
+    const Params &p = ringfleet_params;
+    return p.rounds_max != 0 || device_of(p)->stop != 0 || host_of(p)->stop != 0;
+}
+EMULATOR_API bool emulator_steals() { return ringfleet_params.steal_reach != REACH_BLOCK; }
+EMULATOR_API unsigned emulator_router() { return WORKERS; }
+)";
+
+bool replace(Text &text, const Text &from, const Text &to) {
     const size_t at = text.find(from);
     if (at != Text::npos) text.replace(at, from.size(), to);
+    return at != Text::npos;
+}
+
+// Moves `at` behind the next `wanted`, if there is one.
+bool skip_past(const Text &text, size_t &at, const Text &wanted) {
+    const size_t found = text.find(wanted, at);
+    if (found != Text::npos) at = found + wanted.size();
+    return found != Text::npos;
 }
 
 struct Program {
@@ -91,47 +159,68 @@ struct Program {
 
     // What launches the kernels that are part of it.
     Text launchers() const {
-        const std::regex include("#include \"([^\"]+)\"");
-        const std::regex kernel("__global__ void (?:__launch_bounds__\\([^)]*\\) )?(\\w+)\\(");
         Text found;
         std::set<Text> seen;
         std::vector<Text> left = {main};
         while (!left.empty()) {
             const Text text = left.back();
             left.pop_back();
-            for (std::sregex_iterator at(text.begin(), text.end(), include), end; at != end; ++at) {
-                const auto header = headers.find((*at)[1]);
+            for (size_t at = 0; skip_past(text, at, "#include \"");) {
+                const auto header = headers.find(text.substr(at, text.find('"', at) - at));
                 if (header != headers.end() && seen.insert(header->first).second) left.push_back(header->second);
             }
-            for (std::sregex_iterator at(text.begin(), text.end(), kernel), end; at != end; ++at) {
-                const Text name = (*at)[1];
+            for (size_t at = 0; skip_past(text, at, "__global__ void ");) {
+                if (text.compare(at, 17, "__launch_bounds__") == 0) skip_past(text, at, ") ");
+                const Text name = text.substr(at, text.find('(', at) - at);
                 found += "EMULATOR_API void *emulator_pack_" + name + "(void **from) { return emulator::pack(" + name +
                          ", from); }\n";
+                if (name == "ringfleet_device") found += PERSISTENT;
             }
         }
         return found;
     }
 
-    bool compile(const Text &into, const Text &options) {
+    // Turns the CUDA source into C++, whose main file is among the headers afterwards.
+    void translate(const faults::Facts &facts) {
         const bool is_ours = headers.count("memory.cuh") != 0;
         headers.erase("stdint.h");
         headers.erase("stddef.h");
-        if (is_ours) headers["memory.cuh"] = read(folder() + "/memory.cuh");
-        for (auto &[name, text] : headers) {
-            replace(text, "asm volatile(\"bar.sync %0,%1;\" ::\"r\"(barrier), \"r\"(threads) : \"memory\")",
-                    "emulator::wait_at(barrier, threads)");
+        if (is_ours) {
+            headers["memory.cuh"] = read(folder() + "/memory.cuh");
+            for (const Patch &patch : PATCHES)
+                if (!replace(headers[patch.file], patch.from, patch.to)) fail(patch.file + Text(" no longer has `") + patch.from + "`");
+        }
+        Text all = "#include \"gpu.h\"\n" + Text(is_ours ? "#include \"memory.cuh\"\n" : "") + main + "\n" + launchers();
+        all += "EMULATOR_API const char emulator_facts[] = \"";
+        for (const Text &fact : facts) all += fact + " ";
+        headers["main.cpp"] = all + "\";\n";
+        for (auto &[name, text] : headers)
             replace(text, "extern __shared__ __align__(128) unsigned char block_memory[]",
                     "unsigned char *const block_memory = emulator::block->memory");
-            write(into + "/" + name, text);
+        for (const char *name : {"gpu.h", "launch.h"}) headers[name] = read(folder() + "/" + name);
+    }
+
+    // Keeps the result by the hash of all inputs, so that tests which start with an empty kernel cache need not wait for the C++ compiler.
+    bool compile(const Text &options) {
+        Text inputs = options;
+        for (const auto &[name, text] : headers) inputs += name + '\0' + text + '\0';
+        const char *chosen = std::getenv("RINGFLEET_EMULATED_CACHE");
+        const Text cache = chosen != nullptr ? chosen : folder() + "/kernels";
+        const Text kept = cache + "/" + std::to_string(std::hash<Text>()(inputs));
+        mkdir(cache.c_str(), 0777);
+        if (access(kept.c_str(), F_OK) != 0) {
+            Text into = kept + "-XXXXXX";
+            if (mkdtemp(into.data()) == nullptr) fail("cannot make a folder in " + cache);
+            for (const auto &[name, text] : headers) write(into + "/" + name, text);
+            // The shell holds the lock and stores the result, so a build is neither lost nor repeated if this process ends first.
+            const Text command = "kept='" + kept + "' into='" + into + "'; cd \"$into\" || exit; exec 9>\"$kept.lock\"; flock 9; " +
+                                 "[ -e \"$kept\" ] || { c++ -std=gnu++17 -fPIC -shared -w -fno-strict-aliasing" + options +
+                                 " -I. -o out.so main.cpp 2>\"$kept.log\" && mv out.so \"$kept\"; }; rm -r \"$into\"";
+            if (std::system(command.c_str()) != 0) return false;
         }
-        const Text first = "#include \"" + folder() + "/gpu.h\"\n" + (is_ours ? "#include \"memory.cuh\"\n" : "");
-        write(into + "/main.cpp", first + main + "\n" + launchers());
-        const Text command = "c++ -std=gnu++17 -fPIC -shared -w -fno-strict-aliasing" + options + " -I" + into +
-                             " -o " + into + "/out.so " + into + "/main.cpp 2>" + into + "/log";
-        const bool compiled = std::system(command.c_str()) == 0;
-        log = read(into + "/log");
-        if (compiled) image = read(into + "/out.so");
-        return compiled;
+        log = read(kept + ".log");
+        image = read(kept);
+        return !image.empty();
     }
 };
 
@@ -139,37 +228,59 @@ struct Size {
     unsigned x, y, z;
 };
 
+struct Module {
+    void *library;
+    int gpu;
+    faults::Facts facts;
+    size_t stack_bytes; // of the persistent kernel
+
+    template <class T> T symbol(const Text &name) const { return (T)dlsym(library, name.c_str()); }
+};
+
 struct Function {
+    const Module *module;
+    bool is_persistent;
     void *(*pack)(void **);
-    void (*run)(void *, Size, Size, Size);
-    void (*drop)(void *);
+
+    size_t stack_bytes() const { return is_persistent ? module->stack_bytes : 0; }
 };
 
-struct Stream {
-    std::mutex lock;
-    std::condition_variable changed;
-    bool running = false;
-    // The launches of the graph that is being captured.
-    std::vector<std::function<void(Stream *)>> *graph = nullptr;
-
-    void wait() {
-        std::unique_lock<std::mutex> held(lock);
-        changed.wait(held, [&] { return !running; });
-    }
-    void set(bool to) {
-        std::lock_guard<std::mutex> held(lock);
-        running = to;
-        changed.notify_all();
-    }
+struct Range {
+    size_t bytes;
+    bool is_shared; // other processes may have it
+    int gpu;
 };
 
-// What is mapped, by its begin: its bytes, and whether other processes may have it.
+// What is mapped, by its begin, and the physical memory behind each handle of cuMemCreate.
 std::mutex ranges_lock;
-std::map<Address, std::pair<size_t, bool>> ranges;
+std::map<Address, Range> &ranges = *new std::map<Address, Range>, &handles = *new std::map<Address, Range>;
 
 void note(Address at, size_t bytes, bool shared) {
     std::lock_guard<std::mutex> held(ranges_lock);
-    ranges[at] = {bytes, shared};
+    ranges[at] = {bytes, shared, current_device};
+}
+
+Range forget(std::map<Address, Range> &all, Address at) {
+    std::lock_guard<std::mutex> held(ranges_lock);
+    const auto entry = all.extract(at);
+    return entry ? entry.mapped() : Range{0, false, current_device};
+}
+
+// Runs the blocks of a launch, and returns when all have ended.
+void run_blocks(const Function &function, void *kernel, faults::Injector &injector, unsigned blocks, unsigned threads) {
+    const auto run_block = function.module->symbol<void (*)(void *, emulator::Launch *, Size, Size, Size)>("emulator_run");
+    const unsigned at_once = std::min(multiprocessors(), blocks);
+    std::atomic<unsigned> next(0), ended(0);
+    const auto run = [&] {
+        // The last block first: it is the router, which the host waits for.
+        for (unsigned at; (at = next++) < blocks;) run_block(kernel, &injector, {blocks - 1 - at, 0, 0}, {blocks, 1, 1}, {threads, 1, 1});
+        ended++;
+    };
+    std::vector<std::thread> all;
+    for (unsigned at = 0; at < at_once; at++) all.emplace_back(run);
+    for (; function.is_persistent && faults::file() != nullptr && ended < at_once; usleep(5000)) injector.update();
+    for (std::thread &thread : all) thread.join();
+    function.module->symbol<void (*)(void *)>("emulator_drop")(kernel);
 }
 
 int map(Address *to, size_t bytes, int access) {
@@ -195,16 +306,24 @@ int nvrtcCreateProgram(Program **to, const char *main, const char *, int count, 
     return OK;
 }
 int nvrtcCompileProgram(Program *program, int count, const char *const *options) {
-    Text into = (std::getenv("TMPDIR") ? std::getenv("TMPDIR") : Text("/tmp")) + "/device-code-XXXXXX", passed = " -O1";
-    await_turn(std::set<Text>(options, options + count).count("-Ofc=max") != 0);
-    if (mkdtemp(into.data()) == nullptr) return 1;
+    const faults::Facts facts = faults::facts_of({options, options + count});
+    await_turn(facts.count("fast") != 0);
+    if (const auto rule = faults::fire("compiler-hangs", facts, current_device)) rule->block();
+    if (faults::fire("compiler-crashes", facts, current_device)) {
+        std::signal(SIGSEGV, SIG_DFL);
+        std::raise(SIGSEGV);
+    }
+    if (faults::fire("compiler-fails", facts, current_device)) {
+        program->log = "error: injected by the emulator";
+        return COMPILATION_FAILED;
+    }
+    Text passed = " -O1";
     for (int at = 0; at < count; at++)
         if (std::strncmp(options[at], "-D", 2) == 0) passed += Text(" ") + options[at];
         // Unoptimised, a hundred workers are too slow for the device's timeouts.
         else if (std::strcmp(options[at], "-Ofc=max") == 0 && multiprocessors() <= 32) passed += " -O0";
-    const bool compiled = program->compile(into, passed);
-    if (std::system(("rm -r " + into).c_str()) != 0) return 1;
-    return compiled ? OK : 6;
+    program->translate(facts);
+    return program->compile(passed) ? OK : COMPILATION_FAILED;
 }
 int nvrtcDestroyProgram(Program **program) {
     delete *program;
@@ -236,9 +355,17 @@ int nvrtcGetProgramLog(Program *program, char *to) {
     return OK;
 }
 
-int cuInit(unsigned) { return OK; }
-int cuGetErrorString(int, const char **text) {
-    *text = "an error of the emulated GPU";
+int cuInit(unsigned) {
+    settings();
+    return enter(__func__);
+}
+int cuGetErrorString(int error, const char **text) {
+    switch (error) {
+    case NO_MEMORY: *text = "out of memory"; break;
+    case ILLEGAL_ADDRESS: *text = "an illegal memory access was encountered"; break;
+    case OUT_OF_RESOURCES: *text = "too many resources requested for launch"; break;
+    default: *text = "an error of the emulated GPU";
+    }
     return OK;
 }
 int cuDriverGetVersion(int *version) {
@@ -260,6 +387,7 @@ int cuDeviceGetName(char *to, int bytes, int) {
 int cuDeviceGetAttribute(int *to, int what, int device) {
     switch (what) {
     case MULTIPROCESSORS: *to = multiprocessors(); break;
+    case RESIDENT_THREADS: *to = THREADS_PER_MULTIPROCESSOR; break;
     case CAPABILITY_MAJOR: *to = device == OLD_GPU ? 7 : 9; break;
     case WATCHDOG: *to = device == DISPLAY_GPU; break;
     case SHARED_BYTES: *to = shared_bytes(device); break;
@@ -293,31 +421,52 @@ int cuCtxSetCurrent(void *context) {
     return OK;
 }
 int cuCtxEnablePeerAccess(void *, unsigned) { return OK; }
-int cuCtxSynchronize() { return OK; }
+int cuCtxSynchronize() {
+    ENTER();
+    wait_for_gpu(__func__);
+    return context_error();
+}
+int cuCtxGetLimit(size_t *to, int limit) {
+    ENTER();
+    *to = stack_bytes();
+    return limit == LIMIT_STACK_BYTES ? OK : INVALID;
+}
+int cuCtxSetLimit(int limit, size_t bytes) {
+    ENTER();
+    return limit == LIMIT_STACK_BYTES ? resize_stacks(__func__, bytes) : INVALID;
+}
 
 int cuMemGetInfo_v2(size_t *free, size_t *total) {
-    *free = *total = MEMORY_BYTES;
+    ENTER();
+    *free = free_bytes();
+    *total = MEMORY_BYTES;
     return OK;
 }
 int cuMemAlloc_v2(Address *to, size_t bytes) {
+    ENTER();
+    wait_for_gpu(__func__);
+    if (!charge(bytes)) return NO_MEMORY;
     const int result = map(to, bytes, PROT_READ | PROT_WRITE);
     note(*to, bytes, false);
     return result;
 }
 int cuMemFree_v2(Address at) {
-    std::lock_guard<std::mutex> held(ranges_lock);
-    munmap((void *)at, ranges[at].first);
-    ranges.erase(at);
+    ENTER();
+    const Range range = forget(ranges, at);
+    wait_for_gpu(__func__, range.gpu);
+    munmap((void *)at, range.bytes);
+    refund(range.gpu, range.bytes);
     return OK;
 }
 // Whole pages are given back, so that memory that nobody uses costs nothing.
 int cuMemsetD8_v2(Address at, unsigned char to, size_t bytes) {
+    ENTER();
     const Address end = at + bytes, first = (at + 4095) & ~4095ull, last = end & ~4095ull;
     bool shared = false;
     {
         std::lock_guard<std::mutex> held(ranges_lock);
         const auto behind = ranges.upper_bound(at);
-        if (behind != ranges.begin()) shared = std::prev(behind)->second.second;
+        if (behind != ranges.begin()) shared = std::prev(behind)->second.is_shared;
     }
     if (to != 0 || first >= last || madvise((void *)first, last - first, shared ? MADV_REMOVE : MADV_DONTNEED) != 0) {
         std::memset((void *)at, to, bytes);
@@ -333,11 +482,17 @@ int cuMemGetAllocationGranularity(size_t *bytes, const void *, int) {
 }
 // A handle is a descriptor of a file in memory.
 int cuMemCreate(Address *handle, size_t bytes, const void *, Address) {
+    ENTER();
+    if (!charge(bytes)) return NO_MEMORY;
     const int file = memfd_create("emulated-gpu", MFD_CLOEXEC);
     *handle = (Address)file;
+    std::lock_guard<std::mutex> held(ranges_lock);
+    handles[*handle] = {bytes, true, current_device};
     return file >= 0 && ftruncate(file, (off_t)bytes) == 0 ? OK : NO_MEMORY;
 }
 int cuMemRelease(Address handle) {
+    const Range range = forget(handles, handle);
+    refund(range.gpu, range.bytes);
     close((int)handle);
     return OK;
 }
@@ -346,6 +501,7 @@ int cuMemExportToShareableHandle(int *to, Address handle, int, Address) {
     return *to >= 0 ? OK : NO_MEMORY;
 }
 int cuMemImportFromShareableHandle(Address *handle, void *file, int) {
+    ENTER();
     *handle = (Address)dup((int)(size_t)file);
     return OK;
 }
@@ -360,54 +516,80 @@ int cuMemMap(Address at, size_t bytes, size_t offset, Address handle, Address) {
     return mapped == MAP_FAILED ? NO_MEMORY : OK;
 }
 int cuMemUnmap(Address at, size_t bytes) {
+    ENTER();
+    wait_for_gpu(__func__, forget(ranges, at).gpu);
     mmap((void *)at, bytes, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED | MAP_NORESERVE, -1, 0);
-    std::lock_guard<std::mutex> held(ranges_lock);
-    ranges.erase(at);
     return OK;
 }
-int cuMemSetAccess(Address, size_t, const void *, size_t) { return OK; }
-int cuMemHostAlloc(Address *to, size_t bytes, unsigned) { return cuMemAlloc_v2(to, bytes); }
-int cuMemFreeHost(Address at) { return cuMemFree_v2(at); }
-int cuMemHostRegister_v2(void *, size_t, unsigned) { return OK; }
-int cuMemHostUnregister(void *) { return OK; }
+int cuMemSetAccess(Address, size_t, const void *, size_t) { return enter(__func__); }
+int cuMemHostAlloc(Address *to, size_t bytes, unsigned) {
+    ENTER();
+    wait_for_gpu(__func__);
+    const int result = map(to, bytes, PROT_READ | PROT_WRITE);
+    note(*to, bytes, false);
+    return result;
+}
+int cuMemFreeHost(Address at) {
+    ENTER();
+    const Range range = forget(ranges, at);
+    wait_for_gpu(__func__, range.gpu);
+    munmap((void *)at, range.bytes);
+    return OK;
+}
+int cuMemHostRegister_v2(void *, size_t, unsigned) {
+    ENTER();
+    wait_for_gpu(__func__);
+    return OK;
+}
+int cuMemHostUnregister(void *) {
+    ENTER();
+    wait_for_gpu(__func__);
+    return OK;
+}
 int cuMemHostGetDevicePointer_v2(Address *to, void *host, unsigned) {
     *to = (Address)host;
     return OK;
 }
 int cuMemcpyDtoH_v2(void *to, Address from, size_t bytes) {
+    ENTER();
     std::memcpy(to, (void *)from, bytes);
     return OK;
 }
 int cuMemcpyDtoHAsync_v2(void *to, Address from, size_t bytes, Stream *stream) {
-    stream->wait();
+    ENTER();
+    wait_for_queue(__func__, stream);
     std::memcpy(to, (void *)from, bytes);
     return OK;
 }
 int cuMemcpyHtoDAsync_v2(Address to, const void *from, size_t bytes, Stream *stream) {
-    stream->wait();
+    ENTER();
+    wait_for_queue(__func__, stream);
     std::memcpy((void *)to, from, bytes);
     return OK;
 }
 int cuMemcpyPeerAsync(Address to, void *, Address from, void *, size_t bytes, Stream *stream) {
-    return cuMemcpyHtoDAsync_v2(to, (const void *)from, bytes, stream);
+    ENTER();
+    wait_for_queue(__func__, stream);
+    std::memcpy((void *)to, (const void *)from, bytes);
+    return OK;
 }
 
 int cuStreamCreate(Stream **stream, unsigned) {
+    ENTER();
     *stream = new Stream;
     return OK;
 }
-int cuStreamDestroy_v2(Stream *stream) {
-    stream->wait();
-    delete stream;
-    return OK;
-}
+// It does not wait, and the stream's kernel goes on; so the stream is never freed.
+int cuStreamDestroy_v2(Stream *) { return OK; }
 int cuStreamSynchronize(Stream *stream) {
-    stream->wait();
-    return OK;
+    ENTER();
+    wait_for_stream(__func__, stream);
+    return context_error(stream->gpu);
 }
 int cuStreamQuery(Stream *stream) {
-    std::lock_guard<std::mutex> held(stream->lock);
-    return stream->running ? NOT_READY : OK;
+    ENTER();
+    Held held(process.lock);
+    return process.running.count(stream) != 0 ? NOT_READY : process.contexts[stream->gpu].error;
 }
 
 typedef std::chrono::steady_clock::time_point Event;
@@ -420,7 +602,7 @@ int cuEventDestroy_v2(Event *event) {
     return OK;
 }
 int cuEventRecord(Event *event, Stream *stream) {
-    stream->wait();
+    wait_for_stream(__func__, stream);
     *event = std::chrono::steady_clock::now();
     return OK;
 }
@@ -445,31 +627,50 @@ int nvtxRangePop() {
     return (int)open_ranges.size();
 }
 
-int cuModuleLoadData(void **module, const void *image) {
+int cuModuleLoadData(Module **to, const void *image) {
+    ENTER();
+    wait_for_gpu(__func__);
     const ElfW(Ehdr) *head = (const ElfW(Ehdr) *)image;
     if (head->e_machine != EM_X86_64) return BAD_IMAGE;
     const size_t bytes = head->e_shoff + (size_t)head->e_shentsize * head->e_shnum;
     const int file = memfd_create("device-code", MFD_CLOEXEC);
     if (file < 0 || ::write(file, image, bytes) != (ssize_t)bytes) return NO_MEMORY;
-    *module = dlopen(("/proc/self/fd/" + std::to_string(file)).c_str(), RTLD_NOW | RTLD_LOCAL);
-    if (*module == nullptr) std::fprintf(stderr, "emulated GPU: %s\n", dlerror());
-    return *module != nullptr ? OK : BAD_IMAGE;
+    void *library = dlopen(("/proc/self/fd/" + std::to_string(file)).c_str(), RTLD_NOW | RTLD_LOCAL);
+    if (library == nullptr) {
+        std::fprintf(stderr, "emulated GPU: %s\n", dlerror());
+        return BAD_IMAGE;
+    }
+    Module *module = *to = new Module{library, current_device, {}, KERNEL_STACK_BYTES};
+    for (const Text &fact : faults::split(module->symbol<const char *>("emulator_facts"), ' ')) module->facts.insert(fact);
+    if (module->symbol<void *>("emulator_is_ending") == nullptr) return OK;
+    if (const auto rule = faults::fire("stack", module->facts, current_device)) module->stack_bytes = rule->number("bytes", 0);
+    return OK;
 }
-int cuModuleUnload(void *) { return OK; } // its last threads may be on their way out
-int cuModuleGetGlobal_v2(Address *to, size_t *bytes, void *module, const char *name) {
+// The code stays: its last threads may be on their way out.
+int cuModuleUnload(Module *module) {
+    ENTER();
+    wait_for_gpu(__func__, module->gpu);
+    return OK;
+}
+int cuModuleGetGlobal_v2(Address *to, size_t *bytes, Module *module, const char *name) {
+    ENTER();
     Dl_info info;
     const ElfW(Sym) *symbol = nullptr;
-    void *at = dlsym(module, name);
+    void *at = module->symbol<void *>(name);
     if (at == nullptr || dladdr1(at, &info, (void **)&symbol, RTLD_DL_SYMENT) == 0) return NOT_FOUND;
     *to = (Address)at;
     *bytes = symbol->st_size;
     return OK;
 }
-int cuModuleGetFunction(Function **to, void *module, const char *name) {
-    void *pack = dlsym(module, (Text("emulator_pack_") + name).c_str());
-    void *run = dlsym(module, "emulator_run"), *drop = dlsym(module, "emulator_drop");
-    *to = new Function{(void *(*)(void **))pack, (void (*)(void *, Size, Size, Size))run, (void (*)(void *))drop};
-    return pack != nullptr ? OK : NOT_FOUND;
+int cuModuleGetFunction(Function **to, Module *module, const char *name) {
+    ENTER();
+    *to = new Function{module, name == Text("ringfleet_device"), module->symbol<void *(*)(void **)>(Text("emulator_pack_") + name)};
+    return (*to)->pack != nullptr ? OK : NOT_FOUND;
+}
+int cuFuncGetAttribute(int *to, int attribute, Function *function) {
+    ENTER();
+    *to = attribute == FUNCTION_LOCAL_BYTES ? (int)function->stack_bytes() : 0;
+    return OK;
 }
 int cuFuncSetAttribute(Function *, int, int bytes) { return bytes <= shared_bytes(current_device) ? OK : INVALID; }
 int cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int, size_t) {
@@ -488,21 +689,34 @@ int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsi
         stream->graph->push_back([=](Stream *on) { cuLaunchKernel(function, blocks, 1, 1, threads, 1, 1, 0, on, nullptr, nullptr); });
         return OK;
     }
-    stream->wait();
-    stream->set(true);
+    ENTER();
+    wait_for_stream(__func__, stream);
+    const Module &module = *function->module;
+    faults::Facts facts = module.facts;
+    Running running = {stream->gpu, nullptr};
+    unsigned router = 0;
+    if (function->is_persistent) {
+        if (module.symbol<bool (*)()>("emulator_steals")()) facts.insert("stealing");
+        if (faults::fire("launch-fails", facts, stream->gpu)) return OUT_OF_RESOURCES;
+        running.is_ending = module.symbol<bool (*)()>("emulator_is_ending");
+        router = module.symbol<unsigned (*)()>("emulator_router")();
+    }
+    if (function->stack_bytes() > stack_bytes())
+        if (const int error = resize_stacks("cuLaunchKernel with a larger stack", function->stack_bytes())) return error;
+    Held held(process.lock);
+    process.running[stream] = running;
+    if (function->is_persistent) process.contexts[stream->gpu].facts = facts;
+    facts.insert("running");
     std::thread([=, function = *function, kernel = function->pack(arguments)] {
-        std::atomic<unsigned> next(0);
-        const auto run = [&] {
-            // The last block first: it is the router, which the host waits for.
-            for (unsigned at; (at = next++) < blocks;)
-                function.run(kernel, {blocks - 1 - at, 0, 0}, {blocks, 1, 1}, {threads, 1, 1});
-        };
-        std::vector<std::thread> all;
-        for (unsigned at = 0; at < multiprocessors() && at < blocks; at++) all.emplace_back(run);
-        for (std::thread &thread : all) thread.join();
-        function.drop(kernel);
-        stream->set(false);
+        faults::Injector injector(facts, stream->gpu, router);
+        if (function.is_persistent) injector.update();
+        run_blocks(function, kernel, injector, blocks, threads);
+        Held held(process.lock);
+        if (injector.is_killed) process.contexts[stream->gpu].error = ILLEGAL_ADDRESS;
+        process.running.erase(stream);
+        process.kernel_ended.notify_all();
     }).detach();
+    if (settings().launches_block) process.kernel_ended.wait(held, [&] { return process.running.count(stream) == 0; });
     return OK;
 }
 

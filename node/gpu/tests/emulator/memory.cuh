@@ -55,8 +55,7 @@ RF_FN void sync_cluster() {
         if (begins) emulated_store(emulated_shared + blockIdx.x, emulator::block->memory);
         unsigned *arrivals = emulated_arrivals + blockIdx.x / RF_CLUSTER * RF_CLUSTER;
         const unsigned all = (__atomic_fetch_add(arrivals, 1, __ATOMIC_ACQ_REL) / RF_CLUSTER + 1) * RF_CLUSTER;
-        const timespec pause = {0, 100000};
-        while (__atomic_load_n(arrivals, __ATOMIC_ACQUIRE) < all) nanosleep(&pause, nullptr);
+        for (; __atomic_load_n(arrivals, __ATOMIC_ACQUIRE) < all; emulator::sleep_us(100)) emulator::obey_faults();
         if (!begins) emulated_store<unsigned char *>(emulated_shared + blockIdx.x, nullptr);
     }
     emulator::wait_at(emulator::BARRIERS - 1, blockDim.x);

@@ -73,10 +73,12 @@ int nvshmem_n_pes() { return shmem::pes; }
 void *nvshmem_ptr(const void *address, int pe) { return pe >= 0 && pe < shmem::pes ? shmem::translate(address, 0, pe) : nullptr; }
 
 void nvshmem_putmem(void *to, const void *from, size_t bytes, int pe) {
+    enter(__func__);
     log_call("put " + std::to_string(bytes));
     shmem::waiting.back().push_back({shmem::translate(to, bytes, pe), Text((const char *)from, bytes)});
 }
 void nvshmem_getmem(void *to, const void *from, size_t bytes, int pe) {
+    enter(__func__);
     log_call("get " + std::to_string(bytes));
     std::memmove(to, shmem::translate(from, bytes, pe), bytes);
 }
@@ -85,6 +87,7 @@ void nvshmem_fence() {
     shmem::waiting.emplace_back();
 }
 void nvshmem_quiet() {
+    enter(__func__);
     for (const auto &puts : shmem::waiting)
         for (auto put = puts.rbegin(); put != puts.rend(); ++put) std::memcpy(put->to, put->bytes.data(), put->bytes.size());
     shmem::waiting.assign(1, {});
