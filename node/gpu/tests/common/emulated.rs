@@ -3,7 +3,9 @@
 //! anything is, and what memory that is ordered as weakly as a GPU's would do.
 #![allow(dead_code)]
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,11 +13,23 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ringfleet_abi::hash::fnv1a64;
+use serde_json::json;
 
 /// How many GPUs are emulated, in the processes that have some.
 const GPUS: &str = "RINGFLEET_EMULATED_GPUS";
+const MULTIPROCESSORS: &str = "RINGFLEET_EMULATED_MULTIPROCESSORS";
 
-const FILES: [(&str, &str); 8] = [
+/// The seed of the kernel's schedules.
+pub const SEED: &str = "RINGFLEET_SEED";
+const DEFAULT_SEED: &str = "1";
+/// Builds device code with sanitizers, and with a yield at every access to shared memory.
+pub const CHECKED: (&str, &str) = ("RINGFLEET_EMULATED_BUILD", "checked");
+/// Names a file to which each [`Run`] is appended in place of running.
+const PLAN: &str = "RINGFLEET_EMULATED_PLAN";
+
+const FILES: [(&str, &str); 10] = [
+    ("block.h", include_str!("../emulator/block.h")),
+    ("scheduler.cpp", include_str!("../emulator/scheduler.cpp")),
     ("build.sh", include_str!("../emulator/build.sh")),
     ("context.h", include_str!("../emulator/context.h")),
     ("faults.h", include_str!("../emulator/faults.h")),
@@ -43,26 +57,106 @@ pub fn run_sized(gpus: u32, multiprocessors: u32, module: &str, tests: &[&str]) 
 
 /// The same with further environment variables.
 pub fn run_with(gpus: u32, multiprocessors: u32, variables: &[(&str, &str)], module: &str, tests: &[&str]) {
-    // An emulated GPU takes all cores.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let prefix = module.split_once("::").map(|(_binary, path)| format!("{path}::")).unwrap_or_default();
-    let errors = scratch_path("errors");
-    let program = std::env::current_exe().expect("this test has a file");
-    let output = Command::new(program)
-        .args(["--exact", "--include-ignored", "--test-threads", "1"])
-        .args(tests.iter().map(|test| format!("{prefix}{test}")))
-        .envs(self::variables(gpus, multiprocessors))
-        .env("RINGFLEET_EMULATED_ERRORS", &errors)
-        .env_remove("RINGFLEET_NVSHMEM")
-        .envs(variables.iter().copied())
-        .output()
-        .expect("this test can be started");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let all = format!("{} passed", tests.len());
-    let errors = std::fs::read_to_string(&errors).inspect(|_| _ = std::fs::remove_file(&errors)).unwrap_or_default();
-    let passed = output.status.success() && said.contains(&all) && errors.is_empty();
-    assert!(passed, "{said}\n{}\n{errors}", String::from_utf8_lossy(&output.stderr));
+    let run = Run::new(gpus, multiprocessors, variables, module, tests);
+    if let Some(plan) = std::env::var_os(PLAN) {
+        let line = json!([run.gpus, run.multiprocessors, run.variables, run.tests]);
+        let mut file = std::fs::File::options().create(true).append(true).open(plan).expect("the folder is writable");
+        return writeln!(file, "{line}").expect("the file is writable");
+    }
+    println!("emulated GPUs, {SEED}={}", run.seed());
+    if let Err(output) = run.try_run() {
+        panic!("{output}\nto repeat it: {}", run.command());
+    }
+}
+
+/// Tests of this executable, and the emulated GPUs that they get.
+#[derive(Clone, Debug)]
+pub struct Run {
+    pub gpus: u32,
+    pub multiprocessors: u32,
+    pub variables: Vec<(String, String)>,
+    /// Their whole paths.
+    pub tests: Vec<String>,
+}
+
+impl Run {
+    pub fn new(gpus: u32, multiprocessors: u32, variables: &[(&str, &str)], module: &str, tests: &[&str]) -> Self {
+        let prefix = module.split_once("::").map(|(_binary, path)| format!("{path}::")).unwrap_or_default();
+        let variables = variables.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        Self { gpus, multiprocessors, variables, tests: tests.iter().map(|test| format!("{prefix}{test}")).collect() }
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        let own = self.variables.iter().rfind(|(it, _)| it == name);
+        own.map(|(_, value)| value.clone()).or_else(|| std::env::var(name).ok())
+    }
+
+    fn seed(&self) -> String {
+        self.variable(SEED).unwrap_or_else(|| DEFAULT_SEED.into())
+    }
+
+    /// Runs the tests in one process. The error has all that they printed.
+    pub fn try_run(&self) -> Result<(), String> {
+        // An emulated GPU takes all cores.
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let errors = scratch_path("errors");
+        let output = Command::new(std::env::current_exe().expect("this test has a file"))
+            .args(["--exact", "--include-ignored", "--test-threads", "1"])
+            .args(&self.tests)
+            .envs(variables(self.gpus, self.multiprocessors))
+            .env("RINGFLEET_EMULATED_ERRORS", &errors)
+            .env_remove("RINGFLEET_NVSHMEM")
+            .envs(self.variables.iter().cloned())
+            .env(SEED, self.seed())
+            .output()
+            .expect("this test can be started");
+        let said = String::from_utf8_lossy(&output.stdout);
+        let found = std::fs::read_to_string(&errors).unwrap_or_default();
+        let _ = std::fs::remove_file(errors);
+        if output.status.success() && said.contains(&format!(" {} passed", self.tests.len())) && found.is_empty() {
+            return Ok(());
+        }
+        Err(format!("{said}\n{}\n{found}", String::from_utf8_lossy(&output.stderr)))
+    }
+
+    /// The shell command that runs the same from the repository's root.
+    pub fn command(&self) -> String {
+        let mut variables = BTreeMap::from_iter(self.variables.iter().map(|(name, value)| (&**name, value.clone())));
+        variables.extend(self.variable(CHECKED.0).map(|build| (CHECKED.0, build)));
+        variables.extend([
+            (SEED, self.seed()),
+            (GPUS, self.gpus.to_string()),
+            (MULTIPROCESSORS, self.multiprocessors.to_string()),
+        ]);
+        let assignments: Vec<_> =
+            variables.iter().map(|(name, value)| format!("{name}='{}'", value.replace('\'', r"'\''"))).collect();
+        format!(
+            "{} bash tests/device/emulated.sh cargo test -p {} --test {} -- --exact --include-ignored --test-threads 1 {}",
+            assignments.join(" "),
+            env!("CARGO_PKG_NAME"),
+            env!("CARGO_CRATE_NAME"),
+            self.tests.join(" ")
+        )
+    }
+}
+
+/// What the ignored tests of this executable would run, of those whose path begins with `prefix` and contains `text`.
+pub fn planned(prefix: &str, text: &str) -> Vec<Run> {
+    let (program, plan) = (std::env::current_exe().expect("this test has a file"), scratch_path("plan"));
+    let listed = Command::new(&program).args(["--list", "--ignored", text]).output().expect("this test can be started");
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let tests: Vec<_> =
+        listed.lines().filter_map(|line| line.strip_suffix(": test")).filter(|test| test.starts_with(prefix)).collect();
+    assert!(!tests.is_empty(), "no test is named {prefix}*{text}*");
+    // Those that check files after their run fail here, which does not matter.
+    let mut planning = Command::new(program);
+    planning.args(["--exact", "--ignored", "--test-threads", "1"]).args(tests).env(PLAN, &plan);
+    planning.output().expect("this test can be started");
+    let lines = std::fs::read_to_string(&plan).expect("some test runs on the emulator");
+    let _ = std::fs::remove_file(plan);
+    let runs = lines.lines().map(|line| serde_json::from_str(line).expect("a run"));
+    runs.map(|(gpus, multiprocessors, variables, tests)| Run { gpus, multiprocessors, variables, tests }).collect()
 }
 
 /// The environment in which a process finds `gpus` emulated GPUs.
@@ -72,7 +166,7 @@ pub fn variables(gpus: u32, multiprocessors: u32) -> Vec<(OsString, OsString)> {
     let folders = ["LD_LIBRARY_PATH", "TMPDIR", "XDG_CACHE_HOME"].map(|name| (name.into(), folder.into()));
     let numbers = [
         (GPUS, gpus),
-        ("RINGFLEET_EMULATED_MULTIPROCESSORS", multiprocessors),
+        (MULTIPROCESSORS, multiprocessors),
         ("RINGFLEET_REQUIRE_GPU", 1),
         ("RINGFLEET_REQUIRE_GPUS", gpus),
     ];

@@ -1,12 +1,17 @@
-// The state that the driver (library.cpp) shares with the blocks of one launch (gpu.h).
+// The state that the driver (library.cpp) shares with the blocks of one launch (scheduler.cpp).
 #pragma once
 
 namespace emulator {
 
 constexpr unsigned HUNG_BLOCKS_MAX = 256;
 
-// The volatile fields are injected faults (faults.h), which change while the kernel runs.
 struct Launch {
+    // Of the schedules of its blocks.
+    unsigned long long seed = 0;
+    // Reports a bug in the kernel, and ends the process.
+    void (*fail)(const char *what) = nullptr;
+
+    // Injected faults (faults.h), which change while the kernel runs.
     volatile bool is_killed = false;
     volatile bool is_hung[HUNG_BLOCKS_MAX] = {};
     // While these are false, the functions below need not be called.

@@ -61,6 +61,18 @@ int gpus() {
     return count == nullptr ? 1 : std::atoi(count);
 }
 
+// Whether device code is built with sanitizers, and yields at plain loads and stores too.
+bool is_checked() {
+    const char *build = std::getenv("RINGFLEET_EMULATED_BUILD");
+    return build != nullptr && build == Text("checked");
+}
+
+// A bug to plant in our device code: a file, a text in it and its replacement, one per line. Empty: none.
+Text planted() {
+    const char *edit = std::getenv("RINGFLEET_EMULATED_EDIT");
+    return edit == nullptr ? "" : edit;
+}
+
 Text read(const Text &path) {
     std::ifstream file(path, std::ios::binary);
     return {std::istreambuf_iterator<char>(file), {}};
@@ -75,6 +87,16 @@ void append(const Text &path, const Text &line) { std::ofstream(path, std::ios::
     std::fprintf(stderr, "emulated GPU: %s\n", why.c_str());
     if (const char *errors = std::getenv("RINGFLEET_EMULATED_ERRORS")) append(errors, why);
     std::abort();
+}
+
+// The schedules of a launch follow from RINGFLEET_SEED and the number of launches before it.
+unsigned long long next_seed() {
+    static std::atomic<unsigned long long> launches(0);
+    const char *chosen = std::getenv("RINGFLEET_SEED");
+    char *end = nullptr;
+    const unsigned long long seed = chosen == nullptr ? 1 : std::strtoull(chosen, &end, 10);
+    if (chosen != nullptr && (end == chosen || *end != 0)) fail("RINGFLEET_SEED is not a number");
+    return seed + launches++ * 0xd1342543de82ef95;
 }
 
 // Excludes other threads and processes.
@@ -126,6 +148,8 @@ struct Patch {
 };
 constexpr Patch PATCHES[] = {
     {"router.cuh", "asm volatile(\"bar.sync %0,%1;\" ::\"r\"(barrier), \"r\"(threads) : \"memory\")", "emulator::wait_at(barrier, threads)"},
+    // The key table with the atomics of the GPU, not those of the host tests.
+    {"keys.cuh", "#if defined(__CUDACC__)\nRF_FN KeyGroup load_group", "#if 1\nRF_FN KeyGroup load_group"},
     {"run.cuh", "if (fault == FAULT_NONE) fault = ctx.fault;", "emulator::delay_handler(m.kind); if (fault == FAULT_NONE) fault = ctx.fault;"},
     {"ctx.cuh", "both.body = body;", "both.body = body; both.words[0] ^= bytes != 0 && emulator::corrupts(kind, flags & RINGFLEET_FLAG_REPLY);"},
 };
@@ -187,7 +211,11 @@ struct Program {
         headers.erase("stddef.h");
         if (is_ours) {
             headers["memory.cuh"] = read(folder() + "/memory.cuh");
-            for (const Patch &patch : PATCHES)
+            std::vector<Patch> patches(std::begin(PATCHES), std::end(PATCHES));
+            const std::vector<Text> edit = faults::split(planted(), '\n');
+            if (edit.size() == 3) patches.push_back({edit[0].c_str(), edit[1].c_str(), edit[2].c_str()});
+            else if (!edit.empty()) fail("RINGFLEET_EMULATED_EDIT needs three lines: a file, a text and its replacement");
+            for (const Patch &patch : patches)
                 if (!replace(headers[patch.file], patch.from, patch.to)) fail(patch.file + Text(" no longer has `") + patch.from + "`");
         }
         Text all = "#include \"gpu.h\"\n" + Text(is_ours ? "#include \"memory.cuh\"\n" : "") + main + "\n" + launchers();
@@ -197,7 +225,7 @@ struct Program {
         for (auto &[name, text] : headers)
             replace(text, "extern __shared__ __align__(128) unsigned char block_memory[]",
                     "unsigned char *const block_memory = emulator::block->memory");
-        for (const char *name : {"gpu.h", "launch.h"}) headers[name] = read(folder() + "/" + name);
+        for (const char *name : {"gpu.h", "block.h", "launch.h", "scheduler.o"}) headers[name] = read(folder() + "/" + name);
     }
 
     // Keeps the result by the hash of all inputs, so that tests which start with an empty kernel cache need not wait for the C++ compiler.
@@ -214,18 +242,14 @@ struct Program {
             for (const auto &[name, text] : headers) write(into + "/" + name, text);
             // The shell holds the lock and stores the result, so a build is neither lost nor repeated if this process ends first.
             const Text command = "kept='" + kept + "' into='" + into + "'; cd \"$into\" || exit; exec 9>\"$kept.lock\"; flock 9; " +
-                                 "[ -e \"$kept\" ] || { c++ -std=gnu++17 -fPIC -shared -w -fno-strict-aliasing" + options +
-                                 " -I. -o out.so main.cpp 2>\"$kept.log\" && mv out.so \"$kept\"; }; rm -r \"$into\"";
+                                 "[ -e \"$kept\" ] || { { c++" + options + " -I. -c main.cpp && c++ -shared -o out.so main.o scheduler.o; } " +
+                                 "2>\"$kept.log\" && mv out.so \"$kept\"; }; rm -r \"$into\"";
             if (std::system(command.c_str()) != 0) return false;
         }
         log = read(kept + ".log");
         image = read(kept);
         return !image.empty();
     }
-};
-
-struct Size {
-    unsigned x, y, z;
 };
 
 struct Module {
@@ -268,12 +292,12 @@ Range forget(std::map<Address, Range> &all, Address at) {
 
 // Runs the blocks of a launch, and returns when all have ended.
 void run_blocks(const Function &function, void *kernel, faults::Injector &injector, unsigned blocks, unsigned threads) {
-    const auto run_block = function.module->symbol<void (*)(void *, emulator::Launch *, Size, Size, Size)>("emulator_run");
+    const auto run_block = function.module->symbol<void (*)(void *, emulator::Launch *, unsigned, unsigned)>("emulator_run");
     const unsigned at_once = std::min(multiprocessors(), blocks);
     std::atomic<unsigned> next(0), ended(0);
     const auto run = [&] {
         // The last block first: it is the router, which the host waits for.
-        for (unsigned at; (at = next++) < blocks;) run_block(kernel, &injector, {blocks - 1 - at, 0, 0}, {blocks, 1, 1}, {threads, 1, 1});
+        for (unsigned at; (at = next++) < blocks;) run_block(kernel, &injector, blocks - 1 - at, threads);
         ended++;
     };
     std::vector<std::thread> all;
@@ -296,7 +320,8 @@ int map(Address *to, size_t bytes, int access) {
 extern "C" {
 
 int nvrtcVersion(int *major, int *minor) {
-    *major = 13, *minor = 99;
+    // Ringfleet caches kernels by this version, which keeps the different builds of one source apart.
+    *major = 13, *minor = 99 - is_checked() + (planted().empty() ? 0 : 2 + 2 * (std::hash<Text>()(planted()) % 100000000));
     return OK;
 }
 int nvrtcCreateProgram(Program **to, const char *main, const char *, int count, const char *const *texts,
@@ -317,7 +342,8 @@ int nvrtcCompileProgram(Program *program, int count, const char *const *options)
         program->log = "error: injected by the emulator";
         return COMPILATION_FAILED;
     }
-    Text passed = " -O1";
+    Text passed = " -std=gnu++17 -fPIC -w -fno-strict-aliasing -fno-exceptions -fvisibility-inlines-hidden -O1";
+    if (is_checked()) passed += " -fsanitize=thread,alignment,shift,bounds -fno-sanitize-recover=all --param=tsan-instrument-func-entry-exit=0";
     for (int at = 0; at < count; at++)
         if (std::strncmp(options[at], "-D", 2) == 0) passed += Text(" ") + options[at];
         // Unoptimised, a hundred workers are too slow for the device's timeouts.
@@ -707,8 +733,10 @@ int cuLaunchKernel(Function *function, unsigned blocks, unsigned, unsigned, unsi
     process.running[stream] = running;
     if (function->is_persistent) process.contexts[stream->gpu].facts = facts;
     facts.insert("running");
-    std::thread([=, function = *function, kernel = function->pack(arguments)] {
+    std::thread([=, function = *function, kernel = function->pack(arguments), seed = next_seed()] {
         faults::Injector injector(facts, stream->gpu, router);
+        injector.seed = seed;
+        injector.fail = [](const char *what) { fail(what); };
         if (function.is_persistent) injector.update();
         run_blocks(function, kernel, injector, blocks, threads);
         Held held(process.lock);
