@@ -21,4 +21,5 @@ mod every_device;
 mod failures;
 #[path = "common/fault.rs"]
 mod fault;
+mod hostile;
 mod transfer;
