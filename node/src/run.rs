@@ -90,11 +90,22 @@ pub fn run_with(
     started: impl FnOnce(Started) + Send + 'static,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> BoxFuture<'static, Result<(), NodeError>> {
-    // In boxes: the body of an `async fn` is compiled wherever it is awaited, and this one is all of the agent.
-    Box::pin(run_boxed(env, config, options, types, Box::new(started), Box::pin(stop)))
+    run_boxed(env, config, options, types, Box::new(started), Box::pin(stop))
 }
 
-async fn run_boxed(
+/// Not generic, so that the agent compiles in this crate. An `async fn` compiles in each crate that awaits or boxes it.
+fn run_boxed(
+    env: Env,
+    config: NodeConfig,
+    options: NodeOptions,
+    types: TypeRegistry,
+    started: Box<dyn FnOnce(Started) + Send>,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), NodeError>> {
+    Box::pin(run_agent(env, config, options, types, started, stop))
+}
+
+async fn run_agent(
     env: Env,
     config: NodeConfig,
     options: NodeOptions,
