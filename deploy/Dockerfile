@@ -25,7 +25,7 @@ ENV OPENSSL_STATIC=1 OPENSSL_LIB_DIR=/openssl OPENSSL_INCLUDE_DIR=/usr/include
 FROM operator AS source
 RUN cargo install --locked --root /out --path /src/ringfleet/ctl --features grpc,kafka
 
-# The crate lies beside the Ringfleet source, so a dependency on ../ringfleet/ctl resolves.
+# The crate lies beside the Ringfleet source, so a dependency on ../ringfleet/ctl/sdk resolves.
 FROM operator AS app
 # Needed only for a workspace member, and for a crate with several binaries.
 ARG CRATE_PATH=.

@@ -7,7 +7,8 @@
 #   tutorial   follows docs/tutorial.md with that binary; this builds and runs the crate of `ringfleet new`
 #   templates  builds, tests and runs the crate of each `ringfleet new --template`, as its README says
 #   git        installs the last commit from a git URL, and runs its demo
-#   features   compiles the binary and the released API (tests/api) without the default features, and with each one alone
+#   features   compiles the binary and the released API (tests/api) without the default features, and with each one alone;
+#              also the SDK as a client and as a node
 #
 # Every build shares the target folder, the dev profile and the lock file, so third-party crates are reused.
 set -euo pipefail
@@ -52,7 +53,7 @@ unpack() {
         (($(stat -c %s "$CARGO_TARGET_DIR/package/$crate.crate") <= 10 << 20)) || { echo "$crate is too large" >&2; return 1; }
         tar -xmf "$CARGO_TARGET_DIR/package/$crate.crate" -C "$workspace/crates"
         sed -i "s|\"$folder\"|\"crates/$crate\"|" "$workspace/Cargo.toml"
-        sed -i "s|\"../../$folder\"|\"../../crates/$crate\"|" "$workspace/tests/api/Cargo.toml"
+        sed -i "s|\"../../$folder\"|\"../../crates/$crate\"|" "$workspace"/tests/{api,sdk}/Cargo.toml
         patches+=("${crate%-*} = { path = \"crates/$crate\" }")
     done < <(members published)
     printf '%s\n' '[patch.crates-io]' "${patches[@]}" >>"$workspace/Cargo.toml"
@@ -98,6 +99,9 @@ features() {
     local feature
     for feature in "" actix demo grpc otlp parquet s3 top webhook; do
         cargo clippy -p ringfleet -p ringfleet-api-tests --no-default-features --features "$feature" -- -D warnings
+    done
+    for feature in "" node parquet; do
+        cargo clippy -p ringfleet-sdk -p ringfleet-sdk-tests --features "$feature" -- -D warnings
     done
     if cargo tree -p ringfleet --no-default-features --edges normal --prefix none |
         grep -E '^(ringfleet-demo-data|parquet|arrow-array|ratatui|reqwest) '; then

@@ -7,12 +7,13 @@
 //! }
 //! ```
 //!
-//! An application needs no other dependency: [`prelude`] to write actors, [`testing`] to test them, and [`connect()`] to reach a
-//! cluster. `ringfleet new NAME` creates a crate that uses all three.
+//! It re-exports `ringfleet-sdk`, and adds the sample actors, the benchmarks, and the subcommands as functions. An application that
+//! needs none of those builds faster on `ringfleet-sdk` alone, as the crates of `ringfleet new NAME` do.
 //!
 //! | Default feature | What it adds |
 //! |---|---|
 //! | `demo` | `ringfleet demo` and its 8 MB of data |
+//! | `otlp` | `ringfleet trace export` |
 //! | `parquet` | Parquet files in `load`, `export` and `table put` |
 //! | `s3` | Checkpoints and journals in S3 |
 //! | `top` | `ringfleet top` |
@@ -42,22 +43,15 @@
 
 pub mod args;
 pub mod cmd;
-mod completions;
-mod help;
-mod logging;
+mod convert;
 #[cfg(any(test, doctest))]
 mod manual;
-mod start;
 
-pub use ringfleet_actor as actor;
-pub use ringfleet_actor::{TypeDescriptor, prelude, testing, types};
 pub use ringfleet_actors as actors;
-pub use ringfleet_client as client;
-pub use ringfleet_config::connect::{ConnectOptions, Connection, connect};
-pub use ringfleet_config::{config, error};
-pub use ringfleet_env::Env;
-pub use ringfleet_link::Identity;
-pub use start::{block_on, run};
+pub use ringfleet_sdk::{
+    ConnectOptions, Connection, Env, Identity, TypeDescriptor, actor, block_on, client, config, connect, error,
+    prelude, run, tables, testing, types,
+};
 
 // Items are listed by name, so that what becomes `pub` in an internal crate is not exported by accident.
 
@@ -122,16 +116,5 @@ pub mod settings {
     pub use ringfleet_commands::settings::{
         IdentityFiles, IdentityFlags, asked_to_stop, check_dialable, cubin_cache, die_with_parent, load, missing,
         state_folder,
-    };
-}
-
-/// Shared tables and models: what the client takes and returns, and their import from files.
-pub mod tables {
-    pub use ringfleet_client::tables::{
-        NewTable, SwitchInfo, SwitchPhase, TableError, TableInfo, TableSchema, TableShape, TableVersion,
-    };
-    pub use ringfleet_tables::{
-        Activation, Error as ImportError, ImportOptions, Imported, ImportedModel, ModelOptions, import_bytes,
-        import_file, import_model,
     };
 }

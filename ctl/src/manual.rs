@@ -58,7 +58,7 @@ mod tests {
                 }
                 checked += 1;
                 // Placeholders such as HOST:PORT are not valid values, so other errors are expected.
-                if let Err(error) = crate::args::command().try_get_matches_from(words) {
+                if let Err(error) = ringfleet_cli::grammar().try_get_matches_from(words) {
                     let is_unknown = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
                     assert!(!is_unknown, "{}: {line}\n{error}", page.display());
                 }

@@ -14,8 +14,7 @@
 //!    `ringfleet::actors` exports them. The other actors are in `kernels/apps`, which is optimised in tests.
 //! 2. Implement `driver::Application`. `run` streams the input, and `judge` compares the results with the reference.
 //! 3. Add its actor types to [`types`], which the stock program links.
-//! 4. Give it a name and flags in `demo/choice.rs`, because [`demo::AppName`] and [`demo::DemoArgs`] are released and cannot grow.
-//!    For `bench app`, add it to [`bench::BenchApp`].
+//! 4. Give it a name and flags in `demo/choice.rs`. For `bench app`, add it to [`bench::BenchApp`].
 //! 5. Add a run with exact results to `ctl/tests/demo.rs`, and a section to `docs/develop/applications.md`.
 
 #![warn(unreachable_pub)]

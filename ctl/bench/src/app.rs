@@ -1,6 +1,6 @@
 //! `ringfleet bench app`: a sample application on a temporary cluster of one node, against its serial reference.
 
-use clap::{Args, Command};
+use clap::Args;
 use ringfleet_apps::bench::{BenchApp, Row};
 use ringfleet_commands::app::App;
 use ringfleet_commands::devices::devices_of_nodes;
@@ -19,15 +19,6 @@ pub struct AppArgs {
     /// Devices of the node: auto (a GPU if there is one, else cpu:1), or a list as for `node --devices`.
     #[arg(long, value_name = "LIST", default_value = "auto", global = true)]
     devices: String,
-}
-
-impl AppArgs {
-    /// The subcommand. The released [`crate::command::BenchVerb`] cannot take another variant.
-    #[must_use]
-    pub fn command() -> Command {
-        let about = "Measure a sample application on a temporary local cluster, against its plain serial reference";
-        Self::augment_args(Command::new("app")).about(about).long_about(None)
-    }
 }
 
 #[derive(Debug, Serialize)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_commands::app::App;
+use ringfleet_commands::cmd::boxed::Running;
 use ringfleet_commands::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM};
 use ringfleet_commands::out::{self, Table, thousands};
 use ringfleet_config::error::{CtlError, CtlResult, chain};
@@ -36,6 +37,20 @@ pub enum BenchVerb {
     /// Measure five NEXMark queries on a temporary local cluster, in events per second and per CPU second.
     #[cfg(feature = "demo")]
     Nexmark(crate::nexmark::NexmarkArgs),
+    /// Measure scoring with trees and a network, from clients to alerts and inside a device, and the pause for a new table.
+    Score(crate::score::ScoreArgs),
+    /// Measure the time from starting a cluster to the first answers of three actor types, with and without a prebuilt kernel.
+    Start(crate::start::StartArgs),
+    /// Measure what a durable topic costs at a checkpoint every second, and the memory of its backlog.
+    Topics(crate::topics::TopicsArgs),
+    /// Measure what tenant checks cost, and how a tenant fares beside one that sends ten times its rate limit.
+    Tenants(crate::tenants::TenantsArgs),
+    /// Measure a sample application on a temporary local cluster, against its plain serial reference.
+    #[cfg(feature = "demo")]
+    App(crate::app::AppArgs),
+    /// Measure Flight's DoPut and DoGet against the Rust client, on a temporary local cluster.
+    #[cfg(feature = "grpc")]
+    Flight(crate::flight::FlightArgs),
 }
 
 /// Arguments of `bench device`.
@@ -87,11 +102,47 @@ struct Tracing {
     spans_lost: u64,
 }
 
-/// Carries the verb out.
-pub fn run(app: &App, verb: &BenchVerb) -> CtlResult {
-    let BenchVerb::Device(args) = verb else {
-        return Err(CtlError::usage("running a cluster benchmark", "it is asynchronous: call the `run` of its module"));
-    };
+impl BenchVerb {
+    /// The size of the runtime, where a benchmark's published figures fix it.
+    #[must_use]
+    pub const fn threads(&self) -> Option<usize> {
+        match self {
+            Self::Score(_) | Self::Start(_) | Self::Topics(_) | Self::Tenants(_) => Some(2),
+            #[cfg(feature = "demo")]
+            Self::App(_) => Some(2),
+            #[cfg(feature = "grpc")]
+            Self::Flight(_) => Some(2),
+            _ => None,
+        }
+    }
+}
+
+/// Starts a benchmark. Boxed, so that all of them compile in this crate.
+pub fn start(app: &App, verb: BenchVerb) -> Running<'_> {
+    Box::pin(async move {
+        match &verb {
+            BenchVerb::Device(args) => run_device(app, args),
+            BenchVerb::Cluster(args) => crate::cluster::run(app, args).await,
+            BenchVerb::Bank(args) => crate::bank::run(app, args).await,
+            BenchVerb::Files(args) => crate::files::run(app, args).await,
+            BenchVerb::Migrate(args) => crate::migrate::run(app, args).await,
+            BenchVerb::Durability(args) => crate::durability::run(app, args).await,
+            #[cfg(feature = "demo")]
+            BenchVerb::Nexmark(args) => crate::nexmark::run(app, args).await,
+            BenchVerb::Score(args) => crate::score::run(app, args).await,
+            BenchVerb::Start(args) => crate::start::run(app, args).await,
+            BenchVerb::Topics(args) => crate::topics::run(app, args).await,
+            BenchVerb::Tenants(args) => crate::tenants::run(app, args).await,
+            #[cfg(feature = "demo")]
+            BenchVerb::App(args) => crate::app::run(app, args).await,
+            #[cfg(feature = "grpc")]
+            BenchVerb::Flight(args) => crate::flight::run(app, args).await,
+        }
+    })
+}
+
+/// Runs `bench device`.
+pub fn run_device(app: &App, args: &DeviceArgs) -> CtlResult {
     let attempt = "measuring the device";
     let outcome = measure(app, args, traces::sampling()?).map_err(|cause| CtlError::failed(attempt, cause))?;
     out::print(app.global.output, &outcome, table)?;

@@ -10,7 +10,7 @@ use arrow_array::types::Int64Type;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt64Array};
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use arrow_flight::{FlightClient, FlightDescriptor, Ticket};
-use clap::{Args, Command, value_parser};
+use clap::{Args, value_parser};
 use futures_util::{TryStreamExt, stream};
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Counter};
@@ -38,7 +38,6 @@ const BATCH_ROWS: u64 = 64 << 10;
 
 /// Arguments of `bench flight`.
 #[derive(Debug, Args)]
-#[command(about = "Measure Flight's DoPut and DoGet against the Rust client, on a temporary local cluster")]
 pub struct FlightArgs {
     /// Actors. A pass sends one 8-byte message to each.
     #[arg(long, value_name = "N", default_value_t = 1 << 20, value_parser = value_parser!(u64).range(1..=1 << 26))]
@@ -52,14 +51,6 @@ pub struct FlightArgs {
     /// The node's devices, as in `node --devices`.
     #[arg(long, value_name = "LIST", default_value = "cpu:2")]
     devices: String,
-}
-
-impl FlightArgs {
-    /// The subcommand, for which the released list of benchmarks has no room.
-    #[must_use]
-    pub fn command() -> Command {
-        Self::augment_args(Command::new("flight"))
-    }
 }
 
 #[derive(Debug, Serialize)]

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use clap::{Args, Command};
+use clap::Args;
 use ringfleet_actor::TypeRegistry;
 use ringfleet_actors::counter::{Count, Counter, Read};
 use ringfleet_actors::echo::{Echo, Ping, Pong};
@@ -27,20 +27,12 @@ use crate::testbed::{STEP_TIMEOUT, Testbed};
 const ATTEMPT: &str = "measuring the start";
 const TYPES: [&str; 3] = ["echo", "counter", "hop"];
 
-/// Measure the time from starting a cluster to the first answers of three actor types, with and without a prebuilt kernel.
+/// Arguments of `bench start`.
 #[derive(Clone, Debug, Args)]
 pub struct StartArgs {
     /// Devices of the node: auto (a GPU if there is one), or a list as for `node --devices`.
     #[arg(long, value_name = "LIST", default_value = "auto")]
     devices: String,
-}
-
-impl StartArgs {
-    /// The subcommand. The released [`crate::command::BenchVerb`] cannot take another variant.
-    #[must_use]
-    pub fn command() -> Command {
-        Self::augment_args(Command::new("start"))
-    }
 }
 
 #[derive(Debug, Default, Serialize)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Command};
+use clap::Args;
 use futures_util::future::try_join_all;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
@@ -39,7 +39,7 @@ const HOPS: u32 = 256;
 const PAUSE: Duration = Duration::from_millis(1);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Measure what tenant checks cost, and how a tenant fares beside one that sends ten times its rate limit.
+/// Arguments of `bench tenants`.
 #[derive(Clone, Debug, Args)]
 pub struct TenantsArgs {
     /// How long each load runs in one round.
@@ -54,14 +54,6 @@ pub struct TenantsArgs {
     /// Devices of the node: auto (a GPU if there is one), or a list as for `node --devices`.
     #[arg(long, value_name = "LIST", default_value = "cpu")]
     devices: String,
-}
-
-impl TenantsArgs {
-    /// The subcommand. The released [`crate::command::BenchVerb`] cannot take another variant.
-    #[must_use]
-    pub fn command() -> Command {
-        Self::augment_args(Command::new("tenants"))
-    }
 }
 
 /// The figures of each round.

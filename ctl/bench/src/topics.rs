@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Command};
+use clap::Args;
 use indicatif::HumanBytes;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::Add;
@@ -28,7 +28,7 @@ const SHARDS: u16 = 64;
 /// Memory is first measured after this share of the load.
 const PARTS: u32 = 10;
 
-/// Measure what a durable topic costs at a checkpoint every second, and the memory of its backlog.
+/// Arguments of `bench topics`.
 #[derive(Clone, Debug, Args)]
 pub struct TopicsArgs {
     /// One message in so many is published. Each value is a row.
@@ -52,14 +52,6 @@ pub struct TopicsArgs {
     /// The store, which keeps the objects afterwards [default: a temporary folder].
     #[arg(long, value_name = "URL", value_parser = ringfleet_commands::node_store::location)]
     store: Option<ringfleet_store::Location>,
-}
-
-impl TopicsArgs {
-    /// The subcommand. The released [`crate::command::BenchVerb`] cannot take another variant.
-    #[must_use]
-    pub fn command() -> Command {
-        Self::augment_args(Command::new("topics"))
-    }
 }
 
 #[derive(Debug, Default, Serialize)]

@@ -1,5 +1,7 @@
 //! Settings of processes that stay: flags over a YAML file over defaults.
 
+pub(crate) mod layers;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 

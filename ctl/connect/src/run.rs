@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 use ringfleet_client::Client;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{BoundedTcp, Env, HTTP_REQUEST_LIMIT};
@@ -49,11 +49,21 @@ pub(crate) struct Context<'a> {
 ///
 /// # Errors
 /// If one of them meets a failure that no retry can resolve. The others then stop too.
-pub async fn run(
+pub fn run<'a>(
+    connectors: &'a [Connector],
+    options: &'a Options,
+    listener: Option<TcpListener>,
+    stop: LocalBoxFuture<'a, ()>,
+) -> LocalBoxFuture<'a, CtlResult> {
+    // Boxed and not generic, so that the connectors compile in this crate.
+    Box::pin(run_until(connectors, options, listener, stop))
+}
+
+async fn run_until(
     connectors: &[Connector],
     options: &Options,
     listener: Option<TcpListener>,
-    stop: impl Future<Output = ()>,
+    stop: LocalBoxFuture<'_, ()>,
 ) -> CtlResult {
     let env = options.client.env();
     let monitors: Arc<[Monitor]> = connectors.iter().map(|connector| Monitor::new(env, connector)).collect();

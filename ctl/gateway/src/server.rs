@@ -150,7 +150,13 @@ impl Gateway {
     }
 
     /// Serves until `stop` completes. Then it ends event streams and lets requests in progress finish.
-    pub async fn serve(self, stop: impl Future<Output = ()>) {
+    ///
+    /// Boxed and not generic, so that the server compiles once, in this crate.
+    pub fn serve(self, stop: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(self.serve_until(stop))
+    }
+
+    async fn serve_until(self, stop: BoxFuture<'_, ()>) {
         let Self { shared, listener, grpc, health, .. } = self;
         let (env, options) = (&shared.env, &shared.options);
         let _reload = env.spawn("gateway credentials", credentials::reload(shared.clone())).abort_on_drop();

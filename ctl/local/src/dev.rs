@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringfleet_commands::app::App;
+use ringfleet_commands::cmd::boxed::Running;
 use ringfleet_commands::devices::{announce_devices, devices_of_nodes};
 use ringfleet_commands::http;
 use ringfleet_commands::out::{self, Table};
@@ -19,6 +20,7 @@ use ringfleet_coordinator_core::limits::LEASE_MS_DEFAULT;
 use ringfleet_link::Role;
 use serde::Serialize;
 
+pub use self::nodes::{AddArgs, StopArgs};
 use crate::cluster::{Kind, LocalCluster, LocalConfig};
 
 /// The cluster's and the context's name.
@@ -40,15 +42,15 @@ pub enum DevVerb {
     /// Show the cluster's processes.
     Status(WhereArgs),
     /// Start one more node.
-    AddNode(nodes::AddArgs),
+    AddNode(AddArgs),
     /// Drain a node and restart it with this executable.
-    RestartNode(nodes::StopArgs),
+    RestartNode(StopArgs),
     /// Drain a node, stop it and delete its files.
-    RemoveNode(nodes::StopArgs),
+    RemoveNode(StopArgs),
 }
 
 /// Where it is.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct WhereArgs {
     /// The cluster's folder [default: ~/.local/share/ringfleet/dev].
     #[arg(long, value_name = "FOLDER")]
@@ -91,6 +93,11 @@ pub struct DownArgs {
     /// Keep the coordinators' data, the store, certificates and logs for the next `dev up`.
     #[arg(long)]
     pub keep_data: bool,
+}
+
+/// [`run`], compiled in this crate.
+pub fn start(app: &App, verb: DevVerb) -> Running<'_> {
+    Box::pin(async move { run(app, &verb).await })
 }
 
 /// Carries the verb out.

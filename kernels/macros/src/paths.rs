@@ -4,7 +4,7 @@ use proc_macro_crate::{FoundCrate, crate_name};
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::quote;
 
-/// `::ringfleet_actor`, or `::ringfleet::actor` where the user depends on the whole of Ringfleet only.
+/// `::ringfleet_actor`, or `::ringfleet::actor` where the user depends only on `ringfleet` or `ringfleet-sdk`.
 pub fn actor_crate() -> TokenStream {
     let found = |package: &str| match crate_name(package) {
         Ok(FoundCrate::Name(name)) => Some(Ident::new(&name, Span::call_site())),
@@ -12,7 +12,7 @@ pub fn actor_crate() -> TokenStream {
         Ok(FoundCrate::Itself) => Some(Ident::new(&package.replace('-', "_"), Span::call_site())),
         Err(_) => None,
     };
-    match (found("ringfleet-actor"), found("ringfleet")) {
+    match (found("ringfleet-actor"), found("ringfleet").or_else(|| found("ringfleet-sdk"))) {
         (Some(name), _) => quote!(::#name),
         (None, Some(name)) => quote!(::#name::actor),
         // Let rustc say that the crate is missing, by its name.

@@ -280,7 +280,7 @@ fn join_heap(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn
 #[allow(unsafe_code)]
 fn nvshmem_environment(bytes: u64) {
     // SAFETY: a device process has no thread of its own but this one before it compiles: its runtime is the calling thread (`threads` in
-    // ctl/src/start.rs). Those of the driver have read what they want to know when it was initialised.
+    // ctl/cli/src/command.rs). Those of the driver have read what they want to know when it was initialised.
     unsafe { nvshmem::set_environment(bytes) };
 }
 

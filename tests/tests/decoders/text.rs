@@ -1,13 +1,13 @@
 //! Text that people and processes hand in: actor sets, contexts, settings, metrics pages, HTTP replies, events, messages as JSON, logs of ptxas.
 
-use ringfleet::cmd::coordinator::CoordinatorArgs;
-use ringfleet::cmd::node::NodeArgs;
 use ringfleet::config::ConfigFile;
 use ringfleet::metrics::Metrics;
 use ringfleet::{document, http, message, settings};
 use ringfleet_actors::flights::csv;
 use ringfleet_actors::graph::list::Graph;
 use ringfleet_actors::txmon::ledger::Ledger;
+use ringfleet_commands::cmd::coordinator::CoordinatorArgs;
+use ringfleet_commands::cmd::node::NodeArgs;
 use ringfleet_gpu::cuda::compile::Resources;
 use ringfleet_proto::control::{FieldReport, Scalar};
 

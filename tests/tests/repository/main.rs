@@ -2,6 +2,7 @@
 //! names things that exist.
 
 mod architecture;
+mod clients;
 mod documents;
 mod metrics;
 mod mutants;

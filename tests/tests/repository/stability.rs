@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use crate::architecture::metadata;
 
 /// The crates that programs may depend on. `tests/api` holds their API as of the last release.
-const RELEASED: &[&str] = &["ringfleet", "ringfleet-actor", "ringfleet-client", "ringfleet-env", "ringfleet-web"];
+const RELEASED: &[&str] =
+    &["ringfleet", "ringfleet-actor", "ringfleet-client", "ringfleet-env", "ringfleet-sdk", "ringfleet-web"];
 const NOTICE: &str = "Internal to Ringfleet";
 
 /// The root file of a package's library, if the package is published and has one.

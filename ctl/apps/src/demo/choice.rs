@@ -1,11 +1,9 @@
-//! Which application `demo` runs, and its own flags. The released [`AppName`] and `DemoArgs` have no room for more.
+//! Which application `demo` runs, and its own flags.
 
-use clap::builder::{EnumValueParser, TypedValueParser};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command, ValueEnum};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use ringfleet_config::error::{CtlError, CtlResult};
 
-use super::AppName;
 use super::serve::ServeArgs;
 use crate::accnet::AccnetArgs;
 use crate::audio::AudioArgs;
@@ -18,9 +16,10 @@ use crate::wavesim::WavesimArgs;
 const ATTEMPT: &str = "reading the command line";
 
 /// Every application.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Name {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Name {
     /// Flight statistics from a CSV file of events [built in: all flights from New York in 2013].
+    #[default]
     Flights,
     /// PageRank and connected components. Each input line is a vertex name, a tab and its successors' numbers [built in: WordNet].
     Graph,
@@ -71,57 +70,52 @@ fn flags_of<T: Args>() -> Vec<Arg> {
     T::augment_args(Command::new("demo")).get_arguments().map(|flag| flag.clone().display_order(None)).collect()
 }
 
-/// Adds the newer applications and their flags to the released `demo` command.
-#[must_use]
-pub fn extend(demo: Command) -> Command {
-    // `DemoArgs` needs an `AppName`. `Choice` reads the name as it was typed.
-    let parser = EnumValueParser::<Name>::new().map(|name| AppName::from_str(&name.text(), false).unwrap_or_default());
-    let mut demo = demo.mut_arg("app", |app| app.value_parser(parser));
-    for flag in Name::value_variants().iter().filter(|name| **name != Name::Txmon).flat_map(|name| name.flags()) {
-        let help = |flag: &Arg| flag.get_help().map(ToString::to_string).unwrap_or_default();
-        let earlier = demo.get_arguments().find(|known| known.get_id() == flag.get_id()).map(help);
-        demo = match earlier {
-            Some(earlier) => demo.mut_arg(flag.get_id(), |known| known.help(format!("{earlier}; {}", help(&flag)))),
-            None => demo.arg(flag),
-        };
+/// The flags that only some applications take. They are read once the application is known, because applications share names.
+#[derive(Debug)]
+pub(super) struct AppFlags(ArgMatches);
+
+impl Args for AppFlags {
+    fn augment_args(mut demo: Command) -> Command {
+        for flag in Name::value_variants().iter().flat_map(|name| name.flags()) {
+            let help = |flag: &Arg| flag.get_help().map(ToString::to_string).unwrap_or_default();
+            let earlier = demo.get_arguments().find(|known| known.get_id() == flag.get_id()).map(help);
+            demo = match earlier {
+                Some(earlier) => demo.mut_arg(flag.get_id(), |known| known.help(format!("{earlier}; {}", help(&flag)))),
+                None => demo.arg(flag),
+            };
+        }
+        demo.args(flags_of::<ServeArgs>())
     }
-    demo.args(flags_of::<ServeArgs>())
+
+    fn augment_args_for_update(demo: Command) -> Command {
+        Self::augment_args(demo)
+    }
 }
 
-/// What the command line of `demo` says beyond `DemoArgs`. The default says nothing.
-#[derive(Clone, Debug, Default)]
-pub struct Choice(Option<ArgMatches>);
-
-impl Choice {
-    /// From the matches of a command that [`extend`] has made.
-    #[must_use]
-    pub fn of(matches: Option<&ArgMatches>) -> Self {
-        Self(matches.cloned())
+impl FromArgMatches for AppFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.clone()))
     }
 
-    /// The application. Fails if a flag belongs to another one.
-    pub(super) fn name(&self, released: AppName) -> CtlResult<Name> {
-        let Some(matches) = &self.0 else {
-            return Ok(match released {
-                AppName::Flights => Name::Flights,
-                AppName::Graph => Name::Graph,
-                AppName::Txmon => Name::Txmon,
-                AppName::Nexmark => Name::Nexmark,
-            });
-        };
-        let typed = matches.get_raw("app").and_then(|mut values| values.next()?.to_str()).unwrap_or_default();
-        let name = Name::from_str(typed, false).map_err(|error| CtlError::usage(ATTEMPT, error))?;
-        let is_given = |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.clone_from(matches);
+        Ok(())
+    }
+}
+
+impl AppFlags {
+    /// Fails if a flag belongs to another application.
+    pub(super) fn check(&self, name: Name) -> CtlResult {
+        let is_given = |flag: &Arg| self.0.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
         let mut flags = Name::value_variants().iter().flat_map(|name| name.flags()).chain(flags_of::<ServeArgs>());
-        let Some(stray) = flags.find(|flag| is_given(flag) && !name.takes(flag)) else { return Ok(name) };
+        let Some(stray) = flags.find(|flag| is_given(flag) && !name.takes(flag)) else { return Ok(()) };
         let owners = Name::value_variants().iter().filter(|name| name.takes(&stray)).map(|name| name.text());
         let (flag, owners) = (stray.get_long().unwrap_or_default(), Vec::from_iter(owners).join(" or "));
         Err(CtlError::usage(ATTEMPT, format!("--{flag} needs --app {owners}")))
     }
 
     /// The flags of one application.
-    pub(super) fn flags<T: Args + Default>(&self) -> CtlResult<T> {
-        let Some(matches) = &self.0 else { return Ok(T::default()) };
-        T::from_arg_matches(matches).map_err(|error| CtlError::usage(ATTEMPT, error))
+    pub(super) fn of<T: Args>(&self) -> CtlResult<T> {
+        T::from_arg_matches(&self.0).map_err(|error| CtlError::usage(ATTEMPT, error))
     }
 }

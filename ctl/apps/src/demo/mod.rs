@@ -26,9 +26,10 @@ mod serve;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use ringfleet_client::Session;
 use ringfleet_commands::app::{App, Cluster};
+use ringfleet_commands::cmd::boxed::Running;
 use ringfleet_commands::cmd::{apply, tell};
 use ringfleet_commands::devices::announce_devices;
 use ringfleet_commands::settings::asked_to_stop;
@@ -39,11 +40,11 @@ use ringfleet_local::cluster::{LocalCluster, LocalConfig};
 use ringfleet_proto::control::Durability;
 use tempfile::TempDir;
 
-pub use self::choice::{Choice, extend};
+use self::choice::AppFlags;
+pub use self::choice::Name;
 use crate::accnet::Accnet;
 use crate::audio::Audio;
 use crate::demo::accounting::Accounting;
-use crate::demo::choice::Name;
 use crate::demo::quiet::{node_pages, wait_quiet};
 use crate::demo::serve::ServeArgs;
 use crate::driver::checks::Checks;
@@ -70,26 +71,12 @@ const CHAOS_SPAN: Duration = Duration::from_secs(15);
 /// The cluster's name.
 const NAME: &str = "demo";
 
-/// What is demonstrated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum AppName {
-    /// Flight statistics from a CSV file of events [built in: all flights from New York in 2013].
-    #[default]
-    Flights,
-    /// PageRank and connected components. Each input line is a vertex name, a tab and its successors' numbers [built in: WordNet].
-    Graph,
-    /// Transaction monitoring from a CSV ledger, whose rules and model are replaced half-way [built in: one month of synthetic transactions].
-    Txmon,
-    /// Five NEXMark queries over generated auctions, with results by subscription.
-    Nexmark,
-}
-
 /// Arguments of `demo`.
 #[derive(Debug, Args)]
 pub struct DemoArgs {
     /// Sample application to run.
     #[arg(long, value_enum, default_value_t)]
-    pub app: AppName,
+    pub app: Name,
     /// CSV, JSON Lines or Parquet file, optionally gzipped, or what --app says; `-` for stdin [default: the built-in data].
     #[arg(long, value_name = "FILE", visible_alias = "events")]
     pub input: Option<PathBuf>,
@@ -114,41 +101,44 @@ pub struct DemoArgs {
     /// Run without checkpoints and journal, and kill no node.
     #[arg(long)]
     pub volatile: bool,
+    #[command(flatten)]
+    app_flags: AppFlags,
+}
+
+/// [`run`], compiled in this crate.
+pub fn start(app: &App, args: DemoArgs) -> Running<'_> {
+    Box::pin(async move { run(app, &args).await })
 }
 
 /// Runs the demonstration.
 pub async fn run(app: &App, args: &DemoArgs) -> CtlResult {
-    run_with(app, args, &Choice::default()).await
-}
-
-/// As [`run`], with the applications and flags that [`extend`] adds.
-pub async fn run_with(app: &App, args: &DemoArgs, choice: &Choice) -> CtlResult {
-    let input = args.input.as_deref();
-    match choice.name(args.app)? {
+    let (input, flags) = (args.input.as_deref(), &args.app_flags);
+    flags.check(args.app)?;
+    match args.app {
         Name::Flights => demonstrate(app, args, flights::Flights::open(input)?).await,
-        Name::Graph => match choice.flags::<GraphArgs>()? {
-            flags if flags.wants_ranges() => demonstrate(app, args, Ranges::open(input, &flags)?).await,
+        Name::Graph => match flags.of::<GraphArgs>()? {
+            graph if graph.wants_ranges() => demonstrate(app, args, Ranges::open(input, &graph)?).await,
             _ => demonstrate(app, args, graph::Graph::open(input)?).await,
         },
-        Name::Txmon => match Txmon::open(input, &choice.flags()?)? {
-            Some(txmon) => show(app, args, choice, txmon).await,
+        Name::Txmon => match Txmon::open(input, &flags.of()?)? {
+            Some(txmon) => show(app, args, txmon).await,
             None => Ok(()),
         },
         Name::Nexmark => demonstrate(app, args, nexmark::Nexmark::open(input)?).await,
-        Name::Wavesim => match Wavesim::open(input, &choice.flags()?)? {
-            Some(wavesim) => show(app, args, choice, wavesim).await,
+        Name::Wavesim => match Wavesim::open(input, &flags.of()?)? {
+            Some(wavesim) => show(app, args, wavesim).await,
             None => Ok(()),
         },
-        Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &choice.flags()?)?).await,
-        Name::Audio => demonstrate(app, args, Audio::open(input, &choice.flags()?)?).await,
-        Name::Procint => show(app, args, choice, Procint::open(input, &choice.flags()?)?).await,
-        Name::Accnet => show(app, args, choice, Accnet::open(input, &choice.flags()?)?).await,
+        Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &flags.of()?)?).await,
+        Name::Audio => demonstrate(app, args, Audio::open(input, &flags.of()?)?).await,
+        Name::Procint => show(app, args, Procint::open(input, &flags.of()?)?).await,
+        Name::Accnet => show(app, args, Accnet::open(input, &flags.of()?)?).await,
     }
 }
 
 /// Demonstrates an application that has a page, or serves that.
-async fn show<A: Served>(app: &App, args: &DemoArgs, choice: &Choice, application: A) -> CtlResult {
-    let ServeArgs { serve: Some(port), span } = choice.flags()? else {
+async fn show<A: Served>(app: &App, args: &DemoArgs, application: A) -> CtlResult {
+    let ServeArgs { serve: Some(port), span } = args.app_flags.of()? else {
         return demonstrate(app, args, application).await;
     };
     let page = application.page()?;

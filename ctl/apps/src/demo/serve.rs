@@ -81,7 +81,7 @@ pub(super) async fn run<A: Served>(
     };
     tokio::select! {
         failed = feeding => failed,
-        () = gateway.serve(std::future::pending()) => Ok(()),
+        () = gateway.serve(Box::pin(std::future::pending())) => Ok(()),
         never = surveying => match never {},
     }
 }

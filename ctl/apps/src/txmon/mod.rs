@@ -19,7 +19,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Arg, Args, Command};
+use clap::Args;
 use ringfleet_actors::txmon::account::{AccountAsked, AccountReport};
 use ringfleet_actors::txmon::case::{AlertAsked, places};
 use ringfleet_actors::txmon::model::Model;
@@ -35,9 +35,9 @@ use crate::driver::checks::Checks;
 use crate::driver::subscriber::Subscriber;
 use crate::driver::{Application, Stage};
 
-/// The flags of `demo --app txmon`, for which the released `DemoArgs` has no room.
+/// The flags of `demo --app txmon`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub struct TxmonArgs {
+pub(crate) struct TxmonArgs {
     /// txmon: the thresholds to switch to half-way, as a file with one row [default: stricter ones, built in].
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
@@ -50,14 +50,6 @@ pub struct TxmonArgs {
     /// txmon: only write each payment's features and label as CSV, to train a model.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["rules", "model"])]
     save_features: Option<PathBuf>,
-}
-
-impl TxmonArgs {
-    /// The flags, to add to a command.
-    #[must_use]
-    pub fn flags() -> Vec<Arg> {
-        Self::augment_args(Command::new("demo")).get_arguments().cloned().collect()
-    }
 }
 
 /// The application with its input.

@@ -11,7 +11,7 @@ mod stream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Command, value_parser};
+use clap::{Args, value_parser};
 use ringfleet_actor::{AnyActor, TypeDescriptor};
 use ringfleet_client::tables::NewTable;
 use ringfleet_commands::app::App;
@@ -35,7 +35,7 @@ const RATE_GPU: u32 = 10_000_000;
 const RATE_CPU: u32 = 100_000;
 const PAUSE_ROWS: [&str; 3] = ["pause-none", "pause-put", "pause-switch"];
 
-/// Measure scoring with trees and a network, from clients to alerts and inside a device, and the pause for a new table.
+/// Arguments of `bench score`.
 #[derive(Clone, Debug, Args)]
 pub struct ScoreArgs {
     /// Rows to measure [default: all].
@@ -89,12 +89,6 @@ pub struct ScoreArgs {
 }
 
 impl ScoreArgs {
-    /// The subcommand. The released [`crate::command::BenchVerb`] cannot take another variant.
-    #[must_use]
-    pub fn command() -> Command {
-        Self::augment_args(Command::new("score"))
-    }
-
     fn clients(&self) -> u32 {
         self.clients.unwrap_or(cores() as u32 * 3 / 8).clamp(1, self.accounts)
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Arg, Args, Command, Subcommand};
+use clap::{Args, Subcommand};
 use ringfleet_link::{ClusterCa, IdentityError, Role, Tenancy, Validity, file};
 use ringfleet_proto::control::document::TENANT_DEFAULT;
 
@@ -61,11 +61,6 @@ pub struct IssueArgs {
     /// Validity in days.
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
-}
-
-/// The flags for which the released [`IssueArgs`] has no room.
-#[derive(Clone, Debug, Default, Args)]
-pub struct TenancyArgs {
     /// The holder's tenant [default: default].
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
@@ -80,24 +75,11 @@ pub struct TenancyArgs {
     all_tenants: bool,
 }
 
-impl TenancyArgs {
-    /// The flags, to add to the subcommand.
-    pub fn flags() -> Vec<Arg> {
-        // Help lists them after the others.
-        Self::augment_args(Command::new("issue").next_display_order(100)).get_arguments().cloned().collect()
-    }
-}
-
 /// Carries the verb out.
 pub fn run(app: &App, verb: &CaVerb) -> CtlResult {
-    run_with(app, verb, TenancyArgs::default())
-}
-
-/// As [`run`], with the further flags.
-pub fn run_with(app: &App, verb: &CaVerb, tenancy: TenancyArgs) -> CtlResult {
     match verb {
         CaVerb::Create(args) => create(app, args),
-        CaVerb::Issue(args) => issue(app, args, tenancy),
+        CaVerb::Issue(args) => issue(app, args),
     }
 }
 
@@ -111,11 +93,15 @@ fn create(app: &App, args: &CreateArgs) -> CtlResult {
     Ok(())
 }
 
-fn issue(app: &App, args: &IssueArgs, tenancy: TenancyArgs) -> CtlResult {
+fn issue(app: &App, args: &IssueArgs) -> CtlResult {
     let (role, name) = (args.role, &args.name);
     let attempt = format!("issuing a certificate for {role} {name}");
-    let TenancyArgs { tenant, sets, topics, all_tenants: is_for_all } = tenancy;
-    let tenancy = Tenancy { sets, topics, is_for_all, ..Tenancy::of(tenant.as_deref().unwrap_or(TENANT_DEFAULT)) };
+    let tenancy = Tenancy {
+        sets: args.sets.clone(),
+        topics: args.topics.clone(),
+        is_for_all: args.all_tenants,
+        ..Tenancy::of(args.tenant.as_deref().unwrap_or(TENANT_DEFAULT))
+    };
     tenancy.check(role).map_err(|cause| CtlError::usage(&attempt, cause))?;
     let disk = app.env.disk();
     let ca = ClusterCa::load(&*disk, &args.place.dir).map_err(|error| failure(&attempt, &error))?;

@@ -55,6 +55,14 @@ pub struct StatusArgs {
     check: bool,
 }
 
+impl ConnectorVerb {
+    /// Whether it runs until it is stopped.
+    #[must_use]
+    pub const fn stays(&self) -> bool {
+        matches!(self, Self::Run(_))
+    }
+}
+
 /// Runs a subcommand.
 pub async fn run(app: &App, verb: &ConnectorVerb) -> CtlResult {
     match verb {
@@ -96,7 +104,7 @@ async fn serve(app: &App, args: &RunArgs) -> CtlResult {
         let url = format!("http://{address}");
         out::print(app.global.output, &json!({ "http_url": url }), |_| format!("status and metrics on {url}\n"))?;
     }
-    ringfleet_connect::run(&connectors, &options, listener, asked_to_stop()).await
+    ringfleet_connect::run(&connectors, &options, listener, Box::pin(asked_to_stop())).await
 }
 
 async fn status(app: &App, args: &StatusArgs) -> CtlResult {

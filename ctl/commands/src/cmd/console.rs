@@ -6,7 +6,7 @@ use clap::Args;
 use ringfleet_gateway::console::{Console, Page};
 use tokio::sync::mpsc;
 
-use super::gateway::{self, GatewayArgs, ServingArgs};
+use super::gateway::{self, GatewayArgs};
 use super::get_deadletters;
 use crate::app::{App, Cluster};
 use crate::error::CtlResult;
@@ -21,15 +21,13 @@ const QUESTIONS_MAX: usize = 64;
 pub struct ConsoleArgs {
     #[command(flatten)]
     gateway: GatewayArgs,
-    #[command(flatten)]
-    serving: ServingArgs,
 }
 
 /// Prints the URL, and serves until SIGTERM or SIGINT.
 pub async fn run(app: &App, args: ConsoleArgs) -> CtlResult {
     let (console, surveying) = open(app.cluster()?, None);
     tokio::select! {
-        done = gateway::serve(app, args.gateway, args.serving, Some(console)) => done,
+        done = gateway::serve(app, args.gateway, Some(console)) => done,
         never = surveying => match never {},
     }
 }

@@ -3,56 +3,55 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::Args;
 use ringfleet_coordinator::{CoordinatorConfig, CoordinatorError, Peer, Timing};
-use serde::Deserialize;
 
 use crate::app::App;
 use crate::error::{CtlError, CtlResult, chain};
+use crate::settings::layers::settings;
 use crate::settings::{self, IdentityFiles};
 
-/// Arguments of `coordinator`. Each may also stand in the file, under its name with underscores; flags win.
-#[derive(Debug, Default, Args, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct CoordinatorArgs {
-    /// Read these settings from a YAML file; flags override it.
-    #[arg(long, short, value_name = "FILE")]
-    #[serde(skip)]
-    pub file: Option<PathBuf>,
-    /// Folder for the Raft log and snapshots. Never share or copy it.
-    #[arg(long, value_name = "FOLDER")]
-    pub data: Option<PathBuf>,
-    /// UDP address for nodes, clients and other coordinators.
-    #[arg(long, value_name = "IP:PORT")]
-    pub listen: Option<SocketAddr>,
-    /// TCP address for /livez, /readyz and /metrics [default: disabled].
-    #[arg(long, value_name = "IP:PORT")]
-    pub http: Option<SocketAddr>,
-    /// All coordinators including this one, as comma-separated `NAME=HOST:PORT`.
-    #[arg(long, value_name = "LIST", value_delimiter = ',')]
-    pub peers: Vec<String>,
-    /// Folder with tls.crt, tls.key and ca.crt. The certificate names the coordinator.
-    #[arg(long, value_name = "FOLDER")]
-    pub identity: Option<PathBuf>,
-    /// Certificate chain, instead of tls.crt in --identity.
-    #[arg(long, value_name = "FILE")]
-    pub certificate: Option<PathBuf>,
-    /// Private key, instead of tls.key in --identity.
-    #[arg(long, value_name = "FILE")]
-    pub key: Option<PathBuf>,
-    /// CA certificate, instead of ca.crt in --identity.
-    #[arg(long, value_name = "FILE")]
-    pub ca: Option<PathBuf>,
-    /// Duration of node leases; used only when the cluster is first created [default: 3000].
-    #[arg(long, value_name = "MS")]
-    pub lease_ms: Option<u32>,
-    /// Raft heartbeat timeout, 50 to 2000; must exceed the round trip between coordinators. Failover takes about 3 times as long [default: 200].
-    #[arg(long, value_name = "MS")]
-    pub heartbeat_ms: Option<u64>,
-    /// End when this process ends.
-    #[arg(long, value_name = "PID", hide = true)]
-    #[serde(skip)]
-    pub parent: Option<i32>,
+settings! {
+    /// The configuration of a coordinator: its flags, and the keys of its settings file.
+    pub struct CoordinatorArgs {
+        /// Read these settings from a YAML file; flags override it.
+        #[arg(long, short, value_name = "FILE")]
+        #[serde(skip)]
+        pub file: Option<PathBuf>,
+        /// Folder for the Raft log and snapshots. Never share or copy it.
+        #[arg(long, value_name = "FOLDER")]
+        pub data: Option<PathBuf>,
+        /// UDP address for nodes, clients and other coordinators.
+        #[arg(long, value_name = "IP:PORT")]
+        pub listen: Option<SocketAddr>,
+        /// TCP address for /livez, /readyz and /metrics [default: disabled].
+        #[arg(long, value_name = "IP:PORT")]
+        pub http: Option<SocketAddr>,
+        /// All coordinators including this one, as comma-separated `NAME=HOST:PORT`.
+        #[arg(long, value_name = "LIST", value_delimiter = ',')]
+        pub peers: Vec<String>,
+        /// Folder with tls.crt, tls.key and ca.crt. The certificate names the coordinator.
+        #[arg(long, value_name = "FOLDER")]
+        pub identity: Option<PathBuf>,
+        /// Certificate chain, instead of tls.crt in --identity.
+        #[arg(long, value_name = "FILE")]
+        pub certificate: Option<PathBuf>,
+        /// Private key, instead of tls.key in --identity.
+        #[arg(long, value_name = "FILE")]
+        pub key: Option<PathBuf>,
+        /// CA certificate, instead of ca.crt in --identity.
+        #[arg(long, value_name = "FILE")]
+        pub ca: Option<PathBuf>,
+        /// Duration of node leases; used only when the cluster is first created [default: 3000].
+        #[arg(long, value_name = "MS")]
+        pub lease_ms: Option<u32>,
+        /// Raft heartbeat timeout, 50 to 2000; must exceed the round trip between coordinators. Failover takes about 3 times as long [default: 200].
+        #[arg(long, value_name = "MS")]
+        pub heartbeat_ms: Option<u64>,
+        /// End when this process ends.
+        #[arg(long, value_name = "PID", hide = true)]
+        #[serde(skip)]
+        pub parent: Option<i32>,
+    }
 }
 
 /// Runs until SIGTERM or SIGINT.
@@ -66,25 +65,30 @@ pub async fn run(app: &App, args: CoordinatorArgs) -> CtlResult {
     ringfleet_coordinator::run_until(app.env.clone(), config, settings::asked_to_stop()).await.map_err(failed)
 }
 
+/// The flags over the settings file that they name.
+fn with_file(flags: CoordinatorArgs) -> CtlResult<CoordinatorArgs> {
+    let mut file: CoordinatorArgs = settings::load(flags.file.as_deref())?;
+    // A folder is a whole identity: the single files of the settings belong to another.
+    if flags.identity.is_some() {
+        (file.certificate, file.key, file.ca) = (None, None, None);
+    }
+    Ok(flags.over(file))
+}
+
 fn config(app: &App, flags: CoordinatorArgs) -> CtlResult<CoordinatorConfig> {
-    let from_file: CoordinatorArgs = settings::load(flags.file.as_deref())?;
+    let args = with_file(flags)?;
     let attempt = "reading the settings";
-    let identity = IdentityFiles::merged(
-        [flags.identity, flags.certificate, flags.key, flags.ca],
-        [from_file.identity, from_file.certificate, from_file.key, from_file.ca],
-    )?
-    .load(&app.env)?;
-    let peers = if flags.peers.is_empty() { from_file.peers } else { flags.peers };
-    let peers = peers.iter().map(|text| peer(text)).collect::<CtlResult<Vec<_>>>()?;
-    let data = flags.data.or(from_file.data).ok_or_else(|| settings::missing("data"))?;
-    let listen = flags.listen.or(from_file.listen).ok_or_else(|| settings::missing("listen"))?;
+    let identity = IdentityFiles::of(args.identity, args.certificate, args.key, args.ca)?.load(&app.env)?;
+    let peers = args.peers.iter().map(|text| peer(text)).collect::<CtlResult<Vec<_>>>()?;
+    let data = args.data.ok_or_else(|| settings::missing("data"))?;
+    let listen = args.listen.ok_or_else(|| settings::missing("listen"))?;
     let name = identity.peer().name().to_owned();
     let mut config = CoordinatorConfig::new(&name, data, listen, peers, identity);
-    config.http = flags.http.or(from_file.http);
-    if let Some(lease_ms) = flags.lease_ms.or(from_file.lease_ms) {
+    config.http = args.http;
+    if let Some(lease_ms) = args.lease_ms {
         config.lease_ms = lease_ms;
     }
-    if let Some(ms) = flags.heartbeat_ms.or(from_file.heartbeat_ms) {
+    if let Some(ms) = args.heartbeat_ms {
         if !(50..=2000).contains(&ms) {
             return Err(CtlError::usage(attempt, format!("heartbeat_ms {ms} must be 50 to 2000")));
         }
@@ -117,6 +121,11 @@ fn peer(text: &str) -> CtlResult<Peer> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_flag_works_in_the_settings_file() {
+        assert_eq!(crate::settings::layers::tests::check_every_flag(with_file), Ok(()));
+    }
 
     #[test]
     fn peers_have_a_name_and_an_address() {

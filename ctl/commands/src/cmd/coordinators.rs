@@ -28,7 +28,8 @@ pub enum CoordinatorsVerb {
     },
 }
 
-fn host_port(text: &str) -> Result<String, String> {
+/// Checks the form `HOST:PORT`.
+pub fn host_port(text: &str) -> Result<String, String> {
     let fits = text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     if fits {
         ringfleet_link::check_dialable(text).map(|()| text.to_owned())

@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::time::Duration;
 
-use clap::{Arg, Args, Command, value_parser};
+use clap::{Args, value_parser};
 use ringfleet_gateway::console::Console;
 use ringfleet_gateway::{Gateway, Grpc, Options};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -51,11 +50,6 @@ pub struct GatewayArgs {
     /// Open event streams; further ones get 429.
     #[arg(long, value_name = "N", default_value_t = 64)]
     pub max_subscriptions: u16,
-}
-
-/// The flags for which the released [`GatewayArgs`] has no room.
-#[derive(Clone, Debug, Default, Args)]
-pub struct ServingArgs {
     /// YAML file with the issuer, key set and rules for OIDC tokens.
     #[arg(long, value_name = "FILE")]
     oidc: Option<PathBuf>,
@@ -79,14 +73,6 @@ pub struct ServingArgs {
     print_proto: bool,
 }
 
-impl ServingArgs {
-    /// The flags, to add to the subcommand.
-    pub fn flags() -> Vec<Arg> {
-        // Help lists them after the others.
-        Self::augment_args(Command::new("gateway").next_display_order(100)).get_arguments().cloned().collect()
-    }
-}
-
 /// The `.proto` file, and what makes the port.
 type GrpcSupport = (&'static str, fn(SocketAddr, usize) -> Grpc);
 
@@ -101,31 +87,26 @@ fn grpc_support() -> CtlResult<GrpcSupport> {
 
 /// Prints the URL, and serves until SIGTERM or SIGINT.
 pub async fn run(app: &App, args: GatewayArgs) -> CtlResult {
-    run_with(app, args, ServingArgs::default()).await
+    serve(app, args, None).await
 }
 
-/// As [`run`], with the further flags.
-pub async fn run_with(app: &App, args: GatewayArgs, serving: ServingArgs) -> CtlResult {
-    serve(app, args, serving, None).await
-}
-
-pub(super) async fn serve(app: &App, args: GatewayArgs, serving: ServingArgs, console: Option<Console>) -> CtlResult {
+pub(super) async fn serve(app: &App, args: GatewayArgs, console: Option<Console>) -> CtlResult {
     let has_console = console.is_some();
-    if serving.print_proto {
+    if args.print_proto {
         return out::write_text(grpc_support()?.0);
     }
-    let flight_bytes_max = usize::from(serving.max_flight_mib.unwrap_or(FLIGHT_MIB_DEFAULT)) << 20;
-    let grpc = serving.grpc.map(|listen| grpc_support().map(|(_, port)| port(listen, flight_bytes_max))).transpose()?;
+    let flight_bytes_max = usize::from(args.max_flight_mib.unwrap_or(FLIGHT_MIB_DEFAULT)) << 20;
+    let grpc = args.grpc.map(|listen| grpc_support().map(|(_, port)| port(listen, flight_bytes_max))).transpose()?;
     let busy_max = usize::from(args.max_requests) + usize::from(args.max_subscriptions);
     let cluster = app.context()?.cluster;
     let options = Options {
         listen: args.listen,
         grpc,
         console,
-        health: serving.http,
+        health: args.http,
         tls: args.tls_cert.zip(args.tls_key),
         tokens: args.tokens,
-        oidc: serving.oidc,
+        oidc: args.oidc,
         client_ca: args.client_certificates.then_some(cluster.ca),
         cluster: cluster.name,
         allowed_origins: args.allow_origin,
@@ -133,15 +114,15 @@ pub(super) async fn serve(app: &App, args: GatewayArgs, serving: ServingArgs, co
         body_bytes_max: args.max_body_kib as usize * 1024,
         requests_max: args.max_requests.into(),
         subscriptions_max: args.max_subscriptions.into(),
-        connections_max: serving.max_connections.map_or(busy_max + SPARE_CONNECTIONS, |limit| limit as usize),
-        idle_timeout: serving.idle_timeout.unwrap_or(Options::default().idle_timeout),
+        connections_max: args.max_connections.map_or(busy_max + SPARE_CONNECTIONS, |limit| limit as usize),
+        idle_timeout: args.idle_timeout.unwrap_or(Options::default().idle_timeout),
     };
     // Each connection is a file. If the limit cannot be raised, connections wait in the listen queue.
     let hard_limit = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: hard_limit, maximum: hard_limit });
 
     let client = app.cluster()?.client;
-    let mut stop = pin!(asked_to_stop());
+    let mut stop = Box::pin(asked_to_stop());
     let gateway = tokio::select! {
         biased;
         () = &mut stop => return Ok(()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use ringfleet_proto::control::{
     AdminAnswer, AdminVerb, CoordinatorInfo, NodeInfo, NodeState, SetInfo, SetState, ShardState, ShardView,
 };
@@ -14,6 +14,17 @@ use crate::cmd::migrate::show;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table, thousands};
 use crate::query::{ShardRow, coordinators, directory, live_nodes_with_metrics, nodes, sets};
+
+/// Arguments of `get`.
+#[derive(Debug, Args)]
+pub struct GetArgs {
+    /// What to list.
+    #[command(subcommand)]
+    pub verb: GetVerb,
+    /// Print the list again whenever it changes.
+    #[arg(short, long, global = true)]
+    watch: bool,
+}
 
 /// What can be listed.
 #[derive(Debug, Subcommand)]
@@ -69,8 +80,11 @@ pub enum GetVerb {
 }
 
 /// Lists.
-pub async fn run(app: &App, verb: &GetVerb) -> CtlResult {
-    out::write_text(&render(&app.cluster()?, app.global.output, verb).await?)
+pub async fn run(app: &App, args: &GetArgs) -> CtlResult {
+    if args.watch {
+        return super::watch::run(app, &args.verb).await;
+    }
+    out::write_text(&render(&app.cluster()?, app.global.output, &args.verb).await?)
 }
 
 /// Reads a list and formats it.

@@ -18,15 +18,18 @@ struct Page<'a> {
     groups: &'a [GroupInfo],
 }
 
-/// Prints the cluster in one page.
-pub async fn run(app: &App) -> CtlResult {
-    print(app).await.map(drop)
+/// Arguments of `status`.
+#[derive(Debug, clap::Args)]
+pub struct StatusArgs {
+    /// Exit with 1 if the cluster is unhealthy.
+    #[arg(long)]
+    check: bool,
 }
 
-/// As [`run`], and fails if the cluster is unhealthy.
-pub async fn check(app: &App) -> CtlResult {
+/// Prints the cluster in one page.
+pub async fn run(app: &App, args: &StatusArgs) -> CtlResult {
     let health = print(app).await?;
-    if health.healthy { Ok(()) } else { Err(CtlError::failed("checking the cluster", health)) }
+    if health.healthy || !args.check { Ok(()) } else { Err(CtlError::failed("checking the cluster", health)) }
 }
 
 async fn print(app: &App) -> CtlResult<Health> {

@@ -15,6 +15,7 @@ use crate::actor_types as types;
 use crate::app::{App, call_error};
 use crate::cmd::inspect::{stream_error, time};
 use crate::cmd::tell::open_session;
+use crate::cmd::topic::{self, HistoryArgs};
 use crate::cmd::watch::reader_is_gone;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format};
@@ -37,6 +38,8 @@ pub struct SubscribeArgs {
     /// Exit after this many messages.
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
+    #[command(flatten)]
+    pub(crate) history: HistoryArgs,
 }
 
 /// What happens when the output is not read fast enough.
@@ -51,6 +54,9 @@ pub enum SlowPolicy {
 
 /// Prints messages until it is interrupted, its reader goes away or the count is reached.
 pub async fn run(app: &App, args: &SubscribeArgs) -> CtlResult {
+    if args.history.is_given() {
+        return topic::follow(app, args).await;
+    }
     let attempt = format!("subscribing to {}", args.topic);
     let cluster = app.cluster()?;
     let reported = types::reported(&cluster).await.map_err(|error| error.during(&attempt))?;

@@ -13,7 +13,7 @@ use crate::out::{self, Format};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is interrupted or its reader goes away. After the first list, it outlasts an unreachable cluster.
-pub async fn run(app: &App, verb: &GetVerb) -> CtlResult {
+pub(super) async fn run(app: &App, verb: &GetVerb) -> CtlResult {
     let (mut cluster, format) = (app.cluster()?, app.global.output);
     let (mut shown, mut reachable) = (None, true);
     while !reader_is_gone() {

@@ -23,7 +23,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// Arguments of `dev add-node`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct AddArgs {
     #[command(flatten)]
     place: WhereArgs,
@@ -36,7 +36,7 @@ pub struct AddArgs {
 }
 
 /// Arguments of `dev restart-node` and `dev remove-node`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct StopArgs {
     /// The node, such as n2.
     name: String,

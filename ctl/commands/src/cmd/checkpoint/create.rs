@@ -15,7 +15,7 @@ use crate::error::{CtlError, CtlResult};
 use crate::{groups, out};
 
 /// Arguments of `checkpoint create`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct CreateArgs {
     /// The recovery group [default: all].
     group: Option<String>,
@@ -26,7 +26,7 @@ pub struct CreateArgs {
     wait: WaitArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct WaitArgs {
     /// Return once the coordinators have accepted the request.
     #[arg(long)]

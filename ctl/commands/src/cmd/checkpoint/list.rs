@@ -13,7 +13,7 @@ use crate::groups;
 use crate::out::{self, Table, thousands};
 
 /// Arguments of `checkpoint list`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct ListArgs {
     /// List what this store holds, of every cluster. Needs no coordinator.
     #[arg(long, value_name = "URL", value_parser = crate::node_store::location)]

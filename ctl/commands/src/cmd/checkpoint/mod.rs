@@ -10,8 +10,11 @@ mod verify;
 
 use clap::Subcommand;
 
-pub use self::prune::{PruneArgs, prune};
+pub use self::create::CreateArgs;
+pub use self::list::ListArgs;
+pub use self::restore::RestoreArgs;
 pub(crate) use self::source::{attach, store_error, store_of_groups};
+pub use self::verify::VerifyArgs;
 use crate::app::App;
 use crate::error::CtlResult;
 
@@ -19,13 +22,15 @@ use crate::error::CtlResult;
 #[derive(Debug, Subcommand)]
 pub enum CheckpointVerb {
     /// Take a checkpoint now, and wait until it is committed.
-    Create(create::CreateArgs),
+    Create(CreateArgs),
     /// List the checkpoints of the cluster, or all in a store.
-    List(list::ListArgs),
+    List(ListArgs),
     /// Read checkpoints and their journals in full, and name what is missing or corrupt.
-    Verify(verify::VerifyArgs),
+    Verify(VerifyArgs),
     /// Create the sets of a checkpoint in this cluster, with their state.
-    Restore(restore::RestoreArgs),
+    Restore(RestoreArgs),
+    /// Delete what deleted recovery groups have left in the store.
+    Prune(prune::PruneArgs),
 }
 
 /// Carries the verb out.
@@ -35,5 +40,6 @@ pub async fn run(app: &App, verb: &CheckpointVerb) -> CtlResult {
         CheckpointVerb::List(args) => list::run(app, args).await,
         CheckpointVerb::Verify(args) => verify::run(app, args).await,
         CheckpointVerb::Restore(args) => restore::run(app, args).await,
+        CheckpointVerb::Prune(args) => prune::prune(app, args).await,
     }
 }

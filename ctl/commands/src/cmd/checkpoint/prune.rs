@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use clap::{Args, Command};
+use clap::Args;
 use ringfleet_proto::control::durability::GroupInfo;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb};
 use ringfleet_store::{Location, StoreError};
@@ -16,7 +16,7 @@ use crate::{groups, node_store};
 
 const ATTEMPT: &str = "pruning the store";
 
-/// Delete what deleted recovery groups have left in the store.
+/// Arguments of `checkpoint prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
     /// Folders as `checkpoint list --store` shows them [default: all unused ones of clusters with this one's name].
@@ -30,13 +30,6 @@ pub struct PruneArgs {
     yes: bool,
 }
 
-impl PruneArgs {
-    /// The subcommand. The released [`super::CheckpointVerb`] cannot take another variant.
-    pub fn command() -> Command {
-        Self::augment_args(Command::new("prune"))
-    }
-}
-
 #[derive(Serialize)]
 struct Row {
     folder: String,
@@ -48,7 +41,7 @@ struct Row {
 }
 
 /// Lists or deletes the folders that no group of the cluster uses.
-pub async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
+pub(super) async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
     let mut cluster = app.cluster()?;
     require_all_groups(&cluster, ATTEMPT)?;
     let name = match cluster.call(ATTEMPT, AdminVerb::Status).await? {

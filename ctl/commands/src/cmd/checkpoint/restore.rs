@@ -17,7 +17,7 @@ use crate::out::{self, thousands};
 use crate::query;
 
 /// Arguments of `checkpoint restore`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     /// FOLDER/ID as `checkpoint list` shows it, or FOLDER for its newest.
     checkpoint: String,

@@ -15,7 +15,7 @@ use crate::{groups, node_store};
 const ATTEMPT: &str = "verifying checkpoints";
 
 /// Arguments of `checkpoint verify`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct VerifyArgs {
     /// FOLDER/ID as `checkpoint list` shows it, or FOLDER for its newest [default: the newest of each group].
     checkpoint: Option<String>,

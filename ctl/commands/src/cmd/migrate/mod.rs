@@ -9,7 +9,7 @@ pub mod wait;
 use ringfleet_proto::control::Destination;
 
 /// Parses `NODE[/DEVICE[/WORKER]]` with a number of indices in `indices`; `form` is shown if it is not that.
-fn destination(text: &str, indices: std::ops::RangeInclusive<usize>, form: &str) -> Result<Destination, String> {
+pub fn destination(text: &str, indices: std::ops::RangeInclusive<usize>, form: &str) -> Result<Destination, String> {
     let mut parts = text.split('/');
     let node = parts.next().unwrap_or_default().to_owned();
     match parts.map(str::parse).collect::<Result<Vec<u16>, _>>() {

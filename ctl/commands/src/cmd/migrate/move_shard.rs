@@ -28,12 +28,14 @@ pub enum MoveVerb {
     },
 }
 
-fn shard(text: &str) -> Result<(String, u16), &'static str> {
+/// Parses `SET/N`.
+pub fn shard(text: &str) -> Result<(String, u16), &'static str> {
     let parsed = text.rsplit_once('/').and_then(|(set, index)| Some((set.to_owned(), index.parse().ok()?)));
     parsed.ok_or("expected a set and a shard index, such as counter/3")
 }
 
-fn target(text: &str) -> Result<Destination, String> {
+/// Parses the value of `--to`.
+pub fn target(text: &str) -> Result<Destination, String> {
     super::destination(text, 0..=2, "a node with optional device and worker indices, such as n2 or n2/0")
 }
 

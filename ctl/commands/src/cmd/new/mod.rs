@@ -1,5 +1,7 @@
 //! `ringfleet new NAME`: a crate with an actor, its manifest, a unit test and a client.
 
+#[cfg(test)]
+mod build_tests;
 mod source;
 mod templates;
 
@@ -9,7 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use self::source::Source;
-pub use self::templates::Template;
+use self::templates::Template;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
 
@@ -18,6 +20,9 @@ const RESERVED: &str = "abstract alloc as async await become box break build con
     enum examples extern false final fn for gen if impl in incremental let loop macro match mod move mut override priv \
     proc_macro pub ref return ringfleet self static std struct super test trait true try type typeof unsafe unsized use \
     virtual where while yield";
+
+/// The workspace's release profile, without the packages that a new crate lacks. A test keeps the two equal.
+const PROFILE: &str = include_str!("template/profile.toml.in");
 
 /// Arguments of `new`.
 #[derive(Debug, Args)]
@@ -28,12 +33,15 @@ pub struct NewArgs {
     /// [default: where this binary came from].
     #[arg(long, value_name = "SOURCE")]
     pub from: Option<String>,
+    /// What the crate starts as.
+    #[arg(long, value_name = "KIND", value_enum, default_value_t)]
+    template: Template,
 }
 
 /// Writes the crate. It never overwrites a file.
 ///
-/// `built_from` is the folder that the `ringfleet` crate was compiled from. It need not exist on this machine.
-pub fn run(args: &NewArgs, template: Template, built_from: &Path) -> CtlResult {
+/// `built_from` is the folder that Ringfleet was compiled from. It need not exist on this machine.
+pub fn run(args: &NewArgs, built_from: &Path) -> CtlResult {
     let folder = &args.name;
     let attempt = format!("creating {}", folder.display());
     let name = crate_name(folder).map_err(|cause| CtlError::usage(&attempt, cause))?;
@@ -42,7 +50,7 @@ pub fn run(args: &NewArgs, template: Template, built_from: &Path) -> CtlResult {
     if folder.symlink_metadata().is_ok() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(CtlError::usage(attempt, "it already exists and is not an empty folder"));
     }
-    write(folder, name, template, &source, built_from).map_err(|error| CtlError::failed(attempt, error))?;
+    write(folder, name, args.template, &source, built_from).map_err(|error| CtlError::failed(attempt, error))?;
     out::say(format_args!("created the crate {name} in {}; its README.md has the next steps", folder.display()));
     Ok(())
 }
@@ -64,6 +72,7 @@ fn write(folder: &Path, name: &str, template: Template, source: &Source, built_f
         let text = text
             .replace("{{actor}}", template.actor())
             .replace("{{features}}", template.more_features())
+            .replace("{{profile}}", PROFILE)
             .replace("{{name}}", name)
             .replace("{{crate}}", &name.replace('-', "_"))
             .replace("{{source}}", &source.dependency());
@@ -85,16 +94,16 @@ mod tests {
     #[test]
     fn a_new_crate_is_complete_and_is_never_overwritten() {
         let home = tempfile::tempdir().unwrap();
-        let args = NewArgs { name: home.path().join("my-app"), from: None };
+        let args = NewArgs { name: home.path().join("my-app"), from: None, template: Template::Counter };
         let ctl = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        run(&args, Template::Counter, ctl).unwrap();
+        run(&args, ctl).unwrap();
         let read = |path: &str| fs::read_to_string(args.name.join(path)).unwrap();
-        assert!(read("Cargo.toml").contains(&format!("path = \"{}\"", ctl.display())));
+        assert!(read("Cargo.toml").contains(&format!("path = \"{}/sdk\"", ctl.display())));
         assert!(read("src/main.rs").contains("my_app::Counter"));
-        assert!(read("Cargo.lock").contains("name = \"ringfleet\""));
+        assert!(read("Cargo.lock").contains("name = \"ringfleet-sdk\""));
 
         fs::write(args.name.join("src/lib.rs"), "edited").unwrap();
-        assert!(run(&args, Template::Counter, ctl).unwrap_err().text.contains("already exists"));
+        assert!(run(&args, ctl).unwrap_err().text.contains("already exists"));
         assert_eq!(read("src/lib.rs"), "edited");
     }
 
@@ -102,12 +111,12 @@ mod tests {
     fn every_template_is_filled_in_and_its_manifests_parse() {
         for &template in <Template as clap::ValueEnum>::value_variants() {
             let home = tempfile::tempdir().unwrap();
-            let args = NewArgs { name: home.path().join("app"), from: Some("0.1".to_owned()) };
-            run(&args, template, home.path()).unwrap();
+            let args = NewArgs { name: home.path().join("app"), from: Some("0.1".to_owned()), template };
+            run(&args, home.path()).unwrap();
             let read = |path: &str| fs::read_to_string(args.name.join(path)).unwrap();
             assert!(template.files().iter().all(|(path, _)| !read(path).contains("{{")));
             assert!(read("src/lib.rs").contains(&format!("pub struct {} ", template.actor())));
-            assert_eq!(read("Cargo.toml").contains("\"kafka\""), template == Template::Kafka);
+            assert_eq!(read("Cargo.toml").contains(", \"kafka\"]"), template == Template::Kafka);
             crate::document::parse_all("sets.yaml", &read("sets.yaml")).unwrap();
         }
     }

@@ -6,8 +6,10 @@ use serde_json::Value;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Source {
-    /// The folder of the `ringfleet` crate.
+    /// The folder of `ringfleet-sdk`.
     Path(PathBuf),
+    /// The folder of the `ringfleet` crate, where there is no SDK beside it.
+    WholeCrate(PathBuf),
     Git {
         url: String,
         revision: Option<String>,
@@ -55,32 +57,41 @@ impl Source {
         }
     }
 
-    /// A checkout, its `ctl` folder, or an unpacked package.
+    /// A checkout, its `ctl` or `ctl/sdk` folder, or an unpacked package.
     fn folder(path: &Path) -> Option<Self> {
-        let is_the_crate = |folder: &PathBuf| {
-            let manifest = std::fs::read_to_string(folder.join("Cargo.toml"));
-            manifest.is_ok_and(|text| text.lines().any(|line| line == "name = \"ringfleet\""))
+        let find = |name: &str, folders: &[&str]| {
+            let is_the_crate = |folder: &PathBuf| {
+                let manifest = std::fs::read_to_string(folder.join("Cargo.toml"));
+                manifest.is_ok_and(|text| text.lines().any(|line| line == format!("name = \"{name}\"")))
+            };
+            folders.iter().map(|folder| path.join(folder)).find(is_the_crate)?.canonicalize().ok()
         };
-        let folder = [path.to_owned(), path.join("ctl")].into_iter().find(is_the_crate)?;
-        folder.canonicalize().ok().map(Self::Path)
+        let sdk = find("ringfleet-sdk", &["", "sdk", "ctl/sdk"]).map(Self::Path);
+        sdk.or_else(|| find("ringfleet", &["", "ctl"]).map(Self::WholeCrate))
     }
 
     /// The keys of the dependency's inline table.
     pub(crate) fn dependency(&self) -> String {
         // A JSON string is also a TOML string.
         let quoted = |text: &str| Value::from(text).to_string();
-        match self {
-            Self::Path(path) => format!("path = {}", quoted(&path.to_string_lossy())),
+        let path_to = |path: &Path| format!("path = {}", quoted(&path.to_string_lossy()));
+        let place = match self {
+            Self::WholeCrate(path) => return format!("{}, default-features = false", path_to(path)),
+            Self::Path(path) => path_to(path),
             Self::Git { url, revision: None } => format!("git = {}", quoted(url)),
             Self::Git { url, revision: Some(revision) } => format!("git = {}, rev = {}", quoted(url), quoted(revision)),
             Self::Version(version) => format!("version = {}", quoted(version)),
-        }
+        };
+        format!("package = \"ringfleet-sdk\", {place}, features = [\"node\"]")
     }
 
     /// Ringfleet's `Cargo.lock`, if this machine has it.
     pub(crate) fn lock_file(&self, built_from: &Path) -> Option<PathBuf> {
-        let folder = if let Self::Path(path) = self { path } else { built_from };
-        ["Cargo.lock", "../Cargo.lock"].into_iter().map(|name| folder.join(name)).find(|path| path.is_file())
+        let folder = if let Self::Path(path) | Self::WholeCrate(path) = self { path } else { built_from };
+        ["Cargo.lock", "../Cargo.lock", "../../Cargo.lock"]
+            .into_iter()
+            .map(|name| folder.join(name))
+            .find(|path| path.is_file())
     }
 }
 
@@ -88,11 +99,28 @@ impl Source {
 mod tests {
     use super::*;
 
+    /// The keys that say where the SDK is.
+    fn place(source: Source) -> String {
+        let keys = source.dependency();
+        let rest = keys.strip_prefix("package = \"ringfleet-sdk\", ").unwrap();
+        rest.strip_suffix(", features = [\"node\"]").unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_checkout_from_before_the_sdk_gives_the_whole_crate() {
+        let checkout = tempfile::tempdir().unwrap();
+        let ctl = checkout.path().canonicalize().unwrap().join("ctl");
+        std::fs::create_dir(&ctl).unwrap();
+        std::fs::write(ctl.join("Cargo.toml"), "[package]\nname = \"ringfleet\"\n").unwrap();
+        let dependency = Source::parse(checkout.path().to_str().unwrap()).unwrap().dependency();
+        assert_eq!(dependency, format!("path = \"{}\", default-features = false", ctl.display()));
+    }
+
     #[test]
     fn a_source_is_a_checkout_a_url_or_a_version() {
-        let dependency = |text: &str| Source::parse(text).map(|source| source.dependency());
+        let dependency = |text: &str| Source::parse(text).map(place);
         let ctl = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().display();
-        assert_eq!(dependency(&format!("{ctl}/..")), Ok(format!("path = \"{ctl}\"")));
+        assert_eq!(dependency(&format!("{ctl}/..")), Ok(format!("path = \"{ctl}/sdk\"")));
         assert_eq!(dependency("file:///a\"b#v1").unwrap(), r#"git = "file:///a\"b", rev = "v1""#);
         assert_eq!(dependency("0.1").unwrap(), r#"version = "0.1""#);
         assert!(dependency("/no/such/folder").unwrap_err().contains("is not a checkout"));
@@ -100,7 +128,7 @@ mod tests {
 
     #[test]
     fn an_installed_binary_passes_on_the_source_that_it_came_from() {
-        let dependency = |package| Source::installed(package).map(|source| source.dependency());
+        let dependency = |package| Source::installed(package).map(place);
         let git = dependency("ringfleet 0.1.0 (git+file:///src/ringfleet?branch=main#0123abc)");
         assert_eq!(git.unwrap(), r#"git = "file:///src/ringfleet", rev = "0123abc""#);
         let registry = dependency("ringfleet 0.2.1 (registry+https://example.com/index)");

@@ -1,10 +1,10 @@
 //! The files of each kind of new crate.
 
-use clap::{Arg, ArgMatches, ValueEnum};
+use clap::ValueEnum;
 
 /// What a new crate starts as.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Template {
+pub(super) enum Template {
     /// One small actor and a client.
     #[default]
     Counter,
@@ -33,17 +33,6 @@ macro_rules! files {
 }
 
 impl Template {
-    /// `--template`, for which the released `NewArgs` has no room.
-    pub fn flag() -> Arg {
-        let flag = Arg::new("template").long("template").value_name("KIND").help("What the crate starts as");
-        flag.value_parser(clap::value_parser!(Self)).default_value("counter")
-    }
-
-    /// The value of [`Template::flag`].
-    pub fn of(flags: Option<&ArgMatches>) -> Self {
-        flags.and_then(|flags| flags.get_one("template").copied()).unwrap_or_default()
-    }
-
     pub(super) fn files(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Counter => files!("counter"),

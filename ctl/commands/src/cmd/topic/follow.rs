@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use clap::{Arg, Args, Command};
+use clap::Args;
 use ringfleet_client::KeyType;
 use ringfleet_client::topics::{Record, Start, TopicError, TopicReader};
 use ringfleet_records::{Key, Layout};
@@ -22,10 +22,9 @@ use crate::out::{self, Format, thousands};
 /// Between two looks at whether the reader of a quiet topic has gone.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
-// The flags of `subscribe` for durable topics. The released `SubscribeArgs` takes no further field.
-#[allow(missing_docs, reason = "a doc comment would replace the command's description")]
-#[derive(Clone, Debug, Default, Args)]
-pub struct HistoryArgs {
+/// The flags of `subscribe` for durable topics.
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
     /// Read a durable topic from `earliest`, `latest` or an offset. With --name this counts only the first time [default: earliest].
     #[arg(long, value_name = "OFFSET", conflicts_with = "when_slow")]
     from: Option<Start>,
@@ -38,21 +37,15 @@ pub struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    /// The flags, to add to the subcommand.
-    #[must_use]
-    pub fn flags() -> Vec<Arg> {
-        Self::augment_args(Command::new("subscribe").next_display_order(10)).get_arguments().cloned().collect()
-    }
-
     /// Whether the subscription is not a live one.
-    #[must_use]
-    pub const fn is_given(&self) -> bool {
+    pub(crate) const fn is_given(&self) -> bool {
         self.from.is_some() || self.name.is_some() || self.to_end
     }
 }
 
 /// Prints a durable topic until it is interrupted, its reader goes away, or the count or the end is reached.
-pub async fn follow(app: &App, args: &SubscribeArgs, history: &HistoryArgs) -> CtlResult {
+pub(crate) async fn follow(app: &App, args: &SubscribeArgs) -> CtlResult {
+    let history = &args.history;
     let (topic, timeout, start) = (&args.topic, app.global.deadline, history.from.unwrap_or(Start::Earliest));
     let client = app.cluster()?.client;
     let reader = match &history.name {

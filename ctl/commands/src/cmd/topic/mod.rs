@@ -10,7 +10,7 @@ use ringfleet_client::topics::{TopicError, TopicInfo};
 use ringfleet_proto::control::RefusalCode;
 use serde_json::json;
 
-pub use self::follow::{HistoryArgs, follow};
+pub(crate) use self::follow::{HistoryArgs, follow};
 use crate::app::{App, Cluster, call_error};
 use crate::error::{CtlError, CtlResult};
 use crate::out;

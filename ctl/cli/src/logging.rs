@@ -9,12 +9,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 
+use ringfleet_commands::args::{GlobalArgs, LogFormat};
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::LOG_LINES_DROPPED;
+use ringfleet_local::cluster::LOG_DEFAULT;
 use tracing_subscriber::EnvFilter;
-
-use crate::args::{GlobalArgs, LogFormat};
-use crate::error::{CtlError, CtlResult};
-use crate::local::LOG_DEFAULT;
 
 /// Lines that may wait for stderr.
 const QUEUE_LINES: usize = 8192;

@@ -2,9 +2,9 @@
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use ringfleet_config::error::{CtlError, Exit};
 
-use crate::args;
-use crate::error::{CtlError, Exit};
+use crate::grammar;
 
 /// Headings and their commands. A build without a feature lacks some of them.
 const GROUPS: [(&str, &str); 9] = [
@@ -21,7 +21,7 @@ const GROUPS: [(&str, &str); 9] = [
 
 /// The command line. Clap has one heading for all subcommands, so each group is rendered as a command of its own.
 pub(crate) fn command() -> Command {
-    let command = args::command();
+    let command = grammar();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
         let members = names.split(' ').filter_map(|name| {
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn every_command_is_in_exactly_one_group() {
-        for subcommand in args::command().get_subcommands() {
+        for subcommand in grammar().get_subcommands() {
             let listed = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
             assert_eq!(listed.filter(|name| *name == subcommand.get_name()).count(), 1, "{}", subcommand.get_name());
         }

@@ -1,9 +1,8 @@
 //! `ringfleet completions SHELL`
 
 use clap::Args;
-
-use crate::error::CtlResult;
-use crate::out;
+use ringfleet_commands::out;
+use ringfleet_config::error::CtlResult;
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
@@ -16,6 +15,6 @@ pub struct CompletionsArgs {
 /// Writes the script.
 pub fn run(args: &CompletionsArgs) -> CtlResult {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut crate::args::command(), "ringfleet", &mut script);
+    clap_complete::generate(args.shell, &mut crate::grammar(), "ringfleet", &mut script);
     out::write_text(&String::from_utf8_lossy(&script))
 }
