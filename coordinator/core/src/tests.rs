@@ -15,6 +15,7 @@ mod migrations;
 mod placement;
 mod planner;
 mod provenance;
+mod replay;
 mod rollout;
 mod scaling;
 mod sessions;
