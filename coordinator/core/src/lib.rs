@@ -86,6 +86,7 @@ mod tenants;
 mod topics;
 pub mod validate;
 mod wide;
+mod work;
 
 pub use clocks::{ClockTable, Judgement};
 pub use command::{Command, CommandBody, CommandError, Outcome};

@@ -8,6 +8,7 @@ use crate::planner::{self, Slot};
 use crate::sets::{SetRecord, allows};
 use crate::shards::Residence;
 use crate::state::ClusterState;
+use crate::work;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::{KeySpace, SetId};
 use ringfleet_control::{DeviceKind, DeviceReport, ShardState, TypeReport};
@@ -51,6 +52,7 @@ impl Loads {
             let islands = planner::islands(&member.devices);
             for (device, island) in member.devices.iter().zip(islands).filter(|(device, _)| member.is_up(device.index))
             {
+                work::examine(device.workers.into());
                 let by_worker = vec![0; usize::from(device.workers)];
                 let order = (0..device.workers).map(|worker| (0, worker)).collect();
                 let load = Device { island, taken_bytes: 0, shards: 0, by_worker, order };

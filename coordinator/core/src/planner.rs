@@ -16,6 +16,7 @@
 //! device that has fewest other shards: what its actors send to each other then stays in rings of one device instead of passing the agent.
 
 use crate::shards::Residence;
+use crate::work;
 use ringfleet_abi::ShardId;
 use ringfleet_control::DeviceReport;
 use std::cmp::Reverse;
@@ -101,6 +102,7 @@ impl Spread {
 
     /// Smaller is better: few workers of the set in the node and in the island, many in the device, few shards of other sets there.
     fn rank(&self, worker: &Residence) -> Rank {
+        work::examine(1);
         let of = |counts: &BTreeMap<(u32, u16), u32>, place| counts.get(&place).copied().unwrap_or(0);
         let in_device = of(&self.devices, device(worker));
         let in_node = self.nodes.get(&worker.node).copied().unwrap_or(0);
@@ -132,6 +134,7 @@ type Candidate = ((Reverse<u32>, Reverse<u32>), Rank, Choice);
 
 impl Device {
     fn candidate(&self, first: First, part: u32) -> Option<Candidate> {
+        work::examine(1);
         let choice = *self.unopened.last().filter(|_| self.room > 0)?;
         let room = Reverse(self.room.min(choice.most).min(part));
         let order = if first == First::Room { (room, choice.owned) } else { (choice.owned, room) };
@@ -246,6 +249,7 @@ fn fill(
     pending: usize,
     coming: usize,
 ) -> Vec<Residence> {
+    work::examine(slots.len());
     let choice = |slot: &Slot| {
         let owned = owned.get(&slot.worker).copied().unwrap_or(0);
         let most = if slot.closed { owned } else { slot.most.max(owned) };
@@ -266,6 +270,7 @@ fn fill(
     }
     while placed.len() < pending {
         let Some((count, choice)) = open.pop_first() else { break };
+        work::examine(1);
         if count < choice.most && devices.take_room(&choice.worker) {
             open.insert((count + 1, choice));
             placed.push(choice.worker);

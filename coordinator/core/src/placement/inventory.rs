@@ -7,6 +7,7 @@ use crate::planner;
 use crate::sets::SetRecord;
 use crate::shards::Residence;
 use crate::state::ClusterState;
+use crate::work;
 use ringfleet_abi::KeySpace;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_control::{DeviceKind, DeviceReport, FailureView, ShardState};
@@ -51,6 +52,7 @@ pub(super) struct Device<'a> {
 
 impl<'a> Device<'a> {
     fn empty(member: &'a Member, report: &'a DeviceReport, island: u16) -> Self {
+        work::examine(report.workers.into());
         let held = vec![0; usize::from(report.workers)];
         let emptiest = (0..report.workers).map(|worker| (0, worker)).collect();
         let held_sets = vec![Vec::new(); held.len()];

@@ -1,64 +1,85 @@
 //! Placement of large sets, and against the rule as it reads: every worker is asked for every shard.
 
-use super::helpers::{Cluster, TYPES, both_types, document, join_body};
+use super::helpers::{TYPES, both_types, document, join_body};
 use crate::planner::{Slot, place};
 use crate::shards::Residence;
-use crate::{ClusterState, Command, CommandBody, Outcome};
+use crate::{ClusterState, Command, CommandBody, Outcome, Rules, work};
 use proptest::prelude::*;
-use ringfleet_abi::SetId;
 use ringfleet_control::ShardState;
 use ringfleet_control::limits::SETS_AT_ONCE_MAX;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
-/// Nobody reads the state while a record is applied, and nobody's lease is renewed: a set of this size once took 40 s, and a lease lasts 3.
-#[test]
-#[allow(clippy::disallowed_methods, reason = "what it takes on this machine is measured")]
-fn a_large_set_on_a_large_cluster_is_placed_well_within_a_lease() {
-    let mut cluster = Cluster::new();
-    let mut step = |body| {
-        cluster.index += 1;
-        let begin = Instant::now();
-        let outcome = cluster.state.apply(cluster.index, &Command::plain(body));
-        let took = begin.elapsed();
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome}");
-        assert!(took < Duration::from_secs(1), "C10: {took:?}");
-        took
-    };
-    for at in 0..32 {
-        step(join_body(&format!("n{at}"), at, &[64; 8], both_types()));
+const WORKERS: usize = 32 * 8 * 64;
+
+/// A cluster of 32 nodes with 8 devices of 64 workers. It checks no invariants, which would take longer than the placement.
+struct Large(ClusterState);
+
+impl Large {
+    fn under(rules: Rules) -> Self {
+        let mut cluster = Self(ClusterState::default());
+        cluster.apply(CommandBody::SetRules { rules });
+        for at in 0..32 {
+            cluster.apply(join_body(&format!("n{at}"), at, &[64; 8], both_types()));
+        }
+        cluster
     }
-    let created = step(CommandBody::ApplySet { document: document("a", TYPES[0], 4096) });
-    let scaled = step(CommandBody::ScaleSet { set: "a".into(), workers: 2000, discard_state: true });
-    println!("4,096 shards on 16,384 workers: created in {created:?}, scaled in {scaled:?}");
-    assert_eq!(cluster.in_state(SetId(1), ShardState::Releasing), 2096);
+
+    /// Returns how many workers and devices the record has examined.
+    fn apply(&mut self, body: CommandBody) -> usize {
+        let index = self.0.applied_index() + 1;
+        let (outcome, examined) = work::counted(|| self.0.apply(index, &Command::plain(body)));
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome}");
+        examined
+    }
+
+    fn in_state(&self, state: ShardState) -> usize {
+        self.0.shards().filter(|(_, shard)| shard.state == state).count()
+    }
 }
 
-/// Every set has lost a shard, and is placed by the same record: that once took 9 s.
+/// No lease is renewed while a record is applied (C10). Examining every worker for every shard would outlast a lease many times.
 #[test]
-#[allow(clippy::disallowed_methods, reason = "what it takes on this machine is measured")]
-#[ignore = "full tier: load"]
-fn full_load_a_lost_node_with_shards_of_every_set_is_replaced_well_within_a_lease() {
-    let mut state = ClusterState::default();
-    let mut index = 0;
-    let mut step = |body| {
-        index += 1;
-        let begin = Instant::now();
-        let outcome = state.apply(index, &Command::plain(body));
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome}");
-        begin.elapsed()
+fn the_work_for_a_large_set_grows_with_the_sum_of_shards_and_workers_and_not_their_product() {
+    const SHARDS: usize = 4096;
+    for rules in [Rules::V1, Rules::NEWEST] {
+        let mut cluster = Large::under(rules);
+        let created = cluster.apply(CommandBody::ApplySet { document: document("a", TYPES[0], SHARDS as u16) });
+        let scaled = cluster.apply(CommandBody::ScaleSet { set: "a".into(), workers: 2000, discard_state: true });
+        assert_eq!(cluster.in_state(ShardState::Releasing), SHARDS - 2000);
+        println!("{rules:?}: {created} examined to create, {scaled} to scale");
+        for examined in [created, scaled] {
+            assert!((SHARDS..16 * (SHARDS + WORKERS)).contains(&examined), "C10: {examined} under {rules:?}");
+        }
+    }
+}
+
+#[test]
+fn placing_one_shard_at_a_time_exceeds_that_bound() {
+    const SHARDS: usize = 64;
+    let slot = |at: u16| {
+        let worker = Residence { node: (at / 64).into(), device: 0, worker: at % 64, incarnation: 1 };
+        Slot { worker, others: 0, crowd: 0, island: 0, room: u32::MAX, most: u32::MAX, closed: false }
     };
-    for at in 0..32 {
-        step(join_body(&format!("n{at}"), at, &[64; 8], both_types()));
-    }
+    let (slots, none) = (Vec::from_iter((0..1024).map(slot)), BTreeMap::new());
+    let examined = |pending| work::counted(|| place(&slots, &none, u32::MAX, pending, 0)).1;
+    let bound = 16 * (SHARDS + slots.len());
+    assert!(examined(SHARDS) < bound && (0..SHARDS).map(|_| examined(1)).sum::<usize>() > bound);
+}
+
+/// Every set has lost a shard, and is placed by the same record. It must not examine every worker for every set.
+#[test]
+#[ignore = "full tier: load"]
+fn full_load_the_work_for_a_lost_node_grows_with_its_sets_and_the_devices() {
+    let mut cluster = Large::under(Rules::V1);
     for at in 0..SETS_AT_ONCE_MAX {
-        step(CommandBody::ApplySet { document: document(&format!("s{at}"), TYPES[0], 28) });
+        cluster.apply(CommandBody::ApplySet { document: document(&format!("s{at}"), TYPES[0], 28) });
     }
-    let took = step(CommandBody::MembersLost { incarnations: vec![7] });
-    println!("a node of 32 with shards of {SETS_AT_ONCE_MAX} sets: {took:?}");
-    assert!(state.shards().all(|(_, shard)| shard.state == ShardState::Resident));
-    assert!(took < Duration::from_secs(1), "C10: {took:?}");
+    let incarnations = Vec::from_iter(cluster.0.alive().map(|member| member.incarnation).nth(6));
+    let examined = cluster.apply(CommandBody::MembersLost { incarnations });
+    println!("{examined} examined for a node of 32 with shards of {SETS_AT_ONCE_MAX} sets");
+    assert_eq!(cluster.in_state(ShardState::Resident), SETS_AT_ONCE_MAX * 28);
+    assert!((WORKERS..WORKERS + 4 * SETS_AT_ONCE_MAX * 32 * 8).contains(&examined), "C10: {examined}");
 }
 
 fn device(worker: &Residence) -> (u32, u16) {
