@@ -50,22 +50,30 @@ macro_rules! record {
     };
 }
 
+#[path = "security/audit.rs"]
 mod audit;
 mod backpressure;
 pub mod changes;
 pub mod clocks;
 pub mod command;
+#[path = "security/credentials.rs"]
 mod credentials;
+#[path = "placement/devices.rs"]
 pub mod devices;
+#[path = "placement/gathering.rs"]
 pub mod gathering;
 #[doc(hidden)]
 pub mod groups;
+#[path = "state/invariants.rs"]
 pub mod invariants;
 mod key_types;
 pub mod leases;
 pub mod limits;
+#[path = "placement/loads.rs"]
 mod loads;
+#[path = "placement/membership.rs"]
 pub mod membership;
+#[path = "placement/migrations.rs"]
 mod migrations;
 pub mod operations;
 #[doc(hidden)]
@@ -73,15 +81,21 @@ pub mod placement;
 pub mod planner;
 mod provenance;
 pub mod query;
+#[path = "placement/rollout.rs"]
 mod rollout;
 pub mod rules;
+#[path = "security/sessions.rs"]
 pub mod sessions;
+#[path = "placement/sets.rs"]
 pub mod sets;
+#[path = "placement/shards.rs"]
 pub mod shards;
+#[path = "state/snapshot.rs"]
 pub mod snapshot;
 pub mod state;
 #[doc(hidden)]
 pub mod tables;
+#[path = "security/tenants/mod.rs"]
 mod tenants;
 mod topics;
 pub mod validate;
