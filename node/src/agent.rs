@@ -15,6 +15,7 @@ mod migration;
 mod redeploy;
 mod storage;
 mod streams;
+mod supplement;
 
 use std::{
     collections::BTreeMap,
@@ -149,6 +150,7 @@ pub struct Agent {
     storage: Option<Storage>,
     tables: Tables,
     spans: Collector,
+    followed: supplement::Followed,
     applied_index: u64,
     released: Vec<Released>,
     shards_failed: Vec<Released>,
@@ -205,7 +207,8 @@ impl Agent {
         }
         Self {
             tables: Tables::new(&env, membership.requests.clone(), notify.clone()),
-            spans: Collector::new(shared.clone(), membership.incarnation.0, membership.provenance.clone()),
+            spans: Collector::new(shared.clone(), membership.incarnation.0, membership.supplement.clone()),
+            followed: supplement::Followed::default(),
             env,
             proto,
             links: BTreeMap::new(),
@@ -339,9 +342,7 @@ impl Agent {
         if self.membership.lease.has_changed().unwrap_or(false) {
             let lease = *self.membership.lease.borrow_and_update();
             // First, so that no device runs with rules that are older than its lease.
-            if self.membership.expiring.has_changed().unwrap_or(false) {
-                self.proto.handle_expiring(&self.membership.expiring.borrow_and_update());
-            }
+            self.follow_expiry();
             self.proto.handle_lease(now, lease.end.as_ns(), lease.end_wall_ms);
             self.shared.update(|snapshot| snapshot.lease_end = lease.end);
             progress = true;
@@ -352,8 +353,7 @@ impl Agent {
                 tracing::debug!(index = view.index, members = view.members.len(), "view");
                 let tables = self.membership.tables.borrow().clone();
                 self.tables.follow(&tables, view, &mut self.proto);
-                self.follow_topics();
-                self.follow_borders();
+                self.follow_supplement();
                 self.spans.follow(view, self.seats.iter().filter_map(|seat| seat.pump.as_ref()));
                 self.proto.handle_view(now, view);
                 self.storage.iter_mut().for_each(|storage| storage.follow(view));

@@ -24,11 +24,9 @@ use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
 use ringfleet_proto::control::tables::{TableReport, TableView, TypeTables};
-use ringfleet_proto::control::tenants::BorderViews;
-use ringfleet_proto::control::topics::TopicViews;
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
-    RefusalCode, Released, SessionIdentity, ShardView,
+    RefusalCode, Released, SessionIdentity, ShardView, Supplement,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -172,14 +170,8 @@ pub struct Membership {
     pub view: watch::Receiver<Option<Arc<NodeView>>>,
     /// The tables to hold, as of that view or later.
     pub tables: watch::Receiver<Arc<TableView>>,
-    /// The durable topics, as of that view or later.
-    pub topics: watch::Receiver<Arc<TopicViews>>,
-    /// The sets that are granted or bounded, as of that view or later.
-    pub borders: watch::Receiver<Arc<BorderViews>>,
-    /// The sets that keep provenance, each with its retention in milliseconds, as of that view or later.
-    pub provenance: watch::Receiver<Vec<(u16, u64)>>,
-    /// The sets whose idle actors are removed, as of the last renewal.
-    pub expiring: watch::Receiver<Vec<(u16, u64)>>,
+    /// What is known of the cluster besides the view.
+    pub supplement: watch::Receiver<Arc<Supplement>>,
     /// Where requests go.
     pub requests: mpsc::Sender<Request>,
     /// What renewals say of this node.
@@ -197,10 +189,7 @@ struct Channels {
     lease: watch::Sender<LeaseGrant>,
     view: watch::Sender<Option<Arc<NodeView>>>,
     tables: watch::Sender<Arc<TableView>>,
-    topics: watch::Sender<Arc<TopicViews>>,
-    borders: watch::Sender<Arc<BorderViews>>,
-    provenance: watch::Sender<Vec<(u16, u64)>>,
-    expiring: watch::Sender<Vec<(u16, u64)>>,
+    supplement: watch::Sender<Arc<Supplement>>,
     report: watch::Receiver<Report>,
     end: watch::Sender<Option<MembershipEnd>>,
     clock: watch::Sender<ClockState>,
@@ -223,12 +212,9 @@ impl Membership {
     ) -> Self {
         let table_types = tables.iter().map(|ty| ty.actor_type.clone()).collect();
         let (tables_tx, tables) = watch::channel(Arc::default());
-        let (topics_tx, topics) = watch::channel(Arc::default());
-        let (borders_tx, borders) = watch::channel(Arc::default());
-        let (provenance_tx, provenance) = watch::channel(Vec::new());
+        let (supplement_tx, supplement) = watch::channel(Arc::default());
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
         let (view_tx, view) = watch::channel(None);
-        let (expiring_tx, expiring) = watch::channel(Vec::new());
         let (report, report_rx) = watch::channel(Report::default());
         let (end_tx, end) = watch::channel(None);
         let (clock_tx, clock) = watch::channel(ClockState::default());
@@ -237,10 +223,7 @@ impl Membership {
             lease: lease_tx,
             view: view_tx,
             tables: tables_tx,
-            topics: topics_tx,
-            borders: borders_tx,
-            provenance: provenance_tx,
-            expiring: expiring_tx,
+            supplement: supplement_tx,
             report: report_rx,
             end: end_tx,
             clock: clock_tx,
@@ -262,10 +245,7 @@ impl Membership {
             lease,
             view,
             tables,
-            topics,
-            borders,
-            provenance,
-            expiring,
+            supplement,
             requests,
             report,
             end,
@@ -327,6 +307,10 @@ impl Member {
                 measured = Some(sample);
                 self.show_clock(sample, quarantine_ms);
             };
+            // Before the lease, which wakes the agent.
+            if let Ok(answer) = &outcome {
+                self.update_supplement(answer);
+            }
             match outcome {
                 Ok(NodeAnswer::Granted(granted)) => {
                     let length = Duration::from_millis(u64::from(granted.lease_ms));
@@ -337,16 +321,13 @@ impl Member {
                         grant = LeaseGrant { end: self.env.now() + length, end_wall_ms };
                     }
                     measure(granted.clock, None);
-                    // Before the lease, which wakes the agent.
+                    // Also before the lease.
                     if let Some(agent) = &agent {
                         agent.gate.renewed(granted.credentials);
                         if !agent.gate.refusals().is_idle() {
                             // If there is no room, the next renewal tries again.
                             let _ = requests.try_send(Request::Refusals(agent.clone()));
                         }
-                    }
-                    if *self.channels.expiring.borrow() != granted.expiring {
-                        self.channels.expiring.send_replace(granted.expiring);
                     }
                     // An answer to an older renewal never takes back what a younger one gave.
                     self.channels.lease.send_if_modified(|lease| {
@@ -417,14 +398,8 @@ impl Member {
         loop {
             let have_index = have.as_ref().map_or(0, |view| view.index);
             let asked = self.env.now();
-            let request = NodeRequest::WatchView {
-                incarnation: self.joined.incarnation,
-                have_index,
-                wait_ms: millis(WATCH_WAIT),
-                have_topics: Some(self.channels.topics.borrow().version),
-                have_borders: Some(self.channels.borders.borrow().version),
-                have_provenance: self.channels.provenance.borrow().clone(),
-            };
+            let request =
+                self.channels.supplement.borrow().watch(self.joined.incarnation, have_index, millis(WATCH_WAIT));
             match self.coordinators.long_poll(&request, WATCH_WAIT + WATCH_MARGIN).await {
                 Ok(NodeAnswer::View(view)) if view.index > have_index => {
                     have = Some(self.show_view(view, &table_types).await)
@@ -433,9 +408,7 @@ impl Member {
                     Some(view) => have = Some(self.show_view(view, &table_types).await),
                     None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
                 },
-                Ok(NodeAnswer::Topics(topics)) => drop(self.channels.topics.send_replace(Arc::new(topics))),
-                Ok(NodeAnswer::Borders(borders)) => drop(self.channels.borders.send_replace(Arc::new(borders))),
-                Ok(NodeAnswer::Provenance(sets)) => drop(self.channels.provenance.send_replace(sets)),
+                Ok(answer) if self.update_supplement(&answer) => {}
                 // Usually long past; a coordinator that does not wait is not asked all the time.
                 Ok(NodeAnswer::View(_) | NodeAnswer::Unchanged { .. }) => {
                     self.env.sleep_until(asked + RETRY_AFTER).await;
@@ -453,6 +426,13 @@ impl Member {
                 }
             }
         }
+    }
+
+    /// Returns whether the answer was news for the supplement.
+    fn update_supplement(&self, answer: &NodeAnswer) -> bool {
+        self.channels
+            .supplement
+            .send_if_modified(|known| known.updated(answer).map(|new| *known = Arc::new(new)).is_some())
     }
 
     /// Tells the agent of a younger view, after the tables that its sets read.

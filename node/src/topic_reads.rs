@@ -10,8 +10,8 @@ use ringfleet_env::Env;
 use ringfleet_link::{Connection, Role};
 use ringfleet_proto::control::spans::SpanCall;
 use ringfleet_proto::control::tenants::{PageCall, Scope, local_name, tenant_of};
-use ringfleet_proto::control::topics::{ReadCall, ReadReply, TopicObject, TopicViews};
-use ringfleet_proto::control::{Verb, allowed};
+use ringfleet_proto::control::topics::{ReadCall, ReadReply, TopicObject};
+use ringfleet_proto::control::{Supplement, Verb, allowed};
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{Semaphore, watch};
 
@@ -33,7 +33,7 @@ const UNKNOWN: &str = "it knows no topic in that folder";
 pub(crate) struct TopicReads {
     env: Env,
     stores: Option<Stores>,
-    topics: watch::Receiver<Arc<TopicViews>>,
+    supplement: watch::Receiver<Arc<Supplement>>,
     turns: Arc<Semaphore>,
     spans: SpanCalls,
 }
@@ -42,10 +42,10 @@ impl TopicReads {
     pub(crate) fn new(
         env: Env,
         stores: Option<Stores>,
-        topics: watch::Receiver<Arc<TopicViews>>,
+        supplement: watch::Receiver<Arc<Supplement>>,
         spans: SpanCalls,
     ) -> Self {
-        Self { env, stores, topics, spans, turns: Arc::new(Semaphore::new(READS_MAX)) }
+        Self { env, stores, supplement, spans, turns: Arc::new(Semaphore::new(READS_MAX)) }
     }
 
     /// Answers calls until the connection is closed or its certificate revoked. They may also be for pages, spans, or an operator's uploads.
@@ -87,7 +87,14 @@ impl TopicReads {
         let failed = |reason: &str| ReadReply::Failed(reason.to_owned()).encode();
         let Some(call) = ReadCall::decode(request) else { return failed("it does not understand the request") };
         // C11: the store may hold other clusters' topics.
-        let topic = self.topics.borrow().topics.iter().find(|topic| topic.home.as_ref() == Some(&call.home)).cloned();
+        let topic = self
+            .supplement
+            .borrow()
+            .topics
+            .topics
+            .iter()
+            .find(|topic| topic.home.as_ref() == Some(&call.home))
+            .cloned();
         let Some(topic) = topic else { return failed(UNKNOWN) };
         let is_listed = |scope: Scope| {
             !scope.is_limited() || scope.topics.iter().any(|name| fnv1a32(name.as_bytes()) == topic.folder.tag)

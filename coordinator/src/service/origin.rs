@@ -7,7 +7,7 @@ use ringfleet_control::durability::RestoreRequest;
 use ringfleet_control::tables::TableVerb;
 use ringfleet_control::tenants::TenantChange;
 use ringfleet_control::topics::TopicVerb;
-use ringfleet_control::{ActorSet, AdminRequest, AdminVerb, CordonMode, PlacementPolicy};
+use ringfleet_control::{AdminRequest, AdminVerb, CordonMode, SetDefinition};
 use ringfleet_coordinator_core::{Command, CommandBody};
 use serde_json::{Value, json};
 
@@ -55,8 +55,7 @@ fn change(request: &AdminRequest) -> Option<Change<'_>> {
 
 fn of_cluster(request: &AdminRequest) -> Option<Change<'_>> {
     match &request.verb {
-        AdminVerb::Apply { document } => apply(document, &PlacementPolicy::default()),
-        AdminVerb::ApplyWithPolicy { document, policy } => apply(document, policy),
+        verb @ (AdminVerb::Apply { .. } | AdminVerb::ApplyWithPolicy { .. }) => apply(SetDefinition::of_request(verb)?),
         AdminVerb::Scale { set, workers, discard_state } => {
             to("scale_set", set, json!({ "workers": workers, "discard_state": discard_state }))
         }
@@ -97,9 +96,9 @@ fn of_cluster(request: &AdminRequest) -> Option<Change<'_>> {
     }
 }
 
-fn apply(document: &ActorSet, policy: &PlacementPolicy) -> Option<Change<'static>> {
-    let spec = serde_json::to_value(document.clone().with_policy(policy.clone()).spec);
-    to("apply_set", &document.metadata.name, spec.unwrap_or_default())
+fn apply(set: SetDefinition) -> Option<Change<'static>> {
+    let manifest = set.into_manifest();
+    to("apply_set", &manifest.metadata.name, serde_json::to_value(manifest.spec).unwrap_or_default())
 }
 
 fn restore(request: &RestoreRequest) -> Option<Change<'static>> {

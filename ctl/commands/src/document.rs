@@ -6,7 +6,7 @@ use std::path::Path;
 
 use ringfleet_client::topics::TopicSpec;
 use ringfleet_proto::control::document::Metadata;
-use ringfleet_proto::control::{self, ActorSet, ManifestSpec, PlacementPolicy};
+use ringfleet_proto::control::{self, ActorSet, ManifestSpec, PlacementPolicy, SetDefinition};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -31,8 +31,8 @@ pub struct Located {
 /// All manifests of a file.
 #[derive(Debug, Default)]
 pub struct Manifests {
-    /// The actor sets.
-    pub sets: Vec<Located>,
+    /// The actor sets, each after its `file:line`.
+    pub sets: Vec<(String, SetDefinition)>,
     /// The durable topics, each after its `file:line`.
     pub topics: Vec<(String, TopicSpec)>,
 }
@@ -65,8 +65,13 @@ pub fn parse(name: &str, text: &str) -> CtlResult<Vec<Located>> {
     let Manifests { sets, topics } = parse_all(name, text)?;
     match topics.into_iter().next() {
         Some((place, _)) => Err(CtlError::usage(place, "only actor sets can be read here; give topics to `apply`")),
-        None => Ok(sets),
+        None => Ok(sets.into_iter().map(located).collect()),
     }
+}
+
+fn located((place, definition): (String, SetDefinition)) -> Located {
+    let (set, policy) = definition.into_parts();
+    Located { place, set, policy }
 }
 
 /// The actor sets and durable topics in `text`, which stands in the file `name`.
@@ -103,8 +108,8 @@ pub fn parse_all(name: &str, text: &str) -> CtlResult<Manifests> {
                 );
                 return Err(CtlError::usage(place, cause));
             }
-            let (set, policy) = control::Manifest { api_version, kind, metadata: Metadata { name }, spec }.split();
-            sets.push(Located { place: place.clone(), set, policy });
+            let manifest = control::Manifest { api_version, kind, metadata: Metadata { name }, spec };
+            sets.push((place.clone(), SetDefinition::from_manifest(manifest)));
         }
         Ok(())
     })?;

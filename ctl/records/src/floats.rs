@@ -16,17 +16,21 @@ use crate::number::{self, Punctuation};
 /// The field under the name that its user gave it. A flattened narrow float, or an array of them, gets its struct back.
 #[must_use]
 pub fn unflatten(field: &TypedField) -> TypedField {
-    let restored = || {
-        let (name, last) = field.name.rsplit_once('.')?;
-        let format = Format::of_field(last)?;
-        let element = |shape: &Shape| (*shape == code_shape(format)).then(|| shape_of(format));
-        let shape = match &field.shape {
-            Shape::Array { element: code, len } => Shape::Array { element: Box::new(element(code)?), len: *len },
-            code => element(code)?,
-        };
-        Some(TypedField { name: name.to_owned(), offset_bytes: field.offset_bytes, shape })
+    let restored =
+        |(name, shape): (&str, _)| TypedField { name: name.to_owned(), offset_bytes: field.offset_bytes, shape };
+    restore(&field.name, &field.shape).map_or_else(|| field.clone(), restored)
+}
+
+/// The name and the type that [`unflatten`] gives a field. `None` unless it is a flattened narrow float, or an array of them.
+pub(crate) fn restore<'a>(name: &'a str, shape: &Shape) -> Option<(&'a str, Shape)> {
+    let (name, last) = name.rsplit_once('.')?;
+    let format = Format::of_field(last)?;
+    let element = |shape: &Shape| (*shape == code_shape(format)).then(|| shape_of(format));
+    let shape = match shape {
+        Shape::Array { element: code, len } => Shape::Array { element: Box::new(element(code)?), len: *len },
+        code => element(code)?,
     };
-    restored().unwrap_or_else(|| field.clone())
+    Some((name, shape))
 }
 
 /// A type as text, with narrow floats under their Rust names.

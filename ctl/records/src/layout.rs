@@ -4,7 +4,9 @@ use std::fmt;
 use std::ops::Range;
 
 use ringfleet_ir::floats::Format;
-use ringfleet_proto::control::{FieldReport, LargeField, MessageReport, Scalar, Shape, TypeReport, TypedField};
+use ringfleet_proto::control::{
+    FieldReport, LargeField, MessageReport, RecordLayout, Scalar, Shape, TypeReport, TypedField,
+};
 
 use crate::error::MessageError;
 use crate::{floats, time};
@@ -50,19 +52,17 @@ impl Layout {
     /// Of a message that the type handles, replies with or publishes.
     #[must_use]
     pub fn of_message(ty: &TypeReport, message: &MessageReport) -> Self {
-        let large = ty.large_fields(Some(&message.name)).unwrap_or_default();
-        Self::of_both(&ty.message_fields(message), &large, ty.message_bytes(message))
+        Self::of_record(&RecordLayout::of_message(ty, message))
     }
 
     /// Of the type's state.
     #[must_use]
     pub fn of_state(ty: &TypeReport) -> Self {
-        Self::of_both(&ty.state_fields(), &ty.large_fields(None).unwrap_or_default(), ty.state_bytes as usize)
+        Self::of_record(&RecordLayout::of_state(ty))
     }
 
-    /// A report has either kind of fields.
-    fn of_both(small: &[TypedField], large: &[LargeField], bytes: usize) -> Self {
-        Self::new(small.iter().map(Field::of).chain(large.iter().map(Field::of_large)).collect(), bytes)
+    fn of_record(record: &RecordLayout) -> Self {
+        Self::new(record.fields.iter().map(Field::of_record).collect(), record.bytes)
     }
 
     /// Of fields without their type's report. Enums and `bool`s are then numbers, and strings and vectors arrays of bytes.
@@ -147,9 +147,12 @@ impl Field {
         Self::new(&field.name, field.offset_bytes.into(), Kind::of(&field.shape))
     }
 
-    fn of_large(field: &LargeField) -> Self {
+    fn of_record(field: &LargeField) -> Self {
+        let restored = floats::restore(&field.name, &field.element);
+        let (name, shape) =
+            restored.as_ref().map_or((field.name.as_str(), &field.element), |(name, shape)| (*name, shape));
         let nest = |element, len: &usize| Kind::Array { element: Box::new(element), len: *len };
-        Self::new(&field.name, field.offset_bytes, field.lengths.iter().rev().fold(Kind::of(&field.element), nest))
+        Self::new(name, field.offset_bytes, field.lengths.iter().rev().fold(Kind::of(shape), nest))
     }
 
     #[inline]

@@ -24,8 +24,8 @@ use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::tables::{TableAnswer, TableVerb};
 use ringfleet_proto::control::topics::{TopicAnswer, TopicVerb};
 use ringfleet_proto::control::{
-    AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, KeyType, Refusal, RefusalCode, Verb, decode,
-    encode,
+    AdminAnswer, AdminReply, AdminRequest, AdminVerb, CodecError, Failure, KeyType, Refusal, RefusalCode,
+    SetDefinition, Verb, decode, encode,
 };
 
 use crate::error::{CallError, TellError};
@@ -165,9 +165,10 @@ impl Coordinators {
     ) -> Result<AdminAnswer, CallError> {
         let deadline = self.env.now() + limit;
         let has_key_texts = match &verb {
-            AdminVerb::ApplyWithPolicy { policy, .. } => policy.key_type.has_texts(),
-            AdminVerb::Restore(request) => request.sets.iter().any(|set| set.policy.key_type.has_texts()),
-            _ => false,
+            AdminVerb::Restore(request) => {
+                request.sets.iter().any(|set| SetDefinition::of_stored(set).key_type.has_texts())
+            }
+            verb => SetDefinition::of_request(verb).is_some_and(|set| set.key_type.has_texts()),
         };
         // An older coordinator would skip the field, and create a set with numbers as keys.
         if has_key_texts && self.key_types(limit).await?.is_none() {

@@ -350,7 +350,7 @@ impl SetInfo {
     /// The manifest that describes the set as it is.
     #[must_use]
     pub fn manifest(&self) -> Manifest {
-        self.document.clone().with_policy(self.policy.clone())
+        super::SetDefinition::of_info(self).into_manifest()
     }
 }
 

@@ -7,13 +7,15 @@
 //! | `enums` | `#` and the message's name, if any | `bytes` |
 //! | `enums` | that, `::` and a field's name | `offset`, and the length of each dimension under its index |
 //! | `shapes` | the same | The type of one element |
+//!
+//! Only this file knows those keys. Other crates read any state or message, small or large, as a [`RecordLayout`].
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
 use super::report::{MessageReport, TypeReport};
-use super::shape::Shape;
+use super::shape::{Shape, TypedField};
 
 /// A field of a large state or bulk message. Nested structs are flattened, except in arrays.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +55,38 @@ impl fmt::Display for LargeField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", "[".repeat(self.lengths.len()), self.element)?;
         self.lengths.iter().rev().try_for_each(|len| write!(f, "; {len}]"))
+    }
+}
+
+/// The size and the fields of a state or a message, wherever its type's report has them. No format has this type, so it may change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordLayout {
+    /// The size.
+    pub bytes: usize,
+    /// The fields. Those of a small record have no `lengths`: their `element` is their whole type.
+    pub fields: Vec<LargeField>,
+    /// Whether it is a bulk message or a state of over 4 KiB.
+    pub is_large: bool,
+}
+
+impl RecordLayout {
+    /// The layout of the type's state.
+    #[must_use]
+    pub fn of_state(ty: &TypeReport) -> Self {
+        Self::new(ty.state_bytes as usize, ty.state_fields(), ty.large_fields(None))
+    }
+
+    /// The layout of a message that the type handles, replies with or publishes.
+    #[must_use]
+    pub fn of_message(ty: &TypeReport, message: &MessageReport) -> Self {
+        Self::new(ty.message_bytes(message), ty.message_fields(message), ty.large_fields(Some(&message.name)))
+    }
+
+    /// A report has either kind of fields.
+    fn new(bytes: usize, small: Vec<TypedField>, large: Option<Vec<LargeField>>) -> Self {
+        let widen = |field: TypedField| LargeField::new(field.name, field.offset_bytes.into(), Vec::new(), field.shape);
+        let is_large = large.is_some();
+        Self { bytes, fields: small.into_iter().map(widen).chain(large.into_iter().flatten()).collect(), is_large }
     }
 }
 
@@ -153,6 +187,16 @@ mod tests {
         ty.set_large_fields(message, fields.last().map_or(0, |last| last.bytes().end), fields.clone());
         assert_eq!(ty.large_fields(message), Some(fields));
         ty
+    }
+
+    #[test]
+    fn small_and_large_records_have_the_same_kind_of_layout() {
+        let mut ty = build(&[("data", 0, &[16_400])], Some("Frame"));
+        ty.state_bytes = 8;
+        ty.state = vec![crate::FieldReport { name: "sum".into(), scalar: Scalar::F32, offset_bytes: 4, count: 0 }];
+        let extent = |layout: RecordLayout| (layout.is_large, layout.bytes, layout.fields[0].bytes());
+        assert_eq!(extent(RecordLayout::of_state(&ty)), (false, 8, 4..8));
+        assert_eq!(extent(RecordLayout::of_message(&ty, &ty.handles[0])), (true, 65_600, 0..65_600));
     }
 
     #[test]

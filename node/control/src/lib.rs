@@ -36,6 +36,9 @@
 //! | [`limits`] | Bounds on names and lists (C9) |
 //!
 //! These structs are the wire format, so ids are plain integers. Accessors return the newtypes of `ringfleet-abi`.
+//!
+//! A released type takes no new field, so newer facts travel beside it. The code inside sees them joined in a plain type: [`SetDefinition`],
+//! [`RecordLayout`] or [`Supplement`].
 
 #![warn(unreachable_pub)]
 
@@ -67,6 +70,7 @@ pub mod clock;
 pub mod codec;
 mod conditions;
 pub mod credentials;
+mod definition;
 mod digest;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod document;
@@ -87,6 +91,7 @@ pub mod refusals;
 pub mod report;
 mod shape;
 pub mod spans;
+mod supplement;
 pub mod tables;
 pub mod tenants;
 pub mod topics;
@@ -101,11 +106,12 @@ pub use change::ViewChange;
 pub use clock::{ClockReading, ClockSample};
 pub use codec::{CodecError, ControlMessage, MessageKind, decode, encode, peek_kind};
 pub use conditions::Conditions;
+pub use definition::SetDefinition;
 pub use document::{ActorSet, Durability, Keys, Metadata, Placement, Restart, SetSpec};
 pub use evolution::BuildInfo;
 pub use failure::{Failure, LeaderHint, Refusal, RefusalCode};
 pub use key_type::{InvalidKey, KEY_TEXT_BYTES_MAX, KeyType, TextKey};
-pub use large::LargeField;
+pub use large::{LargeField, RecordLayout};
 pub use manifest::{Manifest, ManifestSpec, PlacementSpec};
 pub use migration::{DrainStatus, Location, MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 pub use node::{Joined, Load, NodeAnswer, NodeReply, NodeRequest, Released, RenewGranted, SessionIdentity};
@@ -117,6 +123,7 @@ pub use report::{
     DeviceKind, DeviceReport, FieldReport, GpuReport, LinkReport, MessageReport, Scalar, TopicReport, TypeReport,
 };
 pub use shape::{Shape, TypedField};
+pub use supplement::Supplement;
 pub use view::{
     CoordinatorView, DeviceView, Directory, FailureView, Fence, MemberView, NodeView, SetState, SetView, ShardState,
     ShardView,

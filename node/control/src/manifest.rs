@@ -1,8 +1,9 @@
-//! A set as a manifest file writes it. [`ActorSet`] is released and cannot gain fields, so the newer ones travel in [`PlacementPolicy`].
+//! A set as a manifest file writes it. These types are released; the code inside works on [`SetDefinition`].
 
-use super::document::{
-    ActorSet, Durability, Keys, Metadata, OnFailure, Placement, Restart, SetSpec, shards_default, tenant_default,
-};
+use super::definition::SetDefinition;
+use super::document::{ActorSet, Durability, Keys, Metadata, OnFailure, Restart, shards_default, tenant_default};
+#[cfg(doc)]
+use super::document::{Placement, SetSpec};
 use super::durability::RecoveryPolicy;
 use super::key_type::KeyType;
 use super::placement::{DeviceChoice, PlacementPolicy, RebalanceMode, Strategy, is_default};
@@ -80,13 +81,13 @@ exported! {
         /// See [`Placement::nodes`].
         pub nodes: Vec<String>,
         #[serde(skip_serializing_if = "is_default")]
-        device: DeviceChoice,
+        pub(super) device: DeviceChoice,
         #[serde(skip_serializing_if = "is_default")]
-        strategy: Strategy,
+        pub(super) strategy: Strategy,
         #[serde(skip_serializing_if = "is_default")]
-        colocate_with: Option<String>,
+        pub(super) colocate_with: Option<String>,
         #[serde(skip_serializing_if = "is_default")]
-        rebalance: RebalanceMode,
+        pub(super) rebalance: RebalanceMode,
     }
 }
 
@@ -112,38 +113,7 @@ impl Manifest {
     /// The two parts that [`AdminVerb::apply`](super::AdminVerb::apply) takes.
     #[must_use]
     pub fn split(self) -> (ActorSet, PlacementPolicy) {
-        let Self { api_version, kind, metadata, spec } = self;
-        let ManifestSpec {
-            actor_type,
-            keys,
-            key_type,
-            shards,
-            workers,
-            placement,
-            durability,
-            recovery,
-            expire_after_ms,
-            max_actors,
-            provenance_ms,
-            restart,
-            on_failure,
-            tenant,
-        } = spec;
-        let PlacementSpec { nodes, device, strategy, colocate_with, rebalance } = placement;
-        let placement = Placement { nodes };
-        let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
-        let policy = PlacementPolicy {
-            device,
-            strategy,
-            colocate_with,
-            rebalance,
-            key_type,
-            recovery,
-            expire_after_ms,
-            max_actors,
-            provenance_ms,
-        };
-        (ActorSet { api_version, kind, metadata, spec }, policy)
+        SetDefinition::from_manifest(self).into_parts()
     }
 }
 
@@ -151,36 +121,6 @@ impl ActorSet {
     /// The manifest of this set under `policy`.
     #[must_use]
     pub fn with_policy(self, policy: PlacementPolicy) -> Manifest {
-        let Self { api_version, kind, metadata, spec } = self;
-        let SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant } = spec;
-        let PlacementPolicy {
-            device,
-            strategy,
-            colocate_with,
-            rebalance,
-            key_type,
-            recovery,
-            expire_after_ms,
-            max_actors,
-            provenance_ms,
-        } = policy;
-        let placement = PlacementSpec { nodes: placement.nodes, device, strategy, colocate_with, rebalance };
-        let spec = ManifestSpec {
-            actor_type,
-            keys,
-            key_type,
-            shards,
-            workers,
-            placement,
-            durability,
-            recovery,
-            expire_after_ms,
-            max_actors,
-            provenance_ms,
-            restart,
-            on_failure,
-            tenant,
-        };
-        Manifest { api_version, kind, metadata, spec }
+        SetDefinition::from_parts(self, policy).into_manifest()
     }
 }

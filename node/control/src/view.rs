@@ -10,7 +10,7 @@
 //! An incarnation is the index of the log record that admitted it, so a reader knows from its view alone whether an
 //! incarnation is alive ([`NodeView::fence`]), without a growing list of dead ones.
 
-use super::document::{Durability, Keys, SetSpec, restart_mode};
+use super::document::{Durability, Keys, OnFailure, Restart, SetSpec, restart_mode};
 use super::durability::GroupView;
 use super::limits::{DEVICE_VIEW_BYTES, MEMBER_VIEW_BYTES};
 use super::migration::MigrationView;
@@ -109,8 +109,11 @@ impl FailureView {
     /// What a document says.
     #[must_use]
     pub fn of(spec: &SetSpec) -> Self {
-        let RestartBudget { restarts, window_ms, parent } =
-            restart_mode(spec.restart, spec.on_failure.as_ref()).budget();
+        Self::of_policy(spec.restart, spec.on_failure.as_ref())
+    }
+
+    pub(super) fn of_policy(restart: Restart, on_failure: Option<&OnFailure>) -> Self {
+        let RestartBudget { restarts, window_ms, parent } = restart_mode(restart, on_failure).budget();
         Self { restarts, window_ms, parent }
     }
 

@@ -3,13 +3,6 @@
 use super::Agent;
 
 impl Agent {
-    /// Call it before the protocol gets a view.
-    pub(super) fn follow_borders(&mut self) {
-        if self.membership.borders.has_changed().unwrap_or(false) {
-            self.proto.handle_borders(&self.membership.borders.borrow_and_update().sets);
-        }
-    }
-
     /// Brings the protocol's refusals on their way to the audit log.
     pub(super) fn report_trespasses(&mut self) {
         for trespass in self.proto.take_trespasses() {

@@ -29,15 +29,7 @@ impl Agent {
     pub(crate) fn topic_reads(&mut self, cluster: &str) -> TopicReads {
         let stores = self.storage.as_ref().map(|storage| storage.stores().1);
         let spans = self.spans.serve(cluster, self.types.clone(), self.uploads(), self.notify.clone());
-        TopicReads::new(self.env.clone(), stores, self.membership.topics.clone(), spans)
-    }
-
-    /// Call it before the protocol gets a view.
-    pub(super) fn follow_topics(&mut self) {
-        if self.membership.topics.has_changed().unwrap_or(false) {
-            self.proto.handle_topics(&self.membership.topics.borrow_and_update().topics);
-            self.storage.iter().for_each(Storage::note_topics);
-        }
+        TopicReads::new(self.env.clone(), stores, self.membership.supplement.clone(), spans)
     }
 
     pub(super) fn take_store_results(&mut self) -> bool {

@@ -11,7 +11,7 @@ use ringfleet_proto::control::spans::{
     CALL_ITEMS_MAX, Search, SpanBatch, SpanCall, SpanFailure, SpanReply, encode_reply,
 };
 use ringfleet_proto::control::tenants::{Scope, full_name, local_name};
-use ringfleet_proto::control::{NodeView, Verb, allowed};
+use ringfleet_proto::control::{NodeView, Supplement, Verb, allowed};
 use tokio::sync::{Semaphore, watch};
 
 use super::writer::Keeper;
@@ -40,13 +40,13 @@ fn failed(reason: impl ToString) -> SpanFailure {
 #[derive(Clone)]
 pub(crate) struct SpanCalls {
     keeper: Keeper,
-    provenance: watch::Receiver<Vec<(u16, u64)>>,
+    supplement: watch::Receiver<Arc<Supplement>>,
     searches: Arc<Semaphore>,
 }
 
 impl SpanCalls {
-    pub(super) fn new(keeper: Keeper, provenance: watch::Receiver<Vec<(u16, u64)>>) -> Self {
-        Self { keeper, provenance, searches: Arc::new(Semaphore::new(SEARCHES_MAX)) }
+    pub(super) fn new(keeper: Keeper, supplement: watch::Receiver<Arc<Supplement>>) -> Self {
+        Self { keeper, supplement, searches: Arc::new(Semaphore::new(SEARCHES_MAX)) }
     }
 
     /// The reply to a request that begins with [`SpanCall::MAGIC`].
@@ -148,7 +148,7 @@ impl SpanCalls {
             return Err(refused("that is not the name of a set"));
         }
         let set = view.sets.iter().find(|set| set.name == search.set).map(|set| set.set_id());
-        let keep_ms = self.provenance.borrow().iter().find(|(id, _)| Some(SetId(*id)) == set).map(|(_, ms)| *ms);
+        let keep_ms = set.and_then(|SetId(set)| self.supplement.borrow().provenance_ms(set));
         let (stores, mut found) = (self.keeper.stores(), None);
         if stores.is_empty() {
             return Err(failed("it has no store"));

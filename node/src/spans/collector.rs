@@ -11,7 +11,7 @@ use ringfleet_abi::{DeviceIndex, Hlc, SetId, Status, WorkerIndex};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Instant, TaskHandle};
 use ringfleet_gpu::spans::Probes;
-use ringfleet_proto::control::NodeView;
+use ringfleet_proto::control::{NodeView, Supplement};
 use ringfleet_proto::{NodeProto, Now};
 use tokio::sync::{Notify, watch};
 
@@ -35,8 +35,8 @@ pub(crate) struct Collector {
     incarnation: u64,
     keeper: Option<Keeper>,
     view: Option<Arc<NodeView>>,
-    /// `spec.provenance` by set, as of that view or later.
-    provenance: watch::Receiver<Vec<(u16, u64)>>,
+    /// Has `spec.provenance` by set, as of that view or later.
+    supplement: watch::Receiver<Arc<Supplement>>,
     keep_ms: BTreeMap<SetId, u64>,
     /// What the devices were told.
     probes: Probes,
@@ -52,14 +52,14 @@ pub(crate) struct Collector {
 }
 
 impl Collector {
-    pub(crate) fn new(shared: Arc<Shared>, incarnation: u64, provenance: watch::Receiver<Vec<(u16, u64)>>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, incarnation: u64, supplement: watch::Receiver<Arc<Supplement>>) -> Self {
         Self {
             expire_at: shared.env.now() + EXPIRE_EVERY,
             shared,
             incarnation,
             keeper: None,
             view: None,
-            provenance,
+            supplement,
             keep_ms: BTreeMap::new(),
             probes: Probes::default(),
             partial: BTreeMap::new(),
@@ -80,15 +80,21 @@ impl Collector {
     ) -> SpanCalls {
         let (shared, describer) = (self.shared.clone(), Describer::new(&self.shared.snapshot().node, types));
         let keeper = self.keeper.insert(Keeper { shared, agent, cluster: cluster.into(), describer, uploads });
-        SpanCalls::new(keeper.clone(), self.provenance.clone())
+        SpanCalls::new(keeper.clone(), self.supplement.clone())
     }
 
     /// Call it before the protocol gets a view, so that the devices have a set's probe before its shards.
     pub(crate) fn follow<'a>(&mut self, view: &Arc<NodeView>, pumps: impl Iterator<Item = &'a Pump>) {
         self.view = Some(view.clone());
         let has_store = self.keeper.as_ref().is_some_and(|keeper| keeper.uploads.stores.is_some());
-        self.keep_ms =
-            self.provenance.borrow().iter().filter(|_| has_store).map(|&(set, ms)| (SetId(set), ms)).collect();
+        self.keep_ms = self
+            .supplement
+            .borrow()
+            .provenance
+            .iter()
+            .filter(|_| has_store)
+            .map(|&(set, ms)| (SetId(set), ms))
+            .collect();
         // The clients of a set that keeps provenance no more need not wait.
         self.shared.spans.is_stale.store(true, Ordering::Relaxed);
         let has_work = !self.keep_ms.is_empty() || self.shared.spans.lock().backlog.bytes() > 0;

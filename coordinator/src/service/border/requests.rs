@@ -6,7 +6,7 @@ use ringfleet_control::durability::RestoreRequest;
 use ringfleet_control::tables::TableVerb;
 use ringfleet_control::tenants::{Scope, full_name, local_name, tenant_of};
 use ringfleet_control::topics::TopicVerb;
-use ringfleet_control::{ActorSet, AdminRequest, AdminVerb, Durability, PlacementPolicy};
+use ringfleet_control::{AdminRequest, AdminVerb, SetDefinition};
 
 /// Why a request is not the caller's to make. The answer is the same whether or not its target exists.
 pub(super) struct Trespass {
@@ -36,21 +36,23 @@ fn own(scope: &Scope, name: &mut String) -> Admitted {
 }
 
 /// Puts a set, and all that it names, into its `spec.tenant`. The state refuses names of another tenant.
-fn complete_set(document: &mut ActorSet, policy: &mut PlacementPolicy) {
-    let spec = &mut document.spec;
-    if spec.tenant == TENANT_DEFAULT {
-        return;
+fn complete_set(mut set: SetDefinition) -> SetDefinition {
+    if set.tenant == TENANT_DEFAULT {
+        return set;
     }
-    if spec.durability != Durability::Volatile {
-        policy.recovery.group = Some(policy.recovery.group().to_owned());
+    if let Some(group) = set.group() {
+        set.recovery.group = Some(group.to_owned());
     }
-    let parent = spec.on_failure.iter_mut().flat_map(|on_failure| &mut on_failure.parent);
-    let named = parent.chain(&mut policy.colocate_with).chain(&mut policy.recovery.group);
-    named.chain([&mut document.metadata.name]).for_each(|name| *name = full_name(&spec.tenant, name));
+    let parent = set.on_failure.iter_mut().flat_map(|on_failure| &mut on_failure.parent);
+    let named = parent.chain(&mut set.colocate_with).chain(&mut set.recovery.group);
+    named.chain([&mut set.name]).for_each(|name| *name = full_name(&set.tenant, name));
+    set
 }
 
 fn complete_restore(request: &mut RestoreRequest) {
-    request.sets.iter_mut().for_each(|set| complete_set(&mut set.document, &mut set.policy));
+    for stored in &mut request.sets {
+        *stored = complete_set(SetDefinition::of_stored(stored)).into_stored(stored.set);
+    }
 }
 
 /// Gives full names to what a set or a topic refers to. An administrator writes all other names in full.
@@ -60,15 +62,12 @@ pub(super) fn complete(request: &mut AdminRequest) {
         Some(TopicVerb::Restore { request, .. }) => complete_restore(request),
         _ => {}
     }
-    match &mut request.verb {
-        AdminVerb::Apply { document } if document.spec.tenant != TENANT_DEFAULT => {
-            let (mut document, mut policy) = (document.clone(), PlacementPolicy::default());
-            complete_set(&mut document, &mut policy);
-            request.verb = AdminVerb::apply(document, policy);
-        }
-        AdminVerb::ApplyWithPolicy { document, policy } => complete_set(document, policy),
-        AdminVerb::Restore(request) => complete_restore(request),
-        _ => {}
+    match (SetDefinition::of_request(&request.verb).map(complete_set), &mut request.verb) {
+        // The verb stays, because the fingerprint of a retry includes it.
+        (Some(set), AdminVerb::ApplyWithPolicy { document, policy }) => (*document, *policy) = set.into_parts(),
+        (Some(set), verb) => *verb = set.into_request(),
+        (None, AdminVerb::Restore(request)) => complete_restore(request),
+        (None, _) => {}
     }
 }
 

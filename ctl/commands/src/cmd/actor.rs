@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use ringfleet_ir::Program;
-use ringfleet_proto::control::{MessageReport, TypeInfo, TypeReport};
+use ringfleet_proto::control::{MessageReport, RecordLayout, TypeInfo, TypeReport};
 use ringfleet_records::floats;
 
 use crate::actor_types as types;
@@ -137,7 +137,7 @@ fn page(report: &TypeReport, nodes: &[String]) -> String {
 
 /// A message with its fields. Only the type's report knows which of them are strings, vectors or `bool`s.
 fn signature(report: &TypeReport, message: &MessageReport) -> String {
-    if let Some(fields) = report.large_fields(Some(&message.name)) {
+    if let RecordLayout { fields, is_large: true, .. } = RecordLayout::of_message(report, message) {
         let fields: Vec<String> = fields.iter().map(|field| format!("{}: {field}", field.name)).collect();
         return format!("{} {{ {} }}", message.name, fields.join(", "));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use ringfleet_client::topics::{TopicChange, TopicSpec};
 use ringfleet_proto::control::tenants::full_name;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, PlacementPolicy, SetChange, SetState};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, PlacementPolicy, SetChange, SetDefinition, SetState};
 use serde::Serialize;
 
 use crate::app::{App, Cluster, unexpected};
@@ -93,10 +93,10 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
             }
         }
     }
-    for document in documents {
+    for (place, definition) in documents {
         cluster.deadline = app.env.now() + app.global.deadline;
-        match apply_with_policy(&cluster, document.set, document.policy, &document.place, false).await {
-            Ok(applied) => sent.push((applied, document.place)),
+        match apply_definition(&cluster, definition, &place, false).await {
+            Ok(applied) => sent.push((applied, place)),
             Err(error) => {
                 ended = Err(error);
                 break;
@@ -150,11 +150,15 @@ pub async fn apply_with_policy(
     place: &str,
     wait: bool,
 ) -> CtlResult<Applied> {
-    let (tenant, name) = (&document.spec.tenant, &document.metadata.name);
+    apply_definition(cluster, SetDefinition::from_parts(document, policy), place, wait).await
+}
+
+async fn apply_definition(cluster: &Cluster, definition: SetDefinition, place: &str, wait: bool) -> CtlResult<Applied> {
+    let (tenant, name) = (&definition.tenant, &definition.name);
     // An administrator knows the sets of other tenants by their full names.
     let name = if tenant == cluster.client.tenant() { name.clone() } else { full_name(tenant, name) };
     let attempt = applying(&name, place);
-    let (set, change) = match cluster.call(&attempt, AdminVerb::apply(document, policy)).await? {
+    let (set, change) = match cluster.call(&attempt, definition.into_request()).await? {
         AdminAnswer::Set { set, change, .. } => (set, change),
         other => return Err(unexpected(&attempt, &other)),
     };

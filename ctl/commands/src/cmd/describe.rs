@@ -1,8 +1,10 @@
 //! `ringfleet describe set|node|type NAME`
 
 use clap::Subcommand;
-use ringfleet_proto::control::document::{FailurePolicy, OnFailure, SetSpec};
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Keys, Load, MemberView, NodeState, Restart, SetDetail};
+use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
+use ringfleet_proto::control::{
+    AdminAnswer, AdminVerb, Keys, Load, MemberView, NodeState, Restart, SetDefinition, SetDetail,
+};
 use serde_json::json;
 
 use crate::app::{App, unexpected};
@@ -77,11 +79,11 @@ async fn set(app: &App, name: &str) -> CtlResult {
 }
 
 fn set_page(detail: &SetDetail, more: Vec<(&str, String)>) -> String {
-    let (info, spec) = (&detail.info, &detail.info.document.spec);
+    let (info, spec) = (&detail.info, &SetDefinition::of_info(&detail.info));
     let word = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let nodes = if spec.placement.nodes.is_empty() { "anywhere".to_owned() } else { spec.placement.nodes.join(" ") };
+    let nodes = if spec.nodes.is_empty() { "anywhere".to_owned() } else { spec.nodes.join(" ") };
     let keys = match spec.keys {
-        Keys::Hashed if info.policy.key_type.has_texts() => format!("hashed, {}", info.policy.key_type),
+        Keys::Hashed if spec.key_type.has_texts() => format!("hashed, {}", spec.key_type),
         Keys::Hashed => "hashed".to_owned(),
         Keys::Dense { count } => format!("dense, {} keys", thousands(count)),
     };
@@ -91,7 +93,7 @@ fn set_page(detail: &SetDetail, more: Vec<(&str, String)>) -> String {
         spec.shards, info.in_effect, info.resident, info.pending, info.releasing
     );
     let mut lines = vec![
-        ("name", info.document.metadata.name.clone()),
+        ("name", spec.name.clone()),
         ("id", info.set.to_string()),
         ("state", word(json!(info.state))),
         ("type", spec.actor_type.clone()),
@@ -109,9 +111,9 @@ fn set_page(detail: &SetDetail, more: Vec<(&str, String)>) -> String {
         ("layout hash", format!("{:#018x}", info.layout_hash)),
         ("layout", detail.layout.clone()),
     ];
-    let expiry = info.policy.expire_after_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
+    let expiry = spec.expire_after_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
     lines.extend(expiry.map(|after| ("expire after", after.to_string())));
-    let kept = info.policy.provenance_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
+    let kept = spec.provenance_ms.map(|ms| humantime::format_duration(std::time::Duration::from_millis(ms)));
     lines.extend(kept.map(|kept| ("provenance", kept.to_string())));
     lines.extend(super::rollout::properties(detail));
     lines.extend(more);
@@ -119,7 +121,7 @@ fn set_page(detail: &SetDetail, more: Vec<(&str, String)>) -> String {
 }
 
 /// What becomes of a failed actor of the set, in words.
-fn on_failure(spec: &SetSpec) -> String {
+fn on_failure(spec: &SetDefinition) -> String {
     let Some(OnFailure { policy, max_restarts, window_ms, parent }) = &spec.on_failure else {
         return match spec.restart {
             Restart::Stop => "stop".to_owned(),
@@ -209,7 +211,7 @@ mod tests {
     fn on_failure_of(policy: Option<OnFailure>) -> String {
         let mut document = ringfleet_proto::control::ActorSet::new("a", "t");
         document.spec.on_failure = policy;
-        on_failure(&document.spec)
+        on_failure(&SetDefinition::from_parts(document, Default::default()))
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `ringfleet get manifests [SET...]`
 
-use ringfleet_proto::control::{Manifest, SetState};
+use ringfleet_proto::control::{SetDefinition, SetState};
 use serde_json::json;
 
 use crate::app::Cluster;
@@ -11,35 +11,30 @@ use crate::query;
 /// Manifests of the named sets, or of all, that `ringfleet apply` and `kubectl apply` accept.
 pub(crate) async fn text(cluster: &Cluster, format: Format, names: &[String]) -> CtlResult<String> {
     let sets = query::sets(cluster).await?;
-    let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| set.manifest());
+    let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| SetDefinition::of_info(&set));
     render(format, &select(active.collect(), names)?)
 }
 
 /// The named sets, or all, each after the sets that it refers to.
-fn select(mut sets: Vec<Manifest>, names: &[String]) -> CtlResult<Vec<Manifest>> {
-    let has = |sets: &[Manifest], name: &str| sets.iter().any(|set| set.metadata.name == name);
+fn select(mut sets: Vec<SetDefinition>, names: &[String]) -> CtlResult<Vec<SetDefinition>> {
+    let has = |sets: &[SetDefinition], name: &str| sets.iter().any(|set| set.name == name);
     if let Some(name) = names.iter().find(|name| !has(&sets, name)) {
         return Err(CtlError::refused(
             format!("reading the manifest of {name:?}"),
             "no such set; see `ringfleet get sets`",
         ));
     }
-    sets.retain(|set| names.is_empty() || names.contains(&set.metadata.name));
+    sets.retain(|set| names.is_empty() || names.contains(&set.name));
     let mut ordered = Vec::new();
     while !sets.is_empty() {
-        let next = sets.iter().position(|set| !references(set).any(|name| has(&sets, &name)));
+        let next = sets.iter().position(|set| !set.references().any(|name| has(&sets, name)));
         ordered.push(sets.remove(next.unwrap_or(0)));
     }
     Ok(ordered)
 }
 
-/// The sets that must exist before `set` can be applied.
-fn references(set: &Manifest) -> impl Iterator<Item = String> {
-    let (set, placement) = set.clone().split();
-    set.spec.on_failure.and_then(|policy| policy.parent).into_iter().chain(placement.colocate_with)
-}
-
-fn render(format: Format, sets: &[Manifest]) -> CtlResult<String> {
+fn render(format: Format, sets: &[SetDefinition]) -> CtlResult<String> {
+    let sets: Vec<_> = sets.iter().cloned().map(SetDefinition::into_manifest).collect();
     if format == Format::Json {
         return Ok(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": sets})));
     }
@@ -52,11 +47,11 @@ fn render(format: Format, sets: &[Manifest]) -> CtlResult<String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Vec<Manifest> {
+    fn parse(text: &str) -> Vec<SetDefinition> {
         crate::document::parse("f", text)
             .expect("valid")
             .into_iter()
-            .map(|found| found.set.with_policy(found.policy))
+            .map(|found| SetDefinition::from_parts(found.set, found.policy))
             .collect()
     }
 

@@ -1,9 +1,9 @@
 //! `ringfleet checkpoint restore CHECKPOINT --store URL`
 
 use clap::Args;
-use ringfleet_proto::control::durability::{RestoreRequest, StoredSet};
+use ringfleet_proto::control::durability::RestoreRequest;
 use ringfleet_proto::control::tenants::{full_name, tenant_of};
-use ringfleet_proto::control::{AdminVerb, DeviceChoice, DeviceKind, NodeInfo, NodeState};
+use ringfleet_proto::control::{AdminVerb, DeviceChoice, DeviceKind, NodeInfo, NodeState, SetDefinition};
 use ringfleet_store::{Location, StoreError};
 
 use super::create::{WaitArgs, await_checkpoint, request};
@@ -74,9 +74,10 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     let group = full_name(tenant_of(&manifest.group), args.group.as_deref().unwrap_or(&manifest.group));
     let mut sets = manifest.sets;
     for stored in &mut sets {
-        fit(stored, &nodes).into_iter().for_each(out::say);
-        let policy = &mut stored.policy.recovery;
-        policy.group = args.group.clone().or(policy.group.take());
+        let mut set = SetDefinition::of_stored(stored);
+        fit(&mut set, &nodes).into_iter().for_each(out::say);
+        set.recovery.group = args.group.clone().or(set.recovery.group);
+        *stored = set.into_stored(stored.set);
     }
     let restore = Box::new(RestoreRequest { store: store.id().to_owned(), checkpoint, sets, streams });
     cluster.deadline = app.env.now() + app.global.deadline;
@@ -101,8 +102,8 @@ fn is_below(error: &StoreError, folder: &str) -> bool {
 }
 
 /// Drops placement rules that name what this cluster does not have, and says which.
-fn fit(stored: &mut StoredSet, nodes: &[NodeInfo]) -> Vec<String> {
-    let (name, named) = (&stored.document.metadata.name, &mut stored.document.spec.placement.nodes);
+fn fit(set: &mut SetDefinition, nodes: &[NodeInfo]) -> Vec<String> {
+    let (name, named) = (&set.name, &mut set.nodes);
     let alive = || nodes.iter().filter(|node| node.state == NodeState::Alive);
     let mut changes = Vec::new();
     if !named.iter().all(|name| alive().any(|node| node.name == *name)) {
@@ -111,14 +112,14 @@ fn fit(stored: &mut StoredSet, nodes: &[NodeInfo]) -> Vec<String> {
     }
     let allowed = alive().filter(|node| named.is_empty() || named.contains(&node.name));
     let mut kinds = allowed.flat_map(|node| &node.devices).map(|device| device.kind);
-    let lacks = match stored.policy.device {
+    let lacks = match set.device {
         DeviceChoice::Auto => None,
         DeviceChoice::Gpu => (!kinds.any(|kind| kind == DeviceKind::Gpu)).then_some("GPU"),
         DeviceChoice::Cpu => (!kinds.any(|kind| kind == DeviceKind::Cpu)).then_some("CPU device"),
     };
     if let Some(kind) = lacks {
         changes.push(format!("set {name}: placement.device becomes auto, since its nodes have no {kind}"));
-        stored.policy.device = DeviceChoice::Auto;
+        set.device = DeviceChoice::Auto;
     }
     changes
 }

@@ -1,6 +1,8 @@
 //! `ringfleet get migrations`, `describe migration ID`, and placement in the output of other commands.
 
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, CordonMode, MigrationInfo, MigrationPhase, NodeInfo, SetInfo};
+use ringfleet_proto::control::{
+    AdminAnswer, AdminVerb, CordonMode, MigrationInfo, MigrationPhase, NodeInfo, SetDefinition, SetInfo,
+};
 
 use crate::app::{App, Cluster, unexpected};
 use crate::error::{CtlError, CtlResult};
@@ -104,8 +106,8 @@ pub fn node_suffix(node: &NodeInfo) -> String {
 
 /// A set's placement policy in one line.
 pub fn policy(info: &SetInfo) -> String {
-    let policy = &info.policy;
+    let set = SetDefinition::of_info(info);
     let layout =
-        policy.colocate_with.as_ref().map_or_else(|| word(policy.strategy), |other| format!("co-located with {other}"));
-    format!("{layout}, device {}, rebalance {}", word(policy.device), word(policy.rebalance))
+        set.colocate_with.as_ref().map_or_else(|| word(set.strategy), |other| format!("co-located with {other}"));
+    format!("{layout}, device {}, rebalance {}", word(set.device), word(set.rebalance))
 }
