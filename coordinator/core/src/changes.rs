@@ -1,20 +1,15 @@
 //! Which parts of the view changed last, so that who follows it is sent those and no others (C1).
 //!
 //! ```text
-//!   a record changes a member, a set, a shard --> ClusterState::note(index, part): the only place that raises the placement index
+//!   a record changes a member, a set, a shard --> Changes::note(index, part): the only place that raises the placement index
 //!   who has the view of index h               --> the parts noted after h, as they are now: there, or gone
 //!             h is before all that is remembered --> nothing: the whole view is sent
 //! ```
 //! This is part of the state: every coordinator remembers the same, also after a snapshot, so a new leader goes on where the last one was.
 //! Whatever is forgotten costs a longer answer and nothing else. That no change goes unnoted is looked at after every record
-//! ([`ClusterState::check_since`]), and once more by whoever puts a change and a view together (`NodeView::changed`).
+//! ([`ClusterState::check_since`](crate::ClusterState::check_since)), and once more by whoever puts a change and a view together (`NodeView::changed`).
 
 use crate::limits::CHANGES_KEPT;
-use crate::query::{member_view, set_view, shard_view};
-use crate::state::ClusterState;
-use ringfleet_abi::ShardId;
-use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_control::ViewChange;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 
@@ -44,6 +39,9 @@ record! {
     /// What is remembered.
     #[derive(Default)]
     pub struct Changes {
+        /// The last record that changed a part: the placement index. A snapshot has it as a field of its own.
+        #[serde(skip)]
+        view_index: u64,
         /// Nothing that changed after this record is forgotten.
         from_index: u64,
         /// By the record that changed it.
@@ -52,7 +50,18 @@ record! {
 }
 
 impl Changes {
-    fn note(&mut self, index: u64, part: Part) {
+    /// The same memory, at this placement index.
+    pub(crate) fn at(self, view_index: u64) -> Self {
+        Self { view_index, ..self }
+    }
+
+    pub(crate) const fn view_index(&self) -> u64 {
+        self.view_index
+    }
+
+    /// The record at `index` changes this part of the view.
+    pub(crate) fn note(&mut self, index: u64, part: Part) {
+        self.view_index = index;
         self.parts.insert((index, part));
         if self.parts.len() > CHANGES_KEPT
             && let Some((oldest, _)) = self.parts.pop_first()
@@ -62,7 +71,7 @@ impl Changes {
     }
 
     /// What changed after the record at `index`, once each; `None` if some of it is forgotten.
-    fn since(&self, index: u64) -> Option<BTreeSet<Part>> {
+    pub(crate) fn since(&self, index: u64) -> Option<BTreeSet<Part>> {
         let after = (index + 1, Part::Coordinators);
         (index >= self.from_index).then(|| self.parts.range(after..).map(|&(_, part)| part).collect())
     }
@@ -71,45 +80,5 @@ impl Changes {
     pub(crate) fn hash_recent(&self, kept: usize, hasher: &mut impl Hasher) {
         hasher.write_usize(self.parts.len().min(kept));
         self.parts.iter().rev().take(kept).for_each(|noted| noted.hash(hasher));
-    }
-}
-
-impl ClusterState {
-    /// The record at `index` changes this part of the view.
-    pub(crate) fn note(&mut self, index: u64, part: Part) {
-        self.view_index = index;
-        self.changes.note(index, part);
-    }
-
-    /// What changed since the view of `from_index`, and the `digest` of the view now, which all who ask share. `None`: the whole view is
-    /// needed, because there was none or too much is forgotten.
-    #[must_use]
-    pub fn view_change(&self, from_index: u64, digest: u64) -> Option<ViewChange> {
-        let mut parts = self.changes.since(from_index).filter(|_| from_index > 0)?;
-        if is_on(Mutant::ChangeUntold) {
-            parts.pop_last();
-        }
-        let mut change = ViewChange { from_index, index: self.view_index, digest, ..ViewChange::default() };
-        for part in parts {
-            match part {
-                Part::Coordinators => change.coordinators = Some(self.coordinator_views()),
-                Part::Migrations => change.migrations = Some(self.migration_views()),
-                Part::Tables | Part::Topics | Part::Borders => {}
-                Part::Groups => change.groups = Some(self.group_views()),
-                Part::Member(node) => match self.members.get(&node).filter(|member| member.is_alive()) {
-                    Some(member) => change.members.push(member_view(member)),
-                    None => change.members_gone.push(node),
-                },
-                Part::Set(set) => match self.sets.get(&set) {
-                    Some(record) => change.sets.push(set_view(record)),
-                    None => change.sets_gone.push(set),
-                },
-                Part::Shard(packed) => match self.shards.get(&packed) {
-                    Some(record) => change.shards.push(shard_view(ShardId::unpack(packed), record)),
-                    None => change.shards_gone.push(packed),
-                },
-            }
-        }
-        Some(change)
     }
 }

@@ -1,9 +1,9 @@
 //! What can be in the log, and what comes of it.
 
-use crate::credentials::SecurityCommand;
 use crate::groups::GroupCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
+use crate::security::SecurityCommand;
 use crate::tables::TableCommand;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_control::audit::Origin;
@@ -12,7 +12,9 @@ use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_control::node::Released;
 use ringfleet_control::tables::TypeTables;
 use ringfleet_control::topics::TopicVerb;
-use ringfleet_control::{ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, TypeReport};
+use ringfleet_control::{
+    ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, SetDefinition, TypeReport,
+};
 
 record! {
     /// One record of the log.
@@ -223,20 +225,34 @@ impl CommandBody {
                 | Self::Security(_)
         );
         // Older coordinators would skip these fields, and arrive at another state.
-        let has_fields_of_v3 = match self {
-            Self::ApplySetWithPolicy { policy, .. } => needs_v3(policy),
-            Self::Group(GroupCommand::Restore(request)) => request.sets.iter().any(|set| needs_v3(&set.policy)),
-            _ => false,
+        let has_fields_of_v3 = || match self {
+            Self::Group(GroupCommand::Restore(request)) => {
+                request.sets.iter().any(|set| needs_v3(&SetDefinition::of_stored(set)))
+            }
+            _ => self.definition().is_some_and(|definition| needs_v3(&definition)),
         };
-        rules >= Rules::V3 || !(is_of_v3 || has_fields_of_v3)
+        rules >= Rules::V3 || !(is_of_v3 || has_fields_of_v3())
+    }
+
+    /// The set that it applies.
+    pub(crate) fn definition(&self) -> Option<SetDefinition> {
+        match self {
+            Self::ApplySet { document } => {
+                Some(SetDefinition::from_parts(document.clone(), PlacementPolicy::default()))
+            }
+            Self::ApplySetWithPolicy { document, policy } => {
+                Some(SetDefinition::from_parts(document.clone(), policy.clone()))
+            }
+            _ => None,
+        }
     }
 }
 
-fn needs_v3(policy: &PlacementPolicy) -> bool {
-    policy.expire_after_ms.is_some()
-        || policy.max_actors.is_some()
-        || policy.provenance_ms.is_some()
-        || policy.key_type.has_texts()
+fn needs_v3(definition: &SetDefinition) -> bool {
+    definition.expire_after_ms.is_some()
+        || definition.max_actors.is_some()
+        || definition.provenance_ms.is_some()
+        || definition.key_type.has_texts()
 }
 
 impl Outcome {

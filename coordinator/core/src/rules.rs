@@ -4,7 +4,7 @@
 //! that reads it. A release that decides differently keeps the old behaviour and adds a version, which takes effect at a
 //! [`SetRules`](crate::CommandBody::SetRules) record.
 
-use crate::{ClusterState, Outcome};
+use crate::command::Outcome;
 use ringfleet_abi::limits::{SET_SHARDS_MAX, SHARDS_MAX};
 use ringfleet_control::limits::{CLUSTER_SHARDS_MAX, SHARDS_TOTAL_MAX};
 
@@ -71,25 +71,5 @@ impl Rules {
             }
         }
         outcome
-    }
-}
-
-impl ClusterState {
-    /// The rules in effect.
-    #[must_use]
-    pub const fn rules(&self) -> Rules {
-        self.rules
-    }
-
-    /// Whether it has more shards, in one set or in all, than nodes of release d847c48 support. Such nodes are not admitted then.
-    #[must_use]
-    pub(crate) fn is_large(&self) -> bool {
-        self.shards.len() > SHARDS_TOTAL_MAX || self.sets().any(|set| set.document.spec.shards > SHARDS_MAX)
-    }
-
-    /// Switches to newer rules. There is no way back.
-    pub(crate) fn set_rules(&mut self, rules: Rules) -> Outcome {
-        self.rules = self.rules.max(rules);
-        Outcome::Done
     }
 }

@@ -2,17 +2,18 @@
 
 use crate::rules::Rules;
 use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WIDE_STATE_BYTES_MAX, WORKERS_MAX};
-use ringfleet_control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SetSpec, TENANT_DEFAULT};
+use ringfleet_control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, TENANT_DEFAULT};
 use ringfleet_control::durability::{INTERVAL_MS_MIN, KEEP_MAX, RecoveryPolicy, StoreReport};
 use ringfleet_control::limits::{
     ADDRESS_BYTES_MAX, DEVICES_MAX, EXPIRE_AFTER_MS, FIELDS_MAX, GPU_TEXT_BYTES_MAX, GPUS_MAX, LAYOUT_BYTES_MAX,
     MESSAGES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
+use ringfleet_control::spans::PROVENANCE_MS;
 use ringfleet_control::tables::{TABLES_MAX, TypeTables};
 use ringfleet_control::tenants::{local_name, tenant_of};
 use ringfleet_control::{
-    ActorSet, DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
-    TypeReport,
+    DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
+    SetDefinition, TypeReport,
 };
 use std::collections::BTreeSet;
 
@@ -81,26 +82,18 @@ pub fn address(what: &str, text: &str) -> Result<(), Refusal> {
     refuse(RefusalCode::BadName, format!("{what} `{}` must be host:port", text.escape_debug()))
 }
 
-/// Whether a document can be of this build at all, without looking at the cluster.
-///
-/// # Errors
-/// One code per rule.
-pub fn document(document: &ActorSet) -> Result<(), Refusal> {
-    document_under(Rules::NEWEST, document)
-}
-
-pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Refusal> {
-    if document.api_version != API_VERSION {
-        let message = format!("apiVersion `{}` is not known; this build reads `{API_VERSION}`", document.api_version);
+/// Whether a set can be applied under `rules` at all, without looking at the cluster.
+pub(crate) fn definition(rules: Rules, spec: &SetDefinition) -> Result<(), Refusal> {
+    if spec.api_version != API_VERSION {
+        let message = format!("apiVersion `{}` is not known; this build reads `{API_VERSION}`", spec.api_version);
         return refuse(RefusalCode::UnknownApiVersion, message);
     }
-    if document.kind != KIND {
-        let message = format!("kind `{}` is not known; this build reads `{KIND}`", document.kind);
+    if spec.kind != KIND {
+        let message = format!("kind `{}` is not known; this build reads `{KIND}`", spec.kind);
         return refuse(RefusalCode::UnknownKind, message);
     }
-    let spec = &document.spec;
-    let is_of_tenant = rules >= Rules::V3 && tenant_of(&document.metadata.name) == spec.tenant;
-    name_in(if is_of_tenant { &spec.tenant } else { TENANT_DEFAULT }, "set name", &document.metadata.name)?;
+    let is_of_tenant = rules >= Rules::V3 && tenant_of(&spec.name) == spec.tenant;
+    name_in(if is_of_tenant { &spec.tenant } else { TENANT_DEFAULT }, "set name", &spec.name)?;
     name("actor type", &spec.actor_type)?;
     let shards_max = rules.set_shards_max();
     if spec.shards == 0 || spec.shards > shards_max {
@@ -113,7 +106,7 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
     if spec.workers == Some(0) {
         return refuse(RefusalCode::BadRequest, "spec.workers is 0; it must be at least 1".to_owned());
     }
-    on_failure(&document.metadata.name, spec)?;
+    on_failure(spec)?;
     if spec.durability != Durability::Volatile && rules < Rules::V2 {
         let message =
             format!("spec.durability {:?} is not supported until every coordinator is upgraded", spec.durability)
@@ -127,11 +120,12 @@ pub(crate) fn document_under(rules: Rules, document: &ActorSet) -> Result<(), Re
         let message = format!("spec.tenant `{}`: tenants are not supported; use `{TENANT_DEFAULT}`", spec.tenant);
         return refuse(RefusalCode::UnsupportedTenant, message);
     }
-    within("names in spec.placement.nodes", spec.placement.nodes.len(), 256)?;
-    spec.placement.nodes.iter().try_for_each(|node| name("node name", node))
+    within("names in spec.placement.nodes", spec.nodes.len(), 256)?;
+    spec.nodes.iter().try_for_each(|node| name("node name", node))
 }
 
-pub(crate) fn recovery(spec: &SetSpec, policy: &RecoveryPolicy) -> Result<(), Refusal> {
+pub(crate) fn recovery(spec: &SetDefinition) -> Result<(), Refusal> {
+    let policy = &spec.recovery;
     let RecoveryPolicy { group: _, interval_ms, keep } = policy;
     if spec.durability == Durability::Volatile && !policy.is_default() {
         let message = "spec.recovery needs spec.durability `snapshot` or `journal`";
@@ -150,7 +144,7 @@ pub(crate) fn recovery(spec: &SetSpec, policy: &RecoveryPolicy) -> Result<(), Re
     name_in(&spec.tenant, "spec.recovery.group", policy.group())
 }
 
-pub(crate) fn max_actors(spec: &SetSpec, max_actors: u64) -> Result<(), Refusal> {
+pub(crate) fn max_actors(spec: &SetDefinition, max_actors: u64) -> Result<(), Refusal> {
     if spec.keys != Keys::Hashed {
         return refuse(
             RefusalCode::BadRequest,
@@ -168,6 +162,13 @@ pub(crate) fn max_actors(spec: &SetSpec, max_actors: u64) -> Result<(), Refusal>
 pub(crate) fn expiry(expire_after_ms: Option<u64>) -> Result<(), Refusal> {
     match expire_after_ms.filter(|ms| !EXPIRE_AFTER_MS.contains(ms)) {
         Some(ms) => refuse(RefusalCode::LimitExceeded, format!("spec.expire_after is {ms} ms; it must be 1s to 3650d")),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn provenance(provenance_ms: Option<u64>) -> Result<(), Refusal> {
+    match provenance_ms.filter(|ms| !PROVENANCE_MS.contains(ms)) {
+        Some(ms) => refuse(RefusalCode::LimitExceeded, format!("spec.provenance is {ms} ms; it must be 1s to 3650d")),
         None => Ok(()),
     }
 }
@@ -202,7 +203,8 @@ pub(crate) fn profile(profile: &NodeProfile) -> Result<(), Refusal> {
 }
 
 /// Whether a policy says something that can be done.
-fn on_failure(set: &str, spec: &SetSpec) -> Result<(), Refusal> {
+fn on_failure(spec: &SetDefinition) -> Result<(), Refusal> {
+    let set = &spec.name;
     let Some(OnFailure { policy, max_restarts, window_ms, parent }) = &spec.on_failure else { return Ok(()) };
     let bad = |text: &str| refuse(RefusalCode::BadRequest, format!("spec.on_failure{text}"));
     if spec.restart != Restart::Stop {

@@ -139,7 +139,7 @@ fn a_cluster_keeps_the_old_rules_until_every_coordinator_is_upgraded() {
         let switched = || cluster.nodes.keys().all(|name| state(&cluster, name).rules() == Rules::NEWEST);
         cluster.wait_until("the rules are switched", switched).await;
         let state = state(&cluster, "c3");
-        let mut sets: Vec<_> = state.sets().map(|set| (set.name(), set.document.spec.shards)).collect();
+        let mut sets: Vec<_> = state.sets().map(|set| (set.name(), set.definition.shards)).collect();
         sets.sort_unstable();
         let flights = [("flights.aircraft", 64), ("flights.airport", 32), ("flights.carrier", 16)];
         assert_eq!(sets, [&[("counter", 12)][..], &flights, &[("txmon.account", 64), ("txmon.case", 32)]].concat());

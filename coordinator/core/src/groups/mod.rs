@@ -22,20 +22,26 @@ mod sources;
 mod status;
 mod sweep;
 
+pub(crate) use moves::remember_store;
+pub(crate) use requests::in_creation_order;
 pub use scheduler::Scheduler;
 pub use status::{GroupCounts, Shutdown};
 
+use crate::changes::Changes;
 use crate::command::Outcome;
-use crate::sets::SetRecord;
-use crate::state::ClusterState;
-use crate::topics::Staged;
+use crate::names::list_beside;
+use crate::placement::{Placement, SetRecord, ShardRecord};
+use crate::rules::Rules;
+use crate::tables::Tables;
+use crate::topics::{Staged, Topics};
+use ringfleet_abi::{SetId, ShardId};
 use ringfleet_control::durability::{
     CheckpointInfo, GroupEvent, GroupView, INTERVAL_MS_DEFAULT, KEEP_DEFAULT, PartRef, Recovery, RecoveryPlan,
     RestoreRequest, StoreReport, StoredSet, StreamRef,
 };
 use ringfleet_control::tables::StoredTable;
 use ringfleet_control::topics::StoredTopic;
-use ringfleet_control::{Durability, Refusal, RefusalCode};
+use ringfleet_control::{Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
 
 record! {
@@ -111,7 +117,7 @@ record! {
     #[derive(Default)]
     pub(crate) struct Group {
         prefix: String,
-        pub(crate) store: StoreReport,
+        store: StoreReport,
         sets: Vec<u16>,
         /// What a recovery would start from now. Every stream is listed here from the record that opens it.
         base: RecoveryPlan,
@@ -148,7 +154,7 @@ record! {
         former_stores: Vec<String>,
         /// Whether its journal may have segments of format 2, so that only their readers may get its shards.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        pub(crate) packed_journal: bool,
+        packed_journal: bool,
         /// By retained checkpoint, the names and versions of its tables.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pins: BTreeMap<u64, Vec<(String, u32)>>,
@@ -159,6 +165,14 @@ record! {
 }
 
 impl Group {
+    pub(crate) const fn store(&self) -> &StoreReport {
+        &self.store
+    }
+
+    pub(crate) const fn has_packed_journal(&self) -> bool {
+        self.packed_journal
+    }
+
     pub(crate) const fn is_recovering(&self) -> bool {
         self.recovered.is_some()
     }
@@ -173,12 +187,8 @@ impl Group {
         self.base.sets.iter().any(|&(_, stored)| stored == set)
     }
 
-    pub(crate) fn want_cut(&mut self) {
-        self.cut_wanted = true;
-    }
-
     /// The versions of a table that the retained checkpoints and the one in progress name.
-    pub(crate) fn pinned<'a>(&'a self, table: &'a str) -> impl Iterator<Item = u32> {
+    fn pinned<'a>(&'a self, table: &'a str) -> impl Iterator<Item = u32> {
         let retained = self.checkpoints.iter().filter_map(|info| self.pins.get(&info.checkpoint.id)).flatten();
         let cut = self.cut.iter().flat_map(|cut| &cut.tables).map(|it| (&it.name, it.version.version));
         let all = retained.map(|(name, version)| (name, *version)).chain(cut);
@@ -240,6 +250,24 @@ impl Group {
         }
     }
 
+    fn records<'a>(&'a self, placement: &'a Placement) -> impl Iterator<Item = &'a SetRecord> {
+        self.sets.iter().map(|&set| &placement.sets()[set])
+    }
+
+    fn shards<'a>(&'a self, placement: &'a Placement) -> impl Iterator<Item = (ShardId, &'a ShardRecord)> {
+        self.sets.iter().flat_map(|&set| placement.shards().of(SetId(set)))
+    }
+
+    fn interval_ms(&self, placement: &Placement) -> u32 {
+        let of = |set: &SetRecord| set.definition.recovery.interval_ms.unwrap_or(INTERVAL_MS_DEFAULT);
+        self.records(placement).map(of).min().unwrap_or(INTERVAL_MS_DEFAULT)
+    }
+
+    fn keep(&self, placement: &Placement) -> usize {
+        let of = |set: &SetRecord| set.definition.recovery.keep.unwrap_or(KEEP_DEFAULT);
+        self.records(placement).map(of).max().unwrap_or(KEEP_DEFAULT).into()
+    }
+
     fn view(&self, name: &str) -> GroupView {
         GroupView {
             name: name.to_owned(),
@@ -257,81 +285,88 @@ impl Group {
     }
 }
 
-impl SetRecord {
-    /// The name of its recovery group, if it is durable.
-    pub(crate) fn group(&self) -> Option<&str> {
-        (self.document.spec.durability != Durability::Volatile).then(|| self.placement.policy.recovery.group())
+record! {
+    /// The recovery groups.
+    #[derive(Default)]
+    #[serde(transparent)]
+    pub(crate) struct Groups {
+        by_name: BTreeMap<String, Group>,
     }
 }
 
-impl ClusterState {
-    pub(crate) fn execute_group(&mut self, index: u64, command: &GroupCommand) -> Result<Outcome, Refusal> {
-        match command {
-            GroupCommand::Reported { incarnation, group, event } => match event {
-                GroupEvent::Opened { store } => self.store_opened(index, *incarnation, store),
-                GroupEvent::Published { prefix, recovery, moving_cut, segments } => {
-                    self.stage((*incarnation, group), (prefix, *recovery), *moving_cut, segments);
-                }
-                _ => self.group_reported(index, *incarnation, group, event),
-            },
-            GroupCommand::Checkpoint { group } => {
-                let Some(group) = self.groups.get_mut(group) else { return Err(self.no_group(group)) };
-                group.cut_wanted = true;
-                return Ok(Outcome::Requested { index });
-            }
-            GroupCommand::Restore(request) => return self.restore(index, request),
-            GroupCommand::Evacuate { group, incarnation } => self.evacuate(index, group, *incarnation),
-            GroupCommand::Move { group, to } => return self.move_group(index, group, to),
-            GroupCommand::Due { group, after } => {
-                if let Some(group) = self.groups.get_mut(group) {
-                    group.cut_wanted |= group.last_cut == *after;
-                }
-            }
-            GroupCommand::TimedOut { group, checkpoint } => {
-                if let Some(group) = self.groups.get_mut(group) {
-                    group.fail_cut(index, *checkpoint, "it timed out".to_owned());
-                }
-            }
-        }
-        Ok(Outcome::Done)
+/// What the groups borrow to apply the record at `index`.
+pub(crate) struct Context<'a> {
+    pub(crate) index: u64,
+    pub(crate) rules: Rules,
+    pub(crate) cluster: &'a str,
+    pub(crate) changes: &'a mut Changes,
+    /// A rollback releases shards and raises their epochs, and the end of a cut lets migrations go on.
+    pub(crate) placement: &'a mut Placement,
+    pub(crate) tables: &'a Tables,
+    /// A checkpoint commits their segments.
+    pub(crate) topics: &'a mut Topics,
+}
+
+impl Groups {
+    /// Asks for a checkpoint as soon as one can begin.
+    pub(crate) fn request_checkpoint(&mut self, index: u64, name: &str) -> Result<Outcome, Refusal> {
+        let Some(group) = self.by_name.get_mut(name) else { return Err(self.unknown(name)) };
+        group.cut_wanted = true;
+        Ok(Outcome::Requested { index })
     }
 
-    fn no_group(&self, name: &str) -> Refusal {
-        let known = crate::tenants::list_beside(name, self.groups.keys().map(String::as_str));
+    /// The same, if the group exists.
+    pub(crate) fn want_cut(&mut self, name: &str) {
+        if let Some(group) = self.by_name.get_mut(name) {
+            group.cut_wanted = true;
+        }
+    }
+
+    /// The leader asks for the checkpoint that follows the cut `after`.
+    pub(crate) fn checkpoint_due(&mut self, name: &str, after: u64) {
+        if let Some(group) = self.by_name.get_mut(name) {
+            group.cut_wanted |= group.last_cut == after;
+        }
+    }
+
+    pub(crate) fn checkpoint_timed_out(&mut self, index: u64, name: &str, checkpoint: u64) {
+        if let Some(group) = self.by_name.get_mut(name) {
+            group.fail_cut(index, checkpoint, "it timed out".to_owned());
+        }
+    }
+
+    fn unknown(&self, name: &str) -> Refusal {
+        let known = list_beside(name, self.by_name.keys().map(String::as_str));
         let name: String = name.escape_debug().take(100).collect();
         Refusal::new(RefusalCode::UnknownGroup, format!("there is no recovery group `{name}`; known groups: {known}"))
     }
 
+    pub(crate) fn get(&self, name: &str) -> Option<&Group> {
+        self.by_name.get(name)
+    }
+
     /// The group of an active, durable set.
-    pub(crate) fn group_of(&self, set: u16) -> Option<&Group> {
-        self.groups.get(self.sets.get(&set)?.group()?).filter(|group| group.sets.contains(&set))
+    pub(crate) fn of(&self, set: &SetRecord) -> Option<&Group> {
+        self.by_name.get(set.group()?).filter(|group| group.sets.contains(&set.set))
     }
 
-    fn group_of_mut(&mut self, set: u16) -> Option<&mut Group> {
-        self.groups.get_mut(self.sets.get(&set)?.group()?).filter(|group| group.sets.contains(&set))
+    fn of_mut(&mut self, set: &SetRecord) -> Option<&mut Group> {
+        self.by_name.get_mut(set.group()?).filter(|group| group.sets.contains(&set.set))
     }
 
-    pub(crate) fn is_recovering(&self, set: u16) -> bool {
-        self.group_of(set).is_some_and(Group::is_recovering)
+    pub(crate) fn is_recovering(&self, set: &SetRecord) -> bool {
+        self.of(set).is_some_and(Group::is_recovering)
     }
 
-    /// The recovery groups, by name.
-    #[must_use]
-    pub fn group_views(&self) -> Vec<GroupView> {
-        self.groups.iter().map(|(name, group)| group.view(name)).collect()
+    /// The versions of a table that retained checkpoints, or one in progress, need. Each comes after its group's name.
+    pub(crate) fn pins<'a>(&'a self, table: &'a str) -> impl Iterator<Item = (&'a str, u32)> {
+        self.by_name
+            .iter()
+            .flat_map(move |(name, group)| group.pinned(table).map(move |version| (name.as_str(), version)))
     }
 
-    fn sets_of<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a SetRecord> {
-        group.sets.iter().map(|set| &self.sets[set])
-    }
-
-    fn interval_ms(&self, group: &Group) -> u32 {
-        let of = |set: &SetRecord| set.placement.policy.recovery.interval_ms.unwrap_or(INTERVAL_MS_DEFAULT);
-        self.sets_of(group).map(of).min().unwrap_or(INTERVAL_MS_DEFAULT)
-    }
-
-    fn keep(&self, group: &Group) -> usize {
-        let of = |set: &SetRecord| set.placement.policy.recovery.keep.unwrap_or(KEEP_DEFAULT);
-        self.sets_of(group).map(of).max().unwrap_or(KEEP_DEFAULT).into()
+    /// By name.
+    pub(crate) fn views(&self) -> Vec<GroupView> {
+        self.by_name.iter().map(|(name, group)| group.view(name)).collect()
     }
 }

@@ -3,12 +3,11 @@
 //! The group is closed, and takes a full checkpoint in the new store once all its owners have opened that. The commit changes the store
 //! and rolls the group back to that checkpoint, so nothing that follows depends on the old store or on a node that has only that (C5).
 
-use super::Group;
+use super::{Group, Groups};
 use crate::command::Outcome;
-use crate::sets::list;
-use crate::state::ClusterState;
+use crate::names::list;
+use crate::placement::Placement;
 use crate::validate;
-use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::StoreReport;
 use ringfleet_control::{Refusal, RefusalCode};
 use std::collections::BTreeSet;
@@ -16,7 +15,7 @@ use std::collections::BTreeSet;
 /// Stores that a group remembers having left, and that a node is remembered to have opened.
 const STORES_MAX: usize = 64;
 
-fn remember(stores: &mut Vec<String>, id: &str) {
+pub(crate) fn remember_store(stores: &mut Vec<String>, id: &str) {
     stores.retain(|known| known != id);
     stores.push(id.to_owned());
     stores.drain(..stores.len().saturating_sub(STORES_MAX));
@@ -27,17 +26,39 @@ impl Group {
     pub(super) fn finish_move(&mut self, index: u64) {
         let Some(to) = self.moving_to.take() else { return };
         let cause = format!("it moved to the store at {}", to.location);
-        remember(&mut self.former_stores, &std::mem::replace(&mut self.store, to).id);
+        remember_store(&mut self.former_stores, &std::mem::replace(&mut self.store, to).id);
         self.checkpoints.drain(..self.checkpoints.len().saturating_sub(1));
         self.roll_back(index, cause);
     }
+
+    /// The owners that have yet to open the store that the group moves to. `None` if it does not move.
+    fn unprepared<'a>(&'a self, placement: &'a Placement) -> Option<BTreeSet<&'a str>> {
+        let to = self.moving_to.as_ref()?;
+        let owners = self.live_owners(placement);
+        Some(owners.filter(|member| !member.has_store(to)).map(|member| member.name.as_str()).collect())
+    }
+
+    /// Whether a cut that began now would be the one in the new store.
+    pub(super) fn can_move(&self, placement: &Placement) -> bool {
+        self.unprepared(placement).is_some_and(|nodes| nodes.is_empty())
+    }
+
+    pub(super) fn move_problem(&self, placement: &Placement) -> Option<String> {
+        let nodes = self.unprepared(placement).filter(|nodes| !nodes.is_empty())?;
+        Some(format!(
+            "waiting for {} to open the store at {} (their logs say why, unless they need an upgrade; `--move-to {}` cancels)",
+            list(nodes),
+            self.moving_to.as_ref()?.location,
+            self.store.location
+        ))
+    }
 }
 
-impl ClusterState {
+impl Groups {
     /// Begins a move. A move to the group's own store cancels one.
-    pub(super) fn move_group(&mut self, index: u64, name: &str, to: &StoreReport) -> Result<Outcome, Refusal> {
+    pub(crate) fn begin_move(&mut self, index: u64, name: &str, to: &StoreReport) -> Result<Outcome, Refusal> {
         validate::store(to)?;
-        let Some(group) = self.groups.get_mut(name) else { return Err(self.no_group(name)) };
+        let Some(group) = self.by_name.get_mut(name) else { return Err(self.unknown(name)) };
         let to = (to.id != group.store.id).then(|| to.clone());
         if to.is_some() && group.is_recovering() {
             let message = format!(
@@ -52,39 +73,9 @@ impl ClusterState {
         Ok(Outcome::Requested { index })
     }
 
-    pub(super) fn store_opened(&mut self, index: u64, incarnation: u64, id: &str) {
-        let is_known = self
-            .groups
-            .values()
-            .flat_map(|group| group.moving_to.iter().chain([&group.store]))
-            .any(|store| store.id == id);
-        let member = self.members.values_mut().find(|member| member.is_alive() && member.incarnation == incarnation);
-        if let Some(member) = member.filter(|_| is_known) {
-            remember(&mut member.placement.opened_stores, id);
-            self.capacity_added(index);
-            self.place_pending(index);
-        }
-    }
-
-    /// The owners that have yet to open the store that the group moves to. `None` if it does not move.
-    fn unprepared(&self, group: &Group) -> Option<BTreeSet<&str>> {
-        let to = group.moving_to.as_ref()?;
-        let owners = self.owners_of(group).shards.into_keys().filter_map(|owner| self.live(Incarnation(owner)));
-        Some(owners.filter(|member| !member.has_store(to)).map(|member| member.name.as_str()).collect())
-    }
-
-    /// Whether a cut that began now would be the one in the new store.
-    pub(super) fn can_move(&self, group: &Group) -> bool {
-        self.unprepared(group).is_some_and(|nodes| nodes.is_empty())
-    }
-
-    pub(super) fn move_problem(&self, group: &Group) -> Option<String> {
-        let nodes = self.unprepared(group).filter(|nodes| !nodes.is_empty())?;
-        Some(format!(
-            "waiting for {} to open the store at {} (their logs say why, unless they need an upgrade; `--move-to {}` cancels)",
-            list(nodes),
-            group.moving_to.as_ref()?.location,
-            group.store.location
-        ))
+    /// Whether a group uses the store with this identity, or moves to it.
+    pub(crate) fn has_store(&self, id: &str) -> bool {
+        let mut stores = self.by_name.values().flat_map(|group| group.moving_to.iter().chain([&group.store]));
+        stores.any(|store| store.id == id)
     }
 }

@@ -3,18 +3,11 @@
 //! A node reports the segments from before a cut before its part, and those of a shard before that migrates. So the checkpoint `k` has
 //! exactly the reported segments with a stamp below `k`, whoever owns their publishers by then.
 
-use super::{Cut, Group};
-use crate::state::ClusterState;
-use crate::topics::{self, Staged};
+use super::{Cut, Group, Groups};
+use crate::topics::{self, Staged, Topics};
 use ringfleet_control::topics::{Folder, Segment, StoredTopic};
 
 impl Group {
-    /// A topic was declared or deleted. Only nodes that store topics may get the group's shards from now on.
-    pub(crate) fn topics_changed(&mut self, index: u64) {
-        self.packed_journal = true;
-        self.cut_again(index);
-    }
-
     /// The topics of the cut in progress, with its segments.
     pub(super) fn topics_of(&self, cut: &Cut, time_ms: u64) -> Vec<StoredTopic> {
         let covered = self.staged.iter().filter(|(_, segment)| segment.id.stamp < self.last_cut);
@@ -24,25 +17,34 @@ impl Group {
     }
 }
 
-impl ClusterState {
+impl Groups {
+    /// A topic of the group was declared or deleted. Only nodes that store topics may get the group's shards from now on.
+    pub(crate) fn topics_changed(&mut self, index: u64, name: &str) {
+        if let Some(group) = self.by_name.get_mut(name) {
+            group.packed_journal = true;
+            group.cut_again(index);
+        }
+    }
+
     /// A node has stored segments in the timeline of `recovery`: in the group's store, or for `moving_cut` in the next one.
-    pub(super) fn stage(
+    pub(crate) fn stage(
         &mut self,
         (incarnation, name): (u64, &str),
         (prefix, recovery): (&str, u64),
         moving_cut: Option<u64>,
         segments: &[(Folder, Segment)],
+        topics: &Topics,
     ) {
         let is_current = |group: &&mut Group| {
             group.prefix == prefix && group.recovery.as_ref().map_or(0, |last| last.id) == recovery
         };
-        let Some(group) = self.groups.get_mut(name).filter(is_current) else { return };
+        let Some(group) = self.by_name.get_mut(name).filter(is_current) else { return };
         let (committed, last_cut) = (group.committed(), group.last_cut);
         let is_awaited = group.cut.as_ref().is_some_and(|cut| cut.uploads.get(&incarnation) == Some(&None));
         for &staged in segments {
             let (folder, id) = (staged.0, staged.1.id);
             // An older stamp is that of a repeated report.
-            if id.stamp < committed || id.incarnation != incarnation || !self.topics.has_folder(name, folder) {
+            if id.stamp < committed || id.incarnation != incarnation || !topics.has_folder(name, folder) {
                 continue;
             }
             match (&mut group.cut, moving_cut) {

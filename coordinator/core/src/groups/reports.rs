@@ -1,15 +1,16 @@
 //! What nodes report about a group, and what they are answered. A report counts only for the current cut or recovery, so repeats are harmless.
 
 use super::sources::History;
-use super::{Group, Upload};
+use super::{Context, Group, Groups, Upload};
 use crate::changes::Part;
+use crate::placement::Placement;
 use crate::rules::Rules;
-use crate::state::ClusterState;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::{
     CheckpointInfo, CheckpointManifest, CheckpointRef, GroupDetails, GroupEvent, GroupProgress, PartRef, RecoveryPlan,
     StreamRef,
 };
+use ringfleet_control::topics::{Entry, Folder};
 
 /// Characters of a node's text that are kept: enough for an object's key and the store's error.
 const REASON_CHARS_MAX: usize = 500;
@@ -70,14 +71,35 @@ impl Group {
         self.counts.checkpoints += 1;
         self.end_cut(index);
     }
+
+    /// The manifest of the cut in progress is stored. Nothing happens while a part is missing.
+    fn complete(&mut self, name: &str, digest: u64, firsts: &[(Folder, Option<Entry>)], cx: &mut Context<'_>) {
+        let (index, Some(manifest)) = (cx.index, self.manifest(cx.cluster, name)) else { return };
+        let uploads = self.cut.iter().flat_map(|cut| cut.uploads.values().flatten());
+        let senders = uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
+        self.history = (cx.rules >= Rules::V3).then_some(History::new(senders));
+        let is_moving = self.cut.as_ref().is_some_and(|cut| cut.is_moving);
+        let has_new_home = cx.topics.commit(index, &manifest.topics, firsts);
+        self.commit(index, manifest, digest, self.keep(cx.placement));
+        // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
+        let oldest = self.checkpoints.first().map_or(index, |info| info.checkpoint.id);
+        let mut recent = cx.placement.members().all().filter(|it| it.is_alive() || it.since_index > oldest);
+        self.packed_journal |= recent.all(|member| member.placement.packed_journal);
+        if is_moving {
+            self.finish_move(index);
+        }
+        if has_new_home {
+            cx.changes.note(index, Part::Topics);
+        }
+    }
 }
 
-impl ClusterState {
-    pub(super) fn group_reported(&mut self, index: u64, incarnation: u64, name: &str, event: &GroupEvent) {
-        let (Some(member), Some(group)) = (self.live(Incarnation(incarnation)), self.groups.get(name)) else { return };
-        let (node, keep) = (member.name.clone(), self.keep(group));
-        let owned = self.owners_of(group).shards.get(&incarnation).copied();
-        let Some(group) = self.groups.get_mut(name) else { return };
+impl Groups {
+    /// Applies a report that concerns a cut, the journal or a recovery.
+    pub(crate) fn reported(&mut self, incarnation: u64, name: &str, event: &GroupEvent, cx: &mut Context<'_>) {
+        let (index, member) = (cx.index, cx.placement.members().live(Incarnation(incarnation)));
+        let (Some(member), Some(group)) = (member, self.by_name.get_mut(name)) else { return };
+        let (node, owned) = (member.name.clone(), group.owners(cx.placement).shards.get(&incarnation).copied());
         match *event {
             GroupEvent::Uploaded { checkpoint, is_moved, .. }
                 if group.cut.as_ref().is_some_and(|cut| cut.is_moving != is_moved) && owned.is_some() =>
@@ -88,32 +110,14 @@ impl ClusterState {
                 if checkpoint == group.last_cut =>
             {
                 if let Some(upload) = group.cut.as_mut().and_then(|cut| cut.uploads.get_mut(&incarnation)) {
-                    let is_quiet = is_quiet && self.rules >= Rules::V3;
+                    let is_quiet = is_quiet && cx.rules >= Rules::V3;
                     upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment, is_quiet });
                 }
             }
             GroupEvent::Completed { checkpoint, digest, ref firsts }
                 if checkpoint == group.last_cut && owned.is_some() =>
             {
-                if let Some(manifest) = group.manifest(&self.cluster, name) {
-                    let uploads = group.cut.iter().flat_map(|cut| cut.uploads.values().flatten());
-                    let senders =
-                        uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
-                    group.history = (self.rules >= Rules::V3).then_some(History::new(senders));
-                    let is_moving = group.cut.as_ref().is_some_and(|cut| cut.is_moving);
-                    let has_new_home = self.topics.commit(index, &manifest.topics, firsts);
-                    group.commit(index, manifest, digest, keep);
-                    // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
-                    let oldest = group.checkpoints.first().map_or(index, |info| info.checkpoint.id);
-                    let mut recent = self.members.values().filter(|it| it.is_alive() || it.since_index > oldest);
-                    group.packed_journal |= recent.all(|member| member.placement.packed_journal);
-                    if is_moving {
-                        group.finish_move(index);
-                    }
-                    if has_new_home {
-                        self.note(index, Part::Topics);
-                    }
-                }
+                group.complete(name, digest, firsts, cx);
             }
             GroupEvent::Failed { checkpoint, ref reason } if owned.is_some() => {
                 group.fail_cut(index, checkpoint, format!("{node}: {}", shown(reason)));
@@ -147,12 +151,11 @@ impl ClusterState {
     }
 
     /// Whether a report may change the state. Nodes poll with some, and those need no record.
-    #[must_use]
-    pub fn is_group_news(&self, incarnation: u64, name: &str, event: &GroupEvent) -> bool {
-        let Some(group) = self.groups.get(name) else { return false };
+    pub(crate) fn is_news(&self, incarnation: u64, name: &str, event: &GroupEvent, placement: &Placement) -> bool {
+        let Some(group) = self.by_name.get(name) else { return false };
         match event {
             GroupEvent::Stopping => {
-                !group.stopping.contains(&incarnation) && self.owners_of(group).shards.contains_key(&incarnation)
+                !group.stopping.contains(&incarnation) && group.owners(placement).shards.contains_key(&incarnation)
             }
             GroupEvent::Problem { reason } => reason.as_deref().map(shown).as_ref() != group.problems.get(&incarnation),
             GroupEvent::JournalLong => !group.cut_wanted && group.cut.is_none() && group.failure.is_none(),
@@ -162,24 +165,30 @@ impl ClusterState {
     }
 
     /// The answer to a node's report about a group.
-    #[must_use]
-    pub fn group_progress(&self, incarnation: u64, name: &str, event: &GroupEvent) -> GroupProgress {
-        let Some(group) = self.groups.get(name) else {
+    pub(crate) fn progress(
+        &self,
+        incarnation: u64,
+        name: &str,
+        event: &GroupEvent,
+        cluster: &str,
+        placement: &Placement,
+    ) -> GroupProgress {
+        let Some(group) = self.by_name.get(name) else {
             return GroupProgress { may_stop: true, ..GroupProgress::default() };
         };
         let is_current = matches!(*event, GroupEvent::Uploaded { checkpoint, .. } if checkpoint == group.last_cut);
-        let owns = self.owners_of(group).shards.contains_key(&incarnation);
+        let owns = group.owners(placement).shards.contains_key(&incarnation);
         GroupProgress {
-            manifest: is_current.then(|| group.manifest(&self.cluster, name)).flatten(),
+            manifest: is_current.then(|| group.manifest(cluster, name)).flatten(),
             retained: group.checkpoints.iter().map(|info| info.checkpoint.clone()).collect(),
             may_stop: !owns || (group.saved && group.stopping.contains(&incarnation)),
-            problem: self.group_problems(group).into_iter().next(),
+            problem: group.list_problems(placement).into_iter().next(),
             details: (*event == GroupEvent::Poll).then(|| {
                 let settled_below = group.last_cut + u64::from(group.cut.is_none());
                 Box::new(GroupDetails {
                     prefix: group.prefix.clone(),
                     settled_below,
-                    sources: self.sources(group, incarnation),
+                    sources: group.sources(incarnation, placement),
                     store: group.store.clone(),
                     former_stores: group.former_stores.clone(),
                     moving_to: group.moving_to.clone(),

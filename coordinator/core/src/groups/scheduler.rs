@@ -3,8 +3,9 @@
 //! Time is an argument, in nanoseconds of one monotonic clock. Nothing here is stored. A new leader asks for a checkpoint at once, so
 //! that frequent elections cannot postpone it.
 
-use super::GroupCommand;
-use crate::state::ClusterState;
+use super::{GroupCommand, Groups};
+use crate::placement::Planning;
+use crate::rules::Rules;
 use std::collections::BTreeMap;
 
 /// The least time between a failure and the next attempt.
@@ -33,13 +34,19 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// The commands to propose now. Call it several times a second.
-    pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Vec<GroupCommand> {
-        self.groups.retain(|name, _| state.groups.contains_key(name));
+    /// [`Self::next`] for these parts of the state.
+    pub(crate) fn propose(
+        &mut self,
+        groups: &Groups,
+        planning: Planning<'_>,
+        rules: Rules,
+        now_ns: u64,
+    ) -> Vec<GroupCommand> {
+        self.groups.retain(|name, _| groups.by_name.contains_key(name));
         let mut commands = Vec::new();
         let mut evacuees = std::mem::take(&mut self.evacuees);
-        for (name, group) in &state.groups {
-            if let Some(evacuee) = state.evacuee(group) {
+        for (name, group) in &groups.by_name {
+            if let Some(evacuee) = group.evacuee(planning, rules) {
                 let known = evacuees.remove(name).filter(|(known, _)| *known == evacuee);
                 let since_ns = known.map_or(now_ns, |(_, since_ns)| since_ns);
                 self.evacuees.insert(name.clone(), (evacuee, since_ns));
@@ -66,7 +73,7 @@ impl Scheduler {
             let is_due = gap_ns >= seen.running_ns.saturating_sub(seen.began_ns).min(MIN_GAP_NS_MAX)
                 && match group.failure {
                     Some(_) => gap_ns >= RETRY_NS,
-                    None => age_ns >= u64::from(state.interval_ms(group)) * 1_000_000,
+                    None => age_ns >= u64::from(group.interval_ms(planning.placement())) * 1_000_000,
                 };
             if (is_due || is_first_look) && !group.cut_wanted {
                 commands.push(GroupCommand::Due { group: name.clone(), after: group.last_cut });

@@ -3,9 +3,9 @@
 //! A part or a stream has only shards that its writer owned. A node seals every stream that it reads, so each stream with a shard's
 //! messages is still sealed before that shard is restored (C5).
 
-use super::Group;
-use crate::state::ClusterState;
-use ringfleet_abi::{SetId, ShardId};
+use super::{Group, Groups};
+use crate::placement::{Placement, Residence, SetRecord};
+use ringfleet_abi::ShardId;
 use ringfleet_control::durability::Sources;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,18 +26,19 @@ impl History {
     }
 }
 
-impl ClusterState {
+impl Groups {
     /// A shard is about to lose its owner.
-    pub(crate) fn remember_owner(&mut self, shard: ShardId) {
-        let Some(owner) = self.shard(shard).and_then(|record| record.owner) else { return };
-        if let Some(history) = self.group_of_mut(shard.set.0).and_then(|group| group.history.as_mut()) {
+    pub(crate) fn remember_owner(&mut self, set: &SetRecord, shard: ShardId, owner: Residence) {
+        if let Some(history) = self.of_mut(set).and_then(|group| group.history.as_mut()) {
             history.former_owners.entry(shard.pack()).or_default().insert(owner.incarnation);
         }
     }
+}
 
-    pub(super) fn sources(&self, group: &Group, incarnation: u64) -> Option<Sources> {
-        let (history, recovery) = (group.history.as_ref()?, group.recovery.as_ref().filter(|_| group.is_recovering())?);
-        let shards = group.sets.iter().flat_map(|&set| self.shards_of(SetId(set)));
+impl Group {
+    pub(super) fn sources(&self, incarnation: u64, placement: &Placement) -> Option<Sources> {
+        let (history, recovery) = (self.history.as_ref()?, self.recovery.as_ref().filter(|_| self.is_recovering())?);
+        let shards = self.shards(placement);
         let own = shards.filter(|(_, record)| record.owner.is_some_and(|owner| owner.incarnation == incarnation));
         let former = own.filter_map(|(shard, _)| history.former_owners.get(&shard.pack())).flatten().copied();
         let owners: BTreeSet<u64> = former.chain([incarnation]).collect();

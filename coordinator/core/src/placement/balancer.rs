@@ -3,10 +3,9 @@
 //! Time is an argument, in nanoseconds of one monotonic clock. Nothing here is stored; a new leader starts its timers again.
 
 use super::holds::HoldTimers;
+use super::inventory::Inventory;
 use super::skew::Measurements;
-use super::{Inventory, Move, PlacementCommand};
-use crate::sets::SetRecord;
-use crate::state::ClusterState;
+use super::{Move, PlacementCommand, Planning, SetRecord};
 use ringfleet_control::limits::MIGRATIONS_MAX;
 use ringfleet_control::{MigrationPhase, MoveCause, Usage};
 use std::collections::BTreeMap;
@@ -69,9 +68,14 @@ impl Balancer {
         self.measurements.record(now_ns, incarnation, usage);
     }
 
-    /// The next command to propose, if any. Call it again after every change of the state, and several times a second.
-    pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
-        let active = &state.migrations.active;
+    /// [`Self::next`] for the state of the record `applied_index`.
+    pub(crate) fn propose(
+        &mut self,
+        planning: Planning<'_>,
+        applied_index: u64,
+        now_ns: u64,
+    ) -> Option<PlacementCommand> {
+        let active = &planning.migrations.active;
         self.image_bytes.retain(|id, _| active.contains_key(id));
         let phases = active
             .values()
@@ -86,63 +90,65 @@ impl Balancer {
         if !ids.is_empty() {
             return Some(PlacementCommand::TimedOut { ids });
         }
-        let failures = state.alive().flat_map(|member| &member.placement.failures).map(|failure| failure.index);
+        let failures =
+            planning.members.alive().flat_map(|member| &member.placement.failures).map(|failure| failure.index);
         if let Some((as_of, _)) = self.failures.ages(now_ns, failures).filter(|&(_, age)| age >= RETRY_NS).last() {
             return Some(PlacementCommand::Retry { as_of });
         }
-        if let Some(command) = self.holds.next(state, now_ns) {
+        if let Some(command) = self.holds.next(planning.members, now_ns) {
             return Some(command);
         }
         self.measurements.expire(now_ns);
-        let added = state.sets().filter_map(|set| set.placement.new_capacity);
+        let added = planning.sets.all().filter_map(|set| set.placement.new_capacity);
         let settled = self.capacity.ages(now_ns, added).all(|(_, age)| age >= SETTLE_NS);
-        let at = Some((state.applied_index, settled));
+        let at = Some((applied_index, settled));
         if self.idle_at != at {
-            if let Some(command) = self.plan(state, settled) {
+            if let Some(command) = self.plan(planning, applied_index, settled) {
                 return Some(command);
             }
             self.idle_at = at;
         }
-        self.measurements.relieve(state, now_ns).map(|plan| PlacementCommand::Start { moves: vec![plan] })
+        self.measurements.relieve(planning, now_ns).map(|plan| PlacementCommand::Start { moves: vec![plan] })
     }
 
-    fn plan(&self, state: &ClusterState, settled: bool) -> Option<PlacementCommand> {
+    fn plan(&self, planning: Planning<'_>, applied_index: u64, settled: bool) -> Option<PlacementCommand> {
         let is_due = |set: &SetRecord| settled && set.placement.new_capacity.is_some();
         let mut inventory = None;
         let (mut queue, mut balanced) = (Vec::new(), Vec::new());
-        for set in state.sets_in_planning_order().into_iter().filter(|set| is_due(set) || state.is_unsettled(set)) {
+        for set in planning.sets.in_planning_order().into_iter().filter(|set| is_due(set) || planning.is_unsettled(set))
+        {
             let chatty = self.measurements.exceeds_links(set.set);
             let automatic = (is_due(set) && set.rebalances()).then_some(MoveCause::Capacity);
-            let inventory = inventory.get_or_insert_with(|| Inventory::of(state));
+            let inventory = inventory.get_or_insert_with(|| Inventory::of(planning));
             let moves = inventory.plan(set, set.requested().or(automatic), chatty).moves;
-            let is_quiet = state.migrations_of_set(set.set) == 0 && !state.is_recovering(set.set);
+            let is_quiet = planning.migrations.count_of_set(set.set) == 0 && !planning.is_recovering(set.set);
             if moves.is_empty() && is_quiet && (is_due(set) || set.requested().is_some()) {
                 balanced.push(set.set);
             }
             queue.extend(moves);
         }
-        let moves = if queue.is_empty() { queue } else { within_limits(state, queue) };
+        let moves = if queue.is_empty() { queue } else { within_limits(planning, queue) };
         if !moves.is_empty() {
             return Some(PlacementCommand::Start { moves });
         }
-        (!balanced.is_empty()).then_some(PlacementCommand::Balanced { sets: balanced, as_of: state.applied_index })
+        (!balanced.is_empty()).then_some(PlacementCommand::Balanced { sets: balanced, as_of: applied_index })
     }
 }
 
 /// The moves of `queue` that may start now. Shards that must leave go first.
-fn within_limits(state: &ClusterState, mut queue: Vec<Move>) -> Vec<Move> {
+fn within_limits(planning: Planning<'_>, mut queue: Vec<Move>) -> Vec<Move> {
     for plan in queue.iter_mut().filter(|plan| plan.cause == MoveCause::Capacity) {
-        if state.evicts(&state.sets[&plan.shard_id().set.0], state.source_of(plan)) {
+        if planning.evicts(&planning.sets[plan.shard_id().set.0], planning.shards.source_of(plan)) {
             plan.cause = MoveCause::Drain;
         }
     }
     queue.sort_by_key(|plan| plan.cause != MoveCause::Drain);
     let mut running: Vec<[u32; 2]> =
-        state.migrations.active.values().map(|active| [active.source.node, active.plan.target.node]).collect();
-    let mut inventory = Inventory::of(state);
+        planning.migrations.active().map(|active| [active.source.node, active.plan.target.node]).collect();
+    let mut inventory = Inventory::of(planning);
     queue.retain(|plan| {
         let limit = if plan.cause == MoveCause::Capacity { NODE_AUTOMATIC_MOVES_MAX } else { NODE_MOVES_MAX };
-        let ends = [state.source_of(plan).node, plan.target.node];
+        let ends = [planning.shards.source_of(plan).node, plan.target.node];
         let starts = running.len() < CLUSTER_MOVES_MAX
             && ends.iter().all(|node| running.iter().filter(|other| other.contains(node)).count() < limit)
             && inventory.admit(plan);

@@ -11,9 +11,9 @@
 //! No residence outlives its device: whoever marks a device as lost vacates its shards in the same record, and shards are only settled
 //! on devices that are up. So a residence began after its device's [`DeviceState::since_index`].
 
+use super::{Context, Placement};
 use crate::changes::Part;
 use crate::command::Outcome;
-use crate::state::ClusterState;
 use ringfleet_control::{Refusal, RefusalCode};
 
 record! {
@@ -32,23 +32,23 @@ record! {
 impl DeviceState {
     /// A device that came with its node's join.
     #[must_use]
-    pub(crate) const fn joined(index: u64) -> Self {
+    pub(super) const fn joined(index: u64) -> Self {
         Self { generation: 1, up: true, since_index: index }
     }
 }
 
-impl ClusterState {
+impl Placement {
     /// A device's loss or return, by its node's word. What is older than what is known is passed over, as is everything of an incarnation
     /// that is gone.
     pub(crate) fn device_changed(
         &mut self,
-        index: u64,
         incarnation: u64,
         device: u16,
         generation: u32,
         up: bool,
+        cx: &mut Context<'_>,
     ) -> Result<Outcome, Refusal> {
-        let Some(member) = self.members.values_mut().find(|m| m.incarnation == incarnation && m.is_alive()) else {
+        let Some(member) = self.members.live_mut(incarnation) else {
             return Ok(Outcome::Done);
         };
         let (node, name, count) = (member.node, member.name.clone(), member.device_states.len());
@@ -66,15 +66,15 @@ impl ClusterState {
             );
             return Err(Refusal::new(RefusalCode::BadRequest, message));
         }
-        *state = DeviceState { generation, up, since_index: index };
-        self.note(index, Part::Member(node));
+        *state = DeviceState { generation, up, since_index: cx.index };
+        cx.note(Part::Member(node));
         if before.up {
-            self.orphan_shards(index, |owner| owner.incarnation == incarnation && owner.device == device);
+            self.orphan_shards(|owner| owner.incarnation == incarnation && owner.device == device, cx);
         }
         if up {
-            self.capacity_added(index);
+            self.capacity_added(cx.index);
         }
-        self.place_pending(index);
+        self.place_pending(cx);
         Ok(Outcome::Done)
     }
 }

@@ -1,10 +1,6 @@
 //! Why a device may not take shards of a set, and what an operator can do about it.
 
-use super::TargetFailure;
-use crate::membership::Member;
-use crate::sets::{SetRecord, allows};
-use crate::shards::Residence;
-use crate::state::ClusterState;
+use super::{Member, Members, Planning, Residence, SetRecord, TargetFailure};
 use ringfleet_abi::SetId;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode};
@@ -129,24 +125,24 @@ impl Obstacle<'_> {
 
 /// Whether the node's build can run the set's actors.
 fn carries_type(set: &SetRecord, member: &Member) -> bool {
-    let report = member.actor_type(&set.document.spec.actor_type);
+    let report = member.actor_type(&set.definition.actor_type);
     report.is_some_and(|report| set.accepts(report))
 }
 
-impl ClusterState {
+impl<'a> Planning<'a> {
     /// What keeps new shards of the set from a device, room aside. Obstacles that evict are found first.
-    pub(crate) fn obstacle<'a>(&'a self, set: &SetRecord, member: &'a Member, device: u16) -> Option<Obstacle<'a>> {
+    pub(super) fn obstacle(&self, set: &SetRecord, member: &'a Member, device: u16) -> Option<Obstacle<'a>> {
         let Some(report) = member.devices.get(usize::from(device)).filter(|_| member.is_up(device)) else {
             return Some(Obstacle::Down);
         };
         let cordons = member.placement.cordons.iter().filter(|cordon| cordon.device.is_none_or(|only| only == device));
         let knows_all_sets = report.kind == DeviceKind::Cpu || member.placement.profile.large_clusters;
-        Some(if !allows(&set.document.spec.placement, member) {
+        Some(if !set.allows(member) {
             Obstacle::NotListed
         } else if self.tenants.excludes(set, member) {
             Obstacle::Reserved
         } else if let (DeviceChoice::Gpu, DeviceKind::Cpu) | (DeviceChoice::Cpu, DeviceKind::Gpu) =
-            (set.placement.policy.device, report.kind)
+            (set.definition.device, report.kind)
         {
             Obstacle::WrongKind
         } else if member.placement.stopping {
@@ -155,17 +151,17 @@ impl ClusterState {
             Obstacle::Cordoned(mode)
         } else if !carries_type(set, member) {
             Obstacle::OtherCode
-        } else if self.group_of(set.set).is_some_and(|group| !member.has_store(&group.store)) {
+        } else if self.groups.of(set).is_some_and(|group| !member.has_store(group.store())) {
             Obstacle::OtherStore
         } else if set.has_key_texts() && !member.keeps_key_texts() {
             Obstacle::NoKeyTexts
-        } else if !member.placement.packed_journal && self.group_of(set.set).is_some_and(|it| it.packed_journal) {
+        } else if !member.placement.packed_journal && self.groups.of(set).is_some_and(|it| it.has_packed_journal()) {
             Obstacle::OldJournal
-        } else if !knows_all_sets && self.sets.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {
+        } else if !knows_all_sets && self.sets.by_id.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {
             Obstacle::Quarantined
-        } else if let Some(obstacle) = self.table_obstacle(set, member) {
+        } else if let Some(obstacle) = self.tables.obstacle(set, member, self.placement) {
             obstacle
         } else {
             let failure =
@@ -179,32 +175,28 @@ impl ClusterState {
 
     /// Whether shards of the set must leave this worker.
     pub(super) fn evicts(&self, set: &SetRecord, worker: Residence) -> bool {
-        self.obstacle(set, &self.members[&worker.node], worker.device).is_some_and(Obstacle::evicts)
+        self.obstacle(set, &self.members[worker.node], worker.device).is_some_and(Obstacle::evicts)
     }
+}
 
+impl Members {
     pub(super) fn can_migrate(&self, worker: Residence) -> bool {
-        self.members[&worker.node].placement.profile.can_migrate
-    }
-
-    /// Whether the set has resident shards, and all their nodes support live migration.
-    pub(crate) fn is_movable(&self, set: SetId) -> bool {
-        let mut resident = self.resident(set).peekable();
-        resident.peek().is_some() && resident.all(|(_, owner)| self.can_migrate(owner))
+        self[worker.node].placement.profile.can_migrate
     }
 
     /// Counts a failure of `target` to take a shard. With `exclude`, one is enough to look elsewhere.
-    pub(crate) fn note_failure(&mut self, index: u64, target: Residence, set: SetId, reason: &str, exclude: bool) {
+    pub(super) fn note_failure(&mut self, index: u64, target: Residence, set: SetId, reason: &str, exclude: bool) {
         let before = self.forget_failures(target, set);
         let count = if exclude { FAILURES_MAX } else { before + 1 };
-        if let Some(member) = self.members.get_mut(&target.node) {
+        if let Some(member) = self.by_id.get_mut(&target.node) {
             let failure = TargetFailure { device: target.device, set: set.0, count, index, reason: reason.to_owned() };
             member.placement.failures.push(failure);
         }
     }
 
     /// Resets the count of failures, and returns it.
-    pub(crate) fn forget_failures(&mut self, target: Residence, set: SetId) -> u32 {
-        let Some(member) = self.members.get_mut(&target.node) else { return 0 };
+    pub(super) fn forget_failures(&mut self, target: Residence, set: SetId) -> u32 {
+        let Some(member) = self.by_id.get_mut(&target.node) else { return 0 };
         let failures = &mut member.placement.failures;
         let found = failures.iter().position(|failure| (failure.device, failure.set) == (target.device, set.0));
         found.map_or(0, |at| failures.remove(at).count)

@@ -10,8 +10,8 @@
 //!
 //! Time is an argument, in nanoseconds of one monotonic clock; nothing of [`Gathering`] is stored or sent.
 
+use super::{Context, Placement};
 use crate::command::Outcome;
-use crate::state::ClusterState;
 use ringfleet_control::ShardState;
 
 /// Nobody has joined for so long: who is missing does not come soon. Several tries to join fit in.
@@ -33,7 +33,7 @@ struct Joins {
 }
 
 impl Gathering {
-    /// Whether the wait has been long enough; `last_index` is [`ClusterState::gathering`].
+    /// Whether the wait has been long enough; `last_index` is [`ClusterState::gathering`](crate::ClusterState::gathering).
     pub fn is_over(&mut self, now_ns: u64, last_index: Option<u64>) -> bool {
         let Some(last_index) = last_index else {
             self.joins = None;
@@ -47,24 +47,24 @@ impl Gathering {
     }
 }
 
-impl ClusterState {
+impl Placement {
     /// The last join, while pending shards wait for more of them.
-    #[must_use]
-    pub const fn gathering(&self) -> Option<u64> {
+    pub(crate) const fn gathering(&self) -> Option<u64> {
         self.gathering
     }
 
     /// A node has joined: from now on pending shards wait, or no longer.
-    pub(crate) fn gather(&mut self, index: u64) {
-        let is_missing = self.members().any(|member| !member.is_alive());
-        let is_pending = || self.shards().any(|(_, record)| record.state == ShardState::Pending);
-        self.gathering = (is_missing && is_pending()).then_some(index);
+    pub(crate) fn gather(&mut self, cx: &mut Context<'_>) {
+        let is_missing = self.members.all().any(|member| !member.is_alive());
+        let is_pending = || self.shards.all().any(|(_, record)| record.state == ShardState::Pending);
+        self.gathering = (is_missing && is_pending()).then_some(cx.index);
+        self.place_pending(cx);
     }
 
     /// Who is missing is waited for no longer.
-    pub(crate) fn end_gathering(&mut self, index: u64) -> Outcome {
+    pub(crate) fn end_gathering(&mut self, cx: &mut Context<'_>) -> Outcome {
         self.gathering = None;
-        self.place_pending(index);
+        self.place_pending(cx);
         Outcome::Done
     }
 }

@@ -2,13 +2,9 @@
 //!
 //! The log counts a node's losses, and the leader times their consequences. A hold yields whenever shards have no other place.
 
-use super::PlacementCommand;
 use super::balancer::{SECOND_NS, Timers};
-use super::eligibility::Obstacle;
-use crate::membership::{Member, MemberState};
+use super::{Member, MemberState, Members, Obstacle, PlacementCommand, Planning, SetRecord};
 use crate::rules::Rules;
-use crate::sets::SetRecord;
-use crate::state::ClusterState;
 
 /// The hold after the second loss. It doubles with each further one.
 const HOLD_FIRST_NS: u64 = 30 * SECOND_NS;
@@ -19,7 +15,7 @@ const FORGET_NS: u64 = 600 * SECOND_NS;
 record! {
     /// How often a node's lease has expired since it last ran for long, or stopped in order.
     #[derive(Copy, PartialOrd, Ord)]
-    pub(crate) struct Losses {
+    pub(super) struct Losses {
         count: u32,
         is_held: bool,
     }
@@ -27,7 +23,7 @@ record! {
 
 impl Member {
     /// The losses that its next incarnation starts with.
-    pub(crate) fn losses_after_restart(&self, rules: Rules) -> Option<Losses> {
+    pub(super) fn losses_after_restart(&self, rules: Rules) -> Option<Losses> {
         let count = self.placement.losses.map_or(1, |losses| losses.count.saturating_add(1));
         (rules >= Rules::V3 && self.state == MemberState::Lost).then_some(Losses { count, is_held: count >= 2 })
     }
@@ -44,29 +40,28 @@ impl super::NodePlacement {
     }
 }
 
-impl ClusterState {
+impl Planning<'_> {
     /// The hold on a node, if a node without one could take the set instead.
     pub(super) fn hold(&self, set: &SetRecord, member: &Member) -> Option<Obstacle<'static>> {
         let losses = member.held_after()?;
         let is_open =
             |other: &Member| other.devices.iter().any(|device| self.obstacle(set, other, device.index).is_none());
-        self.alive().any(|other| other.held_after().is_none() && is_open(other)).then_some(Obstacle::Held { losses })
+        self.members
+            .alive()
+            .any(|other| other.held_after().is_none() && is_open(other))
+            .then_some(Obstacle::Held { losses })
     }
 
-    /// Ends the holds that keep these sets from a device, because the other nodes have no room. Returns whether there were any.
-    pub(super) fn end_holds_for(&mut self, sets: &[u16]) -> bool {
+    /// The nodes whose holds keep these sets from a device.
+    pub(super) fn held_from(&self, sets: &[u16]) -> Vec<u32> {
         let is_kept_from = |member: &Member, set: &u16| {
             let mut obstacles =
-                member.devices.iter().map(|device| self.obstacle(&self.sets[set], member, device.index));
+                member.devices.iter().map(|device| self.obstacle(&self.sets[*set], member, device.index));
             obstacles.any(|obstacle| matches!(obstacle, Some(Obstacle::Held { .. })))
         };
-        let held = self.alive().filter(|member| member.held_after().is_some());
+        let held = self.members.alive().filter(|member| member.held_after().is_some());
         let needed = held.filter(|member| sets.iter().any(|set| is_kept_from(member, set)));
-        let nodes: Vec<u32> = needed.map(|member| member.node).collect();
-        for &node in &nodes {
-            self.members.entry(node).and_modify(|member| member.placement.end_hold());
-        }
-        !nodes.is_empty()
+        needed.map(|member| member.node).collect()
     }
 }
 
@@ -75,8 +70,8 @@ impl ClusterState {
 pub(super) struct HoldTimers(Timers<(u64, Losses)>);
 
 impl HoldTimers {
-    pub(super) fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
-        let lost = state.alive().filter_map(|member| Some((member.incarnation, member.placement.losses?)));
+    pub(super) fn next(&mut self, members: &Members, now_ns: u64) -> Option<PlacementCommand> {
+        let lost = members.alive().filter_map(|member| Some((member.incarnation, member.placement.losses?)));
         self.0.ages(now_ns, lost).find_map(|((incarnation, losses), age_ns)| {
             if losses.is_held {
                 let hold_ns = HOLD_FIRST_NS << losses.count.saturating_sub(2).min(DOUBLINGS_MAX);

@@ -1,16 +1,11 @@
 //! Memory and shards of every device that is up. A moving shard takes memory at both ends.
 
-use super::Move;
-use super::eligibility::Obstacle;
-use crate::membership::Member;
+use super::{Member, Move, Obstacle, Planning, Residence, SetRecord};
 use crate::planner;
-use crate::sets::SetRecord;
-use crate::shards::Residence;
-use crate::state::ClusterState;
 use crate::work;
 use ringfleet_abi::KeySpace;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
-use ringfleet_control::{DeviceKind, DeviceReport, FailureView, ShardState};
+use ringfleet_control::{DeviceKind, DeviceReport, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Bytes of its arena that a GPU reserves for one shard; `extended` records count restarts or random draws.
@@ -64,14 +59,14 @@ impl<'a> Device<'a> {
     }
 
     fn shard_bytes(&self, set: &SetRecord) -> u64 {
-        let (spec, profile) = (&set.document.spec, &self.member.placement.profile);
+        let (spec, profile) = (&set.definition, &self.member.placement.profile);
         let state_bytes = self.member.actor_type(&spec.actor_type).map_or(0, |report| report.state_bytes);
         let keys = KeySpace::from(spec.keys);
         match self.report.kind {
             DeviceKind::Cpu => keys.keys_per_shard(spec.shards).saturating_mul(state_bytes.into()),
             DeviceKind::Gpu => {
-                let extended = FailureView::of(spec).mode().budget().is_counted()
-                    || profile.random_types.contains(&spec.actor_type);
+                let extended =
+                    spec.failures().mode().budget().is_counted() || profile.random_types.contains(&spec.actor_type);
                 gpu_shard_bytes(keys, spec.shards, state_bytes, extended, profile.actors_per_shard)
             }
         }
@@ -99,8 +94,8 @@ impl<'a> Device<'a> {
 }
 
 /// The devices of a state. Planning updates it, so that each set sees the plans for those before it.
-pub(crate) struct Inventory<'a> {
-    pub(super) state: &'a ClusterState,
+pub(super) struct Inventory<'a> {
+    pub(super) planning: Planning<'a>,
     /// By node and index.
     pub(super) devices: BTreeMap<(u32, u16), Device<'a>>,
     /// Where each resident shard will be, by packed id.
@@ -108,29 +103,30 @@ pub(crate) struct Inventory<'a> {
 }
 
 impl<'a> Inventory<'a> {
-    pub(crate) fn of(state: &'a ClusterState) -> Self {
-        let mut inventory = Self { state, devices: BTreeMap::new(), homes: BTreeMap::new() };
-        for member in state.alive() {
-            let table_bytes = state.table_bytes(member);
+    pub(super) fn of(planning: Planning<'a>) -> Self {
+        let mut inventory = Self { planning, devices: BTreeMap::new(), homes: BTreeMap::new() };
+        for member in planning.members.alive() {
+            let table_bytes = planning.tables.bytes_on(member, planning.sets);
             let devices = member.devices.iter().zip(planner::islands(&member.devices));
             for (report, island) in devices.filter(|(report, _)| member.is_up(report.index)) {
                 let device = Device { used_bytes: table_bytes, ..Device::empty(member, report, island) };
                 inventory.devices.insert((member.node, report.index), device);
             }
         }
-        for (shard, record) in state.shards() {
+        for (shard, record) in planning.shards.all() {
             let Some(owner) = record.owner else { continue };
-            inventory.reserve(&state.sets[&shard.set.0], owner);
+            inventory.reserve(&planning.sets[shard.set.0], owner);
             if record.state == ShardState::Resident {
                 inventory.set_home(shard.pack(), owner);
             }
         }
-        for migration in state.migrations.active.values() {
+        for migration in planning.migrations.active() {
             let plan = &migration.plan;
-            let Some(set) = state.sets.get(&plan.shard_id().set.0) else { continue };
+            let Some(set) = planning.sets.get(plan.shard_id().set.0) else { continue };
             inventory.reserve(set, migration.spare_end());
             // Within the record that loses an end, the migration is not aborted yet.
-            if !migration.is_decided() && state.is_at_source(plan) && inventory.device(plan.target).is_some() {
+            if !migration.is_decided() && planning.shards.is_at_source(plan) && inventory.device(plan.target).is_some()
+            {
                 inventory.set_home(plan.shard, plan.target);
             }
         }
@@ -174,8 +170,8 @@ impl<'a> Inventory<'a> {
     /// What keeps one more shard of the set from a worker; `live`: by migration.
     pub(super) fn obstacle(&self, set: &SetRecord, worker: Residence, live: bool) -> Option<Obstacle<'a>> {
         let Some(device) = self.device(worker) else { return Some(Obstacle::Down) };
-        self.state.obstacle(set, device.member, worker.device).or_else(|| {
-            if live && !self.state.can_migrate(worker) {
+        self.planning.obstacle(set, device.member, worker.device).or_else(|| {
+            if live && !self.planning.members.can_migrate(worker) {
                 Some(Obstacle::CannotMigrate)
             } else if device.room(set) == 0 {
                 Some(Obstacle::NoMemory { needed: device.shard_bytes(set), free: device.free_bytes() })
@@ -186,17 +182,18 @@ impl<'a> Inventory<'a> {
     }
 
     /// Whether the move can start now. If so, its room is reserved.
-    pub(crate) fn admit(&mut self, plan: &Move) -> bool {
-        let state = self.state;
-        if !state.is_at_source(plan)
-            || state.is_recovering(plan.shard_id().set.0)
-            || state.migration_of(plan.shard_id()).is_some()
+    pub(super) fn admit(&mut self, plan: &Move) -> bool {
+        let planning = self.planning;
+        if !planning.shards.is_at_source(plan)
+            || planning.is_recovering(plan.shard_id().set.0)
+            || planning.migrations.of_shard(plan.shard_id()).is_some()
         {
             return false;
         }
-        let (set, source) = (&state.sets[&plan.shard_id().set.0], state.source_of(plan));
-        let possible =
-            source != plan.target && state.can_migrate(source) && self.obstacle(set, plan.target, true).is_none();
+        let (set, source) = (&planning.sets[plan.shard_id().set.0], planning.shards.source_of(plan));
+        let possible = source != plan.target
+            && planning.members.can_migrate(source)
+            && self.obstacle(set, plan.target, true).is_none();
         if possible {
             self.reserve(set, plan.target);
         }

@@ -3,14 +3,12 @@
 //! Devices are sorted into tiers: GPUs before CPUs, and under `pack` one node after the other. A tier gets only the shards that the tiers
 //! before it have no room for. Within a tier [`planner`] balances shards over workers.
 
-use super::inventory::Device;
-use super::{Inventory, Move};
-use crate::planner::{self, Slot};
-use crate::sets::SetRecord;
-use crate::shards::Residence;
-use crate::state::ClusterState;
+use super::inventory::{Device, Inventory};
+use super::{Context, Move, Placement, Residence, SetRecord};
+use crate::planner;
+use crate::planner::Slot;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_control::{DeviceKind, MoveCause, SetState, ShardState, Strategy};
+use ringfleet_control::{DeviceKind, MoveCause, ShardState, Strategy};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -60,7 +58,7 @@ impl Inventory<'_> {
     /// Counts the shards that need not leave their workers.
     pub(super) fn staying(&self, set: &SetRecord) -> Counts {
         let mut counts = count(self.homes_of(set).map(|(_, home)| home));
-        counts.retain(|&worker, _| !self.state.evicts(set, worker));
+        counts.retain(|&worker, _| !self.planning.evicts(set, worker));
         counts
     }
 
@@ -68,7 +66,7 @@ impl Inventory<'_> {
     fn slots(&self, set: &SetRecord, device: &Device<'_>, staying: &Counts, wanted: usize, mode: Mode) -> Vec<Slot> {
         let own = staying.range(device.worker(0)..=device.worker(u16::MAX));
         let own_total: u32 = own.clone().map(|(_, count)| count).sum();
-        let closed = self.state.obstacle(set, device.member, device.report.index).is_some()
+        let closed = self.planning.obstacle(set, device.member, device.report.index).is_some()
             || (mode == Mode::Unblock && device.room(set) == 0)
             || (mode != Mode::Start && !device.member.placement.profile.can_migrate);
         let room = device.room(set).saturating_add(if mode.moves_any() { own_total } else { 0 });
@@ -91,7 +89,7 @@ impl Inventory<'_> {
         if wanted == 0 {
             return Vec::new();
         }
-        let pack = pack || set.placement.policy.strategy == Strategy::Pack;
+        let pack = pack || set.definition.strategy == Strategy::Pack;
         let staying = self.staying(set);
         let mut tiers: BTreeMap<(bool, u32), Vec<Slot>> = BTreeMap::new();
         for device in self.devices.values() {
@@ -107,7 +105,7 @@ impl Inventory<'_> {
         let none = Counts::new();
         let (fixed, movable) = if mode.moves_any() { (&none, &staying) } else { (&staying, &none) };
         let coming =
-            self.state.shards_of(SetId(set.set)).filter(|(_, shard)| shard.state == ShardState::Releasing).count();
+            self.planning.shards.of(SetId(set.set)).filter(|(_, shard)| shard.state == ShardState::Releasing).count();
         let fill = |slots: &[Slot], fixed: &Counts, wanted| {
             planner::arrange(slots, fixed, movable, set.bound(), wanted, coming)
         };
@@ -142,7 +140,8 @@ impl Inventory<'_> {
     fn follow(&mut self, set: &SetRecord, shards: &[u32], live: bool) -> BTreeMap<u32, Residence> {
         let mut followed = BTreeMap::new();
         for &shard in shards {
-            let Some(&home) = self.state.partner(set, shard).and_then(|partner| self.homes.get(&partner)) else {
+            let Some(&home) = self.planning.sets.partner(set, shard).and_then(|partner| self.homes.get(&partner))
+            else {
                 continue;
             };
             if self.homes.get(&shard) != Some(&home) && self.obstacle(set, home, live).is_none() {
@@ -187,7 +186,7 @@ impl Inventory<'_> {
             self.use_emptier_workers(set, &mut quota);
         }
         // Shards on their way to a worker have the first claim on it.
-        homes.sort_by_cached_key(|&(shard, _)| self.state.migration_of(ShardId::unpack(shard)).is_none());
+        homes.sort_by_cached_key(|&(shard, _)| self.planning.migrations.of_shard(ShardId::unpack(shard)).is_none());
         homes.retain(|(_, home)| match quota.get_mut(home) {
             Some(left @ 1..) => {
                 *left -= 1;
@@ -212,7 +211,7 @@ impl Inventory<'_> {
         let targets = quota.into_iter().flat_map(|(worker, left)| std::iter::repeat_n(worker, left as usize));
         let mut moved = BTreeMap::new();
         for ((shard, home), target) in pairs.into_iter().chain(homes.into_iter().zip(targets)) {
-            if self.state.can_migrate(home) && self.obstacle(set, target, true).is_none() {
+            if self.planning.members.can_migrate(home) && self.obstacle(set, target, true).is_none() {
                 self.assign(set, shard, target);
                 moved.insert(shard, target);
             }
@@ -222,7 +221,7 @@ impl Inventory<'_> {
 
     /// Balances across sets: a shard that is its set's only one on a worker goes to an unused worker with fewer shards of other sets.
     fn use_emptier_workers(&self, set: &SetRecord, quota: &mut Counts) {
-        if set.placement.policy.strategy == Strategy::Pack {
+        if set.definition.strategy == Strategy::Pack {
             return;
         }
         let staying = self.staying(set);
@@ -245,23 +244,23 @@ impl Inventory<'_> {
 
     /// Plans the moves that the set needs, and a rebalance if there is a cause for one. `pack` keeps drains and automatic moves from spreading it.
     pub(super) fn plan(&mut self, set: &SetRecord, rebalance: Option<MoveCause>, pack: bool) -> Plan {
-        let state = self.state;
+        let planning = self.planning;
         let mut plan = Plan::default();
-        if state.is_recovering(set.set) {
-            plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| state.evicts(set, home)).collect();
+        if planning.is_recovering(set.set) {
+            plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| planning.evicts(set, home)).collect();
             return plan;
         }
         let mut add = |moved: BTreeMap<u32, Residence>, cause| {
-            let planned = |(shard, target)| Move { shard, epoch: state.shards[&shard].epoch, target, cause };
+            let planned = |(shard, target)| Move { shard, epoch: planning.shards.by_id[&shard].epoch, target, cause };
             plan.moves.extend(moved.into_iter().map(planned));
         };
         let movable = |inventory: &Self, only_evicted: bool| -> Vec<u32> {
-            let may_go = |home| state.can_migrate(home) && (!only_evicted || state.evicts(set, home));
+            let may_go = |home| planning.members.can_migrate(home) && (!only_evicted || planning.evicts(set, home));
             inventory.homes_of(set).filter(|&(_, home)| may_go(home)).map(|(shard, _)| shard).collect()
         };
         let over_limit = self.staying(set).len() > set.bound() as usize;
         let rebalance = rebalance.or(over_limit.then_some(MoveCause::Scale));
-        if state.colocated_with(set).is_some() {
+        if planning.sets.colocated_with(set).is_some() {
             if rebalance.is_some() || set.rebalances() {
                 add(self.follow(set, &movable(self, false), true), MoveCause::Colocation);
             }
@@ -270,51 +269,32 @@ impl Inventory<'_> {
         }
         add(self.place(set, movable(self, true), Mode::Evacuate, pack), MoveCause::Drain);
         // Under a worker limit, shards that could stay may have to make way.
-        let is_quiet = self.homes_of(set).all(|(shard, home)| state.shards[&shard].owner == Some(home))
-            && state.migrations_of_set(set.set) == 0;
-        if (over_limit && is_quiet) || (set.document.spec.workers.is_some() && !movable(self, true).is_empty()) {
+        let is_quiet = self.homes_of(set).all(|(shard, home)| planning.shards.by_id[&shard].owner == Some(home))
+            && planning.migrations.count_of_set(set.set) == 0;
+        if (over_limit && is_quiet) || (set.definition.workers.is_some() && !movable(self, true).is_empty()) {
             add(self.rebalance(set, Mode::Unblock, false), MoveCause::Scale);
         }
-        plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| state.evicts(set, home)).collect();
+        plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| planning.evicts(set, home)).collect();
         plan
     }
 }
 
-impl ClusterState {
-    /// The active sets, each after the one that it is co-located with.
-    pub(super) fn sets_in_planning_order(&self) -> Vec<&SetRecord> {
-        let mut sets: Vec<_> = self.sets().filter(|set| set.state == SetState::Active).collect();
-        sets.sort_by_key(|set| set.placement.policy.colocate_with.is_some());
-        sets
-    }
-
-    pub(super) fn colocated_with(&self, set: &SetRecord) -> Option<&SetRecord> {
-        self.set_named(set.placement.policy.colocate_with.as_ref()?).filter(|other| other.state == SetState::Active)
-    }
-
-    /// The shard that `shard` follows. Shards are ranges of keys or of their hashes, so it is the one at the same fraction.
-    pub(super) fn partner(&self, set: &SetRecord, shard: u32) -> Option<u32> {
-        let other = self.colocated_with(set)?;
-        let index = u32::from(ShardId::unpack(shard).index.0) * u32::from(other.document.spec.shards)
-            / u32::from(set.document.spec.shards);
-        Some(ShardId::new(SetId(other.set), ShardIndex(index as u16)).pack())
-    }
-
+impl Placement {
     /// Gives every pending shard a worker, where there is one.
-    pub(crate) fn place_by_policy(&mut self, index: u64) {
+    pub(super) fn place_by_policy(&mut self, cx: &mut Context<'_>) {
         let mut pending: BTreeMap<u16, Vec<u32>> = BTreeMap::new();
-        for (shard, _) in self.shards().filter(|(_, record)| record.state == ShardState::Pending) {
+        for (shard, _) in self.shards.all().filter(|(_, record)| record.state == ShardState::Pending) {
             pending.entry(shard.set.0).or_default().push(shard.pack());
         }
         if pending.is_empty() {
             return;
         }
         for &set in pending.keys() {
-            self.take_over(index, set);
+            self.take_over(set, cx);
         }
-        let mut inventory = Inventory::of(self);
+        let mut inventory = Inventory::of(cx.planning(self));
         let (mut placed, mut without_room) = (Vec::new(), Vec::new());
-        for set in self.sets_in_planning_order() {
+        for set in self.sets.in_planning_order() {
             if let Some(shards) = pending.remove(&set.set) {
                 let wanted = placed.len() + shards.len();
                 placed.extend(inventory.place(set, shards, Mode::Start, false));
@@ -322,10 +302,15 @@ impl ClusterState {
             }
         }
         for (shard, owner) in placed {
-            self.settle(index, ShardId::unpack(shard), owner);
+            self.shards.settle(cx.index, ShardId::unpack(shard), owner, cx.changes);
         }
-        if self.end_holds_for(&without_room) {
-            self.place_by_policy(index);
+        // A hold yields when the other nodes have no room.
+        let held = cx.planning(self).held_from(&without_room);
+        for &node in &held {
+            self.members.by_id.entry(node).and_modify(|member| member.placement.end_hold());
+        }
+        if !held.is_empty() {
+            self.place_by_policy(cx);
         }
     }
 }

@@ -3,11 +3,9 @@
 //! Placement weighs every worker. A record may place shards of hundreds of sets on thousands of workers, and everybody waits for it (C10): so
 //! this is made once for a record, follows what the record settles, and tells each set only of workers that it has or could open next.
 
-use crate::membership::Member;
-use crate::planner::{self, Slot};
-use crate::sets::{SetRecord, allows};
-use crate::shards::Residence;
-use crate::state::ClusterState;
+use super::{Member, Placement, Residence, SetRecord};
+use crate::planner;
+use crate::planner::Slot;
 use crate::work;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::{KeySpace, SetId};
@@ -36,7 +34,7 @@ struct Own {
 }
 
 /// What the workers own, as it is now or as it is when what is being released has left.
-pub(crate) struct Loads {
+pub(super) struct Loads {
     released: bool,
     /// By incarnation and index.
     devices: BTreeMap<(u64, u16), Device>,
@@ -46,9 +44,9 @@ pub(crate) struct Loads {
 
 impl Loads {
     /// The loads as they are now, or `released`: as they are when those shards that are being released have left.
-    pub(crate) fn of(state: &ClusterState, released: bool) -> Self {
+    pub(super) fn of(placement: &Placement, released: bool) -> Self {
         let mut devices = BTreeMap::new();
-        for member in state.alive() {
+        for member in placement.members.alive() {
             let islands = planner::islands(&member.devices);
             for (device, island) in member.devices.iter().zip(islands).filter(|(device, _)| member.is_up(device.index))
             {
@@ -59,9 +57,9 @@ impl Loads {
                 devices.insert((member.incarnation, device.index), load);
             }
         }
-        let shard_bytes = state.sets().map(|record| (record.set, shard_bytes(state, record))).collect();
+        let shard_bytes = placement.sets.all().map(|record| (record.set, shard_bytes(placement, record))).collect();
         let mut loads = Self { released, devices, shard_bytes };
-        for (shard, record) in state.shards() {
+        for (shard, record) in placement.shards.all() {
             if let Some(owner) = record.owner.filter(|_| loads.counts(record.state)) {
                 loads.settle(shard.set, owner);
             }
@@ -74,7 +72,7 @@ impl Loads {
     }
 
     /// A worker owns one shard more.
-    pub(crate) fn settle(&mut self, set: SetId, owner: Residence) {
+    pub(super) fn settle(&mut self, set: SetId, owner: Residence) {
         let Some(device) = self.devices.get_mut(&(owner.incarnation, owner.device)) else { return };
         device.taken_bytes = device.taken_bytes.saturating_add(self.shard_bytes[&set.0]);
         device.shards += 1;
@@ -86,19 +84,19 @@ impl Loads {
 
     /// The workers that may own shards of the set: those that have some, and of the others of each device as many as could be opened if
     /// `opened` are in all, in the order in which they would be. So it takes no longer where there are more workers.
-    pub(crate) fn slots(&self, state: &ClusterState, record: &SetRecord, opened: usize) -> Vec<Slot> {
+    pub(super) fn slots(&self, placement: &Placement, record: &SetRecord, opened: usize) -> Vec<Slot> {
         let mut own: BTreeMap<(u64, u16), BTreeMap<u16, Own>> = BTreeMap::new();
-        for (_, shard) in state.shards_of(SetId(record.set)).filter(|(_, shard)| self.counts(shard.state)) {
+        for (_, shard) in placement.shards.of(SetId(record.set)).filter(|(_, shard)| self.counts(shard.state)) {
             let Some(owner) = shard.owner else { continue };
             let of_device = own.entry((owner.incarnation, owner.device)).or_default();
             let own = of_device.entry(owner.worker).or_default();
             *(if shard.state == ShardState::Releasing { &mut own.releasing } else { &mut own.resident }) += 1;
         }
         // C9: ids grow, so a set that a device can know stays one, and its place is free only when an older one is gone.
-        let older = state.sets.range(..record.set).count();
+        let older = placement.sets.by_id.range(..record.set).count();
         let is_known = |device: &&DeviceReport| device.kind == DeviceKind::Cpu || older < GPU_SETS_MAX as usize;
         let mut slots = Vec::new();
-        for member in state.alive().filter(|member| may_have(record, member)) {
+        for member in placement.members.alive().filter(|member| may_have(record, member)) {
             for device in member.devices.iter().filter(is_known) {
                 let place = (member.incarnation, device.index);
                 let Some(load) = self.devices.get(&place) else { continue };
@@ -149,15 +147,15 @@ impl Loads {
 
 /// Whether a set may live on the node, and the node carries what it is bound to.
 fn may_have(record: &SetRecord, member: &Member) -> bool {
-    let spec = &record.document.spec;
+    let spec = &record.definition;
     let bound = |report: &TypeReport| report.code_hash == record.code_hash && report.layout_hash == record.layout_hash;
-    allows(&spec.placement, member) && member.actor_type(&spec.actor_type).is_some_and(bound)
+    record.allows(member) && member.actor_type(&spec.actor_type).is_some_and(bound)
 }
 
 /// The least bytes that a shard of the set takes; 0: not known. What a record takes beside the state is not counted.
-fn shard_bytes(state: &ClusterState, record: &SetRecord) -> u64 {
-    let spec = &record.document.spec;
-    let mut types = state.alive().filter_map(|member| member.actor_type(&spec.actor_type));
+fn shard_bytes(placement: &Placement, record: &SetRecord) -> u64 {
+    let spec = &record.definition;
+    let mut types = placement.members.alive().filter_map(|member| member.actor_type(&spec.actor_type));
     let bound = types.find(|report| report.layout_hash == record.layout_hash);
     let state_bytes = bound.map_or(0, |report| u64::from(report.state_bytes));
     KeySpace::from(spec.keys).keys_per_shard(spec.shards).saturating_mul(state_bytes)

@@ -10,19 +10,24 @@
 //! An incarnation is the index of the record that admitted it: unique, growing, never given again, and comparable with
 //! the placement index (`NodeView::fence`).
 
+use super::{Context, DeviceState, NodePlacement, Placement, Residence};
 use crate::changes::Part;
-use crate::command::Outcome;
-use crate::devices::DeviceState;
+use crate::command::{CommandBody, Outcome};
+use crate::groups;
 use crate::limits::GONE_KEPT;
-use crate::placement::NodePlacement;
-use crate::state::ClusterState;
+use crate::names::list;
+use crate::rules::Rules;
+use crate::tables::NodeTables;
 use crate::validate;
+use ringfleet_abi::Incarnation;
+use ringfleet_abi::limits::SHARDS_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Incarnation, NodeId};
 use ringfleet_control::durability::StoreReport;
-use ringfleet_control::limits::{MEMBERS_MAX, MEMBERS_VIEW_BYTES_MAX};
+use ringfleet_control::limits::{MEMBERS_MAX, MEMBERS_VIEW_BYTES_MAX, SHARDS_TOTAL_MAX};
 use ringfleet_control::tables::TypeTables;
 use ringfleet_control::{DeviceReport, MemberView, Refusal, RefusalCode, TypeReport};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Index;
 
 record! {
     /// What a member is doing.
@@ -92,58 +97,170 @@ impl Member {
     pub fn actor_type(&self, name: &str) -> Option<&TypeReport> {
         self.types.iter().find(|report| report.name == name)
     }
+
+    pub(crate) fn store(&self) -> Option<&StoreReport> {
+        self.placement.profile.store.as_ref()
+    }
+
+    pub(crate) fn has_store(&self, store: &StoreReport) -> bool {
+        self.store().is_some_and(|own| own.id == store.id) || self.placement.opened_stores.contains(&store.id)
+    }
+
+    /// Key texts came with data protocol 5 and store format 2, which is what the node has announced in its join.
+    pub(super) fn keeps_key_texts(&self) -> bool {
+        self.placement.packed_journal
+    }
 }
 
-/// What a joining node can do that an earlier release cannot.
-#[derive(Clone, Copy)]
-pub(crate) struct Supports<'a> {
-    pub(crate) large_clusters: bool,
-    pub(crate) packed_journal: bool,
+/// A join as the rules in effect read it.
+pub(crate) struct Join<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) boot: u128,
+    pub(crate) data_addr: &'a str,
+    pub(crate) http_addr: &'a str,
+    pub(crate) devices: &'a [DeviceReport],
+    /// Wide types included.
+    pub(crate) types: Vec<TypeReport>,
+    pub(crate) store: Option<&'a StoreReport>,
     pub(crate) tables: &'a [TypeTables],
-    pub(crate) wide_types: &'a [TypeReport],
+    pub(crate) large_clusters: bool,
+    /// Whether it joins under [`Rules::V3`] with data protocol 5.
+    pub(crate) is_current: bool,
 }
 
-impl ClusterState {
-    #[allow(clippy::too_many_arguments, reason = "one argument per field of the command")]
-    pub(crate) fn join(
-        &mut self,
-        index: u64,
-        name: &str,
-        boot: u128,
-        data_addr: &str,
-        http_addr: &str,
-        devices: &[DeviceReport],
-        types: &[TypeReport],
-        store: Option<&StoreReport>,
-        Supports { large_clusters, packed_journal, tables, wide_types }: Supports<'_>,
-    ) -> Result<Outcome, Refusal> {
-        let is_current = packed_journal && self.rules >= crate::rules::Rules::V3;
-        let mut types = [types, if is_current { wide_types } else { &[] }].concat();
+impl<'a> Join<'a> {
+    /// `None` if the command is no join.
+    pub(crate) fn of(body: &'a CommandBody, rules: Rules) -> Option<Self> {
+        let CommandBody::Join {
+            name,
+            boot,
+            data_addr,
+            http_addr,
+            devices,
+            types,
+            store,
+            large_clusters,
+            packed_journal,
+            tables,
+            wide_types,
+        } = body
+        else {
+            return None;
+        };
+        let is_current = *packed_journal && rules >= Rules::V3;
+        let mut types = types.clone();
         if is_current && !wide_types.is_empty() {
+            types.extend_from_slice(wide_types);
             types.sort_by(|one, other| one.name.cmp(&other.name));
         }
-        let types = &types[..];
-        validate::node_report(name, data_addr, http_addr, devices, types, is_current)?;
-        store.map_or(Ok(()), validate::store)?;
-        let tables = if self.rules >= crate::rules::Rules::V3 { tables } else { &[] };
-        validate::tables(tables)?;
-        let known = self.members.values().find(|member| member.name == name);
-        if let Some(member) = known.filter(|member| member.is_alive()) {
-            if member.boot == boot {
-                return Ok(Outcome::Joined { node: member.node, incarnation: member.incarnation });
+        let (boot, store, large_clusters) = (*boot, store.as_ref(), *large_clusters);
+        let tables = if rules >= Rules::V3 { &tables[..] } else { &[] };
+        Some(Self { name, boot, data_addr, http_addr, devices, types, store, tables, large_clusters, is_current })
+    }
+}
+
+/// The nodes that are alive or remembered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Members {
+    pub(super) by_id: BTreeMap<u32, Member>,
+    /// No id is given twice.
+    pub(super) last_id: u32,
+}
+
+impl Index<u32> for Members {
+    type Output = Member;
+
+    fn index(&self, node: u32) -> &Member {
+        &self.by_id[&node]
+    }
+}
+
+impl Members {
+    /// By id.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Member> {
+        self.by_id.values()
+    }
+
+    /// Those whose lease lives, as far as the log knows, by id.
+    pub(crate) fn alive(&self) -> impl Iterator<Item = &Member> {
+        self.all().filter(|member| member.is_alive())
+    }
+
+    pub(crate) fn get(&self, node: u32) -> Option<&Member> {
+        self.by_id.get(&node)
+    }
+
+    /// `None` means that the incarnation is fenced (C2).
+    pub(crate) fn live(&self, incarnation: Incarnation) -> Option<&Member> {
+        self.alive().find(|member| member.incarnation == incarnation.0)
+    }
+
+    pub(super) fn live_mut(&mut self, incarnation: u64) -> Option<&mut Member> {
+        self.by_id.values_mut().find(|member| member.is_alive() && member.incarnation == incarnation)
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<&Member> {
+        self.all().find(|member| member.name == name)
+    }
+
+    /// The node of this name, if it has the device.
+    pub(super) fn find(&self, name: &str, device: Option<u16>) -> Result<&Member, Refusal> {
+        validate::name("node name", name)?;
+        let Some(member) = self.named(name) else {
+            let known = list(self.alive().map(|member| member.name.as_str()).collect());
+            return Err(Refusal::new(
+                RefusalCode::UnknownNode,
+                format!("there is no node `{name}`; live nodes: {known}"),
+            ));
+        };
+        match device.filter(|&device| usize::from(device) >= member.devices.len()) {
+            Some(device) => {
+                let message = format!("node `{name}` has no device {device}; see `ringfleet get devices`");
+                Err(Refusal::new(RefusalCode::BadRequest, message))
             }
-            let message =
-                format!("a node `{name}` is alive at {}; stop it, or wait until its lease has ended", member.data_addr);
-            return Err(Refusal::new(RefusalCode::NameInUse, message));
+            None => Ok(member),
         }
-        if !large_clusters && self.is_large() {
-            let message = format!("the cluster has more shards than node `{name}` supports; upgrade it");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
-        }
-        self.check_wide_join(name, is_current)?;
-        self.check_enforcing_join(name, is_current)?;
-        self.check_tenant_join(name, is_current)?;
-        self.check_build(name, types)?;
+    }
+
+    /// The random numbers of the live nodes' starts, which differ between clusters.
+    pub(crate) fn boots(&self) -> impl Iterator<Item = u8> {
+        self.alive().flat_map(|member| member.boot.to_le_bytes())
+    }
+
+    /// The live nodes that have not announced data protocol 5, which they do with the flag `packed_journal` of their join.
+    fn outdated(&self) -> Option<String> {
+        let old = self.alive().filter(|member| !member.placement.packed_journal);
+        let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
+        (!old.is_empty()).then(|| list(old))
+    }
+
+    /// Refuses `feature` unless every live node has data protocol 5.
+    pub(crate) fn check_current(&self, feature: &str) -> Result<(), Refusal> {
+        let Some(old) = self.outdated() else { return Ok(()) };
+        let message = format!(
+            "{feature} needs every node at data protocol 5, and started after the coordinators were upgraded; waiting for {old}"
+        );
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+    }
+
+    /// Refuses unless every live node enforces borders and limits.
+    pub(crate) fn check_enforced(&self) -> Result<(), Refusal> {
+        let Some(old) = self.outdated() else { return Ok(()) };
+        let message = format!(
+            "every node must be upgraded, and started after the coordinators were, to enforce this; waiting for {old}"
+        );
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+    }
+
+    pub(super) fn is_lost_since(&self, end: Residence, index: u64) -> bool {
+        let member = self.live(Incarnation(end.incarnation));
+        let device = member.and_then(|member| member.device_states.get(usize::from(end.device)));
+        !device.is_some_and(|device| device.up && device.since_index < index)
+    }
+
+    /// Returns the id and the incarnation of the new member.
+    fn admit(&mut self, index: u64, join: &Join<'_>, rules: Rules) -> Result<(u32, u64), Refusal> {
+        let Join { name, boot, data_addr, http_addr, devices, store, .. } = *join;
         // Also for a node that has been here before: whoever is gone does not count.
         if self.alive().count() >= MEMBERS_MAX {
             let message = format!("the cluster has reached its limit of {MEMBERS_MAX} nodes");
@@ -157,23 +274,19 @@ impl ClusterState {
             );
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
-        let node = match known {
-            Some(member) => member.node,
-            None => {
-                self.last_node += 1;
-                self.last_node
-            }
-        };
+        let known = self.named(name);
+        let node = known.map_or(self.last_id + 1, |member| member.node);
         let incarnation = match known {
             Some(member) if is_on(Mutant::IncarnationReused) => member.incarnation,
             _ => index,
         };
         let mut placement = known.map(|member| member.placement.after_restart()).unwrap_or_default();
-        placement.losses = known.and_then(|member| member.losses_after_restart(self.rules));
+        placement.losses = known.and_then(|member| member.losses_after_restart(rules));
         placement.profile.store = store.cloned();
-        placement.profile.large_clusters = large_clusters;
-        placement.packed_journal = is_current;
-        self.members.insert(
+        placement.profile.large_clusters = join.large_clusters;
+        placement.packed_journal = join.is_current;
+        self.last_id = self.last_id.max(node);
+        self.by_id.insert(
             node,
             Member {
                 node,
@@ -187,82 +300,99 @@ impl ClusterState {
                 quarantine_ms: None,
                 devices: devices.to_vec(),
                 device_states: vec![DeviceState::joined(index); devices.len()],
-                types: types.to_vec(),
+                types: join.types.clone(),
                 placement,
             },
         );
-        self.declare_tables(types, tables);
-        self.note(index, Part::Member(node));
-        self.gather(index);
-        self.place_pending(index);
-        Ok(Outcome::Joined { node, incarnation })
-    }
-
-    pub(crate) fn members_lost(&mut self, index: u64, incarnations: &[u64]) -> Outcome {
-        self.members_gone(index, incarnations, MemberState::Lost)
-    }
-
-    /// Notes that a clock is off, or right again. Nothing to do if the incarnation is gone.
-    pub(crate) fn quarantine(&mut self, index: u64, incarnation: u64, offset_ms: Option<i64>) -> Outcome {
-        if let Some(member) = self.members.values_mut().find(|m| m.incarnation == incarnation && m.is_alive()) {
-            member.quarantine_ms = offset_ms;
-            self.place_pending(index);
-        }
-        Outcome::Done
-    }
-
-    pub(crate) fn leave(&mut self, index: u64, incarnation: u64) -> Outcome {
-        self.members_gone(index, &[incarnation], MemberState::Left)
-    }
-
-    /// Whatever they owned is placed elsewhere, empty, at the next epoch. Nothing to do for those that are gone already.
-    fn members_gone(&mut self, index: u64, incarnations: &[u64], state: MemberState) -> Outcome {
-        let is_going = |member: &&mut Member| member.is_alive() && incarnations.contains(&member.incarnation);
-        let mut nodes = Vec::new();
-        for member in self.members.values_mut().filter(is_going) {
-            member.state = state;
-            member.since_index = index;
-            nodes.push(member.node);
-        }
-        if nodes.is_empty() {
-            return Outcome::Done;
-        }
-        nodes.into_iter().for_each(|node| self.note(index, Part::Member(node)));
-        self.orphan_shards(index, |owner| incarnations.contains(&owner.incarnation));
-        self.place_pending(index);
-        self.forget_gone();
-        Outcome::Done
+        Ok((node, incarnation))
     }
 
     fn forget_gone(&mut self) {
-        let mut gone: Vec<(u64, u32)> =
-            self.members.values().filter(|m| !m.is_alive()).map(|m| (m.since_index, m.node)).collect();
+        let mut gone: Vec<(u64, u32)> = self.all().filter(|m| !m.is_alive()).map(|m| (m.since_index, m.node)).collect();
         gone.sort_unstable();
         let surplus = gone.len().saturating_sub(GONE_KEPT);
         for (_, node) in gone.into_iter().take(surplus) {
-            self.members.remove(&node);
+            self.by_id.remove(&node);
+        }
+    }
+}
+
+impl Placement {
+    /// Refuses a node that is invalid, or too old for the sets. `Some` is the answer to a join that is repeated.
+    pub(crate) fn check_join(&self, join: &Join<'_>, rules: Rules) -> Result<Option<Outcome>, Refusal> {
+        let name = join.name;
+        validate::node_report(name, join.data_addr, join.http_addr, join.devices, &join.types, join.is_current)?;
+        join.store.map_or(Ok(()), validate::store)?;
+        validate::tables(join.tables)?;
+        if let Some(member) = self.members.named(name).filter(|member| member.is_alive()) {
+            if member.boot == join.boot {
+                return Ok(Some(Outcome::Joined { node: member.node, incarnation: member.incarnation }));
+            }
+            let message =
+                format!("a node `{name}` is alive at {}; stop it, or wait until its lease has ended", member.data_addr);
+            return Err(Refusal::new(RefusalCode::NameInUse, message));
+        }
+        if !join.large_clusters && self.is_large() {
+            let message = format!("the cluster has more shards than node `{name}` supports; upgrade it");
+            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+        }
+        if !join.is_current && rules >= Rules::V3 {
+            self.check_no_wide_set(name)?;
+        }
+        Ok(None)
+    }
+
+    /// Whether it has more shards, in one set or in all, than nodes of release d847c48 support. Such nodes are not admitted then.
+    pub(crate) fn is_large(&self) -> bool {
+        self.shards.by_id.len() > SHARDS_TOTAL_MAX || self.sets.all().any(|set| set.definition.shards > SHARDS_MAX)
+    }
+
+    /// Makes a member of a node that has passed [`Self::check_join`]. It gets shards from [`Self::gather`] on.
+    pub(crate) fn admit(&mut self, join: &Join<'_>, cx: &mut Context<'_>) -> Result<Outcome, Refusal> {
+        self.check_build(join.name, &join.types)?;
+        let (node, incarnation) = self.members.admit(cx.index, join, cx.rules)?;
+        cx.note(Part::Member(node));
+        Ok(Outcome::Joined { node, incarnation })
+    }
+
+    /// Notes that a clock is off, or right again. Nothing to do if the incarnation is gone.
+    pub(crate) fn quarantine(&mut self, incarnation: u64, offset_ms: Option<i64>, cx: &mut Context<'_>) -> Outcome {
+        if let Some(member) = self.members.live_mut(incarnation) {
+            member.quarantine_ms = offset_ms;
+            self.place_pending(cx);
+        }
+        Outcome::Done
+    }
+
+    /// Whatever they owned is placed elsewhere, empty, at the next epoch. Nothing to do for those that are gone already.
+    pub(crate) fn members_gone(&mut self, incarnations: &[u64], state: MemberState, cx: &mut Context<'_>) -> Outcome {
+        let is_going = |member: &&mut Member| member.is_alive() && incarnations.contains(&member.incarnation);
+        let mut is_changed = false;
+        for member in self.members.by_id.values_mut().filter(is_going) {
+            (member.state, member.since_index) = (state, cx.index);
+            cx.note(Part::Member(member.node));
+            is_changed = true;
+        }
+        if is_changed {
+            self.orphan_shards(|owner| incarnations.contains(&owner.incarnation), cx);
+            self.place_pending(cx);
+            self.members.forget_gone();
+        }
+        Outcome::Done
+    }
+
+    /// A node has opened the store of a group, and may get that group's shards.
+    pub(crate) fn store_opened(&mut self, incarnation: u64, store: &str, cx: &mut Context<'_>) {
+        if let Some(member) = self.members.live_mut(incarnation) {
+            groups::remember_store(&mut member.placement.opened_stores, store);
+            self.capacity_added(cx.index);
+            self.place_pending(cx);
         }
     }
 
-    /// Members whose lease lives, as far as the log knows, by id.
-    pub fn alive(&self) -> impl Iterator<Item = &Member> {
-        self.members.values().filter(|member| member.is_alive())
-    }
-
-    /// All members that are remembered, by id.
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.members.values()
-    }
-
-    /// A member by id.
-    #[must_use]
-    pub fn member(&self, node: NodeId) -> Option<&Member> {
-        self.members.get(&node.0)
-    }
-
-    /// The live member with this incarnation; `None` means that it is fenced (C2).
-    #[must_use]
-    pub fn live(&self, incarnation: Incarnation) -> Option<&Member> {
-        self.alive().find(|member| member.incarnation == incarnation.0)
+    /// Lends `tables` what each live node has said about them, after the node's incarnation and actor types.
+    pub(crate) fn node_tables_mut(&mut self) -> impl Iterator<Item = (u64, &[TypeReport], &mut NodeTables)> {
+        let alive = self.members.by_id.values_mut().filter(|member| member.is_alive());
+        alive.map(|member| (member.incarnation, &member.types[..], &mut member.placement.tables))
     }
 }

@@ -2,16 +2,15 @@
 //!
 //! The log holds everything about a migration, so a new leader continues it. Of commit and abort, the first record counts.
 
-use crate::changes::Part;
+use super::inventory::Inventory;
+use super::{Context, Move, Placement, Planning, Residence, Shards};
+use crate::changes::{Changes, Part};
 use crate::command::Outcome;
-use crate::placement::{Inventory, Move};
-use crate::shards::Residence;
-use crate::state::ClusterState;
-use ringfleet_abi::{Incarnation, ShardId};
+use ringfleet_abi::ShardId;
 use ringfleet_control::limits::MIGRATIONS_MAX;
 use ringfleet_control::{
     Destination, Location, MigrationEvent, MigrationInfo, MigrationPhase, MigrationReport, MigrationStats,
-    MigrationView, MoveInfo, Refusal, RefusalCode, ShardState,
+    MigrationView, MoveInfo, Refusal, RefusalCode,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -40,7 +39,7 @@ record! {
     #[derive(Default)]
     pub(crate) struct Migrations {
         last_id: u64,
-        pub(crate) active: BTreeMap<u64, Migration>,
+        pub(super) active: BTreeMap<u64, Migration>,
         /// In the order in which they finished.
         history: VecDeque<MigrationInfo>,
     }
@@ -75,37 +74,94 @@ impl Migration {
     }
 }
 
-impl ClusterState {
+impl Migrations {
+    /// Those in progress, by id.
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Migration> {
+        self.active.values()
+    }
+
+    pub(super) fn of_shard(&self, shard: ShardId) -> Option<&Migration> {
+        self.active.values().find(|migration| migration.plan.shard == shard.pack())
+    }
+
+    pub(super) fn count_of_set(&self, set: u16) -> usize {
+        self.active.values().filter(|migration| migration.plan.shard_id().set.0 == set).count()
+    }
+
+    /// Migrations in progress, by id.
+    pub(crate) fn views(&self) -> Vec<MigrationView> {
+        self.active.values().map(Migration::view).collect()
+    }
+
+    /// How many migrations have finished in the life of the cluster, and the remembered ones, newest first.
+    pub(crate) fn finished(&self) -> (u64, impl Iterator<Item = &MigrationInfo>) {
+        (self.last_id - self.active.len() as u64, self.history.iter().rev())
+    }
+
+    /// One migration, or all current and recent ones, by id.
+    pub(crate) fn infos(&self, id: Option<u64>) -> Result<Vec<MigrationInfo>, Refusal> {
+        let all = self.history.iter().chain(self.active.values().map(|active| &active.info));
+        let mut infos: Vec<_> = all.filter(|info| id.is_none_or(|id| id == info.id)).cloned().collect();
+        if let Some(id) = id.filter(|_| infos.is_empty()) {
+            let message =
+                format!("there is no migration {id}; `ringfleet get migrations` lists the last {HISTORY_MAX}");
+            return Err(Refusal::new(RefusalCode::UnknownMigration, message));
+        }
+        infos.sort_by_key(|info| info.id);
+        Ok(infos)
+    }
+
+    /// C8: a shard has at most one migration, and stays with the source until the commit.
+    pub(super) fn check(&self, shards: &Shards) -> Result<(), String> {
+        let mut moving = BTreeSet::new();
+        for migration in self.active.values() {
+            let stays = migration.is_decided() || shards.is_at_source(&migration.plan);
+            if !moving.insert(migration.plan.shard) || !stays || migration.source == migration.plan.target {
+                return Err(format!("C8: an impossible migration, {migration:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Placement {
     /// Starts those of the leader's moves that are still possible.
-    pub(crate) fn start_migrations(&mut self, index: u64, moves: &[Move]) {
-        let mut inventory = Inventory::of(self);
+    pub(super) fn start_migrations(&mut self, moves: &[Move], cx: &mut Context<'_>) {
+        let mut inventory = Inventory::of(cx.planning(self));
         let mut shards = BTreeSet::new();
         let admitted = moves.iter().filter(|plan| shards.insert(plan.shard) && inventory.admit(plan));
         let admitted: Vec<_> = admitted.take(MIGRATIONS_MAX.saturating_sub(self.migrations.active.len())).collect();
         for plan in admitted {
-            self.start_migration(index, *plan);
+            self.start_migration(*plan, cx);
         }
     }
 
     /// Starts a move that has been checked.
-    pub(crate) fn start_migration(&mut self, index: u64, plan: Move) -> Outcome {
+    pub(super) fn start_migration(&mut self, plan: Move, cx: &mut Context<'_>) -> Outcome {
         self.migrations.last_id += 1;
         let id = self.migrations.last_id;
-        let (shard, stats) = (self.move_info(&plan), MigrationStats::default());
+        let (shard, stats) = (cx.planning(self).move_info(&plan), MigrationStats::default());
         let info = MigrationInfo { id, shard, phase: MigrationPhase::Preparing, finished: false, error: None, stats };
-        let source = self.source_of(&plan);
-        let migration =
-            Migration { plan, source, info, since_index: index, source_done: false, target_done: false, held: false };
+        let source = self.shards.source_of(&plan);
+        let migration = Migration {
+            plan,
+            source,
+            info,
+            since_index: cx.index,
+            source_done: false,
+            target_done: false,
+            held: false,
+        };
         self.migrations.active.insert(id, migration);
-        self.sets.entry(plan.shard_id().set.0).and_modify(|set| set.placement.live = true);
-        self.note(index, Part::Migrations);
+        self.sets.by_id.entry(plan.shard_id().set.0).and_modify(|set| set.placement.live = true);
+        cx.note(Part::Migrations);
         Outcome::Migration { id }
     }
 
     /// Applies one report. It counts only from the right end and in the right phase, so repeats are harmless.
-    pub(crate) fn migration_reported(&mut self, index: u64, incarnation: u64, report: &MigrationReport) {
+    pub(super) fn migration_reported(&mut self, incarnation: u64, report: &MigrationReport, cx: &mut Context<'_>) {
         let Some(migration) = self.migrations.active.get(&report.id) else { return };
-        let is_durable = self.group_of(migration.plan.shard_id().set.0).is_some();
+        let is_durable = self.sets.get(migration.plan.shard_id().set.0).is_some_and(|set| cx.groups.of(set).is_some());
         let Some(migration) = self.migrations.active.get_mut(&report.id) else { return };
         let plan = migration.plan;
         let from_source = migration.source.incarnation == incarnation && !migration.source_done;
@@ -115,17 +171,17 @@ impl ClusterState {
             MigrationEvent::Prepared if from_target && is_durable => migration.held = true,
             MigrationEvent::Prepared if from_target && *phase == MigrationPhase::Preparing => {
                 *phase = MigrationPhase::Transferring;
-                self.note(index, Part::Migrations);
+                cx.note(Part::Migrations);
             }
             MigrationEvent::Loaded { bytes, actors } if from_target && *phase == MigrationPhase::Transferring => {
                 (*phase, stats.bytes, stats.actors) = (MigrationPhase::Committed, bytes, actors);
-                self.hand_over(index, &plan);
-                self.note(index, Part::Migrations);
-                self.forget_failures(plan.target, plan.shard_id().set);
+                self.hand_over(&plan, cx);
+                cx.note(Part::Migrations);
+                self.members.forget_failures(plan.target, plan.shard_id().set);
             }
             MigrationEvent::Failed { ref reason, no_room } if from_source || from_target => {
                 let reason: String = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
-                self.fail_migration(index, report.id, &reason, no_room);
+                self.fail_migration(report.id, &reason, no_room, cx);
             }
             MigrationEvent::SourceDone { capture_us, transfer_us, pause_us } if from_source && phase.is_decided() => {
                 (stats.capture_us, stats.transfer_us) = (capture_us, transfer_us);
@@ -141,47 +197,33 @@ impl ClusterState {
         }
     }
 
-    /// Lets the held migrations of these sets transfer their shards.
-    pub(crate) fn release_migrations(&mut self, index: u64, sets: &[u16]) {
-        let mut released = false;
-        for migration in self.migrations.active.values_mut() {
-            if migration.is_held() && sets.contains(&migration.plan.shard_id().set.0) {
-                migration.info.phase = MigrationPhase::Transferring;
-                released = true;
-            }
-        }
-        if released {
-            self.note(index, Part::Migrations);
-        }
-    }
-
     /// Aborts an undecided migration and counts the failure against its target.
-    pub(crate) fn fail_migration(&mut self, index: u64, id: u64, reason: &str, exclude: bool) {
+    pub(super) fn fail_migration(&mut self, id: u64, reason: &str, exclude: bool, cx: &mut Context<'_>) {
         let Some(migration) = self.migrations.active.get_mut(&id).filter(|found| !found.is_decided()) else { return };
         migration.info.phase = MigrationPhase::Aborted;
         migration.info.error = Some(reason.to_owned());
         let plan = migration.plan;
-        self.note(index, Part::Migrations);
-        self.note_failure(index, plan.target, plan.shard_id().set, reason, exclude);
+        cx.note(Part::Migrations);
+        self.members.note_failure(cx.index, plan.target, plan.shard_id().set, reason, exclude);
     }
 
     /// Runs after every record: aborts migrations that can no longer commit, and retires those that both ends are done with.
-    pub(crate) fn sweep_migrations(&mut self, index: u64) {
+    pub(crate) fn sweep_migrations(&mut self, cx: &mut Context<'_>) {
         let mut active = std::mem::take(&mut self.migrations.active);
         let before = active.len();
         active.retain(|_, migration| {
-            let [source_lost, target_lost] =
-                [migration.source, migration.plan.target].map(|end| self.is_lost_since(end, migration.since_index));
+            let [source_lost, target_lost] = [migration.source, migration.plan.target]
+                .map(|end| self.members.is_lost_since(end, migration.since_index));
             let error = if source_lost && !migration.source_done {
                 Some("the source was lost".to_owned())
             } else if target_lost && !migration.target_done {
                 Some("the target was lost".to_owned())
             } else {
-                self.obstacle_to_commit(migration)
+                cx.planning(self).obstacle_to_commit(migration)
             };
             if error.is_some() && !migration.is_decided() {
                 migration.info.phase = MigrationPhase::Aborted;
-                self.note(index, Part::Migrations);
+                cx.note(Part::Migrations);
             }
             migration.info.error = migration.info.error.take().or(error);
             migration.source_done |= source_lost;
@@ -195,18 +237,28 @@ impl ClusterState {
         self.migrations.active = active;
         if self.migrations.active.len() < before {
             self.migrations.history.drain(..self.migrations.history.len().saturating_sub(HISTORY_MAX));
-            self.note(index, Part::Migrations);
+            cx.note(Part::Migrations);
             // The spare ends have freed memory.
-            self.place_pending(index);
+            self.place_pending(cx);
         }
     }
 
-    fn is_lost_since(&self, end: Residence, index: u64) -> bool {
-        let member = self.live(Incarnation(end.incarnation));
-        let device = member.and_then(|member| member.device_states.get(usize::from(end.device)));
-        !device.is_some_and(|device| device.up && device.since_index < index)
+    /// Lets the held migrations of these sets transfer their shards.
+    pub(crate) fn release_migrations(&mut self, index: u64, sets: &[u16], changes: &mut Changes) {
+        let mut released = false;
+        for migration in self.migrations.active.values_mut() {
+            if migration.is_held() && sets.contains(&migration.plan.shard_id().set.0) {
+                migration.info.phase = MigrationPhase::Transferring;
+                released = true;
+            }
+        }
+        if released {
+            changes.note(index, Part::Migrations);
+        }
     }
+}
 
+impl Planning<'_> {
     fn obstacle_to_commit(&self, migration: &Migration) -> Option<String> {
         if migration.is_decided() {
             return None;
@@ -214,86 +266,29 @@ impl ClusterState {
         if self.is_recovering(migration.plan.shard_id().set.0) {
             return Some("the set's group went back to a checkpoint".to_owned());
         }
-        if !self.is_at_source(&migration.plan) {
+        if !self.shards.is_at_source(&migration.plan) {
             return Some("the shard was released".to_owned());
         }
         let target = migration.plan.target;
-        let (set, member) = (self.sets.get(&migration.plan.shard_id().set.0)?, self.members.get(&target.node)?);
+        let (set, member) = (self.sets.get(migration.plan.shard_id().set.0)?, self.members.get(target.node)?);
         let obstacle = self.obstacle(set, member, target.device).filter(|obstacle| obstacle.aborts())?;
         Some(obstacle.explain(member, target.device))
     }
 
-    /// Whether the shard still has the residence for which the move was planned.
-    pub(crate) fn is_at_source(&self, plan: &Move) -> bool {
-        self.shards
-            .get(&plan.shard)
-            .is_some_and(|shard| shard.state == ShardState::Resident && shard.epoch == plan.epoch)
-    }
-
-    pub(crate) fn source_of(&self, plan: &Move) -> Residence {
-        let Some(owner) = self.shards.get(&plan.shard).and_then(|shard| shard.owner) else {
-            panic!("C8: a move of {}, which has no owner", plan.shard_id());
-        };
-        owner
-    }
-
-    pub(crate) fn move_info(&self, plan: &Move) -> MoveInfo {
+    pub(super) fn move_info(&self, plan: &Move) -> MoveInfo {
         let named = |end: Residence| Destination {
-            node: self.members[&end.node].name.clone(),
+            node: self.members[end.node].name.clone(),
             device: Some(end.device),
             worker: Some(end.worker),
         };
         let shard = plan.shard_id();
-        let set = self.sets[&shard.set.0].name().to_owned();
+        let set = self.sets[shard.set.0].name().to_owned();
         MoveInfo {
             set,
             index: shard.index.0,
-            from: named(self.source_of(plan)),
+            from: named(self.shards.source_of(plan)),
             to: named(plan.target),
             cause: plan.cause,
         }
-    }
-
-    pub(crate) fn migration_of(&self, shard: ShardId) -> Option<&Migration> {
-        self.migrations.active.values().find(|migration| migration.plan.shard == shard.pack())
-    }
-
-    /// Migrations in progress, by id.
-    #[must_use]
-    pub fn migration_views(&self) -> Vec<MigrationView> {
-        self.migrations.active.values().map(Migration::view).collect()
-    }
-
-    /// How many migrations have finished in the life of the cluster, and the remembered ones, newest first.
-    pub fn finished_migrations(&self) -> (u64, impl Iterator<Item = &MigrationInfo>) {
-        (self.migrations.last_id - self.migrations.active.len() as u64, self.migrations.history.iter().rev())
-    }
-
-    /// One migration, or all current and recent ones, by id.
-    ///
-    /// # Errors
-    /// `unknown_migration`.
-    pub fn migration_infos(&self, id: Option<u64>) -> Result<Vec<MigrationInfo>, Refusal> {
-        let all = self.migrations.history.iter().chain(self.migrations.active.values().map(|active| &active.info));
-        let mut infos: Vec<_> = all.filter(|info| id.is_none_or(|id| id == info.id)).cloned().collect();
-        if let Some(id) = id.filter(|_| infos.is_empty()) {
-            let message =
-                format!("there is no migration {id}; `ringfleet get migrations` lists the last {HISTORY_MAX}");
-            return Err(Refusal::new(RefusalCode::UnknownMigration, message));
-        }
-        infos.sort_by_key(|info| info.id);
-        Ok(infos)
-    }
-
-    /// C8: a shard has at most one migration, and stays with the source until the commit.
-    pub(crate) fn check_migrations(&self) -> Result<(), String> {
-        let mut shards = BTreeSet::new();
-        for migration in self.migrations.active.values() {
-            let stays = migration.is_decided() || self.is_at_source(&migration.plan);
-            if !shards.insert(migration.plan.shard) || !stays || migration.source == migration.plan.target {
-                return Err(format!("C8: an impossible migration, {migration:?}"));
-            }
-        }
-        Ok(())
     }
 }

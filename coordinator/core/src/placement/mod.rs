@@ -1,39 +1,158 @@
-//! Placement under [`Rules::V2`](crate::Rules): which devices may take a set, where its shards belong, and which should move.
+//! Nodes, sets, and where each shard lives and moves (C1, C2, C8, C10). See `docs/internals/placement.md`.
 //!
 //! | module | job |
 //! |---|---|
-//! | `eligibility` | why a device may not take a set |
-//! | `inventory` | memory and shards of every device |
-//! | `holds` | a node that keeps failing waits for shards |
-//! | `layout` | a worker for each shard, by the set's policy |
+//! | `membership`, `devices` | nodes and their incarnations; devices that are lost and come back |
+//! | `sets`, `lifecycle` | the sets; how one is created, changed, scaled and deleted |
+//! | `admission` | what a set's definition needs of the nodes and of the other sets |
+//! | `rollout` | which builds of its actor type may run a set |
+//! | `shards` | residences; the only place where epochs are raised |
+//! | `migrations` | the state machine of live migration (C8) |
+//! | `gathering` | how long pending shards wait while nodes join |
+//! | `eligibility`, `holds` | why a device may not take a set; a node that keeps failing waits for shards |
+//! | `inventory`, `layout` | memory and shards of every device; a worker for each shard, by the set's policy |
+//! | `loads` | what the workers own, for [`Rules::V1`] and for moves that discard state |
 //! | `requests` | the commands that change placement |
-//! | `status` | drain progress, dry runs, why shards wait |
-//! | `balancer` | the leader's queue of moves and its timeouts; not part of the log |
-//! | `skew` | the leader's load measurements; not part of the log |
+//! | `lists`, `status` | what operators are told: nodes and sets; drain progress, dry runs, why shards wait |
+//! | `invariants` | what holds after every record |
+//! | `stored` | the form in a snapshot |
+//! | `balancer`, `skew` | the leader's queue of moves, its timeouts and load measurements; not part of the log |
 //!
 //! The log holds intent (cordons, policies, rebalance requests) and started migrations. The leader derives queued moves from that again
 //! at every step, so no stored plan can go stale.
 
+mod admission;
 mod balancer;
+mod devices;
 mod eligibility;
+mod gathering;
 mod holds;
+mod invariants;
 mod inventory;
 mod layout;
+mod lifecycle;
+mod lists;
+mod loads;
+mod membership;
+mod migrations;
 mod requests;
+mod rollout;
+mod sets;
+mod shards;
 mod skew;
 mod status;
+mod stored;
 
 pub use balancer::Balancer;
+pub use devices::DeviceState;
 pub(crate) use eligibility::Obstacle;
-pub(crate) use inventory::Inventory;
+pub use gathering::Gathering;
 pub use inventory::gpu_shard_bytes;
+pub(crate) use membership::{Join, Members};
+pub use membership::{Member, MemberState};
+pub(crate) use migrations::Migrations;
+pub use sets::SetRecord;
+pub(crate) use sets::Sets;
+pub(crate) use shards::Shards;
+pub use shards::{Residence, ShardRecord};
+pub(crate) use stored::Stored;
 
-use crate::shards::Residence;
-use crate::tables::NodeTables;
+use crate::changes::{Changes, Part};
+use crate::groups::Groups;
+use crate::rules::Rules;
+use crate::security::Tenants;
+use crate::tables::{NodeTables, Tables};
 use ringfleet_abi::ShardId;
-use ringfleet_control::{
-    Cordon, CordonMode, Destination, MigrationReport, MoveCause, NodeProfile, PlacementPolicy, Released,
-};
+use ringfleet_control::{Cordon, CordonMode, Destination, MigrationReport, MoveCause, NodeProfile, Released};
+
+/// The placement. Other parts read it through its accessors.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Placement {
+    members: Members,
+    sets: Sets,
+    shards: Shards,
+    migrations: Migrations,
+    /// The last join, while pending shards wait for more of them.
+    gathering: Option<u64>,
+}
+
+/// What placement borrows to apply the record at `index`.
+pub(crate) struct Context<'a> {
+    pub(crate) index: u64,
+    pub(crate) rules: Rules,
+    pub(crate) changes: &'a mut Changes,
+    /// Told when a durable shard loses its owner, and when its set is deleted.
+    pub(crate) groups: &'a mut Groups,
+    pub(crate) tables: &'a Tables,
+    pub(crate) tenants: &'a Tenants,
+}
+
+impl Context<'_> {
+    fn note(&mut self, part: Part) {
+        self.changes.note(self.index, part);
+    }
+
+    fn planning<'a>(&'a self, placement: &'a Placement) -> Planning<'a> {
+        Planning::new(placement, self.groups, self.tables, self.tenants)
+    }
+}
+
+/// The placement, with the other parts that limit where shards may go. Planning changes nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct Planning<'a> {
+    placement: &'a Placement,
+    members: &'a Members,
+    sets: &'a Sets,
+    shards: &'a Shards,
+    migrations: &'a Migrations,
+    groups: &'a Groups,
+    tables: &'a Tables,
+    tenants: &'a Tenants,
+}
+
+impl<'a> Planning<'a> {
+    pub(crate) fn new(placement: &'a Placement, groups: &'a Groups, tables: &'a Tables, tenants: &'a Tenants) -> Self {
+        let Placement { members, sets, shards, migrations, gathering: _ } = placement;
+        Self { placement, members, sets, shards, migrations, groups, tables, tenants }
+    }
+
+    pub(crate) const fn placement(&self) -> &'a Placement {
+        self.placement
+    }
+
+    fn is_recovering(&self, set: u16) -> bool {
+        self.sets.get(set).is_some_and(|set| self.groups.is_recovering(set))
+    }
+}
+
+impl Placement {
+    pub(crate) const fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub(crate) const fn sets(&self) -> &Sets {
+        &self.sets
+    }
+
+    pub(crate) const fn shards(&self) -> &Shards {
+        &self.shards
+    }
+
+    pub(crate) const fn migrations(&self) -> &Migrations {
+        &self.migrations
+    }
+
+    /// For tests that damage a state.
+    #[cfg(test)]
+    pub(crate) fn first_member_mut(&mut self) -> &mut Member {
+        self.members.by_id.values_mut().next().unwrap()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn first_shard_mut(&mut self) -> &mut ShardRecord {
+        self.shards.by_id.values_mut().next().unwrap()
+    }
+}
 
 record! {
     /// A planned migration.
@@ -66,13 +185,14 @@ record! {
         pub(crate) stopping: bool,
         failures: Vec<TargetFailure>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub(crate) losses: Option<holds::Losses>,
+        losses: Option<holds::Losses>,
         /// The identities of the stores that it has opened besides its own, to follow a group.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub(crate) opened_stores: Vec<String>,
+        opened_stores: Vec<String>,
         /// Whether it has joined under rules 3 as a reader of journal format 2.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub(crate) packed_journal: bool,
+        /// Stored with the member, and opaque outside `tables`.
         #[serde(default, skip_serializing_if = "NodeTables::is_empty")]
         pub(crate) tables: NodeTables,
     }
@@ -80,7 +200,7 @@ record! {
 
 impl NodePlacement {
     /// What the node's next incarnation starts with. Its sizes serve until it reports new ones.
-    pub(crate) fn after_restart(&self) -> Self {
+    fn after_restart(&self) -> Self {
         let profile = NodeProfile { can_migrate: false, ..self.profile.clone() };
         Self { profile, cordons: self.cordons.clone(), ..Self::default() }
     }
@@ -98,18 +218,15 @@ record! {
     }
 }
 
-record! {
-    /// A set's placement state.
-    #[derive(Default)]
-    pub(crate) struct SetPlacement {
-        pub(crate) policy: PlacementPolicy,
-        /// A rebalance in progress: why, and the record that asked for it.
-        pub(crate) request: Option<(MoveCause, u64)>,
-        /// The record that last added capacity, until the leader has considered it for this set.
-        pub(crate) new_capacity: Option<u64>,
-        /// Whether a drain, a live rescale or a migration has ever applied to it.
-        pub(crate) live: bool,
-    }
+/// A set's placement state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct SetPlacement {
+    /// A rebalance in progress: why, and the record that asked for it.
+    request: Option<(MoveCause, u64)>,
+    /// The record that last added capacity, until the leader has considered it for this set.
+    new_capacity: Option<u64>,
+    /// Whether a drain, a live rescale or a migration has ever applied to it.
+    live: bool,
 }
 
 record! {

@@ -4,10 +4,9 @@
 //! interchangeable, and once a shard has an added field, shards go only to builds with that field. The set is bound to the new build when
 //! the last node with the old one is gone.
 
+use super::{Context, Member, Placement, SetRecord};
 use crate::changes::Part;
-use crate::membership::Member;
-use crate::sets::{SetRecord, allows};
-use crate::{ClusterState, Rules};
+use crate::rules::Rules;
 use ringfleet_abi::SetId;
 use ringfleet_control::{BuildInfo, Refusal, RefusalCode, SetState, TypeReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,13 +21,13 @@ const fn build(report: &TypeReport) -> Build {
 record! {
     /// A set's builds. Empty while only its bound build is in use.
     #[derive(Default)]
-    pub(crate) struct Rollout {
+    pub(super) struct Rollout {
         /// Builds that have shards.
         running: BTreeSet<Build>,
         /// Builds that may take shards.
         accepted: BTreeSet<Build>,
         /// The layouts that targets of migrations convert from.
-        pub(crate) source_layouts: Vec<TypeReport>,
+        source_layouts: Vec<TypeReport>,
     }
 }
 
@@ -38,17 +37,22 @@ impl SetRecord {
     }
 
     fn type_on<'a>(&self, member: &'a Member) -> Option<&'a TypeReport> {
-        member.actor_type(&self.document.spec.actor_type)
+        member.actor_type(&self.definition.actor_type)
+    }
+
+    /// The layouts that targets of migrations convert from.
+    pub(crate) fn source_layouts(&self) -> &[TypeReport] {
+        &self.rollout.source_layouts
     }
 
     /// Whether this build may take shards.
-    pub(crate) fn accepts(&self, report: &TypeReport) -> bool {
+    pub(super) fn accepts(&self, report: &TypeReport) -> bool {
         let accepted = &self.rollout.accepted;
         if accepted.is_empty() { build(report) == self.bound_build() } else { accepted.contains(&build(report)) }
     }
 
     /// Whether this build is the bound one or part of the rollout.
-    pub(crate) fn runs_on(&self, report: &TypeReport) -> bool {
+    pub(super) fn runs_on(&self, report: &TypeReport) -> bool {
         build(report) == self.bound_build() || self.rollout.running.contains(&build(report)) || self.accepts(report)
     }
 }
@@ -61,12 +65,12 @@ fn conflict(running: &BTreeMap<Build, &TypeReport>, new: &TypeReport) -> Option<
     })
 }
 
-impl ClusterState {
+impl Placement {
     /// The nodes that have shards of the set.
     fn owners(&self, set: &SetRecord) -> impl Iterator<Item = &Member> {
         let nodes: BTreeSet<u32> =
-            self.shards_of(SetId(set.set)).filter_map(|(_, shard)| Some(shard.owner?.node)).collect();
-        nodes.into_iter().map(|node| &self.members[&node])
+            self.shards.of(SetId(set.set)).filter_map(|(_, shard)| Some(shard.owner?.node)).collect();
+        nodes.into_iter().map(|node| &self.members[node])
     }
 
     fn running_builds(&self, set: &SetRecord) -> BTreeMap<Build, &TypeReport> {
@@ -75,13 +79,13 @@ impl ClusterState {
 
     /// Refuses a node whose build could not continue a running set. That stops a rolling update at its first node, while the others still
     /// hold every actor.
-    pub(crate) fn check_build(&self, node: &str, types: &[TypeReport]) -> Result<(), Refusal> {
-        for set in self.sets().filter(|set| set.state == SetState::Active) {
-            let spec = &set.document.spec;
+    pub(super) fn check_build(&self, node: &str, types: &[TypeReport]) -> Result<(), Refusal> {
+        for set in self.sets.all().filter(|set| set.state == SetState::Active) {
+            let spec = &set.definition;
             let Some(new) = types.iter().find(|report| report.name == spec.actor_type && !set.runs_on(report)) else {
                 continue;
             };
-            let is_allowed = spec.placement.nodes.is_empty() || spec.placement.nodes.iter().any(|name| name == node);
+            let is_allowed = spec.allows(node);
             // Nodes that cannot migrate, as all under `Rules::V1`, have no state to hand over.
             if is_allowed
                 && self.owners(set).any(|member| member.placement.profile.can_migrate)
@@ -98,22 +102,22 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Brings every set's builds up to date, if the record at `index` has changed members, shards or migrations.
-    pub(crate) fn update_rollouts(&mut self, index: u64) {
-        if self.rules < Rules::V2 || self.view_index != index {
+    /// Brings every set's builds up to date, if this record has changed members, shards or migrations.
+    pub(crate) fn update_rollouts(&mut self, cx: &mut Context<'_>) {
+        if cx.rules < Rules::V2 || cx.changes.view_index() != cx.index {
             return;
         }
         let mut live: BTreeMap<&str, BTreeMap<Build, &TypeReport>> = BTreeMap::new();
-        for report in self.alive().flat_map(|member| &member.types) {
+        for report in self.members.alive().flat_map(|member| &member.types) {
             live.entry(&report.name).or_default().insert(build(report), report);
         }
         let none = BTreeMap::new();
         let updated =
-            |set: &SetRecord| self.updated(set, live.get(set.document.spec.actor_type.as_str()).unwrap_or(&none));
-        let changed: Vec<_> = self.sets().filter_map(updated).collect();
+            |set: &SetRecord| self.updated(set, live.get(set.definition.actor_type.as_str()).unwrap_or(&none));
+        let changed: Vec<_> = self.sets.all().filter_map(updated).collect();
         for set in changed {
-            self.note(index, Part::Set(set.set));
-            self.sets.insert(set.set, set);
+            cx.note(Part::Set(set.set));
+            self.sets.by_id.insert(set.set, set);
         }
     }
 
@@ -126,7 +130,7 @@ impl ClusterState {
         let mut set = old.clone();
         set.rollout = Rollout { source_layouts: self.source_layouts(old), ..Rollout::default() };
         let running = self.running_builds(old);
-        let allowed = self.alive().filter(|member| allows(&old.document.spec.placement, member));
+        let allowed = self.members.alive().filter(|member| old.allows(member));
         let mut carried = allowed.filter_map(|member| old.type_on(member)).chain(running.values().copied());
         if !carried.any(|report| build(report) == old.bound_build())
             && let Some(next) =
@@ -150,10 +154,10 @@ impl ClusterState {
     /// A layout stays until the set's migrations have ended: a target may restore again after the commit, when the source is gone.
     fn source_layouts(&self, set: &SetRecord) -> Vec<TypeReport> {
         let migrations: Vec<_> =
-            self.migrations.active.values().filter(|active| active.plan.shard_id().set.0 == set.set).collect();
+            self.migrations.active().filter(|active| active.plan.shard_id().set.0 == set.set).collect();
         let mut layouts = if migrations.is_empty() { Vec::new() } else { set.rollout.source_layouts.clone() };
         for migration in migrations {
-            let ends = [migration.source, migration.plan.target].map(|end| set.type_on(self.members.get(&end.node)?));
+            let ends = [migration.source, migration.plan.target].map(|end| set.type_on(self.members.get(end.node)?));
             if let [Some(source), Some(target)] = ends
                 && layouts.iter().chain([target]).all(|other| other.layout_hash != source.layout_hash)
             {
@@ -171,14 +175,15 @@ impl ClusterState {
     /// The builds that run the set or could: the bound one, then the others in the order in which they joined.
     pub(crate) fn build_infos(&self, set: &SetRecord) -> Vec<BuildInfo> {
         let running = self.running_builds(set);
-        let mut members: Vec<_> = self.alive().filter_map(|member| Some((member, set.type_on(member)?))).collect();
+        let mut members: Vec<_> =
+            self.members.alive().filter_map(|member| Some((member, set.type_on(member)?))).collect();
         members.sort_by_key(|(member, report)| (build(report) != set.bound_build(), member.incarnation));
         let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
-        self.resident(SetId(set.set)).for_each(|(_, owner)| *counts.entry(owner.node).or_default() += 1);
+        self.shards.resident(SetId(set.set)).for_each(|(_, owner)| *counts.entry(owner.node).or_default() += 1);
         let mut infos: Vec<BuildInfo> = Vec::new();
         for (member, report) in members {
             let shards = counts.get(&member.node).copied().unwrap_or(0);
-            if shards == 0 && !allows(&set.document.spec.placement, member) {
+            if shards == 0 && !set.allows(member) {
                 continue;
             }
             if let Some(info) = infos.iter_mut().find(|info| (info.code_hash, info.layout_hash) == build(report)) {

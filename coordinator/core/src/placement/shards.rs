@@ -1,4 +1,4 @@
-//! Residences of shards (C2). The only file that raises an epoch, in `ClusterState::settle`.
+//! Residences of shards (C2). The only file that raises an epoch, in `Shards::settle`.
 //!
 //! ```text
 //!              settle: epoch + 1                    release
@@ -11,16 +11,15 @@
 //! At most one owner per epoch: an owner is written only by `settle`, only on a pending shard, with an epoch that is one
 //! higher than every earlier one of that shard.
 
-use crate::changes::Part;
+use super::{Context, Move, Placement};
+use crate::changes::{Changes, Part};
 use crate::command::Outcome;
-use crate::placement::Move;
 use crate::rules::Rules;
-use crate::state::ClusterState;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Epoch, SetId, ShardId, ShardIndex};
 use ringfleet_control::limits::RELEASED_MAX;
-use ringfleet_control::node::Released;
-use ringfleet_control::{Refusal, RefusalCode, SetState, ShardState};
+use ringfleet_control::{Refusal, RefusalCode, Released, SetState, ShardState};
+use std::collections::BTreeMap;
 
 record! {
     /// The worker that owns a shard.
@@ -57,15 +56,70 @@ record! {
 
 impl ShardRecord {
     /// A shard that was never resident.
-    pub(crate) const fn new(index: u64) -> Self {
+    const fn new(index: u64) -> Self {
         Self { state: ShardState::Pending, owner: None, epoch: Epoch::NONE.0, since_index: index, moves: 0 }
     }
 }
 
-impl ClusterState {
+/// The shards of all sets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Shards {
+    /// By packed id.
+    pub(super) by_id: BTreeMap<u32, ShardRecord>,
+    /// Resident shards whose state went with their node or device.
+    pub(super) lost: u64,
+}
+
+impl Shards {
+    /// By set and index.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
+        self.by_id.iter().map(|(&packed, record)| (ShardId::unpack(packed), record))
+    }
+
+    /// Those of a set, by index.
+    pub(crate) fn of(&self, set: SetId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
+        let first = ShardId::new(set, ShardIndex(0)).pack();
+        let last = ShardId::new(set, ShardIndex(u16::MAX)).pack();
+        self.by_id.range(first..=last).map(|(&packed, record)| (ShardId::unpack(packed), record))
+    }
+
+    pub(crate) fn get(&self, shard: ShardId) -> Option<&ShardRecord> {
+        self.by_id.get(&shard.pack())
+    }
+
+    pub(crate) const fn lost(&self) -> u64 {
+        self.lost
+    }
+
+    /// Shards that stay with their owner, as far as is planned.
+    pub(crate) fn resident(&self, set: SetId) -> impl Iterator<Item = (ShardId, Residence)> {
+        self.of(set)
+            .filter(|(_, record)| record.state == ShardState::Resident)
+            .filter_map(|(shard, record)| record.owner.map(|owner| (shard, owner)))
+    }
+
+    /// Whether the shard still has the residence for which the move was planned.
+    pub(super) fn is_at_source(&self, plan: &Move) -> bool {
+        self.by_id
+            .get(&plan.shard)
+            .is_some_and(|shard| shard.state == ShardState::Resident && shard.epoch == plan.epoch)
+    }
+
+    pub(super) fn source_of(&self, plan: &Move) -> Residence {
+        let Some(owner) = self.by_id.get(&plan.shard).and_then(|shard| shard.owner) else {
+            panic!("C8: a move of {}, which has no owner", plan.shard_id());
+        };
+        owner
+    }
+
+    pub(super) fn add(&mut self, index: u64, shard: ShardId, changes: &mut Changes) {
+        self.by_id.insert(shard.pack(), ShardRecord::new(index));
+        changes.note(index, Part::Shard(shard.pack()));
+    }
+
     /// Gives a pending shard its next residence: the one place where an epoch is raised.
-    pub(crate) fn settle(&mut self, index: u64, shard: ShardId, owner: Residence) {
-        let Some(record) = self.shards.get_mut(&shard.pack()) else {
+    pub(super) fn settle(&mut self, index: u64, shard: ShardId, owner: Residence, changes: &mut Changes) {
+        let Some(record) = self.by_id.get_mut(&shard.pack()) else {
             panic!("C2: shard {shard} is settled and does not exist");
         };
         assert!(record.state == ShardState::Pending && record.owner.is_none(), "C2: shard {shard} has an owner");
@@ -80,74 +134,90 @@ impl ClusterState {
             since_index: index,
             moves: 0,
         };
-        self.note(index, Part::Shard(shard.pack()));
-    }
-
-    /// Commits a migration (C8): the target owns the shard, with its state, from the next epoch on.
-    pub(crate) fn hand_over(&mut self, index: u64, plan: &Move) {
-        assert!(self.is_at_source(plan), "C8: shard {} left its source before the commit", plan.shard_id());
-        let moves = self.shards[&plan.shard].moves.saturating_add(1);
-        self.vacate(index, plan.shard_id());
-        self.settle(index, plan.shard_id(), plan.target);
-        self.shards.entry(plan.shard).and_modify(|record| record.moves = moves);
-    }
-
-    /// How many resident shards have lost their state with their node or device.
-    #[must_use]
-    pub const fn shards_lost(&self) -> u64 {
-        self.shards_lost
+        changes.note(index, Part::Shard(shard.pack()));
     }
 
     /// Asks the owner of a resident shard to flush and release it.
-    pub(crate) fn release(&mut self, index: u64, shard: ShardId) {
-        if let Some(record) = self.shards.get_mut(&shard.pack())
+    pub(super) fn release(&mut self, index: u64, shard: ShardId, changes: &mut Changes) {
+        if let Some(record) = self.by_id.get_mut(&shard.pack())
             && record.state == ShardState::Resident
         {
             record.state = ShardState::Releasing;
-            self.note(index, Part::Shard(shard.pack()));
+            changes.note(index, Part::Shard(shard.pack()));
         }
     }
 
-    /// Takes the owner away from a shard; removes the shard if its set is being deleted, and the set with its last shard.
-    pub(crate) fn vacate(&mut self, index: u64, shard: ShardId) {
-        self.remember_owner(shard);
-        if self.sets.get(&shard.set.0).is_some_and(|set| set.state == SetState::Active) {
-            if let Some(record) = self.shards.get_mut(&shard.pack()) {
-                *record =
-                    ShardRecord { state: ShardState::Pending, owner: None, since_index: index, moves: 0, ..*record };
-            }
-            self.note(index, Part::Shard(shard.pack()));
-            return;
+    /// Takes the owner away from a shard.
+    fn make_pending(&mut self, index: u64, shard: ShardId, changes: &mut Changes) {
+        if let Some(record) = self.by_id.get_mut(&shard.pack()) {
+            *record = ShardRecord { epoch: record.epoch, ..ShardRecord::new(index) };
         }
-        self.remove_shard(index, shard);
-        if self.shards_of(shard.set).next().is_none() {
-            self.sets.remove(&shard.set.0);
-            self.note(index, Part::Set(shard.set.0));
-        }
+        changes.note(index, Part::Shard(shard.pack()));
     }
 
     /// Removes a shard of a set that is being deleted.
-    pub(crate) fn remove_shard(&mut self, index: u64, shard: ShardId) {
-        self.shards.remove(&shard.pack());
-        self.note(index, Part::Shard(shard.pack()));
+    pub(super) fn remove(&mut self, index: u64, shard: ShardId, changes: &mut Changes) {
+        self.by_id.remove(&shard.pack());
+        changes.note(index, Part::Shard(shard.pack()));
+    }
+}
+
+impl Placement {
+    /// Asks the owner of a resident shard to release it, for a group that is rolled back.
+    pub(crate) fn release_shard(&mut self, index: u64, shard: ShardId, changes: &mut Changes) {
+        self.shards.release(index, shard, changes);
+    }
+
+    /// Gives a shard its next epoch on the same worker, for a group that is rolled back.
+    pub(crate) fn renew_shard(&mut self, index: u64, shard: ShardId, owner: Residence, changes: &mut Changes) {
+        self.shards.make_pending(index, shard, changes);
+        self.shards.settle(index, shard, owner, changes);
+    }
+
+    /// Commits a migration (C8): the target owns the shard, with its state, from the next epoch on.
+    pub(super) fn hand_over(&mut self, plan: &Move, cx: &mut Context<'_>) {
+        assert!(self.shards.is_at_source(plan), "C8: shard {} left its source before the commit", plan.shard_id());
+        let moves = self.shards.by_id[&plan.shard].moves.saturating_add(1);
+        self.vacate(plan.shard_id(), cx);
+        self.shards.settle(cx.index, plan.shard_id(), plan.target, cx.changes);
+        self.shards.by_id.entry(plan.shard).and_modify(|record| record.moves = moves);
+    }
+
+    /// Takes the owner away from a shard; removes the shard if its set is being deleted, and the set with its last shard.
+    pub(super) fn vacate(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        let set = self.sets.get(shard.set.0);
+        if let (Some(set), Some(owner)) = (set, self.shards.get(shard).and_then(|record| record.owner)) {
+            cx.groups.remember_owner(set, shard, owner);
+        }
+        if set.is_some_and(|set| set.state == SetState::Active) {
+            return self.shards.make_pending(cx.index, shard, cx.changes);
+        }
+        self.shards.remove(cx.index, shard, cx.changes);
+        if self.shards.of(shard.set).next().is_none() {
+            self.sets.by_id.remove(&shard.set.0);
+            cx.note(Part::Set(shard.set.0));
+        }
     }
 
     /// Vacates everything that a gone incarnation, or a lost device, owned.
-    pub(crate) fn orphan_shards(&mut self, index: u64, gone: impl Fn(&Residence) -> bool) {
+    pub(super) fn orphan_shards(&mut self, gone: impl Fn(&Residence) -> bool, cx: &mut Context<'_>) {
         let mut orphans: Vec<ShardId> = self
             .shards
-            .iter()
+            .all()
             .filter(|(_, record)| record.owner.as_ref().is_some_and(&gone))
-            .map(|(&packed, _)| ShardId::unpack(packed))
+            .map(|(shard, _)| shard)
             .collect();
         if is_on(Mutant::OrphanLeftBehind) && orphans.len() > 1 {
             orphans.pop();
         }
         for shard in orphans {
-            let ShardRecord { state, owner, .. } = self.shards[&shard.pack()];
-            let recovers = owner.is_some_and(|owner| self.recover_shard(index, shard, owner));
-            self.shards_lost += u64::from(self.rules() >= Rules::V2 && state == ShardState::Resident && !recovers);
-            self.vacate(index, shard);
+            let ShardRecord { state, owner, .. } = self.shards.by_id[&shard.pack()];
+            let recovers = owner.is_some_and(|owner| {
+                let (set, member) = (&self.sets[shard.set.0], &self.members[owner.node]);
+                cx.groups.recover_shard(cx.index, set, member, owner.device)
+            });
+            self.shards.lost += u64::from(cx.rules >= Rules::V2 && state == ShardState::Resident && !recovers);
+            self.vacate(shard, cx);
         }
     }
 
@@ -155,9 +225,9 @@ impl ClusterState {
     /// has moved on.
     pub(crate) fn shards_released(
         &mut self,
-        index: u64,
         incarnation: u64,
         shards: &[Released],
+        cx: &mut Context<'_>,
     ) -> Result<Outcome, Refusal> {
         if shards.len() > RELEASED_MAX {
             let message = format!("{} released shards in one report, at most {RELEASED_MAX}", shards.len());
@@ -165,35 +235,17 @@ impl ClusterState {
         }
         for released in shards {
             let shard = ShardId::new(SetId(released.set), ShardIndex(released.index));
-            let matches = self.shards.get(&shard.pack()).is_some_and(|record| {
+            let matches = self.shards.by_id.get(&shard.pack()).is_some_and(|record| {
                 record.state == ShardState::Releasing
                     && record.epoch == released.epoch
                     && record.owner.is_some_and(|owner| owner.incarnation == incarnation)
                     || is_on(Mutant::ReleaseOfAnotherEpoch) && record.owner.is_some()
             });
             if matches {
-                self.vacate(index, shard);
+                self.vacate(shard, cx);
             }
         }
-        self.place_pending(index);
+        self.place_pending(cx);
         Ok(Outcome::Done)
-    }
-
-    /// The shards of a set, by index.
-    pub fn shards_of(&self, set: SetId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        let first = ShardId::new(set, ShardIndex(0)).pack();
-        let last = ShardId::new(set, ShardIndex(u16::MAX)).pack();
-        self.shards.range(first..=last).map(|(&packed, record)| (ShardId::unpack(packed), record))
-    }
-
-    /// All shards, by set and index.
-    pub fn shards(&self) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        self.shards.iter().map(|(&packed, record)| (ShardId::unpack(packed), record))
-    }
-
-    /// One shard.
-    #[must_use]
-    pub fn shard(&self, shard: ShardId) -> Option<&ShardRecord> {
-        self.shards.get(&shard.pack())
     }
 }

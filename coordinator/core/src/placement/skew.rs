@@ -4,10 +4,8 @@
 //! that has moved stays for a while: if it was the hot one, its new neighbours leave instead, until it has a worker to itself.
 
 use super::balancer::{SECOND_NS, Timers};
-use super::{Inventory, Move};
-use crate::sets::SetRecord;
-use crate::shards::Residence;
-use crate::state::ClusterState;
+use super::inventory::Inventory;
+use super::{Move, Planning, Residence, SetRecord};
 use ringfleet_abi::ShardId;
 use ringfleet_control::{MoveCause, Strategy, Usage};
 use std::cmp::Reverse;
@@ -62,14 +60,14 @@ impl Measurements {
     }
 
     /// A move off a worker that has been hot for long enough.
-    pub(super) fn relieve(&mut self, state: &ClusterState, now_ns: u64) -> Option<Move> {
+    pub(super) fn relieve(&mut self, planning: Planning<'_>, now_ns: u64) -> Option<Move> {
         // Migrations disturb the measurement.
-        if self.reports.is_empty() || !state.migrations.active.is_empty() {
+        if self.reports.is_empty() || !planning.migrations.active.is_empty() {
             self.hot = Timers::default();
             return None;
         }
         let mut hot: BTreeMap<Residence, Vec<ShardId>> = BTreeMap::new();
-        for (shard, record) in state.shards() {
+        for (shard, record) in planning.shards.all() {
             if let Some(owner) = record.owner.filter(|&owner| self.busy_percent(owner) >= HOT_PERCENT) {
                 hot.entry(owner).or_default().push(shard);
             }
@@ -80,7 +78,7 @@ impl Measurements {
         }
         self.hot = Timers::default();
         due.sort_by_key(|&(worker, _)| Reverse(self.busy_percent(worker)));
-        let mut inventory = Inventory::of(state);
+        let mut inventory = Inventory::of(planning);
         let workers =
             inventory.devices.values().flat_map(|device| (0..device.report.workers).map(|at| device.worker(at)));
         let mut cold: Vec<_> = workers.filter(|&worker| self.busy_percent(worker) <= COLD_PERCENT).collect();
@@ -98,7 +96,7 @@ impl Measurements {
         shards: &[ShardId],
         cold: &[Residence],
     ) -> Option<Move> {
-        let state = inventory.state;
+        let planning = inventory.planning;
         let rates = &self.reports.get(&source.incarnation)?.1.sets;
         let rate = |shard: &ShardId| {
             rates.iter().find(|usage| usage.set == shard.set.0).map_or(0, |usage| usage.handled_per_s)
@@ -111,14 +109,16 @@ impl Measurements {
         shards.dedup_by_key(|shard| shard.set);
         shards.sort_by_key(|shard| Reverse(rate(shard)));
         shards.into_iter().find_map(|shard| {
-            let set =
-                state.sets.get(&shard.set.0).filter(|set| set.rebalances() && state.colocated_with(set).is_none())?;
+            let set = planning
+                .sets
+                .get(shard.set.0)
+                .filter(|set| set.rebalances() && planning.sets.colocated_with(set).is_none())?;
             let counts = inventory.staying(set);
             let may_open = counts.len() < set.bound() as usize || counts.get(&source) == Some(&1);
-            let epoch = state.shard(shard)?.epoch;
+            let epoch = planning.shards.get(shard)?.epoch;
             cold.iter()
                 .filter(|&&target| {
-                    (may_open || counts.contains_key(&target)) && self.is_near(state, set, source, target)
+                    (may_open || counts.contains_key(&target)) && self.is_near(planning, set, source, target)
                 })
                 .map(|&target| Move { shard: shard.pack(), epoch, target, cause: MoveCause::Load })
                 .find(|plan| inventory.admit(plan))
@@ -126,12 +126,11 @@ impl Measurements {
     }
 
     /// Whether a move for load keeps the set on its kind of device, and as close together as it needs to be.
-    fn is_near(&self, state: &ClusterState, set: &SetRecord, source: Residence, target: Residence) -> bool {
-        let kind = |at: Residence| state.members[&at.node].devices[usize::from(at.device)].kind;
+    fn is_near(&self, planning: Planning<'_>, set: &SetRecord, source: Residence, target: Residence) -> bool {
+        let kind = |at: Residence| planning.members[at.node].devices[usize::from(at.device)].kind;
         if self.exceeds_links(set.set) {
             return (source.node, source.device) == (target.node, target.device);
         }
-        kind(source) == kind(target)
-            && (source.node == target.node || set.placement.policy.strategy == Strategy::Spread)
+        kind(source) == kind(target) && (source.node == target.node || set.definition.strategy == Strategy::Spread)
     }
 }

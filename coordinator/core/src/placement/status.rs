@@ -1,11 +1,9 @@
 //! What operators are told: drain progress, dry runs, and why shards wait.
 
-use super::Inventory;
+use super::inventory::Inventory;
 use super::layout::count;
-use crate::sets::SetRecord;
-use crate::shards::Residence;
-use crate::state::ClusterState;
-use ringfleet_abi::{Incarnation, SetId};
+use super::{Planning, Residence, SetRecord};
+use ringfleet_abi::SetId;
 use ringfleet_control::{AdminAnswer, DrainStatus, MoveCause, Refusal, SetInfo, SetState};
 
 /// Reasons in one explanation. The rest are counted.
@@ -38,7 +36,7 @@ impl Inventory<'_> {
                 format!("there is too little room within the worker limit of {limit} (raise it with `ringfleet scale`)")
             };
             let full = || "the eligible devices have too little room (add a node)".to_owned();
-            reasons.insert(0, set.document.spec.workers.map_or_else(full, limited));
+            reasons.insert(0, set.definition.workers.map_or_else(full, limited));
         }
         if reasons.is_empty() {
             reasons.push(format!("no {}device is running (add a node)", if live { "other " } else { "" }));
@@ -47,11 +45,11 @@ impl Inventory<'_> {
     }
 
     fn why_stuck(&self, set: &SetRecord, stuck: &[Residence]) -> String {
-        let why = match stuck.iter().find(|&&worker| !self.state.can_migrate(worker)) {
+        let why = match stuck.iter().find(|&&worker| !self.planning.members.can_migrate(worker)) {
             Some(old) => {
-                super::eligibility::Obstacle::CannotMigrate.explain(&self.state.members[&old.node], old.device)
+                super::eligibility::Obstacle::CannotMigrate.explain(&self.planning.members[old.node], old.device)
             }
-            None if self.state.is_recovering(set.set) => "its group is recovering (try again afterwards)".to_owned(),
+            None if self.planning.is_recovering(set.set) => "its group is recovering (try again afterwards)".to_owned(),
             None => self
                 .why_no_room(set, true, |at| stuck.iter().any(|from| (from.node, from.device) == (at.node, at.device))),
         };
@@ -60,40 +58,28 @@ impl Inventory<'_> {
     }
 }
 
-impl ClusterState {
+impl Planning<'_> {
     /// Whether the set may have shards to move, automatic rebalancing aside. Cheaper than planning.
     pub(super) fn is_unsettled(&self, set: &SetRecord) -> bool {
-        let workers = count(self.resident(SetId(set.set)).map(|(_, owner)| owner));
+        let workers = count(self.shards.resident(SetId(set.set)).map(|(_, owner)| owner));
         let is_apart = |shard: u32, owner| {
-            self.partner(set, shard).is_some_and(|partner| self.shards[&partner].owner != Some(owner))
+            self.sets.partner(set, shard).is_some_and(|partner| self.shards.by_id[&partner].owner != Some(owner))
         };
         set.requested().is_some()
             || workers.len() > set.bound() as usize
             || workers.keys().any(|&worker| self.evicts(set, worker))
-            || (set.rebalances() && self.resident(SetId(set.set)).any(|(shard, owner)| is_apart(shard.pack(), owner)))
-    }
-
-    pub(super) fn migrations_of_set(&self, set: u16) -> usize {
-        self.migrations.active.values().filter(|migration| migration.plan.shard_id().set.0 == set).count()
-    }
-
-    /// Whether this incarnation is draining itself.
-    #[must_use]
-    pub fn is_stopping(&self, incarnation: u64) -> bool {
-        self.live(Incarnation(incarnation)).is_some_and(|member| member.placement.stopping)
+            || (set.rebalances()
+                && self.shards.resident(SetId(set.set)).any(|(shard, owner)| is_apart(shard.pack(), owner)))
     }
 
     /// How far the drain of a node or device has come.
-    ///
-    /// # Errors
-    /// `unknown_node`, or `bad_request` for a device that the node does not have.
-    pub fn drain_status(&self, name: &str, device: Option<u16>) -> Result<DrainStatus, Refusal> {
-        let incarnation = self.find_node(name, device)?.incarnation;
+    pub(crate) fn drain_status(&self, name: &str, device: Option<u16>) -> Result<DrainStatus, Refusal> {
+        let incarnation = self.members.find(name, device)?.incarnation;
         let is_here = |at: &Residence| at.incarnation == incarnation && device.is_none_or(|only| only == at.device);
         let mut status = DrainStatus::default();
-        let (mut inventory, mut reasons) = (Inventory::of(self), Vec::new());
-        for set in self.sets_in_planning_order() {
-            status.shards += self.resident(SetId(set.set)).filter(|(_, owner)| is_here(owner)).count() as u32;
+        let (mut inventory, mut reasons) = (Inventory::of(*self), Vec::new());
+        for set in self.sets.in_planning_order() {
+            status.shards += self.shards.resident(SetId(set.set)).filter(|(_, owner)| is_here(owner)).count() as u32;
             let mut stuck = inventory.plan(set, set.requested(), false).stuck;
             stuck.retain(is_here);
             if !stuck.is_empty() {
@@ -101,7 +87,7 @@ impl ClusterState {
                 reasons.push(inventory.why_stuck(set, &stuck));
             }
         }
-        let migrations = self.migrations.active.values();
+        let migrations = self.migrations.active();
         status.migrations =
             migrations.filter(|active| is_here(&active.source) || is_here(&active.plan.target)).count() as u32;
         status.reason = summary(reasons);
@@ -109,31 +95,28 @@ impl ClusterState {
     }
 
     /// The moves that a rebalance of one set, or of all, would make now.
-    ///
-    /// # Errors
-    /// `unknown_set` or `set_deleting`.
-    pub fn rebalance_plan(&self, set: Option<&str>) -> Result<AdminAnswer, Refusal> {
-        let only = set.map(|name| self.active_set(name)).transpose()?;
-        let mut inventory = Inventory::of(self);
-        let sets = self.sets_in_planning_order().into_iter().filter(|set| only.is_none_or(|only| only == set.set));
+    pub(crate) fn rebalance_plan(&self, set: Option<&str>) -> Result<AdminAnswer, Refusal> {
+        let only = set.map(|name| self.sets.active(name)).transpose()?;
+        let mut inventory = Inventory::of(*self);
+        let sets = self.sets.in_planning_order().into_iter().filter(|set| only.is_none_or(|only| only == set.set));
         let all: Vec<_> = sets.flat_map(|set| inventory.plan(set, Some(MoveCause::Rebalance), false).moves).collect();
         let moves = all.iter().take(MOVES_LISTED_MAX).map(|plan| self.move_info(plan)).collect();
         Ok(AdminAnswer::Plan { moves, total: all.len() as u32 })
     }
 
     /// Fills in [`SetInfo::moving`] and [`SetInfo::placement_problem`].
-    pub(crate) fn add_placement_status(&self, infos: &mut [SetInfo]) {
+    pub(crate) fn add_status(&self, infos: &mut [SetInfo]) {
         let mut inventory = None;
         for info in infos.iter_mut().filter(|info| info.state == SetState::Active) {
-            let set = &self.sets[&info.set];
-            info.moving = self.migrations_of_set(info.set) as u32;
+            let set = &self.sets[info.set];
+            info.moving = self.migrations.count_of_set(info.set) as u32;
             if info.pending == 0 && !self.is_unsettled(set) {
                 continue;
             }
-            let inventory = inventory.get_or_insert_with(|| Inventory::of(self));
+            let inventory = inventory.get_or_insert_with(|| Inventory::of(*self));
             let plan = inventory.plan(set, set.requested(), false);
             info.moving += plan.moves.len() as u32;
-            let problem = if info.pending > 0 && self.gathering.is_some() {
+            let problem = if info.pending > 0 && self.placement.gathering.is_some() {
                 Some("waiting for the other nodes to rejoin".to_owned())
             } else if info.pending > 0 {
                 Some(inventory.why_no_room(set, false, |_| false))

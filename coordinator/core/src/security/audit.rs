@@ -1,7 +1,6 @@
 //! The audit logs. The entry of a change is appended by the record that makes the change, so neither exists without the other.
 
 use crate::command::Outcome;
-use crate::state::ClusterState;
 use ringfleet_control::SetChange;
 use ringfleet_control::audit::{
     AuditEntry, AuditEvent, AuditLog, AuditPage, DETAIL_BYTES_MAX, ENTRIES_KEPT, Link, Origin, PAGE_ENTRIES_MAX,
@@ -65,8 +64,23 @@ impl Audit {
         }
     }
 
+    /// The last entry of a log that was dropped, and its newest one.
+    pub(crate) fn range(&self, log: AuditLog) -> (Link, Link) {
+        let chain = self.chain(log);
+        (chain.base, chain.head())
+    }
+
+    /// The entries behind the one numbered `after`, or the oldest ones that are kept.
+    pub(crate) fn page(&self, log: AuditLog, after: u64) -> AuditPage {
+        let chain = self.chain(log);
+        let skipped = after.saturating_sub(chain.base.seq).min(chain.entries.len() as u64) as usize;
+        let previous = skipped.checked_sub(1).map_or(chain.base, |at| chain.entries[at].link);
+        let entries = chain.entries.range(skipped..).take(PAGE_ENTRIES_MAX).cloned().collect();
+        AuditPage { previous, entries, head: chain.head() }
+    }
+
     /// Records what came of a request. One that found everything as it should be is no change.
-    pub(crate) fn changed(&mut self, origin: &Origin, outcome: &Outcome, is_started: bool) {
+    pub(super) fn changed(&mut self, origin: &Origin, outcome: &Outcome, is_started: bool) {
         let (word, reason) = match outcome {
             Outcome::Set { change: SetChange::Unchanged, .. } => return,
             Outcome::Refused(refusal) => ("refused", format!("{}: {}", refusal.code, refusal.message)),
@@ -90,29 +104,10 @@ impl Audit {
         }
     }
 
-    pub(crate) fn denied(&mut self, via: &str, refused: Refused) {
+    pub(super) fn denied(&mut self, via: &str, refused: Refused) {
         let Refused { time_ms, who, key, action, target, reason, count } = refused.clipped();
         let (via, detail, outcome) = (via.to_owned(), String::new(), "denied".to_owned());
         let event = AuditEvent { time_ms, who, key, via, action, target, detail, outcome, reason, count };
         self.refusals.append(AuditLog::Refusals, event);
-    }
-}
-
-impl ClusterState {
-    /// The last entry of a log that was dropped, and its newest one.
-    #[must_use]
-    pub fn audit_range(&self, log: AuditLog) -> (Link, Link) {
-        let chain = self.audit.chain(log);
-        (chain.base, chain.head())
-    }
-
-    /// The entries behind the one numbered `after`, or the oldest ones that are kept.
-    #[must_use]
-    pub fn audit_page(&self, log: AuditLog, after: u64) -> AuditPage {
-        let chain = self.audit.chain(log);
-        let skipped = after.saturating_sub(chain.base.seq).min(chain.entries.len() as u64) as usize;
-        let previous = skipped.checked_sub(1).map_or(chain.base, |at| chain.entries[at].link);
-        let entries = chain.entries.range(skipped..).take(PAGE_ENTRIES_MAX).cloned().collect();
-        AuditPage { previous, entries, head: chain.head() }
     }
 }

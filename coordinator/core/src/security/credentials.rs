@@ -1,41 +1,14 @@
-//! Revocations and rate limits, and the commands that only write to an audit log (C11).
+//! Revocations and rate limits (C11).
 //!
 //! Nodes of earlier releases enforce neither, so none of them is a member while there is one.
 
 use crate::command::Outcome;
-use crate::state::ClusterState;
 use crate::validate;
-use ringfleet_control::audit::Refused;
 use ringfleet_control::credentials::{
     Credential, CredentialChange, CredentialView, Holder, MESSAGES_PER_S_MIN, RATE_LIMITS_MAX, REASON_BYTES_MAX,
     REVOCATIONS_MAX, Revocation,
 };
-use ringfleet_control::tenants::TenantChange;
 use ringfleet_control::{Refusal, RefusalCode, Role, SetChange, Verb, allowed};
-
-record! {
-    /// A command about credentials or the audit log.
-    pub enum SecurityCommand {
-        /// Change a credential.
-        Change(CredentialChange),
-        /// The origin of the command is about to make a change that is no record of this kind.
-        Started,
-        /// That change has ended.
-        Ended {
-            /// Why it was not made.
-            refusal: Option<Refusal>,
-        },
-        /// Access was refused.
-        Denied {
-            /// By whom.
-            via: String,
-            /// To whom.
-            refusals: Vec<Refused>,
-        },
-        /// Change a tenant, a grant or a quota.
-        Tenant(TenantChange),
-    }
-}
 
 record! {
     /// What the cluster says about credentials.
@@ -56,14 +29,14 @@ fn full<T>(limit: usize, what: &str) -> Result<T, Refusal> {
     Err(Refusal::new(RefusalCode::LimitExceeded, message))
 }
 
-pub(crate) fn check_rate(messages_per_s: Option<u64>) -> Result<(), Refusal> {
+pub(super) fn check_rate(messages_per_s: Option<u64>) -> Result<(), Refusal> {
     if messages_per_s.is_some_and(|rate| rate < MESSAGES_PER_S_MIN) {
         return bad(format!("the lowest rate limit is {MESSAGES_PER_S_MIN} messages per second"));
     }
     Ok(())
 }
 
-pub(crate) fn check_holder(holder: &Holder) -> Result<(), Refusal> {
+pub(super) fn check_holder(holder: &Holder) -> Result<(), Refusal> {
     validate::full_name("the name", &holder.name)?;
     if holder.name.contains(char::is_uppercase) {
         return bad(format!("no certificate has the name `{}`: names are in lower case", holder.name));
@@ -126,7 +99,7 @@ impl Credentials {
         Ok(before != messages_per_s)
     }
 
-    pub(crate) fn limit_tenant(&mut self, index: u64, tenant: &str, messages_per_s: Option<u64>) {
+    pub(super) fn limit_tenant(&mut self, index: u64, tenant: &str, messages_per_s: Option<u64>) {
         if self.view.tenant_rate(tenant) != messages_per_s {
             let rates = &mut self.view.tenant_rates;
             rates.retain(|(limited, _)| limited != tenant);
@@ -135,51 +108,33 @@ impl Credentials {
             self.view.version = index;
         }
     }
-}
 
-impl ClusterState {
     /// What nodes and gateways enforce.
-    #[must_use]
-    pub const fn credential_view(&self) -> &CredentialView {
-        &self.credentials.view
+    pub(crate) const fn view(&self) -> &CredentialView {
+        &self.view
     }
 
     /// The revocations, by holder.
-    #[must_use]
-    pub fn revocations(&self) -> Vec<Revocation> {
-        let all = self.credentials.view.revoked.iter().cloned().zip(self.credentials.causes.iter().cloned());
+    pub(crate) fn revocations(&self) -> Vec<Revocation> {
+        let all = self.view.revoked.iter().cloned().zip(self.causes.iter().cloned());
         all.map(|(credential, (time_ms, reason))| Revocation { credential, time_ms, reason }).collect()
     }
 
-    pub(crate) fn execute_security(&mut self, index: u64, command: &SecurityCommand) -> Result<Outcome, Refusal> {
-        match command {
-            SecurityCommand::Change(change) => self.change_credential(index, change),
-            SecurityCommand::Tenant(change) => self.change_tenants(index, change),
-            SecurityCommand::Started | SecurityCommand::Ended { refusal: None } => Ok(Outcome::Done),
-            SecurityCommand::Ended { refusal: Some(refusal) } => Err(refusal.clone()),
-            SecurityCommand::Denied { via, refusals } => {
-                refusals.iter().for_each(|refused| self.audit.denied(via, refused.clone()));
-                Ok(Outcome::Done)
-            }
-        }
-    }
-
-    fn change_credential(&mut self, index: u64, change: &CredentialChange) -> Result<Outcome, Refusal> {
-        self.check_enforced()?;
+    pub(super) fn change(&mut self, index: u64, change: &CredentialChange) -> Result<Outcome, Refusal> {
         let is_changed = match change {
-            CredentialChange::Revoke(revocation) => self.credentials.revoke(revocation),
-            CredentialChange::Reinstate(credential) => self.credentials.reinstate(credential),
-            CredentialChange::Limit { holder, messages_per_s } => self.credentials.limit(holder, *messages_per_s),
+            CredentialChange::Revoke(revocation) => self.revoke(revocation),
+            CredentialChange::Reinstate(credential) => self.reinstate(credential),
+            CredentialChange::Limit { holder, messages_per_s } => self.limit(holder, *messages_per_s),
         }?;
         if is_changed {
-            self.credentials.view.version = index;
+            self.view.version = index;
         }
         Ok(Outcome::Set { set: 0, change: if is_changed { SetChange::Changed } else { SetChange::Unchanged }, index })
     }
 
     /// Refuses a node that would not enforce what there is.
-    pub(crate) fn check_enforcing_join(&self, node: &str, is_current: bool) -> Result<(), Refusal> {
-        let CredentialView { revoked, rate_limits, .. } = &self.credentials.view;
+    pub(super) fn check_join(&self, node: &str, is_current: bool) -> Result<(), Refusal> {
+        let CredentialView { revoked, rate_limits, .. } = &self.view;
         if is_current || revoked.is_empty() && rate_limits.is_empty() {
             return Ok(());
         }

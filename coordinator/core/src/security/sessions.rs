@@ -3,9 +3,9 @@
 //! A client closes its session when it ends. One that ends without a word leaves its session behind, so there is a bound (C9), at which the
 //! session is forgotten that was opened or kept the longest ago. Clients keep theirs while they live: sessions in use outlast the others.
 
+use super::Security;
 use crate::command::Outcome;
 use crate::limits::{SESSION_AGE_KEPT, SESSIONS_KEPT};
-use crate::state::ClusterState;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::{Refusal, RefusalCode, Role};
@@ -52,7 +52,7 @@ impl Sessions {
     }
 
     /// Hashes the youngest of them.
-    pub(crate) fn hash_recent(&self, kept: usize, hasher: &mut impl Hasher) {
+    pub(super) fn hash_recent(&self, kept: usize, hasher: &mut impl Hasher) {
         hasher.write_usize(self.by_number.len().min(kept));
         for (_, number) in self.by_age.iter().rev().take(kept) {
             (number, self.by_number.get(number)).hash(hasher);
@@ -72,7 +72,7 @@ impl Sessions {
     }
 }
 
-impl ClusterState {
+impl Security {
     pub(crate) fn open_session(&mut self, role: Role, name: &str) -> Result<Outcome, Refusal> {
         let Some(next) = self.last_session.checked_add(1) else {
             return Err(Refusal::new(RefusalCode::LimitExceeded, "session ids are exhausted"));
@@ -98,20 +98,17 @@ impl ClusterState {
     }
 
     /// Whose a session is; `None` if it was never opened, or is closed or forgotten.
-    #[must_use]
-    pub fn session(&self, session: SessionId) -> Option<&Session> {
+    pub(crate) fn session(&self, session: SessionId) -> Option<&Session> {
         self.sessions.by_number.get(&session.0)
     }
 
     /// Whether a session in use has to be kept by a record of the log: others have made it old. Most never need one.
-    #[must_use]
-    pub fn is_old(&self, session: &Session) -> bool {
+    pub(crate) fn is_old(&self, session: &Session) -> bool {
         self.last_session.saturating_sub(session.kept_at) >= SESSION_AGE_KEPT
     }
 
     /// All sessions.
-    #[must_use]
-    pub const fn sessions(&self) -> &Sessions {
+    pub(crate) const fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 }

@@ -4,12 +4,23 @@
 //!   0..4 magic `RFS1`   4..6 version   6..8 zero   8..16 digest (FNV-1a of the archive)   16.. archive
 //! ```
 
+use super::ClusterState;
+use crate::changes::Changes;
+use crate::groups::Groups;
 use crate::operations::Operations;
+use crate::placement::{Member, Migrations, SetRecord, ShardRecord};
 use crate::rules::Rules;
-use crate::state::ClusterState;
+use crate::security::{Audit, Credentials, Sessions, Tenants};
+use crate::tables::Tables;
+use crate::topics::Topics;
+use crate::{placement, security};
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_control::CoordinatorView;
 use ringfleet_control::encoding::{self, Root};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// The first four bytes.
 pub const MAGIC: [u8; 4] = *b"RFS1";
@@ -53,16 +64,127 @@ pub fn is_previous(bytes: &[u8]) -> bool {
     bytes.get(4..6) == Some(&PREVIOUS_VERSION.to_le_bytes())
 }
 
+/// The state as a snapshot has it: one flat map, whose keys keep this order.
+#[derive(Serialize, Deserialize)]
+struct Stored<'a> {
+    cluster: Cow<'a, str>,
+    lease_ms: u32,
+    #[serde(default)]
+    rules: Rules,
+    applied_index: u64,
+    view_index: u64,
+    changes: Cow<'a, Changes>,
+    last_node: u32,
+    last_set: u16,
+    last_session: u32,
+    coordinators: Cow<'a, BTreeMap<u64, CoordinatorView>>,
+    members: Cow<'a, BTreeMap<u32, Member>>,
+    gathering: Option<u64>,
+    sets: Cow<'a, BTreeMap<u16, SetRecord>>,
+    shards: Cow<'a, BTreeMap<u32, ShardRecord>>,
+    sessions: Cow<'a, Sessions>,
+    operations: Cow<'a, Operations>,
+    #[serde(default)]
+    migrations: Cow<'a, Migrations>,
+    #[serde(default)]
+    shards_lost: u64,
+    #[serde(default)]
+    groups: Cow<'a, Groups>,
+    #[serde(default, skip_serializing_if = "Tables::is_empty")]
+    tables: Cow<'a, Tables>,
+    #[serde(default, skip_serializing_if = "Topics::is_unused")]
+    topics: Cow<'a, Topics>,
+    #[serde(default, skip_serializing_if = "Credentials::is_unused")]
+    credentials: Cow<'a, Credentials>,
+    #[serde(default, skip_serializing_if = "Audit::is_empty")]
+    audit: Cow<'a, Audit>,
+    #[serde(default, skip_serializing_if = "Tenants::is_unused")]
+    tenants: Cow<'a, Tenants>,
+}
+
+impl<'a> From<&'a ClusterState> for Stored<'a> {
+    fn from(state: &'a ClusterState) -> Self {
+        let placement::Stored { last_node, last_set, members, gathering, sets, shards, migrations, shards_lost } =
+            (&state.placement).into();
+        let security::Stored { last_session, sessions, credentials, audit, tenants } = (&state.security).into();
+        Self {
+            cluster: Cow::Borrowed(&state.cluster),
+            lease_ms: state.lease_ms,
+            rules: state.rules,
+            applied_index: state.applied_index,
+            view_index: state.view_index(),
+            changes: Cow::Borrowed(&state.changes),
+            coordinators: Cow::Borrowed(&state.coordinators),
+            operations: Cow::Borrowed(&state.operations),
+            groups: Cow::Borrowed(&state.groups),
+            tables: Cow::Borrowed(&state.tables),
+            topics: Cow::Borrowed(&state.topics),
+            last_node,
+            last_set,
+            members,
+            gathering,
+            sets,
+            shards,
+            migrations,
+            shards_lost,
+            last_session,
+            sessions,
+            credentials,
+            audit,
+            tenants,
+        }
+    }
+}
+
+impl From<Stored<'_>> for ClusterState {
+    fn from(stored: Stored<'_>) -> Self {
+        let Stored { last_node, last_set, members, gathering, sets, shards, migrations, shards_lost, .. } = stored;
+        let Stored { last_session, sessions, credentials, audit, tenants, .. } = stored;
+        Self {
+            cluster: stored.cluster.into_owned(),
+            lease_ms: stored.lease_ms,
+            rules: stored.rules,
+            applied_index: stored.applied_index,
+            coordinators: stored.coordinators.into_owned(),
+            changes: stored.changes.into_owned().at(stored.view_index),
+            operations: stored.operations.into_owned(),
+            placement: placement::Stored {
+                last_node,
+                last_set,
+                members,
+                gathering,
+                sets,
+                shards,
+                migrations,
+                shards_lost,
+            }
+            .into(),
+            groups: stored.groups.into_owned(),
+            tables: stored.tables.into_owned(),
+            topics: stored.topics.into_owned(),
+            security: security::Stored { last_session, sessions, credentials, audit, tenants }.into(),
+        }
+    }
+}
+
+/// Reads the form of a snapshot from any self-describing format.
+impl<'de> Deserialize<'de> for ClusterState {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Stored::deserialize(from).map(Self::from)
+    }
+}
+
 impl ClusterState {
     /// The state as bytes. Equal states give equal bytes.
     ///
     /// # Errors
     /// [`SnapshotError::Archive`].
     pub fn to_snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+        let stored = Stored::from(self);
         let (version, archive) = if self.rules == Rules::V1 {
-            (PREVIOUS_VERSION, encoding::write_archive(Root::ClusterState, self))
+            (PREVIOUS_VERSION, encoding::write_archive(Root::ClusterState, &stored))
         } else {
-            (VERSION, encoding::write(self, INFLATED_BYTES_MAX))
+            (VERSION, encoding::write(&stored, INFLATED_BYTES_MAX))
         };
         let archive = archive.map_err(SnapshotError::Archive)?;
         let mut bytes = Vec::with_capacity(HEADER_BYTES + archive.len());

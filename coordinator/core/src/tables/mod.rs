@@ -12,9 +12,12 @@ mod requests;
 mod status;
 mod switch;
 
-use crate::command::Outcome;
-use crate::state::ClusterState;
-use ringfleet_control::Refusal;
+pub(crate) use readers::declare;
+
+use crate::changes::Changes;
+use crate::groups::Groups;
+use crate::placement::Placement;
+use crate::security::Tenants;
 use ringfleet_control::tables::{StoredTable, SwitchPhase, TableReport, TableVerb, TableVersion, TypeTables};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -114,6 +117,17 @@ impl Tables {
         versions.map(|version| version.bytes).max().unwrap_or(0)
     }
 
+    /// The current versions of the tables that these sets read: what their checkpoint pins.
+    pub(crate) fn read_by(&self, sets: &[u16], placement: &Placement) -> Vec<StoredTable> {
+        let is_read = |name: &str| sets.iter().any(|set| readers::reads(placement, &placement.sets()[*set], name));
+        let tables = self.by_name.iter().filter(|(name, _)| is_read(name));
+        tables
+            .filter_map(|(name, table)| {
+                Some(StoredTable { name: name.clone(), version: table.version(table.current?.version)?.clone() })
+            })
+            .collect()
+    }
+
     fn discard(&mut self, versions: impl IntoIterator<Item = TableVersion>) {
         self.garbage.extend(versions.into_iter().map(|version| (version.store, version.folder)));
         self.garbage.drain(..self.garbage.len().saturating_sub(GARBAGE_MAX));
@@ -139,25 +153,12 @@ impl NodeTables {
     }
 }
 
-impl ClusterState {
-    pub(crate) fn execute_table(&mut self, index: u64, command: &TableCommand) -> Result<Outcome, Refusal> {
-        match command {
-            TableCommand::Requested(verb) => self.table_requested(index, verb).map(|()| Outcome::Requested { index }),
-            TableCommand::Reported { incarnation, report } => {
-                self.tables_reported(index, *incarnation, report);
-                Ok(Outcome::Done)
-            }
-        }
-    }
-
-    /// The current versions of the tables that these sets read: what their checkpoint pins.
-    pub(crate) fn tables_read_by(&self, sets: &[u16]) -> Vec<StoredTable> {
-        let is_read = |name: &str| sets.iter().any(|set| self.reads(&self.sets[set], name));
-        let tables = self.tables.by_name.iter().filter(|(name, _)| is_read(name));
-        tables
-            .filter_map(|(name, table)| {
-                Some(StoredTable { name: name.clone(), version: table.version(table.current?.version)?.clone() })
-            })
-            .collect()
-    }
+/// What the tables borrow to apply the record at `index`.
+pub(crate) struct Context<'a> {
+    pub(crate) index: u64,
+    pub(crate) changes: &'a mut Changes,
+    pub(crate) placement: &'a Placement,
+    /// A switch asks them for checkpoints, and waits for those.
+    pub(crate) groups: &'a mut Groups,
+    pub(crate) tenants: &'a Tenants,
 }

@@ -1,40 +1,43 @@
 //! Uploads, rollbacks and deletions.
 
-use super::{Switch, Ticketed};
+use super::readers::{declared_tables, readers, table_schema};
+use super::{Context, Switch, Tables, Ticketed};
 use crate::changes::Part;
-use crate::sets::list;
-use crate::state::ClusterState;
+use crate::names::{list, list_beside};
+use crate::placement::Placement;
+use crate::validate;
 use ringfleet_control::tables::{SwitchPhase, TABLE_BYTES_MAX, TABLES_MAX, TableVerb, TableVersion};
 use ringfleet_control::tenants::local_name;
 use ringfleet_control::{Refusal, RefusalCode};
+use std::collections::BTreeSet;
 
 fn refuse<T>(message: String) -> Result<T, Refusal> {
     Err(Refusal::new(RefusalCode::BadRequest, message))
 }
 
-impl ClusterState {
-    pub(super) fn table_requested(&mut self, index: u64, verb: &TableVerb) -> Result<(), Refusal> {
+impl Tables {
+    pub(crate) fn requested(&mut self, verb: &TableVerb, cx: &mut Context<'_>) -> Result<(), Refusal> {
         match verb {
             TableVerb::List { .. } => Ok(()),
-            TableVerb::Begin { name, version } => self.begin_upload(index, name, version),
-            TableVerb::Publish { name, upload, store } => self.publish(index, name, *upload, store),
-            TableVerb::Rollback { name, version } => self.roll_table_back(index, name, *version),
-            TableVerb::Delete { name } => self.delete_table(index, name),
+            TableVerb::Begin { name, version } => self.begin_upload(name, version, cx),
+            TableVerb::Publish { name, upload, store } => self.publish(name, *upload, store, cx),
+            TableVerb::Rollback { name, version } => self.roll_back(name, *version, cx),
+            TableVerb::Delete { name } => self.delete(name, cx),
         }
     }
 
-    fn no_table<T>(&self, name: &str) -> Result<T, Refusal> {
-        if self.declared_tables().any(|(_, schema)| schema.name == local_name(name)) {
+    fn no_table<T>(&self, name: &str, placement: &Placement) -> Result<T, Refusal> {
+        if declared_tables(placement).any(|(_, schema)| schema.name == local_name(name)) {
             return refuse(format!("table `{name}` has no version yet"));
         }
-        let known = crate::tenants::list_beside(name, self.tables.names());
+        let known = list_beside(name, self.names());
         let name: String = name.escape_debug().take(100).collect();
         refuse(format!("there is no table `{name}`; known tables: {known}"))
     }
 
-    fn begin_upload(&mut self, index: u64, name: &str, version: &TableVersion) -> Result<(), Refusal> {
+    fn begin_upload(&mut self, name: &str, version: &TableVersion, cx: &mut Context<'_>) -> Result<(), Refusal> {
         version.check().or_else(|problem| refuse(problem.to_owned()))?;
-        let Some(schema) = self.table_schema(name) else {
+        let Some(schema) = table_schema(cx.placement, name) else {
             let name: String = name.escape_debug().take(100).collect();
             return refuse(format!("no actor type of a live node reads a table `{name}`"));
         };
@@ -51,21 +54,20 @@ impl ClusterState {
             let message = format!("{bytes} bytes are too many for a table; the limit is {} GiB", TABLE_BYTES_MAX >> 30);
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
-        crate::validate::full_name("table name", name)?;
-        self.check_table_quota(name, bytes)?;
-        if self.tables.by_name.len() >= TABLES_MAX && !self.tables.by_name.contains_key(name) {
+        validate::full_name("table name", name)?;
+        cx.tenants.check_table_quota(name, bytes, cx.placement, self)?;
+        if self.by_name.len() >= TABLES_MAX && !self.by_name.contains_key(name) {
             let message = format!("the cluster has reached its limit of {TABLES_MAX} tables; delete one first");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
-        let abandoned =
-            self.tables.by_name.entry(name.to_owned()).or_default().upload.replace((index, version.clone()));
-        self.tables.discard(abandoned.map(|(_, version)| version));
+        let abandoned = self.by_name.entry(name.to_owned()).or_default().upload.replace((cx.index, version.clone()));
+        self.discard(abandoned.map(|(_, version)| version));
         Ok(())
     }
 
-    fn publish(&mut self, index: u64, name: &str, upload: u64, store: &str) -> Result<(), Refusal> {
-        crate::validate::name("store identity", store)?;
-        let Some(table) = self.tables.by_name.get_mut(name) else { return self.no_table(name) };
+    fn publish(&mut self, name: &str, upload: u64, store: &str, cx: &mut Context<'_>) -> Result<(), Refusal> {
+        validate::name("store identity", store)?;
+        let Some(table) = self.by_name.get_mut(name) else { return self.no_table(name, cx.placement) };
         let Some((_, mut version)) = table.upload.take_if(|(number, _)| *number == upload) else {
             return refuse(format!("another upload of table `{name}` has begun since this one"));
         };
@@ -79,8 +81,8 @@ impl ClusterState {
         if let Some(old) = table.versions.iter_mut().find(is_same) {
             std::mem::swap(&mut old.store, &mut version.store);
             std::mem::swap(&mut old.folder, &mut version.folder);
-            self.tables.discard([version]);
-            self.begin_switch(index, name, wanted, false);
+            self.discard([version]);
+            self.begin_switch(name, wanted, false, cx);
             return Ok(());
         }
         if !(1..=u32::MAX / 2).contains(&version.version) || table.version(version.version).is_some() {
@@ -89,12 +91,12 @@ impl ClusterState {
         let number = version.version;
         table.last_version = table.last_version.max(number);
         table.versions.push(version);
-        self.begin_switch(index, name, number, true);
+        self.begin_switch(name, number, true, cx);
         Ok(())
     }
 
-    fn roll_table_back(&mut self, index: u64, name: &str, wanted: Option<u32>) -> Result<(), Refusal> {
-        let Some(table) = self.tables.by_name.get(name) else { return self.no_table(name) };
+    fn roll_back(&mut self, name: &str, wanted: Option<u32>, cx: &mut Context<'_>) -> Result<(), Refusal> {
+        let Some(table) = self.by_name.get(name) else { return self.no_table(name, cx.placement) };
         let current = table.current.map_or(0, |current| current.version);
         let numbers = || table.versions.iter().map(|version| version.version);
         let found = match wanted {
@@ -107,44 +109,44 @@ impl ClusterState {
             let retained = if retained.is_empty() { "none".to_owned() } else { retained.join(", ") };
             return refuse(format!("table `{name}` has no {what}; retained versions: {retained}"));
         };
-        self.begin_switch(index, name, number, false);
+        self.begin_switch(name, number, false, cx);
         Ok(())
     }
 
     /// Takes the place of a switch in progress.
-    fn begin_switch(&mut self, index: u64, name: &str, version: u32, is_new: bool) {
+    fn begin_switch(&mut self, name: &str, version: u32, is_new: bool, cx: &mut Context<'_>) {
         self.abandon_switch(name, version);
-        if let Some(table) = self.tables.by_name.get_mut(name) {
-            let to = Ticketed { ticket: index, version };
-            table.switch = Some(Switch { to, phase: SwitchPhase::Loading, since: index, is_new });
+        if let Some(table) = self.by_name.get_mut(name) {
+            let to = Ticketed { ticket: cx.index, version };
+            table.switch = Some(Switch { to, phase: SwitchPhase::Loading, since: cx.index, is_new });
         }
-        self.note(index, Part::Tables);
+        cx.changes.note(cx.index, Part::Tables);
     }
 
     /// Ends the switch. A new version that no handler has seen goes too, unless it is `kept`.
     pub(super) fn abandon_switch(&mut self, name: &str, kept: u32) {
-        let Some(table) = self.tables.by_name.get_mut(name) else { return };
+        let Some(table) = self.by_name.get_mut(name) else { return };
         let staged = table.staged();
         let unseen =
             table.switch.take().filter(|switch| switch.is_new && staged.is_some()).map_or(kept, |it| it.to.version);
         let dropped: Vec<_> = table.versions.extract_if(.., |it| it.version == unseen && unseen != kept).collect();
-        self.tables.discard(dropped);
+        self.discard(dropped);
     }
 
-    fn delete_table(&mut self, index: u64, name: &str) -> Result<(), Refusal> {
-        let Some(table) = self.tables.by_name.get(name) else { return self.no_table(name) };
-        let readers: std::collections::BTreeSet<&str> = self.readers(name).map(|set| set.name()).collect();
+    fn delete(&mut self, name: &str, cx: &mut Context<'_>) -> Result<(), Refusal> {
+        let Some(table) = self.by_name.get(name) else { return self.no_table(name, cx.placement) };
+        let readers: BTreeSet<&str> = readers(cx.placement, name).map(|set| set.name()).collect();
         if !readers.is_empty() && !table.versions.is_empty() {
             return refuse(format!("table `{name}` is read by {}; delete those sets first", list(readers)));
         }
-        if let Some((group, _)) = self.groups.iter().find(|(_, group)| group.pinned(name).next().is_some()) {
+        if let Some((group, _)) = cx.groups.pins(name).next() {
             return refuse(format!(
                 "retained checkpoints of group `{group}` pin table `{name}`; wait until they have expired"
             ));
         }
-        let table = self.tables.by_name.remove(name).unwrap_or_default();
-        self.tables.discard(table.versions.into_iter().chain(table.upload.map(|(_, version)| version)));
-        self.note(index, Part::Tables);
+        let table = self.by_name.remove(name).unwrap_or_default();
+        self.discard(table.versions.into_iter().chain(table.upload.map(|(_, version)| version)));
+        cx.changes.note(cx.index, Part::Tables);
         Ok(())
     }
 }

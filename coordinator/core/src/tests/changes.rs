@@ -95,7 +95,7 @@ fn the_checker_sees_a_change_that_was_not_noted() {
     cluster.join("n1", &[2]);
     let good = cluster.state.clone();
     let mut silent = good.clone();
-    silent.members.values_mut().next().unwrap().data_addr = "elsewhere:1".into();
-    silent.view_index += 1;
+    silent.placement_mut().first_member_mut().data_addr = "elsewhere:1".into();
+    silent.skip_view();
     assert!(silent.check_since(&good).unwrap_err().contains("does not lead to view"));
 }

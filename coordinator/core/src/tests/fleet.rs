@@ -59,7 +59,7 @@ impl Fleet {
     }
 
     pub fn incarnation(&self, node: u32) -> u64 {
-        self.cluster.state.members[&node].incarnation
+        self.cluster.state.placement().members()[node].incarnation
     }
 
     pub fn lose(&mut self, node: u32) {
@@ -138,7 +138,15 @@ impl Fleet {
 
     /// Shards of the set on each node.
     pub fn spread(&self, name: &str) -> Vec<usize> {
-        let on = |node| self.cluster.state.resident(self.set(name)).filter(|(_, owner)| owner.node == node).count();
+        let on = |node| {
+            self.cluster
+                .state
+                .placement()
+                .shards()
+                .resident(self.set(name))
+                .filter(|(_, owner)| owner.node == node)
+                .count()
+        };
         self.cluster.state.members().map(|member| on(member.node)).collect()
     }
 

@@ -144,7 +144,8 @@ impl Fleet {
     /// Starts to move a shard of `s` away from node 1, and prepares its target.
     fn prepare_move(&mut self, to: u32) {
         let set = self.set("s");
-        let (shard, _) = self.cluster.state.resident(set).find(|(_, owner)| owner.node == 1).unwrap();
+        let (shard, _) =
+            self.cluster.state.placement().shards().resident(set).find(|(_, owner)| owner.node == 1).unwrap();
         assert!(matches!(self.move_shard("s", shard.index.0, to), Outcome::Migration { .. }));
         self.advance(self.cluster.state.migration_views()[0]);
     }
@@ -199,7 +200,8 @@ fn the_loss_of_a_node_or_device_rolls_back_the_whole_group_and_no_other_set() {
         let mut other = document("other", TYPES[1], 2);
         other.spec.placement.nodes = vec!["n1".into()];
         let (other, set, before) = (fleet.cluster.create(other), fleet.set("s"), fleet.group());
-        let homes: Vec<_> = fleet.cluster.state.resident(set).filter(|(_, owner)| owner.node != 2).collect();
+        let homes: Vec<_> =
+            fleet.cluster.state.placement().shards().resident(set).filter(|(_, owner)| owner.node != 2).collect();
         fleet.ask_for_checkpoint();
         let incarnation = fleet.incarnation(2);
         fleet.cluster.plain(if whole_node {
@@ -364,7 +366,7 @@ fn a_new_set_that_a_device_cannot_take_does_not_roll_back_the_others() {
     let mut fleet = Fleet::journaling();
     for (name, rolls_back) in [("new", false), ("s", true)] {
         fleet.cluster.apply(durable(name, Durability::Journal));
-        let (shard, owner) = fleet.cluster.state.resident(fleet.set(name)).next().unwrap();
+        let (shard, owner) = fleet.cluster.state.placement().shards().resident(fleet.set(name)).next().unwrap();
         let shards = vec![Released { set: shard.set.0, index: shard.index.0, epoch: 1 }];
         fleet.run(PlacementCommand::ShardsFailed { incarnation: owner.incarnation, shards });
         assert_eq!(fleet.group().plan.is_some(), rolls_back);

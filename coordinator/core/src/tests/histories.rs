@@ -179,13 +179,13 @@ proptest! {
         }
         for set in cluster.state.sets() {
             let stuck = cluster.state.shards_of(SetId(set.set)).filter(|(_, r)| r.state != ShardState::Resident).count();
-            let spec = &set.document.spec;
+            let spec = &set.definition;
             let room = cluster.state.alive().any(|member| {
-                let placed = spec.placement.nodes.is_empty() || spec.placement.nodes.contains(&member.name);
+                let placed = spec.allows(&member.name);
                 let carries = member.actor_type(&spec.actor_type).is_some_and(|report| report.layout_hash == set.layout_hash);
                 placed && carries && (0..2).any(|device| member.is_up(device))
             });
-            prop_assert!(room || set.layout_hash != 8 || !spec.placement.nodes.is_empty(), "the spare node has room");
+            prop_assert!(room || set.layout_hash != 8 || !spec.nodes.is_empty(), "the spare node has room");
             prop_assert!(stuck == 0 || !room, "C10: {} has {stuck} shards without a home", set.name());
         }
     }
@@ -267,25 +267,24 @@ fn the_checker_sees_a_second_owner_in_one_epoch_and_a_falling_epoch() {
     cluster.join("n1", &[2]);
     cluster.create(document("a", TYPES[0], 4));
     let good = cluster.state.clone();
-    let shard = *good.shards.keys().next().unwrap();
 
     let mut two_owners = good.clone();
-    let record = two_owners.shards.get_mut(&shard).unwrap();
+    let record = two_owners.placement_mut().first_shard_mut();
     let owner = record.owner.as_mut().unwrap();
     owner.worker = 1 - owner.worker;
-    two_owners.view_index += 1;
+    two_owners.skip_view();
     assert!(two_owners.check_since(&good).unwrap_err().contains("two owners"));
 
     let mut falling = good.clone();
-    falling.shards.get_mut(&shard).unwrap().epoch = 0;
-    falling.view_index += 1;
+    falling.placement_mut().first_shard_mut().epoch = 0;
+    falling.skip_view();
     assert!(falling.check_since(&good).unwrap_err().contains("fell"));
 
     let mut silent = good.clone();
-    silent.shards.get_mut(&shard).unwrap().state = ShardState::Releasing;
+    silent.placement_mut().first_shard_mut().state = ShardState::Releasing;
     assert!(silent.check_since(&good).unwrap_err().contains("placement index"));
 
     let mut dead_owner = good.clone();
-    dead_owner.members.values_mut().next().unwrap().state = crate::MemberState::Lost;
+    dead_owner.placement_mut().first_member_mut().state = crate::MemberState::Lost;
     assert!(dead_owner.check().unwrap_err().contains("not alive"));
 }

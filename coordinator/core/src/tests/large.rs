@@ -71,9 +71,9 @@ fn more_shards_than_the_first_release_supports_need_new_rules_and_new_nodes() {
     let (code, message) = refusal(fleet.apply("wide", 4097, ""));
     assert!(code == RefusalCode::UpgradeRequired && message.ends_with("waiting for n2"), "{message}");
     fleet.report_profile(2);
-    assert!(!fleet.cluster.state.is_large());
+    assert!(!fleet.cluster.state.placement().is_large());
     assert!(matches!(fleet.apply("wide", 4097, ""), Outcome::Set { .. }));
-    assert!(fleet.cluster.state.is_large() && pending(&fleet, "wide") == 0);
+    assert!(fleet.cluster.state.placement().is_large() && pending(&fleet, "wide") == 0);
     let mut join = join_body("n3", 1, &[1], both_types());
     assert!(refusal(fleet.cluster.plain(join.clone())).1.ends_with("than node `n3` supports; upgrade it"));
     if let CommandBody::Join { large_clusters, .. } = &mut join {

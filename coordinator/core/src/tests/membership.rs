@@ -122,7 +122,7 @@ fn outcomes_are_remembered_up_to_the_limit() {
     for at in 1..=count {
         state.apply(at, &Command::operation(u128::from(at), body()));
     }
-    assert_eq!(state.operations.len(), crate::limits::OPERATIONS_KEPT);
+    assert_eq!(state.operations().len(), crate::limits::OPERATIONS_KEPT);
     assert_eq!(
         state.apply(count + 1, &Command::operation(u128::from(count), body())),
         Outcome::Session { session: count as u32 }

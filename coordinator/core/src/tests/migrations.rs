@@ -143,7 +143,7 @@ fn bad_requests_are_refused_with_reason_and_remedy() {
         assert!(found == code && message.contains(text), "{found}: {message}");
     };
     refused(fleet.cordon(1, Some(CordonMode::Drain)), RefusalCode::NoTarget, "no other device is running (add a node)");
-    assert!(fleet.cluster.state.members[&1].placement.cordons.is_empty());
+    assert!(fleet.cluster.state.placement().members()[1].placement.cordons.is_empty());
     fleet.join(2, gpus(&[1], SHARD_BYTES, &[]));
     fleet.join(3, devices(&[1]));
     fleet.cordon(3, Some(CordonMode::Cordon));
@@ -198,7 +198,7 @@ proptest! {
                 _ => _ = fleet.lead(),
             }
             let owners = fleet.cluster.state.shards().filter_map(|(_, shard)| shard.owner);
-            let spare = fleet.cluster.state.migrations.active.values().map(|active| active.spare_end());
+            let spare = fleet.cluster.state.placement().migrations().active().map(|active| active.spare_end());
             prop_assert!(owners.chain(spare).filter(|at| at.incarnation == fleet.incarnation(3)).count() <= 7);
         }
         fleet.settle(30);

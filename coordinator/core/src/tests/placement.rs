@@ -38,7 +38,16 @@ fn a_default_set_uses_all_gpus_of_a_node() {
     let links: Vec<_> = (1..8).map(|gpu| (0, gpu)).collect();
     let mut fleet = Fleet::of([gpus(&[64; 8], 39 << 30, &links)]);
     fleet.apply("a", 256, "");
-    let on = |gpu| fleet.cluster.state.resident(fleet.set("a")).filter(|(_, owner)| owner.device == gpu).count();
+    let on = |gpu| {
+        fleet
+            .cluster
+            .state
+            .placement()
+            .shards()
+            .resident(fleet.set("a"))
+            .filter(|(_, owner)| owner.device == gpu)
+            .count()
+    };
     assert_eq!((0..8).map(on).collect::<Vec<_>>(), [32; 8]);
 }
 
@@ -62,7 +71,7 @@ fn packed_sets_take_a_node_each_and_a_colocated_set_follows_shard_by_shard() {
     assert_eq!(["a", "b", "c"].map(|set| fleet.spread(set)), [[6, 0, 0], [0, 6, 0], [12, 0, 0]]);
     fleet.apply("a", 6, "");
     assert_eq!(fleet.settle(0), 12);
-    let owners = |set| fleet.cluster.state.resident(fleet.set(set)).map(|(_, owner)| owner);
+    let owners = |set| fleet.cluster.state.placement().shards().resident(fleet.set(set)).map(|(_, owner)| owner);
     assert!(owners("a").flat_map(|owner| [owner; 2]).eq(owners("c")) && fleet.kept_state());
 }
 

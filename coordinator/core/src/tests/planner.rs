@@ -1,8 +1,8 @@
 //! Placement of large sets, and against the rule as it reads: every worker is asked for every shard.
 
 use super::helpers::{TYPES, both_types, document, join_body};
+use crate::Residence;
 use crate::planner::{Slot, place};
-use crate::shards::Residence;
 use crate::{ClusterState, Command, CommandBody, Outcome, Rules, work};
 use proptest::prelude::*;
 use ringfleet_control::ShardState;

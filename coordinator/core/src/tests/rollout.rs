@@ -75,7 +75,7 @@ fn a_shard_with_an_added_field_does_not_move_back_and_old_nodes_may_still_restar
     assert_eq!(fleet.cluster.state.node_view().sets[0].source_layouts[0].state, build(1, "ab").state);
     fleet.settle(0);
     assert_eq!(refusal(fleet.move_shard("s", 0, 1)).0, RefusalCode::TargetIncompatible);
-    let builds = fleet.cluster.state.build_infos(fleet.cluster.state.set_named("s").unwrap());
+    let builds = fleet.cluster.state.placement().build_infos(fleet.cluster.state.set_named("s").unwrap());
     assert_eq!((builds[0].shards, builds[1].shards, &builds[1].problem), (47, 1, &None));
     assert!(builds[0].problem.as_ref().unwrap().contains("field `c` is missing"));
     fleet.lose(1);

@@ -10,6 +10,10 @@
 mod requests;
 mod status;
 
+use crate::changes::Changes;
+use crate::groups::Groups;
+use crate::placement::Members;
+use crate::security::Tenants;
 use ringfleet_control::topics::{Entry, Folder, Home, Segment, StoredTopic, SubscriberInfo, TopicLog, TopicSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,6 +64,16 @@ record! {
         /// The last record that changed what nodes know of them.
         version: u64,
     }
+}
+
+/// What the topics borrow to apply the record at `index`.
+pub(crate) struct Context<'a> {
+    pub(crate) index: u64,
+    pub(crate) changes: &'a mut Changes,
+    pub(crate) members: &'a Members,
+    /// A topic that comes or goes needs a new cut of its group.
+    pub(crate) groups: &'a mut Groups,
+    pub(crate) tenants: &'a Tenants,
 }
 
 impl Topics {

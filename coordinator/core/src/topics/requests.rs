@@ -1,18 +1,17 @@
 //! Declarations, subscribers and restores. A refused request changes nothing.
 
-use super::{Subscriber, Topic};
+use super::{Context, Subscriber, Topic, Topics};
 use crate::changes::Part;
 use crate::command::Outcome;
-use crate::sets::list;
-use crate::state::ClusterState;
+use crate::names::{list, list_beside};
 use crate::validate;
 use ringfleet_abi::hash::{fnv1a32, fnv1a64};
 use ringfleet_control::document::TENANT_DEFAULT;
 use ringfleet_control::durability::RestoreRequest;
 use ringfleet_control::tenants::{local_name, tenant_of};
 use ringfleet_control::topics::{Folder, Home, SUBSCRIBERS_MAX, StoredTopic, TOPICS_MAX, TopicSpec, TopicVerb};
-use ringfleet_control::{Refusal, RefusalCode, SetChange};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfleet_control::{Refusal, RefusalCode, SetChange, SetDefinition};
+use std::collections::BTreeMap;
 
 /// As `Topic::new` demands.
 const NAME_BYTES_MAX: usize = 63;
@@ -57,6 +56,11 @@ fn check_subscriber(name: &str) -> Result<(), Refusal> {
     refuse(RefusalCode::BadName, format!("subscriber name `{}` must be {rule}", shown(name)))
 }
 
+/// Differs between records and between clusters. It fits the numbers of JSON.
+fn unique(cx: &Context<'_>) -> u64 {
+    fnv1a64(&cx.index.to_le_bytes().into_iter().chain(cx.members.boots()).collect::<Vec<_>>()) >> 16
+}
+
 impl Topic {
     fn check_offset(&self, offset: u64) -> Result<(), Refusal> {
         if offset <= self.log.end {
@@ -85,17 +89,19 @@ impl Topic {
     }
 }
 
-impl ClusterState {
-    pub(crate) fn execute_topic(&mut self, index: u64, verb: &TopicVerb) -> Result<Outcome, Refusal> {
+impl Topics {
+    /// Of a restore this is the topics' part. The caller restores the group afterwards, and undoes both on a refusal.
+    pub(crate) fn execute(&mut self, verb: &TopicVerb, cx: &mut Context<'_>) -> Result<Outcome, Refusal> {
+        let index = cx.index;
         match verb {
             TopicVerb::List | TopicVerb::Log { .. } => {}
             TopicVerb::Apply(spec) => {
-                return self.apply_topic(index, spec).map(|change| Outcome::Set { set: 0, change, index });
+                return self.apply(spec, cx).map(|change| Outcome::Set { set: 0, change, index });
             }
             TopicVerb::Delete { name } => {
                 let group = self.topic_mut(name)?.spec.group.clone();
-                self.topics.by_name.remove(name);
-                self.topics_changed(index, &group);
+                self.by_name.remove(name);
+                self.changed(&group, cx);
             }
             TopicVerb::Open { name, id, subscriber, offset } => {
                 let topic = self.topic_mut(name)?;
@@ -119,39 +125,35 @@ impl ClusterState {
                     return refuse(RefusalCode::BadRequest, message);
                 }
             }
-            TopicVerb::Restore { request, topics } => return self.restore_with_topics(index, request, topics),
+            TopicVerb::Restore { request, topics } => {
+                let first = request.sets.first().map(SetDefinition::of_stored);
+                let group = first.as_ref().map_or("", |set| set.recovery.group());
+                topics.iter().try_for_each(|stored| self.restore(group, request, stored, cx))?;
+            }
         }
         Ok(Outcome::Requested { index })
     }
 
     fn topic_mut(&mut self, name: &str) -> Result<&mut Topic, Refusal> {
-        let known = crate::tenants::list_beside(name, self.topics.names());
-        self.topics.by_name.get_mut(name).ok_or_else(|| {
+        let known = list_beside(name, self.names());
+        self.by_name.get_mut(name).ok_or_else(|| {
             let message = format!("there is no durable topic `{}`; known ones: {known}", shown(name));
             Refusal::new(RefusalCode::BadRequest, message)
         })
     }
 
     /// Nodes hear of the change before they see the cut that it asks for.
-    fn topics_changed(&mut self, index: u64, group: &str) {
-        self.topics.version = index;
-        self.note(index, Part::Topics);
-        if let Some(group) = self.groups.get_mut(group) {
-            group.topics_changed(index);
-        }
+    fn changed(&mut self, group: &str, cx: &mut Context<'_>) {
+        self.version = cx.index;
+        cx.changes.note(cx.index, Part::Topics);
+        cx.groups.topics_changed(cx.index, group);
     }
 
-    /// Differs between records and between clusters, because nodes draw their boot numbers at random. It fits the numbers of JSON.
-    fn unique(&self, index: u64) -> u64 {
-        let boots = self.alive().flat_map(|member| member.boot.to_le_bytes());
-        fnv1a64(&index.to_le_bytes().into_iter().chain(boots).collect::<Vec<_>>()) >> 16
-    }
-
-    fn apply_topic(&mut self, index: u64, spec: &TopicSpec) -> Result<SetChange, Refusal> {
+    fn apply(&mut self, spec: &TopicSpec, cx: &mut Context<'_>) -> Result<SetChange, Refusal> {
         check_spec(spec)?;
-        let Some(topic) = self.topics.by_name.get_mut(&spec.name) else {
-            let (id, folder) = (self.unique(index), folder(index, spec));
-            self.add_topic(index, Topic { spec: spec.clone(), id, folder, ..Topic::default() })?;
+        let Some(topic) = self.by_name.get_mut(&spec.name) else {
+            let (id, folder) = (unique(cx), folder(cx.index, spec));
+            self.add(Topic { spec: spec.clone(), id, folder, ..Topic::default() }, cx)?;
             return Ok(SetChange::Created);
         };
         if topic.spec.group != spec.group {
@@ -163,37 +165,29 @@ impl ClusterState {
         Ok(if before == *spec { SetChange::Unchanged } else { SetChange::Changed })
     }
 
-    fn add_topic(&mut self, index: u64, topic: Topic) -> Result<(), Refusal> {
-        let old = self.alive().filter(|member| !member.placement.packed_journal);
-        let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
-        if !old.is_empty() {
-            let message = format!(
-                "a durable topic needs every node at data protocol 5, and started after the coordinators were upgraded; waiting for {}",
-                list(old)
-            );
-            return refuse(RefusalCode::UpgradeRequired, message);
-        }
-        if self.topics.by_name.len() >= TOPICS_MAX {
+    fn add(&mut self, topic: Topic, cx: &mut Context<'_>) -> Result<(), Refusal> {
+        cx.members.check_current("a durable topic")?;
+        if self.by_name.len() >= TOPICS_MAX {
             let message = format!("the cluster has reached its limit of {TOPICS_MAX} durable topics; delete one first");
             return refuse(RefusalCode::LimitExceeded, message);
         }
         let TopicSpec { name, group, .. } = topic.spec.clone();
-        self.check_tenant(tenant_of(&name))?;
-        let mut beside = self.topics.by_name.iter().filter(|(other, _)| tenant_of(other) == tenant_of(&name));
+        cx.tenants.check_exists(tenant_of(&name))?;
+        let mut beside = self.by_name.iter().filter(|(other, _)| tenant_of(other) == tenant_of(&name));
         if let Some((twin, _)) = beside.find(|(_, other)| other.folder.tag == topic.folder.tag) {
             return refuse(
                 RefusalCode::BadName,
                 format!("topics `{name}` and `{twin}` have the same hash; rename one"),
             );
         }
-        self.topics.by_name.insert(name, topic);
-        self.topics_changed(index, &group);
+        self.by_name.insert(name, topic);
+        self.changed(&group, cx);
         Ok(())
     }
 
     fn commit_offset(&mut self, name: &str, subscriber: &str, new: Subscriber) -> Result<(), Refusal> {
         let held = |topic: &Topic| topic.subscribers.get(subscriber).copied().filter(|old| old.epoch == new.epoch);
-        let Some((old, topic)) = self.topics.by_name.get_mut(name).and_then(|topic| Some((held(topic)?, topic))) else {
+        let Some((old, topic)) = self.by_name.get_mut(name).and_then(|topic| Some((held(topic)?, topic))) else {
             let message = format!("subscriber `{}` was opened again or deleted", shown(subscriber));
             return refuse(RefusalCode::Fenced, message);
         };
@@ -204,29 +198,13 @@ impl ClusterState {
         Ok(())
     }
 
-    fn restore_with_topics(
-        &mut self,
-        index: u64,
-        request: &RestoreRequest,
-        topics: &[StoredTopic],
-    ) -> Result<Outcome, Refusal> {
-        let mut next = self.clone();
-        let group = request.sets.first().map_or("", |set| set.policy.recovery.group());
-        for stored in topics {
-            next.restore_topic(index, group, request, stored)?;
-        }
-        let outcome = next.restore(index, request)?;
-        *self = next;
-        Ok(outcome)
-    }
-
     /// The topic stays where the checkpoint has it, until the new group's first checkpoint copies it.
-    fn restore_topic(
+    fn restore(
         &mut self,
-        index: u64,
         group: &str,
         request: &RestoreRequest,
         stored: &StoredTopic,
+        cx: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         let mut spec = stored.spec.clone();
         group.clone_into(&mut spec.group);
@@ -241,12 +219,12 @@ impl ClusterState {
             check_subscriber(&info.name)?;
             subscribers.insert(info.name.clone(), Subscriber { offset: info.offset, ..Subscriber::default() });
         }
-        match self.topics.by_name.remove(name) {
+        match self.by_name.remove(name) {
             // It has outlived its sets, and has nothing that the checkpoint lacks. Its subscribers may have read on since.
             Some(old) if old.log.home == stored.log.home && old.log.end <= stored.log.end => {
                 subscribers = old.subscribers;
             }
-            Some(old) if old.log.end > 0 || (old.spec.group != group && self.groups.contains_key(&old.spec.group)) => {
+            Some(old) if old.log.end > 0 || (old.spec.group != group && cx.groups.get(&old.spec.group).is_some()) => {
                 let message = format!(
                     "topic `{name}` has other messages than in the checkpoint, or another group; delete it first with `ringfleet topic delete {name}`"
                 );
@@ -257,7 +235,7 @@ impl ClusterState {
         let (id, era, log) = (stored.id, stored.era.saturating_add(1), stored.log.clone());
         let mut restored_from = [&stored.restored_from[..], &[(stored.timeline, log.end)]].concat();
         restored_from.drain(..restored_from.len().saturating_sub(TIMELINES_MAX));
-        let (timeline, folder) = (self.unique(index), folder(index, &spec));
-        self.add_topic(index, Topic { spec, id, timeline, restored_from, era, folder, log, subscribers })
+        let (timeline, folder) = (unique(cx), folder(cx.index, &spec));
+        self.add(Topic { spec, id, timeline, restored_from, era, folder, log, subscribers }, cx)
     }
 }

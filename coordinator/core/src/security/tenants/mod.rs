@@ -12,13 +12,11 @@ mod quotas;
 mod requests;
 mod status;
 
-use crate::changes::Part;
-use crate::membership::Member;
-use crate::sets::{SetRecord, list};
-use crate::state::ClusterState;
+use crate::changes::{Changes, Part};
+use crate::placement::{Member, SetRecord, Sets};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::document::TENANT_DEFAULT;
-use ringfleet_control::tenants::{Quota, TenantSpec, tenant_of};
+use ringfleet_control::tenants::{Quota, TenantSpec};
 use ringfleet_control::{Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,32 +59,20 @@ impl Tenants {
     fn quota_of(&self, holder: &Holder) -> Option<Quota> {
         self.quotas.iter().find(|(limited, _)| limited == holder).map(|(_, quota)| *quota)
     }
-}
 
-/// Lists those of `names` that are of the same tenant as `name`, for a refusal that its tenant reads.
-pub(crate) fn list_beside<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> String {
-    list(names.filter(|other| tenant_of(other) == tenant_of(name)).collect())
-}
-
-impl SetRecord {
-    pub(crate) fn tenant(&self) -> &str {
-        &self.document.spec.tenant
+    /// The tenant of each node that is reserved.
+    pub(crate) const fn reservations(&self) -> &BTreeMap<String, String> {
+        &self.nodes
     }
-}
 
-impl ClusterState {
     /// Whether there has ever been another tenant than `default`.
-    #[must_use]
-    pub const fn is_shared(&self) -> bool {
-        self.tenants.created > 0
+    pub(crate) const fn is_shared(&self) -> bool {
+        self.created > 0
     }
 
     /// Whether a tenant exists.
-    ///
-    /// # Errors
-    /// `unsupported_tenant`.
-    pub fn check_tenant(&self, name: &str) -> Result<(), Refusal> {
-        if name == TENANT_DEFAULT || self.tenants.by_name.contains_key(name) {
+    pub(crate) fn check_exists(&self, name: &str) -> Result<(), Refusal> {
+        if name == TENANT_DEFAULT || self.by_name.contains_key(name) {
             return Ok(());
         }
         let name: String = name.escape_debug().take(100).collect();
@@ -94,24 +80,10 @@ impl ClusterState {
         Err(Refusal::new(RefusalCode::UnsupportedTenant, message))
     }
 
-    /// Refuses unless every live node enforces borders and limits.
-    pub(crate) fn check_enforced(&self) -> Result<(), Refusal> {
-        let old = self.alive().filter(|member| !member.placement.packed_journal);
-        let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
-        if old.is_empty() {
-            return Ok(());
-        }
-        let message = format!(
-            "every node must be upgraded, and started after the coordinators were, to enforce this; waiting for {}",
-            list(old)
-        );
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
-    }
-
     /// Refuses a node that would not keep tenants apart.
-    pub(crate) fn check_tenant_join(&self, node: &str, is_current: bool) -> Result<(), Refusal> {
-        let is_bounded = |set: &SetRecord| set.placement.policy.max_actors.is_some();
-        if is_current || self.tenants.by_name.is_empty() && !self.sets().any(is_bounded) {
+    pub(super) fn check_join(&self, node: &str, is_current: bool, sets: &Sets) -> Result<(), Refusal> {
+        let is_bounded = |set: &SetRecord| set.definition.max_actors.is_some();
+        if is_current || self.by_name.is_empty() && !sets.all().any(is_bounded) {
             return Ok(());
         }
         let message = format!("the cluster has tenants or spec.max_actors, which node `{node}` ignores; upgrade it");
@@ -119,14 +91,14 @@ impl ClusterState {
     }
 
     /// Nodes hear of the change before they see the view of this record.
-    pub(crate) fn borders_changed(&mut self, index: u64) {
-        self.tenants.version = index;
-        self.note(index, Part::Borders);
+    pub(crate) fn borders_changed(&mut self, index: u64, changes: &mut Changes) {
+        self.version = index;
+        changes.note(index, Part::Borders);
     }
 
     /// Forgets what is known of sets that are gone.
-    pub(crate) fn sweep_tenants(&mut self) {
-        self.tenants.grants.retain(|set, _| self.sets.contains_key(set));
-        self.tenants.creators.retain(|set, _| self.sets.contains_key(set));
+    pub(crate) fn sweep(&mut self, sets: &Sets) {
+        self.grants.retain(|set, _| sets.get(*set).is_some());
+        self.creators.retain(|set, _| sets.get(*set).is_some());
     }
 }

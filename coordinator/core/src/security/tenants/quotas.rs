@@ -3,12 +3,13 @@
 //! A set reserves the most that it can hold, when it is applied. So a quota needs no count on the message path, and what a tenant was
 //! allowed to create stays usable whatever others do.
 
-use crate::command::{CommandBody, Outcome};
-use crate::sets::{SetRecord, list};
-use crate::state::ClusterState;
+use super::Tenants;
+use crate::names::list;
+use crate::placement::{Members, Placement, SetRecord, Sets};
+use crate::tables::Tables;
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::tenants::{Quota, Reserved, tenant_of};
-use ringfleet_control::{ActorSet, Keys, PlacementPolicy, Refusal, RefusalCode, SetChange, SetSpec};
+use ringfleet_control::{Keys, Refusal, RefusalCode, SetDefinition};
 use std::collections::BTreeSet;
 
 /// An actor takes its state and a header, in whole units.
@@ -23,10 +24,10 @@ fn plus(one: Reserved, other: Reserved) -> Reserved {
     }
 }
 
-fn actors_max(spec: &SetSpec, policy: &PlacementPolicy) -> Option<u64> {
-    match spec.keys {
+const fn actors_max(definition: &SetDefinition) -> Option<u64> {
+    match definition.keys {
         Keys::Dense { count } => Some(count),
-        Keys::Hashed => policy.max_actors,
+        Keys::Hashed => definition.max_actors,
     }
 }
 
@@ -46,112 +47,122 @@ fn check_growth(whose: &str, quota: Quota, before: Reserved, after: Reserved) ->
     Ok(())
 }
 
-impl ClusterState {
-    fn reserved_by(&self, spec: &SetSpec, policy: &PlacementPolicy) -> Reserved {
-        let builds = self.members().filter_map(|member| member.actor_type(&spec.actor_type));
-        let state_bytes = builds.map(|report| u64::from(report.state_bytes)).max().unwrap_or(0);
-        let (actors, each) =
-            (actors_max(spec, policy).unwrap_or(0), (state_bytes + HEADER_BYTES).next_multiple_of(UNIT_BYTES));
-        Reserved { sets: 1, actors, memory_bytes: actors.saturating_mul(each) }
-    }
+fn reserved_by(definition: &SetDefinition, members: &Members) -> Reserved {
+    let builds = members.all().filter_map(|member| member.actor_type(&definition.actor_type));
+    let state_bytes = builds.map(|report| u64::from(report.state_bytes)).max().unwrap_or(0);
+    let (actors, each) =
+        (actors_max(definition).unwrap_or(0), (state_bytes + HEADER_BYTES).next_multiple_of(UNIT_BYTES));
+    Reserved { sets: 1, actors, memory_bytes: actors.saturating_mul(each) }
+}
 
-    pub(super) fn reserved<'a>(&self, sets: impl Iterator<Item = &'a SetRecord>) -> Reserved {
-        sets.map(|set| self.reserved_by(&set.document.spec, &set.placement.policy)).fold(Reserved::default(), plus)
-    }
+pub(super) fn reserved<'a>(sets: impl Iterator<Item = &'a SetRecord>, members: &Members) -> Reserved {
+    sets.map(|set| reserved_by(&set.definition, members)).fold(Reserved::default(), plus)
+}
 
-    /// `upload` is a version of a table that is about to be added.
-    fn reserved_by_tables(&self, tenant: &str, upload: Option<(&str, u64)>) -> Reserved {
-        let names: BTreeSet<&str> = self.tables.names().chain(upload.map(|(name, _)| name)).collect();
-        let bytes = |name| self.tables.bytes_max(name).max(upload.filter(|it| it.0 == name).map_or(0, |it| it.1));
-        Reserved {
-            memory_bytes: names.into_iter().filter(|it| tenant_of(it) == tenant).map(bytes).sum(),
-            ..Reserved::default()
-        }
+/// `upload` is a version of a table that is about to be added.
+fn reserved_by_tables(tenant: &str, tables: &Tables, upload: Option<(&str, u64)>) -> Reserved {
+    let names: BTreeSet<&str> = tables.names().chain(upload.map(|(name, _)| name)).collect();
+    let bytes = |name| tables.bytes_max(name).max(upload.filter(|it| it.0 == name).map_or(0, |it| it.1));
+    Reserved {
+        memory_bytes: names.into_iter().filter(|it| tenant_of(it) == tenant).map(bytes).sum(),
+        ..Reserved::default()
     }
+}
 
-    pub(super) fn reserved_in(&self, tenant: &str) -> Reserved {
-        plus(self.reserved(self.sets().filter(|set| set.tenant() == tenant)), self.reserved_by_tables(tenant, None))
+/// What a tenant's sets and tables reserve, with `upload` as in [`reserved_by_tables`].
+pub(super) fn reserved_in(
+    tenant: &str,
+    placement: &Placement,
+    tables: &Tables,
+    upload: Option<(&str, u64)>,
+) -> Reserved {
+    let sets = placement.sets().all().filter(|set| set.tenant() == tenant);
+    plus(reserved(sets, placement.members()), reserved_by_tables(tenant, tables, upload))
+}
+
+/// Refuses a quota that these sets could outgrow.
+pub(super) fn check_bounded<'a>(quota: Quota, sets: impl Iterator<Item = &'a SetRecord>) -> Result<(), Refusal> {
+    let unbounded = sets.filter(|set| actors_max(&set.definition).is_none());
+    let unbounded: BTreeSet<&str> = unbounded.map(SetRecord::name).collect();
+    if unbounded.is_empty() || !counts_actors(quota) {
+        return Ok(());
     }
+    let message = format!("a quota on actors or memory needs spec.max_actors in these sets: {}", list(unbounded));
+    Err(Refusal::new(RefusalCode::BadRequest, message))
+}
 
-    pub(super) fn sets_of_creator<'a>(&'a self, holder: &'a Holder) -> impl Iterator<Item = &'a SetRecord> + Clone {
-        self.sets.values().filter(move |set| self.tenants.creators.get(&set.set) == Some(holder))
+/// Whether a set fits beside `sets` and `rest`. It takes the place of the set of its name.
+fn check_room<'a>(
+    (whose, quota): (&str, Quota),
+    (sets, rest): (impl Iterator<Item = &'a SetRecord> + Clone, Reserved),
+    definition: &SetDefinition,
+    members: &Members,
+) -> Result<(), Refusal> {
+    if counts_actors(quota) && actors_max(definition).is_none() {
+        let message = format!("{whose} has a quota on actors or memory, so hashed keys need spec.max_actors");
+        return Err(Refusal::new(RefusalCode::BadRequest, message));
     }
+    let others = plus(reserved(sets.clone().filter(|set| set.name() != definition.name), members), rest);
+    check_growth(whose, quota, plus(reserved(sets, members), rest), plus(others, reserved_by(definition, members)))
+}
 
-    /// Refuses a quota that these sets could outgrow.
-    pub(super) fn check_bounded<'a>(
-        &self,
-        quota: Quota,
-        sets: impl Iterator<Item = &'a SetRecord>,
-    ) -> Result<(), Refusal> {
-        let unbounded = sets.filter(|set| actors_max(&set.document.spec, &set.placement.policy).is_none());
-        let unbounded: BTreeSet<&str> = unbounded.map(SetRecord::name).collect();
-        if unbounded.is_empty() || !counts_actors(quota) {
-            return Ok(());
-        }
-        let message = format!("a quota on actors or memory needs spec.max_actors in these sets: {}", list(unbounded));
-        Err(Refusal::new(RefusalCode::BadRequest, message))
-    }
-
-    /// Whether a set fits beside `sets` and `rest`. It takes the place of the set of its name.
-    fn check_room<'a>(
-        &self,
-        (whose, quota): (&str, Quota),
-        (sets, rest): (impl Iterator<Item = &'a SetRecord> + Clone, Reserved),
-        document: &ActorSet,
-        policy: &PlacementPolicy,
-    ) -> Result<(), Refusal> {
-        if counts_actors(quota) && actors_max(&document.spec, policy).is_none() {
-            let message = format!("{whose} has a quota on actors or memory, so hashed keys need spec.max_actors");
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
-        }
-        let others = plus(self.reserved(sets.clone().filter(|set| set.name() != document.metadata.name)), rest);
-        check_growth(
-            whose,
-            quota,
-            plus(self.reserved(sets), rest),
-            plus(others, self.reserved_by(&document.spec, policy)),
-        )
+impl Tenants {
+    pub(super) fn sets_of_creator<'a>(
+        &'a self,
+        holder: &'a Holder,
+        sets: &'a Sets,
+    ) -> impl Iterator<Item = &'a SetRecord> + Clone {
+        sets.all().filter(move |set| self.creators.get(&set.set) == Some(holder))
     }
 
     /// Whether a set's tenant exists, and has room for it.
-    pub(crate) fn check_tenant_quota(&self, document: &ActorSet, policy: &PlacementPolicy) -> Result<(), Refusal> {
-        let tenant = &document.spec.tenant;
-        self.check_tenant(tenant)?;
-        let Some(spec) = self.tenants.by_name.get(tenant) else { return Ok(()) };
-        let held = (self.sets.values().filter(|set| set.tenant() == tenant), self.reserved_by_tables(tenant, None));
-        self.check_room((&format!("tenant `{tenant}`"), spec.quota), held, document, policy)
+    pub(crate) fn check_set_quota(
+        &self,
+        definition: &SetDefinition,
+        placement: &Placement,
+        tables: &Tables,
+    ) -> Result<(), Refusal> {
+        let tenant = &definition.tenant;
+        self.check_exists(tenant)?;
+        let Some(spec) = self.by_name.get(tenant) else { return Ok(()) };
+        let held =
+            (placement.sets().all().filter(|set| set.tenant() == tenant), reserved_by_tables(tenant, tables, None));
+        check_room((&format!("tenant `{tenant}`"), spec.quota), held, definition, placement.members())
     }
 
     /// The same for a new version of a table.
-    pub(crate) fn check_table_quota(&self, name: &str, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_table_quota(
+        &self,
+        name: &str,
+        bytes: u64,
+        placement: &Placement,
+        tables: &Tables,
+    ) -> Result<(), Refusal> {
         let tenant = tenant_of(name);
-        self.check_tenant(tenant)?;
-        let Some(spec) = self.tenants.by_name.get(tenant) else { return Ok(()) };
-        let sets = self.reserved(self.sets().filter(|set| set.tenant() == tenant));
-        let after = plus(sets, self.reserved_by_tables(tenant, Some((name, bytes))));
-        check_growth(&format!("tenant `{tenant}`"), spec.quota, self.reserved_in(tenant), after)
+        self.check_exists(tenant)?;
+        let Some(spec) = self.by_name.get(tenant) else { return Ok(()) };
+        let [before, after] = [None, Some((name, bytes))].map(|upload| reserved_in(tenant, placement, tables, upload));
+        check_growth(&format!("tenant `{tenant}`"), spec.quota, before, after)
     }
 
-    /// Executes what `by` has asked for. A set counts for the operator who has created it, whoever changes it later.
-    pub(crate) fn execute_for(&mut self, index: u64, body: &CommandBody, by: &Holder) -> Outcome {
-        let (document, policy) = match body {
-            CommandBody::ApplySet { document } => (document, &PlacementPolicy::default()),
-            CommandBody::ApplySetWithPolicy { document, policy } => (document, policy),
-            _ => return self.execute(index, body),
-        };
-        let creator =
-            self.set_named(&document.metadata.name).map_or(Some(by), |set| self.tenants.creators.get(&set.set));
-        let Some((creator, quota)) = creator.and_then(|it| Some((it.clone(), self.tenants.quota_of(it)?))) else {
-            return self.execute(index, body);
-        };
-        let held = (self.sets_of_creator(&creator), Reserved::default());
-        if let Err(refusal) = self.check_room((&creator.to_string(), quota), held, document, policy) {
-            return Outcome::Refused(refusal);
-        }
-        let outcome = self.execute(index, body);
-        if let Outcome::Set { set, change: SetChange::Created, .. } = outcome {
-            self.tenants.creators.insert(set, creator);
-        }
-        outcome
+    /// The same for the quota of an operator. A set counts for the one who has created it, whoever changes it later.
+    ///
+    /// Returns that operator, if it has a quota.
+    pub(crate) fn check_creator_quota(
+        &self,
+        definition: &SetDefinition,
+        by: &Holder,
+        placement: &Placement,
+    ) -> Result<Option<Holder>, Refusal> {
+        let creator = placement.sets().named(&definition.name).map_or(Some(by), |set| self.creators.get(&set.set));
+        let Some((creator, quota)) = creator.and_then(|it| Some((it, self.quota_of(it)?))) else { return Ok(None) };
+        let held = (self.sets_of_creator(creator, placement.sets()), Reserved::default());
+        check_room((&creator.to_string(), quota), held, definition, placement.members())?;
+        Ok(Some(creator.clone()))
+    }
+
+    /// A new set counts for the operator of [`Self::check_creator_quota`].
+    pub(crate) fn set_created(&mut self, set: u16, creator: Holder) {
+        self.creators.insert(set, creator);
     }
 }

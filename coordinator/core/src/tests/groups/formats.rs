@@ -82,6 +82,6 @@ fn text_keys_need_upgraded_coordinators_and_nodes_and_never_reach_an_older_node(
 
         fleet.join_reading(2, false);
         fleet.lose_node(1);
-        assert!(fleet.cluster.state.resident(ringfleet_abi::SetId(1)).next().is_none());
+        assert!(fleet.cluster.state.placement().shards().resident(ringfleet_abi::SetId(1)).next().is_none());
     }
 }

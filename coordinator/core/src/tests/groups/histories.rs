@@ -66,15 +66,20 @@ fn upload(fleet: &mut Fleet, store: &mut Store, owner: u64) {
 
 fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
     let (group, node) = (fleet.group(), u32::from(choice % 4) + 1);
-    let (incarnation, is_alive) = (fleet.incarnation(node), fleet.cluster.state.members[&node].is_alive());
+    let (incarnation, is_alive) = (fleet.incarnation(node), fleet.cluster.state.placement().members()[node].is_alive());
     let stream = group.writers.iter().find(|stream| stream.incarnation == incarnation).map(|stream| stream.id);
     let owners = fleet.holders();
     match action {
         0..6 if !group.open.is_empty() && owners.contains_key(&incarnation) => {
             let id = stream.expect("an owner of an open set has a stream");
             let segment = (id, incarnation, store.end(id, incarnation));
-            let own =
-                fleet.cluster.state.resident(fleet.set("s")).filter(|(_, owner)| owner.incarnation == incarnation);
+            let own = fleet
+                .cluster
+                .state
+                .placement()
+                .shards()
+                .resident(fleet.set("s"))
+                .filter(|(_, owner)| owner.incarnation == incarnation);
             store.shards.insert(segment, own.map(|(shard, _)| shard).collect());
             store.written.insert(segment);
         }
@@ -89,7 +94,7 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
         30 => fleet.lose(node),
         31..33 if !is_alive => fleet.join_with_store(node, Some("a")),
         33 => {
-            let state = fleet.cluster.state.members[&node].device_states[0];
+            let state = fleet.cluster.state.placement().members()[node].device_states[0];
             let (generation, up) = (state.generation + u32::from(!state.up), !state.up);
             fleet.cluster.plain(CommandBody::DeviceChanged { incarnation, device: 0, generation, up });
         }

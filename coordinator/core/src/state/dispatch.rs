@@ -1,0 +1,301 @@
+//! Dispatch from the state to placement, groups, tables, topics and security.
+//!
+//! Each of these owns its state and never sees [`ClusterState`]. A `with_*` method lends it a context of the parts that it needs. A
+//! command that concerns several parts is sequenced here, and that order is part of the [`Rules`].
+
+use super::ClusterState;
+use crate::changes::Part;
+use crate::command::{Command, CommandBody, Outcome};
+use crate::groups::{GroupCommand, Groups, Scheduler};
+use crate::placement::{Balancer, Join, MemberState, Placement, PlacementCommand, Planning};
+use crate::security::SecurityCommand;
+use crate::tables::{TableCommand, Tables};
+use crate::topics::Topics;
+use crate::{groups, placement, security, tables, topics};
+use ringfleet_control::credentials::Holder;
+use ringfleet_control::durability::{GroupEvent, RestoreRequest};
+use ringfleet_control::topics::TopicVerb;
+use ringfleet_control::{Refusal, RefusalCode, SetChange, SetDefinition};
+
+impl ClusterState {
+    pub(super) fn execute_audited(&mut self, index: u64, command: &Command) -> Outcome {
+        let Some(origin) = &command.origin else { return self.execute(index, &command.body) };
+        // C11: the revocation may have entered the log after the request was admitted.
+        let outcome = if self.credential_view().is_revoked(&origin.by) {
+            Outcome::refused(RefusalCode::NotAllowed, origin.by.revoked())
+        } else {
+            self.execute_for(index, &command.body, &origin.by.holder).into()
+        };
+        self.security.record(origin, &command.body, &outcome);
+        outcome
+    }
+
+    /// Executes what `by` has asked for, within the quota of the operator for whom a set counts.
+    fn execute_for(&mut self, index: u64, body: &CommandBody, by: &Holder) -> Result<Outcome, Refusal> {
+        let creator = match body.definition() {
+            Some(definition) => self.security.tenants().check_creator_quota(&definition, by, &self.placement)?,
+            None => None,
+        };
+        let outcome = self.execute(index, body);
+        if let (Some(creator), &Outcome::Set { set, change: SetChange::Created, .. }) = (creator, &outcome) {
+            self.security.tenants_mut().set_created(set, creator);
+        }
+        Ok(outcome)
+    }
+
+    fn execute(&mut self, index: u64, body: &CommandBody) -> Outcome {
+        let groups_before = self.groups.views();
+        let outcome = self.dispatch(index, body);
+        self.sweep(index);
+        if self.groups.views() != groups_before {
+            self.changes.note(index, Part::Groups);
+        }
+        outcome.into()
+    }
+
+    fn dispatch(&mut self, index: u64, body: &CommandBody) -> Result<Outcome, Refusal> {
+        match body {
+            CommandBody::InitCluster { cluster, lease_ms } => self.init_cluster(cluster, *lease_ms),
+            CommandBody::SetRules { rules } => {
+                // There is no way back.
+                self.rules = self.rules.max(*rules);
+                Ok(Outcome::Done)
+            }
+            CommandBody::Join { .. } => self.join(index, &Join::of(body, self.rules).expect("the command is a join")),
+            CommandBody::MembersLost { incarnations } => Ok(self.members_gone(index, incarnations, MemberState::Lost)),
+            CommandBody::Leave { incarnation } => Ok(self.members_gone(index, &[*incarnation], MemberState::Left)),
+            CommandBody::PlacePending => Ok(self.with_placement(index, Placement::end_gathering)),
+            CommandBody::Quarantine { incarnation, offset_ms } => {
+                Ok(self.with_placement(index, |placement, cx| placement.quarantine(*incarnation, *offset_ms, cx)))
+            }
+            &CommandBody::DeviceChanged { incarnation, device, generation, up } => self
+                .with_placement(index, |placement, cx| {
+                    placement.device_changed(incarnation, device, generation, up, cx)
+                }),
+            CommandBody::ApplySet { .. } | CommandBody::ApplySetWithPolicy { .. } => {
+                self.apply_set(index, &body.definition().expect("the command applies a set"))
+            }
+            CommandBody::ScaleSet { set, workers, discard_state } => {
+                self.with_placement(index, |placement, cx| placement.scale_set(set, *workers, *discard_state, cx))
+            }
+            CommandBody::DeleteSet { set } => self.with_placement(index, |placement, cx| placement.delete_set(set, cx)),
+            CommandBody::ShardsReleased { incarnation, shards } => {
+                self.with_placement(index, |placement, cx| placement.shards_released(*incarnation, shards, cx))
+            }
+            CommandBody::Placement(command) => {
+                self.with_placement(index, |placement, cx| placement.execute(command, cx))
+            }
+            CommandBody::Group(command) => self.execute_group(index, command),
+            CommandBody::Table(command) => self.execute_table(index, command),
+            CommandBody::Topic(verb) => self.execute_topic(index, verb),
+            CommandBody::Security(command) => self.execute_security(index, command),
+            CommandBody::OpenSession { role, name } => self.security.open_session(*role, name),
+            CommandBody::KeepSession { session } => self.security.keep_session(*session),
+            CommandBody::CloseSession { session } => Ok(self.security.close_session(*session)),
+        }
+    }
+
+    /// What follows from a record, whatever its command was.
+    fn sweep(&mut self, index: u64) {
+        // A commit may close the old build to migrations, and a migration that ends releases its layout.
+        self.with_placement(index, Placement::update_rollouts);
+        self.with_groups(index, Groups::fence);
+        self.with_placement(index, Placement::sweep_migrations);
+        self.with_groups(index, Groups::fence);
+        self.with_placement(index, Placement::update_rollouts);
+        self.security.tenants_mut().sweep(self.placement.sets());
+        self.with_tables(index, Tables::advance);
+        self.with_groups(index, Groups::advance);
+    }
+
+    /// Runs steps that may be refused after the first has changed the state, and then changes nothing.
+    fn atomically<T>(&mut self, steps: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        let mut next = self.clone();
+        let result = steps(&mut next)?;
+        *self = next;
+        Ok(result)
+    }
+
+    // ---- placement ----
+
+    fn with_placement<T>(
+        &mut self,
+        index: u64,
+        call: impl FnOnce(&mut Placement, &mut placement::Context<'_>) -> T,
+    ) -> T {
+        let Self { rules, changes, groups, tables, security, .. } = self;
+        let mut cx = placement::Context { index, rules: *rules, changes, groups, tables, tenants: security.tenants() };
+        call(&mut self.placement, &mut cx)
+    }
+
+    pub(super) fn planning(&self) -> Planning<'_> {
+        Planning::new(&self.placement, &self.groups, &self.tables, self.security.tenants())
+    }
+
+    fn join(&mut self, index: u64, join: &Join<'_>) -> Result<Outcome, Refusal> {
+        if let Some(repeated) = self.placement.check_join(join, self.rules)? {
+            return Ok(repeated);
+        }
+        self.security.check_join(join, self.placement.sets())?;
+        let joined = self.with_placement(index, |placement, cx| placement.admit(join, cx))?;
+        tables::declare(&join.types, join.tables, &mut self.placement);
+        self.with_placement(index, Placement::gather);
+        Ok(joined)
+    }
+
+    fn members_gone(&mut self, index: u64, incarnations: &[u64], state: MemberState) -> Outcome {
+        self.with_placement(index, |placement, cx| placement.members_gone(incarnations, state, cx))
+    }
+
+    fn apply_set(&mut self, index: u64, definition: &SetDefinition) -> Result<Outcome, Refusal> {
+        self.placement.check_definition(definition, self.rules)?;
+        self.security.tenants().check_set_quota(definition, &self.placement, &self.tables)?;
+        let known = self.placement.sets().named(&definition.name).map(|it| (it.set, it.definition.max_actors));
+        let outcome = match known {
+            Some((set, _)) => self.with_placement(index, |placement, cx| placement.change_set(set, definition, cx)),
+            None => self.create_set(index, definition),
+        }?;
+        if definition.max_actors != known.and_then(|(_, max_actors)| max_actors) {
+            self.security.tenants_mut().borders_changed(index, &mut self.changes);
+        }
+        Ok(outcome)
+    }
+
+    fn create_set(&mut self, index: u64, definition: &SetDefinition) -> Result<Outcome, Refusal> {
+        let record = self.placement.new_set(index, definition, self.rules)?;
+        let (set, store) = (record.set, self.groups.store_for(definition, self.placement.members())?);
+        self.with_placement(index, |placement, cx| placement.create_set(record, cx));
+        if let Some(store) = store {
+            self.with_groups(index, |groups, cx| groups.join(set, store, cx));
+        }
+        self.with_placement(index, Placement::place_pending);
+        Ok(Outcome::Set { set, change: SetChange::Created, index })
+    }
+
+    // ---- groups ----
+
+    fn with_groups<T>(&mut self, index: u64, call: impl FnOnce(&mut Groups, &mut groups::Context<'_>) -> T) -> T {
+        let Self { rules, cluster, changes, placement, tables, topics, .. } = self;
+        let mut cx = groups::Context { index, rules: *rules, cluster, changes, placement, tables, topics };
+        call(&mut self.groups, &mut cx)
+    }
+
+    fn execute_group(&mut self, index: u64, command: &GroupCommand) -> Result<Outcome, Refusal> {
+        match command {
+            GroupCommand::Reported { incarnation, group, event } => {
+                self.group_reported(index, *incarnation, group, event)
+            }
+            GroupCommand::Checkpoint { group } => return self.groups.request_checkpoint(index, group),
+            GroupCommand::Restore(request) => return self.atomically(|next| next.restore(index, request)),
+            GroupCommand::Move { group, to } => return self.groups.begin_move(index, group, to),
+            GroupCommand::Due { group, after } => self.groups.checkpoint_due(group, *after),
+            GroupCommand::TimedOut { group, checkpoint } => self.groups.checkpoint_timed_out(index, group, *checkpoint),
+            GroupCommand::Evacuate { group, incarnation } => {
+                if self.groups.may_evacuate(group, *incarnation, self.planning(), self.rules) {
+                    self.with_groups(index, |groups, cx| groups.evacuate(group, *incarnation, cx));
+                }
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn group_reported(&mut self, index: u64, incarnation: u64, group: &str, event: &GroupEvent) {
+        match event {
+            GroupEvent::Opened { store } => {
+                if self.groups.has_store(store) {
+                    self.with_placement(index, |placement, cx| placement.store_opened(incarnation, store, cx));
+                }
+            }
+            GroupEvent::Published { prefix, recovery, moving_cut, segments } => {
+                self.groups.stage((incarnation, group), (prefix, *recovery), *moving_cut, segments, &self.topics);
+            }
+            _ => self.with_groups(index, |groups, cx| groups.reported(incarnation, group, event, cx)),
+        }
+    }
+
+    /// Creates the sets of a checkpoint, and rolls their new group back to it. Run it [atomically](Self::atomically).
+    fn restore(&mut self, index: u64, request: &RestoreRequest) -> Result<Outcome, Refusal> {
+        let group = self.groups.check_restore(request, self.placement.sets())?;
+        let mut ids = Vec::new();
+        for (old, definition) in groups::in_creation_order(&request.sets) {
+            self.apply_set(index, &definition).map_err(|refusal| {
+                Refusal::new(refusal.code, format!("set `{}`: {}", definition.name, refusal.message))
+            })?;
+            ids.push((old, self.placement.sets().last_id()));
+        }
+        self.groups.restore(index, &group, request, ids)?;
+        Ok(Outcome::Requested { index })
+    }
+
+    // ---- tables ----
+
+    fn with_tables<T>(&mut self, index: u64, call: impl FnOnce(&mut Tables, &mut tables::Context<'_>) -> T) -> T {
+        let Self { changes, placement, groups, security, .. } = self;
+        let mut cx = tables::Context { index, changes, placement, groups, tenants: security.tenants() };
+        call(&mut self.tables, &mut cx)
+    }
+
+    fn execute_table(&mut self, index: u64, command: &TableCommand) -> Result<Outcome, Refusal> {
+        match command {
+            TableCommand::Requested(verb) => {
+                self.with_tables(index, |tables, cx| tables.requested(verb, cx))?;
+                Ok(Outcome::Requested { index })
+            }
+            TableCommand::Reported { incarnation, report } => {
+                if let Some(has_gained) = self.tables.reported(*incarnation, report, &mut self.placement) {
+                    if has_gained {
+                        self.placement.capacity_added(index);
+                    }
+                    self.with_placement(index, Placement::place_pending);
+                }
+                Ok(Outcome::Done)
+            }
+        }
+    }
+
+    // ---- topics ----
+
+    fn with_topics<T>(&mut self, index: u64, call: impl FnOnce(&mut Topics, &mut topics::Context<'_>) -> T) -> T {
+        let Self { changes, placement, groups, security, .. } = self;
+        let mut cx =
+            topics::Context { index, changes, members: placement.members(), groups, tenants: security.tenants() };
+        call(&mut self.topics, &mut cx)
+    }
+
+    fn execute_topic(&mut self, index: u64, verb: &TopicVerb) -> Result<Outcome, Refusal> {
+        let execute = |state: &mut Self| state.with_topics(index, |topics, cx| topics.execute(verb, cx));
+        match verb {
+            TopicVerb::Restore { request, .. } => {
+                self.atomically(|next| execute(next).and_then(|_| next.restore(index, request)))
+            }
+            _ => execute(self),
+        }
+    }
+
+    // ---- security ----
+
+    fn execute_security(&mut self, index: u64, command: &SecurityCommand) -> Result<Outcome, Refusal> {
+        let reserved = self.security.tenants().reservations().clone();
+        let Self { changes, placement, tables, topics, .. } = self;
+        let outcome =
+            self.security.execute(command, &mut security::Context { index, changes, placement, tables, topics })?;
+        if *self.security.tenants().reservations() != reserved {
+            self.with_placement(index, Placement::reservations_changed);
+        }
+        Ok(outcome)
+    }
+}
+
+impl Balancer {
+    /// The next command to propose, if any. Call it again after every change of the state, and several times a second.
+    pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
+        self.propose(state.planning(), state.applied_index, now_ns)
+    }
+}
+
+impl Scheduler {
+    /// The commands to propose now. Call it several times a second.
+    pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Vec<GroupCommand> {
+        self.propose(&state.groups, state.planning(), state.rules, now_ns)
+    }
+}
