@@ -18,7 +18,7 @@ fn follow(state: &ClusterState, have: &NodeView) -> NodeView {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(200))]
 
     #[test]
     fn whoever_follows_what_changed_has_the_whole_view(

@@ -125,6 +125,8 @@ fn a_quarantined_node_keeps_what_it_has_and_gets_nothing_new() {
 }
 
 proptest! {
+    #![proptest_config(ringfleet_seed::cases!())]
+
     /// Whatever a minority of clocks shows, nobody of the majority is quarantined, and everybody far off is.
     #[test]
     fn a_minority_of_wrong_clocks_convicts_nobody_else(

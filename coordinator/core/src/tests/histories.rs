@@ -136,7 +136,7 @@ fn note_owners(owners: &mut Owners, state: &ClusterState) -> Result<(), TestCase
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(200))]
 
     #[test]
     fn histories_keep_the_invariants_and_replay_to_the_same_state(steps in prop::collection::vec(step(), 1..60)) {
@@ -233,6 +233,8 @@ proptest! {
 }
 
 proptest! {
+    #![proptest_config(ringfleet_seed::cases!())]
+
     #[test]
     fn commands_come_back_from_their_bytes_and_damaged_ones_are_errors(
         steps in prop::collection::vec(step(), 1..6),

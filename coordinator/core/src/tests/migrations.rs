@@ -6,7 +6,6 @@ use super::topology::gpus;
 use crate::placement::{Balancer, PlacementCommand};
 use crate::{ClusterState, Outcome};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use ringfleet_control::MigrationPhase::{Aborted, Committed, Preparing, Transferring};
 use ringfleet_control::{CordonMode, MigrationEvent, MigrationInfo, RefusalCode};
 
@@ -169,7 +168,7 @@ fn bad_requests_are_refused_with_reason_and_remedy() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(23), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!())]
 
     #[test]
     fn any_history_settles_within_memory_and_loses_state_only_with_a_node(

@@ -138,7 +138,7 @@ fn devices() -> impl Strategy<Value = Vec<Device>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(2000))]
 
     #[test]
     fn the_fast_way_chooses_the_workers_that_the_rule_says(

@@ -97,7 +97,7 @@ fn a_worker_that_is_opened_for_the_first_released_shard_has_room_for_those_to_co
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4000, ..ProptestConfig::default() })]
+    #![proptest_config(ringfleet_seed::cases!(4000))]
 
     #[test]
     fn what_gives_up_its_state_finds_another_worker(

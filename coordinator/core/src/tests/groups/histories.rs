@@ -3,7 +3,6 @@
 use super::{Durability, Fleet, GROUP, GroupEvent, Outcome, durable};
 use crate::{ClusterState, CommandBody};
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed};
 use ringfleet_abi::ShardId;
 use ringfleet_control::CordonMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +126,7 @@ fn step(fleet: &mut Fleet, store: &mut Store, action: u8, choice: u16) {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: 48, rng_seed: RngSeed::Fixed(5), failure_persistence: None, ..Config::default() })]
+    #![proptest_config(ringfleet_seed::cases!(48))]
 
     #[test]
     fn no_history_loses_or_repeats_a_segment_and_the_group_serves_again(
