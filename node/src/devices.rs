@@ -498,7 +498,8 @@ impl Starter {
         index: usize,
     ) -> Result<Vec<Started>, (usize, LaunchError)> {
         if let ([Process { wanted: Wanted::Cpu(cpu), .. }], false) = (processes, self.env.has_threads()) {
-            let started = self.start_threads(cpu, index).map_err(|error| (0, LaunchError::Fault(error.to_string())))?;
+            let failed = |text| (0, LaunchError::Fault(ringfleet_gpu::process::Failure { cause: None, text }));
+            let started = self.start_threads(cpu, index).map_err(|error| failed(error.to_string()))?;
             return Ok(vec![(StartedDevice { may_be_lost: true, ..started }, vec![None])]);
         }
         let types: Vec<_> = self.types.iter().collect();

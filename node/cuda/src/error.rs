@@ -98,6 +98,12 @@ pub enum CudaError {
         /// For how long.
         millis: u64,
     },
+    /// A worker or the control thread stopped making progress.
+    #[error("{0}")]
+    Hang(String),
+    /// The start check found a wrong result.
+    #[error("{0}")]
+    Check(String),
 }
 
 impl CudaError {

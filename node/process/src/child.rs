@@ -25,6 +25,7 @@ use ringfleet_env::Clock;
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, socketpair};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
+use super::failure::Failure;
 use super::handshake::{
     GroupFabric, Hello, Kind, Mismatch, Packet, PeerAnswer, Plan, Setup, await_any, await_packet, has_room, receive,
     send,
@@ -71,7 +72,7 @@ pub enum LaunchError {
     Mismatch(#[from] Mismatch),
     /// It gave up, in its own words.
     #[error("the device process failed: {0}")]
-    Fault(String),
+    Fault(Failure),
     /// It ended without a word.
     #[error("the device process ended before it was ready ({0})")]
     Ended(String),
@@ -115,7 +116,7 @@ struct Watch {
     let_go: AtomicBool,
     /// It has ended before that, or is not believed any more.
     lost: AtomicBool,
-    words: Mutex<Option<String>>,
+    words: Mutex<Option<Failure>>,
     answers: Mutex<VecDeque<PeerAnswer>>,
     /// The process, when the thread is done with it.
     child: Mutex<Option<Child>>,
@@ -343,7 +344,7 @@ fn watch_over(socket: &OwnedFd, child: &mut Child, watch: &Watch, clock: &dyn Cl
     watch.gone.store(true, Ordering::Release);
     let how = end_within_limit(child, clock);
     let mut words = watch.words.lock().unwrap_or_else(PoisonError::into_inner);
-    words.get_or_insert(how);
+    words.get_or_insert(Failure::other(how));
 }
 
 /// `None` on a system without descriptors of processes.
@@ -407,7 +408,7 @@ impl Held {
     }
 
     /// The agent has seen what cannot be, which is its end as well.
-    pub(crate) fn condemn(&self, why: String) {
+    pub(crate) fn condemn(&self, why: Failure) {
         *self.watch.words.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
         self.watch.lost.store(true, Ordering::Relaxed);
     }
@@ -421,6 +422,12 @@ impl Witness {
     /// Why the device was lost, if it was: what it wrote that cannot be, its last words, or how it ended.
     #[must_use]
     pub fn why(&self) -> Option<String> {
+        self.failure().map(|failure| failure.text)
+    }
+
+    /// [`Witness::why`] with its cause.
+    #[must_use]
+    pub fn failure(&self) -> Option<Failure> {
         self.0.words.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -488,7 +495,7 @@ mod tests {
     /// Regression: the peers of a GPU that had faulted waited until its driver had taken it down.
     #[test]
     fn a_process_is_gone_with_its_last_words() {
-        let held = ready(r#"printf '{"fault":"illegal address"}' >&0; exec cat"#);
+        let held = ready(r#"printf '{"fault":{"text":"illegal address"}}' >&0; exec cat"#);
         let until = SystemClock.now() + Duration::from_secs(30);
         while !held.is_gone() {
             assert!(SystemClock.now() < until, "it is waited for");

@@ -25,6 +25,7 @@ use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::ARENA_BYTES_MAX;
 
 use super::child::{Held, Launch, LaunchError, Ready, Shaken, Starting, Witness, begin};
+use super::failure::{Cause, Failure};
 use super::group::{Member, MemberIngress};
 use super::handshake::{Facts, GroupFabric, Hello, Kind, Packet, PeerAnswer, Plan, Setup, TableFile};
 use super::hub::{Fabric, Seat};
@@ -339,6 +340,14 @@ impl ProcessDevice {
         self.arena_bytes
     }
 
+    /// Treats the device as lost from now on. The first reason stands.
+    pub fn give_up(&mut self, why: Failure) {
+        if !self.condemned {
+            self.condemned = true;
+            self.held.condemn(why);
+        }
+    }
+
     fn condemn(&mut self, what: &'static str) {
         self.condemn_for(format!("it corrupted {what}"));
     }
@@ -507,10 +516,7 @@ impl Member for ProcessDevice {
     }
 
     fn condemn_for(&mut self, why: String) {
-        if !self.condemned {
-            self.condemned = true;
-            self.held.condemn(why);
-        }
+        self.give_up(Failure::other(why));
     }
 }
 
@@ -653,7 +659,8 @@ impl Device for ProcessDevice {
         let silent_ns = if is_silent { silent_ns + since_ns } else { 0 };
         self.silence = Silence { shown_ns, looked_ns: now_ns, silent_ns };
         if silent_ns >= SILENT_NS_MAX {
-            self.condemn_for(format!("it hung: no heartbeat for {} s", SILENT_NS_MAX / 1_000_000_000));
+            let why = format!("it hung: no heartbeat for {} s", SILENT_NS_MAX / 1_000_000_000);
+            self.give_up(Failure::new(Cause::Hang, why));
         }
     }
 

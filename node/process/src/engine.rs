@@ -57,7 +57,7 @@ pub(crate) trait Engine {
         None
     }
     /// Why it cannot go on, if it cannot.
-    fn fault(&mut self) -> Option<String>;
+    fn fault(&mut self) -> Option<crate::Failure>;
 }
 
 /// Threads behind shared pages.
@@ -233,7 +233,7 @@ impl Engine for CpuEngine {
         self.map.write_actors(&self.device.actors_by_set());
     }
 
-    fn fault(&mut self) -> Option<String> {
-        self.lost.map(|worker| format!("worker {worker} has failed"))
+    fn fault(&mut self) -> Option<crate::Failure> {
+        self.lost.map(|worker| crate::Failure::other(format!("worker {worker} has failed")))
     }
 }

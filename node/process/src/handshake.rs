@@ -38,11 +38,12 @@ use rustix::net::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::failure::Failure;
 use super::shape::Shape;
 use ringfleet_device::config::CpuDeviceConfig;
 
 /// The version of this conversation.
-pub const PROTOCOL: u32 = 7;
+pub const PROTOCOL: u32 = 8;
 /// The longest packet, in bytes: room for the types of a large build.
 const PACKET_BYTES_MAX: usize = 128 << 10;
 
@@ -232,7 +233,7 @@ pub(crate) enum Packet {
     Id(String),
     Kernel(StartKernel),
     Ready,
-    Fault(String),
+    Fault(Failure),
 }
 
 /// What a device process and an agent must have in common, and do not.
@@ -471,7 +472,7 @@ pub(crate) mod tests {
             Packet::Table(TableFile { ticket: 7, name: "a.b".into(), layout_hash: 1 << 60, version: 2 }),
             Packet::Kernel(StartKernel { source: ringfleet_cuda::start::Source::Prebuilt, took_ms: 70 }),
             Packet::Ready,
-            Packet::Fault("an illegal address".into()),
+            Packet::Fault(Failure::other("an illegal address")),
         ];
         packets.iter().map(|packet| serde_json::to_vec(packet).expect("plain data")).collect()
     }

@@ -204,7 +204,7 @@ mod tests {
                 say(Packet::Ready, None);
             }
             "ends" => std::process::exit(3),
-            "fails" => say(Packet::Fault("no memory".into()), None),
+            "fails" => say(Packet::Fault(crate::Failure::other("no memory")), None),
             _ => {
                 let mut ours = File::from(memfd_create("fabric", MemfdFlags::CLOEXEC).expect("a file"));
                 write!(ours, "of {device}").expect("written");

@@ -22,6 +22,7 @@
 //! | `engine`, `carrier` | threads behind the pages that kernels know |
 //! | [`served`] | a GPU kernel as the engine of a device process |
 //! | `routing` | the agent's copy of who owns which shard |
+//! | [`failure`] | why a device was lost |
 //! | [`backoff`] | when a lost device is started again |
 //!
 //! Deliberately absent: a payload in the socket, a pointer in the shared memory, trust in what the other process wrote there.
@@ -29,6 +30,7 @@
 pub mod backoff;
 pub mod child;
 pub mod device;
+pub mod failure;
 pub mod group;
 pub mod handshake;
 pub mod serve;
@@ -51,6 +53,7 @@ use ringfleet_device::{host_memory, sync};
 
 pub use child::{Launch, LaunchError, Witness};
 pub use device::{GpuConfig, GroupPlace, ProcessDevice, Wanted};
+pub use failure::{Cause, Failure};
 pub use group::{Closed, GROUP_MAX, GroupDevice, GroupError, Member, MemberIngress, start_group};
 pub use handshake::{Facts, GroupFabric, Kind, Mismatch, PeerAnswer};
 pub use serve::{Role, ServeError, serve};

@@ -16,6 +16,7 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use super::carrier::Words;
 use super::device::GPU_LIMIT;
 use super::engine::{CpuEngine, Engine};
+use super::failure::Failure;
 use super::handshake::{
     Facts, GroupFabric, Hello, Kind, Packet, Plan, Setup, TableFile, await_any, await_packet, receive, send,
 };
@@ -71,13 +72,23 @@ pub enum ServeError {
     Agent(#[source] io::Error),
     /// The device did not start.
     #[error("starting the device: {0}")]
-    Start(String),
+    Start(Failure),
     /// The agent did not keep to the handshake.
     #[error("the agent violated the handshake protocol")]
     Confused,
     /// The device failed.
     #[error("{0}")]
-    Fault(String),
+    Fault(Failure),
+}
+
+impl ServeError {
+    fn failure(&self) -> Failure {
+        let cause = match self {
+            Self::Start(failure) | Self::Fault(failure) => failure.cause,
+            Self::Agent(_) | Self::Confused => None,
+        };
+        Failure { cause, text: self.to_string() }
+    }
 }
 
 /// Serves one device to the agent at the other end of `socket`, until that agent goes.
@@ -128,7 +139,7 @@ fn log(text: impl std::fmt::Display) {
 /// Says the last words. The agent listens to the first that it gets.
 fn give_up(socket: &OwnedFd, error: &ServeError) {
     // The agent may be gone: then there is nobody to tell.
-    let _ = send(socket.as_fd(), &Packet::Fault(error.to_string()), None);
+    let _ = send(socket.as_fd(), &Packet::Fault(error.failure()), None);
 }
 
 fn serve_device(
@@ -173,12 +184,12 @@ fn serve_device(
                 spin_ns,
                 stall_ns,
             };
-            let device =
-                CpuDevice::start(&config, types, clock.clone()).map_err(|error| ServeError::Start(chain(&error)))?;
+            let device = CpuDevice::start(&config, types, clock.clone())
+                .map_err(|error| ServeError::Start(Failure::other(chain(&error))))?;
             run(CpuEngine::new(map.clone(), device, clock), types, &map, socket)
         }
         Role::Gpu { ordinal, cache } => {
-            let wrong = |error: CudaError| ServeError::Start(error.to_string());
+            let wrong = |error: CudaError| ServeError::Start(error.into());
             let gpu = Gpu::open(*ordinal).map_err(wrong)?;
             if let Some(warning) = gpu.warning() {
                 log(format_args!("warning: {warning}"));
@@ -192,7 +203,7 @@ fn serve_device(
                 return Err(ServeError::Confused);
             }
             let Some(geometry) = GpuEngine::geometry(&gpu, devices, &map) else {
-                return Err(ServeError::Start("the shared memory is not of this GPU's sizes".into()));
+                return Err(ServeError::Start(Failure::other("the shared memory is not of this GPU's sizes")));
             };
             let host_ingress_slots = setup.shape.host_ingress_slots;
             let capacity = Capacity { arena_bytes, shards, host_ingress_slots };
@@ -417,7 +428,7 @@ impl<E: Engine> Service<'_, E> {
 
     /// One round; says whether anything moved.
     fn round(&mut self) -> Result<bool, ServeError> {
-        let broken = |_| ServeError::Fault("the agent wrote an invalid ring position".into());
+        let broken = |_| ServeError::Fault(Failure::other("the agent wrote an invalid ring position"));
         // First: controls that were sent before what these words say are in the ring.
         let words = Words::read(&*self.map);
         let mut moved = self.take_image()? | self.take_controls()? | self.submit_restore();
@@ -461,7 +472,7 @@ impl<E: Engine> Service<'_, E> {
 
     /// Takes some of an image, and hands it to the device when it is whole.
     fn take_image(&mut self) -> Result<bool, ServeError> {
-        let wrong = || ServeError::Fault("the agent wrote an invalid image".into());
+        let wrong = || ServeError::Fault(Failure::other("the agent wrote an invalid image"));
         let before = self.to_restore.received();
         if self.restore.is_none()
             && let Some((word, image)) = self.to_restore.poll().map_err(|_| wrong())?
@@ -485,7 +496,7 @@ impl<E: Engine> Service<'_, E> {
     }
 
     fn take_controls(&mut self) -> Result<bool, ServeError> {
-        let wrong = || ServeError::Fault("the agent wrote an invalid control command".into());
+        let wrong = || ServeError::Fault(Failure::other("the agent wrote an invalid control command"));
         let mut moved = false;
         self.is_drained = false;
         for _ in 0..CONTROLS_PER_ROUND.min(WAITING_MAX - self.waiting.len()) {

@@ -13,6 +13,7 @@ use ringfleet_kernels::{DeviceType, Geometry};
 
 use crate::carrier::Words;
 use crate::engine::Engine;
+use crate::failure::{Cause, Failure};
 use crate::handshake::{Facts, Kind, PeerAnswer};
 use crate::shared::SharedMap;
 use ringfleet_cuda::driver::Gpu;
@@ -65,7 +66,7 @@ pub(crate) struct GpuEngine {
     shown: Arc<Profile>,
     stopping: bool,
     stopped: bool,
-    failed: Option<String>,
+    failed: Option<Failure>,
     said: Option<String>,
 }
 
@@ -136,7 +137,7 @@ impl GpuEngine {
 
     fn note(&mut self, outcome: Result<(), CudaError>) {
         if let Err(error) = outcome {
-            self.failed.get_or_insert(error.to_string());
+            self.failed.get_or_insert(error.into());
         }
     }
 }
@@ -227,18 +228,18 @@ impl Engine for GpuEngine {
         self.said.take()
     }
 
-    fn fault(&mut self) -> Option<String> {
+    fn fault(&mut self) -> Option<Failure> {
         if self.failed.is_none() && !self.stopped {
             match self.engine.has_ended() {
                 Ok(true) if !self.stopping => {
                     // The kernel sees the word as soon as the agent writes it, this loop once a round.
                     self.stopping = Words::read(&*self.map).stop;
                     if !self.stopping {
-                        self.failed = Some("the kernel exited unexpectedly".into());
+                        self.failed = Some(Failure::new(Cause::KernelFault, "the kernel exited unexpectedly"));
                     }
                 }
                 Ok(_) => {}
-                Err(error) => self.failed = Some(error.to_string()),
+                Err(error) => self.failed = Some(error.into()),
             }
         }
         self.failed.clone()
