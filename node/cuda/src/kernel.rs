@@ -30,7 +30,8 @@ pub(crate) fn unit_of(
     types: &[DeviceType],
 ) -> Result<Unit, CudaError> {
     let arch = Arch { major: gpu.capability.0, minor: gpu.capability.1 };
-    let unit = Unit::new(geometry, arch, variant, types)?;
+    let mut unit = Unit::new(geometry, arch, variant, types)?;
+    unit.options.extend(super::safe_mode::is_on()?.then(|| super::safe_mode::COMPILER_OPTION.into()));
     let unit = if wants_timing()? { unit } else { unit.without_timing() };
     Ok(if sharing::has_clusters(gpu.capability)? { unit.with_clusters() } else { unit })
 }

@@ -13,6 +13,7 @@
 //! | [`port`] | the host's ends of the rings |
 //! | [`kernel`] | load, launch |
 //! | [`sharing`] | the settings for work stealing and thread-block clusters |
+//! | [`safe_mode`] | the switch that turns all optional paths off |
 //! | [`peers`] | GPUs that send to each other |
 //! | `tables`, `ranges` | sets, shards, routes, shared tables and memory as the host keeps them: no driver call, tested without a GPU |
 //! | `transfer`, `records` | capture and restore, beside the running kernel |
@@ -50,6 +51,7 @@ pub mod peers;
 pub mod prebuilt;
 #[doc(hidden)]
 pub mod profile;
+pub mod safe_mode;
 pub mod sharing;
 pub mod start;
 pub mod types;

@@ -87,7 +87,7 @@ pub fn join_heap(
     tell: impl FnOnce(Option<UniqueId>) -> Result<UniqueId, CudaError>,
 ) -> Result<(), CudaError> {
     let (geometry, gpu) = (resident.geometry, resident.gpu.clone());
-    let moves_by_put = match &*std::env::var_os(MOVES_VARIABLE).unwrap_or_default().to_string_lossy() {
+    let moves_by_put = match &*super::safe_mode::switch(MOVES_VARIABLE).unwrap_or_default().to_string_lossy() {
         "" | "put" => true,
         "stores" => false,
         other => {

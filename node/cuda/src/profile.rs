@@ -16,7 +16,7 @@ const READ_EVERY_NS: u64 = 100_000_000;
 
 /// Whether the environment leaves the timing of rounds and copies on.
 pub(crate) fn wants_timing() -> Result<bool, CudaError> {
-    match std::env::var_os(VARIABLE) {
+    match super::safe_mode::switch(VARIABLE) {
         None => Ok(true),
         Some(value) if value == "on" || value == "off" => Ok(value == "on"),
         Some(value) => {

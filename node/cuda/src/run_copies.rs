@@ -18,7 +18,7 @@ const VARIABLE: &str = "RINGFLEET_GPU_RUN_READS";
 
 /// Whether the environment asks for the copy engine.
 pub(crate) fn is_wanted() -> Result<bool, CudaError> {
-    match std::env::var_os(VARIABLE) {
+    match super::safe_mode::switch(VARIABLE) {
         None => Ok(false),
         Some(value) if value == "direct" || value == "copy" => Ok(value == "copy"),
         Some(value) => Err(CudaError::Setting {

@@ -54,6 +54,8 @@ pub(crate) struct Shadows {
     images: Images,
     /// Layout hash and bytes of the state, by type.
     states: Vec<(u64, usize)>,
+    /// In safe mode every halt is refused, and the checkpoint drains instead.
+    is_off: bool,
     halt: Option<Halt>,
     /// What the workers reported at the last halt.
     halted: Vec<ShadowReport>,
@@ -71,6 +73,7 @@ impl Shadows {
         Self {
             images,
             states: types.iter().map(|ty| (ty.layout_hash, ty.state_bytes as usize)).collect(),
+            is_off: super::safe_mode::is_on() == Ok(true),
             halt: None,
             halted: Vec::new(),
             order: 0,
@@ -99,6 +102,9 @@ impl Shadows {
         }
         let halt = self.halt.as_mut().filter(|halt| halt.ticket == ticket);
         match (step, halt) {
+            (ShadowStep::Halt, _) if self.is_off => {
+                self.answers.push_back(Status::Shadow { ticket, step, is_done: false });
+            }
             (ShadowStep::Halt, _) => self.halt = Some(Halt { ticket, sets: Vec::new(), stage: Stage::Halting(None) }),
             (ShadowStep::Include(set), halt) => halt.into_iter().for_each(|halt| halt.sets.push(set)),
             (ShadowStep::Copy, Some(halt)) if matches!(halt.stage, Stage::Halted) => halt.stage = Stage::CopyWanted,

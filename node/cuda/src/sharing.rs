@@ -8,7 +8,7 @@ const STEALING_VARIABLE: &str = "RINGFLEET_GPU_STEALING";
 const CLUSTERS_VARIABLE: &str = "RINGFLEET_GPU_CLUSTERS";
 
 fn value_of(variable: &str) -> String {
-    std::env::var_os(variable).unwrap_or_default().to_string_lossy().into_owned()
+    super::safe_mode::switch(variable).unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// How far the environment lets the chunks of a parallel loop travel.

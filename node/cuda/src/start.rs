@@ -32,7 +32,7 @@ enum Mode {
 
 impl Mode {
     fn of_environment() -> Result<Self, CudaError> {
-        match &*std::env::var_os(MODE_VARIABLE).unwrap_or_default().to_string_lossy() {
+        match &*crate::safe_mode::switch(MODE_VARIABLE).unwrap_or_default().to_string_lossy() {
             "" | "all" => Ok(Self::All),
             "portable" => Ok(Self::Portable),
             "empty" => Ok(Self::Empty),

@@ -98,7 +98,7 @@ impl Durable {
         };
         let shadow = &mut self.shadows[at];
         let reason = if shadow.is_refused || shadow.is_lost {
-            "a device has no room for a copy, or has lost a GPU"
+            "a device has no room for a copy, is in safe mode, or has lost a GPU"
         } else if shadow.step == ShadowStep::Halt && shadow.unanswered.is_empty() {
             group.view.sets.iter().for_each(|&set| shadow.give(ShadowStep::Include(SetId(set)), cx));
             shadow.give(ShadowStep::Copy, cx);
