@@ -18,6 +18,8 @@ pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
     shared.update(|snapshot| {
         conditions.workers_stalled = snapshot.stalled.len() as u32;
         conditions.devices_suspect = snapshot.device_health.suspect.len() as u32;
+        let failed = snapshot.device_health.safe_mode.values().filter(|mode| mode.cause.is_some());
+        conditions.gpus_in_safe_mode = Some(failed.count() as u32).filter(|count| *count > 0);
         conditions.queue_bytes = snapshot.overload.used_bytes;
         conditions.queue_budget_bytes = snapshot.overload.budget_bytes;
         let id = |name: &str| Some(view?.sets.iter().find(|set| set.name == name)?.set);

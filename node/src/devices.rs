@@ -1,12 +1,14 @@
 //! The devices of a node: started before it joins, watched, started again when they were lost, left out when they are suspect (C2, C9).
 //!
 //! ```text
-//!             start                    lost                      twice within a minute
+//!             start                    lost                           repeatedly
 //!   Stopped ─────────> Running ──────────────────> Pausing ───────────────────────────> Suspect
 //!                         ^  the next generation      │                                    │ `ringfleet device clear`
 //!                         └───────────────────────────┴────────────────────────────────────┘
 //! ```
 //!
+//! * A GPU that has a kernel fault, hangs or fails its start check restarts in safe mode first, also at the node's first start
+//!   ([`Supervision`]).
 //! * A device in a process of its own may be lost: its node goes on without it, and it is started again as the next generation of the same
 //!   incarnation ([`crate::keeper`]).
 //! * GPUs that send to each other are a group. Each is a device here and to the coordinators, and is lost and comes back by itself; one pump
@@ -28,10 +30,12 @@ use std::time::Duration;
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::cuda::capabilities::Capabilities;
+use ringfleet_gpu::cuda::safe_mode::{self, Setting};
 use ringfleet_gpu::cuda::start::StartKernel;
-use ringfleet_gpu::process::backoff::{Faults, PAUSE_MAX, Verdict};
+use ringfleet_gpu::process::backoff::{PAUSE_MAX, Verdict};
+use ringfleet_gpu::process::supervision::{SafeMode, Supervision};
 use ringfleet_gpu::process::{
-    GroupDevice, GroupPlace, Kind, Launch, LaunchError, Member, ProcessDevice, Wanted, Witness, start_group,
+    Failure, GroupDevice, GroupPlace, Kind, Launch, LaunchError, Member, ProcessDevice, Wanted, Witness, start_group,
 };
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
 use ringfleet_proto::DeviceConfig as ProtoDevice;
@@ -85,6 +89,12 @@ pub struct DeviceHealth {
     pub lost: BTreeMap<String, u64>,
     /// Names of devices that are not used.
     pub suspect: BTreeSet<String>,
+    /// Why they are not, if this agent has marked them.
+    pub suspect_reasons: BTreeMap<String, String>,
+    /// GPUs that run, or are being restarted, in safe mode, by name.
+    pub safe_mode: BTreeMap<String, SafeMode>,
+    /// The UUIDs of the GPUs that have run, by name.
+    pub uuids: BTreeMap<String, String>,
     /// Names of devices that run.
     pub up: BTreeSet<String>,
     /// Names of devices that the node has joined without room for.
@@ -164,10 +174,14 @@ pub struct Devices {
     configs: Vec<DeviceConfig>,
     pub(crate) starter: Starter,
     state: Option<PathBuf>,
-    faults: BTreeMap<String, Faults>,
+    supervision: BTreeMap<String, Supervision>,
+    /// The UUIDs of the GPUs that have run, by name.
+    uuids: BTreeMap<String, String>,
     pauses: BTreeMap<String, Duration>,
     /// Marks that are not written, and what they say.
     marked: BTreeMap<String, String>,
+    /// Why this agent last marked each device.
+    suspect_reasons: BTreeMap<String, String>,
     /// Names of those that have run since this agent began.
     ran: BTreeSet<String>,
     /// What devices were when they ran last.
@@ -189,9 +203,11 @@ impl Devices {
             configs: configs.to_vec(),
             starter: Starter { env: env.clone(), types: types.clone() },
             state,
-            faults: BTreeMap::new(),
+            supervision: BTreeMap::new(),
+            uuids: BTreeMap::new(),
             pauses: BTreeMap::new(),
             marked: BTreeMap::new(),
+            suspect_reasons: BTreeMap::new(),
             ran: BTreeSet::new(),
             known: BTreeMap::new(),
             running: Vec::new(),
@@ -203,7 +219,7 @@ impl Devices {
     /// Starts every device that may be used, and waits until there is one; `shared` shows meanwhile which ones are lost and suspect.
     ///
     /// # Errors
-    /// A device that did not start though it was never lost: what was configured is not there.
+    /// A device that did not start though it was never lost, for a reason that safe mode does not cover: what was configured is not there.
     pub async fn start(&mut self, shared: &Shared) -> Result<Vec<StartedDevice>, NodeError> {
         // Those of the last incarnation that went while it was being stopped count, too, and nothing of them is left.
         for at in 0..self.running.len() {
@@ -262,10 +278,19 @@ impl Devices {
         }
         let (mut apart, mut started) = (false, Vec::new());
         let mut waiting = processes_of(config);
+        let fatal = |name: &str, error: &dyn std::fmt::Display| NodeError::Device {
+            index: device_index(index).0,
+            reason: format!("{name}: {error}"),
+        };
+        for process in &waiting {
+            let setting = process.safe_mode_setting().map_err(|error| fatal(&process.name, &error))?;
+            self.supervision.entry(process.name.clone()).or_insert_with(|| Supervision::new(setting));
+        }
         if let [alone] = &waiting[..]
             && self.is_suspect(&alone.name)
             && let Some(known) = self.known_of(&alone.name)
         {
+            self.uuids.extend(known.report.gpus.first().map(|gpu| (alone.name.clone(), gpu.uuid.clone())));
             let process = alone.clone().again(known.report.memory_bytes, None);
             return Ok(vec![(vec![process], (StartedDevice::lost(known, index), Vec::new()))]);
         }
@@ -279,7 +304,7 @@ impl Devices {
                 self.env.sleep(pause).await;
             }
             let began = self.env.now();
-            match self.starter.start_processes(now, index + started.len()).await {
+            match self.starter.start_processes(&self.in_their_modes(now), index + started.len()).await {
                 Ok(devices) => {
                     self.ran.extend(now.iter().map(|process| process.name.clone()));
                     self.record_gpus(now, &devices);
@@ -304,10 +329,11 @@ impl Devices {
                 }
                 Err((member, error)) => {
                     let name = now[member].name.clone();
-                    // It has run before: the machine can do it, so it is tried again, within bounds.
-                    if !self.faults.contains_key(&name) && !self.ran.contains(&name) {
-                        let index = device_index(index).0;
-                        return Err(NodeError::Device { index, reason: format!("{name}: {error}") });
+                    // It is tried again, within bounds, if it has run or failed before, or if safe mode may help.
+                    let supervision = self.supervision_of(&name);
+                    let may_work = supervision.total() > 0 || supervision.covers(&Failure::from(&error));
+                    if !may_work && !self.ran.contains(&name) {
+                        return Err(fatal(&name, &error));
                     }
                     self.failed_start(&name, began, &error);
                     // A pause may follow, and starting takes its time.
@@ -317,9 +343,25 @@ impl Devices {
         }
     }
 
-    fn record_gpus(&self, processes: &[Process], devices: &[Started]) {
-        let Some(folder) = &self.state else { return };
+    fn supervision_of(&mut self, name: &str) -> &mut Supervision {
+        self.supervision.entry(name.to_owned()).or_insert_with(|| Supervision::new(Setting::Off))
+    }
+
+    /// These processes as they are to be started now: those in safe mode are told so.
+    pub(crate) fn in_their_modes(&self, processes: &[Process]) -> Vec<Process> {
+        let mut processes = processes.to_vec();
+        for Process { name, launch, .. } in &mut processes {
+            if self.supervision.get(name).and_then(Supervision::safe_mode).is_some() {
+                launch.env.push((safe_mode::VARIABLE.into(), "on".into()));
+            }
+        }
+        processes
+    }
+
+    fn record_gpus(&mut self, processes: &[Process], devices: &[Started]) {
         for (process, gpu) in processes.iter().zip(devices.iter().flat_map(|(device, _)| &device.report.gpus)) {
+            self.uuids.insert(process.name.clone(), gpu.uuid.clone());
+            let Some(folder) = &self.state else { continue };
             if let Err(error) = crate::gpu_identity::record(&self.env, folder, &process.name, &gpu.uuid) {
                 tracing::warn!(device = %process.name, %error, "cannot save the GPU's UUID");
             }
@@ -368,18 +410,17 @@ impl Devices {
                 running.predecessor.clone_from(&seen);
             }
             if seen.as_ref().is_some_and(Witness::is_lost) || told && alone {
-                lost.push((process.name.clone(), seen.and_then(|witness| witness.why())));
+                lost.push((process.name.clone(), seen.and_then(|witness| witness.failure())));
             }
         }
         for (name, why) in lost {
-            self.fault(&name, &why.unwrap_or_else(|| "it has ended".to_owned()));
+            self.follow(&name, &why.unwrap_or_else(|| Failure::other("it has ended")), None);
         }
     }
 
-    pub(crate) fn fault(&mut self, name: &str, why: &str) {
-        let now = self.env.now();
-        let verdict = self.faults.entry(name.to_owned()).or_default().fault(now);
-        self.follow(name, verdict, why);
+    #[cfg(test)]
+    fn fault(&mut self, name: &str, why: &str) {
+        self.follow(name, &Failure::other(why), None);
     }
 
     /// A start that began then has failed. A program of another build is no fault of the device.
@@ -389,25 +430,28 @@ impl Devices {
             self.pauses.insert(name.to_owned(), PAUSE_MAX);
             return;
         }
-        let now = self.env.now();
-        let verdict = self.faults.entry(name.to_owned()).or_default().failed_start(began, now);
-        self.follow(name, verdict, &error.to_string());
+        self.follow(name, &error.into(), Some(began));
     }
 
-    fn follow(&mut self, name: &str, verdict: Verdict, why: &str) {
-        match verdict {
+    /// Counts a failure and acts on the verdict. `began` is the beginning of the start that failed, if one did.
+    fn follow(&mut self, name: &str, failure: &Failure, began: Option<Instant>) {
+        let now = self.env.now();
+        let supervision = self.supervision_of(name);
+        let why = match supervision.safe_mode() {
+            Some(mode) => format!("{failure} (in safe mode because of: {})", mode.why),
+            None => failure.to_string(),
+        };
+        match supervision.fail(failure, began.unwrap_or(now), now) {
             Verdict::Restart { after } => {
-                tracing::error!(device = %name, %why, ?after, "device lost; it will be started again");
+                let mode = if supervision.safe_mode().is_some() { " in safe mode" } else { "" };
+                tracing::error!(device = %name, %why, ?after, "device lost; it will be started again{mode}");
                 self.pauses.insert(name.to_owned(), after);
             }
             Verdict::Suspect => {
                 let until = if self.state.is_some() { "`ringfleet device clear`" } else { "the node is started again" };
-                tracing::error!(
-                    device = %name, %why,
-                    "device lost twice within a minute: suspect, not used until {until}"
-                );
-                self.faults.entry(name.to_owned()).or_default().clear();
+                tracing::error!(device = %name, %why, "device lost repeatedly: suspect, not used until {until}");
                 self.marked.insert(name.to_owned(), format!("{why}\n"));
+                self.suspect_reasons.insert(name.to_owned(), why);
                 if let Err(error) = self.write_marks() {
                     tracing::error!(%error, "cannot write the suspect marker; retrying");
                 }
@@ -443,11 +487,16 @@ impl Devices {
         let names = self.configs.iter().flat_map(names_of);
         let mut health = DeviceHealth::default();
         for name in names {
-            health.lost.insert(name.clone(), self.faults.get(&name).map_or(0, Faults::total));
+            let supervision = self.supervision.get(&name);
+            health.lost.insert(name.clone(), supervision.map_or(0, Supervision::total));
             if self.is_suspect(&name) {
+                health.suspect_reasons.extend(self.suspect_reasons.get(&name).map(|why| (name.clone(), why.clone())));
                 health.suspect.insert(name);
+            } else if let Some(mode) = supervision.and_then(Supervision::safe_mode) {
+                health.safe_mode.insert(name, mode.clone());
             }
         }
+        health.uuids.clone_from(&self.uuids);
         let up = self.running.iter().filter(|running| !running.seen.is_empty()).flat_map(|running| &running.processes);
         health.up = up.map(|process| process.name.clone()).collect();
         health.left_out.clone_from(&self.left_out);
@@ -498,7 +547,7 @@ impl Starter {
         index: usize,
     ) -> Result<Vec<Started>, (usize, LaunchError)> {
         if let ([Process { wanted: Wanted::Cpu(cpu), .. }], false) = (processes, self.env.has_threads()) {
-            let failed = |text| (0, LaunchError::Fault(ringfleet_gpu::process::Failure { cause: None, text }));
+            let failed = |text| (0, LaunchError::Fault(Failure::other(text)));
             let started = self.start_threads(cpu, index).map_err(|error| failed(error.to_string()))?;
             return Ok(vec![(StartedDevice { may_be_lost: true, ..started }, vec![None])]);
         }
@@ -594,6 +643,15 @@ pub(crate) struct Process {
 }
 
 impl Process {
+    /// The setting in the environment that the process gets. Only GPUs have a safe mode.
+    fn safe_mode_setting(&self) -> Result<Setting, ringfleet_gpu::cuda::CudaError> {
+        if self.wanted.kind() != Kind::Gpu {
+            return Ok(Setting::Off);
+        }
+        let own = self.launch.env.iter().rfind(|(name, _)| name == safe_mode::VARIABLE).map(|(_, value)| value.clone());
+        Setting::parse(own.or_else(|| std::env::var_os(safe_mode::VARIABLE)).as_deref())
+    }
+
     /// The same with as much memory for actors as it got: when it starts again, shards are placed by what the coordinators were told first.
     /// A member starts for its place in its group.
     fn again(mut self, arena_bytes: u64, group: Option<GroupPlace>) -> Self {
@@ -663,6 +721,9 @@ pub fn clear(env: &Env, folder: &Path, device: &str) -> io::Result<bool> {
     disk.remove(&path)?;
     Ok(true)
 }
+
+#[cfg(test)]
+mod safe_mode_tests;
 
 #[cfg(test)]
 mod tests {

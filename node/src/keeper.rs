@@ -150,7 +150,7 @@ impl Devices {
     }
 
     fn start_again(&mut self, index: DeviceIndex, tell: mpsc::Sender<Done>) {
-        let processes = self.running[usize::from(index.0)].processes.clone();
+        let processes = self.in_their_modes(&self.running[usize::from(index.0)].processes);
         let starter = self.starter.clone();
         self.beside("start of a device", async move {
             let began = starter.env.now();

@@ -28,6 +28,7 @@ mod overload;
 mod producers;
 mod profile;
 mod rates;
+mod safe_mode;
 mod spans;
 mod tables;
 mod tenants;
@@ -76,6 +77,7 @@ pub(crate) fn render_in(scope: Option<&Scope>, snapshot: &Snapshot) -> Result<St
     producers::render(&page, &snapshot.producers)?;
     profile::render(&page, &snapshot.telemetry)?;
     rates::render(&page, &snapshot.rates)?;
+    safe_mode::render(&page, &snapshot.device_health)?;
     tables::render(&page, &snapshot.tables)?;
     tenants::render(&page, snapshot)?;
     traffic::render(&page, snapshot)?;

@@ -337,7 +337,10 @@ impl Shared {
                 "the node has not joined".to_owned()
             } else {
                 let names: Vec<&str> = suspect.iter().map(String::as_str).collect();
-                format!("the node has not joined; suspect devices: {}", names.join(", "))
+                // No `status` can tell of a node that has not joined.
+                let first = snapshot.device_health.suspect_reasons.first_key_value();
+                let why = first.map(|(name, why)| format!("; {name}: {why}")).unwrap_or_default();
+                format!("the node has not joined; suspect devices: {}{why}", names.join(", "))
             });
         }
         if snapshot.leaving {

@@ -38,5 +38,8 @@ exported! {
         /// A set that was refused new actors in the last five minutes.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub full_set: Option<u16>,
+        /// GPUs that a failure has put into safe mode, if there are any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub gpus_in_safe_mode: Option<u32>,
     }
 }

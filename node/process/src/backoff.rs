@@ -71,6 +71,12 @@ impl Faults {
         self.recent.clear();
     }
 
+    /// The pause that the last fault calls for.
+    #[must_use]
+    pub fn pause(&self) -> Duration {
+        self.pause
+    }
+
     /// Faults so far.
     #[must_use]
     pub fn total(&self) -> u64 {

@@ -349,7 +349,7 @@ impl ProcessDevice {
     }
 
     fn condemn(&mut self, what: &'static str) {
-        self.condemn_for(format!("it corrupted {what}"));
+        self.give_up(Failure::new(Cause::KernelFault, format!("it corrupted {what}")));
     }
 
     /// Whether the device wrote what cannot be, or has hung: nothing of the shared memory is believed any more. What a process wrote before

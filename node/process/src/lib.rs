@@ -23,7 +23,7 @@
 //! | [`served`] | a GPU kernel as the engine of a device process |
 //! | `routing` | the agent's copy of who owns which shard |
 //! | [`failure`] | why a device was lost |
-//! | [`backoff`] | when a lost device is started again |
+//! | [`backoff`], [`supervision`] | when a lost device is started again, and whether in safe mode |
 //!
 //! Deliberately absent: a payload in the socket, a pointer in the shared memory, trust in what the other process wrote there.
 
@@ -35,6 +35,7 @@ pub mod group;
 pub mod handshake;
 pub mod serve;
 pub mod served;
+pub mod supervision;
 
 pub(crate) mod carrier;
 pub(crate) mod engine;
