@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use ringfleet_proto::control::durability::GroupInfo;
 use ringfleet_proto::control::{
@@ -13,11 +15,16 @@ use serde::Serialize;
 use crate::app::{Cluster, unexpected};
 use crate::error::CtlResult;
 use crate::groups;
+use crate::metrics::Metrics;
 use crate::query;
+use crate::safe_mode::SafeGpu;
 
 const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
 /// Sets under backpressure whose cause is looked up. Each takes a request.
 const WAITING_SETS_MAX: usize = 16;
+/// Nodes that are asked why their GPUs are in safe mode, and how long they may take. The others' GPUs are only counted.
+const SAFE_MODE_NODES_MAX: usize = 16;
+const SAFE_MODE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The verdict on a cluster.
 #[derive(Debug, Default, Serialize)]
@@ -47,6 +54,8 @@ pub(crate) struct ClusterState {
     pub groups: Vec<GroupInfo>,
     /// Why clients wait, for the sets that nodes have named.
     waiting: BTreeMap<u16, String>,
+    /// The GPUs in safe mode of the nodes that have said why, by incarnation.
+    safe_gpus: BTreeMap<u64, Vec<SafeGpu>>,
     now_s: u64,
 }
 
@@ -79,6 +88,13 @@ const NODE_PROBLEMS: &[NodeCheck] = &[
 ];
 
 const NODE_WARNINGS: &[NodeCheck] = &[
+    |state, node| {
+        let count = counted(node.load.conditions.gpus_in_safe_mode?, "GPU")?;
+        let gpus = state.safe_gpus.get(&node.incarnation).into_iter().flatten();
+        let reasons: Vec<_> = gpus.map(|gpu| format!("{} {gpu}", gpu.name)).collect();
+        let why = if reasons.is_empty() { "its log says why".to_owned() } else { reasons.join("; ") };
+        Some(format!("has {count} in safe mode: {why}"))
+    },
     |_, node| {
         let (losses, name) = (node.load.conditions.held_after_losses?, &node.name);
         Some(format!(
@@ -116,7 +132,8 @@ impl ClusterState {
             groups::list(cluster)
         )?;
         let now_s = cluster.env.wall_ms() / 1000;
-        let mut state = Self { status, nodes, coordinators, sets, groups, waiting: BTreeMap::new(), now_s };
+        let (waiting, safe_gpus) = (BTreeMap::new(), safe_gpus(cluster, &nodes).await);
+        let mut state = Self { status, nodes, coordinators, sets, groups, waiting, safe_gpus, now_s };
         let mut named: Vec<_> = state.sets.iter().filter_map(|set| Some((state.is_stalled(set.set)?, set))).collect();
         named.sort_by_key(|&(is_stalled, _)| !is_stalled);
         let mut waiting = BTreeMap::new();
@@ -169,6 +186,17 @@ impl ClusterState {
     }
 }
 
+/// Asks only the nodes that report safe mode, so a healthy cluster's status needs no HTTP access.
+async fn safe_gpus(cluster: &Cluster, nodes: &[NodeInfo]) -> BTreeMap<u64, Vec<SafeGpu>> {
+    let patience = SAFE_MODE_PATIENCE.min(cluster.time_left() / 2);
+    let reports = |node: &&NodeInfo| node.state == NodeState::Alive && node.load.conditions.gpus_in_safe_mode.is_some();
+    let asked = nodes.iter().filter(reports).take(SAFE_MODE_NODES_MAX).map(|node| async move {
+        let page = query::page(cluster, node.into(), "/metrics?detail=device", patience).await.ok()?;
+        Some((node.incarnation, SafeGpu::of_node(&Metrics::parse(&page)).collect()))
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
 fn set_problem(set: &SetInfo) -> Option<String> {
     let (name, shards) = (&set.document.metadata.name, counted(set.pending, "pending shard")?);
     let cause = set.placement_problem.as_deref().unwrap_or("no node can take them");
@@ -214,6 +242,7 @@ mod tests {
             coordinators: Vec::new(),
             groups: Vec::new(),
             waiting: BTreeMap::new(),
+            safe_gpus: BTreeMap::new(),
             now_s: NOW_S,
         }
     }
@@ -250,6 +279,18 @@ mod tests {
         assert!(state.health().healthy && state.health().warnings == ["set bank: clients wait"]);
         state.nodes[0].load.conditions.stalled_topic = Some(7);
         assert_eq!(state.health().to_string(), "unhealthy: set bank: clients wait");
+    }
+
+    #[test]
+    fn safe_mode_is_a_warning_with_its_reason_if_the_node_gives_it() {
+        let mut state = healthy();
+        state.nodes[0].load.conditions.gpus_in_safe_mode = Some(1);
+        assert_eq!(state.health().warnings, ["node n1 has 1 GPU in safe mode: its log says why"]);
+        let page = r#"ringfleet_gpu_safe_mode_info{cause="kernel_fault",device="gpu-1",why="a\nb \"c\""} 1"#;
+        state.safe_gpus.insert(3, SafeGpu::of_node(&Metrics::parse(page)).collect());
+        let health = state.health();
+        assert_eq!(health.warnings, ["node n1 has 1 GPU in safe mode: gpu-1 after a kernel fault: a b \"c\""]);
+        assert!(health.healthy);
     }
 
     #[test]

@@ -28,6 +28,7 @@ pub mod node_store;
 pub mod out;
 pub mod overwrite;
 pub mod query;
+mod safe_mode;
 pub mod settings;
 mod survey;
 mod udp_buffers;

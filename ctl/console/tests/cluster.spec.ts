@@ -169,6 +169,20 @@ test("512 devices and 65,000 shards keep the page small", async ({ page, request
   await expect(card(page, "Devices").locator("tbody tr")).toHaveCount(8);
 });
 
+test("a GPU in safe mode is marked, with its reason as text", async ({ page, request }) => {
+  await open(page, "viewer");
+  await go(page, "Nodes");
+  await expect(card(page, "Devices").locator("tbody tr")).toHaveCount(3);
+  await expect(page.getByText("safe mode")).toHaveCount(0);
+  const json = (await (await request.get(`${url}cluster`, as("viewer"))).json()) as Overview;
+  const why = `${MARKUP} ${"an illegal address ".repeat(14)}`.trim();
+  json.members[1].devices[0].safe_mode = [{ name: "gpu-0", uuid: "GPU-a", cause: "kernel_fault", why }];
+  await page.route("**/console/cluster", (route) => route.fulfill({ json }));
+  await expect(card(page, "GPUs in safe mode")).toContainText(`n2/0 (gpu-0)kernel fault: ${why}`);
+  await expect(card(page, "Devices").getByRole("row").filter({ hasText: "safe mode" })).toContainText("n2/0");
+  await look(page, "safe-mode");
+});
+
 test("it says that it has lost the cluster, and recovers by itself", async ({ page }) => {
   await open(page, "viewer");
   await expect(stat(page, "Nodes, devices")).toHaveText("3, 3");

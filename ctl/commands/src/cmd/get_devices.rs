@@ -11,6 +11,7 @@ use crate::error::CtlResult;
 use crate::metrics::Metrics;
 use crate::out::{Table, thousands};
 use crate::query::live_nodes_with_metrics;
+use crate::safe_mode::SafeGpu;
 
 /// The names of the counters that a node keeps of its devices.
 const CHANGES: &str = "ringfleet_device_code_changes_total";
@@ -50,6 +51,8 @@ pub(crate) struct Device {
     row: DeviceRow,
     /// Those of its GPUs, by UUID. A GPU is absent if its node does not say, or does not answer in time.
     capabilities: BTreeMap<String, Capabilities>,
+    /// Those of its GPUs that are in safe mode, as far as its node says.
+    safe_mode: Vec<SafeGpu>,
 }
 
 impl Device {
@@ -59,7 +62,8 @@ impl Device {
             let labels = Capabilities::LABELS.map(|name| sample.label(name).unwrap_or_default());
             Some((gpu.uuid.clone(), Capabilities::from_labels(labels)))
         };
-        Self { capabilities: row.gpus.iter().filter_map(of_gpu).collect(), row: with_metrics(row, metrics) }
+        let capabilities = row.gpus.iter().filter_map(of_gpu).collect();
+        Self { capabilities, safe_mode: SafeGpu::of_device(metrics, &row.gpus), row: with_metrics(row, metrics) }
     }
 }
 
@@ -75,20 +79,27 @@ pub(crate) async fn devices(cluster: &Cluster) -> CtlResult<Vec<Device>> {
     Ok(devices.collect())
 }
 
-/// The table of devices and, if there are GPUs, one of their capabilities.
+/// The table of devices and, if there are GPUs, one of their capabilities. A third says why some are in safe mode.
 pub(crate) fn tables(devices: &[Device]) -> String {
     let rows: Vec<DeviceRow> = devices.iter().map(|device| device.row.clone()).collect();
     if rows.iter().all(|row| row.gpus.is_empty()) {
         return table(&rows);
     }
     let mut gpus = Table::new(&["NODE", "DEVICE", "GPU", "CAPABILITIES"]);
-    for Device { row, capabilities } in devices {
+    let mut reasons = Table::new(&["NODE", "DEVICE", "NAME", "IN SAFE MODE"]);
+    for Device { row, capabilities, safe_mode } in devices {
+        for gpu in safe_mode {
+            reasons.row([row.node.clone(), row.device.to_string(), gpu.name.clone(), gpu.to_string()]);
+        }
         for (at, gpu) in row.gpus.iter().enumerate() {
             let words = capabilities.get(&gpu.uuid).map_or_else(|| "-".to_owned(), ToString::to_string);
             gpus.row([row.node.clone(), row.device.to_string(), at.to_string(), words]);
         }
     }
-    format!("{}\n{}", table(&rows), gpus.render())
+    let is_safe = |at: usize| !devices[at].safe_mode.is_empty();
+    let mut tables = vec![table_of(&rows, is_safe), gpus.render()];
+    tables.extend((0..devices.len()).any(is_safe).then(|| reasons.render()));
+    tables.join("\n")
 }
 
 /// The metrics name devices by their place in the node's configuration, those that run and no others; they run in that order.
@@ -126,6 +137,11 @@ fn rows_of(node: &NodeInfo) -> impl Iterator<Item = DeviceRow> {
 
 /// Devices as a table.
 pub fn table(rows: &[DeviceRow]) -> String {
+    table_of(rows, |_| false)
+}
+
+/// `is_safe` says whether the row of an index is in safe mode.
+fn table_of(rows: &[DeviceRow], is_safe: impl Fn(usize) -> bool) -> String {
     let mut table = Table::new(&[
         "NODE",
         "DEVICE",
@@ -138,12 +154,13 @@ pub fn table(rows: &[DeviceRow]) -> String {
         "CODE CHANGES",
         "STOOD STILL",
     ]);
-    for row in rows {
+    for (at, row) in rows.iter().enumerate() {
+        let running = if is_safe(at) { "safe mode" } else { "up" };
         table.row([
             row.node.clone(),
             row.device.to_string(),
             kind(row.kind).to_owned(),
-            if row.lost { "lost" } else { "up" }.to_owned(),
+            if row.lost { "lost" } else { running }.to_owned(),
             row.workers.to_string(),
             memory(row.memory_bytes),
             hardware(&row.gpus),
@@ -292,6 +309,35 @@ mod tests {
         let json = serde_json::to_value(&pair[0]).expect("plain data");
         assert!(json["node"] == "n1" && json["capabilities"]["GPU-b"]["nvlink_generation"] == "4.0", "{json}");
         assert!(!tables(&device(vec![])).contains("CAPABILITIES"));
+    }
+
+    #[test]
+    fn only_the_device_of_a_gpu_in_safe_mode_says_so() {
+        let metrics = Metrics::parse(
+            r#"ringfleet_gpu_safe_mode_info{cause="hang",device="gpu-3",uuid="GPU-b",why="worker 7"} 1"#,
+        );
+        let devices = [(0, "GPU-a"), (1, "GPU-b")].map(|(device, uuid)| {
+            let row = DeviceRow {
+                node: "n1".into(),
+                device,
+                kind: DeviceKind::Gpu,
+                lost: false,
+                workers: 1,
+                memory_bytes: 0,
+                gpus: vec![gpu(uuid, &[])],
+                code_changes: None,
+                code_standstill_ns: None,
+                code_hurried: None,
+            };
+            Device::new(row, Some(&metrics))
+        });
+        let text = tables(&devices).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.contains("n1 0 gpu up 1") && text.contains("n1 1 gpu safe mode 1"), "{text}");
+        assert!(text.ends_with("IN SAFE MODE n1 1 gpu-3 after a hang: worker 7"), "{text}");
+        assert!(!tables(&devices[..1]).contains("SAFE MODE"));
+        let json = serde_json::to_value(&devices).expect("plain data");
+        let safe = serde_json::json!([{ "name": "gpu-3", "uuid": "GPU-b", "cause": "hang", "why": "worker 7" }]);
+        assert_eq!([&json[0]["safe_mode"], &json[1]["safe_mode"]], [&serde_json::json!([]), &safe]);
     }
 
     #[test]

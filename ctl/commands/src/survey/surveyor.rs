@@ -17,6 +17,7 @@ use super::shard_map::ShardMap;
 use crate::app::Cluster;
 use crate::error::{CtlError, CtlResult};
 use crate::out::Format;
+use crate::safe_mode::SafeGpu;
 
 /// How long a reading is reused. Browsers ask every 2 s, and one alone should get a new reading each time.
 const OVERVIEW_AGE_MAX: Duration = Duration::from_millis(1900);
@@ -134,9 +135,13 @@ impl Surveyor {
 fn describe(sample: &Sample, overview: &mut Value) {
     let state = &sample.state;
     let members = state.nodes.iter().map(|node| {
+        let metrics = sample.scrape(node.incarnation).map(|scrape| &scrape.metrics);
         let devices = node.devices.iter().map(|device| {
             let is_lost = node.devices_lost.contains(&device.index);
-            json!({ "index": device.index, "kind": device.kind, "workers": device.workers, "lost": is_lost })
+            json!({
+                "index": device.index, "kind": device.kind, "workers": device.workers, "lost": is_lost,
+                "safe_mode": SafeGpu::of_device(metrics, &device.gpus),
+            })
         });
         json!({ "name": node.name, "state": node.state, "address": node.data_addr, "devices": Vec::from_iter(devices) })
     });

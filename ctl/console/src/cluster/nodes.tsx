@@ -2,7 +2,7 @@
 
 import type { VNode } from "preact";
 import { compact, percent } from "../format";
-import { Badge, Card } from "../ui/parts";
+import { Badge, Card, Fields, Hint } from "../ui/parts";
 import { type Column, figure, Table } from "../ui/table";
 import { BUSY, DELAY, LOAD, SKEW } from "./columns";
 import type { Member, Overview, Row } from "./types";
@@ -26,7 +26,8 @@ const DEVICES: Column<Row & Partial<Member["devices"][number]>>[] = [
     value: (device) => device.kind,
     show: (device) => (
       <>
-        {device.kind?.toUpperCase()} {device.lost && <Badge tone="bad">lost</Badge>}
+        {device.kind?.toUpperCase()} {device.lost && <Badge tone="bad">lost</Badge>}{" "}
+        {!!device.safe_mode?.length && <Badge tone="warn">safe mode</Badge>}
       </>
     ),
   },
@@ -58,6 +59,9 @@ export function NodeTable({ overview, pageRows }: { overview: Overview; pageRows
 export function NodesPage({ overview }: { overview: Overview }): VNode {
   const reports = new Map(overview.members.flatMap((node) => node.devices.map((device) => [`${node.name}/${device.index}`, device])));
   const devices = overview.devices.map((row) => ({ ...reports.get(row.name), ...row }));
+  const safeGpus = [...reports].flatMap(([device, report]) =>
+    report.safe_mode.map((gpu) => [`${device} (${gpu.name})`, `${gpu.cause.replaceAll("_", " ")}: ${gpu.why}`] as const),
+  );
   return (
     <>
       <Card title="Nodes">
@@ -66,6 +70,12 @@ export function NodesPage({ overview }: { overview: Overview }): VNode {
       <Card title="Devices">
         <Table name="devices" columns={DEVICES} rows={devices} pageRows={16} />
       </Card>
+      {safeGpus.length > 0 && (
+        <Card title="GPUs in safe mode">
+          <Hint>They run without their optional paths, and more slowly, until their node is restarted.</Hint>
+          <Fields of={Object.fromEntries(safeGpus)} />
+        </Card>
+      )}
       <Card title="Coordinators">
         <Table name="coordinators" columns={COORDINATORS} rows={overview.coordinators} />
       </Card>

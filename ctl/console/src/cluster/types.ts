@@ -32,11 +32,18 @@ export interface Migration {
   stats: { bytes: number; actors: number; pause_us: number };
 }
 
+interface SafeGpu {
+  name: string;
+  uuid: string;
+  cause: string;
+  why: string;
+}
+
 export interface Member {
   name: string;
   state: string;
   address: string;
-  devices: { index: number; kind: string; workers: number; lost: boolean }[];
+  devices: { index: number; kind: string; workers: number; lost: boolean; safe_mode: SafeGpu[] }[];
 }
 
 export interface Checkpoint {

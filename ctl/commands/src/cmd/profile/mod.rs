@@ -120,8 +120,7 @@ fn window(before: &Metrics, after: &Metrics) -> CtlResult<Vec<(u32, Reading)>> {
     let since = |(device, now): (u32, Reading)| Some((device, now.since(before.get(&device))?));
     let devices: Vec<_> = Reading::by_device(after).into_iter().filter_map(since).collect();
     if devices.is_empty() {
-        let why =
-            "none of its devices keeps one: they are down, have RINGFLEET_GPU_TIMING=off, or are of an earlier release";
+        let why = "none of its devices keeps one: they are down or in safe mode, have RINGFLEET_GPU_TIMING=off, or are of an earlier release";
         return Err(CtlError::failed("reading its profile", why));
     }
     Ok(devices)
