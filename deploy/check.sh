@@ -49,6 +49,15 @@ for filter in '.volumes[]?.secret.secretName == "keys"' '.containers[0].volumeMo
     prints '["ringfleet-ctl","ringfleet-node"]' jq -c "[.[] | select(.spec.template.spec | $filter).metadata.name] | sort" "$scratch/all.json"
 done
 
+step "the chart sets the GPU switches"
+render --set-json 'node.gpuSwitches={"hotPath": false, "nvshmemMoves": "stores", "safeMode": "on", "sharedKib": 99}' \
+    --set 'node.extraEnv[0].name=OWN,node.extraEnv[0].value=kept' | to_json >"$scratch/all.json"
+prints 'RINGFLEET_GPU_HOT_PATH=off RINGFLEET_NVSHMEM_MOVES=stores RINGFLEET_GPU_SAFE_MODE=on RINGFLEET_GPU_SHARED_KIB=99 OWN=kept' \
+    rendered StatefulSet node "[$container.env[-5:][] | .name + \"=\" + .value] | join(\" \")"
+refuses stealing render --set node.gpuSwitches.stealing=on
+refuses hotpath render --set node.gpuSwitches.hotpath=off
+refuses extraEnv render --set 'node.gpuSwitches.timing=off,node.extraEnv[0].name=RINGFLEET_GPU_TIMING,node.extraEnv[0].value=on'
+
 step "the chart renders valid objects"
 for values in helm/ringfleet/values.yaml tests/keyless-store.yaml tests/all-features.yaml; do
     helm lint --quiet --strict "${chart[@]}" --values "$values"

@@ -248,6 +248,13 @@ NODE = Board(
             "At its last start. Any source but prebuilt or cached has waited for the compiler.",
             {"{{instance}} {{source}}": "max by (instance, source) (@gpu_start_kernel_seconds)"},
         ),
+        Panel(
+            "Devices in safe mode",
+            "short",
+            "1 while a GPU runs without its optional paths. `ringfleet get devices` says why.",
+            by(DEVICE, "@device_safe_mode"),
+        ),
+        Panel("Why GPUs are in safe mode", "short", "Empty while none is.", by("cause, why", "@gpu_safe_mode_info")),
         Panel("Spans", "ops", "Invocations of traced messages.", by("instance", rate("@spans_traced_total"))),
         Panel("Lost spans", "ops", "Gaps in traces and provenance.", by("instance, buffer", rate("@spans_lost_total"))),
         Panel("Provenance written", "Bps", "To the store.", by("instance", rate("@provenance_written_bytes_total"))),

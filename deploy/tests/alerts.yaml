@@ -200,6 +200,19 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetdevicedown
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_gpu_safe_mode_info{job="ringfleet", instance="a", device="gpu-0", cause="hang", why="no heartbeat"}', values: '_x10 1x20'}
+      - {series: 'ringfleet_gpu_safe_mode_info{job="ringfleet", instance="b", device="gpu-0", cause="requested", why="it is on"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: RingfleetGpuInSafeMode, eval_time: 10m, exp_alerts: []}
+      - alertname: RingfleetGpuInSafeMode
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a, device: gpu-0, cause: hang, why: no heartbeat}
+            exp_annotations:
+              summary: 'gpu-0 of a is in safe mode (hang): no heartbeat'
+              runbook: docs/operate/runbook.md#ringfleetgpuinsafemode
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_worker_stalled{job="ringfleet", instance="a", device="0"}', values: '0x10 1x20'}
     alert_rule_test:
       - {alertname: RingfleetWorkerStalled, eval_time: 11m, exp_alerts: []}

@@ -53,6 +53,8 @@ node:
   gpus: 0
   # How the GPUs of a pod share memory: vmm, nvshmem or none.
   fabric: vmm
+  # The switches of docs/reference/gpu-switches.md, such as {safeMode: "on", stealing: block}. One left out has its default.
+  gpuSwitches: {}
   cpuWorkers: 2
   runtimeClassName: ""
   # Time for a terminating pod to move its actors to other nodes.

@@ -4,6 +4,7 @@
 mod architecture;
 mod clients;
 mod documents;
+mod gpu_switches;
 mod metrics;
 mod mutants;
 mod python_api;

@@ -103,6 +103,13 @@ groups:
         annotations:
           summary: Device {{ $labels.device }} of {{ $labels.instance }} is down
           runbook: docs/operate/runbook.md#ringfleetdevicedown
+      - alert: RingfleetGpuInSafeMode
+        expr: ringfleet_gpu_safe_mode_info{job="ringfleet", cause!="requested"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.device }} of {{ $labels.instance }} is in safe mode ({{ $labels.cause }}): {{ $labels.why }}'
+          runbook: docs/operate/runbook.md#ringfleetgpuinsafemode
       - alert: RingfleetWorkerStalled
         expr: max by (job, instance, device) (ringfleet_worker_stalled{job="ringfleet"}) > 0
         for: 1m

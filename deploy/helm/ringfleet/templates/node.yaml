@@ -35,6 +35,17 @@
 {{- with $values.actorMemoryMiB }}{{ $args = append $args (print "--actor-memory-mib=" (int64 .)) }}{{ end }}
 {{- with $values.actorsPerShard }}{{ $args = append $args (print "--actors-per-shard=" (int64 .)) }}{{ end }}
 {{- with $values.keyMemoryMiB }}{{ $args = append $args (print "--key-memory-mib=" (int64 .)) }}{{ end }}
+{{- $switches := list }}
+{{- range $key, $value := $values.gpuSwitches }}
+  {{- /* YAML reads a bare on or off as a boolean. */}}
+  {{- if kindIs "bool" $value }}{{ $value = ternary "on" "off" $value }}{{ end }}
+  {{- $name := print (ternary "RINGFLEET_" "RINGFLEET_GPU_" (hasPrefix "nvshmem" $key)) (snakecase $key | upper) }}
+  {{- range $values.extraEnv }}
+    {{- if eq .name $name }}{{ fail (printf "%s is set by both node.gpuSwitches.%s and node.extraEnv" $name $key) }}{{ end }}
+  {{- end }}
+  {{- $switches = append $switches (dict "name" $name "value" (toString $value)) }}
+{{- end }}
+{{- $_ := set $values "extraEnv" (concat $switches ($values.extraEnv | default list)) }}
 {{- $grace := add $values.drainSeconds 15 }}
 {{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "readyDelaySeconds" 1 "claimRetention" "Delete") }}
 {{- include "ringfleet.server" (list . "node" $values) }}
