@@ -9,6 +9,7 @@ mod moves;
 mod pipeline;
 mod recovery;
 mod reductions;
+mod safe_mode;
 #[path = "../blackbox/support.rs"]
 mod support;
 
