@@ -10,6 +10,24 @@
 
 static constexpr u64 CROWDED_NS = 100000000;
 
+static constexpr u32 WIDE_FIRST = 8, WIDE_MOST = 64;
+static constexpr u64 WIDE_ROUND_NS = 4000000, WIDE_SLOW_ROUND_NS = 100000000;
+
+// How many wide invocations fit into `round_ns`, from 1 to `most`, if `invocations` took so long.
+RF_FN constexpr u32 wide_fitting(u32 invocations, u64 took_ns, u64 round_ns, u32 most) {
+    const u64 fitting = invocations * round_ns / (took_ns + 1);
+    return fitting < 1 ? 1 : fitting < most ? (u32)fitting : most;
+}
+
+// The next bound on the wide invocations of a round (wide_limit.cuh). Invocations run side by side, so a small bound costs throughput:
+// it falls below WIDE_FIRST only for rounds that would hold up a swap or a route change noticeably.
+RF_FN constexpr u32 next_wide_limit(u32 limit, u32 invocations, u64 took_ns) {
+    const u32 fitting = wide_fitting(invocations, took_ns, WIDE_ROUND_NS, WIDE_MOST);
+    if (took_ns > WIDE_ROUND_NS) return fitting > WIDE_FIRST ? fitting : wide_fitting(invocations, took_ns, WIDE_SLOW_ROUND_NS, WIDE_FIRST);
+    const u32 grown = fitting < 2 * invocations ? fitting : 2 * invocations;
+    return grown > limit ? grown : limit;
+}
+
 // Sizes of a worker's spill: its slots, those among them that are kept for markers, and how many an input may fill.
 struct SpillSizes {
     u32 slots, markers, each;

@@ -4,6 +4,7 @@
 // Other rings go on, and the rings take turns at being first. Timers and copies of a broadcast have half of the bound.
 #pragma once
 #include "frame.cuh"
+#include "room.cuh"
 
 #if RF_WIDE
 // Generated from the list of types (kernels/src/source.rs).
@@ -13,8 +14,6 @@ struct WideFacts {
 };
 RF_FN WideFacts wide_facts_of(u32 type_index);
 
-static constexpr u32 WIDE_LEAST = 8, WIDE_MOST = 64;
-static constexpr u64 WIDE_ROUND_NS = 4000000;
 static constexpr u32 LINGER_ROUNDS = 64;
 
 // One thread, when the sets have changed.
@@ -33,15 +32,9 @@ RF_FN bool is_wide_at(const Shared &s, u32 j) {
     return !is_control(h.bits) && !is_continuation(h.bits) && is_wide_set(s, set_of(s, h.to_set));
 }
 
-RF_FN bool admits_timer(Shared &s, u32 set) { return !is_wide_set(s, set_of(s, set)) || atomicAdd(&s.wide.timers, 1) < s.wide.most / 2; }
-RF_FN u32 admitted_copies(const Shared &s, const SetEntry &set, u32 copies) { return is_wide_set(s, &set) ? min(copies, s.wide.most / 2) : copies; }
-
-// One thread, behind `invocations` that took so long.
-RF_FN void adapt_wide_limit(Shared &s, u32 invocations, u64 took_ns) {
-    const u32 fitting = (u32)min(invocations * WIDE_ROUND_NS / (took_ns + 1), (u64)WIDE_MOST);
-    if (took_ns > WIDE_ROUND_NS) s.wide.most = max(fitting, WIDE_LEAST);
-    else s.wide.most = max(s.wide.most, min(fitting, 2 * invocations));
-}
+RF_FN u32 half_wide_limit(const Shared &s) { return (s.wide.most + 1) / 2; }
+RF_FN bool admits_timer(Shared &s, u32 set) { return !is_wide_set(s, set_of(s, set)) || atomicAdd(&s.wide.timers, 1) < half_wide_limit(s); }
+RF_FN u32 admitted_copies(const Shared &s, const SetEntry &set, u32 copies) { return is_wide_set(s, &set) ? min(copies, half_wide_limit(s)) : copies; }
 
 // The marks of the slots below `end`. One warp.
 RF_FN u32 marks_before(const Shared &s, u32 end) {
@@ -80,7 +73,7 @@ RF_SLOW void limit_wide(Shared &s) {
     // The ring that used up the last bound comes last.
     if (threadIdx.x == 0) s.wide.pivot = min(s.in_from[s.wide.last_ring] + s.in_take[s.wide.last_ring], s.batch);
     __syncthreads();
-    const u32 arrived = s.wide.arrived, most = s.timers_take == 0 ? s.wide.most : s.wide.most / 2;
+    const u32 arrived = s.wide.arrived, most = s.timers_take == 0 ? s.wide.most : half_wide_limit(s);
     if (arrived <= most) return;
     const u32 before_pivot = marks_before(s, s.wide.pivot);
 #pragma unroll 1

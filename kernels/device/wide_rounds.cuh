@@ -18,7 +18,7 @@ RF_FN void start_wide(Shared &s) {
     u32 *words = reinterpret_cast<u32 *>(&s.wide);
 #pragma unroll 1
     for (u32 at = 0; at < sizeof(WideShared) / 4; at++) words[at] = 0;
-    s.wide.most = WIDE_LEAST;
+    s.wide.most = WIDE_FIRST;
 }
 
 // What dispatch() does with a message to a wide actor.
@@ -124,7 +124,7 @@ RF_FN void close_wide(const Params &p, Shared &s, u32 me, u64 began_ns) {
         atomicSub(&memory.offers, 1);
     }
     if (p.steal_reach == REACH_GRID) atomicSub(&memory.busy, 1);
-    adapt_wide_limit(s, w.listed, timer_ns() - began_ns);
+    w.most = next_wide_limit(w.most, w.listed, timer_ns() - began_ns);
     // Scratch leaves shared memory only while every long loop finds idle workers.
     w.spreads = w.long_loops != 0 && w.long_loops_kept == 0;
     w.offers_grid = w.long_loops = w.long_loops_kept = 0;

@@ -22,6 +22,7 @@ const PROGRAM: &str = r#"
 #include "keys.cuh"
 #include "restarts.cuh"
 #include "ring.cuh"
+#include "room.cuh"
 #include "shards.cuh"
 int main() {
     char what;
@@ -44,6 +45,7 @@ int main() {
         if (what == 's') { out = BELL_SALT; for (u32 i = 0; i < 9; i++) out += bell_part(0, i); }
         if (what == 'g') out = ring_pages((u32)a, (u32)b, (u32)c);
         if (what == 'u') { const KeyTable table = {0, a, (u32)b}; out = (u64)(table.words() + b); }
+        if (what == 'i') out = next_wide_limit((u32)a, (u32)b, c);
         if (what == 't') out = ring_published_tail((u32)a, (u32)b, (u32)c);
         std::printf("%" PRIu64 "\n", (uint64_t)out);
     }
@@ -381,6 +383,27 @@ fn device_code_restarts_as_often_as_the_contract() {
         }
     }
     questions.check("restarts");
+}
+
+#[test]
+fn the_bound_on_wide_invocations_falls_to_one_only_for_slow_rounds() {
+    let mut questions = Questions::default();
+    // The bound, the invocations of a round, its microseconds, and the next bound.
+    for (limit, invocations, took_us, next) in [
+        (8, 8, 100, 16),
+        (64, 64, 100, 64),
+        (64, 2, 100, 64),
+        (64, 64, 15_000, 17),
+        (8, 8, 90_000, 8),
+        (8, 8, 390_000, 2),
+        (8, 8, 60_000_000, 1),
+        (1, 1, 60_000_000, 1),
+        (1, 1, 5_000, 8),
+        (1, 1, 100, 2),
+    ] {
+        questions.ask('i', [limit, invocations, took_us * 1000], next);
+    }
+    questions.check("wide_limit");
 }
 
 /// What the program is asked, a line each, and what it has to answer.
