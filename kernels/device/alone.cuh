@@ -38,6 +38,7 @@ RF_FN void read_page(const Params &p, Shared &s) {
 #if RF_WIDE
     look_for_offers(p, s);
 #endif
+    mark_progress(p, MARK_ROUND);
     s.stop = stop;
     s.sorts_egress = sorts;
     s.tables_wanted = tables;
@@ -134,14 +135,14 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
     const uint4 *line = bell_at(p, own_peer(p, me)) + lane;
     u32 heads[LANE_RINGS], ready[LANE_RINGS], all = 0;
 #pragma unroll
-    for (u32 k = 0; k < LANE_RINGS; k++) heads[k] = k * 32 + lane < INBOUND ? s.in_head[k * 32 + lane] : 0;
+    for (u32 k = 0; k < LANE_RINGS && has_rings(k); k++) heads[k] = k * 32 + lane < INBOUND ? s.in_head[k * 32 + lane] : 0;
     uint4 bell = make_uint4(0, 0, 0, 0);
     bool rung = false;
     for (u32 idle = 1; all == 0; idle++) {
         // Bounded mode ends in the block's loop.
         if (p.rounds_max != 0 && round >= p.rounds_max) return {round, false};
 #pragma unroll
-        for (u32 k = 0; k < LANE_RINGS; k++) ready[k] = k * 32 + lane < INBOUND ? load_peer(&tails[k * 32 + lane]) : 0;
+        for (u32 k = 0; k < LANE_RINGS && has_rings(k); k++) ready[k] = k * 32 + lane < INBOUND ? load_peer(&tails[k * 32 + lane]) : 0;
 #if RF_CLUSTER > 1
         // While those loads are under way, but not before the first look at the page.
         if (idle != 1 && (rung = hear_cluster(s, bell))) break;
@@ -151,7 +152,7 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
         if (look && lane == 31) read_page(p, s);
         u32 mine = 0;
 #pragma unroll
-        for (u32 k = 0; k < LANE_RINGS; k++) {
+        for (u32 k = 0; k < LANE_RINGS && has_rings(k); k++) {
             ready[k] = k * 32 + lane < INBOUND ? ring_ready(ready[k], heads[k]) : 0;
             mine += ready[k];
         }
@@ -184,14 +185,14 @@ RF_SLOW Found stage_alone(const Params &p, Shared &s, u32 me, u32 round) {
     // Acquire: pairs with the fence of the sender's round; for the whole warp by the barrier behind it.
     LaneMask rings = 0;
 #pragma unroll
-    for (u32 k = 0; k < LANE_RINGS; k++) {
+    for (u32 k = 0; k < LANE_RINGS && has_rings(k); k++) {
         if (ready[k] != 0) load_peer_acquire(&tails_of(p, me)[k * 32 + lane]);
         rings |= (LaneMask)(__any_sync(~0u, ready[k] != 0) ? 1u : 0u) << k;
     }
     __syncwarp();
     u32 end = 0;
 #pragma unroll
-    for (u32 k = 0; k < LANE_RINGS; k++) {
+    for (u32 k = 0; k < LANE_RINGS && has_rings(k); k++) {
         if ((rings >> k & 1) == 0) continue;
         for (u32 left = __ballot_sync(~0u, ready[k] != 0); left != 0; left &= left - 1) {
             const u32 from = __ffs(left) - 1, take = __shfl_sync(~0u, ready[k], from), ring = k * 32 + from;
@@ -219,7 +220,7 @@ RF_SLOW void publish_alone(const Params &p, Shared &s, u32 me) {
     export_alone(p, s, me);
     LaneMask changed = 0;
 #pragma unroll
-    for (u32 k = 0; k < LANE_RINGS; k++) {
+    for (u32 k = 0; k < LANE_RINGS && has_rings(k); k++) {
         const u32 ring = k * 32 + threadIdx.x;
         if (ring < INBOUND && (s.in_take[ring] != 0 || s.out_tail[ring] != s.out_published[ring] || ring == EGRESS))
             changed |= (LaneMask)1 << k;

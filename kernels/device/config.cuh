@@ -95,5 +95,9 @@ RF_FN u32 at_least_a_message(u32 slots) { return LONG_MESSAGES && slots != 0 ? m
 // The k-th block behind this one in its cluster. It is a worker only if it is below WORKERS.
 RF_FN u32 sibling(u32 block, u32 k) { return block - block % CLUSTER + (block + k) % CLUSTER; }
 
+// Whether the k-th group of 32 inbound rings exists. Loops up to a *_CAP bound also test this: it is constant except in a portable kernel,
+// whose polls would otherwise cost as much as in the largest group.
+RF_FN bool has_rings(u32 k) { return k * 32 < INBOUND; }
+
 RF_FN u32 inbound_slots(u32 ring) { return ring == INGRESS ? INGRESS_SLOTS : RING_SLOTS; }
 RF_FN u32 outbound_slots(u32 ring) { return ring == EGRESS ? EGRESS_SLOTS : RING_SLOTS; }

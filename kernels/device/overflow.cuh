@@ -188,6 +188,7 @@ RF_SLOW void release_held(const Params &p, Shared &s, u32 me) {
             u32 released = 0;
 #pragma unroll 1
             do {
+                mark_progress(p, MARK_LONG_STEP);
                 released += reroute_step(p, s, me, left - released);
                 __syncwarp();
             } while (released != left && s.out_overflow[HELD] != 0 && s.spill_free >= PEERS + 32);

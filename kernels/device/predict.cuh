@@ -46,6 +46,7 @@ RF_FN u32 handle_on(const Params &p, const Shared &s, const SetEntry &set, Recor
     if (A::DRAWS) ctx.keep = &record.keep;
     ctx.tag = set.tag;
     give_tables(p, s, set, ctx);
+    mark_invocation<A>(p);
     const u32 fault = A::handle(record.state, m, ctx);
     record.header.hlc = ctx.hlc + ctx.sends;
     return fault | ctx.fault;

@@ -170,7 +170,7 @@ RF_FN u32 scan_ready(Shared &s, u32 t, u32 ready) {
 RF_FN u32 all_ready(const Shared &s) {
     u32 all = 0;
 #pragma unroll
-    for (u32 w = 0; w < SCAN_WARPS; w++) all += s.ready[w];
+    for (u32 w = 0; w < SCAN_WARPS && has_rings(w); w++) all += s.ready[w];
     return all;
 }
 
@@ -179,7 +179,7 @@ RF_FN u32 share_batch(Shared &s, u32 t, u32 ring, u32 ready, u32 before, u32 fir
     u32 all = first;
     before += first;
 #pragma unroll
-    for (u32 w = 0; w < SCAN_WARPS; w++) {
+    for (u32 w = 0; w < SCAN_WARPS && has_rings(w); w++) {
         const u32 part = s.ready[w];
         if (w < t >> 5) before += part;
         all += part;
@@ -203,7 +203,7 @@ RF_FN const char *inbound_base(const Params &p, u32 me, u32 ring) {
 RF_FN void stage_batch(const Params &p, Shared &s, u32 me) {
     constexpr u32 EACH = (RINGS_CAP + WARPS - 1) / WARPS;
     const u32 lane = threadIdx.x & 31, warp = threadIdx.x >> 5;
-    for (u32 first = 0; first < EACH; first += 32) {
+    for (u32 first = 0; first < EACH && first * WARPS < INBOUND; first += 32) {
         const u32 mine = (first + lane) * WARPS + warp;
         const bool there = first + lane < EACH && mine < INBOUND;
         const u32 my_take = there ? s.in_take[mine] : 0;
@@ -284,6 +284,7 @@ RF_FN void cache_sets(const Params &p, Shared &s, bool own) {
 RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     const u32 t = threadIdx.x, version = s.tables_wanted, before = s.tables_version;
     if (t == 0) s.later_count = 0;
+    if (t == 0) mark_progress(p, MARK_LONG_STEP);
     __syncthreads();
     // Gates stay closed over this: their shards are noted in `record`, which is free between batches.
 #pragma unroll 1
@@ -352,6 +353,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
 #pragma unroll 1
     for (u32 at = 0; at < SHARDS_KNOWN; at++) {
         if (s.shards[at].index == NONE) continue;
+        if (t == 0) mark_progress(p, MARK_LONG_STEP);
         if (s.shards[at].growth & OFFERED) take_offer(p, s, s.shards[at]);
         if (s.shards[at].fresh == 0) continue;
         clear_units(record_address(p, s.shards[at].base), s.shards[at].fresh);
@@ -386,6 +388,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     if (t == 0) {
         fence_system();
         store_system(&host_of(p)->tables_seen[me], version);
+        mark_progress(p, MARK_ROUND);
     }
     __syncthreads();
 }

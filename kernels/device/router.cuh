@@ -8,7 +8,7 @@
 //
 // The warps have three roles, and share no block barrier:
 //   warp 0   polls the host's control words, and forwards a single envelope straight from the doorbell (bell.cuh).
-//   warp 1   mirrors the heads of the egress rings, and reports device time to the host.
+//   warp 1   mirrors the heads of the egress rings, and reports device time and progress to the host.
 //   others   copy several envelopes when warp 0 signals them, while it keeps polling.
 #pragma once
 #include "bell.cuh"
@@ -155,6 +155,7 @@ RF_FN void watch_host(const Params &p, RouterShared &s) {
     w.head = load_system(&host_of(p)->ingress_head);
     bool goes_on = true;
     while (goes_on) {
+        if (threadIdx.x == 0) mark_progress(p, MARK_ROUND);
         const uint4 line = read_line(p);
         const u32 workers_ended = load_relaxed(&device_of(p)->ended); // while the line is under way
         goes_on = follow(p, s, w, line, workers_ended);
@@ -168,12 +169,20 @@ RF_FN void watch_host(const Params &p, RouterShared &s) {
     bar_sync(BAR_CARRY, CARRIERS + 32);
 }
 
-// Warp 1.
+// Warp 1. It outlasts the workers, so that the host can tell a long last round from a hang.
 RF_FN void relay_heads(const Params &p, RouterShared &s) {
     HostPage *host = host_of(p);
     const u32 lane = threadIdx.x & 31;
-    while (load_relaxed(&device_of(p)->stop) == 0) {
-        if (lane == 0) store_system(&host->device_ns, timer_ns());
+    u64 relayed_ns = 0;
+    while (true) {
+        const bool is_stopping = load_relaxed(&device_of(p)->stop) != 0;
+        if (is_stopping && load_relaxed(&device_of(p)->ended) >= WORKERS) break;
+        const u64 now_ns = timer_ns();
+        if (lane == 0) store_system(&host->device_ns, now_ns);
+        if (now_ns - relayed_ns >= PROGRESS_PERIOD_NS) {
+            relayed_ns = now_ns;
+            relay_progress(p, now_ns, is_stopping);
+        }
         for (u32 w = lane; w < WORKERS; w += 32) {
             const u32 head = load_system(&host->egress_head[w]);
             if (head == s.egress_head[w]) continue;

@@ -241,6 +241,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         const u32 slots = slots_of(m);
         if constexpr (A::SLOTS > 1)
             if (!BULK || !is_bulk(m.bits)) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
+        mark_invocation<A>(p);
         u32 fault = Held<A>::is_too_long(m) ? FAULT_BAD_MESSAGE : Held<A>::handle(r.state, memory, this_one, m, ctx, seat);
         if (fault == FAULT_NONE) fault = ctx.fault;
         const u32 site = fault == FAULT_NONE || fault == FAULT_BAD_MESSAGE ? 0 : ctx.site;

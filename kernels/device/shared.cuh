@@ -2,6 +2,7 @@
 #pragma once
 #include "team.cuh"
 #include "hlc.cuh"
+#include "progress.cuh"
 #include "wide_layout.cuh"
 
 static constexpr u32 NONE = ~0u;

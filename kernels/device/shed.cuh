@@ -11,6 +11,7 @@ RF_FN u32 count_queued(const Params &p, const Shared &s, u32 me, u32 ring, u32 s
 #pragma unroll 1
     for (u32 at = first; at != end;) {
         const u32 step = step_size(at, end - at);
+        mark_progress(p, MARK_LONG_STEP);
         found += lane < step && charged_set(*queued_message(p, page, at + lane)) == set;
         at += step;
         if (at % PAGE_MESSAGES == 0) page = next_page(p, page);
@@ -30,6 +31,7 @@ RF_FN u32 compact_queue(const Params &p, Shared &s, u32 me, u32 ring, u32 set, u
     for (u32 at = first; at != end;) {
         // Neither cursor leaves its page within a step.
         const u32 step = min(step_size(at, end - at), PAGE_MESSAGES - write_at % PAGE_MESSAGES);
+        mark_progress(p, MARK_LONG_STEP);
         Envelope e = {};
         if (lane < step) copy_message(&e, queued_message(p, read_page, at + lane));
         const bool matches = lane < step && charged_set(e) == set;

@@ -90,6 +90,7 @@ RF_SLOW uint2 run_loop(const Seat &seat, LoopSlot &loop, bool has_sums) {
     WideMemory &memory = wide_memory(seat.p);
     const u32 reach = loop.reach, pieces = loop.pieces;
     u32 *tickets = reach == REACH_BLOCK ? s.wide.tickets : reach == REACH_CLUSTER ? s.wide.table.tickets : memory.workers[seat.me].table.tickets;
+    mark_progress(seat.p, MARK_LONG_STEP);
     // Release: of the slot, and of all that this invocation and its earlier loops have written.
     fence_within(reach);
     atomicExch(tickets + seat.index, pieces << 16);
@@ -309,6 +310,7 @@ RF_SLOW u32 claim_piece(const Params &p, u32 *ticket, LoopSlot *loop, u32 worker
     __syncwarp();
     claimed = __shfl_sync(~0u, claimed, 0);
     if (!is_open(claimed)) return 0;
+    mark_progress(p, MARK_LONG_STEP);
     const Piece piece = {loop, &wide_memory(p).workers[worker].seats[seat], claimed & 0xffff};
     const u32 length = chunk_length(loop->count);
     const u32 chunks = (min(loop->piece_length, loop->count - piece.index * loop->piece_length) + length - 1) / length;

@@ -173,6 +173,7 @@ RF_FN void end_worker(const Params &p, Shared &s, u32 me) {
         save_timers(s, save);
         publish_spans(p, s, me);
         for (u32 i = 0; i < 8; i++) reinterpret_cast<u64 *>(p.profile)[me * 8 + i] = s.phase[i];
+        mark_progress(p, MARK_ENDED);
         atomicAdd(&device_of(p)->ended, 1);
     }
 }

@@ -177,6 +177,12 @@ impl DeviceType {
         self.text.contains("constexpr u32 WIDTH = WIDTH_")
     }
 
+    /// Whether a batch of its handlers can take seconds, so that each invocation shows progress (`device/progress.cuh`).
+    #[must_use]
+    pub fn may_run_long(&self) -> bool {
+        self.is_wide() || self.declared("LONG_HANDLERS").is_some()
+    }
+
     pub(crate) fn scratch_bytes(&self) -> u32 {
         self.declared("SCRATCH_BYTES").unwrap_or(0)
     }
@@ -267,7 +273,7 @@ impl DeviceType {
         let _ = writeln!(
             out,
             "struct Type {{\n    typedef {namespace}::State State;\n    static constexpr u32 MAX_SENDS = {namespace}::MAX_SENDS;\n    \
-             static constexpr u32 SLOTS = {}, TABLE_SLOTS = {};\n    static constexpr bool BROADCASTS = {};\n    {context}<MAX_SENDS, SLOTS> Context;\n    \
+             static constexpr u32 SLOTS = {}, TABLE_SLOTS = {};\n    static constexpr bool BROADCASTS = {}, MAY_RUN_LONG = {};\n    {context}<MAX_SENDS, SLOTS> Context;\n    \
              {combiner}\n    {hot}\n    \
              RF_FN static void init(State &state) {{ {init}; }}\n    RF_FN static u32 handle(State &state, const Envelope \
              &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
@@ -275,6 +281,7 @@ impl DeviceType {
             self.message_slots(),
             self.declared("TABLES").unwrap_or(0),
             self.may_broadcast(),
+            self.may_run_long(),
             self.state_bytes,
             self.max_sends
         );

@@ -75,6 +75,7 @@ macro_rules! device_structs {
             text.push_str(&format!("static constexpr u32 PHASES = {}, TIMED_ROUNDS = {TIMED_ROUNDS};\n", Phase::ALL.len()));
             text.push_str(&format!("static constexpr u32 TIMED_HANDLERS = {TIMED_HANDLERS}, ROUND_HANDLERS = {ROUND_HANDLERS};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_HALT = {SHADOW_HALT}, SHADOW_COPY = {SHADOW_COPY};\n"));
+            text.push_str(&format!("static constexpr u32 MARK_STRIDE = {MARK_STRIDE};\n"));
             text.push_str(&format!("static constexpr u32 SHADOW_TASKS_AT = {SHADOW_TASKS_AT};\n"));
             text
         }
@@ -92,6 +93,9 @@ fn field_text<T: Field>(name: &str) -> String {
 pub const KEY_SAMPLE_SHIFT: u32 = 22;
 /// Samples that a worker keeps: those of a little more than a second.
 pub const KEY_SAMPLES: usize = 256;
+
+/// Bytes between the progress marks of two blocks: a cache line.
+pub const MARK_STRIDE: usize = 128;
 
 /// A worker times one round in so many (`device/timing.cuh`).
 pub const TIMED_ROUNDS: u32 = 256;
@@ -268,6 +272,10 @@ device_structs! {
         span_positions: u64,
         /// [`WatchedActor`] for each watched actor, and behind them a u32 by set id: the flags that a record of that set may have.
         probes: u64,
+        /// A u32 for each worker and one for the router, [`MARK_STRIDE`] apart (`device/progress.cuh`).
+        marks: u64,
+        /// Must be 0.
+        marks_spare: u64,
     }
 
     /// A packed run in the host's ring (`device/expand.cuh`).
@@ -624,8 +632,8 @@ device_structs! {
         bell: [u64; 8],
         /// Router: end of what it has taken.
         ingress_head: u32,
-        /// Must be 0.
-        router_spare: u32,
+        /// Router: changes while it polls the host's ring (`device/progress.cuh`).
+        router_progress: u32,
         /// Router: device time of its last look.
         device_ns: u64,
         /// Must be 0.
@@ -652,6 +660,14 @@ device_structs! {
         growth_bell: u32,
         /// Must be 0.
         egress_bell_spare: [u32; 11],
+        /// Router: changes while that worker makes progress.
+        worker_progress: [u32; WORKERS],
+        /// Device process: changes in every round of its control thread.
+        control_progress: u32,
+        /// Device process: not 0: the agent is to keep it when it stalls.
+        watchdog_only_reports: u32,
+        /// Must be 0.
+        control_spare: [u32; 30],
     }
 }
 

@@ -132,6 +132,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "peers.cuh",
     "pool.cuh",
     "predict.cuh",
+    "progress.cuh",
     "resolve.cuh",
     "restarts.cuh",
     "ring.cuh",

@@ -461,7 +461,10 @@ impl Agent {
                 DeviceEvent::MemberLost(member) => {
                     tracing::error!(device = seat.known_as.0 + member, "GPU lost; its group continues without it");
                     pump.vacate(member, self.proto.member_lost(now, device, member));
-                    self.shared.update(|snapshot| snapshot.deviceless = !self.proto.has_workers());
+                    self.shared.update(|snapshot| {
+                        snapshot.deviceless = !self.proto.has_workers();
+                        snapshot.stalled.retain(|&(at, worker)| (at, worker / members.1) != (place, member));
+                    });
                 }
                 DeviceEvent::MemberClosed(closed) => {
                     let known_as = DeviceIndex(seat.known_as.0 + closed.member as u16);

@@ -29,6 +29,8 @@ pub(crate) struct Analysis<'a> {
     pub functions: Vec<Facts<'a>>,
     /// The functions that handlers reach, each after all that it calls.
     pub order: Vec<u32>,
+    /// The most fuel that one handler can burn outside parallel loops; `u64::MAX` if there is no bound.
+    pub fuel_most: u64,
 }
 
 /// What is known of one function. Loops are named by their bodies.
@@ -60,7 +62,8 @@ impl<'a> Analysis<'a> {
                 outline,
             }
         };
-        let mut analysis = Self { functions: program.functions.iter().map(facts).collect(), order: order(program) };
+        let mut analysis =
+            Self { functions: program.functions.iter().map(facts).collect(), order: order(program), fuel_most: 0 };
         fuel::choose_payments(program, &mut analysis);
         if program.team().is_some() {
             captures::find_shared(program, &mut analysis);

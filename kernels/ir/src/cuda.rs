@@ -25,6 +25,9 @@ use crate::ty::{Float, Int};
 use crate::verify::Strictness;
 use crate::{Error, FUEL_PER_MESSAGE};
 
+/// A type whose handlers may run more loop iterations declares `LONG_HANDLERS`, and shows the GPU's watchdog each invocation.
+const SHORT_HANDLER_FUEL: u64 = 64;
+
 mod constants;
 mod intrinsics;
 mod validation;
@@ -184,6 +187,9 @@ impl<'a> Emit<'a> {
         }
         if !self.tables.is_empty() {
             self.line(&format!("static constexpr u32 TABLES = {};", self.tables.len()));
+        }
+        if self.analysis.fuel_most > SHORT_HANDLER_FUEL || program.calls("score") {
+            self.line("static constexpr u32 LONG_HANDLERS = 1;");
         }
         if program.calls("score") {
             self.line(&format!("static constexpr u32 RF_MODEL_STEPS_MAX = {};", ringfleet_abi::model::STEPS_MAX));

@@ -16,8 +16,10 @@ use super::doctor::DRIVER_MIN;
 use super::error::CudaError;
 use super::sys;
 
+mod child;
 mod resources;
 
+pub(crate) use child::limit;
 pub use resources::Resources;
 
 static COMPILING: AtomicUsize = AtomicUsize::new(0);
@@ -115,7 +117,7 @@ pub fn measure(unit: &Unit) -> Result<Resources, CudaError> {
 /// What takes the result out of a program that has been compiled.
 type Take<T> = unsafe fn(sys::nvrtcProgram) -> Result<T, CudaError>;
 
-fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
+fn check_version() -> Result<(), CudaError> {
     let (major, minor) = nvrtc_version()?;
     if major < DRIVER_MIN.0 {
         let file = nvrtc_file().unwrap_or_else(|| "NVRTC".into());
@@ -123,6 +125,11 @@ fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
             "{file} is version {major}.{minor}; put libnvrtc.so.13 on the library path"
         )));
     }
+    Ok(())
+}
+
+fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
+    check_version()?;
     let _range = super::nvtx::Range::begin("compile");
     let main = c_strings([unit.main.as_str(), MAIN_NAME].into_iter())?;
     let texts = c_strings(unit.headers.iter().map(|(_, text)| text.as_str()))?;
@@ -284,12 +291,12 @@ fn cached<E>(file: &Path, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<V
     Ok(cubin)
 }
 
-/// The cubin of the unit: from `folder` if this NVRTC has compiled it before, else compiled and kept there.
+/// The cubin of the unit: from `folder` if this NVRTC has compiled it before, else compiled in a child process and kept there.
 ///
 /// # Errors
-/// Those of [`compile`].
+/// Those of [`compile`], also for a compiler that crashes or misses its deadline.
 pub fn compile_cached(unit: &Unit, folder: &Path) -> Result<Vec<u8>, CudaError> {
-    cached(&folder.join(file_name(unit, nvrtc_version()?)), || compile(unit))
+    cached(&folder.join(file_name(unit, nvrtc_version()?)), || child::compile(unit))
 }
 
 /// The cubin of the unit if [`compile_cached`] would not have to compile it.

@@ -182,7 +182,8 @@ impl Device for CudaDevice {
         {
             return Some(event);
         }
-        let has_failed = !self.stopping && (self.engine.poll_code().is_err() || self.engine.copy_runs().is_err());
+        let swap = |engine: &mut CudaEngine| engine.poll_code().and_then(|_| engine.await_pause());
+        let has_failed = !self.stopping && (swap(&mut self.engine).is_err() || self.engine.copy_runs().is_err());
         if has_failed || self.engine.advance().is_err() {
             // The context is gone: nothing that was promised will be kept, and nothing runs any more.
             self.stopping = true;

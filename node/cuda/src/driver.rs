@@ -192,6 +192,7 @@ pub(crate) fn attribute(device: sys::CUdevice, which: sys::CUdevice_attribute) -
 /// # Errors
 /// [`CudaError::Missing`] without a driver; its own words otherwise.
 pub fn initialise() -> Result<(), CudaError> {
+    super::environment::override_inherited();
     if sys::DRIVER.is_none() {
         return Err(CudaError::Missing { library: "libcuda.so", hint: "it comes with the NVIDIA driver" });
     }
@@ -816,6 +817,14 @@ impl Kernel<'_> {
             )
         })?;
         Ok(blocks as u32)
+    }
+
+    /// The local memory that each of its threads needs.
+    pub(crate) fn stack_bytes(&self) -> Result<usize, CudaError> {
+        let (mut bytes, which) = (0, sys::CUfunction_attribute::CU_FUNC_ATTRIBUTE_LOCAL_SIZE_BYTES);
+        // SAFETY: the pointer is to a local.
+        check("cuFuncGetAttribute", unsafe { sys::cuFuncGetAttribute(&raw mut bytes, which, self.function) })?;
+        Ok(bytes as usize)
     }
 
     /// Clusters that the GPU holds at once, of a kernel that declares their size.

@@ -2,24 +2,23 @@
 //! (`ringfleet-process`).
 
 use std::collections::BTreeMap;
-use std::mem::offset_of;
-use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringfleet_abi::{Control, SetId, ShadowStep, Status, WorkerIndex};
+use ringfleet_abi::{Control, SetId, ShadowStep, Status};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
 use ringfleet_kernels::geometry::TABLE_LIST_BYTES;
-use ringfleet_kernels::layout::{DevicePage, Growth, SetEntry, SetRules, ShardEntry};
+use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
-use super::code::{Code, Made, NotMade, Place};
+use super::code::{Code, NotMade, Place};
 use super::driver::Gpu;
 use super::error::CudaError;
 use super::flow::{Budget, Flow};
 use super::kernel::Resident;
-use super::memory_map::Capacity;
+use super::memory_map::{Capacity, MemoryMap};
+use super::port;
 use super::profile::Profiler;
 use super::resizer::Resizer;
 use super::shadow::{Shadows, is_adopted};
@@ -27,14 +26,19 @@ use super::spans::Spans;
 use super::start::{self, StartKernel};
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
-use super::{peers, port};
 use ringfleet_device::device::{CodeChanges, Full};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::profile::HostPhase;
 use ringfleet_device::shm::shared::SharedMap;
 use ringfleet_device::tables::SharedTable;
 
-/// How long the kernel may take to start and to stop.
+mod pause;
+mod put_check;
+
+pub use pause::Changed;
+use pause::{Change, Pause};
+
+/// How long the kernel may take for its first start and its last stop.
 const ANSWER_MS_MAX: u64 = 5_000;
 
 /// What a device process shares with its agent, and how it gets to know the other devices of its group before the launch.
@@ -65,6 +69,7 @@ pub struct CudaEngine {
     resizer: Resizer,
     shadows: Shadows,
     spans: Spans,
+    pause: Option<Pause>,
     /// The newest version of the tables that the workers were told of.
     announced: u32,
     /// The position up to which the copy engine has copied runs.
@@ -91,6 +96,8 @@ impl CudaEngine {
         if capacity.arena_bytes > ARENA_BYTES_MAX {
             return Err(CudaError::Arena { what: "the arena", needed: capacity.arena_bytes, left: ARENA_BYTES_MAX });
         }
+        // A wrong setting fails the start, and not a later build.
+        super::compile::limit()?;
         let units = capacity.arena_bytes / u64::from(RECORD_UNIT_BYTES);
         let (resident, code, start_kernel) = match owner {
             Owner::Driver { loaded } => {
@@ -100,8 +107,10 @@ impl CudaEngine {
             Owner::Process(host) => {
                 geometry.check()?;
                 let geometry = gpu.fitness.fit(geometry)?;
+                // Memory first, so that a kernel whose stacks do not fit beside it gives way to a smaller one.
+                let memory = MemoryMap::new(&gpu, &geometry, capacity, Some(host.map))?;
                 let start = start::load(&gpu, &geometry, types, cache, &*clock, host.warn)?;
-                let mut resident = Resident::of_loaded(gpu, geometry, start.loaded, capacity, Some(host.map))?;
+                let mut resident = Resident::of_loaded(gpu, geometry, start.loaded, memory)?;
                 (host.connect)(&mut resident)?;
                 (resident, Code::started(types, start.of_lane_types, cache.to_owned()), Some(start.kernel))
             }
@@ -122,6 +131,7 @@ impl CudaEngine {
             resizer,
             shadows,
             spans: Spans::default(),
+            pause: None,
             announced: 0,
             runs_copied: 0,
             changes,
@@ -196,13 +206,15 @@ impl CudaEngine {
         self.transfers.submit(control, &mut self.tables)
     }
 
-    /// Runs a kernel with the code that has been made meanwhile, if there is any; says what was done. State, rings, spills, timers and what
-    /// has been promised stay in device memory (`end_worker` in `device/worker.cuh`), the host's rings do as well.
+    /// Begins a pause for a kernel with the code that has been made meanwhile, if there is any. [`CudaEngine::poll_pause`] carries it on.
     ///
     /// # Errors
-    /// The outer one is the driver's: nothing runs any more. The inner one says whose code could not be made: their sets will not be resident
-    /// here, and the old kernel goes on.
-    pub fn poll_code(&mut self) -> Result<Option<Result<String, CudaError>>, CudaError> {
+    /// The driver's: nothing runs any more. An error inside `Ok` says whose code could not be made: their sets will not be resident here, and
+    /// the old kernel goes on.
+    pub fn poll_code(&mut self) -> Result<Option<CudaError>, CudaError> {
+        if self.is_pausing() {
+            return Ok(None);
+        }
         if self.shadows.is_halting() {
             // A swap would lengthen the checkpoint's pause.
             return Ok(None);
@@ -211,7 +223,7 @@ impl CudaEngine {
             // A worker cannot stop while it adopts a version, which lasts as long as its held backlog or its copy of a shard needs.
             return Ok(None);
         }
-        let Made { types, cubin, hurried } = match self.code.take() {
+        let made = match self.code.take() {
             None => {
                 if !self.code.is_awaited() {
                     match self.tables.wanted() {
@@ -224,113 +236,15 @@ impl CudaEngine {
             }
             Some(Err(NotMade { error, given_up })) => {
                 self.tables.give_up(&given_up);
-                return Ok(error.map(Err));
+                return Ok(error);
             }
             Some(Ok(made)) => made,
         };
-        if !self.tables.types_running().iter().all(|ty| types.contains(ty)) {
+        if !self.tables.types_running().iter().all(|ty| made.types.contains(ty)) {
             // A set of a type that was there and not in use has come since: this code has not what runs now. It is made anew.
             return Ok(None);
         }
-        let _phase = self.profiler.begin(HostPhase::Swap);
-        let began_ns = self.clock.monotonic_ns();
-        self.suspend()?;
-        let ended_ns = self.clock.monotonic_ns();
-        let replaced = self.resident.replace(&cubin);
-        if replaced.is_ok() {
-            self.tables.load(&types);
-            self.code.set_loaded(types, hurried);
-        } else {
-            let broken = self.code.fail(&types);
-            self.tables.give_up(&broken);
-        }
-        self.resume()?;
-        let paused_ns = self.clock.monotonic_ns().saturating_sub(began_ns);
-        self.changes.count += u64::from(replaced.is_ok());
-        // Also where the new code did not load: the old one stood still for it.
-        self.changes.standstill_ns += paused_ns;
-        self.changes.hurried = hurried;
-        if let Err(error) = replaced {
-            return Ok(Some(Err(error)));
-        }
-        let micros = |ns: u64| ns / 1000;
-        Ok(Some(Ok(format!(
-            "kernel swapped, now running {}{}; paused for {} us, {} of them waiting for workers to stop",
-            self.code.names().join(", "),
-            if hurried { " (fast-compile build)" } else { "" },
-            micros(paused_ns),
-            micros(ended_ns.saturating_sub(began_ns)),
-        ))))
-    }
-
-    /// Closes the rings with another device of the group, and lets go of its memory: from now on nothing that it writes here is taken (C2).
-    /// Gives the messages that were sent there less those that were taken from there, since the rings were opened (C7).
-    pub fn close_peer(&mut self, peer: u32) -> Result<i64, CudaError> {
-        if !self.resident.memory.peers.contains_key(&peer) {
-            return Ok(0);
-        }
-        self.suspend()?;
-        let mut given = [0_i64];
-        self.resident.memory.device_page.read(given_at(peer), &mut given, &self.resident.copy)?;
-        peers::detach(&mut self.resident, peer);
-        self.resume_with_peers()?;
-        Ok(given[0])
-    }
-
-    /// Maps the memory of a device that was absent, and begins the rings with it anew.
-    ///
-    /// # Errors
-    /// The outer one is the driver's: nothing runs any more. The inner one says why that device stays absent; this one goes on.
-    pub fn open_peer(
-        &mut self,
-        peer: u32,
-        file: BorrowedFd<'_>,
-        bytes: u64,
-    ) -> Result<Result<(), CudaError>, CudaError> {
-        if self.resident.memory.params.absent.unbounded_shr(peer) & 1 == 0 {
-            return Ok(Err(CudaError::Fabric(format!("device {peer} is not absent"))));
-        }
-        self.suspend()?;
-        self.resident.memory.device_page.write(given_at(peer), &[0_i64], &self.resident.copy)?;
-        let attached = peers::attach(&mut self.resident, peer, file, bytes);
-        self.resume_with_peers()?;
-        Ok(attached)
-    }
-
-    /// Launches the kernel with the peers that there are now, and waits until each worker has closed or opened its rings.
-    fn resume_with_peers(&mut self) -> Result<(), CudaError> {
-        self.tables.set_absent(self.resident.memory.params.absent);
-        let version = self.tables.version();
-        // No worker begins with the other route table, which may lead to an absent device, while the router has not relayed this yet.
-        let page = &self.resident.memory.device_page;
-        page.write(offset_of!(DevicePage, tables_version), &[version], &self.resident.copy)?;
-        self.resume()?;
-        self.await_kernel("start", |engine| {
-            (0..engine.workers())
-                .all(|worker| port::tables_seen(&engine.resident.memory, WorkerIndex(worker)) == version)
-        })
-    }
-
-    /// Launches the kernel again after [`CudaEngine::suspend`].
-    fn resume(&mut self) -> Result<(), CudaError> {
-        self.announce()?;
-        // Neither stop nor an end, and no lease before the router has read the host's word anew (C2).
-        self.resident.memory.device_page.write(offset_of!(DevicePage, stop), &[0_u32; 4], &self.resident.copy)?;
-        self.resident.launch()
-    }
-
-    /// Ends the kernel between two batches, and waits for that.
-    fn suspend(&self) -> Result<(), CudaError> {
-        // Not the word that the agent writes: it may want the device to stop just now.
-        self.resident.memory.device_page.write(offset_of!(DevicePage, stop), &[1_u32], &self.resident.copy)?;
-        let began = self.clock.monotonic_ns();
-        while !self.resident.run.is_idle()? {
-            if self.clock.monotonic_ns().saturating_sub(began) > ANSWER_MS_MAX * 1_000_000 {
-                return Err(CudaError::Late { what: "stop", millis: ANSWER_MS_MAX });
-            }
-            std::hint::spin_loop();
-        }
-        Ok(())
+        self.begin_pause(Change::Swap(made)).map(|()| None)
     }
 
     /// Carries on with the controls that were taken.
@@ -468,11 +382,6 @@ impl CudaEngine {
     pub fn workers(&self) -> u16 {
         self.resident.geometry.workers as u16
     }
-}
-
-/// Where [`DevicePage::given`] of a device is.
-fn given_at(peer: u32) -> usize {
-    offset_of!(DevicePage, given) + peer as usize * size_of::<u64>()
 }
 
 fn place_of<'a>(resident: &'a Resident, clock: &dyn Clock) -> Place<'a> {

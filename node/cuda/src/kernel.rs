@@ -19,8 +19,8 @@ use super::error::CudaError;
 use super::memory_map::{Capacity, MemoryMap};
 use super::nvshmem::Heap;
 use super::profile::wants_timing;
+use super::stacks::reserve_stacks;
 use super::{sharing, sys};
-use ringfleet_device::shm::shared::SharedMap;
 
 /// The unit of these types for this GPU.
 pub(crate) fn unit_of(
@@ -46,7 +46,7 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// Loads code, checks that it is of this contract and fits, and allocates what its wide types need. Only while nothing runs.
+    /// Loads code, checks that it is of this contract and fits, and allocates its stacks and what its wide types need. Only while nothing runs.
     pub(crate) fn new(gpu: &Arc<Gpu>, geometry: &Geometry, cubin: &[u8]) -> Result<Self, CudaError> {
         let module = Module::load(gpu, cubin)?;
         let hash: u64 = module.variable(LAYOUT_HASH_SYMBOL)?;
@@ -66,6 +66,8 @@ impl Loaded {
         }
         let wide_bytes: Option<u64> = module.optional(WIDE_BYTES_SYMBOL)?;
         let wide = wide_bytes.map(|bytes| DeviceMemory::new(gpu, bytes as usize)).transpose()?;
+        // Last, so that a kernel which is refused leaves nothing reserved.
+        reserve_stacks(gpu, kernel.stack_bytes()?)?;
         Ok(Self { module, shared_bytes, blocks, wide })
     }
 }
@@ -115,20 +117,18 @@ impl Resident {
         // Without types it has no actors to run, and is replaced as soon as there are some.
         let unit = if types.is_empty() { unit.in_a_hurry() } else { unit };
         let loaded = Loaded::new(&gpu, &geometry, &compile_cached(&unit, cache)?)?;
-        Self::of_loaded(gpu, geometry, loaded, capacity, None)
+        let memory = MemoryMap::new(&gpu, &geometry, capacity, None)?;
+        Self::of_loaded(gpu, geometry, loaded, memory)
     }
 
-    /// Allocates all memory for code that is loaded. The geometry fits the GPU. What the host shares with the device is a part of
-    /// `shared`, if there is one.
+    /// Joins code that is loaded with its memory. The geometry fits the GPU.
     pub(crate) fn of_loaded(
         gpu: Arc<Gpu>,
         geometry: Geometry,
         Loaded { module, shared_bytes, blocks, wide }: Loaded,
-        capacity: &Capacity,
-        shared: Option<&Arc<SharedMap>>,
+        memory: MemoryMap,
     ) -> Result<Self, CudaError> {
         let (run, copy) = (Stream::new(&gpu)?, if wants_timing()? { Stream::timed(&gpu)? } else { Stream::new(&gpu)? });
-        let memory = MemoryMap::new(&gpu, &geometry, capacity, shared)?;
         Ok(Self { memory, module, run, copy, geometry, shared_bytes, blocks, wide, heap: None, gpu })
     }
 

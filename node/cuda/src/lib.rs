@@ -7,7 +7,8 @@
 //! | module | what it holds |
 //! |---|---|
 //! | [`driver`] | every call of the driver, behind values that free what they hold |
-//! | [`compile`] | NVRTC, and the cache of cubins |
+//! | [`compile`] | NVRTC, its child process, and the cache of cubins |
+//! | [`environment`], `stacks` | the driver's variables that could hang a kernel; the memory of its stacks |
 //! | [`start`], [`prebuilt`] | the kernel that a device process starts with; those built ahead of time |
 //! | [`memory_map`] | all memory of a device, allocated before the launch |
 //! | [`port`] | the host's ends of the rings |
@@ -42,6 +43,7 @@ pub mod compile;
 pub mod device;
 pub mod doctor;
 pub mod driver;
+pub mod environment;
 pub mod error;
 pub mod kernel;
 pub mod look;
@@ -74,6 +76,7 @@ mod resizer;
 mod run_copies;
 mod shadow;
 mod spans;
+mod stacks;
 mod staging;
 #[cfg(test)]
 pub(crate) mod stand_in;

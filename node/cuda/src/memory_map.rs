@@ -9,7 +9,7 @@ use ringfleet_kernels::geometry::{
     COUNTERS_STRIDE, SETS_PER_DEVICE_MAX, SPILL_PAGE, TABLE_LIST_BYTES, TABLE_LISTS, TAG_SLOTS,
 };
 use ringfleet_kernels::layout::{
-    DevicePage, Growth, HostPage, MovedTimer, Params, SetEntry, SetRules, ShardEntry, Timer, Transfer,
+    DevicePage, Growth, HostPage, MARK_STRIDE, MovedTimer, Params, SetEntry, SetRules, ShardEntry, Timer, Transfer,
 };
 
 use super::driver::{DeviceMemory, Gpu, PinnedMemory, RegisteredMap};
@@ -179,6 +179,7 @@ impl MemoryMap {
         let tags = device(TAG_SLOTS * 8)?;
         let counters = device(workers * COUNTERS_STRIDE as usize)?;
         let profile = device(workers * 64)?;
+        let marks = device((workers + 1) * MARK_STRIDE)?;
         let pool = Pool::new(gpu, geometry, capacity.arena_bytes)?;
         let transfer = device(size_of::<Transfer>() + pool.worker_timers * size_of::<MovedTimer>())?;
         let shadow = device(shadow::page_bytes(workers))?;
@@ -234,6 +235,7 @@ impl MemoryMap {
             device_page: device_page.address(),
             host_page: host_page.address(),
             profile: profile.address(),
+            marks: marks.address(),
             transfer: transfer.address(),
             shadow: shadow.address(),
             steal_reach: super::sharing::steal_reach()? as u32,
@@ -242,7 +244,7 @@ impl MemoryMap {
             ..pool.params
         };
         let mut rest = vec![ingress, spill, spill_fresh, spill_pages, spill_table, spill_free_pages, spill_free, saves];
-        rest.extend([timer_keys, timer_messages, gathered, staged_egress]);
+        rest.extend([timer_keys, timer_messages, gathered, staged_egress, marks]);
         Ok(Self {
             params,
             arena,

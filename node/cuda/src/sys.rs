@@ -51,7 +51,9 @@ macro_rules! entry_points {
 entry_points! {
     DRIVER:
     cuCtxEnablePeerAccess(peer_context: CUcontext, flags: c_uint);
+    cuCtxGetLimit(pvalue: *mut usize, limit: c_uint);
     cuCtxSetCurrent(ctx: CUcontext);
+    cuCtxSetLimit(limit: c_uint, value: usize);
     cuCtxSynchronize();
     cuDeviceCanAccessPeer(can_access_peer: *mut c_int, dev: CUdevice, peer_dev: CUdevice);
     cuDeviceGet(device: *mut CUdevice, ordinal: c_int);
@@ -67,6 +69,7 @@ entry_points! {
     cuEventDestroy_v2(h_event: CUevent);
     cuEventElapsedTime_v2(p_milliseconds: *mut f32, h_start: CUevent, h_end: CUevent);
     cuEventRecord(h_event: CUevent, h_stream: CUstream);
+    cuFuncGetAttribute(pi: *mut c_int, attrib: CUfunction_attribute, hfunc: CUfunction);
     cuFuncSetAttribute(hfunc: CUfunction, attrib: CUfunction_attribute, value: c_int);
     cuGetErrorString(error: u32, p_str: *mut *const c_char);
     cuGraphDestroy(h_graph: CUgraph);

@@ -175,7 +175,7 @@ pub(crate) fn begin(
     let (told, outcome) = mpsc::sync_channel::<Outcome>(1);
     let shared = watch.clone();
     let run = move || {
-        let mut child = match spawn(&launch, theirs) {
+        let mut child = match spawn(&launch, kind, theirs) {
             Ok(child) => child,
             Err(error) => {
                 seat.iter().for_each(Seat::fail);
@@ -226,10 +226,11 @@ impl Starting {
     }
 }
 
-fn spawn(launch: &Launch, socket: OwnedFd) -> Result<Child, LaunchError> {
+fn spawn(launch: &Launch, kind: Kind, socket: OwnedFd) -> Result<Child, LaunchError> {
     Command::new(&launch.program)
         .args(&launch.args)
         .envs(launch.env.iter().cloned())
+        .envs(ringfleet_cuda::environment::OF_DEVICE_PROCESS.into_iter().filter(|_| kind == Kind::Gpu))
         .stdin(Stdio::from(socket))
         .stdout(Stdio::null())
         // A Ctrl-C in the terminal is for the agent, which stops its devices in order.

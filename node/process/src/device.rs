@@ -34,6 +34,7 @@ use super::rings::{Broken, Receiver, Sender};
 use super::routing::Routing;
 use super::shape::Shape;
 use super::shared::SharedMap;
+use super::watchdog::{Action, Mode, Signs, Watchdog};
 use ringfleet_device::config::CpuDeviceConfig;
 use ringfleet_device::device::{CodeChanges, Device, Egress, Full, Ingress, Transfers};
 use ringfleet_device::hot_keys::HotKey;
@@ -51,11 +52,6 @@ pub const CPU_LIMIT: Duration = Duration::from_secs(10);
 pub const GPU_LIMIT: Duration = Duration::from_secs(90);
 /// How long [`ProcessDevice`] waits, when it is dropped, for a device that was not told to stop before.
 pub(super) const STOP_LIMIT_NS: u64 = 1_000_000_000;
-/// A device that shows no time for so long, while somebody looks, has hung, whatever its process says. A kernel that makes room for another
-/// one shows none for up to 5 s.
-const SILENT_NS_MAX: u64 = 10_000_000_000;
-/// The most that one look adds to that: whoever did not look knows nothing.
-const LOOK_NS_MAX: u64 = 250_000_000;
 /// Captures and restores that are not answered, and so images that wait for their ring, on either side. One more is [`Full`].
 pub const TRANSFERS_MAX: usize = 256;
 
@@ -180,14 +176,6 @@ pub(crate) fn begin_member(
     begin(launch, wanted.kind(), types.to_vec(), move |hellos| chosen.setup(hellos, member), seat, clock)
 }
 
-/// For how long a device has shown the same time.
-#[derive(Debug, Default)]
-struct Silence {
-    shown_ns: u64,
-    looked_ns: u64,
-    silent_ns: u64,
-}
-
 /// A device process, from the agent's side.
 #[derive(Debug)]
 pub struct ProcessDevice {
@@ -220,7 +208,7 @@ pub struct ProcessDevice {
     lost: bool,
     /// The device wrote what cannot be.
     condemned: bool,
-    silence: Silence,
+    watchdog: Watchdog,
     /// The last of its changes of code that were believed.
     changes: Cell<CodeChanges>,
     arena_bytes: u64,
@@ -249,6 +237,11 @@ impl ProcessDevice {
         let Shaken { hello, plan, map, fabric, start_kernel } = ready.shaken;
         let shape = *map.shape();
         let geometry = shape.geometry();
+        let mode = match plan {
+            Plan::Cpu { .. } => Mode::Threads,
+            Plan::Gpu { .. } if ringfleet_device::shm::progress::only_reports(&*map) => Mode::GpuOnlyReported,
+            Plan::Gpu { .. } => Mode::Gpu,
+        };
         // SAFETY: this value keeps the map, and only the agent writes that part.
         #[allow(unsafe_code)]
         let ingress = unsafe { RunPort::new(IngressPort::new(&geometry, shape.host_ingress_slots), map.host_runs()) };
@@ -274,7 +267,7 @@ impl ProcessDevice {
             stopped: false,
             lost: false,
             condemned: false,
-            silence: Silence::default(),
+            watchdog: Watchdog::new(mode, shape.workers),
             changes: Cell::default(),
             arena_bytes: match plan {
                 Plan::Cpu { .. } => 0,
@@ -652,15 +645,16 @@ impl Device for ProcessDevice {
 
     /// C9: a process that neither ends nor goes on, such as one whose driver does not come back, is given up.
     fn check_workers(&mut self, now_ns: u64) {
-        let shown_ns = port::device_ns(&*self.map);
-        let Silence { looked_ns, silent_ns, .. } = self.silence;
-        let since_ns = now_ns.saturating_sub(looked_ns).min(LOOK_NS_MAX);
-        let is_silent = (shown_ns == self.silence.shown_ns || self.owes_answer()) && !self.stopping && !self.is_lost();
-        let silent_ns = if is_silent { silent_ns + since_ns } else { 0 };
-        self.silence = Silence { shown_ns, looked_ns: now_ns, silent_ns };
-        if silent_ns >= SILENT_NS_MAX {
-            let why = format!("it hung: no heartbeat for {} s", SILENT_NS_MAX / 1_000_000_000);
-            self.give_up(Failure::new(Cause::Hang, why));
+        if self.stopping || self.is_lost() {
+            return;
+        }
+        for action in self.watchdog.look(now_ns, &Signs::read(&self.map, self.owes_answer())) {
+            self.events.extend(action.status());
+            match action {
+                Action::Report(_, stall) => tracing::error!(gpu = %self.hello.facts.uuid, "GPU stalled: {stall}"),
+                Action::Resume(_) => {}
+                Action::GiveUp(stall) => self.give_up(Failure::new(Cause::Hang, format!("it hung: {stall}"))),
+            }
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 use std::mem::offset_of;
-use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -46,11 +46,18 @@ pub(crate) trait Engine {
     fn put_table(&mut self, table: u64, data: SharedTable);
     /// Copies all counters into the shared memory.
     fn copy_counters(&mut self);
-    /// Opens the rings with another device of the group, whose memory of so many bytes this is; closes them without one. No answer: it
-    /// has no peers, is ending, or has failed.
-    fn change_peer(&mut self, peer: u32, fabric: Option<(BorrowedFd<'_>, u64)>) -> Option<PeerAnswer> {
+    /// Begins to open the rings with another device of the group, whose memory of so many bytes this is; to close them without one. Not
+    /// while it is pausing. There is no answer if it has no peers, is ending, or has failed.
+    fn change_peer(&mut self, peer: u32, fabric: Option<(OwnedFd, u64)>) {
         let _ = (peer, fabric);
+    }
+    /// The answer to that, once.
+    fn take_answer(&mut self) -> Option<PeerAnswer> {
         None
+    }
+    /// Whether it waits for its workers to stop or to start again. It is given no controls meanwhile.
+    fn is_pausing(&self) -> bool {
+        false
     }
     /// Something that operators may want to know, once.
     fn said(&mut self) -> Option<String> {

@@ -23,6 +23,7 @@
 //! | [`served`] | a GPU kernel as the engine of a device process |
 //! | `routing` | the agent's copy of who owns which shard |
 //! | [`failure`] | why a device was lost |
+//! | `watchdog` | when a device has stalled, and when it is given up |
 //! | [`backoff`], [`supervision`] | when a lost device is started again, and whether in safe mode |
 //!
 //! Deliberately absent: a payload in the socket, a pointer in the shared memory, trust in what the other process wrote there.
@@ -45,6 +46,7 @@ mod routing;
 #[cfg(test)]
 #[path = "../../cuda/src/stand_in/mod.rs"]
 mod stand_in;
+mod watchdog;
 
 use std::time::Duration;
 

@@ -32,6 +32,7 @@ use ringfleet_cuda::memory_map::{Capacity, fabric_parts};
 use ringfleet_cuda::nvshmem::UniqueId;
 use ringfleet_cuda::{CudaError, Resident, nvshmem, peers};
 use ringfleet_device::config::CpuDeviceConfig;
+use ringfleet_device::shm::progress::{self, Stamp};
 use ringfleet_device::tables::SharedTable;
 
 /// How long the agent may take to answer.
@@ -383,24 +384,31 @@ pub(crate) fn run<E: Engine>(
         {
             return Ok(());
         }
-        while let Some(packet) = service.packets.pop_front() {
-            let answer = match packet {
-                (Packet::Gone { device }, None) => service.engine.change_peer(device, None),
-                (Packet::Peer { device, bytes }, Some(file)) => {
-                    // Routes that were said before are not for the device that comes now. The agent sends no controls meanwhile.
-                    while service.take_controls()? {}
-                    service.engine.change_peer(device, Some((file.as_fd(), bytes)))
-                }
-                _ => return Err(ServeError::Confused),
-            };
-            if let Some(answer) = answer {
-                send(socket.as_fd(), &Packet::Answer(answer), None).map_err(ServeError::Agent)?;
-            }
-        }
+        service.change_peers()?;
+        progress::set_control(&**map, Stamp::new(rounds, service.engine.is_pausing()));
     }
 }
 
 impl<E: Engine> Service<'_, E> {
+    /// Answers for a change of peers that is over, and begins the next.
+    fn change_peers(&mut self) -> Result<(), ServeError> {
+        loop {
+            if let Some(answer) = self.engine.take_answer() {
+                send(self.socket.as_fd(), &Packet::Answer(answer), None).map_err(ServeError::Agent)?;
+            }
+            match self.packets.pop_front_if(|_| !self.engine.is_pausing()) {
+                None => return Ok(()),
+                Some((Packet::Gone { device }, None)) => self.engine.change_peer(device, None),
+                Some((Packet::Peer { device, bytes }, Some(file))) => {
+                    // Routes that were said before are not for the device that comes now. The agent sends no controls meanwhile.
+                    while self.take_controls()? {}
+                    self.engine.change_peer(device, Some((file, bytes)));
+                }
+                Some(_) => return Err(ServeError::Confused),
+            }
+        }
+    }
+
     /// Waits at most `limit` for a packet, and takes all that are there. Returns `false` if the agent has gone.
     fn read_socket(&mut self, mut limit: Duration) -> Result<bool, ServeError> {
         while await_any([self.socket.as_fd()], std::mem::take(&mut limit)).map_err(ServeError::Agent)?[0] {
@@ -431,8 +439,9 @@ impl<E: Engine> Service<'_, E> {
         let broken = |_| ServeError::Fault(Failure::other("the agent wrote an invalid ring position"));
         // First: controls that were sent before what these words say are in the ring.
         let words = Words::read(&*self.map);
-        let mut moved = self.take_image()? | self.take_controls()? | self.submit_restore();
-        if self.waiting.is_empty() {
+        let is_pausing = self.engine.is_pausing();
+        let mut moved = !is_pausing && self.take_image()? | self.take_controls()? | self.submit_restore();
+        if is_pausing || self.waiting.is_empty() {
             moved |= self.engine.carry(words).map_err(broken)?;
         }
         while self.status.has_room().map_err(broken)? {

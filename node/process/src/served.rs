@@ -1,7 +1,7 @@
 //! A GPU in a device process: the kernel reads and writes the memory that the agent maps, so this side only carries controls to tables and
 //! copies counters (C2, C7).
 
-use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,8 +16,9 @@ use crate::engine::Engine;
 use crate::failure::{Cause, Failure};
 use crate::handshake::{Facts, Kind, PeerAnswer};
 use crate::shared::SharedMap;
+use crate::watchdog;
 use ringfleet_cuda::driver::Gpu;
-use ringfleet_cuda::engine::{CudaEngine, Host, Owner};
+use ringfleet_cuda::engine::{Changed, CudaEngine, Host, Owner};
 use ringfleet_cuda::error::CudaError;
 use ringfleet_cuda::look::nvlinks_to;
 use ringfleet_cuda::memory_map::Capacity;
@@ -68,6 +69,7 @@ pub(crate) struct GpuEngine {
     stopped: bool,
     failed: Option<Failure>,
     said: Option<String>,
+    answer: Option<PeerAnswer>,
 }
 
 impl GpuEngine {
@@ -89,7 +91,9 @@ impl GpuEngine {
             built.push(text.is_some().then_some(code.len() as u16));
             code.extend(text);
         }
-        let engine = CudaEngine::start(gpu, geometry, &code, capacity, cache, clock, Owner::Process(host))?;
+        shm::progress::set_only_reports(&*map, watchdog::only_reports()?);
+        let mut engine = CudaEngine::start(gpu, geometry, &code, capacity, cache, clock, Owner::Process(host))?;
+        let said = engine.check_puts()?;
         let words = vec![0; usize::from(engine.workers()) * (COUNTERS_STRIDE as usize / 8)];
         Ok(Self {
             engine,
@@ -100,7 +104,8 @@ impl GpuEngine {
             stopping: false,
             stopped: false,
             failed: None,
-            said: None,
+            said,
+            answer: None,
         })
     }
 
@@ -127,12 +132,29 @@ impl GpuEngine {
         }
         match self.engine.poll_code() {
             Ok(None) => {}
-            Ok(Some(Ok(said))) => self.said = Some(said),
-            Ok(Some(Err(error))) => self.said = Some(format!("compiling device code failed: {error}")),
+            Ok(Some(error)) => self.note_change(Ok(Some(Changed::Swapped(Err(error))))),
             Err(error) => self.note(Err(error)),
         }
-        let advanced = self.engine.advance();
-        self.note(advanced);
+        let changed = self.engine.poll_pause();
+        self.note_change(changed);
+        if !self.is_pausing() {
+            let advanced = self.engine.advance();
+            self.note(advanced);
+        }
+    }
+
+    fn note_change(&mut self, changed: Result<Option<Changed>, CudaError>) {
+        match changed {
+            Ok(None) => {}
+            Ok(Some(Changed::Swapped(Ok(said)))) => self.said = Some(said),
+            Ok(Some(Changed::Swapped(Err(error)))) => self.said = Some(format!("the running kernel stays: {error}")),
+            Ok(Some(Changed::Closed { given })) => self.answer = Some(PeerAnswer::Closed { given }),
+            Ok(Some(Changed::Opened(_, Ok(())))) => self.answer = Some(PeerAnswer::Opened),
+            Ok(Some(Changed::Opened(peer, Err(error)))) => {
+                self.answer = Some(PeerAnswer::NotOpened { peer, why: error.to_string() });
+            }
+            Err(error) => self.note(Err(error)),
+        }
     }
 
     fn note(&mut self, outcome: Result<(), CudaError>) {
@@ -166,12 +188,15 @@ impl Engine for GpuEngine {
         }
         // Also while a control waits for code.
         self.bring_in();
-        self.engine.poll_tables()
+        if self.is_pausing() { None } else { self.engine.poll_tables() }
     }
 
     fn carry(&mut self, words: Words) -> Result<bool, crate::engine::Unbelievable> {
         self.stopping |= words.stop;
         self.bring_in();
+        if self.is_pausing() {
+            return Ok(false);
+        }
         let copied = if self.stopping { Ok(false) } else { self.engine.copy_runs() };
         let has_copied = copied.map_err(|error| self.note(Err(error))) == Ok(true);
         Ok(has_copied || !self.stopping && self.engine.is_copying())
@@ -210,18 +235,23 @@ impl Engine for GpuEngine {
         }
     }
 
-    fn change_peer(&mut self, peer: u32, fabric: Option<(BorrowedFd<'_>, u64)>) -> Option<PeerAnswer> {
+    fn change_peer(&mut self, peer: u32, fabric: Option<(OwnedFd, u64)>) {
         if self.stopping {
-            return None;
+            return;
         }
-        let answer = match fabric {
-            None => self.engine.close_peer(peer).map(|given| PeerAnswer::Closed { given }),
-            Some((file, bytes)) => self.engine.open_peer(peer, file, bytes).map(|opened| match opened {
-                Ok(()) => PeerAnswer::Opened,
-                Err(error) => PeerAnswer::NotOpened { peer, why: error.to_string() },
-            }),
+        let changed = match fabric {
+            None => self.engine.close_peer(peer),
+            Some((file, bytes)) => self.engine.open_peer(peer, file, bytes),
         };
-        answer.map_err(|error| self.note(Err(error))).ok()
+        self.note_change(changed);
+    }
+
+    fn take_answer(&mut self) -> Option<PeerAnswer> {
+        self.answer.take()
+    }
+
+    fn is_pausing(&self) -> bool {
+        !self.stopping && self.engine.is_pausing()
     }
 
     fn said(&mut self) -> Option<String> {
@@ -231,7 +261,7 @@ impl Engine for GpuEngine {
     fn fault(&mut self) -> Option<Failure> {
         if self.failed.is_none() && !self.stopped {
             match self.engine.has_ended() {
-                Ok(true) if !self.stopping => {
+                Ok(true) if !self.stopping && !self.engine.is_stopping_for_pause() => {
                     // The kernel sees the word as soon as the agent writes it, this loop once a round.
                     self.stopping = Words::read(&*self.map).stop;
                     if !self.stopping {

@@ -38,6 +38,7 @@ pub(super) fn choose_payments(program: &Program, analysis: &mut Analysis<'_>) {
         summaries[at as usize] = Summary { cost: own.block(facts, 0), is_plain };
         costs[at as usize] = own.0;
     }
+    analysis.fuel_most = summaries.iter().map(|summary| summary.cost).max().unwrap_or(0);
     // The most fuel that is gone when each function is called. Callers come first.
     let mut burnt_before = vec![0; analysis.functions.len()];
     for &at in analysis.order.iter().rev() {

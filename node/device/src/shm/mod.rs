@@ -6,6 +6,8 @@ pub mod port;
 #[doc(hidden)]
 pub mod profile;
 #[doc(hidden)]
+pub mod progress;
+#[doc(hidden)]
 pub mod rings;
 pub mod runs;
 pub mod shape;
