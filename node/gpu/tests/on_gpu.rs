@@ -12,6 +12,7 @@ mod cuda_nvshmem;
 mod cuda_process;
 mod cuda_start;
 mod cuda_txmon;
+mod cuda_watchdog;
 #[path = "common/rig.rs"]
 mod device_rig;
 #[path = "common/emulated.rs"]
