@@ -267,6 +267,7 @@ NODE = Board(
         Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),
         Panel("Dead letters", "mps", "By reason.", by("reason", rate("@messages_dead_lettered_total"))),
         Panel("Lost messages", "mps", "By reason.", by("reason", rate("@messages_lost_total"))),
+        Panel("Stalled workers", "short", "Without progress for seconds.", by(DEVICE, "@worker_stalled")),
         Panel("Actor failures", "cps", "Handlers that faulted.", by("instance", rate("@worker_failures_total"))),
         Panel("Lease remaining", "s", "A node stops at 0.", by("instance", "@node_lease_remaining_seconds")),
         Panel("Clock offset", "s", "Quarantine begins at 100 ms.", by("instance", "@node_clock_offset_seconds")),
