@@ -74,6 +74,9 @@ RF_FN void rank_message(const Params &p, Shared &s, u32 me, u32 j, bool hot) {
     if (bucket != NONE16) s.bucket[j] = (u16)(bucket | flags);
 }
 
+// Whether the worker calls rank_batch() before handle_batch().
+RF_FN bool is_ranked_first(const Shared &s, Team team) { return s.hot != 0 && !team.is_alone(); }
+
 // Ranks the whole batch before anything of it is handled, and begins with its hot actors.
 RF_SLOW void rank_batch(const Params &p, Shared &s, u32 me, Team team) {
 #pragma unroll 1
@@ -89,8 +92,7 @@ RF_SLOW void rank_batch(const Params &p, Shared &s, u32 me, Team team) {
 // in pass 0, beside all others, and not behind them. A warp handles them (hot.cuh), or else a thread.
 RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
     Tally tally = {};
-    const bool hot = s.hot != 0 && !team.is_alone();
-    if (hot) rank_batch(p, s, me, team);
+    const bool hot = is_ranked_first(s, team);
 #pragma unroll 1
     for (u32 pass = 0; pass < 2; pass++) {
         const u32 end = pass == 0 ? s.batch : s.later_count;
@@ -110,7 +112,7 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
             do {
                 if (times_handlers(s) && !take_turn(p, s, me, j)) continue;
                 const u32 set_index = head_of(s, j).to_set;
-                j = dispatch(p, s, me, j, chain, set_index, *set_of(s, set_index), tally);
+                j = dispatch(p, s, me, j, chain, set_index, resolved_set(s, set_index), tally);
             } while (j != NONE16);
         }
         if (times_handlers(s)) end_turns(p, me);

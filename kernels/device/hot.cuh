@@ -174,7 +174,7 @@ RF_FN void run_bucket(const Params &p, Shared &s, u32 me, u32 j) {
         if (!(s.bucket[j] & ASIDE)) {
             if (times_handlers(s)) take_turn(p, s, me, j);
             const HotActor actor = {s.record[j], head_of(s, j).to_set, members_of(s, bucket, s.record[j])};
-            const u32 done = dispatch_together(p, s, me, actor, *set_of(s, actor.set_index));
+            const u32 done = dispatch_together(p, s, me, actor, resolved_set(s, actor.set_index));
             if (done == actor.members.count && !actor.members.has_others) return;
         }
         const Members left = members_of(s, bucket, NO_RECORD);

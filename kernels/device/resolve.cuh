@@ -37,6 +37,13 @@ RF_FN const SetEntry *set_of(const Shared &s, u32 set) {
     }
 }
 
+// The same for the set of a resolved message, which is cached. As it is never null, its address and its place in `sets` take one register.
+RF_FN const SetEntry &resolved_set(const Shared &s, u32 set) {
+    u32 at = set & (SETS_KNOWN - 1);
+    while (s.set_known[at] != set && s.set_known[at] != 0) at = (at + 1) & (SETS_KNOWN - 1);
+    return s.sets[at];
+}
+
 // Of a set that set_of() has returned.
 RF_FN bool is_recovering(const Shared &s, const SetEntry &set) {
     const u32 at = (u32)(&set - s.sets);

@@ -293,8 +293,9 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         s.record[this_one] = NONE;
         if (m.from_set == RINGFLEET_SET_CLIENT && flags_of(m) & RINGFLEET_FLAG_ASK && !ctx.replied) answer_silence(p, s, me, this_one);
         bool first = true;
+        // With at most one send this must not be a loop, or the compiler hashes the key before it, for dense sets too.
 #pragma unroll 1
-        for (u32 k = 0; k < ctx.sends; k++) {
+        for (u32 k = 0; k < ctx.sends && (A::MAX_SENDS != 1 || k == 0); k++) {
             Outgoing &out = ctx.out[A::MAX_SENDS == 1 ? 0 : k];
             if (out.how == TO_TIMER) {
                 const Envelope copy = out.envelope; // so that what was sent stays in registers

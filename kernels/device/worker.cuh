@@ -15,6 +15,7 @@
 #include "bulk_gather.cuh"
 #include "peers.cuh"
 #include "sample.cuh"
+#include "saved.cuh"
 
 // Words that a worker keeps from one launch to the next: spill, timers, then these. Whatever has been taken, handled or promised stays so,
 // published or not: a kernel may end while its lease is over.
@@ -235,7 +236,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 ready[k] = exchange_positions(p, s, me, t, ring[k], dirty);
             }
             // Read before the barrier: the first thread updates it while slower warps still decide whether to park.
-            const bool crowded = s.crowded != 0;
+            bool crowded = s.crowded != 0;
 #pragma unroll
             for (u32 k = 0; k < THREAD_RINGS; k++) {
                 if (s.job_ring != NONE && k * THREADS + threadIdx.x < INBOUND && is_parked(s, ring[k])) {
@@ -267,10 +268,11 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 continue;
             }
             // C2: past the lease a worker keeps everything and does nothing.
-            const bool leased = s.now_ns < s.lease_ns;
+            bool leased = s.now_ns < s.lease_ns;
             const bool drain = s.spill_ready != 0, learn = s.tables_wanted != s.tables_version;
-            const bool evict = leased && (needs_eviction(SPILL, s.spill_free) || lacks_room(s));
-            const u32 unclaimed = free_for_new_work(s);
+            bool evict = leased && (needs_eviction(SPILL, s.spill_free) || lacks_room(s));
+            bool upkeep = drain || learn || evict;
+            u32 unclaimed = free_for_new_work(s);
             if (threadIdx.x == 0) {
                 if (published) s.egress_used = 0;
                 s.may_publish = leased;
@@ -285,8 +287,8 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
                 dirty = true;
             }
             if (learn) {
-                learn_tables(p, s, me);
-                dirty = true;
+                RF_WITH_SAVED(learn_tables(p, s, me), round, start, ring[0], ready[0], before[0], unclaimed, crowded, leased, evict);
+                upkeep = dirty = true;
             }
             bool works = leased && s.frozen == 0;
 #if RF_WIDE
@@ -313,8 +315,9 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             // A job and timers both need the front of the batch, so they take turns.
             const bool serve = works && s.job_ring != NONE && (round % 2 == 0 || !timers_are_due(s));
             if (serve) {
-                serve_job(p, s, me, crowded ? BATCH : room_for_new_work(SPILL, unclaimed, false));
-                dirty = true;
+                const u32 room = crowded ? BATCH : room_for_new_work(SPILL, unclaimed, false);
+                RF_WITH_SAVED(serve_job(p, s, me, room), round, start, ring[0], ready[0], before[0], unclaimed, crowded);
+                upkeep = dirty = true;
             }
             u32 limit = works ? min(min(BATCH, room_for_timers(s)), at_least_a_message(room_for_inputs(SPILL, s.spill_free))) : 0;
             if (METERED && serve) limit = max(limit, s.timers_take);
@@ -330,13 +333,13 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             if (threadIdx.x == 0) {
                 s.batch = end;
                 // C2: emptying the memory of new shards takes time.
-                if (end == 0 && (drain || learn || evict || serve || gathers)) s.may_publish = timer_ns() < s.lease_ns;
+                if (end == 0 && (upkeep || gathers)) s.may_publish = timer_ns() < s.lease_ns;
                 s.crowded = s.now_ns - s.roomy_ns > CROWDED_NS;
                 check_timer_room(s);
             }
             __syncthreads();
             if (end == 0) {
-                if (drain || learn || evict || serve || gathers) {
+                if (upkeep || gathers) {
                     if (threadIdx.x >= THREADS - 32) write_counters(p, s, me);
                     __syncthreads();
                     RF_TIMED(end_timing(p, s, me, PHASE_UPKEEP));
@@ -372,6 +375,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
             park_rings(s, team);
         }
         RF_PHASE(3);
+        if (is_ranked_first(s, team)) RF_WITH_SAVED(rank_batch(p, s, me, team), round, start, team.size);
         handle_batch(p, s, me, team);
         RF_PHASE(4);
         if (team.is_alone()) {

@@ -141,6 +141,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "router.cuh",
     "run.cuh",
     "sample.cuh",
+    "saved.cuh",
     "send.cuh",
     "send_long.cuh",
     "send_together.cuh",
