@@ -2,5 +2,6 @@
 
 mod differential;
 mod nvrtc;
+mod nvrtc_budget;
 mod nvrtc_scoring;
 mod nvrtc_shipped;
