@@ -1,0 +1,63 @@
+//! A set of probe actors, and the messages that a client sends it.
+
+use ringfleet_abi::{ActorId, Envelope, Flags, KeySpace, SessionId, SetId, ShardId, ShardIndex};
+use ringfleet_actor::{AnyBehaviour, Message, TypeDescriptor};
+
+/// The only set of its type.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Set {
+    pub(crate) ty: &'static TypeDescriptor,
+    /// In [`ringfleet_probes::types`].
+    pub(crate) type_index: u16,
+    pub(crate) keys: KeySpace,
+    pub(crate) shards: u16,
+}
+
+impl Set {
+    /// Shard `n` has the keys from `n * keys_per_shard` on.
+    pub(crate) fn dense<A: AnyBehaviour>(shards: u16, keys_per_shard: u64) -> Self {
+        Self { keys: KeySpace::Dense { count: u64::from(shards) * keys_per_shard }, ..Self::hashed::<A>(shards) }
+    }
+
+    pub(crate) fn hashed<A: AnyBehaviour>(shards: u16) -> Self {
+        let ty = A::TYPE_DESCRIPTOR;
+        let index = ringfleet_probes::types().iter().position(|probe| probe.name == ty.name);
+        Self { ty, type_index: index.expect("paths deploy only probe types") as u16, keys: KeySpace::Hashed, shards }
+    }
+
+    pub(crate) fn id(self) -> SetId {
+        SetId(self.type_index + 1)
+    }
+
+    pub(crate) fn shard(self, index: u16) -> ShardId {
+        ShardId::new(self.id(), ShardIndex(index))
+    }
+
+    pub(crate) fn all_shards(self) -> impl Iterator<Item = ShardId> {
+        (0..self.shards).map(move |index| self.shard(index))
+    }
+
+    /// The keys of a dense set.
+    pub(crate) fn count(self) -> u64 {
+        if let KeySpace::Dense { count } = self.keys { count } else { 0 }
+    }
+
+    pub(crate) fn tell(self, slots: &mut Vec<Envelope>, key: u64, message: &impl Message) {
+        slots.extend(message.to_slots(client(0), ActorId::new(self.id(), key), Flags::NONE));
+    }
+
+    /// The ask's number is its position in `slots`.
+    pub(crate) fn ask(self, slots: &mut Vec<Envelope>, key: u64, message: &impl Message) {
+        slots.extend(message.to_slots(client(slots.len() as u32 + 1), ActorId::new(self.id(), key), Flags::ASK));
+    }
+}
+
+fn client(ask: u32) -> ActorId {
+    ActorId::client(SessionId(1), ask)
+}
+
+/// The name of a set's type, for a report.
+pub(crate) fn name_of(set: u16) -> String {
+    let ty = set.checked_sub(1).and_then(|index| ringfleet_probes::types().get(usize::from(index)).copied());
+    ty.map_or_else(|| format!("set {set}"), |ty| ty.name.to_owned())
+}
