@@ -83,8 +83,13 @@ impl CudaDevice {
         cache: &Path,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, CudaError> {
-        let workers = geometry.workers as u16;
-        let engine = CudaEngine::start(gpu, geometry, types, capacity, cache, clock.clone(), Owner::Driver { loaded })?;
+        let engine = CudaEngine::start(gpu, geometry, types, capacity, cache, clock, Owner::Driver { loaded })?;
+        Ok(Self::of_engine(engine, capacity))
+    }
+
+    /// Drives an engine that was started with this capacity and shares no memory with an agent.
+    pub(crate) fn of_engine(engine: CudaEngine, capacity: &Capacity) -> Self {
+        let (geometry, workers, clock) = (engine.resident.geometry, engine.workers(), engine.clock.clone());
         let slots = IngressPort::new(&geometry, capacity.host_ingress_slots);
         // SAFETY: the engine owns the memory, and lives as long as the port.
         #[allow(unsafe_code)]
@@ -102,7 +107,11 @@ impl CudaDevice {
             snapshot: RefCell::default(),
         };
         device.lease.tell(&device.engine.resident.memory);
-        Ok(device)
+        device
+    }
+
+    pub(crate) fn engine(&self) -> &CudaEngine {
+        &self.engine
     }
 
     /// Whether the kernel wrote what cannot be.

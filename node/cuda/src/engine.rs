@@ -26,6 +26,7 @@ use super::spans::Spans;
 use super::start::{self, StartKernel};
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
+use crate::trial::{self, StartCheck, Trial};
 use ringfleet_device::device::{CodeChanges, Full};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::profile::HostPhase;
@@ -47,6 +48,8 @@ pub struct Host<'a> {
     pub connect: &'a mut dyn FnMut(&mut Resident) -> Result<(), CudaError>,
     /// Is told of each kernel that it could not start with.
     pub warn: &'a mut dyn FnMut(String),
+    /// Tries the first kernel before it serves. It does not return if the GPU must not be used.
+    pub check: &'a mut dyn FnMut(Trial<'_>) -> StartCheck,
 }
 
 /// Who runs an engine.
@@ -55,6 +58,8 @@ pub enum Owner<'a> {
     Process(Host<'a>),
     /// Whoever drives it. The first kernel is optimised, and has the first so many types.
     Driver { loaded: usize },
+    /// The start check. This kernel has all the types.
+    Trial { cubin: &'a [u8] },
 }
 
 /// A kernel that runs. Dropping it ends it.
@@ -104,12 +109,16 @@ impl CudaEngine {
                 let resident = Resident::new(gpu, geometry, Variant::default(), &types[..loaded], capacity, cache)?;
                 (resident, Code::new(types, loaded, cache.to_owned()), None)
             }
+            Owner::Trial { cubin } => {
+                (trial::resident(gpu, geometry, cubin)?, Code::new(types, types.len(), cache.to_owned()), None)
+            }
             Owner::Process(host) => {
                 geometry.check()?;
                 let geometry = gpu.fitness.fit(geometry)?;
                 // Memory first, so that a kernel whose stacks do not fit beside it gives way to a smaller one.
                 let memory = MemoryMap::new(&gpu, &geometry, capacity, Some(host.map))?;
                 let start = start::load(&gpu, &geometry, types, cache, &*clock, host.warn)?;
+                let start = start.checked(&gpu, geometry, host.check);
                 let mut resident = Resident::of_loaded(gpu, geometry, start.loaded, memory)?;
                 (host.connect)(&mut resident)?;
                 (resident, Code::started(types, start.of_lane_types, cache.to_owned()), Some(start.kernel))

@@ -10,6 +10,7 @@
 //! | [`compile`] | NVRTC, its child process, and the cache of cubins |
 //! | [`environment`], `stacks` | the driver's variables that could hang a kernel; the memory of its stacks |
 //! | [`start`], [`prebuilt`] | the kernel that a device process starts with; those built ahead of time |
+//! | [`trial`] | a launch of that kernel on memory of its own, for the start check |
 //! | [`memory_map`] | all memory of a device, allocated before the launch |
 //! | [`port`] | the host's ends of the rings |
 //! | [`kernel`] | load, launch |
@@ -56,6 +57,7 @@ pub mod profile;
 pub mod safe_mode;
 pub mod sharing;
 pub mod start;
+pub mod trial;
 pub mod types;
 
 mod code;

@@ -12,7 +12,7 @@ use crate::compile::{compile, unsealed, write_sealed};
 use crate::doctor::{Finding, Report, State};
 use crate::error::CudaError;
 use crate::look::fitness_of;
-use crate::start::lane_types;
+use crate::start::start_types;
 
 /// The variable that names the folder.
 pub const FOLDER_VARIABLE: &str = "RINGFLEET_KERNELS";
@@ -59,7 +59,7 @@ pub fn build(folder: &Path, (major, minor): (u32, u32), types: &[DeviceType]) ->
     if matches!(read(&file, arch, types), Some(Ok(_))) {
         return Ok(false);
     }
-    let unit = Unit::portable(arch, &lane_types(types)).map_err(CudaError::from)?;
+    let unit = Unit::portable(arch, &start_types(types)?).map_err(CudaError::from)?;
     write(&file, &compile(&unit)?, &unit).map_err(|cause| BuildError::Write { file, cause })?;
     Ok(true)
 }
@@ -77,7 +77,8 @@ fn read(file: &Path, arch: Arch, types: &[DeviceType]) -> Option<Result<Vec<u8>,
     };
     let Some(mut cubin) = unsealed(bytes) else { return Some(Err("it is damaged".into())) };
     let key = cubin.split_off(cubin.len().saturating_sub(size_of::<u64>()));
-    let is_ours = Unit::portable(arch, &lane_types(types)).is_ok_and(|unit| key == unit.cache_key().to_le_bytes());
+    let unit = start_types(types).and_then(|types| Ok(Unit::portable(arch, &types)?));
+    let is_ours = unit.is_ok_and(|unit| key == unit.cache_key().to_le_bytes());
     Some(if is_ours { Ok(cubin) } else { Err("it was built by another program, or another version of it".into()) })
 }
 
@@ -161,7 +162,7 @@ mod tests {
             std::fs::create_dir_all(&folder).expect("a folder");
             for &(major, minor) in archs {
                 let arch = Arch { major, minor };
-                let unit = Unit::portable(arch, &shipped()).expect("possible");
+                let unit = Unit::portable(arch, &start_types(&shipped()).expect("device code")).expect("possible");
                 write(&file_of(&folder, (major, minor)), format!("\x7fELF{major}{minor}").as_bytes(), &unit)
                     .expect("written");
             }

@@ -16,6 +16,14 @@ pub(crate) fn steal_reach() -> Result<Reach, CudaError> {
     reach_of(&value_of(STEALING_VARIABLE))
 }
 
+/// Whether the environment lets any worker steal from another.
+///
+/// # Errors
+/// [`CudaError::Setting`].
+pub fn steals() -> Result<bool, CudaError> {
+    Ok(steal_reach()? == Reach::Grid || (steal_reach()? == Reach::Cluster && wants_clusters()?))
+}
+
 fn reach_of(value: &str) -> Result<Reach, CudaError> {
     match value {
         "block" => Ok(Reach::Block),

@@ -2,6 +2,7 @@
 //! (the module `code`). Wide types are compiled when they are first used, so a program that has some starts as fast as one that has none.
 //!
 //! It is the first of these that loads: a [`prebuilt`] one, a fast-compile build of those types, and a kernel without types.
+//! Each also has the type that the [start check](crate::trial) runs, behind the others. No set of a node can have it.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -17,6 +18,8 @@ use crate::error::CudaError;
 use crate::kernel::{Loaded, unit_of};
 use crate::prebuilt::{self, Target};
 use crate::sharing;
+use crate::trial::{StartCheck, Trial};
+use crate::types::device_type;
 
 const MODE_VARIABLE: &str = "RINGFLEET_GPU_START";
 /// Half of the time that an agent gives a GPU to start. A build that takes longer goes on in the background, into the cache.
@@ -54,7 +57,7 @@ pub enum Source {
     Cached,
     /// It was compiled at this start.
     Built,
-    /// It has no actor types, so the first set of each waits for the compiler.
+    /// It has none of the program's types, so the first set of each waits for the compiler.
     Empty,
 }
 
@@ -78,6 +81,8 @@ pub struct StartKernel {
     pub source: Source,
     /// The time to find or build it, and to load it.
     pub took_ms: u64,
+    /// How it did in the start check.
+    pub check: StartCheck,
 }
 
 /// A first kernel, loaded.
@@ -86,11 +91,27 @@ pub(crate) struct Start {
     /// Its cubin, if it has the lane types.
     pub(crate) of_lane_types: Option<Arc<[u8]>>,
     pub(crate) kernel: StartKernel,
+    cubin: Arc<[u8]>,
+    types: Vec<DeviceType>,
 }
 
-/// The types of a start kernel.
-pub(crate) fn lane_types(types: &[DeviceType]) -> Vec<DeviceType> {
-    types.iter().filter(|ty| !ty.is_wide()).cloned().collect()
+impl Start {
+    /// Lets `check` try the kernel, and keeps its result.
+    pub(crate) fn checked(
+        mut self,
+        gpu: &Arc<Gpu>,
+        geometry: Geometry,
+        check: &mut dyn FnMut(Trial<'_>) -> StartCheck,
+    ) -> Self {
+        self.kernel.check = check(Trial { gpu, geometry, cubin: &self.cubin, types: &self.types });
+        self
+    }
+}
+
+/// The types of a start kernel: the lane types among these, and then that of the start check.
+pub(crate) fn start_types(types: &[DeviceType]) -> Result<Vec<DeviceType>, CudaError> {
+    let probe = device_type(ringfleet_probes::START_TYPE)?;
+    Ok(types.iter().filter(|ty| !ty.is_wide()).cloned().chain([probe]).collect())
 }
 
 /// Loads the first kernel. `warn` is told of each better one that could not be used.
@@ -103,15 +124,19 @@ pub(crate) fn load(
     warn: &mut dyn FnMut(String),
 ) -> Result<Start, CudaError> {
     let (mode, began_ns) = (Mode::of_environment()?, clock.monotonic_ns());
-    let types = &lane_types(types);
+    let all = start_types(types)?;
+    let (lanes, probe) = all.split_at(all.len() - 1);
     // Else a wrong setting would go unnoticed while a prebuilt kernel runs, which has no clusters.
     sharing::has_clusters(gpu.capability)?;
     let start = |cubin: Vec<u8>, source| {
         let loaded = Loaded::new(gpu, geometry, &cubin)?;
-        let kernel = StartKernel { source, took_ms: clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000 };
-        Ok::<_, CudaError>(Start { loaded, of_lane_types: (source != Source::Empty).then(|| cubin.into()), kernel })
+        let took_ms = clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000;
+        let (kernel, cubin) = (StartKernel { source, took_ms, check: StartCheck::default() }, Arc::<[u8]>::from(cubin));
+        let (of_lane_types, types) =
+            if source == Source::Empty { (None, probe) } else { (Some(cubin.clone()), &all[..]) };
+        Ok::<_, CudaError>(Start { loaded, of_lane_types, kernel, cubin, types: types.to_vec() })
     };
-    if mode != Mode::Empty && !types.is_empty() {
+    if mode != Mode::Empty && !lanes.is_empty() {
         let target =
             Target { capability: gpu.capability, shared_bytes: gpu.fitness.shared_bytes(), geometry: *geometry };
         for (file, cubin) in prebuilt::candidates(&prebuilt::folder(), target, types) {
@@ -122,8 +147,8 @@ pub(crate) fn load(
         }
         let (major, minor) = gpu.capability;
         let unit = match mode {
-            Mode::Portable => Unit::portable(Arch { major, minor }, types).map_err(CudaError::from),
-            _ => unit_of(gpu, geometry, Variant::default(), types).map(Unit::in_a_hurry),
+            Mode::Portable => Unit::portable(Arch { major, minor }, &all).map_err(CudaError::from),
+            _ => unit_of(gpu, geometry, Variant::default(), &all).map(Unit::in_a_hurry),
         };
         match unit.and_then(|unit| build(unit, cache)).and_then(|(cubin, source)| start(cubin, source)) {
             Ok(start) => return Ok(start),
@@ -132,7 +157,7 @@ pub(crate) fn load(
             Err(error) => warn(format!("starting without actor types, which are compiled when needed: {error}")),
         }
     }
-    start(compile_cached(&unit_of(gpu, geometry, Variant::default(), &[])?.in_a_hurry(), cache)?, Source::Empty)
+    start(compile_cached(&unit_of(gpu, geometry, Variant::default(), probe)?.in_a_hurry(), cache)?, Source::Empty)
 }
 
 fn build(unit: Unit, cache: &Path) -> Result<(Vec<u8>, Source), CudaError> {

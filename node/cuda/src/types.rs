@@ -8,7 +8,10 @@ use super::error::CudaError;
 const HOT_PATH_VARIABLE: &str = "RINGFLEET_GPU_HOT_PATH";
 
 /// Whether the environment leaves the warp path on. A device asks when it starts, so that a wrong value is not taken for a type without code.
-pub(crate) fn wants_hot_path() -> Result<bool, CudaError> {
+///
+/// # Errors
+/// [`CudaError::Setting`].
+pub fn wants_hot_path() -> Result<bool, CudaError> {
     match super::safe_mode::switch(HOT_PATH_VARIABLE) {
         None => Ok(true),
         Some(value) if value == "on" || value == "off" => Ok(value == "on"),

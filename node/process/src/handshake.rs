@@ -470,7 +470,11 @@ pub(crate) mod tests {
             Packet::Answer(PeerAnswer::Closed { given: -7 }),
             Packet::Id("00ff".into()),
             Packet::Table(TableFile { ticket: 7, name: "a.b".into(), layout_hash: 1 << 60, version: 2 }),
-            Packet::Kernel(StartKernel { source: ringfleet_cuda::start::Source::Prebuilt, took_ms: 70 }),
+            Packet::Kernel(StartKernel {
+                source: ringfleet_cuda::start::Source::Prebuilt,
+                took_ms: 70,
+                check: Default::default(),
+            }),
             Packet::Ready,
             Packet::Fault(Failure::other("an illegal address")),
         ];

@@ -21,6 +21,7 @@
 //! | [`mod@serve`] | the main of the device process |
 //! | `engine`, `carrier` | threads behind the pages that kernels know |
 //! | [`served`] | a GPU kernel as the engine of a device process |
+//! | `start_check`, [`self_test`] | a GPU compared with CPU workers: at every start, and on demand |
 //! | `routing` | the agent's copy of who owns which shard |
 //! | [`failure`] | why a device was lost |
 //! | `watchdog` | when a device has stalled, and when it is given up |
@@ -34,6 +35,7 @@ pub mod device;
 pub mod failure;
 pub mod group;
 pub mod handshake;
+pub mod self_test;
 pub mod serve;
 pub mod served;
 pub mod supervision;
@@ -46,6 +48,7 @@ mod routing;
 #[cfg(test)]
 #[path = "../../cuda/src/stand_in/mod.rs"]
 mod stand_in;
+mod start_check;
 mod watchdog;
 
 use std::time::Duration;

@@ -24,12 +24,14 @@ use super::images::{ImageReceiver, ImageSender};
 use super::rings::{Receiver, Sender};
 use super::shared::SharedMap;
 use crate::served::{GpuEngine, device_code, facts};
+use crate::start_check;
 use ringfleet_cpu::CpuDevice;
 use ringfleet_cuda::compile::is_compiling;
 use ringfleet_cuda::driver::Gpu;
 use ringfleet_cuda::engine::Host;
 use ringfleet_cuda::memory_map::{Capacity, fabric_parts};
 use ringfleet_cuda::nvshmem::UniqueId;
+use ringfleet_cuda::trial::Trial;
 use ringfleet_cuda::{CudaError, Resident, nvshmem, peers};
 use ringfleet_device::config::CpuDeviceConfig;
 use ringfleet_device::shm::progress::{self, Stamp};
@@ -208,7 +210,7 @@ fn serve_device(
             };
             let host_ingress_slots = setup.shape.host_ingress_slots;
             let capacity = Capacity { arena_bytes, shards, host_ingress_slots };
-            let timer = clock.clone();
+            let (timer, checks) = (clock.clone(), clock.clone());
             let mut connect = |resident: &mut Resident| match fabric {
                 GroupFabric::Vmm => join(resident, socket, device, returns, &*timer),
                 GroupFabric::Nvshmem => join_heap(resident, socket, device, &*timer),
@@ -217,7 +219,14 @@ fn serve_device(
                 nvshmem_environment(fabric_parts(&geometry).bytes);
             }
             let mut warn = |warning| log(format_args!("warning: {warning}"));
-            let host = Host { map: &map, connect: &mut connect, warn: &mut warn };
+            let mode = start_check::Mode::of_environment().map_err(wrong)?;
+            let mut check = move |trial: Trial<'_>| {
+                start_check::run(mode, trial, &checks, warn).unwrap_or_else(|failure| {
+                    give_up(socket, &ServeError::Start(failure));
+                    exit_at_once(1)
+                })
+            };
+            let host = Host { map: &map, connect: &mut connect, warn: &mut warn, check: &mut check };
             let engine = GpuEngine::start(gpu, geometry, types, &capacity, cache, clock, host).map_err(wrong)?;
             if let Some(kernel) = engine.start_kernel() {
                 send(socket.as_fd(), &Packet::Kernel(kernel), None).map_err(ServeError::Agent)?;
