@@ -184,3 +184,46 @@ fn full_emulator_a_failed_first_launch() {
     let off = [("RINGFLEET_GPU_START", "empty"), ("RINGFLEET_GPU_HOT_PATH", "off"), ("RINGFLEET_GPU_TIMING", "off")];
     emulate(1, &off, "a_first_launch_that_fails_gets_another_kernel_until_the_node_restarts");
 }
+
+#[test]
+#[ignore = "needs two emulated GPUs"]
+fn an_nvshmem_group_restarts_with_only_the_failed_gpu_in_safe_mode() {
+    run(async |env| {
+        let cluster = start(&env, "gpu:0,1", &["--fabric=nvshmem".to_owned()]).await?;
+        await_modes(&cluster, 2, &[]).await?;
+        let before = cluster.node("n1").await?;
+        ensure!(before.devices.len() == 1, "{before:?}");
+        inject("kernel-fault if=optional gpu=1")?;
+        await_modes(&cluster, 2, &["kernel_fault"]).await?;
+        ensure!(labels(&cluster, "ringfleet_device_safe_mode", "device").await? == ["gpu-1"]);
+        ensure!(cluster.node("n1").await?.incarnation == before.incarnation, "the node has rejoined");
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_kernel_fault_over_nvshmem() {
+    emulate(2, &[], "an_nvshmem_group_restarts_with_only_the_failed_gpu_in_safe_mode");
+}
+
+#[test]
+#[ignore = "needs an emulated GPU"]
+fn safe_mode_on_request_overrides_the_switches_and_is_no_warning() {
+    run(async |env| {
+        inject("launch-fails if=optional")?;
+        let cluster = start(&env, "gpu:0", &[]).await?;
+        let text = ctl(&cluster, "get devices")?;
+        ensure!(text.contains("on request: RINGFLEET_GPU_SAFE_MODE is on"), "{text}");
+        let status = ctl(&cluster, "status")?;
+        ensure!(!status.contains("safe mode") && cluster.metric("ringfleet_device_lost_total").await? == 0, "{status}");
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_safe_mode_on_request() {
+    let on = ["RINGFLEET_GPU_SAFE_MODE", "RINGFLEET_GPU_CLUSTERS", "RINGFLEET_GPU_TIMING"].map(|name| (name, "on"));
+    emulate(1, &on, "safe_mode_on_request_overrides_the_switches_and_is_no_warning");
+}
