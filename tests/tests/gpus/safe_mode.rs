@@ -227,3 +227,21 @@ fn full_emulator_safe_mode_on_request() {
     let on = ["RINGFLEET_GPU_SAFE_MODE", "RINGFLEET_GPU_CLUSTERS", "RINGFLEET_GPU_TIMING"].map(|name| (name, "on"));
     emulate(1, &on, "safe_mode_on_request_overrides_the_switches_and_is_no_warning");
 }
+
+#[test]
+#[ignore = "needs an emulated GPU"]
+fn a_gpu_that_fails_its_start_check_passes_it_in_safe_mode() {
+    run(async |env| {
+        inject("wrong-result if=optional")?;
+        let cluster = start(&env, "gpu:0", &[]).await?;
+        ensure!(cluster.metric("ringfleet_device_lost_total").await? == 1, "one start was to fail");
+        await_modes(&cluster, 1, &["failed_check"]).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_failed_start_check() {
+    emulate(1, &[("RINGFLEET_GPU_START_CHECK", "on")], "a_gpu_that_fails_its_start_check_passes_it_in_safe_mode");
+}
