@@ -243,6 +243,12 @@ NODE = Board(
             by("formats, nvlink_generation", "@gpu_info"),
         ),
         Panel(
+            "Start checks of GPUs",
+            "s",
+            "At each GPU's last start. A GPU serves after a failed check only if the check is set to report.",
+            {"{{instance}} {{verdict}}": "max by (instance, verdict) (@gpu_start_check_seconds)"},
+        ),
+        Panel(
             "Time to a GPU's first kernel",
             "s",
             "At its last start. Any source but prebuilt or cached has waited for the compiler.",

@@ -172,7 +172,11 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
     }
     let help = "Time that a GPU took to find or build its first kernel, and to load it";
     let start_kernel = page.float_gauge("ringfleet_gpu_start_kernel_seconds", help, &["uuid", "source"])?;
+    let help = "Time that a GPU's start check took, by its verdict";
+    let start_check = page.float_gauge("ringfleet_gpu_start_check_seconds", help, &["uuid", "verdict"])?;
     for (uuid, kernel) in &snapshot.device_health.start_kernels {
+        let check = kernel.check;
+        start_check.with_label_values(&[uuid.as_str(), check.verdict.as_str()]).set(check.took_ms as f64 / 1e3);
         start_kernel.with_label_values(&[uuid.as_str(), kernel.source.as_str()]).set(kernel.took_ms as f64 / 1e3);
     }
     let changes = page.counter("ringfleet_device_code_changes_total", "Kernel hot swaps", &["device"])?;
@@ -457,12 +461,16 @@ mod tests {
     #[test]
     fn a_gpu_says_where_its_first_kernel_came_from() {
         use ringfleet_gpu::cuda::start::{Source, StartKernel};
+        use ringfleet_gpu::cuda::trial::{CheckVerdict, StartCheck};
 
         let mut snapshot = Snapshot::default();
-        let kernel = StartKernel { source: Source::Prebuilt, took_ms: 250 };
+        let check = StartCheck { verdict: CheckVerdict::Slow, messages: 1, took_ms: 500 };
+        let kernel = StartKernel { source: Source::Prebuilt, took_ms: 250, check };
         snapshot.device_health.start_kernels.insert("GPU-a".into(), kernel);
         let page = render(&snapshot).expect("a page");
         let line = "ringfleet_gpu_start_kernel_seconds{source=\"prebuilt\",uuid=\"GPU-a\"} 0.25";
+        assert!(page.lines().any(|shown| shown == line), "{page}");
+        let line = "ringfleet_gpu_start_check_seconds{uuid=\"GPU-a\",verdict=\"slow\"} 0.5";
         assert!(page.lines().any(|shown| shown == line), "{page}");
     }
 
