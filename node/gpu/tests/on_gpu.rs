@@ -23,4 +23,5 @@ mod failures;
 #[path = "common/fault.rs"]
 mod fault;
 mod hostile;
+mod self_test;
 mod transfer;

@@ -70,6 +70,15 @@ const RULES: &[Rule] = &[
         forbidden: &[RUNTIME, WIRE, &["ringfleet-cpu", "ringfleet-process"]],
         because: "it only drives a kernel",
     },
+    Rule {
+        of: "ringfleet-selftest",
+        forbidden: &[
+            RUNTIME,
+            WIRE,
+            &["ringfleet-cuda", "ringfleet-process", "ringfleet-actors", "ringfleet-app-actors"],
+        ],
+        because: "it is in every binary, and drives any device through the trait",
+    },
     Rule { of: "ringfleet-process", forbidden: &[RUNTIME, WIRE], because: "it only supervises devices" },
     Rule {
         of: "ringfleet-link",
