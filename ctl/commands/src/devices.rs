@@ -170,6 +170,17 @@ impl DeviceList {
         self.0.iter().flat_map(of).collect()
     }
 
+    /// The same devices with CPU workers in processes of their own, and with these GPUs for `auto`.
+    pub(crate) fn in_processes(&self, usable: &[u32]) -> Self {
+        let in_process = |part: &Part| match part {
+            Part::Auto if usable.is_empty() => Part::ProcessCpu(None),
+            Part::Auto => Part::Gpu(usable.to_vec()),
+            Part::Cpu(workers) => Part::ProcessCpu(*workers),
+            other => other.clone(),
+        };
+        Self(self.0.iter().map(in_process).collect())
+    }
+
     /// The first device, and which GPU it is, or the first of, if it is one. What `auto` finds is a GPU, else threads in a process of their own: a bench is
     /// about what agents start.
     #[must_use]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand, ValueEnum};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::SystemClock;
-use ringfleet_gpu::process::{Role, serve};
+use ringfleet_gpu::process::{Role, self_test, serve};
 use ringfleet_node::devices;
 use serde::Serialize;
 
@@ -102,7 +102,7 @@ fn serve_device(app: &App, args: &RunArgs) -> CtlResult {
     let socket = std::io::stdin().as_fd().try_clone_to_owned().map_err(|error| CtlError::failed(attempt, error))?;
     // The order of the registry, as in the agent: types are told by their index.
     let types = TypeRegistry::new(app.types.iter().copied()).map_err(|error| CtlError::usage(attempt, error))?;
-    let types: Vec<_> = types.iter().collect();
+    let types = self_test::probe_types().unwrap_or_else(|| types.iter().collect());
     serve(&role, &types, Arc::new(SystemClock), socket).map_err(|error| CtlError::failed(attempt, error))
 }
 

@@ -38,6 +38,7 @@ pub mod producer;
 pub mod profile;
 mod rollout;
 pub mod scale;
+pub mod self_test;
 pub mod status;
 pub mod store;
 pub mod subscribe;
