@@ -22,23 +22,21 @@ pub struct DoctorArgs {
     /// How the GPUs of a group share memory, as in `node --fabric`.
     #[arg(long, value_enum, default_value_t)]
     pub fabric: Fabric,
+    /// The self-test, which runs only if nothing is missing.
+    #[command(flatten)]
+    pub test: SelfTestArgs,
 }
 
 /// Carries the verb out.
 pub fn run(app: &App, args: &DoctorArgs) -> CtlResult {
-    run_with(app, args, &SelfTestArgs::default())
-}
-
-/// The same with the flags of the self-test, which runs only if nothing is missing.
-pub fn run_with(app: &App, args: &DoctorArgs, test: &SelfTestArgs) -> CtlResult {
     let asked = Asked { gpus: args.devices.gpus(), nvshmem: args.fabric == Fabric::Nvshmem };
     let failed = |error| CtlError::failed("checking this machine", error);
     let mut report = diagnose(&asked).map_err(failed)?;
     let types = || runnable(TypeRegistry::new(app.types.iter().copied()).unwrap_or_default().iter());
     prebuilt::judge(&mut report, &prebuilt::folder(), types).map_err(failed)?;
     report.findings.extend(crate::udp_buffers::check());
-    if test.self_test && report.is_well() {
-        return self_test::run(app, test, (&args.devices, args.fabric), &report, &table(&report));
+    if args.test.self_test && report.is_well() {
+        return self_test::run(app, &args.test, (&args.devices, args.fabric), &report, &table(&report));
     }
     out::print(app.global.output, &report, table)?;
     if report.is_well() {
