@@ -14,13 +14,14 @@ here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 
 # Name, usual seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
 table='
-doctor            2   30  ringfleet       -
-bench-score      75  240  ringfleet       -
 demo             45  180  ringfleet       -
+self-test       120  480  ringfleet       -
+bench            20  120  ringfleet       -
+bench-score      75  240  ringfleet       -
+doctor            2   30  ringfleet       -
 demo-graph       25  120  ringfleet       -
 demo-txmon       25  120  ringfleet       -
 demo-nexmark     25  120  ringfleet       -
-bench            20  120  ringfleet       -
 bench-untimed    20  120  ringfleet       -
 test-profile     20  120  on_gpu          -
 bench-start      60  240  ringfleet       -
@@ -54,6 +55,7 @@ bench-99k        20  120  ringfleet       -
 bench-163k       20  120  ringfleet       -
 bench-sizes      60  300  ringfleet       -
 kernel-alone    120  600  cuda_bench      -
+group-self-test  60  300  ringfleet       gpus
 group-tests     120  500  on_gpu          gpus
 group-node      120  500  gpus            gpus
 group-demo       45  180  ringfleet       gpus
@@ -71,6 +73,7 @@ command_of() {
     local node=(env "RINGFLEET_UNDER_TEST=$here/ringfleet-under-test" "$here/gpus" --ignored --nocapture --test-threads 1)
     case "$1" in
     doctor) command=("$ringfleet" doctor --devices gpu:0) ;;
+    self-test) command=("$ringfleet" doctor --self-test --devices gpu:0 -o json) ;;
     demo) command=("$ringfleet" demo) ;;
     demo-*) command=("$ringfleet" demo --app "${1#demo-}") ;;
     # Every shard on the GPU.
@@ -107,6 +110,7 @@ command_of() {
     bench-99k | bench-163k) command=(env "RINGFLEET_GPU_SHARED_KIB=${1//[^0-9]/}" "${device[@]}" --actors 1048576) ;;
     bench-sizes) command=("${device[@]}" --actors "1024,16384,131072,1048576,4194304,16777216,67108864") ;;
     kernel-alone) command=(sh "$here/cuda_bench.sh" "$here/cuda_bench") ;;
+    group-self-test) command=("$ringfleet" doctor --self-test --devices "$all" --only "start,group" -o json) ;;
     group-tests) command=(env RINGFLEET_REQUIRE_GPUS=2 "${on_gpu[@]}" cuda_group:: a_peer_copy --skip nvshmem) ;;
     group-node) command=(env RINGFLEET_REQUIRE_GPUS=2 "${node[@]}" a_killed_gpu within_a_group) ;;
     group-demo) command=("$ringfleet" demo --nodes 1 --devices "$all") ;;

@@ -27,6 +27,7 @@ mod redeploy;
 mod reductions;
 mod released;
 mod roles;
+mod self_test;
 mod support;
 mod table_files;
 mod tables;
