@@ -46,6 +46,8 @@ void wait_at(unsigned barrier, unsigned threads);
 uint64_t collective(Collective kind, unsigned mask, uint64_t value, unsigned source = 0);
 // Some lanes that are at the same `site` in the source, this one among them.
 unsigned active_mask(unsigned site);
+// A clock that stands still while other warps run.
+uint64_t warp_ticks();
 
 void sleep_us(long us);
 // Stands still while the block is to hang, and ends it if the kernel is to fault.

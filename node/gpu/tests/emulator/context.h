@@ -1,9 +1,11 @@
 // The contexts of a process, as part of library.cpp: the kernels that run, the calls that wait for them, and the memory in use.
 #pragma once
+#include "faults.h"
 
 namespace {
 
-constexpr size_t MEMORY_BYTES = 4ull << 30;
+// A GPU with the multiprocessors of a real one needs its memory too, for the rings.
+size_t memory_bytes() { return (size_t)(multiprocessors() <= 32 ? 4 : multiprocessors()) << 30; }
 constexpr size_t THREADS_PER_MULTIPROCESSOR = 2048;
 // The stack size of a new context, which is part of the context's own memory.
 constexpr size_t FIRST_STACK_BYTES = 1024;
@@ -112,7 +114,7 @@ size_t stack_cost(size_t stack_bytes) {
 }
 
 size_t free_bytes() {
-    size_t bytes = MEMORY_BYTES;
+    size_t bytes = memory_bytes();
     for (const faults::Rule &rule : faults::rules("free-memory", current_facts(), current_device))
         if (rule.fires()) bytes = std::min(bytes, (size_t)rule.number("mib", 0) << 20);
     Held held(process.lock);

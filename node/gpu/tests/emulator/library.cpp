@@ -136,8 +136,6 @@ Text folder() {
 
 } // namespace
 
-#include "faults.h"
-// It needs the rules.
 #include "context.h"
 
 namespace {
@@ -150,6 +148,9 @@ constexpr Patch PATCHES[] = {
     {"router.cuh", "asm volatile(\"bar.sync %0,%1;\" ::\"r\"(barrier), \"r\"(threads) : \"memory\")", "emulator::wait_at(barrier, threads)"},
     // The key table with the atomics of the GPU, not those of the host tests.
     {"keys.cuh", "#if defined(__CUDACC__)\nRF_FN KeyGroup load_group", "#if 1\nRF_FN KeyGroup load_group"},
+    // Warps of a GPU run side by side, so the time of one warp's handlers must not include those of another.
+    {"timing.cuh", "ns_since(times.turn_began_ns[warp])", "(u32)(emulator::warp_ticks() - times.turn_began_ns[warp])"},
+    {"timing.cuh", "times.turn_began_ns[warp] = timer_ns()", "times.turn_began_ns[warp] = emulator::warp_ticks()"},
     {"run.cuh", "if (fault == FAULT_NONE) fault = ctx.fault;", "emulator::delay_handler(m.kind); if (fault == FAULT_NONE) fault = ctx.fault;"},
     {"ctx.cuh", "both.body = body;", "both.body = body; both.words[0] ^= bytes != 0 && emulator::corrupts(kind, flags & RINGFLEET_FLAG_REPLY);"},
 };
@@ -430,7 +431,7 @@ int cuDeviceGetUuid_v2(char *to, int device) {
     return OK;
 }
 int cuDeviceTotalMem_v2(size_t *bytes, int) {
-    *bytes = MEMORY_BYTES;
+    *bytes = memory_bytes();
     return OK;
 }
 int cuDeviceCanAccessPeer(int *can, int, int) {
@@ -465,7 +466,7 @@ int cuCtxSetLimit(int limit, size_t bytes) {
 int cuMemGetInfo_v2(size_t *free, size_t *total) {
     ENTER();
     *free = free_bytes();
-    *total = MEMORY_BYTES;
+    *total = memory_bytes();
     return OK;
 }
 int cuMemAlloc_v2(Address *to, size_t bytes) {
@@ -663,7 +664,10 @@ int cuModuleLoadData(Module **to, const void *image) {
     if (file < 0 || ::write(file, image, bytes) != (ssize_t)bytes) return NO_MEMORY;
     void *library = dlopen(("/proc/self/fd/" + std::to_string(file)).c_str(), RTLD_NOW | RTLD_LOCAL);
     if (library == nullptr) {
-        std::fprintf(stderr, "emulated GPU: %s\n", dlerror());
+        const Text why = dlerror();
+        // The emulator lacks a function. Ringfleet would fall back to another kernel, and the test would pass without this one.
+        if (why.find("undefined symbol") != Text::npos) fail(why);
+        std::fprintf(stderr, "emulated GPU: %s\n", why.c_str());
         return BAD_IMAGE;
     }
     Module *module = *to = new Module{library, current_device, {}, KERNEL_STACK_BYTES};

@@ -44,8 +44,9 @@ struct Fiber {
     uint64_t value, result;
 };
 
-// Sets of lanes.
 struct Warp {
+    uint64_t ticks; // of its past turns
+    // Sets of lanes.
     unsigned ready;      // they wait for no other thread
     unsigned paused;     // ready, but not before the next turn
     unsigned converging; // ready, but in `active_mask`: other lanes run first, so that they can join
@@ -62,6 +63,7 @@ struct Scheduler : Block {
     bool wants_sleep;
     // The turn: its warp, the steps that are left, and a mask of random bits that are all 0 when another lane is due.
     unsigned warp, steps, switch_mask;
+    uint64_t began_ticks;
     bool is_divergent; // lanes do not wait for each other in `active_mask`
     unsigned lagging = NOBODY, lag_turns;
     Warp warps[WARPS_MAX];
@@ -96,6 +98,7 @@ struct Scheduler : Block {
 
     void begin_turn() {
         if (ready_warps == 0) fail("all threads wait for each other");
+        warps[warp].ticks += __builtin_ia32_rdtsc() - began_ticks;
         if (wants_sleep && __builtin_popcount(ready_warps) <= 2) {
             wants_sleep = false;
             sleep_us(500);
@@ -109,6 +112,7 @@ struct Scheduler : Block {
         if (__builtin_popcount(others) < 2) lagging = NOBODY;
         warp = pick_warp(lagging == NOBODY ? ready_warps : others);
         warps[warp].paused = 0;
+        began_ticks = __builtin_ia32_rdtsc();
         steps = 1 + (bits >> 48) % (1u << 4 * (1 + (bits >> 8) % 4));
         switch_mask = (2u << 2 * ((bits >> 16) % 4)) - 1;
         is_divergent = (bits >> 24) % 4 == 0;
@@ -280,6 +284,11 @@ unsigned active_mask(unsigned site) {
         warp.converging &= ~mask;
     }
     return (unsigned)me.result;
+}
+
+uint64_t warp_ticks() {
+    const Scheduler &s = scheduler();
+    return s.warps[s.warp].ticks + __builtin_ia32_rdtsc() - s.began_ticks;
 }
 
 void sleep_us(long us) {
