@@ -1,7 +1,7 @@
 //! Runs the conformance tests under fresh seeds. A seed is read when a kernel is launched, so each kernel is compiled only once.
 //!
 //! ```sh
-//! RINGFLEET_EMULATOR_MINUTES=60 cargo test -p ringfleet-gpu --test on_gpu -- --ignored --nocapture full_emulator_campaign
+//! RINGFLEET_CAMPAIGN_MINUTES=60 cargo test -p ringfleet-gpu --test on_gpu -- --ignored --nocapture full_emulator_campaign
 //! ```
 
 use std::hash::{BuildHasher, RandomState};
@@ -11,9 +11,9 @@ use ringfleet_env::{Clock, SystemClock};
 
 use crate::emulated::{self, CHECKED, Run, SEED};
 
-const MINUTES: &str = "RINGFLEET_EMULATOR_MINUTES";
+const MINUTES: &str = "RINGFLEET_CAMPAIGN_MINUTES";
 /// Only tests with this text in their path take part.
-const FILTER: &str = "RINGFLEET_EMULATOR_FILTER";
+const FILTER: &str = "RINGFLEET_CAMPAIGN_FILTER";
 const NS_PER_MINUTE: f64 = 60e9;
 
 /// Each conformance test in each setting in which the `emulator` part runs it.

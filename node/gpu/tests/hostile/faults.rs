@@ -44,8 +44,14 @@ struct Injector(Faults);
 impl Injector {
     fn new(rule: &str) -> Self {
         let injector = Self(Faults::new());
+        std::fs::create_dir_all(injector.cache()).expect("the folder can be made");
         injector.set(rule);
         injector
+    }
+
+    /// Its own, because a cached optimised kernel would need no compiler.
+    fn cache(&self) -> String {
+        format!("{}.cache", self.0.variable().1)
     }
 
     fn set(&self, rule: &str) {
@@ -58,13 +64,17 @@ impl Injector {
 
     fn start(&self, variables: &[(&str, &str)]) -> Result<ProcessDevice, String> {
         let mut launch = launch(module_path!(), "0", Duration::from_secs(600));
-        // A cached optimised kernel would need no compiler.
-        let own_cache = emulated::library().join("no-optimised-kernels");
         let fixed = [("CUDA_MODULE_LOADING", "EAGER"), self.0.variable()];
         launch.env.extend(fixed.iter().chain(variables).map(|(name, value)| (name.into(), OsString::from(value))));
-        launch.env.push(("TMPDIR".into(), own_cache.into()));
+        launch.env.push(("TMPDIR".into(), self.cache().into()));
         let wanted = Wanted::Gpu(GpuConfig { arena_bytes: Some(every_device::ARENA_BYTES), ..GpuConfig::DEFAULT });
         ProcessDevice::start(launch, &wanted, &types(), Arc::new(SystemClock)).map_err(|error| error.to_string())
+    }
+}
+
+impl Drop for Injector {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(self.cache());
     }
 }
 
@@ -89,7 +99,7 @@ fn push_asks(rig: &mut Driven<'_>, keys: u64) {
 
 #[test]
 #[ignore = "entry point of child processes"]
-fn a_launch_fails_once_and_a_kernel_faults_later() {
+fn emulated_launch_fails_once_and_kernel_faults_later() {
     let faults = Injector::new("launch-fails once");
     let error = faults.start(&[]).expect_err("the first start fails");
     assert!(error.contains("too many resources requested for launch"), "{error}");
@@ -105,7 +115,7 @@ fn a_launch_fails_once_and_a_kernel_faults_later() {
 
 #[test]
 #[ignore = "entry point of child processes"]
-fn results_are_wrong_once_or_while_an_optional_path_is_on() {
+fn emulated_results_are_wrong_once_or_while_an_optional_path_is_on() {
     let wrong = |rule, variables| {
         let faults = Injector::new(rule);
         wrong_answers(&mut drive(&mut faults.start(variables).expect("a device")))
@@ -117,7 +127,7 @@ fn results_are_wrong_once_or_while_an_optional_path_is_on() {
 
 #[test]
 #[ignore = "entry point of child processes"]
-fn a_hung_worker_stands_still_beside_the_others_until_it_is_released() {
+fn emulated_hung_worker_stands_still_beside_the_others_until_it_is_released() {
     let (faults, rule) = (Injector::new(""), "hang-worker block=1");
     let mut device = faults.start(&[]).expect("a device");
     let rig = &mut drive(&mut device);
@@ -136,7 +146,7 @@ fn a_hung_worker_stands_still_beside_the_others_until_it_is_released() {
 
 #[test]
 #[ignore = "entry point of child processes"]
-fn a_slow_handler_answers_in_the_end() {
+fn emulated_slow_handler_answers_in_the_end() {
     let rule = "slow-handler ms=3600000 once";
     let faults = Injector::new(rule);
     let mut device = faults.start(&[]).expect("a device");
@@ -154,10 +164,10 @@ fn a_slow_handler_answers_in_the_end() {
 #[ignore = "full tier: emulator"]
 fn full_emulator_injected_faults_reach_the_kernel() {
     let tests = [
-        "a_launch_fails_once_and_a_kernel_faults_later",
-        "results_are_wrong_once_or_while_an_optional_path_is_on",
-        "a_hung_worker_stands_still_beside_the_others_until_it_is_released",
-        "a_slow_handler_answers_in_the_end",
+        "emulated_launch_fails_once_and_kernel_faults_later",
+        "emulated_results_are_wrong_once_or_while_an_optional_path_is_on",
+        "emulated_hung_worker_stands_still_beside_the_others_until_it_is_released",
+        "emulated_slow_handler_answers_in_the_end",
     ];
     emulated::run_with(1, 4, &UNGUARDED, module_path!(), &tests);
 }
@@ -167,7 +177,7 @@ pub const LOST: &str = "messages were lost";
 
 #[test]
 #[ignore = "entry point of child processes"]
-fn every_ask_is_answered() {
+fn emulated_kernel_answers_every_ask() {
     let faults = Injector::new("");
     let mut device = faults.start(&[]).expect("a device");
     let rig = &mut drive(&mut device);
@@ -180,5 +190,5 @@ fn every_ask_is_answered() {
 
 /// Runs a short workload on the real kernel.
 pub fn run_workload(variables: &[(&str, &str)]) -> Result<(), String> {
-    Run::new(1, 4, &[&UNGUARDED, variables].concat(), module_path!(), &["every_ask_is_answered"]).try_run()
+    Run::new(1, 4, &[&UNGUARDED, variables].concat(), module_path!(), &["emulated_kernel_answers_every_ask"]).try_run()
 }
