@@ -125,5 +125,11 @@ fn full_emulator_a_gpu_knows_512_sets() {
 fn full_emulator_a_group_of_eight_h200_has_1048_workers() {
     // The start check would only reach its deadline with so many emulated workers.
     let variables = [("RINGFLEET_GPU_START_CHECK", "off")];
-    emulated::run_with(1, 132, &variables, module_path!(), &["every_multiprocessor_of_a_gpu_works_in_a_group_of_eight"]);
+    emulated::run_with(
+        1,
+        132,
+        &variables,
+        module_path!(),
+        &["every_multiprocessor_of_a_gpu_works_in_a_group_of_eight"],
+    );
 }
