@@ -39,9 +39,12 @@ for crate in json.load(sys.stdin)["packages"]:
 }
 
 unpack() {
-    local crate folder private patches=()
+    local crate folder private excluded=() patches=()
     mapfile -t private < <(members private | cut -d ' ' -f 2)
-    cargo package --workspace --no-verify --allow-dirty --locked
+    while read -r crate _; do
+        excluded+=(--exclude "${crate%-*}")
+    done < <(members private)
+    cargo package --workspace "${excluded[@]}" --no-verify --allow-dirty --locked
 
     # The archives take the place of their crates in a copy of the workspace, which keeps its profile and dependency features.
     # They lie side by side, so a file that is embedded from outside its crate is not found.

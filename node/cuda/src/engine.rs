@@ -150,8 +150,21 @@ impl CudaEngine {
         };
         engine.announce()?;
         engine.resident.launch()?;
-        engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0)?;
-        Ok(engine)
+        match engine.await_kernel("start", |engine| port::device_ns(&engine.resident.memory) != 0) {
+            Ok(()) => Ok(engine),
+            Err(CudaError::Late { .. }) if matches!(engine.stop_kernel(), Err(CudaError::Late { .. })) => {
+                // Freeing its memory would block for as long as it runs.
+                std::mem::forget(engine);
+                Err(CudaError::Hang(format!("the kernel neither started nor stopped within {ANSWER_MS_MAX} ms")))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tells the kernel to end, and fails if it still runs after the limit.
+    fn stop_kernel(&self) -> Result<(), CudaError> {
+        port::set_stop(&self.resident.memory, true);
+        self.await_kernel("stop", |engine| !matches!(engine.has_ended(), Ok(false)))
     }
 
     fn await_kernel(&self, what: &'static str, done: impl Fn(&Self) -> bool) -> Result<(), CudaError> {
@@ -400,7 +413,6 @@ fn place_of<'a>(resident: &'a Resident, clock: &dyn Clock) -> Place<'a> {
 impl Drop for CudaEngine {
     fn drop(&mut self) {
         // Freeing memory waits for the kernel, so it is told to end first.
-        port::set_stop(&self.resident.memory, true);
-        let _ = self.await_kernel("stop", |engine| !matches!(engine.has_ended(), Ok(false)));
+        let _ = self.stop_kernel();
     }
 }

@@ -139,6 +139,7 @@ fn emulated_a_failed_start_check_has_its_cause_unless_it_only_reports() {
         ("wrong-result", Cause::FailedCheck, "reply slot 0 of selftest.relay"),
         ("launch-fails", Cause::KernelFault, "cuLaunchKernel"),
         ("hang-worker block=1", Cause::Hang, "no progress"),
+        ("hang-worker block=router", Cause::Hang, "neither started nor stopped"),
     ] {
         faults.set(fault);
         let failure = start(&[faults.variable()]).expect_err(fault);

@@ -7,6 +7,7 @@
 //! C9: a process that a driver holds does not even end when it is killed. Nobody waits for it longer than `END_LIMIT`: it is left behind. What
 //! its device still does reaches nobody, and ends with the last lease; a member of a group is not replaced before it is gone.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io;
@@ -51,7 +52,7 @@ pub struct Launch {
     pub args: Vec<OsString>,
     /// Variables beside the agent's own.
     pub env: Vec<(OsString, OsString)>,
-    /// How long it may take until it is ready.
+    /// How long it may take until it is ready. A GPU gets this anew once its start kernel is loaded, and once its group has met.
     pub limit: Duration,
 }
 
@@ -250,8 +251,9 @@ fn shake_hands(
 ) -> Result<Shaken, LaunchError> {
     let listening = system("listening to the device process");
     let telling = system("telling the device process");
-    let until = clock.now() + launch.limit;
-    let next = || {
+    let deadline = Cell::new(clock.now() + launch.limit);
+    let any_packet = || {
+        let until = deadline.get();
         // Nobody waits for a process whose group will not be.
         while let Some(seat) = seat
             && !await_any([socket.as_fd()], LOOK.min(until - clock.now())).map_err(&listening)?[0]
@@ -267,11 +269,20 @@ fn shake_hands(
             None => Err(LaunchError::Ended(String::new())),
         }
     };
+    let next = || match any_packet()? {
+        (Packet::Loaded, None) => {
+            deadline.set(clock.now() + launch.limit);
+            any_packet()
+        }
+        packet => Ok(packet),
+    };
+    // The other members may still have both of their limits before them.
+    let others_until = deadline.get() + launch.limit;
     let (Packet::Hello(hello), _) = next()? else { return Err(LaunchError::Confused) };
     hello.check(kind, types)?;
     let setup = match seat {
         None => setup(std::slice::from_ref(&hello)),
-        Some(seat) => setup(&seat.meet(hello.clone(), until, clock)?),
+        Some(seat) => setup(&seat.meet(hello.clone(), deadline.get(), clock)?),
     };
     setup.shape.check().map_err(|(field, value)| LaunchError::Shape { field, value })?;
     let map = SharedMap::create(setup.shape).map_err(system("making the shared memory"))?;
@@ -281,19 +292,23 @@ fn shake_hands(
     if let Some(seat) = seat
         && let Plan::Gpu { fabric: GroupFabric::Nvshmem, .. } = plan
     {
-        let own = match seat.is_first().then(&next).transpose()? {
-            Some((Packet::Id(id), None)) => Some(id),
-            None => None,
-            Some(_) => return Err(LaunchError::Confused),
+        // No member enters NVSHMEM's blocking start before all are ready for it, so a timeout names the one that is stuck.
+        let own = match next()? {
+            (Packet::Id(id), None) if seat.is_first() => Some(id),
+            (Packet::AwaitsId, None) if !seat.is_first() => None,
+            _ => return Err(LaunchError::Confused),
         };
-        let id = seat.learn_id(own, until, clock)?;
+        let id = seat.learn_id(own, others_until, clock)?;
+        deadline.set(clock.now() + launch.limit);
         if !seat.is_first() {
             send(socket.as_fd(), &Packet::Id(id), None).map_err(&telling)?;
         }
     } else if seat.is_some() || matches!(plan, Plan::Gpu { returns: true, .. }) {
         let (Packet::Fabric { bytes }, Some(file)) = next()? else { return Err(LaunchError::Confused) };
         fabric = Some(Fabric { bytes, file: file.try_clone().map_err(system("keeping the memory of the device"))? });
-        let others = seat.map(|seat| seat.exchange(Fabric { bytes, file }, until, clock)).transpose()?;
+        let others = seat.map(|seat| seat.exchange(Fabric { bytes, file }, others_until, clock)).transpose()?;
+        // The wait for slower members was not this one's time.
+        deadline.set(clock.now() + launch.limit);
         for (device, fabric) in others.into_iter().flatten() {
             let packet = Packet::Peer { device, bytes: fabric.bytes };
             send(socket.as_fd(), &packet, Some(fabric.file.as_fd())).map_err(&telling)?;

@@ -231,6 +231,10 @@ pub(crate) enum Packet {
     Table(TableFile),
     /// NVSHMEM's unique id of the first device of the group, in hexadecimal digits.
     Id(String),
+    /// A device other than the first is ready to be told [`Packet::Id`].
+    AwaitsId,
+    /// The start kernel is loaded. The start check and what follows get the launch's limit anew, however long the build took.
+    Loaded,
     Kernel(StartKernel),
     Ready,
     Fault(Failure),
@@ -469,6 +473,8 @@ pub(crate) mod tests {
             Packet::Gone { device: 1 },
             Packet::Answer(PeerAnswer::Closed { given: -7 }),
             Packet::Id("00ff".into()),
+            Packet::AwaitsId,
+            Packet::Loaded,
             Packet::Table(TableFile { ticket: 7, name: "a.b".into(), layout_hash: 1 << 60, version: 2 }),
             Packet::Kernel(StartKernel {
                 source: ringfleet_cuda::start::Source::Prebuilt,

@@ -198,11 +198,16 @@ mod tests {
                 if device == 0 {
                     say(Packet::Id("5a".into()), None);
                 } else {
+                    say(Packet::Loaded, None);
+                    say(Packet::AwaitsId, None);
                     let (packet, file) = heard();
                     assert!(packet == Packet::Id("5a".into()) && file.is_none(), "{packet:?}");
                 }
                 say(Packet::Ready, None);
             }
+            "stuck" => {}
+            // NVSHMEM's start returns only when all members have entered it.
+            "waits" => say(Packet::Id("5a".into()), None),
             "ends" => std::process::exit(3),
             "fails" => say(Packet::Fault(crate::Failure::other("no memory")), None),
             _ => {
@@ -262,6 +267,13 @@ mod tests {
         assert!(error.member == 0 && error.to_string().contains("exit status: 3"), "{error}");
         let error = refused(["fails a 7 b", "works b 5 a"]);
         assert_eq!((error.member, error.source.to_string()), (0, "the device process failed: no memory".into()));
+    }
+
+    #[test]
+    fn with_nvshmem_the_member_that_is_stuck_is_named_and_not_the_one_that_waits_for_it() {
+        let parts = ["waits a 7 b", "stuck b 7 a"];
+        let error = try_fabric(parts, Duration::from_secs(5), GroupFabric::Nvshmem).expect_err("refused");
+        assert!(error.member == 1 && error.to_string().contains("no response for "), "{error}");
     }
 
     #[test]

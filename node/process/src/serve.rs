@@ -40,7 +40,7 @@ use ringfleet_device::tables::SharedTable;
 /// How long the agent may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How long the agent of a GPU may take: the other GPUs of a group open and compile in that time. It gives up itself before that.
-const GROUP_LIMIT: Duration = GPU_LIMIT;
+const GROUP_LIMIT: Duration = GPU_LIMIT.saturating_mul(2);
 /// Rounds without work before the loop sleeps.
 const SPIN_ROUNDS: u32 = 64;
 /// A loop that never sleeps looks whether its agent is there once in so many rounds.
@@ -221,6 +221,8 @@ fn serve_device(
             let mut warn = |warning| log(format_args!("warning: {warning}"));
             let mode = start_check::Mode::of_environment().map_err(wrong)?;
             let mut check = move |trial: Trial<'_>| {
+                // If the agent has gone, the next packet finds that out.
+                let _ = send(socket.as_fd(), &Packet::Loaded, None);
                 start_check::run(mode, trial, &checks, warn).unwrap_or_else(|failure| {
                     give_up(socket, &ServeError::Start(failure));
                     exit_at_once(1)
@@ -288,6 +290,7 @@ fn join_heap(resident: &mut Resident, socket: &OwnedFd, device: u32, clock: &dyn
             send(socket.as_fd(), &Packet::Id(id.to_hex()), None).map_err(wrong)?;
             return Ok(id);
         }
+        send(socket.as_fd(), &Packet::AwaitsId, None).map_err(wrong)?;
         match await_packet(socket, GROUP_LIMIT, clock).map_err(wrong)? {
             Some((Packet::Id(id), None)) => {
                 UniqueId::from_hex(&id).ok_or_else(|| CudaError::Fabric("invalid NVSHMEM unique id".into()))

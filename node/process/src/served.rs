@@ -135,6 +135,10 @@ impl GpuEngine {
             Ok(Some(error)) => self.note_change(Ok(Some(Changed::Swapped(Err(error))))),
             Err(error) => self.note(Err(error)),
         }
+        if self.is_pausing() {
+            // Most pauses begin and end within one round, so the stamp at its end comes too late.
+            shm::progress::begin_long_control_step(&*self.map);
+        }
         let changed = self.engine.poll_pause();
         self.note_change(changed);
         if !self.is_pausing() {

@@ -11,7 +11,7 @@ use ringfleet_selftest::{Limits, PLAIN, Subject, Verdict};
 use crate::failure::{Cause, Failure};
 
 pub(crate) const VARIABLE: &str = "RINGFLEET_GPU_START_CHECK";
-/// The three waits, with the one for the stop, fit into the half of [`GPU_LIMIT`](crate::device::GPU_LIMIT) that a build leaves.
+/// The three waits, with the one for the stop, fit into half of [`GPU_LIMIT`](crate::device::GPU_LIMIT), which begins anew for the check.
 const LIMITS: Limits =
     Limits { stall: Duration::from_secs(15), deadline: Duration::from_secs(10), lap: Duration::from_millis(25) };
 /// How long a kernel that is given up anyway may take to stop.
@@ -100,7 +100,9 @@ fn examine(mode: Mode, trial: Trial<'_>, clock: &Arc<dyn Clock>) -> (Finding, u6
 /// If the launch that serves has the same trouble, it reports that itself.
 fn of_launch(error: CudaError) -> Finding {
     let verdict = if matches!(error, CudaError::Late { .. }) { CheckVerdict::Slow } else { CheckVerdict::Skipped };
+    let still_runs = matches!(error, CudaError::Hang(_));
     match Failure::from(error) {
+        failure if still_runs => Finding::Stuck(failure),
         failure if failure.cause == Some(Cause::KernelFault) => Finding::Failed(failure),
         failure => Finding::Inconclusive(verdict, failure.text),
     }
@@ -132,5 +134,6 @@ mod tests {
             [verdict(driver("cuLaunchKernel", 701)), verdict(of_verdict(Verdict::Hung, String::new()))],
             [None; 2]
         );
+        assert!(matches!(of_launch(CudaError::Hang(String::new())), Finding::Stuck(_)));
     }
 }

@@ -28,12 +28,12 @@ struct Limits {
     give_up_s: u64,
 }
 
-/// The clock stands still between two kernels, while a module loads.
+/// Outside a pause, a kernel that runs always updates its clock.
 const CLOCK: Limits = Limits { report_s: 3, give_up_s: 10 };
 const ROUND: Limits = Limits { report_s: 3, give_up_s: 30 };
 /// One invocation, or one warp's piece of a parallel loop. Fuel bounds its iterations, but not what one iteration costs.
 const LONG_STEP: Limits = Limits { report_s: 20, give_up_s: 300 };
-/// The control thread also loads modules and builds the images of shards.
+/// The control thread also builds the images of shards, and between two kernels loads modules and maps peers.
 const CONTROL: Limits = Limits { report_s: 5, give_up_s: 60 };
 
 /// Whether this process's environment asks that stalls are only reported.
@@ -71,6 +71,8 @@ impl Signs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Clock,
+    /// The clock, during a change of code or peers.
+    Pause,
     Control,
     Answer,
     Router,
@@ -82,7 +84,7 @@ impl Part {
     fn limits(self) -> Limits {
         match self {
             Self::Clock => CLOCK,
-            Self::Control | Self::Answer => CONTROL,
+            Self::Pause | Self::Control | Self::Answer => CONTROL,
             Self::Router | Self::Worker(_) => ROUND,
             Self::LongStep(_) => LONG_STEP,
         }
@@ -92,7 +94,7 @@ impl Part {
     fn reported_as(self) -> WorkerIndex {
         match self {
             Self::Worker(worker) | Self::LongStep(worker) => WorkerIndex(worker),
-            Self::Clock | Self::Control | Self::Answer | Self::Router => WorkerIndex(0),
+            Self::Clock | Self::Pause | Self::Control | Self::Answer | Self::Router => WorkerIndex(0),
         }
     }
 }
@@ -108,6 +110,7 @@ impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.part {
             Part::Clock => write!(f, "no heartbeat"),
+            Part::Pause => write!(f, "no heartbeat during a change of code or peers"),
             Part::Control => write!(f, "the control thread made no progress"),
             Part::Answer => write!(f, "no answer about a peer"),
             Part::Router => write!(f, "the router made no progress"),
@@ -165,6 +168,7 @@ pub(crate) struct Watchdog {
     mode: Mode,
     looked_ns: u64,
     clock: Silence,
+    pause: Silence,
     control: Silence,
     router: Silence,
     workers: Vec<Silence>,
@@ -179,6 +183,7 @@ impl Watchdog {
             mode,
             looked_ns: 0,
             clock: none,
+            pause: none,
             control: none,
             router: none,
             workers: vec![none; workers.into()],
@@ -215,7 +220,8 @@ impl Watchdog {
     fn measure(&mut self, now_ns: u64, signs: &Signs) -> Vec<(Part, u64)> {
         let passed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.looked_ns, now_ns)).min(LOOK_NS_MAX);
         let ran_ns = if signs.clock_ns == self.clock.word { 0 } else { passed_ns };
-        let mut silences = vec![(Part::Clock, self.clock.note(signs.clock_ns, passed_ns))];
+        let paused_ns = if signs.control.is_long() { passed_ns } else { 0 };
+        let mut silences = vec![(Part::Clock, self.clock.note(signs.clock_ns, passed_ns - paused_ns))];
         if self.mode == Mode::Threads {
             return silences;
         }
@@ -224,6 +230,7 @@ impl Watchdog {
         self.unanswered_ns = if is_owed { self.unanswered_ns + passed_ns } else { 0 };
         silences.extend([
             (Part::Control, self.control.note(signs.control.0.into(), passed_ns)),
+            (Part::Pause, self.pause.note(signs.clock_ns, paused_ns)),
             (Part::Answer, self.unanswered_ns),
             (Part::Router, self.router.note(signs.router.0.into(), ran_ns)),
         ]);

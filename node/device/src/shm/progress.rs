@@ -21,7 +21,7 @@ impl Stamp {
         Self(count << 1 | u32::from(is_long))
     }
 
-    /// A worker runs a handler with long loops or changes its tables; the control thread waits for the workers.
+    /// A worker runs a handler with long loops or changes its tables; the control thread changes the kernel's code or peers.
     #[must_use]
     pub fn is_long(self) -> bool {
         self.0 & 1 != 0
@@ -50,6 +50,11 @@ pub fn control(memory: &impl HostMemory) -> Stamp {
 /// Device process: called in every round of the control thread.
 pub fn set_control(memory: &impl HostMemory, stamp: Stamp) {
     word32(memory, offset_of!(HostPage, control_progress)).store(stamp.0, Ordering::Relaxed);
+}
+
+/// Device process: called before a step that may block within the current round.
+pub fn begin_long_control_step(memory: &impl HostMemory) {
+    set_control(memory, Stamp(control(memory).0 | 1));
 }
 
 /// Whether stalls are only to be reported. Valid once the device process is ready.

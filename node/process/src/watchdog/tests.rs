@@ -120,6 +120,21 @@ fn workers_are_not_blamed_for_the_time_between_two_kernels() {
 }
 
 #[test]
+fn a_slow_change_of_kernels_has_the_limit_of_the_control_thread() {
+    let changes = |signs: &mut Signs, last: &Signs| {
+        no_kernel_runs(signs, last);
+        signs.control = Stamp(signs.control.0 | 1);
+    };
+    let stall = "no heartbeat during a change of code or peers";
+    let mut device = Watched::new(Mode::Gpu);
+    assert_eq!(device.run(59, changes), [format!("5.0 report 0: {stall} for 5 s")]);
+    // The change is over, and the new kernel has not yet written its clock.
+    assert_eq!(device.run(2, no_kernel_runs), [""; 0]);
+    assert_eq!(device.run(1, healthy), ["0.1 resume 0"]);
+    assert_eq!(device.run(HOUR_S, changes).last(), Some(&format!("60.0 give up: {stall} for 60 s")));
+}
+
+#[test]
 fn time_in_which_the_agent_did_not_look_does_not_count() {
     let mut device = Watched::new(Mode::Gpu);
     for _ in 0..11 {
