@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_abi::{ActorId, Flags, SessionId, SetId, WorkerIndex};
+use ringfleet_abi::{ActorId, Envelope, Flags, SessionId, SetId, WorkerIndex};
 use ringfleet_actor::{Message, TypeDescriptor};
 use ringfleet_actors::echo::{Echo, Ping, Pong};
 use ringfleet_actors::hop::Hop;
@@ -79,7 +79,10 @@ impl Drop for Injector {
 }
 
 fn drive(device: &mut ProcessDevice) -> Driven<'_> {
-    let pause: fn(&mut ProcessDevice) = |_| std::thread::park_timeout(Duration::from_millis(1));
+    let pause: fn(&mut ProcessDevice) = |device| {
+        assert_eq!(device.why_lost(), None);
+        std::thread::park_timeout(Duration::from_millis(1));
+    };
     let mut rig = Rig::new(device, SystemClock.monotonic_ns() + 3_600_000_000_000, pause);
     rig.types = types();
     rig.deploy(SET, "echo", rig.device.workers(), KEYS as u32);
@@ -90,10 +93,10 @@ fn wrong_answers(rig: &mut Driven<'_>) -> usize {
     rig.ask::<_, Pong>(SET, 0..KEYS, &PING).iter().filter(|pong| pong.value != PING.value).count()
 }
 
-/// Asks these keys without waiting for the answers.
-fn push_asks(rig: &mut Driven<'_>, keys: u64) {
+/// Asks the keys in turn, without waiting for the answers.
+fn push_asks(rig: &mut Driven<'_>, count: u64) {
     let client = ActorId::client(SessionId(7), 1);
-    let asks: Vec<_> = (0..keys).map(|key| PING.to_envelope(client, ActorId::new(SET, key), Flags::ASK)).collect();
+    let asks: Vec<_> = (0..count).map(|n| PING.to_envelope(client, ActorId::new(SET, n % KEYS), Flags::ASK)).collect();
     rig.push(&asks);
 }
 
@@ -181,11 +184,15 @@ fn emulated_kernel_answers_every_ask() {
     let faults = Injector::new("");
     let mut device = faults.start(&[]).expect("a device");
     let rig = &mut drive(&mut device);
-    push_asks(rig, KEYS);
-    // A commit of routes is answered behind all that was sent to the host.
-    rig.until("the asks", |rig| rig.device.total().handled == KEYS);
+    // So many that a race between two threads of a batch is all but certain.
+    let asks = 64 * KEYS;
+    push_asks(rig, asks);
+    rig.until("the asks", |rig| rig.device.total().handled == asks);
+    // Its commit of routes is answered behind all that was sent to the host.
     rig.deploy(SetId(2), "echo", 1, 1);
-    assert_eq!(rig.answers.len() as u64, KEYS, "{LOST}");
+    let mut slot = [Envelope::default()];
+    let left = std::iter::repeat_with(|| rig.device.poll_egress(&mut slot)).take_while(|taken| *taken != 0).count();
+    assert_eq!((rig.answers.len() + left) as u64, asks, "{LOST}");
 }
 
 /// Runs a short workload on the real kernel.
