@@ -158,6 +158,29 @@ fn full_emulator_a_hang_under_load() {
 }
 
 #[test]
+#[ignore = "needs two emulated GPUs"]
+fn a_hung_worker_is_reported_until_its_gpu_is_replaced() {
+    run(async |env| {
+        let cluster = start(&env, "gpu:0,1", &[]).await?;
+        await_modes(&cluster, 2, &[]).await?;
+        let stalled = async || cluster.metric("ringfleet_worker_stalled").await;
+        inject("hang-worker block=1 if=optional gpu=1")?;
+        cluster.until("the stall is reported", async || Ok(stalled().await? != 0)).await?;
+        ensure!(cluster.metric("ringfleet_device_lost_total").await? == 0, "it was replaced before it was reported");
+        let warning = await_modes(&cluster, 2, &["hang"]).await?.concat();
+        ensure!(warning.contains("gpu-1") && warning.contains("worker 1 made no progress"), "{warning}");
+        cluster.until("the report has ended", async || Ok(stalled().await? == 0)).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_hung_worker_in_a_group() {
+    emulate(2, &[], "a_hung_worker_is_reported_until_its_gpu_is_replaced");
+}
+
+#[test]
 #[ignore = "needs an emulated GPU"]
 fn a_first_launch_that_fails_gets_another_kernel_until_the_node_restarts() {
     run(async |env| {
@@ -244,4 +267,30 @@ fn a_gpu_that_fails_its_start_check_passes_it_in_safe_mode() {
 #[ignore = "full tier: emulator"]
 fn full_emulator_a_failed_start_check() {
     emulate(1, &[("RINGFLEET_GPU_START_CHECK", "on")], "a_gpu_that_fails_its_start_check_passes_it_in_safe_mode");
+}
+
+#[test]
+#[ignore = "needs an emulated GPU"]
+fn the_self_test_fails_on_a_faulty_optional_path_and_passes_in_safe_mode() -> Result<()> {
+    inject("wrong-result if=optional")?;
+    let cache = tempfile::tempdir()?;
+    for (mode, verdict) in [("off", "wrong_result"), ("on", "passed")] {
+        let output = Command::new(binary())
+            .args("doctor --self-test --devices gpu:0 --only plain -o json".split(' '))
+            .env("RINGFLEET_GPU_SAFE_MODE", mode)
+            .env("XDG_CACHE_HOME", cache.path())
+            .output()?;
+        let report: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+        let test = &report["self_test"];
+        ensure!(test["results"][0]["verdict"] == verdict, "{test}");
+        ensure!(test["switches"]["RINGFLEET_GPU_SAFE_MODE"] == mode, "{test}");
+        ensure!(output.status.success() == (verdict == "passed"), "{output:?}");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_the_self_test_in_safe_mode() {
+    emulate(1, &[], "the_self_test_fails_on_a_faulty_optional_path_and_passes_in_safe_mode");
 }
