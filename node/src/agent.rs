@@ -447,7 +447,7 @@ impl Agent {
     fn take_events_of(&mut self, at: usize, egress_room: usize, now: Now) -> bool {
         let seat = &mut self.seats[at];
         let Some(pump) = &seat.pump else { return false };
-        let (device, place) = (pump.index(), seat.places[0]);
+        let device = pump.index();
         let members = (seat.known_as, (pump.workers() / seat.places.len() as u16).max(1));
         pump.take_events(egress_room, &mut self.events);
         let progress = !self.events.is_empty();
@@ -463,7 +463,7 @@ impl Agent {
                     pump.vacate(member, self.proto.member_lost(now, device, member));
                     self.shared.update(|snapshot| {
                         snapshot.deviceless = !self.proto.has_workers();
-                        snapshot.stalled.retain(|&(at, worker)| (at, worker / members.1) != (place, member));
+                        snapshot.stalled.retain(|(place, _)| seat.places.get(usize::from(member)) != Some(place));
                     });
                 }
                 DeviceEvent::MemberClosed(closed) => {
@@ -486,7 +486,7 @@ impl Agent {
                         tracing::error!(%device, %worker, "a worker has failed");
                         seat.failed = true;
                     }
-                    Self::note_stalled(&self.shared, place, status);
+                    Self::note_stalled(&self.shared, &seat.places, members.1, status);
                     if let Status::ActorFailed { actor, fault } = status {
                         self.faults.note(actor, fault);
                     }
@@ -499,17 +499,17 @@ impl Agent {
     }
 
     /// C9: a worker that does not come back from a round makes the node unready until it does.
-    fn note_stalled(shared: &Shared, place: usize, status: Status) {
-        match status {
-            Status::WorkerStalled { worker } => {
-                tracing::error!(device = place, %worker, "worker stalled; its actors are not running");
-                shared.update(|snapshot| _ = snapshot.stalled.insert((place, worker.0)));
-            }
-            Status::WorkerResumed { worker } => {
-                tracing::warn!(device = place, %worker, "stalled worker resumed");
-                shared.update(|snapshot| _ = snapshot.stalled.remove(&(place, worker.0)));
-            }
-            _ => {}
+    /// A group numbers its workers through all members, which have `workers_each`; metrics count them within each member.
+    fn note_stalled(shared: &Shared, places: &[usize], workers_each: u16, status: Status) {
+        let (Status::WorkerStalled { worker } | Status::WorkerResumed { worker }) = status else { return };
+        let Some(&place) = places.get(usize::from(worker.0 / workers_each)) else { return };
+        let worker = worker.0 % workers_each;
+        if let Status::WorkerStalled { .. } = status {
+            tracing::error!(device = place, worker, "worker stalled; its actors are not running");
+            shared.update(|snapshot| _ = snapshot.stalled.insert((place, worker)));
+        } else {
+            tracing::warn!(device = place, worker, "stalled worker resumed");
+            shared.update(|snapshot| _ = snapshot.stalled.remove(&(place, worker)));
         }
     }
 

@@ -166,6 +166,9 @@ fn a_hung_worker_is_reported_until_its_gpu_is_replaced() {
         let stalled = async || cluster.metric("ringfleet_worker_stalled").await;
         inject("hang-worker block=1 if=optional gpu=1")?;
         cluster.until("the stall is reported", async || Ok(stalled().await? != 0)).await?;
+        for label in ["device", "worker"] {
+            ensure!(labels(&cluster, "ringfleet_worker_stalled", label).await? == ["1"], "another {label}");
+        }
         ensure!(cluster.metric("ringfleet_device_lost_total").await? == 0, "it was replaced before it was reported");
         let warning = await_modes(&cluster, 2, &["hang"]).await?.concat();
         ensure!(warning.contains("gpu-1") && warning.contains("worker 1 made no progress"), "{warning}");
