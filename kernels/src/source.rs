@@ -97,6 +97,7 @@ macro_rules! device_files {
 const IN_A_HURRY: &str = "-Ofc=max";
 /// Such a build inlines nothing, so its functions can be compiled on several threads.
 const ON_THREADS: &str = "--split-compile=8";
+const NO_HOT_PATH: &str = "-DRF_HOT=0";
 /// The options that a portable kernel lacks. Device code that needs one of them as a constant does not compile there.
 const READ_AT_RUN_TIME: [&str; 4] = ["-DRF_WORKERS=", "-DRF_RING_SLOTS=", "-DRF_SPILL_PAGES=", "-DRF_SAVE_WORDS="];
 
@@ -265,12 +266,20 @@ impl Unit {
         self
     }
 
+    /// The same without the code by which a warp runs a hot actor.
+    #[must_use]
+    pub fn without_hot_path(mut self) -> Self {
+        self.options.retain(|option| option != NO_HOT_PATH);
+        self.options.push(NO_HOT_PATH.into());
+        self
+    }
+
     /// The same for when somebody waits: compiled in a third of the time, to code that runs slower.
     #[must_use]
     pub fn in_a_hurry(mut self) -> Self {
         self.options.retain(|option| option != "-lineinfo");
-        self.options.extend([IN_A_HURRY, ON_THREADS, "-DRF_HOT=0"].map(String::from));
-        self
+        self.options.extend([IN_A_HURRY, ON_THREADS].map(String::from));
+        self.without_hot_path()
     }
 
     /// Changes with anything that the cubin depends on but the version of the compiler.

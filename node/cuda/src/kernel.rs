@@ -20,6 +20,7 @@ use super::memory_map::{Capacity, MemoryMap};
 use super::nvshmem::Heap;
 use super::profile::wants_timing;
 use super::stacks::reserve_stacks;
+use super::types::wants_hot_path;
 use super::{sharing, sys};
 
 /// The unit of these types for this GPU.
@@ -33,6 +34,7 @@ pub(crate) fn unit_of(
     let mut unit = Unit::new(geometry, arch, variant, types)?;
     unit.options.extend(super::safe_mode::is_on()?.then(|| super::safe_mode::COMPILER_OPTION.into()));
     let unit = if wants_timing()? { unit } else { unit.without_timing() };
+    let unit = if wants_hot_path()? { unit } else { unit.without_hot_path() };
     Ok(if sharing::has_clusters(gpu.capability)? { unit.with_clusters() } else { unit })
 }
 
