@@ -95,8 +95,9 @@ fn a_rare_slow_handler_outweighs_a_frequent_fast_one_and_a_gpu_times_its_host_an
         let phases: &[Phase] = if is_gpu { &Phase::ALL[..6] } else { &[Phase::Upkeep, Phase::Handle, Phase::Send] };
         let has_phases = |it: &Profile| phases.iter().all(|phase| it.of(Activity::Phase(*phase)).ns > 0);
         let has_both = |it: &Profile| it.of(slow).ns > 2 * it.of(fast).ns && it.of(fast).ns > 0 && has_phases(it);
-        let profile = profile_under(&mut rig, &(0..128).flat_map(tell).collect::<Vec<_>>(), has_both);
-        assert!(profile.of(Activity::Elapsed).ns > 0);
+        // Elapsed time counts from a CPU device's first profile, which may already show both handlers.
+        let is_enough = |it: &Profile| has_both(it) && it.of(Activity::Elapsed).ns > 0;
+        let profile = profile_under(&mut rig, &(0..128).flat_map(tell).collect::<Vec<_>>(), is_enough);
 
         let windmills = rig.deploy("test.windmill", KeySpace::Dense { count: 2 }, 1, 2);
         let wide = Activity::handler("test.windmill", Grind::KIND);
