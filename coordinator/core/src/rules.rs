@@ -21,12 +21,14 @@ record! {
         /// Nodes that keep failing are held back, and a node that cannot write its journal can be drained. A lower `keep` applies at once.
         /// Recoveries know which journal streams concern which shards.
         V3 = 3,
+        /// What is deleted and declared again has a new identity.
+        V4 = 4,
     }
 }
 
 impl Rules {
     /// The newest version that this build implements.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 
     /// The most shards of one set.
     pub(crate) fn set_shards_max(self) -> u16 {
