@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Coordinators of a cluster, most. More would make every record slower and nothing safer.
 pub const PEERS_MAX: usize = 7;
@@ -64,6 +65,14 @@ pub struct CoordinatorConfig {
     pub timing: Timing,
     /// Settings of links.
     pub link: LinkConfig,
+    /// The nodes' processes, if they run on this machine.
+    pub node_processes: Option<Arc<dyn NodeProcesses>>,
+}
+
+/// Sees the processes of nodes. The leader waits longer for a node that is only short of CPU time.
+pub trait NodeProcesses: std::fmt::Debug + Send + Sync {
+    /// Whether the process that joined as `name`, with the random number `boot`, exists and is not paused.
+    fn is_running(&self, name: &str, boot: u128) -> bool;
 }
 
 impl CoordinatorConfig {
@@ -81,6 +90,7 @@ impl CoordinatorConfig {
             lease_ms: LEASE_MS_DEFAULT,
             timing: Timing::DEFAULTS,
             link: LinkConfig::for_addr(listen.ip()),
+            node_processes: None,
         }
     }
 

@@ -35,5 +35,5 @@ mod stopping;
 pub mod store;
 pub mod transport;
 
-pub use config::{CoordinatorConfig, Peer, Timing};
+pub use config::{CoordinatorConfig, NodeProcesses, Peer, Timing};
 pub use run::{Coordinator, CoordinatorError, run_until};

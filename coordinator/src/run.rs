@@ -118,8 +118,19 @@ impl Coordinator {
     pub fn start(env: Env, config: CoordinatorConfig) -> BoxFuture<'static, Result<Self, CoordinatorError>> {
         Box::pin(async move {
             config.check().map_err(CoordinatorError::Config)?;
-            let CoordinatorConfig { cluster, name, data_dir, listen, http, peers, identity, lease_ms, timing, link } =
-                config;
+            let CoordinatorConfig {
+                cluster,
+                name,
+                data_dir,
+                listen,
+                http,
+                peers,
+                identity,
+                lease_ms,
+                timing,
+                link,
+                node_processes,
+            } = config;
             let endpoint = Endpoint::bind(&env, listen, identity, link)?;
             let listener = endpoint.listen(&[(Alpn::Control, RoleSet::ALL)])?;
             let addr = endpoint.local_addr().map_err(|e| CoordinatorError::Config(e.to_string()))?;
@@ -154,7 +165,8 @@ impl Coordinator {
             let (fatal, failed) = watch::channel(None);
             let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
             tasks.push(env.spawn("standing", standing.run()).abort_on_drop());
-            let steward = Steward { env: env.clone(), group: group.clone(), leases, first: (cluster, lease_ms), fatal };
+            let first = (cluster, lease_ms);
+            let steward = Steward { env: env.clone(), group: group.clone(), leases, first, fatal, node_processes };
             tasks.push(env.spawn("steward", steward.run()).abort_on_drop());
             tasks.push(env.spawn("succession", group.clone().succeed_silent_leader(timing)).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());

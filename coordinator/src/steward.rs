@@ -192,6 +192,8 @@ pub struct Steward {
     pub first: (String, u32),
     /// Where a reason to stop the process goes.
     pub fatal: watch::Sender<Option<String>>,
+    /// The nodes' processes, if they run on this machine.
+    pub node_processes: Option<Arc<dyn crate::NodeProcesses>>,
 }
 
 impl Steward {
@@ -361,10 +363,16 @@ impl Steward {
     fn overdue(&self) -> Vec<u64> {
         let now_ns = self.env.monotonic_ns();
         let state = self.group.published().state();
+        // A quarantined node runs too, but is denied its renewals.
+        let is_starved = |incarnation| {
+            let member = state.live(Incarnation(incarnation)).filter(|member| member.quarantine_ms.is_none());
+            let known = self.node_processes.as_ref().zip(member);
+            known.is_some_and(|(processes, member)| processes.is_running(&member.name, member.boot))
+        };
         self.leases.with(|table| {
             table.as_mut().map_or_else(Vec::new, |(term, table)| {
                 table.follow(now_ns, state.alive().map(|member| member.incarnation));
-                let doomed = table.doom(now_ns);
+                let doomed = table.doom_sparing(now_ns, is_starved);
                 for incarnation in &doomed {
                     tracing::trace!(target: "fence", incarnation, term = *term, "doomed");
                 }

@@ -71,9 +71,19 @@ pub struct NodeOptions {
     pub checkpoints_drain: bool,
     /// The memory for the texts of keys. `None`: a quarter of the machine's memory or of the cgroup's limit.
     pub key_text_memory_bytes: Option<u64>,
+    /// Told of each join, in a local cluster.
+    #[doc(hidden)]
+    pub join_observer: Option<Arc<dyn JoinObserver>>,
     /// For tests: the size of the pieces in which migrating shards are captured.
     #[doc(hidden)]
     pub migration_piece_bytes: Option<u32>,
+}
+
+/// Learns of a node's joins before the coordinators do.
+#[doc(hidden)]
+pub trait JoinObserver: std::fmt::Debug + Send + Sync {
+    /// The node `name` is about to join with the random number `boot`.
+    fn before_join(&self, name: &str, boot: u128);
 }
 
 /// The store of a node. All nodes of a recovery group must share one.

@@ -60,7 +60,7 @@ mod telemetry;
 mod topic_reads;
 mod usage;
 
-pub use config::{DeviceConfig, MetricsDetail, NodeConfig, NodeOptions, StoreOptions};
+pub use config::{DeviceConfig, JoinObserver, MetricsDetail, NodeConfig, NodeOptions, StoreOptions};
 pub use error::NodeError;
 pub use ringfleet_link::Striping;
 pub use run::{Started, run, run_with};

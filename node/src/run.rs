@@ -160,7 +160,8 @@ async fn run_agent(
     profile.store = store.as_ref().zip(options.store).map(report);
 
     let (joins, joins_rx) = mpsc::channel(1);
-    let control = Control { env: env.clone(), config: config.clone(), data, http, profile };
+    let observer = options.join_observer;
+    let control = Control { env: env.clone(), config: config.clone(), data, http, profile, observer };
     let control = control.run(load()?, health, shared.clone(), joins_rx);
     let _control = env.spawn_on_own_thread("membership", control).map_err(NodeError::Thread)?.abort_on_drop();
 
@@ -229,6 +230,7 @@ struct Control {
     data: SocketAddr,
     http: SocketAddr,
     profile: NodeProfile,
+    observer: Option<Arc<dyn crate::JoinObserver>>,
 }
 
 impl Control {
@@ -248,6 +250,9 @@ impl Control {
         let mut reporting = None;
         while let Some(join) = joins.recv().await {
             drop(reporting.take());
+            if let Some(observer) = &self.observer {
+                observer.before_join(&self.config.name, join.boot);
+            }
             let joined = match &coordinators {
                 Ok(coordinators) => self.join(coordinators.clone(), &join, &shared).await,
                 Err(error) => Err(NodeError::Bind { reason: error.to_string() }),

@@ -34,6 +34,9 @@ pub const MARGIN_MS: u64 = LEASE_GRACE_MS + CLOCK_DIFFERENCE_MS;
 /// Two confirmations that are further apart than this have a gap between them: several ticks, and less than any lease.
 pub(crate) const IN_TOUCH_NS: u64 = 500_000_000;
 
+/// How much longer the leader waits for a node whose process it sees running.
+const STARVED_NS_MAX: u64 = 30_000_000_000;
+
 /// What the leader knows of one live incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLiveness {
@@ -128,9 +131,17 @@ impl LeaseTable {
     /// Who has not renewed for a lease and its margin. From now on they get no grant; their loss must be proposed until
     /// the state has it.
     pub fn doom(&mut self, now_ns: u64) -> Vec<u64> {
+        self.doom_sparing(now_ns, |_| false)
+    }
+
+    /// As [`Self::doom`], but an incarnation that is only short of CPU time gets 30 s more. Its own lease ends as before,
+    /// and a later loss never breaks C2. `is_starved` is asked only about those that are overdue.
+    pub fn doom_sparing(&mut self, now_ns: u64, is_starved: impl Fn(u64) -> bool) -> Vec<u64> {
         let patience = self.patience_ns;
-        let expired =
-            self.nodes.iter_mut().filter(|(_, node)| node.doomed || now_ns.saturating_sub(node.renewed_ns) > patience);
+        let expired = self.nodes.iter_mut().filter(|(incarnation, node)| {
+            let overdue_ns = now_ns.saturating_sub(node.renewed_ns).saturating_sub(patience);
+            node.doomed || overdue_ns > STARVED_NS_MAX || overdue_ns > 0 && !is_starved(**incarnation)
+        });
         expired
             .map(|(&incarnation, node)| {
                 node.doomed = true;

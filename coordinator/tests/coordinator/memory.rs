@@ -219,7 +219,7 @@ impl Cluster {
         let (fatal, told) = tokio::sync::watch::channel(None);
         let first = (self.name.to_owned(), LEASE_MS);
         let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
-        let steward = Steward { env: env.clone(), group, leases, first, fatal };
+        let steward = Steward { env: env.clone(), group, leases, first, fatal, node_processes: None };
         let tasks = vec![
             env.spawn("steward", steward.run()).abort_on_drop(),
             env.spawn("standing", standing.run()).abort_on_drop(),

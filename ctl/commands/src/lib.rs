@@ -22,6 +22,7 @@ mod health;
 mod hex_fields;
 mod hot_keys;
 pub mod http;
+pub mod local_nodes;
 pub mod message;
 pub mod metrics;
 pub mod node_store;

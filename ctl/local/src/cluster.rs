@@ -26,6 +26,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use ringfleet_commands::http;
+use ringfleet_commands::local_nodes::{self, Stat};
 use ringfleet_commands::overwrite::refuse_existing;
 use ringfleet_config::config::{ClusterEntry, Context, CredentialsEntry};
 use ringfleet_config::error::{CtlError, CtlResult, chain};
@@ -361,6 +362,7 @@ impl LocalCluster {
         if self.is_running_at(at) {
             return Ok(());
         }
+        let is_proxied = self.processes.iter().any(|process| process.advertise != process.listen);
         let process = &mut self.processes[at];
         let attempt = format!("starting {}", process.name);
         let io = |error: io::Error| CtlError::failed(&attempt, error);
@@ -378,6 +380,10 @@ impl LocalCluster {
         command.env_remove("RINGFLEET_LOG").env_remove("RINGFLEET_CONFIG").env_remove("RINGFLEET_CONTEXT");
         // Not a flag: an older executable would refuse it, and a cluster that an older one made has none.
         command.env(ringfleet_commands::node_store::VARIABLE, self.folder.join(STORE));
+        // Proxies can cut a running node off, and it must then be lost on time.
+        if !is_proxied {
+            command.env(local_nodes::VARIABLE, &self.folder);
+        }
         command.process_group(0);
         if self.die_with_parent {
             command.args(["--parent", &std::process::id().to_string()]);
@@ -636,13 +642,7 @@ impl Ports {
 /// When a process was started, in ticks since boot; `None` if there is none, or it has ended and waits to be reaped.
 fn started_ticks(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command in parentheses may hold anything; fields are counted from behind it, where the third stands first.
-    let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace();
-    let state = fields.next()?;
-    if state == "Z" || state == "X" {
-        return None;
-    }
-    fields.nth(18)?.parse().ok()
+    Stat::parse(&stat).filter(|stat| !matches!(stat.state, "Z" | "X")).map(|stat| stat.started_ticks)
 }
 
 fn last_line(path: &Path) -> String {

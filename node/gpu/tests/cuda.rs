@@ -365,6 +365,7 @@ fn a_gpu_answers_counts_refuses_and_obeys_its_lease() {
     let asks: Vec<Envelope> = (1..=2000_u32)
         .map(|n| message(n, ECHOES, u64::from(n) * 5 % 10_000, kind("Ping"), Flags::ASK, &u64::from(n).to_le_bytes()))
         .collect();
+    let asked_ms = SystemClock.wall_ms();
     assert_eq!(device.push_ingress(&asks), 2000);
     let mut numbers: Vec<u32> = egress(&mut device, 2000)
         .iter()
@@ -372,7 +373,8 @@ fn a_gpu_answers_counts_refuses_and_obeys_its_lease() {
             let number = answer.to().as_client().expect("to the client").1;
             assert!(answer.flags().has(Flags::REPLY) && answer.kind == kind("Pong"));
             assert_eq!(answer.payload[..8], u64::from(number).to_le_bytes());
-            assert!(answer.stamp().wall_ms().abs_diff(SystemClock.wall_ms()) < 250, "C6: {}", answer.stamp());
+            let meanwhile = asked_ms - 250..SystemClock.wall_ms() + 250;
+            assert!(meanwhile.contains(&answer.stamp().wall_ms()), "C6: {} is not in {meanwhile:?}", answer.stamp());
             number
         })
         .collect();
@@ -536,27 +538,42 @@ fn dead(total: &WorkerCounters, reason: DeadReason) -> u64 {
 fn timers_of_a_gpu_keep_time_order_and_their_bound_and_a_full_spill_overflows() {
     let types = [alarm()];
     let small = |geometry| Geometry { spill_slots: 1024, egress_slots: 64, timer_slots: 87, ..geometry };
-    let mut device = start_with(small, &types);
-    lease(&mut device, 60_000);
-    await_status(&mut device, |status| *status == Status::Unfenced);
-    // A shard for each worker, ten actors in each.
+    let set_all = |delay_ms: u32| {
+        let mut device = start_with(small, &types);
+        lease(&mut device, 600_000);
+        await_status(&mut device, |status| *status == Status::Unfenced);
+        // A shard for each worker, ten actors in each.
+        let workers = device.workers();
+        let count = u64::from(workers) * 10;
+        deploy_of(
+            &mut device,
+            &types,
+            ALARMS,
+            "alarm",
+            KeySpace::Dense { count },
+            workers,
+            0,
+            RestartMode::Stop,
+            |_| (),
+        );
+
+        // Four at once of one delay, and four of a shorter one set later: numbers say in which order they must come.
+        let (delay, began) = (Duration::from_millis(delay_ms.into()), Instant::now());
+        push_all(&mut device, &Vec::from_iter((0..count).map(|actor| set_timers(actor, 3 * delay_ms, 4, 5))));
+        push_all(&mut device, &Vec::from_iter((0..count).map(|actor| set_timers(actor, delay_ms, 4, 1))));
+        let pending = await_total(&device, |total| total.handled >= 2 * count);
+        (began.elapsed() < delay / 2).then_some((device, pending, began + 3 * delay))
+    };
+    // All must be set before the first is due. A machine that is too slow for that gets longer delays.
+    let (mut device, pending, due) = [40, 200, 1000, 15_000].into_iter().find_map(set_all).expect("set in time");
     let workers = device.workers();
     let count = u64::from(workers) * 10;
-    deploy_of(&mut device, &types, ALARMS, "alarm", KeySpace::Dense { count }, workers, 0, RestartMode::Stop, |_| ());
-
-    // Four at once of one delay, and four of a shorter one set later: numbers say in which order they must come.
-    let began = Instant::now();
-    let later: Vec<Envelope> = (0..count).map(|actor| set_timers(actor, 60, 4, 5)).collect();
-    let sooner: Vec<Envelope> = (0..count).map(|actor| set_timers(actor, 20, 4, 1)).collect();
-    push_all(&mut device, &later);
-    push_all(&mut device, &sooner);
-    let pending = await_total(&device, |total| total.handled >= 2 * count);
     assert_eq!(
         (pending.timers_now, pending.in_flight(), pending.resting()),
         (8 * count, 8 * i128::from(count), 8 * i128::from(count))
     );
     await_total(&device, |total| total.timers_now == 0 && total.handled == 10 * count);
-    assert!(began.elapsed() >= Duration::from_millis(60), "{:?}", began.elapsed());
+    assert!(Instant::now() >= due, "timers fired early");
     let asks: Vec<Envelope> =
         (0..count).map(|actor| message(actor as u32 + 1, ALARMS, actor, kind("Asked"), Flags::ASK, &[])).collect();
     for some in asks.chunks(500) {

@@ -272,7 +272,9 @@ mod tests {
     #[test]
     fn with_nvshmem_the_member_that_is_stuck_is_named_and_not_the_one_that_waits_for_it() {
         let parts = ["waits a 7 b", "stuck b 7 a"];
-        let error = try_fabric(parts, Duration::from_secs(5), GroupFabric::Nvshmem).expect_err("refused");
+        let refused = |limit| try_fabric(parts, limit, GroupFabric::Nvshmem).expect_err("refused");
+        // The test lasts as long as the limit. On a busy machine the first member may not have spoken within a short one.
+        let error = Some(refused(Duration::from_secs(1))).filter(|it| it.member == 1).unwrap_or_else(|| refused(LIMIT));
         assert!(error.member == 1 && error.to_string().contains("no response for "), "{error}");
     }
 

@@ -6,6 +6,17 @@ use ringfleet_control::Load;
 const MS: u64 = 1_000_000;
 
 #[test]
+fn a_starved_member_gets_thirty_seconds_more_and_may_renew_in_them() {
+    let mut table = LeaseTable::elected(3000, 0, [1, 2, 3].into_iter());
+    let patience = (3000 + 300 + MARGIN_MS) * MS;
+    assert_eq!(table.doom_sparing(patience, |_| unreachable!("nobody is overdue")), [] as [u64; 0]);
+    assert_eq!(table.doom_sparing(patience + 1, |incarnation| incarnation != 1), [1]);
+    assert!(table.grant(2, patience + 2, Renewal::default()));
+    assert_eq!(table.doom_sparing(patience + 30_000 * MS, |_| true), [1], "a doomed member stays doomed");
+    assert_eq!(table.doom_sparing(patience + 30_000 * MS + 1, |_| true), [1, 3]);
+}
+
+#[test]
 fn a_member_is_doomed_a_lease_and_its_margin_after_the_last_grant() {
     let mut table = LeaseTable::elected(3000, 0, [1, 2].into_iter());
     let patience = (3000 + 300 + MARGIN_MS) * MS;

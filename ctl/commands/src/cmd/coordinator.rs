@@ -85,6 +85,7 @@ fn config(app: &App, flags: CoordinatorArgs) -> CtlResult<CoordinatorConfig> {
     let name = identity.peer().name().to_owned();
     let mut config = CoordinatorConfig::new(&name, data, listen, peers, identity);
     config.http = args.http;
+    config.node_processes = crate::local_nodes::LocalNodes::inherited(&app.env).map(|nodes| nodes as _);
     if let Some(lease_ms) = args.lease_ms {
         config.lease_ms = lease_ms;
     }

@@ -287,6 +287,7 @@ async fn config(app: &App, flags: NodeArgs) -> CtlResult<(NodeConfig, NodeOption
     let state = args.state.or_else(own_state);
     let mut options = NodeOptions::default();
     options.store = crate::node_store::choose(&app.env, args.store.as_deref(), peer.cluster()).await?;
+    options.join_observer = crate::local_nodes::LocalNodes::inherited(&app.env).map(|nodes| nodes as _);
     options.striping =
         within("--link-connections", args.link_connections, 1, Striping::CONNECTIONS_MAX)?.map(Striping::new);
     options.datagram_bytes_max = within("--max-datagram-bytes", args.max_datagram_bytes, MTU_BYTES_MIN, MTU_BYTES_MAX)?;
