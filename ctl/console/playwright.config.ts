@@ -7,7 +7,7 @@ export default defineConfig({
   expect: { timeout: 45_000 },
   reporter: "list",
   use: {
-    viewport: { width: 1366, height: 768 },
+    viewport: { width: 1280, height: 768 },
     actionTimeout: 45_000,
     launchOptions: { executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" },
   },

@@ -6,10 +6,12 @@ import { type ApiError, token } from "./api";
 import { APPLICATIONS } from "./apps";
 import { CheckpointsPage } from "./cluster/checkpoints";
 import { DeadLettersPage } from "./cluster/deadletters";
+import { failedCount, failedText } from "./cluster/failures";
 import { NodesPage } from "./cluster/nodes";
 import { OverviewPage, type Point } from "./cluster/overview";
 import { ShardsPage } from "./cluster/shards";
-import type { Overview } from "./cluster/types";
+import { TablesPage } from "./cluster/tables";
+import type { Failures, Overview } from "./cluster/types";
 import { clock } from "./format";
 import { POLL_MS, useGet } from "./hooks";
 import { SetsPage } from "./sets/list";
@@ -33,6 +35,7 @@ const CLUSTER_TABS = {
   nodes: "Nodes",
   shards: "Shards",
   sets: "Sets",
+  tables: "Tables",
   checkpoints: "Checkpoints",
   deadletters: "Dead letters",
 };
@@ -94,6 +97,7 @@ export function Shell({ about, gatewayError }: { about: About; gatewayError?: Ap
     about.may_survey ? "/console/cluster" : null,
     POLL_MS,
   );
+  const failures = useGet<Failures[]>(about.may_survey ? "/console/cluster/failures" : null, POLL_MS).data;
   const history = useHistory(overview);
   const own = Object.entries(APPLICATIONS[about.page ?? ""] ?? {});
   const tabs = [...own.map(([id, { title }]) => [id, title]), ...Object.entries(about.may_survey ? CLUSTER_TABS : { sets: "Sets" })];
@@ -105,13 +109,23 @@ export function Shell({ about, gatewayError }: { about: About; gatewayError?: Ap
     const Own = own.find(([id]) => id === tab)?.[1].Page;
     if (Own) return <Own />;
     if (tab === "sets" && set)
-      return <SetPage key={set} name={set} actor={actor} figures={overview?.sets.find((it) => it.name === set)} maySend={about.may_send} />;
+      return (
+        <SetPage
+          key={set}
+          name={set}
+          actor={actor}
+          figures={overview?.sets.find((it) => it.name === set)}
+          failures={failures?.filter((it) => it.set === set)}
+          maySend={about.may_send}
+        />
+      );
     if (about.may_survey && !overview) return <Hint>Reading the cluster…</Hint>;
-    if (tab === "sets" || !overview) return <SetsPage overview={overview} />;
+    if (tab === "sets" || !overview) return <SetsPage overview={overview} failures={failures} />;
     if (tab === "nodes") return <NodesPage overview={overview} />;
     if (tab === "shards") return <ShardsPage overview={overview} />;
+    if (tab === "tables") return <TablesPage />;
     if (tab === "checkpoints") return <CheckpointsPage overview={overview} />;
-    return tab === "deadletters" ? <DeadLettersPage /> : <OverviewPage overview={overview} history={history} />;
+    return tab === "deadletters" ? <DeadLettersPage /> : <OverviewPage overview={overview} history={history} failures={failures} />;
   };
   return (
     <>
@@ -126,6 +140,7 @@ export function Shell({ about, gatewayError }: { about: About; gatewayError?: Ap
         ) : (
           overview && <Badge tone={overview.healthy ? "good" : "bad"}>{overview.healthy ? "healthy" : "unhealthy"}</Badge>
         )}
+        {!error && failedCount(failures ?? []) > 0 && <Badge tone="warn">failed actors: {failedText(failures)}</Badge>}
         <nav>
           {tabs.map(([id, title]) => (
             <a key={id} href={`#/${id}`} aria-current={id === tab ? "page" : undefined}>

@@ -21,6 +21,18 @@ test("the process graph counts every event, and a deviation leads to its case", 
   await expect(page.locator(".faint").first()).toBeAttached();
 });
 
+test("deviations name their cases as the file does, and steps outside a learnt model are red", async ({ page }) => {
+  const steps = (name: number): string[] => ["Open", name === 40 ? "An activity with a long name that nobody expected" : "Check", "Close"];
+  const rows = Array.from({ length: 40 }, (_, at) =>
+    steps(at + 1).map((step, second) => `${at + 1},${step},${new Date(Date.UTC(2026, 0, 1, at, 0, second)).toISOString()}\n`),
+  );
+  site.write("log.csv", `case,activity,time\n${rows.flat().join("")}`);
+  await serve(page, "procint", "--span", "1s", "--input", "log.csv");
+  await expect(card(page, "Deviations").locator("td button").first()).toHaveText("40");
+  await expect(page.locator(".edge.flagged")).toHaveCount(2);
+  await look(page, "procint-learnt");
+});
+
 test("the network has every flow, and a finding leads to its entries", async ({ page }) => {
   await serve(page, "accnet", "--span", "1s");
   await expect(stat(page, "Flows")).toHaveText(await stat(page, "In the ledger").innerText());

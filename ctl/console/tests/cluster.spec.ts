@@ -1,4 +1,5 @@
 import { expect, type Page } from "@playwright/test";
+import { resolve } from "node:path";
 import type { Overview } from "../src/cluster/types";
 import { card, go, look, manifest, Site, stat, test } from "./support";
 
@@ -136,6 +137,44 @@ test("rates, hot keys, migrations, checkpoints and dead letters appear as they h
   await expect(card(page, "counters: actor_failed")).toContainText("2 in all");
   await expect(page.getByText("--dead-letter-payloads")).toBeVisible();
   await look(page, "deadletters");
+});
+
+test("a failed actor is marked on the overview, in the sets and among the actors, until it is restarted", async ({ page }) => {
+  site.write("frail.yaml", manifest("frail", "counter", "shards: 2, restart: stop, key_type: text"));
+  site.run("apply", "-f", "frail.yaml");
+  await open(page, "operator");
+  await expect(stat(page, "Failed actors")).toHaveText(/^\d+$/);
+  const row = card(page, "Failed actors").getByRole("row").filter({ hasText: "frail" });
+  await expect(row).toHaveCount(0);
+  site.write("adds.csv", "key,amount\n..,9223372036854775807\n..,1\nwell,1\n");
+  expect(() => site.run("load", "frail", "Add", "adds.csv", "--key", "key")).toThrow();
+  await expect(row).toContainText("overflow");
+  await expect(page.getByRole("banner")).toContainText("failed actors: ");
+  await look(page, "failed");
+  await go(page, "Sets");
+  await expect(card(page, "Sets").getByRole("row").filter({ hasText: "frail" }).locator(".badge")).toHaveText("1");
+  await look(page, "sets");
+  await go(page, "frail");
+  await page.getByRole("button", { name: /^Read up to/ }).press("Enter");
+  await expect(card(page, "Active actors").locator("td:first-child")).toContainText([/^(\.\. failed|well) ?$/, /^(\.\. failed|well) ?$/]);
+  await go(page, "..");
+  await expect(card(page, "Actor")).toContainText("Failed: ");
+  site.run("restart", "failed", "frail");
+  await expect(row).toHaveCount(0);
+  site.run("delete", "frail");
+});
+
+test("a model is listed with its versions, and a rollback shows", async ({ page }) => {
+  const fixture = resolve("../tables/fixtures/stopped-wrapper.json");
+  for (const note of ["first", MARKUP]) site.run("table", "put", "scorer.model", fixture, "--note", note);
+  await open(page, "viewer");
+  await go(page, "Tables");
+  const rows = card(page, "Model scorer.model").locator("tbody tr");
+  await expect(rows).toContainText([`2current`, "1"]);
+  await expect(rows.first()).toContainText(MARKUP);
+  site.run("table", "rollback", "scorer.model");
+  await expect(rows.filter({ hasText: "current" })).toContainText("first");
+  await look(page, "tables");
 });
 
 test("512 devices and 65,000 shards keep the page small", async ({ page, request }) => {

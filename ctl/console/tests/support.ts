@@ -66,15 +66,25 @@ export const test = base.extend({
   },
 });
 
+/** The text of each box that is wider inside than outside. It runs in the browser. */
+function clipped(): string[] {
+  const boxes = [...document.querySelectorAll<HTMLElement>(".card, .scroll, .stats div, nav")];
+  return boxes.filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.innerText.slice(0, 80));
+}
+
 /** Takes screenshots on a laptop in the light and on a phone in the dark. In both, nothing may overflow or be inaccessible. */
 export async function look(page: Page, name: string): Promise<void> {
   for (const [colorScheme, width] of [
     ["dark", 390],
-    ["light", 1366],
+    ["light", 1280],
   ] as const) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 768 });
     await expect.poll(() => page.evaluate(() => document.documentElement.scrollWidth)).toBeLessThanOrEqual(width);
+    await expect
+      .configure({ soft: true })
+      .poll(() => page.evaluate(clipped), { message: `${name} at ${width} pixels`, timeout: 10_000 })
+      .toEqual([]);
     const { violations } = await new AxeBuilder({ page }).setLegacyMode().withTags(["wcag2a", "wcag2aa"]).analyze();
     expect.soft(violations.map((it) => `${name}, ${it.id}: ${it.nodes[0].html}`)).toEqual([]);
     await page.screenshot({ path: `${process.env.SCREENSHOTS ?? "test-results"}/${name}-${colorScheme}.png`, fullPage: true });

@@ -51,6 +51,10 @@ pub enum Subject {
     Shards,
     /// Counts and samples of dead letters.
     DeadLetters,
+    /// The failed actors of each set.
+    Failures,
+    /// Shared tables and models, with their versions.
+    Tables,
 }
 
 /// A request's wait for a reading of the cluster.
@@ -95,6 +99,8 @@ pub(crate) fn routes() -> Router<Shared> {
         .route("/console/data/{*path}", get(data))
         .route("/console/cluster", get(async |request| survey(request, Subject::Overview).await))
         .route("/console/cluster/shards", get(async |request| survey(request, Subject::Shards).await))
+        .route("/console/cluster/failures", get(async |request| survey(request, Subject::Failures).await))
+        .route("/console/cluster/tables", get(async |request| survey(request, Subject::Tables).await))
         .route("/console/cluster/deadletters", get(async |request| survey(request, Subject::DeadLetters).await));
     FILES.into_iter().fold(router, |router, (path, kind, text)| router.route(path, get(async move || file(kind, text))))
 }

@@ -18,6 +18,8 @@ use crate::routes::Shared;
 #[serde(deny_unknown_fields)]
 struct Query {
     timeout_ms: Option<String>,
+    /// Takes the place of the key in the path, where browsers and proxies would resolve `.` and `..`.
+    key: Option<String>,
     key_form: Option<String>,
     when_slow: Option<String>,
     limit: Option<String>,
@@ -52,10 +54,15 @@ impl FromRequest<Shared> for HttpCall {
         let (mut parts, body) = request.into_parts();
         let path = Path::from_request_parts(&mut parts, shared).await;
         let mut call = Call::admit(shared, parts)?;
-        let Path(path) = path.map_err(|rejection| Code::BadRequest.because(rejection.body_text()))?;
+        let Path::<HashMap<String, String>>(mut path) =
+            path.map_err(|rejection| Code::BadRequest.because(rejection.body_text()))?;
         let query: Query = serde_urlencoded::from_str(call.parts.uri.query().unwrap_or_default())
             .map_err(|error| Code::BadRequest.because(format!("in the query string: {error}")))?;
 
+        if let Some(key) = query.key {
+            let place = path.get_mut("key").filter(|place| *place == "-");
+            *place.ok_or_else(|| Code::BadRequest.because("the parameter key needs `-` as the key in the path"))? = key;
+        }
         call.set_key_form(query.key_form.as_deref().unwrap_or("auto"))?;
         let when_slow = match query.when_slow.as_deref() {
             // By default, a stalled reader must not slow the cluster down.

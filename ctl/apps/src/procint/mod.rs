@@ -15,6 +15,7 @@ mod xes;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -66,6 +67,8 @@ pub(crate) struct Procint {
     log: Log,
     /// `None`: it is learnt half-way.
     model: Option<Model>,
+    /// The model that was learnt, for the page.
+    learnt: Arc<OnceLock<Model>>,
     is_synthetic: bool,
     out: Option<Folder>,
 }
@@ -96,7 +99,7 @@ impl Procint {
             (None, Some(_)) => None,
         };
         let out = args.out.as_deref().map(Folder::create).transpose()?;
-        Ok(Self { log, model, is_synthetic: input.is_none(), out })
+        Ok(Self { log, model, learnt: Arc::default(), is_synthetic: input.is_none(), out })
     }
 
     fn half(&self) -> usize {
@@ -134,7 +137,7 @@ impl Application for Procint {
         feed.half_way().await;
         let half_way = client::graph_of(half, stage).await?;
         stage.progress.say(&format!("after {} events the graph has {} steps", thousands(half as u64), half_way.len()));
-        let model = self.model.clone().unwrap_or_else(|| Model::learn(&half_way));
+        let model = self.model.clone().unwrap_or_else(|| self.learnt.get_or_init(|| Model::learn(&half_way)).clone());
         if self.model.is_none() {
             client::install(&model, log, stage).await?;
         }

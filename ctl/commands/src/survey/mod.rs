@@ -2,6 +2,7 @@
 //!
 //! `sample` reads the cluster, `report` turns two samples into rates, and `surveyor` keeps them for the console.
 
+mod failures;
 mod rates;
 pub(crate) mod report;
 pub(crate) mod sample;

@@ -11,6 +11,7 @@ use ringfleet_proto::control::tenants::TENANTS_MAX;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use super::failures::Failures;
 use super::report::Report;
 use super::sample::Sample;
 use super::shard_map::ShardMap;
@@ -46,6 +47,8 @@ struct Surveyor {
     /// The map that the overview names.
     shards: Arc<Value>,
     dead_letters: Kept,
+    tables: Kept,
+    failures: Failures,
 }
 
 /// Runs until it is dropped. Each tenant has its own readings, which the cluster has cut to that tenant (C11).
@@ -70,6 +73,8 @@ pub(crate) async fn answer(
             Subject::Overview => surveyor.overview().await,
             Subject::Shards => surveyor.overview().await.map(|_| surveyor.shards.clone()),
             Subject::DeadLetters => surveyor.dead_letters(&dead_letters).await,
+            Subject::Failures => surveyor.failures().await,
+            Subject::Tables => surveyor.tables().await,
         };
         // The request may have ended meanwhile.
         let _ = answer.send(reading);
@@ -79,7 +84,15 @@ pub(crate) async fn answer(
 
 impl Surveyor {
     fn new(cluster: Cluster) -> Self {
-        Self { cluster, previous: None, overview: None, shards: Arc::default(), dead_letters: None }
+        Self {
+            cluster,
+            previous: None,
+            overview: None,
+            shards: Arc::default(),
+            dead_letters: None,
+            tables: None,
+            failures: Failures::default(),
+        }
     }
 
     fn recent(&self, kept: &Kept, age_max: Duration) -> Option<Answer> {
@@ -116,6 +129,21 @@ impl Surveyor {
         describe(&sample, &mut overview);
         self.previous = Some((now, sample));
         Ok(overview)
+    }
+
+    async fn failures(&mut self) -> Answer {
+        self.overview().await?;
+        let (_, sample) = self.previous.as_ref().ok_or("the cluster has not been read yet")?;
+        Ok(Arc::new(self.failures.read(&mut self.cluster, sample).await))
+    }
+
+    async fn tables(&mut self) -> Answer {
+        if let Some(answer) = self.recent(&self.tables, OVERVIEW_AGE_MAX) {
+            return answer;
+        }
+        self.cluster.deadline = self.cluster.env.now() + READ_TIMEOUT;
+        let answer = crate::cmd::table::for_console(&self.cluster).await.map(Arc::new).map_err(|error| error.text);
+        self.tables.insert((self.cluster.env.now(), answer)).1.clone()
     }
 
     async fn dead_letters(&mut self, read: &impl DeadLetters) -> Answer {

@@ -1,6 +1,7 @@
 // What the two drawings of graphs share.
 
 import type { ComponentChildren, VNode } from "preact";
+import { useState } from "preact/hooks";
 
 interface DrawingProps {
   name: string;
@@ -10,8 +11,12 @@ interface DrawingProps {
 }
 
 export function Drawing({ name, box, children }: DrawingProps): VNode {
+  const [isEnlarged, setEnlarged] = useState(false);
   return (
-    <div class="scroll">
+    <div class={isEnlarged ? "scroll enlarged" : "scroll"}>
+      <button class="enlarge" aria-pressed={isEnlarged} onClick={() => setEnlarged(!isEnlarged)}>
+        {isEnlarged ? "Fit" : "Enlarge"}
+      </button>
       <svg class="graph" viewBox={box.join(" ")} style={{ maxWidth: `${1.2 * box[2]}px` }} role="group" aria-label={name}>
         <marker
           id="arrow"

@@ -13,8 +13,10 @@ import { Drawing, Vertex } from "./graph";
 interface Log {
   activities: string[];
   events: number;
-  /** The allowed steps, unless they are learnt. */
-  model: [number, number][] | null;
+  /** Their names, by key. */
+  cases: string[];
+  /** The allowed steps. A model that is learnt exists from half-way on. */
+  model?: [number, number][] | null;
 }
 
 interface Step {
@@ -149,13 +151,13 @@ function ProcessGraph({
 }
 
 function Case({ log, id }: { log: Log; id: number }): VNode {
-  const { data, error } = useGet<{ name: string; events: { time_ms: number; activity: number }[] }>(`/console/data/cases/${id}`);
+  const { data, error } = useGet<{ events: { time_ms: number; activity: number }[] }>(`/console/data/cases/${id}`);
   const columns: Column<{ time_ms: number; activity: number }>[] = [
     { title: "Time (UTC)", value: (it) => utc(it.time_ms) },
     { title: "Activity", value: (it) => log.activities[it.activity] },
   ];
   return (
-    <Card title={`Case ${data?.name ?? id} in the log`}>
+    <Card title={`Case ${log.cases[id]} in the log`}>
       <Problem error={error} />
       <Table name="events" columns={columns} rows={data?.events ?? []} />
     </Card>
@@ -164,6 +166,7 @@ function Case({ log, id }: { log: Log; id: number }): VNode {
 
 export function ProcessPage(): VNode {
   const named = useGet<Log>("/console/data/log");
+  const model = useGet<{ steps: Log["model"] }>("/console/data/model", POLL_MS).data?.steps;
   const { data, error } = useLoad("steps", readSteps, POLL_MS);
   const filed = useLoad("alerts", () => states<object>("procint.alert"), 2 * POLL_MS).data;
   const [[activity, setActivity], [chosen, setChosen]] = [useState<number | null>(null), useState<number | null>(null)];
@@ -174,16 +177,16 @@ export function ProcessPage(): VNode {
         <Hint>Waiting for the first events…</Hint>
       </>
     );
-  const log = { ...named.data, activities: named.data.activities.with(0, "Start") };
+  const log = { ...named.data, model, activities: named.data.activities.with(0, "Start") };
   const steps = data.toSorted((a, b) => b.count - a.count);
   const deviations = (filed?.actors ?? []).map((it) => struct<Deviation>(it.fields, "deviation")).sort((a, b) => b.time_ms - a.time_ms);
   const columns: Column<Deviation>[] = [
     {
-      title: "Case key",
-      value: (it) => it.case,
+      title: "Case",
+      value: (it) => log.cases[it.case],
       show: (it) => (
         <button class="link" onClick={() => setChosen(it.case)}>
-          {it.case}
+          {log.cases[it.case]}
         </button>
       ),
     },

@@ -6,9 +6,10 @@ import { Chart } from "../ui/chart";
 import { Card, Stats } from "../ui/parts";
 import { type Column, figure, Table } from "../ui/table";
 import { SetLink } from "./columns";
+import { FailedActors, failedText } from "./failures";
 import { NodeTable } from "./nodes";
 import { ShardMap } from "./shards";
-import type { HotKey, Overview, Row } from "./types";
+import type { Failures, HotKey, Overview, Row } from "./types";
 
 /** A reading of the whole cluster; without figures where readings were missed. */
 export interface Point extends Partial<Row> {
@@ -22,7 +23,7 @@ const HOT_KEYS: Column<HotKey>[] = [
   figure("Messages/s", (hot) => hot.messages_per_second, compact),
 ];
 
-export function OverviewPage({ overview, history }: { overview: Overview; history: Point[] }): VNode {
+export function OverviewPage({ overview, history, failures }: { overview: Overview; history: Point[]; failures?: Failures[] }): VNode {
   const { cluster } = overview;
   const x = history.map((point) => point.unix_ms / 1000);
   const line = (name: Exclude<keyof Row, "name">): (number | null)[] => history.map((point) => point[name] ?? null);
@@ -34,6 +35,7 @@ export function OverviewPage({ overview, history }: { overview: Overview; histor
   const totals = {
     "Messages/s": compact(cluster.messages_per_second),
     Actors: compact(cluster.actors),
+    "Failed actors": failedText(failures),
     Queued: compact(cluster.queued_messages),
     "Ask p99": seconds(cluster.ask_p99_seconds),
     Busy: percent(cluster.busy_ratio),
@@ -42,6 +44,7 @@ export function OverviewPage({ overview, history }: { overview: Overview; histor
   return (
     <>
       <Stats of={totals} />
+      <FailedActors failures={failures} />
       <div class="columns">
         <Card title="Messages per second">
           <Chart x={x} series={rates} format={compact} />

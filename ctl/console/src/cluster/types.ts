@@ -101,3 +101,22 @@ export interface DeadLetters {
   count: number;
   samples: { time: string; node: string; key: number | bigint | string; message: string; fields: Json }[];
 }
+
+/** A set with failed actors, or whose scan did not finish. */
+export interface Failures {
+  set: string;
+  count: number;
+  actors: { key: number | bigint | string; unix_ms: number; fault: string; location: string | null }[];
+  error: string | null;
+}
+
+export interface SharedTable {
+  name: string;
+  schema: string | null;
+  state: string;
+  sets: string[];
+  is_model: boolean;
+  is_settled: boolean;
+  problems: string[];
+  versions: { version: number; states: string[]; rows: number | null; bytes: number; time_ms: number; digest: string; note: string }[];
+}

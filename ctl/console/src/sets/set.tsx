@@ -4,7 +4,8 @@ import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { type Actor, type ApiError, asError, call, type Json, type Listing, path, states } from "../api";
 import { SetLink } from "../cluster/columns";
-import type { Row } from "../cluster/types";
+import { FailedActors } from "../cluster/failures";
+import type { Failures, Row } from "../cluster/types";
 import { clock, compact, cut, jsonText, seconds, whole } from "../format";
 import { POLL_MS, useGet, useLoad } from "../hooks";
 import { type Published, useTopic } from "../topic";
@@ -19,7 +20,15 @@ const SAMPLE = 100;
 
 function actorColumns(set: string): Column<Actor>[] {
   return [
-    { title: "Key", value: (it) => String(it.key), show: (it) => <SetLink set={set} actor={String(it.key)} /> },
+    {
+      title: "Key",
+      value: (it) => String(it.key),
+      show: (it) => (
+        <>
+          <SetLink set={set} actor={String(it.key)} /> {it.failure && <Badge tone="warn">failed</Badge>}
+        </>
+      ),
+    },
     { title: "Time", value: (it) => it.unix_ms, show: (it) => clock(it.unix_ms) },
     { title: "Fields", value: (it) => jsonText(it.fields), show: (it) => <code>{cut(jsonText(it.fields), 200)}</code> },
   ];
@@ -28,7 +37,7 @@ function actorColumns(set: string): Column<Actor>[] {
 function Lookup({ set, actor }: { set: string; actor: string }): VNode {
   const [typed, setTyped] = useState(actor);
   useEffect(() => setTyped(actor), [actor]);
-  const { data, error } = useGet<Actor>(actor ? path`/v1/sets/${set}/actors/${actor}` : null, POLL_MS);
+  const { data, error } = useGet<Actor>(actor ? path`/v1/sets/${set}/actors/-?key=${actor}` : null, POLL_MS);
   const onSubmit = (event: Event): void => {
     event.preventDefault();
     location.hash = path`#/sets/${set}/${typed}`;
@@ -73,7 +82,7 @@ function Send({ type, actor, onTrace }: { type: SetType; actor: string; onTrace:
     setOutcome({ isWaiting: true });
     const [trace, headers] = isTraced ? beginTrace() : [];
     try {
-      setOutcome({ reply: await call(path`/v1/sets/${type.name}/actors/${actor}/ask/${message}`, encode(schema, texts), headers) });
+      setOutcome({ reply: await call(path`/v1/sets/${type.name}/actors/-/ask/${message}?key=${actor}`, encode(schema, texts), headers) });
       if (trace) onTrace(trace);
     } catch (thrown) {
       const error = asError(thrown);
@@ -161,10 +170,11 @@ interface SetProps {
   name: string;
   actor: string;
   figures?: Row;
+  failures?: Failures[];
   maySend: boolean;
 }
 
-export function SetPage({ name, actor, figures, maySend }: SetProps): VNode {
+export function SetPage({ name, actor, figures, failures, maySend }: SetProps): VNode {
   const { data, error } = useLoad(name, catalogue);
   const type = data?.find((set) => set.name === name);
   const [trace, setTrace] = useState<string>();
@@ -183,6 +193,7 @@ export function SetPage({ name, actor, figures, maySend }: SetProps): VNode {
           }}
         />
       )}
+      <FailedActors failures={failures} />
       <Problem error={error} />
       {data && !type && <p class="notice bad">There is no such set, or no live node has its actor type.</p>}
       {!maySend && <p class="notice">Your role may not read actors or send messages.</p>}

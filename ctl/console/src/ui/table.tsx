@@ -1,8 +1,9 @@
 // A table that sorts, filters and pages, so that its length costs the browser nothing.
 
 import type { ComponentChildren, VNode } from "preact";
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { whole } from "../format";
+import { useWidth } from "../hooks";
 import { Hint } from "./parts";
 
 export interface Column<Row> {
@@ -40,6 +41,22 @@ function arrange<Row>(rows: Row[], columns: Column<Row>[], filter: string, by: C
   return isReversed ? sorted.reverse() : sorted;
 }
 
+/** Where the columns do not fit side by side, each row becomes a block of labelled values. */
+function Fitted({ children }: { children: ComponentChildren }): VNode {
+  const frame = useRef<HTMLDivElement>(null);
+  const width = useWidth(frame);
+  const [needed, setNeeded] = useState(0);
+  const isStacked = width < needed;
+  useLayoutEffect(() => {
+    if (!isStacked && frame.current && frame.current.scrollWidth > frame.current.clientWidth) setNeeded(frame.current.scrollWidth);
+  });
+  return (
+    <div ref={frame} class={isStacked ? "scroll stacked" : "scroll"}>
+      {children}
+    </div>
+  );
+}
+
 export function Table<Row>({ name, columns, rows, empty = "None.", pageRows = 12, isChosen, idOf }: TableProps<Row>): VNode {
   const [order, setOrder] = useState({ at: -1, isReversed: false });
   const [filter, setFilter] = useState("");
@@ -60,7 +77,7 @@ export function Table<Row>({ name, columns, rows, empty = "None.", pageRows = 12
   );
   return (
     <>
-      <div class="scroll">
+      <Fitted>
         <table aria-label={name}>
           <thead>
             <tr>{columns.map(heading)}</tr>
@@ -69,7 +86,7 @@ export function Table<Row>({ name, columns, rows, empty = "None.", pageRows = 12
             {shown.map((row, at) => (
               <tr key={idOf?.(row) ?? at} class={isChosen?.(row) ? "chosen" : ""}>
                 {columns.map((it) => (
-                  <td key={it.title} class={it.isFigure ? "figure" : ""}>
+                  <td key={it.title} data-title={it.title} class={it.isFigure ? "figure" : ""}>
                     {(it.show ?? it.value)(row)}
                   </td>
                 ))}
@@ -77,7 +94,7 @@ export function Table<Row>({ name, columns, rows, empty = "None.", pageRows = 12
             ))}
           </tbody>
         </table>
-      </div>
+      </Fitted>
       {(rows.length > pageRows || filter) && (
         <div class="pager">
           <input

@@ -72,10 +72,20 @@ pub async fn run(app: &App, verb: &TableVerb) -> CtlResult {
     }
 }
 
-/// The tables that a set reads. Coordinators of an older release have none.
+/// The tables that a set reads.
 pub(super) async fn of_set(cluster: &Cluster, set: &str) -> CtlResult<Vec<TableInfo>> {
+    Ok(all(cluster).await?.into_iter().filter(|table| table.sets.iter().any(|reader| reader == set)).collect())
+}
+
+/// The document of the console's page of tables.
+pub(crate) async fn for_console(cluster: &Cluster) -> CtlResult<serde_json::Value> {
+    Ok(all(cluster).await?.iter().map(show::document).collect())
+}
+
+/// Coordinators of an older release have no tables.
+async fn all(cluster: &Cluster) -> CtlResult<Vec<TableInfo>> {
     match cluster.client.tables(cluster.time_left()).await {
-        Ok(tables) => Ok(tables.into_iter().filter(|table| table.sets.iter().any(|reader| reader == set)).collect()),
+        Ok(tables) => Ok(tables),
         Err(TableError::Call(CallError::Refused(refusal))) if refusal.code == RefusalCode::UpgradeRequired => {
             Ok(Vec::new())
         }

@@ -3,6 +3,7 @@
 use indicatif::HumanBytes;
 use ringfleet_client::tables::{SwitchPhase, TableInfo, TableSchema, TableShape, TableVersion};
 use ringfleet_records::{Layout, floats};
+use serde_json::{Value, json};
 
 use crate::groups;
 use crate::out::{self, Table, escape_controls, thousands};
@@ -55,18 +56,9 @@ pub(super) fn page(table: &TableInfo) -> String {
     }
     let mut versions = Table::new(&["VERSION", "STATE", "ROWS", "SIZE", "TIME", "DIGEST", "NOTE"]);
     for version in &table.versions {
-        let states = [
-            (version.version == table.version, "current"),
-            (
-                table.switch.as_ref().is_some_and(|it| it.version == version.version && it.version != table.version),
-                "next",
-            ),
-            (table.pinned.contains(&version.version), "pinned"),
-        ];
-        let states: Vec<_> = states.iter().filter(|state| state.0).map(|state| state.1).collect();
         versions.row([
             version.version.to_string(),
-            or_dash(Some(states.join(","))),
+            or_dash(Some(states(table, version).join(","))),
             or_dash(rows(table, version)),
             HumanBytes(version.bytes).to_string(),
             groups::timestamp(version.time_ms),
@@ -75,6 +67,33 @@ pub(super) fn page(table: &TableInfo) -> String {
         ]);
     }
     format!("{}\n{}", out::properties(&lines), versions.render())
+}
+
+/// The same for the console.
+pub(super) fn document(table: &TableInfo) -> Value {
+    let versions = table.versions.iter().map(|it| {
+        let declared = table.schema.as_ref().filter(|schema| schema.layout_hash == it.layout_hash);
+        json!({
+            "version": it.version, "states": states(table, it), "rows": declared.and_then(|schema| row_count(schema, it.bytes)),
+            "bytes": it.bytes, "time_ms": it.time_ms, "digest": short_digest(&it.digest), "note": it.note,
+        })
+    });
+    let mut versions = Vec::from_iter(versions);
+    versions.sort_by_key(|it| std::cmp::Reverse(it["version"].as_u64()));
+    json!({
+        "name": table.name, "schema": table.schema.as_ref().map(schema), "state": state(table), "sets": table.sets,
+        "is_model": table.schema.as_ref().is_some_and(|it| matches!(it.shape, TableShape::Model { .. })),
+        "is_settled": table.version > 0 && table.switch.is_none(), "problems": table.problems, "versions": versions,
+    })
+}
+
+fn states(table: &TableInfo, version: &TableVersion) -> Vec<&'static str> {
+    let states = [
+        (version.version == table.version, "current"),
+        (table.switch.as_ref().is_some_and(|it| it.version == version.version && it.version != table.version), "next"),
+        (table.pinned.contains(&version.version), "pinned"),
+    ];
+    states.iter().filter(|state| state.0).map(|state| state.1).collect()
 }
 
 /// `version 3, switching to 4`
