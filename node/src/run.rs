@@ -313,6 +313,7 @@ impl Control {
             packed_journal: is_current,
             types: types(false),
             wide_types: types(true),
+            rules: ringfleet_proto::control::node::NODE_RULES,
             tables: join.tables.clone(),
             clock: Some(clock),
             deadline_ms: u32::try_from(JOIN_TRY.as_millis()).unwrap_or(u32::MAX),

@@ -74,6 +74,9 @@ record! {
             /// Its wide actor types. Ignored before [`Rules::V3`], and without `packed_journal`.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             wide_types: Vec<TypeReport>,
+            /// The newest rules whose features it implements. Ignored before [`Rules::V4`], and without `packed_journal`.
+            #[serde(default, skip_serializing_if = "is_zero")]
+            rules: u16,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
         MembersLost {
@@ -231,7 +234,11 @@ impl CommandBody {
             }
             _ => self.definition().is_some_and(|definition| needs_v3(&definition)),
         };
-        rules >= Rules::V3 || !(is_of_v3 || has_fields_of_v3())
+        (rules >= Rules::V4 || !self.is_of_v4()) && (rules >= Rules::V3 || !(is_of_v3 || has_fields_of_v3()))
+    }
+
+    fn is_of_v4(&self) -> bool {
+        matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }))
     }
 
     /// The set that it applies.
@@ -246,6 +253,10 @@ impl CommandBody {
             _ => None,
         }
     }
+}
+
+const fn is_zero(number: &u16) -> bool {
+    *number == 0
 }
 
 fn needs_v3(definition: &SetDefinition) -> bool {

@@ -13,7 +13,7 @@ use ringfleet_control::{
 use ringfleet_coordinator_core::leases::Renewal;
 use ringfleet_coordinator_core::placement::PlacementCommand;
 use ringfleet_coordinator_core::sessions::unknown_session;
-use ringfleet_coordinator_core::{Command, CommandBody, Outcome};
+use ringfleet_coordinator_core::{Command, CommandBody, Outcome, Rules};
 use ringfleet_env::Instant;
 
 /// How long a watch may take to confirm that it may be answered, besides its wait.
@@ -45,6 +45,7 @@ impl Service {
                 packed_journal,
                 tables,
                 wide_types,
+                rules,
                 clock,
                 deadline_ms,
             } => {
@@ -87,6 +88,7 @@ impl Service {
                     packed_journal,
                     tables,
                     wide_types,
+                    rules,
                 };
                 self.join(body, deadline).await
             }
@@ -112,7 +114,16 @@ impl Service {
                 }
                 Ok(answer)
             }
-            NodeRequest::WatchView { incarnation, have_index, wait_ms, have_topics, have_borders, have_provenance } => {
+            NodeRequest::WatchView {
+                incarnation,
+                have_index,
+                wait_ms,
+                have_topics,
+                have_borders,
+                have_provenance,
+                rules,
+            } => {
+                self.note_upgraded(caller, incarnation, rules).await?;
                 let view = self.watch_view(caller, incarnation, have_index, wait_ms).await?;
                 // After the view was taken: no node may run under a view that is newer than its topics, borders or provenance.
                 let state = self.group.published().state();
@@ -178,6 +189,20 @@ impl Service {
             }
         };
         answer.map(Said::Answer)
+    }
+
+    /// A node that has joined before the switch to [`Rules::V4`] needs no restart to count as upgraded.
+    async fn note_upgraded(&self, caller: &Caller, incarnation: u64, rules: u16) -> Result<(), Failure> {
+        let is_news = {
+            let state = self.group.published().state();
+            let is_upgradable = state.live(Incarnation(incarnation)).is_some_and(|member| member.is_upgradable());
+            is_upgradable && rules >= Rules::V4 as u16 && state.rules() >= Rules::V4
+        };
+        if is_news {
+            let body = CommandBody::Placement(PlacementCommand::Upgraded { incarnation });
+            self.act(caller, incarnation, body, self.deadline(WATCH_CONFIRM_MS)).await?;
+        }
+        Ok(())
     }
 
     async fn watch_view(

@@ -58,6 +58,7 @@ pub fn join(name: &str, is_upgraded: bool) -> CommandBody {
         packed_journal: is_upgraded,
         tables: vec![],
         wide_types: vec![],
+        rules: 0,
     }
 }
 

@@ -297,6 +297,7 @@ fn a_node_that_stops_renewing_is_lost_after_its_lease_and_fenced_for_good() {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            rules: 0,
         };
         assert_eq!(code(cluster.node_operate("n2", watch).await), RefusalCode::Fenced);
         let back = cluster.join("n2", 2).await.unwrap();
@@ -358,6 +359,7 @@ fn a_set_is_scaled_and_deleted_through_its_node() {
                 have_topics: None,
                 have_borders: None,
                 have_provenance: Vec::new(),
+                rules: 0,
             };
             if let NodeAnswer::ViewChanged(change) = cluster.node_operate("n1", watch).await.unwrap() {
                 view = view.changed(change).expect("it leads to the view");
@@ -371,6 +373,7 @@ fn a_set_is_scaled_and_deleted_through_its_node() {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            rules: 0,
         };
         let unchanged = cluster.node_operate("n1", watch).await.unwrap();
         assert_eq!(unchanged, NodeAnswer::Unchanged { index: have_index });
@@ -392,6 +395,7 @@ fn a_waiting_watch_is_answered_when_something_changes() {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            rules: 0,
         };
         let began_ns = env.monotonic_ns();
         let (view, created) = tokio::join!(cluster.node_operate("n1", watch), async {

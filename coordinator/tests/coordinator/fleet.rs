@@ -178,6 +178,7 @@ impl Node {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            rules: 0,
         };
         self.caller.call(encode(&request).unwrap()).await
     }

@@ -365,6 +365,7 @@ pub fn join(name: &str, boot: u128, clock: Option<ClockSample>) -> NodeRequest {
     NodeRequest::Join {
         packed_journal: true,
         wide_types: Vec::new(),
+        rules: 0,
         tables: Vec::new(),
         cluster: CLUSTER.into(),
         name: name.into(),

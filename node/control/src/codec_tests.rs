@@ -8,6 +8,7 @@ fn join() -> NodeRequest {
     NodeRequest::Join {
         packed_journal: false,
         wide_types: Vec::new(),
+        rules: 0,
         tables: Vec::new(),
         cluster: "test".into(),
         name: "n1".into(),

@@ -42,6 +42,9 @@ use super::report::{DeviceReport, TypeReport};
 use super::tables::{TableReport, TableView, TypeTables};
 use super::view::NodeView;
 
+/// The newest cluster rules whose features a node of this build implements.
+pub const NODE_RULES: u16 = 4;
+
 wire! {
     /// What a node asks.
     pub enum NodeRequest {
@@ -73,6 +76,9 @@ wire! {
             /// Its wide actor types. They are not in `types`, where coordinators of earlier releases would refuse them.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             wide_types: Vec<TypeReport>,
+            /// [`NODE_RULES`] of its build; 0 in earlier releases.
+            #[serde(default, skip_serializing_if = "super::placement::is_default")]
+            rules: u16,
             /// Its clock against the leader's. Absent, or against another coordinator's: the answer is a reading, and the join is to
             /// be repeated.
             clock: Option<ClockSample>,
@@ -114,6 +120,9 @@ wire! {
             /// The [`NodeAnswer::Provenance`] at hand. If it is out of date, that is the answer, unless `have_topics` is absent.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             have_provenance: Vec<(u16, u64)>,
+            /// As in its join, which the cluster may have read under older rules.
+            #[serde(default, skip_serializing_if = "super::placement::is_default")]
+            rules: u16,
         },
         /// These shards are flushed and no longer executed.
         ReportReleased {

@@ -3,7 +3,7 @@
 //! [`NodeView`](super::NodeView) is released and takes no new field. So a node hears of newer facts beside it: of expiry with each renewal
 //! of its lease, and of the others in answers to its watch that come before the view.
 
-use super::node::{NodeAnswer, NodeRequest, RenewGranted};
+use super::node::{NODE_RULES, NodeAnswer, NodeRequest, RenewGranted};
 use super::tenants::BorderViews;
 use super::topics::TopicViews;
 
@@ -31,6 +31,7 @@ impl Supplement {
             have_topics: Some(self.topics.version),
             have_borders: Some(self.borders.version),
             have_provenance: self.provenance.clone(),
+            rules: NODE_RULES,
         }
     }
 

@@ -63,6 +63,7 @@ fn node_requests() -> Vec<NodeRequest> {
         NodeRequest::Join {
             packed_journal: true,
             wide_types: Vec::new(),
+            rules: 0,
             tables: Vec::new(),
             cluster: "test".into(),
             name: "n1".into(),

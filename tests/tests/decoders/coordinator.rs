@@ -35,6 +35,7 @@ fn commands() -> Vec<Command> {
         large_clusters: false,
         packed_journal: false,
         wide_types: Vec::new(),
+        rules: 0,
         tables: Vec::new(),
         types: vec![type_report()],
     };

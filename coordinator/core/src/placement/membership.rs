@@ -106,6 +106,18 @@ impl Member {
         self.store().is_some_and(|own| own.id == store.id) || self.placement.opened_stores.contains(&store.id)
     }
 
+    /// Whether it implements the features of [`Rules::V4`]. Never under earlier rules.
+    #[must_use]
+    pub const fn is_upgraded(&self) -> bool {
+        self.placement.upgraded
+    }
+
+    /// Whether [`PlacementCommand::Upgraded`](super::PlacementCommand::Upgraded) would change it.
+    #[must_use]
+    pub const fn is_upgradable(&self) -> bool {
+        self.placement.packed_journal && !self.placement.upgraded
+    }
+
     /// Key texts came with data protocol 5 and store format 2, which is what the node has announced in its join.
     pub(super) fn keeps_key_texts(&self) -> bool {
         self.placement.packed_journal
@@ -126,6 +138,8 @@ pub(crate) struct Join<'a> {
     pub(crate) large_clusters: bool,
     /// Whether it joins under [`Rules::V3`] with data protocol 5.
     pub(crate) is_current: bool,
+    /// Whether it also joins under [`Rules::V4`], and implements their features.
+    pub(crate) is_upgraded: bool,
 }
 
 impl<'a> Join<'a> {
@@ -143,6 +157,7 @@ impl<'a> Join<'a> {
             packed_journal,
             tables,
             wide_types,
+            rules: implemented,
         } = body
         else {
             return None;
@@ -155,7 +170,20 @@ impl<'a> Join<'a> {
         }
         let (boot, store, large_clusters) = (*boot, store.as_ref(), *large_clusters);
         let tables = if rules >= Rules::V3 { &tables[..] } else { &[] };
-        Some(Self { name, boot, data_addr, http_addr, devices, types, store, tables, large_clusters, is_current })
+        let is_upgraded = is_current && rules >= Rules::V4 && *implemented >= Rules::V4 as u16;
+        Some(Self {
+            name,
+            boot,
+            data_addr,
+            http_addr,
+            devices,
+            types,
+            store,
+            tables,
+            large_clusters,
+            is_current,
+            is_upgraded,
+        })
     }
 }
 
@@ -243,6 +271,19 @@ impl Members {
         Err(Refusal::new(RefusalCode::UpgradeRequired, message))
     }
 
+    /// Refuses `feature` unless [`Rules::V4`] are in effect, and every live node implements their features.
+    pub(crate) fn check_upgraded(&self, feature: &str, rules: Rules) -> Result<(), Refusal> {
+        if rules < Rules::V4 {
+            return Err(Refusal::upgrade_required(feature));
+        }
+        let old: BTreeSet<&str> = self.alive().filter(|it| !it.is_upgraded()).map(|it| it.name.as_str()).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        let message = format!("{feature} needs every node upgraded; waiting for {}", list(old));
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+    }
+
     /// Refuses unless every live node enforces borders and limits.
     pub(crate) fn check_enforced(&self) -> Result<(), Refusal> {
         let Some(old) = self.outdated() else { return Ok(()) };
@@ -285,6 +326,7 @@ impl Members {
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = join.large_clusters;
         placement.packed_journal = join.is_current;
+        placement.upgraded = join.is_upgraded;
         self.last_id = self.last_id.max(node);
         self.by_id.insert(
             node,

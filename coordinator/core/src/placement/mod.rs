@@ -192,6 +192,9 @@ record! {
         /// Whether it has joined under rules 3 as a reader of journal format 2.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub(crate) packed_journal: bool,
+        /// Whether it also implements the features of rules 4, and has said so under them.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        upgraded: bool,
         /// Stored with the member, and opaque outside `tables`.
         #[serde(default, skip_serializing_if = "NodeTables::is_empty")]
         pub(crate) tables: NodeTables,
@@ -259,6 +262,8 @@ record! {
         EndHold { incarnation: u64 },
         /// The leader finds that such a node has run with them for long enough.
         ForgetLosses { incarnation: u64 },
+        /// A node that has joined under rules 3 implements the features of rules 4.
+        Upgraded { incarnation: u64 },
     }
 }
 
@@ -278,6 +283,7 @@ impl PlacementCommand {
             Self::Retry { .. } => "retry_targets",
             Self::EndHold { .. } => "end_hold",
             Self::ForgetLosses { .. } => "forget_losses",
+            Self::Upgraded { .. } => "node_upgraded",
         }
     }
 }

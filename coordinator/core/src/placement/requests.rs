@@ -67,6 +67,11 @@ impl Placement {
                     set.placement.new_capacity.take_if(|since| *since <= *as_of);
                 }
             }
+            PlacementCommand::Upgraded { incarnation } => {
+                if let Some(node) = self.placement_of(*incarnation) {
+                    node.upgraded = node.packed_journal;
+                }
+            }
             PlacementCommand::EndHold { incarnation } => {
                 if let Some(node) = self.placement_of(*incarnation) {
                     node.end_hold();

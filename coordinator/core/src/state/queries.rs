@@ -22,6 +22,14 @@ use ringfleet_control::{
 };
 
 impl ClusterState {
+    /// Whether rules 4 are in effect, and every live node implements their features.
+    ///
+    /// # Errors
+    /// `upgrade_required`, which names `feature` and what it waits for.
+    pub fn check_upgraded(&self, feature: &str) -> Result<(), Refusal> {
+        self.placement.members().check_upgraded(feature, self.rules)
+    }
+
     // ---- views ----
 
     /// What nodes and clients need to route and to fence.

@@ -50,6 +50,7 @@ pub fn join_body(name: &str, boot: u128, workers: &[u16], types: Vec<TypeReport>
         large_clusters: false,
         packed_journal: false,
         wide_types: Vec::new(),
+        rules: 0,
         tables: Vec::new(),
         types,
     }

@@ -68,6 +68,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            rules: 0,
         }),
         Verb::ReportReleased => {
             let shards = vec![Released { set: about.set_id, index: 0, epoch: 1 }];
@@ -134,6 +135,7 @@ pub fn join(name: &str, data_addr: &str, clock: Option<ClockSample>) -> NodeRequ
     NodeRequest::Join {
         packed_journal: true,
         wide_types: Vec::new(),
+        rules: 0,
         tables: Vec::new(),
         cluster: "test".to_owned(),
         name: name.to_owned(),

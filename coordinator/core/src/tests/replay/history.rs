@@ -235,6 +235,7 @@ impl History {
             packed_journal: is_current,
             tables: if is_current { tables.into() } else { Vec::new() },
             wide_types: Vec::from_iter(is_current.then_some(wide)),
+            rules: 0,
         }
     }
 

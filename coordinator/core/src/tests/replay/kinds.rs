@@ -53,6 +53,7 @@ commands![
     C::Placement(P::Retry { .. }),
     C::Placement(P::EndHold { .. }),
     C::Placement(P::ForgetLosses { .. }),
+    C::Placement(P::Upgraded { .. }),
     C::Group(G::Checkpoint { .. }),
     C::Group(G::Restore(_)),
     C::Group(G::Due { .. }),
