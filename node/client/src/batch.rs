@@ -218,6 +218,7 @@ impl Numbers {
 
     /// The part that begins at `first` has ended.
     pub(crate) fn release(&mut self, first: u32, may_be_answered: bool) {
+        assert!(self.used.contains_key(&first), "C4: a part of a batch ends once");
         if !may_be_answered {
             self.used.remove(&first);
             return;

@@ -619,6 +619,7 @@ impl Driver {
         if sum != Counters::default() {
             self.end_early_asks();
             let continuations = self.outbound.take_handled_continuations();
+            assert!(continuations <= sum.acked, "C7: the further slots of messages are among those that were handled");
             sum.acked -= continuations;
             self.shared.release(continuations);
             self.shared.acknowledge(|counters| {

@@ -189,7 +189,11 @@ impl Stream for Exporting {
                 return Ok(());
             }
         };
-        if let Some(row) = StateRow::all(&rows, state_bytes).next_back() {
+        for row in StateRow::all(&rows, state_bytes) {
+            if part.from_key.is_none_or(|from_key| row.key < from_key) {
+                let reason = format!("a node has sent the actors of shard {} out of order", part.index.0);
+                return Err(StreamError::Refused { reason });
+            }
             part.from_key = row.key.checked_add(1);
         }
         if last {

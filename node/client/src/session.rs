@@ -565,6 +565,8 @@ impl Shared {
     pub(crate) fn acknowledge(&self, count: impl FnOnce(&mut Counters)) {
         let mut state = self.lock();
         count(&mut state.counters);
+        let Counters { sent, acked, lost, .. } = state.counters;
+        assert!(acked + lost <= sent, "C7: of {sent} messages, {acked} are acknowledged and {lost} lost");
         state.has_unflushed_tells &= state.counters.outstanding() + state.lost_since_flush > 0;
         drop(state);
         self.notify_room();
@@ -573,7 +575,9 @@ impl Shared {
     /// Frees the slots, beyond their first, of messages that are about to be acknowledged or reported lost.
     pub(crate) fn release(&self, continuations: u64) {
         if continuations > 0 {
-            self.lock().continuations -= continuations;
+            let mut state = self.lock();
+            assert!(continuations <= state.continuations, "C9: a slot of the window is freed once");
+            state.continuations -= continuations;
         }
     }
 

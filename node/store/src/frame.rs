@@ -47,6 +47,7 @@ pub(crate) fn encode_with<H: Header>(
     body_bytes: usize,
     write: impl FnOnce(&mut Vec<u8>),
 ) -> Bytes {
+    assert!((VERSION..=H::NEWEST).contains(&version), "C5: no reader takes version {version} of this kind of object");
     let cbor = to_cbor(header).expect("plain data encodes into memory");
     let mut bytes = Vec::with_capacity(24 + cbor.len() + body_bytes);
     bytes.extend(H::KIND);

@@ -36,6 +36,19 @@ impl Index {
         contents.chain([&self.in_flight]).flat_map(|content| &content.blobs)
     }
 
+    /// Why readers cannot rely on it as the index of this checkpoint, if they cannot.
+    pub fn defect(&self, checkpoint: u64) -> Option<&'static str> {
+        if !self.shards.is_sorted_by(|one, next| one.shard < next.shard) {
+            return Some("its shards are out of order, or one is there twice");
+        }
+        // Retention takes the packs of an abandoned later checkpoint for garbage.
+        if self.blobs().any(|blob| blob.checkpoint > checkpoint) {
+            return Some("it refers to a pack of a later checkpoint");
+        }
+        let is_full = self.blobs().all(|blob| blob.checkpoint == checkpoint);
+        (self.parent.is_none() && !is_full).then_some("it refers to an earlier pack, and names no parent")
+    }
+
     /// The oldest version that can hold it.
     pub fn version(&self) -> u32 {
         if self.shards.iter().any(|shard| shard.key_texts.is_some() || !shard.producers.is_empty()) {
@@ -72,6 +85,16 @@ pub(crate) struct Content {
     pub blobs: Vec<Blob>,
     pub extents: Vec<Extent>,
     pub checksum: u64,
+}
+
+impl Content {
+    /// Its length; `None` if an extent lies outside its blob.
+    pub fn bytes(&self) -> Option<usize> {
+        let within = |&Extent(blob, offset, bytes): &Extent| {
+            (offset.checked_add(bytes)? <= self.blobs.get(blob as usize)?.bytes).then_some(bytes as usize)
+        };
+        self.extents.iter().map(within).sum()
+    }
 }
 
 /// A checksummed range of one of this node's packs.

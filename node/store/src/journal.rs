@@ -40,6 +40,7 @@ impl Header for Segment {
 type Record = (u16, u16, u64, u32, u32, u64, u32);
 
 fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], version: u32) -> Bytes {
+    assert!(records.iter().all(|it| is_list(&it.key_texts)), "C5: no recovery could read these key texts");
     let bodies: Vec<_> = records.iter().map(|record| segment::executed(&record.envelopes)).collect();
     let heads = records.iter().zip(&bodies).map(|(record, messages)| {
         let JournalRecord { shard, epoch, session, generation, last_seq, .. } = *record;
@@ -84,6 +85,9 @@ fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<J
         let found = records.get_mut(at as usize).zip(list);
         let (record, list) = found.ok_or_else(|| StoreError::corrupt(&key, "its key texts are malformed"))?;
         record.key_texts = list.to_vec();
+    }
+    if !rest.is_empty() {
+        return Err(StoreError::corrupt(&key, "it has more messages than its header lists"));
     }
     for (at, change) in segment.producers {
         let record = records.get_mut(at as usize);

@@ -57,6 +57,9 @@ impl Store {
         if manifest.id != id || manifest.prefix != prefix {
             return Err(StoreError::corrupt(&key, "it is the manifest of another checkpoint"));
         }
+        if !manifest.topics.iter().all(topics::has_whole_tail) {
+            return Err(StoreError::corrupt(&key, "the log of a topic in it has a hole"));
+        }
         let digest = frame::digest(&object);
         Ok((CheckpointRef { prefix: prefix.to_owned(), id, digest, time_ms: manifest.time_ms }, manifest))
     }

@@ -36,9 +36,12 @@ impl Store {
     pub async fn read_part(&self, manifest: &CheckpointManifest, part: &PartRef) -> Result<PartReader, StoreError> {
         let key = keys::index(&manifest.prefix, manifest.id, part.incarnation);
         let object = self.get(&key, None).await?;
-        let (index, _) = frame::decode(&key, &object)?;
+        let (index, _) = frame::decode::<Index>(&key, &object)?;
         if frame::digest(&object) != part.digest {
             return Err(StoreError::corrupt(&key, "it is not the index that the manifest names"));
+        }
+        if let Some(defect) = index.defect(manifest.id) {
+            return Err(StoreError::corrupt(&key, defect));
         }
         let prefix = manifest.prefix.clone();
         Ok(PartReader { store: self.clone(), prefix, incarnation: part.incarnation, key, index: Arc::new(index) })
@@ -110,7 +113,9 @@ impl PartReader {
             let envelopes = frame::take_envelopes(&self.key, &mut rest, envelopes)?;
             Ok(ChannelCut { shard: shard.into(), generation, first_seq, envelopes })
         };
-        self.index.channels.iter().map(channel).collect()
+        let channels = self.index.channels.iter().map(channel).collect::<Result<_, StoreError>>()?;
+        let surplus = || StoreError::corrupt(&self.key, "it has more messages in flight than its channels");
+        rest.is_empty().then_some(channels).ok_or_else(surplus)
     }
 
     /// The keys of the packs that it refers to, with repeats.

@@ -184,6 +184,7 @@ impl PartWriter {
             channels,
             in_flight,
         };
+        assert_eq!(index.defect(checkpoint), None, "C5: a recovery can read the index of checkpoint {checkpoint}");
         let object = frame::encode_with(&index, index.version(), 0, |_| {});
         store.put(&keys::index(prefix, checkpoint, incarnation), object.clone()).await?;
 
@@ -359,6 +360,7 @@ impl Packs<'_> {
                 self.upload().await?;
             }
         }
+        assert_eq!(stored.content.bytes(), Some(image.len()), "C5: the extents of an image cover it exactly");
         Ok(stored)
     }
 
@@ -367,6 +369,8 @@ impl Packs<'_> {
             return Ok(());
         }
         let key = keys::pack(self.prefix, self.checkpoint, self.incarnation, self.sizes.len() as u32);
+        let bytes: usize = self.blobs.iter().map(Bytes::len).sum();
+        assert_eq!(bytes, self.filled, "C5: the blobs of a pack lie at the offsets that the index has");
         self.sizes.push(std::mem::take(&mut self.filled));
         self.uploads.start(key, std::mem::take(&mut self.blobs)).await
     }

@@ -21,6 +21,9 @@ impl Store {
     /// # Errors
     /// If the oldest checkpoint cannot be read, nothing is deleted: an expired one may be the last that is whole.
     /// Otherwise the first [`StoreError`], after all else was deleted. The next collection tries the rest again.
+    ///
+    /// # Panics
+    /// If they are in another order.
     pub async fn collect(&self, retained: &[CheckpointRef]) -> Result<usize, StoreError> {
         let Some(newest) = retained.last() else { return Ok(0) };
         self.collect_below(&newest.prefix, retained, newest.id).await
@@ -31,12 +34,19 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::collect`].
+    ///
+    /// # Panics
+    /// The same.
     pub async fn collect_below(
         &self,
         prefix: &str,
         retained: &[CheckpointRef],
         settled: u64,
     ) -> Result<usize, StoreError> {
+        assert!(
+            retained.is_sorted_by_key(|it| it.id),
+            "C5: only the oldest retained checkpoint names all that is needed"
+        );
         let mut sweep = Sweep::new(self, prefix);
         let (mut oldest, mut needed) = (None, BTreeSet::new());
         if let Some(checkpoint) = retained.first() {

@@ -44,6 +44,9 @@ pub(crate) fn write(messages: &Queue, version: u32, body: &mut Vec<u8>) {
         let start = body.len();
         body.extend_from_slice(&[0; 4]);
         let packed = messages.pack(done..messages.len().min(done + BLOCK_ROWS_MAX), body);
+        assert!((1..=BLOCK_ROWS_MAX).contains(&packed.count), "C5: no reader takes a block of {} rows", packed.count);
+        let bytes = 4 + BASE_BYTES + packed.count * packed.layout.row_bytes();
+        assert_eq!(body.len() - start, bytes, "C5: a block has the size that a reader computes from its head");
         body[start..][..4].copy_from_slice(bytemuck::cast_slice(&[packed.count as u16, packed.layout.bits()]));
         done += packed.count;
     }
@@ -68,5 +71,6 @@ pub(crate) fn read(body: &mut &[u8], count: usize) -> Option<Queue> {
             messages.extend(block.envelopes(0..rows));
         }
     }
+    assert_eq!(messages.len(), count, "C3: each stored slot is read once");
     Some(messages)
 }

@@ -177,6 +177,7 @@ impl Store {
 
     /// Deletes objects in one request.
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), StoreError> {
+        assert!(keys.iter().all(|key| key != keys::IDENTITY), "C5: a store keeps its identity");
         let Some(first) = keys.first() else { return Ok(()) };
         self.request(("delete", first), None, || self.backend.delete(keys.to_vec())).await.map(drop)
     }

@@ -55,7 +55,12 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`].
+    ///
+    /// # Panics
+    /// If the version has no chunk of this number and size.
     pub async fn write_table_chunk(&self, version: &TableVersion, chunk: u64, bytes: Bytes) -> Result<(), StoreError> {
+        let fits = chunk < version.chunks() && bytes.len() as u64 == version.chunk_bytes(chunk);
+        assert!(fits, "C5: no reader takes {} bytes as chunk {chunk} of this table", bytes.len());
         self.put(&key(&version.folder, chunk), bytes).await
     }
 

@@ -1,6 +1,7 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
 mod encryption;
+mod invariants;
 mod key_texts;
 #[cfg(feature = "s3")]
 mod minio;

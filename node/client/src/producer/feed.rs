@@ -48,8 +48,10 @@ impl Channel {
         let from = first_seq.checked_sub(self.dropped + 1)? as usize;
         let (front, back) = self.marks.as_slices();
         let [start, end] = [from, from + count].map(|at| (at.min(front.len()), at.saturating_sub(front.len())));
+        let before = frame.len();
         frame.extend_from_slice(front[start.0..end.0].as_flattened());
         frame.extend_from_slice(back.get(start.1..end.1)?.as_flattened());
+        assert_eq!(frame.len() - before, count * size_of::<Mark>(), "C3: each slot of a run has its mark");
         Some(())
     }
 }

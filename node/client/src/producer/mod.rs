@@ -205,7 +205,8 @@ impl Producer {
 
     /// Reads the positions again. Afterwards read every partition from its [`Producer::resume_position`].
     ///
-    /// Unlike opening the name again, this never takes it back from a newer holder.
+    /// Unlike opening the name again, this never takes it back from a newer holder. If the set was restored, or deleted and applied
+    /// again, the producer goes on with that set's positions, and [`Producer::set`] changes.
     ///
     /// # Errors
     /// [`ProducerError`]. After [`ProducerError::Unavailable`], call it again.
@@ -305,6 +306,7 @@ impl Producer {
             if room == 0 {
                 break;
             }
+            assert!(record.position >= partition.next, "C3: a shard would drop a record that is out of order");
             (count, partition.next) = (count + 1, record.position + 1);
             let shard = usize::from(route.keys.shard_of(route.shards, record.key).unwrap_or_default().0);
             if partition.applied.get(shard).is_none_or(|&next| record.position >= next) {

@@ -41,6 +41,8 @@ pub(super) struct Progress {
 impl Progress {
     /// Every shard has these positions: durably, or in every checkpoint after `cut`.
     pub(super) fn confirm(&mut self, positions: Positions, cut: Option<u64>) {
+        let goes_back = |(partition, next)| self.confirmed.get(partition).is_some_and(|before| next < before);
+        assert!(!positions.iter().any(goes_back), "C5: a source may have dropped what lies below a confirmed position");
         self.confirmed.extend(&positions);
         let Some(cut) = cut else { return self.durable.extend(positions) };
         let is_full = self.awaited.len() == AWAITED_MAX;
@@ -140,6 +142,13 @@ async fn rounds(shared: &Shared, claim: &Entry, wake: &Notify) -> Result<Infalli
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "C5: a source may have dropped")]
+    fn a_confirmed_position_never_goes_back() {
+        let mut progress = Progress::default();
+        [20, 10].into_iter().for_each(|next| progress.confirm([(0, next)].into(), None));
+    }
 
     #[test]
     fn a_position_is_durable_only_with_a_checkpoint_that_began_after_every_shard_had_it() {

@@ -109,6 +109,8 @@ impl TopicReader {
             self.fetch().await?;
         }
         let records: Vec<_> = self.fetched.drain(..self.fetched.len().min(BATCH_MAX)).collect();
+        let are_next = (self.offset..).zip(&records).all(|(offset, record)| record.offset == offset);
+        assert!(are_next, "C5: a reader gets each offset from {} on once, and in order", self.offset);
         self.offset += records.len() as u64;
         Ok(records)
     }
@@ -236,10 +238,10 @@ impl TopicReader {
             self.page = find_page(node, (&self.log, home), offset, next, limit).await?;
         }
         let entries = if has_offset(&self.page) { &self.page } else { &self.log.tail };
-        let entries = &entries[entries.partition_point(|entry| entry.end() <= offset)..];
-        let more =
-            entries.iter().skip(1).take(SEGMENTS_MAX - 1).take_while(|entry| entry.end() - offset <= FETCHED_MAX);
-        let wanted: Vec<Entry> = entries.first().into_iter().chain(more).copied().collect();
+        let wanted = wanted(entries, offset);
+        if wanted.is_empty() {
+            return Err(Miss::Damaged("the topic's log has no entry for it".to_owned(), None));
+        }
         let reads: Vec<_> = wanted.into_iter().map(|entry| node.segment(home, entry, limit)).collect();
         for read in join_all(reads).await {
             match read {
@@ -251,6 +253,19 @@ impl TopicReader {
         }
         Ok(())
     }
+}
+
+/// The entries to fetch at once: the one that has `offset`, and some that follow it without a hole.
+fn wanted(entries: &[Entry], offset: u64) -> Vec<Entry> {
+    let mut entries = entries.iter().skip_while(|entry| entry.end() <= offset);
+    let mut wanted = Vec::from_iter(entries.next().filter(|first| first.offset <= offset).copied());
+    for entry in entries.take(SEGMENTS_MAX - 1) {
+        if wanted.last().is_none_or(|last| last.end() != entry.offset) || entry.end() - offset > FETCHED_MAX {
+            break;
+        }
+        wanted.push(*entry);
+    }
+    wanted
 }
 
 /// A binary search for the stored page that has an offset. It tries the `likely` one first, or else the oldest.
@@ -273,4 +288,20 @@ async fn find_page(
         page = pages.start.midpoint(pages.end);
     }
     Err(Miss::Damaged("no page of the topic has it".to_owned(), None))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_proto::control::topics::Segment;
+
+    use super::*;
+
+    #[test]
+    fn no_entry_behind_a_hole_or_an_overlap_is_fetched() {
+        let entry =
+            |offset| Entry { offset, segment: Segment { messages: 10, ..Segment::default() }, ..Entry::default() };
+        let entries = [0, 10, 20, 35, 45, 50].map(entry);
+        let fetched = |offset| Vec::from_iter(wanted(&entries, offset).iter().map(|entry| entry.offset));
+        assert_eq!([0, 19, 30, 35, 60].map(fetched), [vec![0, 10, 20], vec![10, 20], vec![], vec![35, 45], vec![]]);
+    }
 }

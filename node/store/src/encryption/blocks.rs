@@ -76,6 +76,8 @@ pub(super) fn encrypt(key: &Key, salt: [u8; SALT_BYTES], name: &str, parts: &[By
         let tag = cipher.seal_in_place_separate_tag(nonce(block), Aad::empty(), &mut stored[start..]);
         stored.extend_from_slice(tag.expect("a block is far below the limit of GCM").as_ref());
     }
+    assert_eq!(stored.len(), bytes + blocks * (HEAD_BYTES + TAG_BYTES), "C5: each byte is encrypted once");
+    assert!(is_whole(stored.len()), "C5: a reader would take the object for truncated");
     stored.into()
 }
 

@@ -57,9 +57,11 @@ fn only_objects_with_texts_have_a_version_that_older_readers_refuse() {
 fn a_list_that_is_not_text_is_corrupt() {
     run(async |_, store, _| {
         let (mut group, mut part, mut records) = (Group::default(), named_part(0), records(1));
-        (part.shards[0].key_texts, records[0].key_texts) = (Arc::new(vec![0, 0xff]), vec![5, b'a']);
+        (part.shards[0].key_texts, records[0].key_texts) = (Arc::new(vec![0, 0xff]), vec![0, b'a']);
         group.checkpoint(&store, 10, &part).await;
         store.journal(&stream(2, 0)).append(&records).await.unwrap();
+        let lengthen = |object: &mut Vec<u8>| *object.last_chunk_mut().unwrap() = [5, b'a'];
+        invariants::forge(&store, &keys::segment(&stream(2, 0), 0), lengthen).await;
         let errors = [read(&store, &group.committed[0]).await.err(), store.read_segment(&stream(2, 0), 0).await.err()];
         assert!(
             errors.iter().all(|it| it.as_ref().is_some_and(|it| it.to_string().contains("key texts"))),

@@ -192,7 +192,7 @@ fn the_stored_compressed_segment_is_readable() {
         let object = std::fs::read(format!("{FIXTURE}-compressed.bin")).unwrap();
         assert!(object.len() < long_queue().len() * 8);
         let (topic, mut entry) = (empty(&store), segment(0).segment);
-        entry.digest = frame::digest(&object);
+        (entry.digest, entry.messages) = (frame::digest(&object), long_queue().messages() as u32);
         backend.objects().insert(crate::topics::key(home(&topic), TopicObject::Segment(entry)), object.into());
         let (sets, read) = store.read_topic_segment(home(&topic), entry).await.unwrap();
         assert!(sets == publishers() && read.iter().eq(long_queue().iter()));

@@ -92,10 +92,11 @@ impl TopicSegment {
     /// Encodes whole messages. This takes time in proportion to them.
     ///
     /// # Panics
-    /// If there are more than a reader would accept.
+    /// If there is none, or more than a reader would accept.
     #[must_use]
     pub fn new(id: SegmentId, publishers: Vec<Publisher>, messages: &Queue) -> Self {
         assert!(messages.len() <= SEGMENT_SLOTS_MAX, "C9: a segment of {} slots", messages.len());
+        assert!(!messages.is_empty(), "C5: each entry of a log has an offset of its own");
         let mut plain = Vec::with_capacity(segment::bytes(messages, VERSION));
         segment::write(messages, VERSION, &mut plain);
         let compressed = compress(&plain);
@@ -122,13 +123,33 @@ fn decode_messages(body: &[u8], slots: usize, plain_bytes: Option<usize>) -> Opt
     segment::read(&mut plain.as_deref().unwrap_or(body), slots)
 }
 
-fn decode_segment(key: &str, object: &[u8], digest: u64) -> Result<(Vec<Publisher>, Queue), StoreError> {
+fn decode_segment(key: &str, object: &[u8], segment: Segment) -> Result<(Vec<Publisher>, Queue), StoreError> {
     let (SegmentHeader { publishers, slots, plain_bytes }, body) = frame::decode(key, object)?;
-    if frame::digest(object) != digest {
+    if frame::digest(object) != segment.digest {
         return Err(StoreError::corrupt(key, "it is not the segment that was committed"));
     }
     let messages = decode_messages(body, slots as usize, plain_bytes.map(|bytes| bytes as usize));
-    Ok((publishers, messages.ok_or_else(|| StoreError::corrupt(key, "its messages are malformed"))?))
+    let messages = messages.ok_or_else(|| StoreError::corrupt(key, "its messages are malformed"))?;
+    if messages.messages() != segment.messages as usize {
+        return Err(StoreError::corrupt(key, "it has another number of messages than its log gives offsets to"));
+    }
+    Ok((publishers, messages))
+}
+
+/// Whether each entry begins where the one before it ends.
+fn are_consecutive(entries: &[Entry]) -> bool {
+    entries.is_sorted_by(|one, next| one.index.checked_add(1) == Some(next.index) && one.end() == next.offset)
+}
+
+/// Whether these are the entries of a page.
+fn is_page(entries: &[Entry], page: u64) -> bool {
+    entries.len() as u64 == PAGE_ENTRIES && entries.iter().all(|it| it.page() == page) && are_consecutive(entries)
+}
+
+/// Whether the tail of a checkpoint's topic begins with a page, and has no holes.
+pub(crate) fn has_whole_tail(topic: &StoredTopic) -> bool {
+    let tail = &topic.log.tail;
+    tail.first().is_none_or(|first| first.index.is_multiple_of(PAGE_ENTRIES)) && are_consecutive(tail)
 }
 
 impl Store {
@@ -156,7 +177,7 @@ impl Store {
     ) -> Result<(Vec<Publisher>, Queue), StoreError> {
         let key = key(home, TopicObject::Segment(segment));
         let object = self.get(&key, None).await?;
-        self.env.run_blocking(move || decode_segment(&key, &object, segment.digest)).await
+        self.env.run_blocking(move || decode_segment(&key, &object, segment)).await
     }
 
     /// The entries of a page that has left the log's tail.
@@ -166,7 +187,7 @@ impl Store {
     pub async fn read_topic_page(&self, home: &Home, page: u64) -> Result<Vec<Entry>, StoreError> {
         let key = key(home, TopicObject::Page(page));
         let (Page { entries }, _) = frame::decode(&key, &self.get(&key, None).await?)?;
-        if entries.len() as u64 != PAGE_ENTRIES || entries.iter().any(|entry| entry.page() != page) {
+        if !is_page(&entries, page) {
             return Err(StoreError::corrupt(&key, "it is another page"));
         }
         Ok(entries)
@@ -176,9 +197,13 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Unavailable`].
+    ///
+    /// # Panics
+    /// If the log's tail has a hole.
     pub async fn write_topic_pages(&self, topic: &StoredTopic) -> Result<(), StoreError> {
         let Some(home) = &topic.log.home else { return Ok(()) };
         for entries in topic.full_pages().chunks(PAGE_ENTRIES as usize) {
+            assert!(is_page(entries, entries[0].page()), "C5: the offsets of topic {} have no holes", topic.spec.name);
             let object = frame::encode_with(&Page { entries: entries.to_vec() }, VERSION, 0, |_| ());
             self.put(&key(home, TopicObject::Page(entries[0].page())), object).await?;
         }
