@@ -51,5 +51,6 @@ def test_a_reader_starts_at_an_offset_and_resumes_on_another_gateway(start, new_
     ctl("apply", "-f", "-", stdin=TOPIC)
     gateway.publish(name, range(100))
     assert take(gateway.subscribe(offset=0), 100)[0][-1] == (99, 99)
+    assert take(gateway.subscribe(offset=59), 1)[1].published.id not in ("", last.published.id)
     with refused("OUT_OF_RANGE", "another history"):
         gateway.subscribe(resume_token=last.resume_token)

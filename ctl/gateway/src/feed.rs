@@ -35,6 +35,8 @@ pub enum Event {
 /// A published message.
 #[derive(Debug)]
 pub struct Message {
+    /// No other message has it.
+    pub id: String,
     /// The publisher's set.
     pub set: String,
     /// The publisher's key.
@@ -131,6 +133,13 @@ impl Feed {
         };
         shared.metrics.messages.inc();
         let key = keys::of_publisher(&mut self.subscription, &published, key_type, timeout).await;
-        Ok(Event::Message(Message { set, key, timestamp: published.timestamp, message, fields }))
+        Ok(Event::Message(Message {
+            id: published.event_id(),
+            set,
+            key,
+            timestamp: published.timestamp,
+            message,
+            fields,
+        }))
     }
 }

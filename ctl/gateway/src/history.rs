@@ -110,7 +110,8 @@ impl History {
         };
         self.position.offset = record.offset + 1;
         self.subscriber.shared.metrics.messages.inc();
-        Ok((record.offset, Message { set: name.clone(), key, timestamp: record.timestamp, message, fields }))
+        let id = self.reader.info().event_id(record.offset);
+        Ok((record.offset, Message { id, set: name.clone(), key, timestamp: record.timestamp, message, fields }))
     }
 
     /// A set that cannot be looked up now ends the history, so that the caller does not move past a message without its fields.

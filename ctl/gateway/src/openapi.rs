@@ -83,7 +83,9 @@ impl Document {
 
         for topic in &set.ty.topics {
             if let Some(message) = set.sent(topic.kind) {
-                let event = about_an_actor(set, self.named_message(set, message));
+                let mut properties = self.named_message(set, message);
+                properties["id"] = json!({ "type": "string" });
+                let event = about_an_actor(set, properties);
                 self.topics.entry(topic.name.clone()).or_default().push(event);
             }
         }

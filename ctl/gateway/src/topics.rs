@@ -85,10 +85,10 @@ fn error_event(error: &ApiError) -> sse::Event {
 
 fn encode(event: Event) -> sse::Event {
     match event {
-        Event::Message(Message { set, key, timestamp, message, fields }) => {
+        Event::Message(Message { id, set, key, timestamp, message, fields }) => {
             let mut data = about(&set, &key, timestamp);
-            (data["message"], data["fields"]) = (message.into(), fields);
-            sse::Event::default().id(timestamp.0.to_string()).data(data.to_string())
+            (data["message"], data["fields"], data["id"]) = (message.into(), fields, id.as_str().into());
+            sse::Event::default().id(id).data(data.to_string())
         }
         Event::Gap { reason, missed } => {
             sse::Event::default().event("gap").data(json!({ "reason": reason, "missed": missed }).to_string())

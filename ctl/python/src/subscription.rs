@@ -105,6 +105,6 @@ impl Inner {
                 }
             };
         let key = keys::of_publisher(events, published, key_type, self.cluster.timeout).await;
-        Output::of((message, fields, set, ShownKey::from(key), timestamp.0))
+        Output::of((message, fields, set, ShownKey::from(key), timestamp.0, published.event_id()))
     }
 }

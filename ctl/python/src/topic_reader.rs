@@ -20,8 +20,8 @@ pub struct TopicReader(Arc<Inner>);
 struct Inner {
     cluster: Arc<Cluster>,
     source: tokio::sync::Mutex<Source>,
-    /// The topic's id, start and end after the last read.
-    bounds: Mutex<(u64, u64, u64)>,
+    /// The topic's id, start, end and timeline after the last read.
+    bounds: Mutex<(u64, u64, u64, u64)>,
 }
 
 struct Source {
@@ -50,8 +50,8 @@ impl From<TopicError> for Error {
     }
 }
 
-fn bounds(topic: &TopicInfo) -> (u64, u64, u64) {
-    (topic.id, topic.start, topic.end)
+fn bounds(topic: &TopicInfo) -> (u64, u64, u64, u64) {
+    (topic.id, topic.start, topic.end, topic.timeline)
 }
 
 /// The reader and its offset.
@@ -93,7 +93,7 @@ impl TopicReader {
         })
     }
 
-    fn bounds(&self) -> (u64, u64, u64) {
+    fn bounds(&self) -> (u64, u64, u64, u64) {
         *lock(&self.0.bounds)
     }
 }
@@ -117,7 +117,7 @@ impl Source {
             (name, Fields { value, shapes: Vec::new() })
         });
         let key = key_text.map_or(ShownKey::Number(key), |text| ShownKey::Text(text.to_string()));
-        Ok(Output::of((name, fields, set.to_string(), key, timestamp.0, offset)))
+        Ok(Output::of((name, fields, set.to_string(), key, timestamp.0, offset, self.reader.info().event_id(offset))))
     }
 }
 

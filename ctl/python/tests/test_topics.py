@@ -34,6 +34,7 @@ def test_a_subscriber_resumes_is_fenced_and_is_told_what_has_expired(cluster: ri
     seen = [(record.offset, record.set, record.key, record.message, record["price"]) for record in records]
     assert seen == [(at, "sales", "Zoë", "Average", price) for at, price in enumerate((10, 15, 20))]
     assert (old.start, old.end, old.read(timeout=0)) == (0, 3, [])
+    assert [record.id for record in records] == [f"{old.id:x}-{old.timeline:x}-{at}" for at in range(3)]
     old.commit(2)
 
     async def resume() -> list[ringfleet.Record]:

@@ -115,10 +115,10 @@ fn key_of(Key { text, hash }: Key) -> proto::Key {
     proto::Key { text: text.unwrap_or_else(|| hash.to_string()), number: hash }
 }
 
-fn published(Message { set, key, timestamp, message, fields }: Message, offset: Option<u64>) -> Sent {
+fn published(Message { id, set, key, timestamp, message, fields }: Message, offset: Option<u64>) -> Sent {
     let timestamp = Some(proto::Timestamp { hlc: timestamp.0, unix_ms: timestamp.wall_ms() });
     let (key, fields) = (Some(key_of(key)), fields.to_string());
-    Sent::Published(events::Published { set, key, timestamp, message, fields, offset })
+    Sent::Published(events::Published { set, key, timestamp, message, fields, offset, id })
 }
 
 enum Source {

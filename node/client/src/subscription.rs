@@ -61,6 +61,15 @@ pub struct Published<M = Vec<u8>> {
     pub message: M,
 }
 
+impl<M> Published<M> {
+    /// Its ID, such as `3.7.19b8c41f2a10006`: the same for every live subscriber, and that of no other message, also after a restore.
+    /// A message that a recovery publishes again has another one.
+    #[must_use]
+    pub fn event_id(&self) -> String {
+        format!("{:x}.{:x}.{:x}", self.set.0, self.key, self.timestamp.0)
+    }
+}
+
 #[derive(Debug)]
 struct Subscribing {
     id: u64,

@@ -160,7 +160,7 @@ impl Printer<'_> {
         }
         self.value(json!({
             "time": time(timestamp), "hlc": timestamp.0, "set": set, "key": key.to_json(), "key_hex": key.hex(), "message": name,
-            "fields": fields,
+            "fields": fields, "id": published.event_id(),
         }))
     }
 

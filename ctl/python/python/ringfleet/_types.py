@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 from uuid import UUID
@@ -43,13 +43,17 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """A message on a topic, from the actor `key` of `set`. `timestamp >> 16` is in milliseconds since 1970."""
+    """A message on a topic, from the actor `key` of `set`. `timestamp >> 16` is in milliseconds since 1970.
+
+    No other message has its `id`, also after a restore or in a topic that is declared again.
+    """
 
     message: str
     fields: dict[str, Any]
     set: str
     key: ActorKey
     timestamp: int
+    id: str = field(default="", kw_only=True, compare=False)
 
     def __getitem__(self, field: str) -> Any:
         return self.fields[field]
@@ -75,6 +79,11 @@ class Position:
         return self._native.bounds()[0]
 
     @property
+    def timeline(self) -> int:
+        """Changes with each restore of the topic, which may give the offsets after its checkpoint to other messages."""
+        return self._native.bounds()[3]
+
+    @property
     def start(self) -> int:
         """The oldest retained offset, as the reader last heard."""
         return self._native.bounds()[1]
@@ -88,8 +97,8 @@ class Position:
         """Goes on at another offset, such as one that was stored with the reader's output."""
         self.offset = offset
 
-    def _advance(self, rows: list[tuple[str, dict[str, Any], str, int | str, int, int]]) -> list[Record]:
-        records = [Record(*row) for row in rows]
+    def _advance(self, rows: list[tuple[str, dict[str, Any], str, int | str, int, int, str]]) -> list[Record]:
+        records = [Record(*row[:6], id=row[6]) for row in rows]
         if records:
             self.offset = records[-1].offset + 1
         return records
@@ -153,4 +162,4 @@ def take_event(subscription: _native.Subscription) -> Published | Gap | None:
     event = subscription.take()
     if event is None:
         return None
-    return Gap(*event) if len(event) == 2 else Published(*event)
+    return Gap(*event) if len(event) == 2 else Published(*event[:5], id=event[5])

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_client::KeyType;
-use ringfleet_client::topics::{Record, Start, TopicError, TopicReader};
+use ringfleet_client::topics::{Record, Start, TopicError, TopicInfo, TopicReader};
 use ringfleet_records::{Key, Layout};
 use serde_json::json;
 
@@ -68,7 +68,7 @@ pub(crate) async fn follow(app: &App, args: &SubscribeArgs) -> CtlResult {
             Ok(records) => {
                 let count = left.min(end - before).min(records.len() as u64);
                 for record in &records[..count as usize] {
-                    printer.record(record).await?;
+                    printer.record(record, reader.info()).await?;
                 }
                 left -= count;
                 before + count
@@ -112,7 +112,7 @@ impl Printer<'_> {
         Ok(described.max_by_key(|(_, layout)| layout.is_some()).unwrap_or_else(|| (format!("{kind:#06x}"), None)))
     }
 
-    async fn record(&mut self, record: &Record) -> CtlResult {
+    async fn record(&mut self, record: &Record, topic: &TopicInfo) -> CtlResult {
         let Record { offset, set, timestamp, message, .. } = record;
         let id = (record.kind, message.len());
         if !self.kinds.contains_key(&id) {
@@ -129,7 +129,7 @@ impl Printer<'_> {
         }
         let value = json!({
             "offset": offset, "time": time(*timestamp), "hlc": timestamp.0, "set": &**set, "key": key.to_json(), "key_hex": key.hex(),
-            "message": name, "fields": fields,
+            "message": name, "fields": fields, "id": topic.event_id(*offset),
         });
         write_value(&mut self.text, format, value)
     }
