@@ -227,6 +227,7 @@ impl Client {
         let (deadline, client) = (self.env.now() + limit, self.confined());
         // First: a session that is opened and cannot be used would be left behind.
         let directory = client.directory(limit).await?;
+        client.coordinators.renew_key_types(deadline - self.env.now()).await?;
         let session = match client.call(AdminVerb::OpenSession, deadline - self.env.now()).await? {
             AdminAnswer::Session { session } => SessionId(session),
             other => return Err(unexpected(&other)),

@@ -64,7 +64,7 @@ struct State {
     /// The addresses of the nodes, by id.
     nodes: HashMap<u32, String>,
     open: HashMap<String, Connection>,
-    /// By set id. Neither ever changes its meaning.
+    /// By set id. Neither changes its meaning, unless the coordinators are lost and the cluster is restored.
     key_types: HashMap<u16, KeyType>,
     /// Whether the coordinators have shown that they know tenants.
     has_tenants: bool,
@@ -188,6 +188,15 @@ impl Coordinators {
         }
         let gone = || Refusal::new(RefusalCode::UnknownSet, TellError::NoSuchSet { set }.to_string());
         known().ok_or_else(|| CallError::Refused(gone()))
+    }
+
+    /// Before a new session, which may be one with a restored cluster, where the same ids name other sets.
+    pub(crate) async fn renew_key_types(&self, limit: Duration) -> Result<(), CallError> {
+        if !self.lock().key_types.is_empty() {
+            let all = self.key_types(limit).await?;
+            self.lock().key_types = all.into_iter().flatten().collect();
+        }
+        Ok(())
     }
 
     /// `None` if the leader is of a release without key types.

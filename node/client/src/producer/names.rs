@@ -107,6 +107,11 @@ fn next_era(answers: &[Response], session: &Session) -> u32 {
     found(answers).map(|entry| entry.era.saturating_add(1)).fold(session.id().0, u32::max)
 }
 
+/// A token that is not below a new session's number is from a cluster that was lost. It must not outrank those of the restored one.
+fn holder(token: Option<u32>, session: u32) -> Holder {
+    Holder { token: token.map_or(session, |token| if token < session { token } else { 0 }), session }
+}
+
 /// The entries that the shards have of each name.
 async fn list(session: &Session) -> Result<BTreeMap<String, Vec<Entry>>, ProducerError> {
     let (mut all, mut cursor) = (BTreeMap::<String, Vec<Entry>>::new(), Some(String::new()));
@@ -190,7 +195,7 @@ impl Client {
     ) -> Result<Claim, ProducerError> {
         let attempt = || async move {
             let (session, route) = self.producer_session(set, name, limit).await?;
-            let holder = Holder { token: token.unwrap_or(session.id().0), session: session.id().0 };
+            let holder = holder(token, session.id().0);
             let mut claim = Entry { name: name.to_owned(), holder, ..Entry::default() };
             let mut answers = ask_all(&session, Verb::Claim, &claim).await?;
             // A name without positions begins an era. Otherwise the highest counts: its `forget` may not have reached every shard.
@@ -273,6 +278,13 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rewind_never_outranks_a_later_open_even_in_a_restored_cluster() {
+        let opened = holder(None, 5);
+        assert!(holder(Some(4), 6) < opened && holder(Some(500), 6) < opened);
+        assert!(holder(Some(5), 6) > opened && holder(Some(500), 6) > Holder::default());
+    }
 
     #[test]
     fn a_partition_resumes_at_its_lowest_shard_and_only_the_highest_era_counts() {

@@ -3,6 +3,7 @@
 mod batches;
 mod closing;
 mod columns;
+mod restored;
 
 use std::collections::HashMap;
 use std::io;

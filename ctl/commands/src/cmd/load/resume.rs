@@ -51,8 +51,13 @@ impl Resumable<'_> {
                 break ended;
             }
             out::say(format_args!("warning: {rewind}"));
+            let set = self.producer.set();
             if let Err(error) = self.producer.rewind(self.timeout).await {
                 break Err(explain("rewinding", &error));
+            }
+            // The rows and keys are read for the old set's types.
+            if self.producer.set() != set {
+                break Err(CtlError::refused("rewinding", "the set was deleted, and another one has its name now"));
             }
             fruitless = if self.resume_row() > from { 0 } else { fruitless + 1 };
         };
