@@ -31,11 +31,11 @@ stop() {
 }
 peers=$(for ((c = 1; c <= coordinators; c++)); do echo "c$c=$(addr "c$c")"; done | paste -sd,)
 addrs=${peers//c?=/}
-# start NAME BUILD
+# start NAME BUILD [FLAG...]
 start() {
     local role=(node --state "$1/state" --devices cpu:1 --coordinators "$addrs")
     [[ $1 == n* ]] || role=(coordinator --data "$1/data" --peers "$peers")
-    "$2" "${role[@]}" --identity "$1" --listen "$(addr "$1")" --http "$(addr "$1")" 2>>"$1.log" &
+    "$2" "${role[@]}" --identity "$1" --listen "$(addr "$1")" --http "$(addr "$1")" "${@:3}" 2>>"$1.log" &
     pids[$1]=$!
 }
 # ctl ARGUMENT...: runs a command of the build in `cli`, and shows its stderr only if it fails.

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of release 5e14d803 one process at a time, and rolls it back. After each stage both builds' CLIs add to, and check,
+# Upgrades a cluster of release 5e14d803 one process at a time with its rules held, and rolls it back. Then upgrades it to rules 4,
+# after which only nodes can go back. After each stage both builds' CLIs add to, and check,
 # text keys with a producer, a durable topic and its sink, a wide actor, tables, provenance, a tenant and the audit log, in an encrypted store.
 # Usage: tests/upgrade-features.sh OLD_BINARY NEW_BINARY [FIRST_PORT]
 set -euo pipefail
@@ -31,13 +32,14 @@ check() {
     done
     echo "ok: $1"
 }
-# replace NAME SIGNAL BUILD: restarts a process with that build. A message just before it is in no checkpoint.
+rules() { curl -fsS --noproxy '*' "http://$(addr c1)/metrics" | grep -x "ringfleet_coordinator_rules_version $1" >/dev/null; }
+# replace NAME SIGNAL BUILD [FLAG...]: restarts a process with that build. A message just before it is in no checkpoint.
 replace() {
     cli=$old
     ctl --context ann tell orders 8 Add '{"amount": 1}' >/dev/null
     replaced=$((replaced + 1))
     stop "$1" "$2"
-    start "$1" "$3"
+    start "$1" "${@:3}"
     ready "$1"
     expect 1 "\"total\":$replaced\b" --context ann ask orders 8 Read
     [[ $1 == c* ]] || ctl rebalance >/dev/null
@@ -48,16 +50,31 @@ create c1 c2 c3 n1 n2
 declare_all
 touch audit.jsonl
 check "the release"
-replace c1 TERM "$new"
-replace c2 TERM "$new"
+replace c1 TERM "$new" --rules-newest 3
+replace c2 TERM "$new" --rules-newest 3
 check "two coordinators upgraded"
-replace c3 TERM "$new"
+replace c3 TERM "$new" --rules-newest 3
 replace n1 TERM "$new"
 check "all coordinators upgraded, and one node by migration"
 replace n2 KILL "$new"
 check "the other node upgraded after a crash"
+rules 3
 replace n1 TERM "$old"
 check "one node rolled back by migration"
 replace n2 KILL "$old"
 for name in c1 c2 c3; do replace "$name" TERM "$old"; done
 check "everything rolled back"
+
+for name in c1 c2 c3; do replace "$name" TERM "$new"; done
+retry rules 4
+check "rules 4 with old nodes"
+for name in n1 n2; do replace "$name" TERM "$new"; done
+check "rules 4 with new nodes"
+replace n1 KILL "$old"
+check "one node rolled back under rules 4"
+stop c3 TERM
+start c3 "$old"
+if wait "${pids[c3]}"; then echo "the old coordinator has opened a log of rules 4" && false; fi
+start c3 "$new"
+ready c3
+check "the old coordinator refuses the folder, and leaves it whole"

@@ -1,7 +1,7 @@
 //! Settings of a coordinator.
 
 use ringfleet_coordinator_core::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
-use ringfleet_coordinator_core::validate;
+use ringfleet_coordinator_core::{Rules, validate};
 use ringfleet_link::{Identity, LinkConfig, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -64,6 +64,8 @@ pub struct CoordinatorConfig {
     pub timing: Timing,
     /// Settings of links.
     pub link: LinkConfig,
+    /// The newest cluster rules to switch to. Older ones keep the way back to their release open, and newer features off.
+    pub rules_newest: Rules,
 }
 
 impl CoordinatorConfig {
@@ -81,7 +83,18 @@ impl CoordinatorConfig {
             lease_ms: LEASE_MS_DEFAULT,
             timing: Timing::DEFAULTS,
             link: LinkConfig::for_addr(listen.ip()),
+            rules_newest: Rules::NEWEST,
         }
+    }
+
+    /// Sets [`Self::rules_newest`] by its number.
+    ///
+    /// # Errors
+    /// One line, if a cluster cannot be held at that version.
+    pub fn hold_rules(&mut self, version: u16) -> Result<(), String> {
+        let rules = [Rules::V3, Rules::V4].into_iter().find(|rules| *rules as u16 == version);
+        self.rules_newest = rules.ok_or_else(|| format!("rules_newest {version} must be 3 or 4"))?;
+        Ok(())
     }
 
     /// What is wrong with it, in one line.

@@ -6,7 +6,7 @@ use super::log::{BATCH_BYTES_MAX, LogStore, LogView, LogViewer};
 use super::machine::{Machine, Published};
 use super::network::Networks;
 use super::progress::CatchUp;
-use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, decode, encode};
+use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, announcing, decode, encode};
 use super::types::{LogId, Snapshot, Types, Vote};
 use crate::config::{Peer, Timing};
 use crate::store::{Loaded, Store, WeakWriter, Writer};
@@ -18,7 +18,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use ringfleet_control::{CoordinatorInfo, LeaderHint};
-use ringfleet_coordinator_core::{Command, Outcome};
+use ringfleet_coordinator_core::{Command, Outcome, Rules};
 use ringfleet_env::{BoxFuture, Env, Instant, TaskHandle};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -136,6 +136,8 @@ pub struct Group {
     pub(super) catch_up: Mutex<CatchUp>,
     /// Why this coordinator must stop, if the leader found its log rolled back.
     pub(crate) rolled_back: OnceLock<String>,
+    /// The newest rules that it agrees to, if its operator has limited them.
+    pub(super) rules_held: OnceLock<Rules>,
     gate: Arc<Gate>,
     pub(super) transport: Arc<dyn Transport>,
     /// This coordinator.
@@ -233,6 +235,7 @@ impl Group {
                 writer: writer.downgrade(),
                 catch_up: Mutex::default(),
                 rolled_back: OnceLock::new(),
+                rules_held: OnceLock::new(),
                 gate,
                 transport,
                 own,
@@ -351,7 +354,7 @@ impl Group {
             Ok(_) => Ok(RaftReply::NotMe { id: self.id() }),
             Err(reason) => Err(reason),
         };
-        encode(&reply.unwrap_or_else(RaftReply::Failed)).unwrap_or_default()
+        announcing(self.rules_newest(), encode(&reply.unwrap_or_else(RaftReply::Failed)).unwrap_or_default())
     }
 
     async fn answer(&self, request: RaftRequest) -> Result<RaftReply, String> {

@@ -292,7 +292,7 @@ impl Group {
         let rules = self.published().state().rules();
         if self.implements(who.id, &peer, rules).await == Some(false) {
             return Err(ChangeError::Refused(format!(
-                "coordinator `{name}` runs an older release that cannot read this cluster's log; upgrade it first"
+                "coordinator `{name}` runs an older release that cannot read this cluster's log, or has --rules-newest; upgrade it first"
             )));
         }
         let known = members.iter().find(|member| member.peer.name == name);

@@ -135,6 +135,14 @@ pub(super) fn newest_rules(message: &[u8]) -> u16 {
     field.max(Rules::V1 as u16)
 }
 
+/// The message, from a sender that agrees to no newer rules than these.
+pub(super) fn announcing(rules: Rules, mut message: Vec<u8>) -> Vec<u8> {
+    if let Some([.., low, high]) = message.first_chunk_mut::<HEADER_BYTES>() {
+        [*low, *high] = (rules as u16).to_le_bytes();
+    }
+    message
+}
+
 /// A request that only asks whether somebody is there.
 #[must_use]
 pub fn ping() -> Vec<u8> {

@@ -43,6 +43,17 @@ impl Group {
         matches!(decode(&reply), Ok(RaftReply::Pong(who)) if who.id == id).then(|| newest_rules(&reply) >= rules as u16)
     }
 
+    /// Keeps the cluster from switching to newer rules than these, so that it can go back to the release that has them. Call it once,
+    /// before this coordinator answers others.
+    pub fn hold_rules(&self, rules: Rules) {
+        let _ = self.rules_held.set(rules);
+    }
+
+    /// The newest rules that this coordinator agrees to. A hold does not undo a switch.
+    pub(super) fn rules_newest(&self) -> Rules {
+        self.rules_held.get().map_or(Rules::NEWEST, |held| self.published().state().rules().max(*held))
+    }
+
     /// Switches to the newest rules that every member implements.
     ///
     /// A member that does not answer blocks the switch, except in a new cluster, which has no old release to stay compatible with.
@@ -53,7 +64,7 @@ impl Group {
     }
 
     async fn switch_to(&self, rules: Rules) -> Result<(), ProposeError> {
-        if self.published().state().rules() >= rules {
+        if rules > self.rules_newest() || self.published().state().rules() >= rules {
             return Ok(());
         }
         let is_new = self.published().state().cluster().is_empty();

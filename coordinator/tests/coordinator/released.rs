@@ -135,7 +135,15 @@ fn a_cluster_keeps_the_old_rules_until_every_coordinator_is_upgraded() {
                 "the release can read every record"
             );
         }
+        cluster.nodes["c3"].group().hold_rules(Rules::V3);
         cluster.net.older.lock().unwrap().remove("c3");
+        let held = || cluster.nodes.keys().all(|name| state(&cluster, name).rules() >= Rules::V3);
+        cluster.wait_until("the rules are switched", held).await;
+        let leader = cluster.leader().await;
+        cluster.nodes[&leader].group().tend_members(PATIENCE).await;
+        assert_eq!(state(&cluster, &leader).rules(), Rules::V3, "one coordinator holds them");
+        cluster.kill("c3").await;
+        cluster.boot("c3").await;
         let switched = || cluster.nodes.keys().all(|name| state(&cluster, name).rules() == Rules::NEWEST);
         cluster.wait_until("the rules are switched", switched).await;
         let state = state(&cluster, "c3");

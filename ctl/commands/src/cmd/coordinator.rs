@@ -47,6 +47,9 @@ settings! {
         /// Raft heartbeat timeout, 50 to 2000; must exceed the round trip between coordinators. Failover takes about 3 times as long [default: 200].
         #[arg(long, value_name = "MS")]
         pub heartbeat_ms: Option<u64>,
+        /// Switch to no newer cluster rules than these; 3 keeps the way back to release 5e14d803 open [default: 4].
+        #[arg(long, value_name = "N")]
+        pub rules_newest: Option<u16>,
         /// End when this process ends.
         #[arg(long, value_name = "PID", hide = true)]
         #[serde(skip)]
@@ -101,6 +104,9 @@ fn config(app: &App, flags: CoordinatorArgs) -> CtlResult<CoordinatorConfig> {
         }
         config.timing =
             Timing { heartbeat_ms: ms, election_ms_min: 2 * ms, election_ms_max: 5 * ms / 2, ..config.timing };
+    }
+    if let Some(version) = args.rules_newest {
+        config.hold_rules(version).map_err(|cause| CtlError::usage(attempt, cause))?;
     }
     config.check().map_err(|cause| CtlError::usage(attempt, cause))?;
     let dialable = config.peers.iter().try_for_each(|peer| ringfleet_link::check_dialable(&peer.addr));
